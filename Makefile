@@ -16,6 +16,7 @@
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
 #   make compare  speed beside the peers on PATH, in turns
+#   make compare-files  everyday programs on a mount, beside MooseFS and the local disk
 #   make compare-volumes  volumes beside other builds, also after random writes
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
@@ -72,7 +73,7 @@ deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)
 test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-volumes
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -312,6 +313,9 @@ bench: setup programs build
 
 compare: setup build venv
 	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(or $(ARGS),--write)
+
+compare-files: setup build venv
+	@"$(VENV)/bin/python" benches/compare_files.py --program "$(BIN)" $(or $(ARGS),--write)
 
 compare-volumes: setup build venv
 	@"$(VENV)/bin/python" benches/volumes.py --program "$(BIN)" $(ARGS)

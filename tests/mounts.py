@@ -69,10 +69,11 @@ class Tree:
         assert report["check"]["done"] and report["check"]["problems"] == [], report
         return report
 
-    def mount(self, *options: str, directory: str = "") -> "Mount":
+    def mount(self, *options: str, directory: str = "", binary: str = "") -> "Mount":
         if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
             pytest.skip("mounting needs root and /dev/fuse")
-        mount = Mount(self, f"{self.name}/{directory}".rstrip("/"), self.folder / f"m{len(self.mounts)}", options)
+        source = f"{self.name}/{directory}".rstrip("/")
+        mount = Mount(self, source, self.folder / f"m{len(self.mounts)}", options, binary or program())
         self.mounts.append(mount)
         wait_for("it is mounted", lambda: is_mounted(mount.path) or mount.process.poll() is not None, pause=0.01)
         assert is_mounted(mount.path), mount.log.read_text()
@@ -82,10 +83,10 @@ class Tree:
 class Mount:
     """One `bixi mount` process."""
 
-    def __init__(self, tree: Tree, source: str, path: pathlib.Path, options):
+    def __init__(self, tree: Tree, source: str, path: pathlib.Path, options, binary: str):
         self.path, self.log = path, path.with_suffix(".log")
         path.mkdir()
-        argv = [program(), "mount", source, str(path), *(["-o", ",".join(options)] if options else [])]
+        argv = [binary, "mount", source, str(path), *(["-o", ",".join(options)] if options else [])]
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=tree.environment())
 

@@ -5,6 +5,7 @@
 
 pub mod disk;
 pub mod files;
+pub mod programs;
 pub mod s3;
 pub mod volume;
 

@@ -23,6 +23,7 @@ use proto::plans::{
 use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
 use proto::service::{Answer, Failure, Request, class, code};
+use proto::tree::lease::Leases;
 use proto::volume::AskVolumeKey;
 use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
@@ -311,8 +312,9 @@ impl MetaClient {
         origin: Option<Box<EventOrigin>>,
     ) -> Result<Box<Outcome>, MetaError> {
         let ticket = self.ticket().await?;
-        let reply =
-            self.ask(self.0.peers.new_request(), &self.proposal(&ticket, partition, body, generations, origin)).await?;
+        let proposal =
+            self.proposal(&ticket, partition, Command { body: Some(body), generations, origin, ..Command::default() });
+        let reply = self.ask(self.0.peers.new_request(), &proposal).await?;
         self.checked_outcome(&ticket, reply)
     }
 
@@ -326,11 +328,12 @@ impl MetaClient {
         session: u64,
         partition: Partition,
         body: Body,
+        leases: Option<Leases>,
         patience: Duration,
     ) -> Result<Box<Outcome>, MetaError> {
         let ticket =
             self.ticket().await.ok().filter(|ticket| ticket.session == session).ok_or(MetaError::SessionEnded)?;
-        let proposal = self.proposal(&ticket, partition, body, None, None);
+        let proposal = self.proposal(&ticket, partition, Command { body: Some(body), leases, ..Command::default() });
         let (reply, failed_attempts) = self.ask_counting(self.0.peers.new_request(), &proposal, patience).await?;
         match self.checked_outcome(&ticket, reply) {
             Err(MetaError::SessionEnded) if failed_attempts > 0 => {
@@ -340,23 +343,13 @@ impl MetaClient {
         }
     }
 
-    fn proposal(
-        &self,
-        ticket: &Ticket,
-        partition: Partition,
-        body: Body,
-        generations: Option<Generations>,
-        origin: Option<Box<EventOrigin>>,
-    ) -> Request {
+    fn proposal(&self, ticket: &Ticket, partition: Partition, command: Command) -> Request {
         Request::Propose(Box::new(Command {
             session: ticket.session,
             sequence: ticket.sequence,
             floor: self.floor().min(ticket.sequence - 1),
             partition: u32::from(partition.0),
-            generations,
-            origin,
-            body: Some(body),
-            ..Command::default()
+            ..command
         }))
     }
 

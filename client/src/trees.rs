@@ -1,6 +1,7 @@
 //! Commands and queries of one tree. They wait through leader changes and restarts.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -13,12 +14,16 @@ use proto::tree::change::{
     Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName,
 };
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskCheck, AskInode, AskStatus, AskTree, CheckReport, Question, TreeStatus, TreeView};
+use proto::tree::lease::{AskFacts, Leases};
+use proto::tree::query::{
+    AskCheck, AskEntries, AskInode, AskStatus, AskTree, CheckReport, Question, TreeStatus, TreeView,
+};
 use proto::tree::rows::SnapshotRow;
 use tree::inode::ROOT;
 use types::ids::Partition;
 
 use crate::meta::{MetaClient, MetaError};
+use crate::tree_cache::TreeCache;
 
 /// The result of an operation on files.
 pub type Result<T> = std::result::Result<T, Errno>;
@@ -54,12 +59,23 @@ pub struct TreeClient {
     bucket: u64,
     timeout: Duration,
     sees_hidden_snapshots: bool,
+    cache: Option<Rc<TreeCache>>,
 }
 
 impl TreeClient {
     /// A call that no leader has answered after `timeout` fails with EIO. Calls to a bucket that is no tree fail with ESTALE.
     pub fn new(meta: MetaClient, bucket: u64, timeout: Duration) -> TreeClient {
-        TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false }
+        TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false, cache: None }
+    }
+
+    /// The same tree with a new cache of this size, which stays empty until a mount or a `LeaseKeeper` is started on it.
+    #[must_use]
+    pub fn with_cache(self, bytes_max: usize) -> TreeClient {
+        TreeClient { cache: Some(Rc::new(TreeCache::new(self.meta.platform().clone(), bytes_max))), ..self }
+    }
+
+    pub fn cache(&self) -> Option<&Rc<TreeCache>> {
+        self.cache.as_ref()
     }
 
     /// The same tree for an operator's restore, which reads snapshots even if `.snap` is switched off.
@@ -80,6 +96,13 @@ impl TreeClient {
     #[boxed(?Send)]
     pub async fn ask(&self, question: Question) -> Result<TreeView> {
         Ok(self.ask_as(&Caller::default(), question).await?.0)
+    }
+
+    /// The same, from the cache if it has the answer. It may then lack a directory's totals, the attributes of its entries
+    /// and a map's fingerprint.
+    #[boxed(?Send)]
+    pub async fn ask_cached(&self, question: Question) -> Result<TreeView> {
+        Ok(self.ask_cached_as(&Caller::default(), question).await?.0)
     }
 
     /// Looks a path up from the root of the tree, without following symbolic links.
@@ -156,15 +179,64 @@ impl TreeClient {
     /// The answer, and the layouts of the chunks it names.
     #[boxed(?Send)]
     pub(crate) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
+        let (view, chunks) = self.query(caller, question, None).await?;
+        view.errno().map_or(Ok((view, chunks)), Err)
+    }
+
+    /// The same through the cache. That checks no permissions, so it serves only callers who need no check.
+    #[boxed(?Send)]
+    pub(crate) async fn ask_cached_as(
+        &self,
+        caller: &Caller,
+        question: Question,
+    ) -> Result<(TreeView, Vec<ChunkEntry>)> {
+        let Some(cache) = self.cache.as_ref().filter(|_| tree::access::is_privileged(caller)) else {
+            return self.ask_as(caller, question).await;
+        };
+        match (cache.answer(&question), &question) {
+            (Some(view), _) => view.errno().map_or(Ok((view, Vec::new())), Err),
+            // The attributes come as facts, where they can be cached at all.
+            (None, Question::List(ask)) => {
+                let names =
+                    self.fill_cache(caller, Question::List(AskEntries { with_attributes: false, ..*ask })).await?;
+                Ok(cache.answer(&question).map_or(names, |view| (view, Vec::new())))
+            }
+            (None, _) => self.fill_cache(caller, question).await,
+        }
+    }
+
+    /// Asks the leader, and caches what it may of the reply.
+    #[boxed(?Send)]
+    pub(crate) async fn fill_cache(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
+        let pending = self.cache.as_ref().and_then(|cache| cache.begin_question(&question));
+        let (view, chunks) =
+            self.query(caller, question.clone(), pending.as_ref().map(|pending| pending.facts)).await?;
+        if let Some(pending) = pending {
+            pending.answered(&question, &view);
+        }
+        view.errno().map_or(Ok((view, chunks)), Err)
+    }
+
+    /// Makes the cache ask again about a file whose bytes have moved.
+    pub(crate) fn forget_inode(&self, inode: u64) {
+        self.cache().inspect(|cache| cache.forget_inode(inode));
+    }
+
+    async fn query(
+        &self,
+        caller: &Caller,
+        question: Question,
+        facts: Option<AskFacts>,
+    ) -> Result<(TreeView, Vec<ChunkEntry>)> {
         let ask = ask::Tree(Box::new(AskTree {
             bucket: self.bucket,
             caller: caller.clone(),
             sees_hidden_snapshots: self.sees_hidden_snapshots,
+            facts,
             question: Some(question),
         }));
         let view = self.meta.query_within(ask, self.timeout).await.map_err(classify)?;
-        let answer = *view.tree.ok_or(Errno::Stale)?;
-        answer.errno().map_or(Ok((answer, view.chunks)), Err)
+        Ok((*view.tree.ok_or(Errno::Stale)?, view.chunks))
     }
 
     /// Carries out a change that names no stored bytes, in whichever session the process has.
@@ -230,9 +302,16 @@ impl TreeClient {
     }
 
     async fn send(&self, session: u64, body: Body) -> std::result::Result<Changed, SendError> {
-        let outcome =
-            self.meta.command_in_session(session, self.partition(), body, self.timeout).await.map_err(classify)?;
-        Ok(outcome.changed.unwrap_or_default())
+        let change = if let Body::ChangeTree(body) = &body { body.change.as_ref() } else { None };
+        let pending = self.cache.as_ref().map(|cache| cache.begin_command(change));
+        let leases = pending.as_ref().map(|pending| Leases { sender: pending.lease, recalled: None });
+        let result = self.meta.command_in_session(session, self.partition(), body, leases, self.timeout).await;
+        match (pending, &result) {
+            (Some(pending), Ok(outcome)) => pending.decided(&outcome.updates),
+            (Some(pending), Err(MetaError::Refused { .. } | MetaError::SessionEnded)) => pending.decided(&[]),
+            (unknown, _) => drop(unknown),
+        }
+        Ok(result.map_err(classify)?.changed.unwrap_or_default())
     }
 }
 

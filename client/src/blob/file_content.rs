@@ -38,7 +38,7 @@ pub(crate) async fn read(
     let clock = reader.platform().clock();
     let (mut parts, mut piece_count, mut failing_since) = (Vec::new(), 0, None);
     while !range.is_empty() {
-        let (map, size) = map(tree, reader, inode, range.clone()).await?;
+        let (map, size) = cached_map(tree, reader, inode, range.clone()).await?;
         match fetch(reader, range.start, &map).await {
             Ok(bytes) => {
                 parts.push(bytes);
@@ -52,7 +52,10 @@ pub(crate) async fn read(
                 return Err(Errno::Io);
             }
             // The bytes were overwritten or moved since the map was made, or a chunkserver is restarting.
-            Err(_) => clock.sleep(RETRY_PAUSE).await,
+            Err(_) => {
+                tree.forget_inode(inode);
+                clock.sleep(RETRY_PAUSE).await;
+            }
         }
     }
     Ok(Content { bytes: joined(parts), piece_count })
@@ -67,6 +70,17 @@ pub(crate) async fn map(
 ) -> Result<(FileMap, u64)> {
     let ask = AskMap { inode, offset: range.start, len: range.end - range.start };
     let (view, chunks) = tree.ask_as(&Caller::default(), Question::Map(ask)).await?;
+    reader.learn(chunks);
+    Ok((view.map.ok_or(Errno::Io)?, view.attributes.size))
+}
+
+/// The same through the mount's cache. The map has no fingerprint, and may end before the range does.
+async fn cached_map(tree: &TreeClient, reader: &ChunkReader, inode: u64, range: Range<u64>) -> Result<(FileMap, u64)> {
+    let (ask, root) = (AskMap { inode, offset: range.start, len: range.end - range.start }, Caller::default());
+    if let Some(window) = tree.cache().and_then(|cache| cache.window(&ask)) {
+        reader.learn(tree.fill_cache(&root, Question::Map(window)).await?.1);
+    }
+    let (view, chunks) = tree.ask_cached_as(&root, Question::Map(ask)).await?;
     reader.learn(chunks);
     Ok((view.map.ok_or(Errno::Io)?, view.attributes.size))
 }

@@ -49,6 +49,7 @@ impl Defragmenter {
         let bytes = file_content::fetch(blobs.reader(), offset, &map).await.map_err(|_| Errno::Io)?;
         let (body, _pins) = blobs.store_run(tree.partition(), offset, &[bytes]).await.map_err(|_| Errno::Io)?;
         tree.change_in(session, Change::Rewrite(Rewrite { inode, offset, body, fingerprint: map.fingerprint })).await?;
+        tree.forget_inode(inode);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Files: the mount core that FUSE and NFS share.
 //!
-//! Names and attributes are never cached: every one is asked of the leader, so all mounts agree. Only content is buffered:
-//! writes for at most half a second, and blocks read ahead for as long as the file's version stays the same.
+//! Names and attributes come from the leader, or from a cache that it recalls before a change, so all mounts agree. Content is
+//! buffered: writes for at most half a second, and blocks read ahead for as long as the file's version stays the same.
 //! What an operation means is decided by the crate `tree`, in the metaserver.
 
 mod context;

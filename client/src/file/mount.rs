@@ -25,6 +25,7 @@ use super::reporter::Reporter;
 use super::space::{self, Space};
 use super::stalls::Stalls;
 use crate::blob::Blobs;
+use crate::lease_keeper::{LeaseKeeper, end_lease};
 use crate::trees::{Result, TreeClient};
 
 /// A mount of a tree. It is known to the tree by its session, so a process has at most one for each bucket.
@@ -33,7 +34,7 @@ pub struct Mount {
     files: Rc<OpenFiles>,
     read_ahead: Rc<ReadAhead>,
     last_handle: Cell<u64>,
-    workers: [TaskHandle<()>; 2],
+    workers: Vec<TaskHandle<()>>,
 }
 
 impl Mount {
@@ -56,7 +57,9 @@ impl Mount {
         let mut reporter = Reporter::new(Rc::clone(&context), Rc::clone(&files), Rc::clone(&read_ahead));
         reporter.round().await?;
         let platform = context.platform();
-        let workers = [platform.spawn_worker(reporter), platform.spawn_worker(Defragmenter::new(Rc::clone(&context)))];
+        let mut workers =
+            vec![platform.spawn_worker(reporter), platform.spawn_worker(Defragmenter::new(Rc::clone(&context)))];
+        workers.extend(LeaseKeeper::new(&context.tree).map(|keeper| platform.spawn_worker(keeper)));
         Ok(Mount { context, files, read_ahead, last_handle: Cell::new(0), workers })
     }
 
@@ -65,6 +68,7 @@ impl Mount {
     pub async fn stop(&self) -> Result<()> {
         let synced = self.sync().await;
         self.workers.iter().for_each(TaskHandle::abort);
+        end_lease(self.tree()).await;
         match self.tree().change(&Caller::default(), Change::Report(Report { mount: None })).await {
             Ok(_) | Err(Errno::Stale) => synced,
             Err(errno) => Err(errno),
@@ -92,7 +96,7 @@ impl Mount {
     /// The inode of a name.
     #[boxed(?Send)]
     pub async fn lookup(&self, caller: &Caller, at: Dentry) -> Result<Attributes> {
-        let attributes = self.tree().ask_as(caller, Question::Lookup(at)).await?.0.attributes;
+        let attributes = self.tree().ask_cached_as(caller, Question::Lookup(at)).await?.0.attributes;
         if self.is_current(&attributes) { Ok(attributes) } else { self.attributes(attributes.inode).await }
     }
 
@@ -100,13 +104,13 @@ impl Mount {
     #[boxed(?Send)]
     pub async fn attributes(&self, inode: u64) -> Result<Attributes> {
         self.drain(inode).await?;
-        Ok(self.observe(self.tree().ask(Question::Stat(AskInode { inode })).await?.attributes))
+        Ok(self.observe(self.tree().ask_cached(Question::Stat(AskInode { inode })).await?.attributes))
     }
 
-    /// A page of a directory. Entries of files with buffered writes come without attributes.
+    /// A page of a directory. Entries may come without attributes; those of files with buffered writes do.
     #[boxed(?Send)]
     pub async fn list(&self, caller: &Caller, ask: AskEntries) -> Result<TreeView> {
-        let mut page = self.tree().ask_as(caller, Question::List(ask)).await?.0;
+        let mut page = self.tree().ask_cached_as(caller, Question::List(ask)).await?.0;
         for entry in &mut page.entries {
             entry.attributes = entry.attributes.filter(|attributes| self.is_current(attributes));
         }
@@ -131,6 +135,14 @@ impl Mount {
         }
         handle.file.writes.observe_quota(view.quota_left);
         Ok((handle, self.observe(view.attributes)))
+    }
+
+    /// The same for a handle that will not write. It needs no quota, so the cache can answer.
+    #[boxed(?Send)]
+    pub async fn open_for_reading(&self, inode: u64) -> Result<(Handle, Attributes)> {
+        let handle = self.handle(inode);
+        let attributes = self.tree().ask_cached(Question::Stat(AskInode { inode })).await?.attributes;
+        if self.files.may_open(&attributes) { Ok((handle, self.observe(attributes))) } else { Err(Errno::Stale) }
     }
 
     /// Makes an inode of any type.
@@ -231,7 +243,7 @@ impl Mount {
 
     /// The same for the file with this name, or for all files below the directory with it.
     async fn commit_under(&self, caller: &Caller, at: &Dentry) -> Result<()> {
-        let named = self.tree().ask_as(caller, Question::Lookup(at.clone())).await?.0.attributes;
+        let named = self.tree().ask_cached_as(caller, Question::Lookup(at.clone())).await?.0.attributes;
         if !mode::is_directory(named.mode) {
             return self.commit(named.inode).await;
         }

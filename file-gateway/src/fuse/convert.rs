@@ -1,10 +1,12 @@
 //! Between the kernel's types and flags and the tree's.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use client::trees::Result;
 use fuser::{FileAttr, FileType, INodeNo, Owner, TimeOrNow};
-use proto::tree::change::{Allocate, Caller, NewTime, RenameMode};
+use proto::tree::change::{Allocate, Caller, Dentry, NewTime, RenameMode};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, LockKind, Time};
 use tree::mode;
@@ -12,6 +14,28 @@ use tree::time::NANOS;
 
 /// The size of reads and writes that `stat` recommends.
 const IO_SIZE: u32 = 128 << 10;
+
+/// The mounted directory, which the kernel knows as inode 1.
+#[derive(Clone, Copy)]
+pub(super) struct Root(pub u64);
+
+impl Root {
+    pub fn inode(self, ino: INodeNo) -> u64 {
+        if ino == INodeNo::ROOT { self.0 } else { ino.0 }
+    }
+
+    pub fn ino(self, inode: u64) -> INodeNo {
+        if inode == self.0 { INodeNo::ROOT } else { INodeNo(inode) }
+    }
+
+    pub fn dentry(self, parent: INodeNo, name: &OsStr) -> Dentry {
+        Dentry::new(self.inode(parent), name.as_bytes())
+    }
+
+    pub fn attributes(self, of: &Attributes) -> FileAttr {
+        attributes(self.ino(of.inode), of)
+    }
+}
 
 pub(super) fn errno(errno: Errno) -> fuser::Errno {
     fuser::Errno::from_i32(errno.into())

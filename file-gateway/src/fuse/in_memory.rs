@@ -1,12 +1,13 @@
 //! A file system that answers from memory, by which `bixi bench file` measures the cost of FUSE itself.
 //!
-//! It keeps names and sizes, drops what is written and reads zeros. As with a tree, the kernel caches no names or attributes.
+//! It keeps names and sizes, drops what is written and reads zeros. The kernel caches no names or attributes.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use fuser::{
     Config, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, LockOwner, MountOption, OpenFlags, Owner,
@@ -16,7 +17,10 @@ use proto::tree::rows::Attributes;
 use tree::mode;
 
 use super::convert;
-use super::requests::{GENERATION, TTL};
+use super::requests::GENERATION;
+
+/// Every call reaches the file system, so that requests are measured and not the kernel's cache.
+const TTL: Duration = Duration::ZERO;
 
 /// Mounts on `place`, serves on another thread while `work` runs, and unmounts.
 pub fn serve_while(place: &Path, work: impl FnOnce()) -> io::Result<()> {

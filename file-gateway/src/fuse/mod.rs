@@ -1,10 +1,12 @@
 //! FUSE: a thread reads the kernel's requests and hands each to the reactor, which answers the kernel directly.
 //!
-//! The kernel checks permissions (`default_permissions`). It caches pages, but no names or attributes, and writes through: its
-//! write-back cache would ignore sizes that other mounts have changed.
+//! The kernel checks permissions (`default_permissions`). It caches pages, and names and attributes for the rest of the
+//! mount's lease. It writes through: its write-back cache would ignore sizes that other mounts have changed.
 
 mod convert;
+mod expiry;
 pub mod in_memory;
+mod kernel_cache;
 mod page_cache;
 mod process;
 mod requests;

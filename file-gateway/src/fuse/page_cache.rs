@@ -13,7 +13,8 @@ use fuser::{INodeNo, Notifier};
 use lru::LruCache;
 use platform::Platform;
 use proto::tree::errno::Errno;
-use proto::tree::rows::Attributes;
+use proto::tree::rows::{Attributes, Time};
+use tree::mode;
 
 /// Files whose pages the kernel may keep from one open to the next.
 const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
@@ -23,6 +24,24 @@ struct CachedFile {
     /// The file's version and the write verifier at its last cached open. While both stay, the kernel's pages are right.
     last_opened: Option<(u64, u64)>,
     has_pages: bool,
+    /// As the kernel was last told.
+    told: Stamp,
+    /// The content has changed in a way that the kernel cannot tell from the attributes.
+    is_outdated: bool,
+}
+
+/// The kernel drops a file's pages when it sees another size or modification time.
+#[derive(Clone, Copy, Default)]
+struct Stamp {
+    version: u64,
+    size: u64,
+    modified: Time,
+}
+
+impl Stamp {
+    fn of(attributes: &Attributes) -> Stamp {
+        Stamp { version: attributes.version, size: attributes.size, modified: attributes.modified }
+    }
 }
 
 pub(super) struct PageCache {
@@ -46,8 +65,41 @@ impl PageCache {
     /// Notes an open that uses the cache, and returns whether the pages from earlier opens are still right.
     pub fn revalidate(&self, attributes: &Attributes, write_verifier: u64) -> bool {
         let now = (attributes.version, write_verifier);
-        self.files.borrow_mut().get_or_insert_mut(attributes.inode, CachedFile::default).last_opened.replace(now)
-            == Some(now)
+        let mut files = self.files.borrow_mut();
+        let file = files.get_or_insert_mut(attributes.inode, CachedFile::default);
+        let are_right = file.last_opened.replace(now) == Some(now);
+        if !are_right {
+            (file.told, file.is_outdated) = (Stamp::of(attributes), false);
+        }
+        are_right
+    }
+
+    /// Notes attributes that the kernel is about to get, and returns whether it may keep them. If not, it asks before each read.
+    pub fn tell(&self, attributes: &Attributes) -> bool {
+        // A store to a mapping would change the answer of `attributes`.
+        let may_hide_data = attributes.size > 0 && attributes.stored_bytes == 0 && mode::is_file(attributes.mode);
+        let mut files = self.files.borrow_mut();
+        let Some(file) = files.peek_mut(&attributes.inode) else { return !may_hide_data };
+        let (old, new) = (file.told, Stamp::of(attributes));
+        if old.version <= new.version {
+            let looks_the_same = (old.size, old.modified) == (new.size, new.modified);
+            file.is_outdated |= file.has_pages && looks_the_same && old.version != new.version;
+            file.told = new;
+        }
+        !file.is_outdated && !may_hide_data
+    }
+
+    /// Drops a file's pages if its content has changed while its size and modification time have not.
+    pub async fn drop_if_outdated(&self, attributes: &Attributes) -> Result<()> {
+        let inode = attributes.inode;
+        self.tell(attributes);
+        if self.files.borrow().peek(&inode).is_some_and(|file| file.is_outdated) {
+            self.write_back(inode, 0, None).await?;
+            let mut files = self.files.borrow_mut();
+            let file = files.peek_mut(&inode).filter(|file| file.told.version == attributes.version);
+            file.into_iter().for_each(|file| file.is_outdated = false);
+        }
+        Ok(())
     }
 
     pub fn opened(&self, inode: u64, flags: i32) {

@@ -11,59 +11,38 @@ use bytes::Bytes;
 use client::file::dirty::Position;
 use client::trees::Result;
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, Filesystem, Generation, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags,
-    Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLock,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    BsdFileFlags, FileHandle, Filesystem, Generation, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
 };
 use proto::tree::change::{Create, Dentry, Link, Remove, Rename, SetAttributes, SetXattr};
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
+use proto::tree::query::{AskEntries, AskInode, AskXattr, Entry, Question};
 use proto::tree::rows::{Attributes, Lock};
 use tokio::sync::mpsc::UnboundedSender;
 use tree::mode;
 
-use super::convert::{self, checked};
+use super::convert::{self, Root, checked};
 use super::process::Process;
 use super::service::Service;
 
-/// How long the kernel may keep names and attributes.
-pub(super) const TTL: Duration = Duration::ZERO;
 /// Inode numbers are never reused.
 pub(super) const GENERATION: Generation = Generation(0);
 const WRITE_LEN_MAX: u32 = 1 << 20;
 /// Reads ahead and page write-backs that the kernel has under way.
 const BACKGROUND_MAX: u16 = 64;
 const BLOCK_SIZE: u32 = 4096;
-/// The smallest entry in a reply to readdir.
+/// The smallest entry in a reply to readdir, and to readdirplus.
 const DIRENT_LEN_MIN: usize = 32;
+const DIRENT_PLUS_LEN_MIN: usize = 160;
 
 /// A request on its way to the reactor. The queue is bounded by the processes that wait in the kernel.
 pub(super) type Job = Box<dyn FnOnce(Rc<Service>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// The mounted directory, which the kernel knows as inode 1.
-#[derive(Clone, Copy)]
-pub(super) struct Root(pub u64);
-
-impl Root {
-    fn inode(self, ino: INodeNo) -> u64 {
-        if ino == INodeNo::ROOT { self.0 } else { ino.0 }
-    }
-
-    fn ino(self, inode: u64) -> INodeNo {
-        if inode == self.0 { INodeNo::ROOT } else { INodeNo(inode) }
-    }
-
-    fn dentry(self, parent: INodeNo, name: &OsStr) -> Dentry {
-        Dentry::new(self.inode(parent), name.as_bytes())
-    }
-
-    fn attributes(self, attributes: &Attributes) -> FileAttr {
-        convert::attributes(self.ino(attributes.inode), attributes)
-    }
-}
-
 pub(super) struct Requests {
     pub root: Root,
+    /// Listings carry attributes. That pays only if the kernel may keep them.
+    pub lists_attributes: bool,
     pub jobs: UnboundedSender<Job>,
 }
 
@@ -92,10 +71,10 @@ impl Requests {
     }
 
     fn make(&self, owner: Owner, create: Create, reply: ReplyEntry) {
-        let root = self.root;
-        serve!(self, reply, |service| service.mount.create(&convert::caller(owner), create).await, |made| entry(
-            reply, root, &made
-        ));
+        let (root, at) = (self.root, create.at.clone());
+        serve!(self, reply, |service| service.mount.create(&convert::caller(owner), create).await, |made| {
+            entry(reply, &service, root, &at, &made)
+        });
     }
 
     fn remove(&self, remove: Remove, reply: ReplyEmpty) {
@@ -110,7 +89,7 @@ impl Requests {
     }
 
     fn read_xattr(&self, question: Question, size: u32, reply: ReplyXattr) {
-        serve!(self, reply, |service| service.mount.tree().ask(question).await, |view| match size as usize {
+        serve!(self, reply, |service| service.mount.tree().ask_cached(question).await, |view| match size as usize {
             0 => reply.size(view.value.len() as u32),
             size if size < view.value.len() => reply.error(convert::errno(Errno::Range)),
             _ => reply.data(&view.value),
@@ -125,8 +104,24 @@ impl Requests {
     }
 }
 
-fn entry(reply: ReplyEntry, root: Root, attributes: &Attributes) {
-    reply.entry(&TTL, &root.attributes(attributes), GENERATION);
+fn entry(reply: ReplyEntry, service: &Service, root: Root, at: &Dentry, attributes: &Attributes) {
+    let (lifetime, name_lifetime) = (service.lifetime(attributes), service.kernel.name_lifetime(at, attributes));
+    reply.entry_with_ttls(&lifetime, &name_lifetime, &root.attributes(attributes), GENERATION);
+}
+
+/// Adds an entry to a listing with attributes, and returns whether that is full.
+fn add_entry(reply: &mut ReplyDirectoryPlus, service: &Service, root: Root, parent: u64, entry: Entry) -> bool {
+    let (at, mut lifetimes) = (Dentry { parent, name: entry.name }, (Duration::ZERO, Duration::ZERO));
+    let attributes = match entry.attributes.filter(|_| entry.cookie >= tree::keys::FIRST_COOKIE) {
+        Some(known) => {
+            lifetimes = (service.lifetime(&known), service.kernel.name_lifetime(&at, &known));
+            known
+        }
+        // The kernel lists an entry with an impossible size, and keeps nothing of it.
+        None => Attributes { inode: entry.inode, mode: entry.kind, size: u64::MAX, ..Attributes::default() },
+    };
+    let (attributes, name) = (root.attributes(&attributes), OsStr::from_bytes(&at.name));
+    reply.add_with_ttls(attributes.ino, entry.cookie, name, &lifetimes.0, &lifetimes.1, &attributes, GENERATION)
 }
 
 fn range_lock(owner: LockOwner, first: u64, last: u64, kind: i32, pid: u32) -> Lock {
@@ -140,8 +135,9 @@ fn bytes(text: &OsStr) -> Bytes {
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         let needed = InitFlags::FUSE_AUTO_INVAL_DATA | InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
-        let welcome =
+        let mut welcome =
             InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+        welcome.set(InitFlags::FUSE_DO_READDIRPLUS, self.lists_attributes);
         let lacks = |what: String| std::io::Error::other(format!("the kernel's FUSE lacks {what}"));
         config
             .add_capabilities(needed | welcome & config.capabilities())
@@ -158,13 +154,15 @@ impl Filesystem for Requests {
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (root, at) = (self.root, self.root.dentry(parent, name));
-        serve!(self, reply, |service| service.mount.lookup(&checked(), at).await, |found| entry(reply, root, &found));
+        serve!(self, reply, |service| service.mount.lookup(&checked(), at.clone()).await, |found| {
+            entry(reply, &service, root, &at, &found)
+        });
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let root = self.root;
         serve!(self, reply, |service| service.attributes(root.inode(ino)).await, |found| reply
-            .attr(&TTL, &root.attributes(&found)));
+            .attr(&service.lifetime(&found), &root.attributes(&found)));
     }
 
     fn setattr(
@@ -190,12 +188,12 @@ impl Filesystem for Requests {
         let set = SetAttributes { inode: root.inode(ino), mode, uid, gid, size, accessed, modified, if_changed: None };
         let process = Process::of(request);
         serve!(self, reply, |service| service.set_attributes(process, fh, set).await, |new| reply
-            .attr(&TTL, &root.attributes(&new)));
+            .attr(&service.lifetime(&new), &root.attributes(&new)));
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
         let question = Question::Stat(AskInode { inode: self.root.inode(ino) });
-        serve!(self, reply, |service| service.mount.tree().ask(question).await, |view| reply.data(&view.target));
+        serve!(self, reply, |service| service.mount.tree().ask_cached(question).await, |view| reply.data(&view.target));
     }
 
     fn mknod(
@@ -243,13 +241,15 @@ impl Filesystem for Requests {
     ) {
         let (from, to) = (self.root.dentry(parent, name), self.root.dentry(new_parent, new_name));
         let rename = convert::rename_mode(flags.bits()).map(|mode| Rename { from, to, mode: mode.into() });
-        serve!(self, reply, |service| service.mount.rename(&checked(), rename?).await);
+        serve!(self, reply, |service| service.rename(rename?).await);
     }
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let root = self.root;
         let link = Link { inode: root.inode(ino), at: root.dentry(parent, name) };
-        serve!(self, reply, |service| service.mount.link(&checked(), link).await, |file| entry(reply, root, &file));
+        serve!(self, reply, |service| service.mount.link(&checked(), link.clone()).await, |file| {
+            entry(reply, &service, root, &link.at, &file)
+        });
     }
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
@@ -271,8 +271,11 @@ impl Filesystem for Requests {
     ) {
         let root = self.root;
         let create = Create { at: root.dentry(parent, name), mode: mode | mode::FILE, ..Create::default() };
-        serve!(self, reply, |service| service.create(convert::caller(owner), create, flags).await, |file| {
-            reply.created(&TTL, &root.attributes(&file.attributes), GENERATION, file.handle, file.flags)
+        serve!(self, reply, |service| service.create(convert::caller(owner), create.clone(), flags).await, |file| {
+            let lifetime = service.lifetime(&file.attributes);
+            let name_lifetime = service.kernel.name_lifetime(&create.at, &file.attributes);
+            let attributes = root.attributes(&file.attributes);
+            reply.created_with_ttls(&lifetime, &name_lifetime, &attributes, GENERATION, file.handle, file.flags)
         });
     }
 
@@ -349,6 +352,19 @@ impl Filesystem for Requests {
                     convert::kind(entry.kind),
                     OsStr::from_bytes(&entry.name),
                 ) {
+                    break;
+                }
+            }
+            reply.ok();
+        });
+    }
+
+    fn readdirplus(&self, _: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectoryPlus) {
+        let (root, max) = (self.root, (reply.remaining_capacity() / DIRENT_PLUS_LEN_MIN) as u32);
+        let ask = AskEntries { inode: root.inode(ino), after, max, with_attributes: true };
+        serve!(self, reply, |service| service.mount.list(&checked(), ask).await, |page| {
+            for entry in page.entries {
+                if add_entry(&mut reply, &service, root, ask.inode, entry) {
                     break;
                 }
             }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use client::file::dirty::Position;
@@ -11,12 +12,13 @@ use client::file::mount::Mount;
 use client::trees::Result;
 use fuser::{FileHandle, FopenFlags, Notifier};
 use platform::Platform;
-use proto::tree::change::{Allocate, Caller, Create, SetAttributes};
+use proto::tree::change::{Allocate, Caller, Create, Rename, SetAttributes};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Lock};
 use tree::{access, mode};
 
 use super::convert;
+use super::kernel_cache::KernelCache;
 use super::page_cache::PageCache;
 use super::process::Process;
 
@@ -31,6 +33,7 @@ pub(super) struct Service {
     platform: Platform,
     pub mount: Rc<Mount>,
     pub pages: PageCache,
+    pub kernel: Rc<KernelCache>,
     /// Each with the flags it was opened with.
     handles: RefCell<BTreeMap<u64, (Rc<Handle>, i32)>>,
     /// Requests that wait for a lock, and whether a signal has interrupted them.
@@ -38,10 +41,11 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub fn new(platform: &Platform, mount: Rc<Mount>, notifier: Notifier) -> Service {
+    pub fn new(platform: &Platform, mount: Rc<Mount>, kernel: Rc<KernelCache>, notifier: Notifier) -> Service {
         Service {
             platform: platform.clone(),
             mount,
+            kernel,
             pages: PageCache::new(platform.clone(), notifier),
             handles: RefCell::default(),
             waiters: RefCell::default(),
@@ -56,7 +60,23 @@ impl Service {
         if is_for_writing(flags) && tree::inode::is_in_snapshot(inode) {
             return Err(Errno::ReadOnly);
         }
-        Ok(self.register(self.mount.open(inode).await?, flags))
+        if self.kernel.take_doubt(inode) {
+            return Err(Errno::Stale);
+        }
+        let opened =
+            if is_for_writing(flags) { self.mount.open(inode).await } else { self.mount.open_for_reading(inode).await };
+        Ok(self.register(opened?, flags))
+    }
+
+    /// How long the kernel may keep attributes that it is about to get.
+    pub fn lifetime(&self, attributes: &Attributes) -> Duration {
+        if self.pages.tell(attributes) { self.kernel.attributes_lifetime(attributes) } else { Duration::ZERO }
+    }
+
+    pub async fn rename(&self, rename: Rename) -> Result<()> {
+        self.mount.rename(&convert::checked(), rename.clone()).await?;
+        self.kernel.renamed(self.mount.tree(), &rename).await;
+        Ok(())
     }
 
     /// `open` with `O_CREAT` of a name that the kernel has just found free. Another mount may have taken it since.
@@ -90,12 +110,14 @@ impl Service {
     }
 
     pub async fn attributes(&self, inode: u64) -> Result<Attributes> {
-        Ok(self.pages.attributes(self.mount.attributes(inode).await?))
+        let attributes = self.mount.attributes(inode).await?;
+        self.pages.drop_if_outdated(&attributes).await?;
+        Ok(self.pages.attributes(attributes))
     }
 
     pub async fn read(&self, handle: FileHandle, offset: u64, len: usize) -> Result<Bytes> {
         let (handle, flags) = self.handle_and_flags(handle)?;
-        // The kernel asks for attributes before each read, except on descriptors that bypass its cache.
+        // The kernel makes sure of the attributes before each read, except on descriptors that bypass its cache.
         if bypasses_cache(flags) {
             self.mount.attributes(handle.inode()).await?;
         }

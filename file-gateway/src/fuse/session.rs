@@ -11,7 +11,10 @@ use platform::Platform;
 use platform::stop::Stop;
 use tokio::sync::mpsc;
 
-use super::requests::{Job, Requests, Root};
+use super::convert::Root;
+use super::expiry::Expiry;
+use super::kernel_cache::KernelCache;
+use super::requests::{Job, Requests};
 use super::service::Service;
 
 #[derive(Clone, Default, Debug)]
@@ -26,6 +29,8 @@ pub struct Options {
     pub read_only: bool,
     /// Every write is committed before it returns.
     pub sync: bool,
+    /// The kernel keeps no names, so it asks the mount for each part of a path.
+    pub strict: bool,
     pub no_exec: bool,
     pub suid: bool,
     pub dev: bool,
@@ -45,11 +50,14 @@ impl Session {
     pub async fn start(platform: &Platform, mount: Rc<Mount>, options: Options) -> io::Result<Session> {
         mark_io_flusher();
         let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
-        let requests = Requests { root: Root(options.root), jobs };
+        let (root, is_strict, cache) = (Root(options.root), options.strict, mount.tree().cache().cloned());
+        let requests = Requests { root, lists_attributes: cache.is_some() && !is_strict, jobs };
         let mounting = move || fuser::Session::new(requests, &options.place, &config(&options));
         let mut session = platform.blocking_pool().run(mounting).await?;
         let unmounter = session.unmount_callable();
-        let (service, ended) = (Rc::new(Service::new(platform, mount, session.notifier())), Stop::default());
+        let expiry = Expiry::start(platform, session.notifier())?;
+        let kernel = KernelCache::new(platform.clock().clone(), root, cache, is_strict, expiry);
+        let (service, ended) = (Rc::new(Service::new(platform, mount, kernel, session.notifier())), Stop::default());
         let (reactor, serving, ending) = (platform.clone(), Rc::clone(&service), ended.clone());
         platform.tasks().spawn(async move {
             while let Some(job) = queue.recv().await {

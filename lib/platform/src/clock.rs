@@ -17,7 +17,7 @@ use crate::world::Process;
 const SIMULATED_UNIX_MS: u64 = 1_767_225_600_000;
 
 /// A moment of the monotonic clock, in nanoseconds since an arbitrary start of this process.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Instant(pub u64);
 
 impl Instant {

@@ -133,6 +133,22 @@ mistakes! {
     NumbersNotJumped = "numbers-not-jumped",
     /// Processes serve each other whatever their incarnation.
     IncarnationIgnored = "incarnation-ignored",
+    /// A change of a tree does not wait for the mounts that cache what it changes.
+    RecallNotAwaited = "recall-not-awaited",
+    /// A mount may cache a unit while a change of it is under way.
+    CachedDuringChange = "cached-during-change",
+    /// A mount caches the reply to a request from before a recall.
+    CachedAfterRecall = "cached-after-recall",
+    /// Any renewal of a lease counts as the acknowledgement of all its recalls, whatever their numbers.
+    RecallNumberIgnored = "recall-number-ignored",
+    /// A leader renews leases without asking whether it still leads.
+    LeaseWithoutBarrier = "lease-without-barrier",
+    /// A new leader changes trees before the leases of the old one have expired.
+    OldLeasesIgnored = "old-leases-ignored",
+    /// A mount answers from its cache after its lease has expired.
+    CacheOutlivesLease = "cache-outlives-lease",
+    /// Apply lets a command change other units than were recalled for it.
+    RecalledUnitsUnchecked = "recalled-units-unchecked",
 }
 
 /// The mistakes that are switched on.

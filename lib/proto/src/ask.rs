@@ -170,6 +170,13 @@ struct_answers! {
     }
 }
 
+impl View {
+    /// The answer of a tree, for the leader to take facts out of it.
+    pub fn tree_mut(&mut self) -> Option<&mut TreeView> {
+        self.tree.as_deref_mut()
+    }
+}
+
 /// The answer to any query, as it is sent.
 #[derive(Clone, PartialEq, Message)]
 pub struct View {

@@ -21,10 +21,11 @@
 //! | 13 | an import never goes over a client's write, delete or expiry; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
 //! | 14 | stores keep a journal beside their checkpoint, and further data files; disks have a device class; voters spread over zones, and there can be five; the metadata has a backup, and can be recovered; ended sessions are deleted; a huge object is released by pages |
 //! | 15 | a disk that was given up may return; nodes have maintenance; the rebuild delay is a setting; the root encryption key is replaced |
+//! | 16 | mounts cache under read leases; the units of a tree count their changes |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 15;
+pub const CURRENT: u64 = 16;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -91,3 +92,5 @@ pub const BOUNDED_DELETES: u64 = 14;
 pub const RETURNING_DISKS: u64 = 15;
 /// From this level on the root encryption key can be replaced.
 pub const ROOT_KEY_ROTATION: u64 = 15;
+/// From this level on mounts get read leases, and a command changes only units of a tree that were recalled for it.
+pub const READ_LEASES: u64 = 16;

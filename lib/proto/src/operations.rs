@@ -9,6 +9,7 @@ use crate::query::{self, AskAll, health};
 use crate::roles::Roles;
 use crate::rows::{self, BucketKind, DeviceClass};
 use crate::tree::change::{self, Action, Change};
+use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, backup, class, encryption, event, lifecycle, members, meta, root_key, trash, version, volume};
 
@@ -108,6 +109,9 @@ operations! {
         /// What the gateway has authorized it by.
         #[prost(message, optional, tag = "6")]
         pub generations: Option<account::Generations>,
+        /// Absent in the log if the leader was of a release without read leases.
+        #[prost(message, optional, tag = "7")]
+        pub leases: Option<Leases>,
     }
 
     pub enum Body in body {

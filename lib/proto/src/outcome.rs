@@ -11,6 +11,7 @@ use crate::refusal::Refusal;
 use crate::rows::{BucketRow, ObjectRow, PartRow, TrashRow, UploadRow};
 use crate::trash::TrashedVolumeRow;
 use crate::tree::change::Changed;
+use crate::tree::lease::{UnitFacts, Units};
 use crate::volume::{SnapshotRow, VolumeRow};
 
 /// The result of any command. Rows are as the command has left them.
@@ -45,6 +46,12 @@ pub struct Outcome {
     /// Of an operation on a tree.
     #[prost(message, optional, tag = "40")]
     pub changed: Option<Changed>,
+    /// With [`Refusal::NotRecalled`]: the units that the command would change.
+    #[prost(message, optional, tag = "41")]
+    pub to_recall: Option<Units>,
+    /// For a sender with a lease: what has changed in each unit.
+    #[prost(message, repeated, tag = "42")]
+    pub updates: Vec<UnitFacts>,
 }
 
 impl Outcome {

@@ -96,4 +96,6 @@ refusals! {
     NoKmsKey = 70,
     /// The KMS key may not be changed in this way.
     KmsKeyState = 71,
+    /// A mount may cache what the command would change. The leader recalls it and proposes again; no client sees this.
+    NotRecalled = 80,
 }

@@ -39,7 +39,8 @@ pub fn mode_after_write(caller: &Caller, attributes: &Attributes) -> u32 {
     }
 }
 
-pub(crate) fn is_privileged(caller: &Caller) -> bool {
+/// Whether permissions do not apply: the caller is root, or its kernel has checked them.
+pub fn is_privileged(caller: &Caller) -> bool {
     caller.is_checked || caller.uid == 0
 }
 

@@ -128,6 +128,18 @@ pub(crate) fn map(tree: &Tree<'_>, file: &Inode, range: Range<u64>) -> Result<Fi
     Ok(map)
 }
 
+/// The part of a map that describes `range`, which must begin inside it. It has no fingerprint.
+pub fn slice(map: &FileMap, range: Range<u64>) -> FileMap {
+    let range = range.start..range.end.min(map.end).max(range.start);
+    let first = map.spans.partition_point(|span| span.piece.start + span.piece.len <= range.start);
+    let overlapping = map.spans[first..].iter().take_while(|span| !range.is_empty() && span.piece.start < range.end);
+    let spans = overlapping.map(|span| Span {
+        piece: clip(&span.piece, range.clone()),
+        extents: span.extents.iter().filter_map(|extent| extent.slice(range.clone())).collect(),
+    });
+    FileMap { spans: spans.collect(), end: range.end, fingerprint: 0 }
+}
+
 /// A piece of stored bytes, to be placed at `start`.
 pub(crate) fn new_piece(tree: &mut Tree<'_>, start: u64, body: &NewBody) -> Result<Piece> {
     let piece = Piece { start, len: body.size, ..Piece::default() };

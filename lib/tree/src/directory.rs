@@ -12,7 +12,7 @@ use crate::store::{LIVE, Tree};
 use crate::{access, keys, mode, snapshots};
 
 const NAME_LEN_MAX: usize = 255;
-const PAGE_MAX: usize = 1000;
+pub(crate) const PAGE_MAX: usize = 1000;
 
 pub(crate) fn check_name(name: &[u8]) -> Result<()> {
     require(name.len() <= NAME_LEN_MAX, Errno::NameTooLong)?;
@@ -60,7 +60,7 @@ pub(crate) fn child(tree: &Tree<'_>, directory: &Inode, name: &[u8]) -> Result<O
     Ok(None)
 }
 
-fn parent_of(directory: &Inode) -> u64 {
+pub(crate) fn parent_of(directory: &Inode) -> u64 {
     match (directory.at(), directory.parent) {
         (LIVE, 0) => directory.number(),
         (SNAP_DIRECTORY, parent) => parent,

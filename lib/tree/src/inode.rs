@@ -103,6 +103,12 @@ impl Inode {
 
     /// Writes the row that holds `node`.
     pub fn save(&self, tree: &mut Tree<'_>) -> Result<()> {
+        self.touch(tree);
+        self.save_counters(tree)
+    }
+
+    /// The same after a change of nothing that mounts cache.
+    pub fn save_counters(&self, tree: &mut Tree<'_>) -> Result<()> {
         if self.is_embedded { self.save_dentry(tree, self.parent, &self.name) } else { self.save_row(tree) }
     }
 
@@ -118,6 +124,19 @@ impl Inode {
 
     pub fn number(&self) -> u64 {
         self.node.attributes.inode
+    }
+
+    /// The unit with which mounts cache its attributes, if they do.
+    pub fn unit(&self) -> Option<u64> {
+        let is_cached = self.at() == LIVE && self.node.attributes.links > 0;
+        is_cached.then_some(if self.is_embedded { self.parent } else { self.number() })
+    }
+
+    /// Notes that it changes in its present unit, or leaves that unit.
+    pub fn touch(&self, tree: &mut Tree<'_>) {
+        if let Some(touched) = self.unit().and_then(|unit| tree.touch(unit)) {
+            touched.inodes.insert(self.number());
+        }
     }
 
     /// The tick of the snapshot that it is in.

@@ -40,7 +40,7 @@ pub const OLD: u8 = 0x20;
 pub const OLD_BY_TICK: u8 = 0x21;
 
 /// Cookies of `.` and `..` are below this one.
-pub(crate) const FIRST_COOKIE: u64 = 3;
+pub const FIRST_COOKIE: u64 = 3;
 
 /// A key, or the prefix of keys, that consists of numbers.
 pub fn of(table: u8, numbers: &[u64]) -> Vec<u8> {
@@ -73,11 +73,15 @@ pub(crate) fn dentry(parent: u64, name: &[u8], mode: u32) -> Vec<u8> {
     key
 }
 
-/// The hash is a cryptographic one, so that a user cannot hide another's file behind an equal cookie.
 pub(crate) fn cookie(parent: u64, name: &[u8]) -> Vec<u8> {
+    named(COOKIE, &[parent, cookie_of(name)], name)
+}
+
+/// A name's position in its directory. The hash is a cryptographic one, so that a user cannot hide another's file behind an
+/// equal cookie.
+pub fn cookie_of(name: &[u8]) -> u64 {
     let hash = crypto::hash::sha256(name);
-    let cookie = u64::from_be_bytes(std::array::from_fn(|index| hash[index])) >> 2;
-    named(COOKIE, &[parent, FIRST_COOKIE + cookie], name)
+    FIRST_COOKIE + (u64::from_be_bytes(std::array::from_fn(|index| hash[index])) >> 2)
 }
 
 /// The smallest key above `key`.

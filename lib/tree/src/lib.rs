@@ -30,6 +30,7 @@ pub mod rows;
 pub mod snapshots;
 pub mod store;
 pub mod time;
+pub mod units;
 mod usage;
 pub mod xattrs;
 

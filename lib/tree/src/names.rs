@@ -117,6 +117,7 @@ pub(crate) fn link(tree: &mut Tree<'_>, caller: &Caller, link: &Link) -> Result<
     require(inode.node.attributes.links > 0, Errno::NotFound)?;
     require(inode.node.attributes.links < LINKS_MAX, Errno::TooMany)?;
     if inode.is_embedded {
+        inode.touch(tree);
         inode.is_embedded = false;
         inode.save_dentry(tree, inode.parent, &inode.name)?;
         tree.put(&keys::named(keys::LINK, &[link.inode, inode.parent], &inode.name), &())?;
@@ -247,17 +248,19 @@ pub(crate) fn add_name(tree: &mut Tree<'_>, at: &Dentry, inode: &mut Inode) -> R
     if inode.parent == 0 {
         (inode.parent, inode.name, delta) = (at.parent, at.name.clone(), usage::weight(inode));
     }
+    inode.touch(tree);
     inode.save_row(tree)?;
     inode.save_dentry(tree, at.parent, &at.name)?;
     tree.put(&keys::cookie(at.parent, &at.name), &InodeRef { inode: inode.number(), kind: inode.mode() & mode::KIND })?;
     if let Some(key) = link_key(at, inode) {
         tree.put(&key, &())?;
     }
-    count_entry(tree, at.parent, inode, 1, delta)
+    count_entry(tree, at, inode, 1, delta)
 }
 
 /// The reverse of [`add_name`]. The caller saves the inode.
 fn drop_name(tree: &mut Tree<'_>, at: &Dentry, inode: &mut Inode) -> Result<()> {
+    inode.touch(tree);
     let mut delta = Usage::default();
     if inode.parent == at.parent && inode.name == at.name {
         (inode.parent, inode.name, delta) = (0, Bytes::new(), usage::negated(usage::weight(inode)));
@@ -267,7 +270,7 @@ fn drop_name(tree: &mut Tree<'_>, at: &Dentry, inode: &mut Inode) -> Result<()> 
     if let Some(key) = link_key(at, inode) {
         tree.delete(&key)?;
     }
-    count_entry(tree, at.parent, inode, -1, delta)
+    count_entry(tree, at, inode, -1, delta)
 }
 
 fn link_key(at: &Dentry, inode: &Inode) -> Option<Vec<u8>> {
@@ -275,8 +278,11 @@ fn link_key(at: &Dentry, inode: &Inode) -> Option<Vec<u8>> {
         .then(|| keys::named(keys::LINK, &[inode.number(), at.parent], &at.name))
 }
 
-fn count_entry(tree: &mut Tree<'_>, parent: u64, child: &Inode, step: i32, delta: Usage) -> Result<()> {
-    let mut parent = Inode::load(tree, parent)?;
+fn count_entry(tree: &mut Tree<'_>, at: &Dentry, child: &Inode, step: i32, delta: Usage) -> Result<()> {
+    if let Some(touched) = tree.touch(at.parent) {
+        touched.names.insert(at.name.clone());
+    }
+    let mut parent = Inode::load(tree, at.parent)?;
     let directory = parent.node.directory.as_mut().ok_or(Errno::Io)?;
     directory.entries = directory.entries.saturating_add_signed(step.into());
     if child.is_directory() {

@@ -106,6 +106,10 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
         Question::Parents(ask) => TreeView { parents: names::parents(tree, ask.inode)?, ..TreeView::default() },
         // It reads the whole tree, so it needs frozen rows: see `check::run`.
         Question::Check(_) => return Err(Errno::Unsupported.into()),
+        // Leases are in the leader's memory, not in rows.
+        Question::RenewLease(_) | Question::AcknowledgeRecalls(_) | Question::EndLease(_) => {
+            return Err(Errno::Unsupported.into());
+        }
         Question::Status(_) => TreeView { status: Some(status(tree)?), ..TreeView::default() },
     })
 }

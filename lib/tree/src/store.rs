@@ -2,8 +2,9 @@
 //!
 //! A row written at tick `since` and replaced at `until` is seen by the snapshots `s` with `since <= s < until`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use proto::Encodable;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{TreeRow, Usage};
@@ -22,7 +23,18 @@ pub struct Tree<'a> {
     pub(crate) now_ms: u64,
     /// Directories with a quota whose usage this operation has changed, and their usage before it.
     pub(crate) charged: BTreeMap<u64, Usage>,
+    /// The units that this operation has changed, but not made.
+    pub(crate) touched: BTreeMap<u64, Touched>,
+    /// The last inode number from before this operation.
+    last_old_inode: u64,
     sees_hidden_snapshots: bool,
+}
+
+/// What an operation has changed in one unit.
+#[derive(Default)]
+pub(crate) struct Touched {
+    pub names: BTreeSet<Bytes>,
+    pub inodes: BTreeSet<u64>,
 }
 
 /// A row from a scan.
@@ -37,8 +49,15 @@ impl Tree<'_> {
     /// Runs one operation at the time `now_ms`. If it fails, the caller discards what it wrote.
     pub fn run<T>(rows: &mut dyn Rows, now_ms: u64, operation: impl FnOnce(&mut Tree<'_>) -> Result<T>) -> Result<T> {
         let before: TreeRow = decode(&rows.get(&[keys::HEAD])?.ok_or(Errno::Stale)?)?;
-        let mut tree =
-            Tree { rows, head: before.clone(), now_ms, charged: BTreeMap::new(), sees_hidden_snapshots: false };
+        let mut tree = Tree {
+            rows,
+            head: before.clone(),
+            now_ms,
+            charged: BTreeMap::new(),
+            touched: BTreeMap::new(),
+            last_old_inode: before.last_inode,
+            sees_hidden_snapshots: false,
+        };
         let result = operation(&mut tree)?;
         if tree.head != before {
             tree.rows.put(&[keys::HEAD], encode(tree.head.tick, &tree.head));
@@ -54,6 +73,11 @@ impl Tree<'_> {
     /// Raises the last inode number that was given out, so that numbers of a lost history are not used again.
     pub fn skip_inodes(&mut self, raised: impl FnOnce(u64) -> u64) {
         self.head.last_inode = raised(self.head.last_inode);
+    }
+
+    /// Where to note a change of a unit; `None` if this operation has made the unit.
+    pub(crate) fn touch(&mut self, unit: u64) -> Option<&mut Touched> {
+        (unit <= self.last_old_inode).then(|| self.touched.entry(unit).or_default())
     }
 
     /// Whether `.snap` and all inodes in snapshots are absent for this operation.

@@ -36,7 +36,7 @@ pub(crate) fn charge(tree: &mut Tree<'_>, mut inode: Inode, delta: Usage) -> Res
         directory.usage.bytes = directory.usage.bytes.checked_add(delta.bytes).ok_or(Errno::NoSpace)?;
         directory.usage.files += delta.files;
         directory.usage.directories += delta.directories;
-        inode.save(tree)?;
+        inode.save_counters(tree)?;
         if inode.parent == 0 || delta == Usage::default() {
             return Ok(());
         }

@@ -7,6 +7,7 @@ use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, PutAccessKey};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
+use proto::tree::lease::Units;
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
@@ -96,6 +97,9 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.delete(keys::bucket(&row.name));
     txn.delete(keys::bucket_number(env.partition, row.id));
     txn.delete(keys::tree_bucket(row.id));
+    if row.kind() == BucketKind::Tree && env.level >= level::READ_LEASES {
+        txn.changed_units.extend(&Units::whole_tree(row.id));
+    }
 }
 
 /// Deletes a bucket without objects. Unfinished uploads go with it, as in S3.

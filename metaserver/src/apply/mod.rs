@@ -9,6 +9,7 @@ pub(crate) mod accounts;
 mod blob_queue;
 mod bucket_rows;
 pub(crate) mod buckets;
+mod changed_units;
 pub mod check;
 pub(crate) mod chunks;
 pub(crate) mod context;
@@ -45,6 +46,7 @@ use proto::volume::{CreateVolume, Encryption};
 use types::checksum::crc64;
 use types::ids::{Partition, SessionId};
 
+use self::changed_units::ChangedUnits;
 use self::context::{Applied, Env, Stop, refuse};
 use self::txn::{Row, Txn};
 use crate::store::StoreFault;
@@ -68,8 +70,7 @@ pub fn apply(txn: &mut Txn<'_>, command: &Command) -> Result<Outcome, StoreFault
         level: 0,
     };
     store_clock(txn, command.clock_ms)?;
-    let outcome =
-        if command.session == 0 { txn.all_or_nothing(|txn| run(txn, &env, command)) } else { once(txn, &env, command) };
+    let outcome = if command.session == 0 { attempt(txn, &env, command) } else { once(txn, &env, command) };
     match outcome {
         Ok(outcome) => Ok(outcome),
         Err(Stop::Fault(fault)) => Err(fault),
@@ -117,14 +118,39 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
         session.floor = command.floor;
         txn.put(session_key, &session);
     }
-    let outcome = match txn.all_or_nothing(|txn| run(txn, env, command)) {
-        Ok(outcome) => outcome,
-        Err(Stop::Refused { refusal, text }) => Outcome::refused(refusal, text),
-        Err(fault) => return Err(fault),
-    };
-    let row = OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&outcome)) };
-    txn.put(outcome_key, &row);
+    let outcome = attempt(txn, env, command)?;
+    // The leader proposes it again after the recall.
+    if outcome.to_recall.is_none() {
+        txn.put(outcome_key, &OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&outcome)) });
+    }
     Ok(outcome)
+}
+
+/// Carries a command out whole or not at all. It is refused if it changes what a mount may still have in its cache.
+fn attempt(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
+    let wants_updates = command.leases.as_ref().is_some_and(|leases| leases.sender != 0);
+    txn.changed_units = ChangedUnits { wants_updates, ..ChangedUnits::default() };
+    let result = txn.all_or_nothing(|txn| {
+        let outcome = run(txn, env, command)?;
+        let were_recalled = command.leases.as_ref().is_none_or(|leases| txn.changed_units.were_recalled(leases));
+        if !were_recalled && !txn.injected(InjectedBug::RecalledUnitsUnchecked) {
+            return Err(Refusal::NotRecalled.into());
+        }
+        Ok(outcome)
+    });
+    let ChangedUnits { units, updates, .. } = std::mem::take(&mut txn.changed_units);
+    match result {
+        Ok(mut outcome) => {
+            outcome.updates = updates;
+            Ok(outcome)
+        }
+        Err(Stop::Refused { refusal, text }) => {
+            let mut outcome = Outcome::refused(refusal, text);
+            outcome.to_recall = units.filter(|_| refusal == Refusal::NotRecalled);
+            Ok(outcome)
+        }
+        Err(fault) => Err(fault),
+    }
 }
 
 /// The hash of what a command does: its body and partition, not its time. Nor a volume's key: each leader that is
@@ -138,6 +164,7 @@ fn body_hash(command: &Command) -> u64 {
         clock_ms: 0,
         origin: None,
         generations: None,
+        leases: None,
         ..command.clone()
     };
     if let Some(Body::CreateVolume(CreateVolume { encryption: Some(encryption), .. })) = &mut bare.body {

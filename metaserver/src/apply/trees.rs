@@ -1,15 +1,15 @@
 //! Tree buckets: runs the operations of the crate `tree` on the transaction.
 
-use proto::keys;
 use proto::meta::NewBody;
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BodyRow, ExtentRow};
 use proto::tree::change::{ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::rows::Piece;
-use tree::operations;
+use proto::{keys, level};
 use tree::rows::{KeyValue, Rows, TreeError};
 use tree::store::Tree;
+use tree::{operations, units};
 use types::ids::{BlobId, SessionId};
 
 use super::chunks::live_session;
@@ -50,7 +50,17 @@ pub(super) fn run<T>(
     if keys::partition_of(bucket) != env.partition || !exists(txn, bucket)? {
         return refuse(Refusal::NoBucket, "no such tree bucket");
     }
-    Ok(Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, operation)?)
+    let wants_updates = txn.changed_units.wants_updates;
+    let (result, changed) = Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, |tree| {
+        let result = operation(tree)?;
+        let mut changed = if env.level >= level::READ_LEASES { units::count_changes(tree)? } else { Vec::new() };
+        if wants_updates {
+            changed.iter_mut().try_for_each(|facts| units::describe_change(tree, facts))?;
+        }
+        Ok((result, changed))
+    })?;
+    txn.changed_units.add(bucket, changed);
+    Ok(result)
 }
 
 pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied<Changed> {

@@ -8,6 +8,7 @@ use proto::Encodable;
 use proto::keys::{self, Counter};
 use types::ids::Partition;
 
+use super::changed_units::ChangedUnits;
 use crate::store::{Batch, FrozenState, StoreFault};
 
 /// A protobuf message as the value of a row.
@@ -32,11 +33,19 @@ pub struct Txn<'a> {
     /// What each change since the savepoint replaced, newest last.
     undo: Option<Vec<(Vec<u8>, Option<Change>)>>,
     injected: InjectedBugs,
+    /// Of the command that is being applied.
+    pub(super) changed_units: ChangedUnits,
 }
 
 impl<'a> Txn<'a> {
     pub fn new(store: &'a dyn FrozenState) -> Txn<'a> {
-        Txn { store, changes: BTreeMap::new(), undo: None, injected: InjectedBugs::default() }
+        Txn {
+            store,
+            changes: BTreeMap::new(),
+            undo: None,
+            injected: InjectedBugs::default(),
+            changed_units: ChangedUnits::default(),
+        }
     }
 
     /// Switches these injected bugs on.

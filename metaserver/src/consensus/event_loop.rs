@@ -113,8 +113,6 @@ impl Replica {
 
     /// Feeds the inbox to Raft. Returns the calls that wait for Raft's responses.
     fn take_inputs(&self, core: &mut Core) -> Vec<PendingReply> {
-        let leads = core.raw.raft.state == StateRole::Leader;
-        let hint = core.raw.raft.leader_id;
         let mut reads: Vec<ReadWaiter> = std::mem::take(&mut core.early_reads);
         let mut returns = Vec::new();
         for input in std::mem::take(&mut core.inbox) {
@@ -126,8 +124,10 @@ impl Replica {
                     }
                 }
                 Input::Snapshot(message, staged) => self.step_snapshot(core, *message, staged),
-                Input::Propose(_, waiter) if !leads => {
-                    let _ = waiter.send(Err(ReplicaError::NotLeader(hint)));
+                // A message of this turn may have deposed it. Raft would then forward the command to the new leader,
+                // although it was checked and stamped for this term.
+                Input::Propose(_, waiter) if core.raw.raft.state != StateRole::Leader => {
+                    let _ = waiter.send(Err(ReplicaError::NotLeader(core.raw.raft.leader_id)));
                 }
                 Input::Propose(data, waiter) => {
                     let number = core.next_proposal;
@@ -320,7 +320,9 @@ impl Replica {
             }
         }
         let leader = core.raw.raft.leader_id;
-        self.0.term.set(core.raw.raft.term);
+        if self.0.term.replace(core.raw.raft.term) != core.raw.raft.term || self.0.leader.get() != leader {
+            self.0.leader_known_since.set(self.0.platform.clock().now());
+        }
         if self.0.leader.replace(leader) != leader {
             tracing::info!(
                 replica = format!("{:x}", self.0.config.raft_id),

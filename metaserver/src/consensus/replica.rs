@@ -234,6 +234,8 @@ pub(super) struct ReplicaShared {
     pub(super) fetch: RefCell<Option<Rc<Fetch>>>,
     pub(super) leader: Cell<u64>,
     pub(super) term: Cell<u64>,
+    /// When `leader` or `term` last changed.
+    pub(super) leader_known_since: Cell<Instant>,
     /// The last term in which it answered a read as the leader.
     pub(super) read_term: Cell<u64>,
     pub(super) became_leader: Notify,
@@ -382,6 +384,11 @@ impl Replica {
 
     pub fn term(&self) -> u64 {
         self.0.term.get()
+    }
+
+    /// If this replica leads: a moment after which no earlier leader has passed a read barrier that it began later.
+    pub fn elected_at(&self) -> Instant {
+        self.0.leader_known_since.get()
     }
 
     /// The highest applied index.

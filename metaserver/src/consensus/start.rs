@@ -165,6 +165,7 @@ impl Replica {
             leader: Cell::new(0),
             term: Cell::new(0),
             read_term: Cell::new(0),
+            leader_known_since: Cell::new(platform.clock().now()),
             became_leader: Notify::new(),
             flush_soon: Cell::new(backlog > REPLAY_MAX),
             vote_state: Cell::new(vote_state),

@@ -17,6 +17,7 @@ use proto::query::DiskEntry;
 use proto::rows::{ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState, TrashRow};
 use proto::service::{Answer, Request, class, code};
 use proto::trash::TrashedVolumeRow;
+use proto::tree::lease::{Leases, Units};
 use rpc::peers::Peers;
 use types::ids::{ChunkId, Partition, StoreId};
 
@@ -26,12 +27,15 @@ use super::placement::absence::Patience;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::times::ServerTimes;
+use super::tree_leases::TreeLeases;
 use crate::apply::txn::{Row, Txn};
 use crate::consensus::replica::{Replica, ReplicaError};
 use crate::store::StoreFault;
 
 /// How long another replica may take to report its state.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Attempts of one command that each found more units to recall. After them its client tries again.
+const RECALL_ROUNDS_MAX: usize = 8;
 
 /// What judgements about chunks depend on, besides the chunks.
 #[derive(PartialEq, Eq)]
@@ -53,6 +57,7 @@ pub(crate) struct Context {
     /// The node's name, for messages.
     pub name: String,
     pub liveness: RefCell<Liveness>,
+    pub tree_leases: Rc<TreeLeases>,
     /// See `WriteAdvice::is_state_large`. Set by `maintenance::reserve`.
     pub is_state_large: Cell<bool>,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
@@ -71,6 +76,7 @@ impl Context {
     ) -> Context {
         let (liveness, disk_table) = (RefCell::default(), RefCell::default());
         Context {
+            tree_leases: Rc::new(TreeLeases::new(platform.clone(), replica.clone())),
             platform,
             peers,
             replica,
@@ -84,13 +90,82 @@ impl Context {
         }
     }
 
-    /// Stamps a command with the time, replicates it and returns its outcome.
+    /// Stamps a command with the time, replicates it and returns its outcome. What it changes in a tree is first recalled from
+    /// the mounts' caches.
     pub(crate) async fn propose(&self, command: impl Into<Box<Command>>) -> Result<Box<Outcome>, MetaServerError> {
         let mut command = command.into();
-        // Nothing is awaited between stamp and proposal, so the command enters the log in the term of its stamp.
+        let sender = command.leases.take().map_or(0, |leases| leases.sender);
+        command.leases = Some(Leases { sender, recalled: None });
+        self.stamp(&mut command).await?;
+        let units = match self.expected_units(&command, sender)? {
+            Some(units) => units,
+            None => {
+                let mut outcome = self.replica.propose(&command).await?;
+                let Some(units) = outcome.to_recall.take() else { return Ok(outcome) };
+                units
+            }
+        };
+        Box::pin(self.recall_and_propose(command, units, sender)).await
+    }
+
+    /// The command must enter the log in the term of its stamp.
+    async fn stamp(&self, command: &mut Command) -> Result<(), MetaServerError> {
         command.clock_ms = self.cluster_clock_ms().await?;
         command.now_ms = self.platform.clock().unix_ms();
-        Ok(self.replica.propose(&command).await?)
+        Ok(())
+    }
+
+    /// The units that a command will probably change. A wrong guess costs another entry in the log, since apply checks them.
+    fn expected_units(&self, command: &Command, sender: u64) -> Result<Option<Units>, StoreFault> {
+        let bucket = match &command.body {
+            Some(Body::ChangeTree(body)) => body.bucket,
+            Some(Body::ManageTree(body)) => body.bucket,
+            Some(Body::MaintainTree(body)) => body.bucket,
+            Some(Body::PutObject(body)) => body.bucket,
+            Some(Body::DeleteObject(body)) => body.bucket,
+            _ => return Ok(None),
+        };
+        let mut txn = Txn::new(self.replica.store());
+        if !crate::apply::trees::exists(&txn, bucket)? || self.level() < proto::level::READ_LEASES {
+            return Ok(None);
+        }
+        if self.tree_leases.is_unshared(bucket, sender) {
+            return Ok(Some(Units::whole_tree(bucket)));
+        }
+        Ok(crate::apply::apply(&mut txn, command)?.to_recall)
+    }
+
+    async fn recall_and_propose(
+        &self,
+        mut command: Box<Command>,
+        mut units: Units,
+        sender: u64,
+    ) -> Result<Box<Outcome>, MetaServerError> {
+        for _ in 0..RECALL_ROUNDS_MAX {
+            let guard = self.tree_leases.recall(units.clone(), sender).await?;
+            command.leases = Some(Leases { sender, recalled: Some(units.clone()) });
+            self.stamp(&mut command).await?;
+            let replica = self.replica.clone();
+            // In a task of its own, so that the guard lasts until the command is applied even if this call is dropped.
+            let proposal = self.platform.tasks().spawn(async move {
+                guard.check()?;
+                let outcome = replica.propose(&command).await;
+                drop(guard);
+                outcome.map(|outcome| (outcome, command))
+            });
+            let outcome;
+            (outcome, command) = proposal.await.map_err(|_| ReplicaError::Dropped)??;
+            match &outcome.to_recall {
+                Some(more) if more.bucket == units.bucket => units.extend(more),
+                Some(other) => units = other.clone(),
+                None => return Ok(outcome),
+            }
+        }
+        Err(MetaServerError::new(
+            class::RETRY,
+            code::OTHER,
+            "the files keep moving while they are recalled from mounts",
+        ))
     }
 
     /// The leader's reading of the cluster clock; 0 while the feature level has none.

@@ -5,7 +5,7 @@
 //! requests/  maintenance/    one file per kind of request; one file per background worker
 //! parts                      state that both use: allocator, scan/, scheduler/, seal, inventory, backups
 //! context                    the replica, the clock, the network, disk liveness
-//! placement/                 pure: which disks get which shards
+//! placement/  tree_leases/   which disks get which shards (pure); what mounts cache, and its recall
 //! ```
 //!
 //! Each line uses only the lines below it. Every replica can name the leader; all other work is the leader's.
@@ -28,6 +28,7 @@ mod scheduler;
 pub mod seal;
 pub mod times;
 mod transition_queue;
+mod tree_leases;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

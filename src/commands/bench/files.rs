@@ -1,9 +1,10 @@
-//! `bixi bench file`: measures in scratch directories, and prints the three figures of each operation side by side.
+//! `bixi bench file`: measures in scratch directories, and prints the figures of each operation side by side.
 
 use std::path::Path;
 use std::{fs, io};
 
 use benches::files::{FileBench, Rate, measure, measure_fuse};
+use benches::programs::{Sources, Timing};
 use file_gateway::fuse::in_memory;
 use serde_json::json;
 
@@ -13,6 +14,32 @@ use crate::flags::Output;
 use crate::output::{print_bytes, print_json, print_line, table};
 
 pub fn run(args: &BenchFileArgs) -> Result<(), Failure> {
+    if args.programs { run_programs(args) } else { run_calls(args) }
+}
+
+fn run_programs(args: &BenchFileArgs) -> Result<(), Failure> {
+    let sources_dir = args.local.join(format!("bixi-bench-{}-sources", std::process::id()));
+    let measured = in_new_directory(&sources_dir, |dir| {
+        let sources = Sources::make(dir, args.files, args.size)?;
+        Ok([&args.local, &args.dir].map(|parent| in_scratch_directory(parent, |dir| sources.measure(dir))))
+    });
+    let [local, tree] = measured.map_err(|error| cannot_measure(&args.local, &error))?;
+    let (mut results, mut rows) = (Vec::new(), Vec::new());
+    for (Timing { workload, seconds }, local) in tree?.into_iter().zip(local?) {
+        results.push(json!({"operation": workload, "unit": "s", "bixi": seconds, "local": local.seconds}));
+        let cells = seconds.zip(local.seconds).map(|(tree, local)| {
+            [format!("{:.0}", tree * 1e3), format!("{:.0}", local * 1e3), format!("{:.1}", tree / local)]
+        });
+        let missing = || ["not installed", "-", "-"].map(str::to_owned);
+        rows.push([&[workload][..], &cells.unwrap_or_else(missing)].concat());
+    }
+    match args.output {
+        Output::Json => print_json(&json!({"schema": 1, "results": results})),
+        Output::Table => print_bytes(table(&["WORKLOAD", "BIXI, MS", "LOCAL DISK, MS", "TIMES"], &rows).as_bytes()),
+    }
+}
+
+fn run_calls(args: &BenchFileArgs) -> Result<(), Failure> {
     let bench = &FileBench { files: args.files, threads: &args.threads, size: args.size };
     let local = in_scratch_directory(&args.local, |dir| measure(dir, bench))?;
     let tree = in_scratch_directory(&args.dir, |dir| measure(dir, bench))?;
@@ -47,11 +74,17 @@ pub fn serve_in_memory(place: &Path) -> Result<(), Failure> {
     served.map_err(|error| Failure::caused("the file system in memory", &error))
 }
 
-fn in_scratch_directory(parent: &Path, work: impl Fn(&Path) -> io::Result<Vec<Rate>>) -> Result<Vec<Rate>, Failure> {
+fn in_scratch_directory<T>(parent: &Path, work: impl Fn(&Path) -> io::Result<T>) -> Result<T, Failure> {
     let dir = parent.join(format!("bixi-bench-{}", std::process::id()));
-    let measured = fs::create_dir(&dir).and_then(|()| {
-        let (rates, removed) = (work(&dir), fs::remove_dir_all(&dir));
-        rates.and_then(|rates| removed.map(|()| rates))
-    });
-    measured.map_err(|error| Failure::caused(&format!("cannot measure in {}", parent.display()), &error))
+    in_new_directory(&dir, work).map_err(|error| cannot_measure(parent, &error))
+}
+
+fn in_new_directory<T>(dir: &Path, work: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+    fs::create_dir(dir)?;
+    let (measured, removed) = (work(dir), fs::remove_dir_all(dir));
+    measured.and_then(|measured| removed.map(|()| measured))
+}
+
+fn cannot_measure(parent: &Path, error: &io::Error) -> Failure {
+    Failure::caused(&format!("cannot measure in {}", parent.display()), error)
 }

@@ -121,6 +121,9 @@ pub struct BenchFileArgs {
     /// A directory to compare with, best on the disk that the server uses
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub local: PathBuf,
+    /// Time everyday programs (git, ls, tar, Python, SQLite) instead of single calls; --files scales their work
+    #[arg(long)]
+    pub programs: bool,
     /// Files in each measurement of small operations
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     pub files: u32,

@@ -30,7 +30,7 @@ pub struct MountArgs {
     /// The directory to mount it on
     pub place: PathBuf,
     /// Separated by commas: ro, sync, allow_other (the default for root), noallow_other, noexec, suid, dev,
-    /// timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (of
+    /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (of
     /// --daemon), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
     pub options: Vec<String>,
@@ -47,6 +47,8 @@ pub struct MountArgs {
 
 /// The default of `-o timeout`.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The default of `-o cache`: enough for about 150,000 files.
+const CACHE_BYTES: usize = 128 << 20;
 
 /// Serves until `umount`, SIGINT or SIGTERM; with `--daemon`, starts a process that does.
 pub fn run(args: &MountArgs) -> Result<(), Failure> {
@@ -64,6 +66,7 @@ struct Settings {
     fuse: Options,
     access: Access,
     timeout: Duration,
+    cache_bytes: usize,
     log: PathBuf,
 }
 
@@ -81,7 +84,13 @@ impl Settings {
         // SAFETY: the call has no arguments and cannot fail.
         let allow_other = unsafe { libc::geteuid() } == 0;
         let fuse = Options { source: args.source.clone(), place, allow_other, ..Options::default() };
-        let mut settings = Settings { fuse, access: args.access.clone(), timeout: TIMEOUT, log: "/dev/null".into() };
+        let mut settings = Settings {
+            fuse,
+            access: args.access.clone(),
+            timeout: TIMEOUT,
+            cache_bytes: CACHE_BYTES,
+            log: "/dev/null".into(),
+        };
         args.options.iter().try_for_each(|option| settings.apply(option))?;
         Ok(settings)
     }
@@ -94,6 +103,12 @@ impl Settings {
             ("exec" | "noexec", None) => self.fuse.no_exec = option == "noexec",
             ("suid" | "nosuid", None) => self.fuse.suid = option == "suid",
             ("dev" | "nodev", None) => self.fuse.dev = option == "dev",
+            ("strict" | "nostrict", None) => self.fuse.strict = option == "strict",
+            ("cache", Some(size)) => {
+                let bytes =
+                    types::size::parse_size(size).map_err(|error| Failure::usage(format!("-o {option}: {error}")))?;
+                self.cache_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+            }
             ("admin", Some(address)) => self.access.admin_addr = address.to_owned(),
             ("credentials", Some(file)) => self.access.credentials = file.into(),
             ("log", Some(file)) => self.log = file.into(),
@@ -117,9 +132,12 @@ impl Settings {
 }
 
 async fn serve(platform: Platform, settings: Settings, daemon_log: Option<File>) -> Result<(), Failure> {
-    let Settings { fuse, access, timeout, .. } = settings;
+    let Settings { fuse, access, timeout, cache_bytes, .. } = settings;
     let (bucket, path) = split(&fuse.source);
-    let tree = Tree::connect(&platform, &access, bucket, timeout).await?;
+    let mut tree = Tree::connect(&platform, &access, bucket, timeout).await?;
+    if cache_bytes > 0 {
+        tree.client = tree.client.with_cache(cache_bytes);
+    }
     let root = tree.client.resolve(path.as_bytes()).await.map_err(failure(&fuse.source))?.attributes;
     if !tree::mode::is_directory(root.mode) {
         return Err(failure(&fuse.source)(Errno::NotDirectory));

@@ -123,6 +123,8 @@ pub struct Work {
     pub volumes: Option<VolumeWork>,
     /// Whether every client mounts a tree bucket.
     pub files: bool,
+    /// Mean pause between the questions that fill a watching cache.
+    pub watch: Duration,
     /// Every client works in a bucket with versions, locks and lifecycle rules.
     pub versions: bool,
     /// Mean pause between two operations of a worker.
@@ -232,6 +234,7 @@ fn work(draw: &Draw) -> Work {
         trash: None,
         volumes: None,
         files: false,
+        watch: Duration::from_millis(150),
         versions: false,
         think,
         registers: draw.between(1, 6) as u32,

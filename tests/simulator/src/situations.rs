@@ -148,6 +148,7 @@ pub const FILES: &[&str] = &[
     "quota refuses a change",
     "lock is refused",
     "lock ends with its session",
+    "cached unit is recalled",
 ];
 
 /// Reached only by seeds with versions.

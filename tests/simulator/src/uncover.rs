@@ -134,6 +134,16 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             (work.journals, work.journal) = (2, Duration::from_millis(100));
         }
         InjectedBug::ReferencesKept => {}
+        InjectedBug::RecallNotAwaited
+        | InjectedBug::CachedDuringChange
+        | InjectedBug::CachedAfterRecall
+        | InjectedBug::RecallNumberIgnored
+        | InjectedBug::RecalledUnitsUnchecked => have_busy_caches(shape, Rates::default()),
+        InjectedBug::CacheOutlivesLease => have_busy_caches(shape, Rates { split_owner: often(3), ..Rates::default() }),
+        InjectedBug::LeaseWithoutBarrier => have_busy_caches(shape, Rates { split: often(8), ..Rates::default() }),
+        InjectedBug::OldLeasesIgnored => {
+            have_busy_caches(shape, Rates { split: often(6), crash_meta: often(3), ..Rates::default() });
+        }
         InjectedBug::ListingSkipsKey => {
             work.mix[4] = 4.0;
             work.registers = 6;
@@ -236,4 +246,10 @@ fn volumes(shape: &mut Shape, turn_up: impl FnOnce(&mut VolumeWork)) {
         (work.volumes, work.owners) = (1, 2);
         turn_up(work);
     }
+}
+
+/// Mounts whose caches are filled again as soon as they are recalled, under these faults alone.
+fn have_busy_caches(shape: &mut Shape, rates: Rates) {
+    shape.have_files();
+    (shape.rates, shape.work.volumes, shape.work.watch) = (rates, None, Duration::from_millis(5));
 }

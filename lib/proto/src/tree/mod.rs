@@ -4,5 +4,6 @@
 
 pub mod change;
 pub mod errno;
+pub mod lease;
 pub mod query;
 pub mod rows;

@@ -5,6 +5,7 @@ use prost::{Message, Oneof};
 
 use super::change::{Caller, Dentry, SetLock};
 use super::errno::Errno;
+use super::lease::{AcknowledgeRecalls, AskFacts, EndLease, RenewLease, Renewal, UnitFacts};
 use super::rows::{Attributes, Directory, Lock, Piece, Schedule, SnapshotRow, Usage};
 use crate::rows::ExtentRow;
 
@@ -19,7 +20,10 @@ pub struct AskTree {
     /// For an operator's restore: snapshots are found even if `.snap` is switched off.
     #[prost(bool, tag = "3")]
     pub sees_hidden_snapshots: bool,
-    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21")]
+    /// From a mount with a lease.
+    #[prost(message, optional, tag = "4")]
+    pub facts: Option<AskFacts>,
+    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24")]
     pub question: Option<Question>,
 }
 
@@ -54,6 +58,13 @@ pub enum Question {
     Parents(AskInode),
     #[prost(message, tag = "21")]
     Check(AskCheck),
+    /// Unsupported below feature level 16.
+    #[prost(message, tag = "22")]
+    RenewLease(RenewLease),
+    #[prost(message, tag = "23")]
+    AcknowledgeRecalls(AcknowledgeRecalls),
+    #[prost(message, tag = "24")]
+    EndLease(EndLease),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -152,6 +163,11 @@ pub struct TreeView {
     /// Absent until the check has ended.
     #[prost(message, optional, tag = "14")]
     pub check: Option<CheckReport>,
+    /// What the mount may cache. It comes with a refusal too.
+    #[prost(message, repeated, tag = "15")]
+    pub facts: Vec<UnitFacts>,
+    #[prost(message, optional, tag = "16")]
+    pub renewal: Option<Renewal>,
 }
 
 impl TreeView {

@@ -125,6 +125,9 @@ pub struct Node {
     /// Of an exclusive create by NFS, until attributes are set.
     #[prost(uint64, optional, tag = "7")]
     pub verifier: Option<u64>,
+    /// Counts the commands that have changed the unit of this number. Since feature level 16.
+    #[prost(uint64, tag = "8")]
+    pub changes: u64,
 }
 
 /// What only directories have.

@@ -31,6 +31,7 @@ impl Periodic for TreeMaintenance {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        context.tree_leases.forget_expired();
         let trees = Txn::new(context.replica.store()).scan_prefix(&[keys::table::TREE_BUCKET], usize::MAX)?;
         let mut busy: Vec<u64> = trees.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
         let end = context.platform.clock().now() + ROUND;

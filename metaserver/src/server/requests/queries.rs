@@ -4,13 +4,16 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::injected::InjectedBug;
+use proto::account::Generations;
 use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
 use proto::operations::{Ask, Query};
 use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
 use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
-use proto::tree::query::{Question, TreeView};
+use proto::tree::errno::Errno;
+use proto::tree::query::{AskTree, Question, TreeView};
 
 use super::checks::Checks;
 use super::drained::unless_backup_lacks_drain;
@@ -61,8 +64,16 @@ impl Queries {
 
     pub(crate) async fn query(&self, query: Query) -> Result<View, MetaServerError> {
         let context = &self.parts.context;
-        // A report reads no state, so it spares an established leader the round trip.
-        if !(matches!(query.ask, Some(Ask::Report(_))) && context.replica.has_read()) {
+        // Reports and acknowledgements read no state, so they spare an established leader the round trip.
+        let needs_no_barrier = match &query.ask {
+            Some(Ask::Report(_)) => true,
+            Some(Ask::Tree(ask)) if matches!(ask.question, Some(Question::RenewLease(_))) => {
+                context.platform.injected(InjectedBug::LeaseWithoutBarrier)
+            }
+            Some(Ask::Tree(ask)) => matches!(ask.question, Some(Question::AcknowledgeRecalls(_))),
+            _ => false,
+        };
+        if !(needs_no_barrier && context.replica.has_read()) {
             context.replica.read_barrier().await?;
         }
         let txn = Txn::new(context.replica.store());
@@ -140,13 +151,41 @@ impl Queries {
             Ask::WatchVolume(ask) => ask::WatchVolume::view(self.volume_watch.wait(context, &ask).await?),
             Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume, ask.after)?),
             Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume, ask.after)?),
-            Ask::Tree(ask) if let Some(Question::Check(check)) = ask.question => {
-                let check = self.checks.poll(context, (Some(ask.bucket), check.id))?;
-                let tree = Some(Box::new(TreeView { check, ..TreeView::default() }));
-                ask::Tree::view(TreeAnswer { tree, chunks: Vec::new() })
-            }
-            Ask::Tree(_) => self.look_up_in_tree(Query { ask: Some(ask), generations }).await?,
+            Ask::Tree(ask) => Box::pin(self.answer_mount(ask, generations)).await?,
         })
+    }
+
+    async fn answer_mount(&self, ask: Box<AskTree>, generations: Option<Generations>) -> Result<View, MetaServerError> {
+        let (context, bucket) = (&self.parts.context, ask.bucket);
+        let leases = &context.tree_leases;
+        let view = match ask.question {
+            Some(Question::Check(check)) => {
+                TreeView { check: self.checks.poll(context, (Some(bucket), check.id))?, ..TreeView::default() }
+            }
+            Some(Question::RenewLease(_)) if context.level() < proto::level::READ_LEASES => {
+                TreeView::failed(Errno::Unsupported)
+            }
+            Some(Question::RenewLease(renew)) => {
+                TreeView { renewal: Some(leases.renew(bucket, renew).await?), ..TreeView::default() }
+            }
+            Some(Question::AcknowledgeRecalls(ack)) => {
+                leases.acknowledge(bucket, ack);
+                TreeView::default()
+            }
+            Some(Question::EndLease(end)) => {
+                leases.end(bucket, end.lease);
+                TreeView::default()
+            }
+            _ => {
+                let read = ask.facts.map(|facts| leases.begin_read(bucket, facts.lease));
+                let mut view = self.look_up_in_tree(Query { ask: Some(Ask::Tree(ask)), generations }).await?;
+                if let Some((read, tree)) = read.zip(view.tree_mut()) {
+                    read.grant(&mut tree.facts);
+                }
+                return Ok(view);
+            }
+        };
+        Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
     }
 
     async fn look_up_in_tree(&self, query: Query) -> Result<View, MetaServerError> {

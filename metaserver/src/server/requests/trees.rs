@@ -31,15 +31,20 @@ pub(super) fn answer(state: &dyn FrozenState, query: &Query, now_ms: u64) -> Res
 }
 
 fn of_mount(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer> {
+    let mut facts = Vec::new();
     let answer = inspect(state, ask.bucket, now_ms, |tree| {
         if ask.sees_hidden_snapshots {
             tree.reveal_snapshots();
         }
-        operations::answer(tree, &ask.caller, ask.question.as_ref().ok_or(Errno::Unsupported)?)
+        let question = ask.question.as_ref().ok_or(Errno::Unsupported)?;
+        if let Some(wanted) = ask.facts {
+            facts = tree::units::read(tree, question, wanted.page_after)?;
+        }
+        operations::answer(tree, &ask.caller, question)
     });
     let answer = match answer {
-        Err(TreeError::Errno(errno)) => TreeView::failed(errno),
-        answer => answer?,
+        Err(TreeError::Errno(errno)) => TreeView { facts, ..TreeView::failed(errno) },
+        answer => TreeView { facts, ..answer? },
     };
     let extents = answer.map.iter().flat_map(|map| &map.spans).flat_map(|span| &span.extents);
     let chunks = lookups::chunks(&Txn::new(state), extents.map(|extent| extent.chunk).collect::<BTreeSet<u64>>())?;

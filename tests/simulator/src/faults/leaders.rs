@@ -37,6 +37,13 @@ impl Faults {
             this.cluster.fault("leader is left behind", &format!("{leader} is stopped until there is another leader"));
             this.simulation().pause(&leader);
             this.cut_off(&leader);
+            // It reaches no other metaserver, so it will ask the old leader to renew its lease.
+            let has_loyal_mount = this.cluster.shape.work.files && this.cluster.draw.chance(0.5);
+            for other in
+                (0..METAS).map(|index| Node::Meta(index).name()).filter(|name| has_loyal_mount && *name != leader)
+            {
+                this.simulation().partition(&Node::Client(0).name(), &other, true);
+            }
             let address = format!("{leader}:7000");
             for _ in 0..40 {
                 this.wait(Duration::from_millis(50)).await;
@@ -48,6 +55,10 @@ impl Faults {
             if this.on.get() {
                 this.cluster.boot(Node::Client(this.below(this.cluster.shape.work.clients)));
                 this.wait(this.cluster.draw.millis(200, 1200)).await;
+            }
+            if has_loyal_mount {
+                // Until the new leader has waited for the old leases, and has made changes.
+                this.wait(Duration::from_secs(3)).await;
             }
             this.simulation().resume(&leader);
             this.wait(this.cluster.draw.millis(300, 2000)).await;

@@ -12,6 +12,7 @@ use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::tree::change::{Action, Change, ChangeTree, ManageTree};
 use proto::tree::errno::Errno;
+use proto::tree::query::TreeView;
 use proto::tree::rows::Attributes;
 
 use super::file_model::Model;
@@ -84,8 +85,8 @@ impl LogChecker {
         if self.ended_sessions.contains(&command.session) {
             return compare("the refusal", outcome.refusal(), Some(Refusal::NoSession));
         }
-        // Neither depends on the tree, and neither changes it.
-        if matches!(outcome.refusal(), Some(Refusal::BelowFloor | Refusal::Chunk)) {
+        // None of these decides the call, or changes the tree.
+        if matches!(outcome.refusal(), Some(Refusal::BelowFloor | Refusal::Chunk | Refusal::NotRecalled)) {
             return Ok(());
         }
         if let Some(first) = self.first_outcomes.insert((command.session, command.sequence), outcome.clone()) {
@@ -156,6 +157,12 @@ pub(crate) fn has_attributes(model: &Model, attributes: &Attributes) -> bool {
             && attributes.links == model.links(attributes.inode)
             && (inode.is_directory || attributes.size == inode.size)
     })
+}
+
+/// Whether a whole listing has the names of the model.
+pub(crate) fn has_entries(model: &Model, directory: u64, view: &TreeView) -> bool {
+    let found: BTreeMap<_, _> = view.entries.iter().skip(2).map(|entry| (entry.name.clone(), entry.inode)).collect();
+    found.into_iter().eq(model.entries(directory))
 }
 
 /// The inodes that a command of a modelled kind names.

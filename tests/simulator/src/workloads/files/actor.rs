@@ -8,13 +8,14 @@ use client::file::dirty::Position;
 use client::file::handle::{Handle, IO_LEN_MAX};
 use client::file::mount::Mount;
 use client::trees::{FOR_EVER, Result, TreeClient};
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use proto::tree::change::{Action, Caller, Change, RenameMode, SnapshotName};
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeView};
 use proto::tree::rows::Attributes;
 
 use super::racer::Racer;
+use super::watcher;
 use crate::checkers::Checker;
 use crate::cluster::{Cluster, Running};
 use crate::history::files::Directory;
@@ -27,6 +28,8 @@ use crate::workloads::real_tree::{RealTree, Request, difference};
 const THINK: Duration = Duration::from_millis(500);
 /// Offsets and lengths go up to one of these.
 const SCALES: [u64; 3] = [200, 10_000, 60_000];
+/// Caches: none, as for NFS and older releases; one that is always full; one that holds everything.
+const CACHE_BYTES: [Option<usize>; 4] = [None, Some(20_000), Some(16 << 20), Some(16 << 20)];
 
 /// Mounts the tree and works in it until the cluster stops.
 pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
@@ -38,7 +41,7 @@ pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
         }
     };
     let turns = join_all(cluster.files.directories.iter().map(|directory| actor.take_turns(directory)));
-    join3(turns, actor.append_records(), actor.race()).await;
+    join4(turns, actor.append_records(), actor.race(), watcher::run(Rc::clone(&cluster), layers.meta.clone())).await;
     actor.judge("unmounting", actor.mount.stop().await);
 }
 
@@ -57,7 +60,10 @@ struct OpenFile {
 
 impl<'a> FileActor<'a> {
     pub async fn start(cluster: &'a Cluster, layers: &Layers) -> Result<FileActor<'a>> {
-        let tree = TreeClient::new(layers.meta.clone(), cluster.files.bucket.get(), FOR_EVER);
+        let mut tree = TreeClient::new(layers.meta.clone(), cluster.files.bucket.get(), FOR_EVER);
+        if let Some(bytes) = cluster.draw.pick(&CACHE_BYTES) {
+            tree = tree.with_cache(*bytes);
+        }
         Ok(FileActor { cluster, mount: Mount::start(tree, layers.objects.blobs().clone()).await? })
     }
 
@@ -287,10 +293,18 @@ impl<'a> FileActor<'a> {
 
 impl RealTree for Mount {
     async fn ask(&self, question: Question) -> Result<TreeView> {
-        self.tree().ask(question).await
+        // The cache has no totals, and its listings may lack attributes.
+        if matches!(question, Question::Stat(_)) {
+            return self.tree().ask(question).await;
+        }
+        let mut view = self.tree().ask_cached(question).await?;
+        for entry in view.entries.iter_mut().filter(|entry| entry.attributes.is_none()) {
+            entry.attributes = Some(self.attributes(entry.inode).await?);
+        }
+        Ok(view)
     }
 
     async fn read(&self, file: &Attributes) -> Result<Bytes> {
-        self.open(file.inode).await?.0.read(0, IO_LEN_MAX).await
+        self.open_for_reading(file.inode).await?.0.read(0, IO_LEN_MAX).await
     }
 }

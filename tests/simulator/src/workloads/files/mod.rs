@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! /0, /1, /2   mounts take turns in each directory; every result is compared with a plain tree
-//! /shared      all mounts race for names, locks and quotas; a plain tree follows the Raft log
+//! /shared      all mounts race for names, locks and quotas; a plain tree follows the Raft log,
+//!              and a cache in each process must never differ from it
 //! /log         all mounts append at once; an acknowledged record is there exactly once
 //! ```
 //!
@@ -12,3 +13,4 @@
 pub mod actor;
 pub mod driver;
 mod racer;
+mod watcher;

@@ -2,7 +2,6 @@
 //! file. The log checker judges the commands; this file judges what calls and queries return.
 
 use std::cell::Ref;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +20,7 @@ use tree::mode;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
-use crate::history::file_log::{LogChecker, has_attributes};
+use crate::history::file_log::{LogChecker, has_attributes, has_entries};
 use crate::history::file_model::{LAST_LOCKED_BYTE, Model};
 
 const ROUND_NS: u64 = 400_000_000;
@@ -191,13 +190,9 @@ impl<'a> Racer<'a> {
             has_attributes(model, &view.attributes)
                 && view.directory.is_none_or(|found| (found.usage, found.quota) == expected)
         };
-        let has_entries = |model: &Model, view: &TreeView| {
-            let found: BTreeMap<_, _> =
-                view.entries.iter().skip(2).map(|entry| (entry.name.clone(), entry.inode)).collect();
-            found.into_iter().eq(model.entries(inode))
-        };
         if self.verify(Question::Stat(AskInode { inode }), has_totals).await?.directory.is_some() {
-            self.verify(Question::List(AskEntries { inode, max: 100, ..AskEntries::default() }), has_entries).await?;
+            let list = Question::List(AskEntries { inode, max: 100, ..AskEntries::default() });
+            self.verify(list, |model, view| has_entries(model, inode, view)).await?;
         }
         Ok(())
     }
@@ -212,7 +207,11 @@ impl<'a> Racer<'a> {
     /// Asks a question, whose answer must agree with a state that the plain tree had meanwhile.
     async fn verify(&self, question: Question, agrees: impl Fn(&Model, &TreeView) -> bool) -> Result<TreeView> {
         let began = self.checker().position();
-        let view = self.mount.tree().ask(question.clone()).await?;
+        let tree = self.mount.tree();
+        // The cache has no totals.
+        let is_cached = !matches!(question, Question::Stat(_));
+        let view =
+            if is_cached { tree.ask_cached(question.clone()).await? } else { tree.ask(question.clone()).await? };
         if !self.checker().held_since(began, |model| agrees(model, &view)) {
             self.cluster
                 .violated(Checker::Files, format!("the log does not explain the answer to {question:?}: {view:?}"));
@@ -221,7 +220,7 @@ impl<'a> Racer<'a> {
     }
 }
 
-fn draw_name(draw: &Draw, model: &Model) -> Dentry {
+pub(super) fn draw_name(draw: &Draw, model: &Model) -> Dentry {
     let directories: Vec<u64> = model.named().filter(|inode| model.inodes[inode].is_directory).collect();
     Dentry::new(*draw.pick(&directories), draw.pick(&NAMES))
 }

@@ -1,0 +1,271 @@
+//! What a mount keeps of a tree under a read lease: names, attributes, extended attributes and maps.
+//!
+//! The leader recalls a unit before anybody else changes it. The mount's own commands recall nothing from it: their outcomes say
+//! what has changed. The rules and their reasons are in `docs/decisions/leases.md`.
+
+mod contents;
+mod inode;
+mod names;
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use lru::LruCache;
+use platform::Platform;
+use platform::clock::Instant;
+use platform::injected::InjectedBug;
+use proto::tree::change::{Change, Dentry};
+use proto::tree::lease::{AskFacts, LEASE, RenewLease, Renewal, UnitFacts};
+use proto::tree::query::{AskMap, Question, TreeView};
+use proto::tree::rows::Attributes;
+
+use self::contents::Contents;
+
+/// A unit counts as shared for this long after a recall.
+const SHARED_FOR: Duration = Duration::from_secs(10);
+const SHARED_UNITS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
+
+/// Who keeps copies of what the cache has said: the kernel.
+pub trait Downstream {
+    /// Ends when it holds nothing of these units any more.
+    fn recall(self: Rc<Self>, units: Vec<u64>) -> LocalBoxFuture<'static, ()>;
+
+    /// A command of this mount is about to take these inodes out of their units, whose recalls will then not cover them.
+    fn leaving(&self, inodes: &[u64]);
+
+    /// A command of this mount has made these changes. It is told before the command's caller.
+    fn changed(&self, updates: &[UnitFacts]);
+}
+
+/// Leave to keep a copy of an answer until a moment, or until its unit is recalled.
+#[derive(Clone, Copy)]
+pub struct Cover {
+    pub unit: u64,
+    pub until: Instant,
+    /// The unit was recalled lately, so it will probably be recalled again.
+    pub is_shared: bool,
+}
+
+/// A reading of both clocks. The monotonic one stops while a machine sleeps, and the other one can be set back.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Moment {
+    instant: Instant,
+    unix_ms: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Lease {
+    /// 0 = none.
+    id: u64,
+    /// The number of the last recall that has arrived.
+    received: u64,
+    /// When its last renewal was asked for.
+    asked: Moment,
+}
+
+/// One mount's cache. A [`LeaseKeeper`](crate::lease_keeper::LeaseKeeper) keeps it usable.
+pub struct TreeCache {
+    platform: Platform,
+    lease: Cell<Lease>,
+    contents: RefCell<Contents>,
+    /// For each question under way, by unit, the lowest counter at which its reply may still be cached.
+    floors: RefCell<BTreeMap<u64, BTreeMap<u64, u64>>>,
+    /// Of questions and commands.
+    last_number: Cell<u64>,
+    recalled_at: RefCell<LruCache<u64, Instant>>,
+    downstream: RefCell<Option<Weak<dyn Downstream>>>,
+}
+
+/// A question on its way to the leader.
+pub(crate) struct PendingQuestion<'a> {
+    cache: &'a TreeCache,
+    number: u64,
+    pub facts: AskFacts,
+}
+
+/// A command on its way to the leader. If it is dropped, it may yet change units unnoticed, so the lease is given up.
+pub(crate) struct PendingCommand<'a> {
+    cache: &'a TreeCache,
+    number: u64,
+    pub lease: u64,
+}
+
+impl TreeCache {
+    pub(crate) fn new(platform: Platform, bytes_max: usize) -> TreeCache {
+        TreeCache {
+            platform,
+            lease: Cell::default(),
+            contents: RefCell::new(Contents::new(bytes_max)),
+            floors: RefCell::default(),
+            last_number: Cell::new(0),
+            recalled_at: RefCell::new(LruCache::sparse(SHARED_UNITS_MAX)),
+            downstream: RefCell::default(),
+        }
+    }
+
+    pub fn set_downstream(&self, downstream: Weak<dyn Downstream>) {
+        self.downstream.replace(Some(downstream));
+    }
+
+    /// What the leader would answer to root now, if that is known: without a directory's totals and a map's fingerprint.
+    pub fn answer(&self, question: &Question) -> Option<TreeView> {
+        self.usable()?.answer(question)
+    }
+
+    /// Present if these are the inode's attributes now.
+    pub fn cover_attributes(&self, attributes: &Attributes) -> Option<Cover> {
+        let unit = self.usable()?.inode(attributes.inode).filter(|cached| cached.fact.attributes == *attributes)?.unit;
+        Some(self.cover(unit))
+    }
+
+    /// Present if the name stands for this inode now.
+    pub fn cover_name(&self, at: &Dentry, inode: u64) -> Option<Cover> {
+        (self.usable()?.name(at)? == inode).then(|| self.cover(at.parent))
+    }
+
+    /// Treats a unit as if it had just been recalled, in what is handed on from now on.
+    pub fn mark_shared(&self, unit: u64) {
+        self.recalled_at.borrow_mut().put(unit, self.platform.clock().now());
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.contents.borrow().bytes()
+    }
+
+    /// For what changes without a recall: the places of a file's bytes.
+    pub(crate) fn forget_inode(&self, inode: u64) {
+        self.contents.borrow_mut().forget_inode(inode);
+    }
+
+    /// The larger map to ask for first, if the file is read in many places.
+    pub(crate) fn window(&self, ask: &AskMap) -> Option<AskMap> {
+        self.usable()?.inode(ask.inode)?.window(ask)
+    }
+
+    /// `None` without a lease.
+    pub(crate) fn begin_question(&self, question: &Question) -> Option<PendingQuestion<'_>> {
+        let lease = Some(self.lease.get().id).filter(|id| *id != 0)?;
+        let page_after = match question {
+            Question::Lookup(at) if !self.is_shared(at.parent) => self.contents.borrow_mut().page_for(at),
+            Question::List(ask) if !self.is_shared(ask.inode) => Some(ask.after),
+            _ => None,
+        };
+        self.last_number.update(|last| last + 1);
+        self.floors.borrow_mut().insert(self.last_number.get(), BTreeMap::new());
+        Some(PendingQuestion { cache: self, number: self.last_number.get(), facts: AskFacts { lease, page_after } })
+    }
+
+    pub(crate) fn begin_command(&self, change: Option<&Change>) -> PendingCommand<'_> {
+        self.last_number.update(|last| last + 1);
+        let number = self.last_number.get();
+        if let Some(change) = change {
+            let leaving = self.contents.borrow_mut().begin_command(number, change);
+            self.downstream().inspect(|downstream| downstream.leaving(&leaving));
+        }
+        PendingCommand { cache: self, number, lease: self.lease.get().id }
+    }
+
+    /// What to ask the leader for, and when that is.
+    pub(crate) fn begin_renewal(&self) -> (RenewLease, Moment) {
+        let (Lease { id, received, .. }, clock) = (self.lease.get(), self.platform.clock());
+        (RenewLease { lease: id, received }, Moment { instant: clock.now(), unix_ms: clock.unix_ms() })
+    }
+
+    /// Drops the recalled units and prolongs the rest. Returns false if the lease has been given up since the request.
+    pub(crate) fn renew(&self, request: RenewLease, asked: Moment, renewal: &Renewal) -> bool {
+        if self.lease.get().id != request.lease {
+            return false;
+        }
+        if renewal.lease != request.lease {
+            self.give_up();
+        }
+        for unit in &renewal.recalled_units {
+            self.contents.borrow_mut().forget_unit(*unit);
+            self.mark_shared(*unit);
+            if !self.platform.injected(InjectedBug::CachedAfterRecall) {
+                self.raise_floors(*unit, u64::MAX);
+            }
+        }
+        self.lease.set(Lease { id: renewal.lease, received: renewal.upto, asked });
+        true
+    }
+
+    /// Empties the cache and returns the lease that it had. Copies downstream run out before that lease does at the leader.
+    pub(crate) fn give_up(&self) -> u64 {
+        self.contents.borrow_mut().clear();
+        self.lease.take().id
+    }
+
+    pub(crate) fn downstream(&self) -> Option<Rc<dyn Downstream>> {
+        self.downstream.borrow().as_ref()?.upgrade()
+    }
+
+    fn usable(&self) -> Option<RefMut<'_, Contents>> {
+        let (asked, clock) = (self.lease.get().asked, self.platform.clock());
+        let holds = clock.now() < asked.instant + LEASE && clock.unix_ms() < asked.unix_ms + LEASE.as_millis() as u64;
+        (holds || self.platform.injected(InjectedBug::CacheOutlivesLease)).then(|| self.contents.borrow_mut())
+    }
+
+    fn cover(&self, unit: u64) -> Cover {
+        Cover { unit, until: self.lease.get().asked.instant + LEASE, is_shared: self.is_shared(unit) }
+    }
+
+    fn is_shared(&self, unit: u64) -> bool {
+        self.recalled_at.borrow().peek(&unit).is_some_and(|at| self.platform.clock().now() < *at + SHARED_FOR)
+    }
+
+    fn raise_floors(&self, unit: u64, changes: u64) {
+        for floors in self.floors.borrow_mut().values_mut() {
+            floors.entry(unit).and_modify(|floor| *floor = changes.max(*floor)).or_insert(changes);
+        }
+    }
+}
+
+impl PendingQuestion<'_> {
+    /// Keeps the facts of the reply, except those that a recall or a command of this mount has overtaken.
+    pub fn answered(self, question: &Question, view: &TreeView) {
+        let cache = self.cache;
+        let floors = cache.floors.borrow_mut().remove(&self.number).unwrap_or_default();
+        let is_current = |facts: &&UnitFacts| floors.get(&facts.unit).is_none_or(|floor| *floor <= facts.changes);
+        if cache.lease.get().id == self.facts.lease {
+            view.facts
+                .iter()
+                .filter(is_current)
+                .for_each(|facts| cache.contents.borrow_mut().learn(facts, question, view));
+        }
+    }
+}
+
+impl Drop for PendingQuestion<'_> {
+    fn drop(&mut self) {
+        self.cache.floors.borrow_mut().remove(&self.number);
+    }
+}
+
+impl PendingCommand<'_> {
+    /// Its outcome is known; a refused command has no updates.
+    pub fn decided(mut self, updates: &[UnitFacts]) {
+        let cache = self.cache;
+        // From a later lease the units have been recalled.
+        if std::mem::take(&mut self.lease) == cache.lease.get().id {
+            for update in updates {
+                cache.raise_floors(update.unit, update.changes);
+                cache.contents.borrow_mut().update(update);
+            }
+        }
+        cache.downstream().inspect(|downstream| downstream.changed(updates));
+    }
+}
+
+impl Drop for PendingCommand<'_> {
+    fn drop(&mut self) {
+        self.cache.contents.borrow_mut().end_command(self.number);
+        if self.lease != 0 && self.lease == self.cache.lease.get().id {
+            self.cache.give_up();
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The thread that makes the kernel forget names and attributes.
+//!
+//! Expiring a name waits for the requests under way in its directory, and those may wait for a recall from another mount. So it
+//! must block neither the reactor nor the thread that reads requests, and nobody may depend on its return.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+
+use bytes::Bytes;
+use fuser::{INodeNo, Notifier};
+use platform::Platform;
+use tokio::sync::{mpsc, oneshot};
+
+/// A name that the kernel may have.
+pub(super) struct Name {
+    pub parent: INodeNo,
+    pub name: Bytes,
+    pub is_directory: bool,
+}
+
+struct Job {
+    inodes: Vec<INodeNo>,
+    names: Vec<Name>,
+    /// Dropped if the kernel may have kept something.
+    done: oneshot::Sender<()>,
+}
+
+pub(super) struct Expiry {
+    notifier: Notifier,
+    /// A job is skipped once its recall has stopped waiting, which is after a second at most.
+    jobs: mpsc::UnboundedSender<Job>,
+}
+
+impl Expiry {
+    pub fn start(platform: &Platform, notifier: Notifier) -> io::Result<Expiry> {
+        let ((jobs, mut queue), kernel) = (mpsc::unbounded_channel::<Job>(), notifier.clone());
+        platform.blocking_pool().start_thread("fuse-expiry", move || {
+            while let Some(Job { inodes, names, done }) = queue.blocking_recv() {
+                let forgot_attributes = inodes.into_iter().all(|ino| forget_attributes(&kernel, ino).is_ok());
+                if forgot_attributes && names.iter().all(|name| !done.is_closed() && expire(&kernel, name).is_ok()) {
+                    _ = done.send(());
+                }
+            }
+        })?;
+        Ok(Expiry { notifier, jobs })
+    }
+
+    /// Returns whether the kernel has forgotten all of them.
+    pub async fn forget(&self, inodes: Vec<INodeNo>, names: Vec<Name>) -> bool {
+        let (done, outcome) = oneshot::channel();
+        self.jobs.send(Job { inodes, names, done }).is_ok() && outcome.await.is_ok()
+    }
+
+    /// Never blocks.
+    pub fn forget_attributes(&self, ino: INodeNo) {
+        if let Err(error) = forget_attributes(&self.notifier, ino) {
+            tracing::debug!(%error, "the kernel keeps attributes until their lifetime ends");
+        }
+    }
+}
+
+/// A negative offset leaves the pages alone.
+fn forget_attributes(kernel: &Notifier, ino: INodeNo) -> io::Result<()> {
+    kernel.inval_inode(ino, -1, 0)
+}
+
+fn expire(kernel: &Notifier, Name { parent, name, is_directory }: &Name) -> io::Result<()> {
+    match kernel.expire_entry(*parent, OsStr::from_bytes(name)) {
+        // Before Linux 6.2 a name can only be dropped, which unmounts whatever is mounted below it.
+        Err(error) if error.raw_os_error() == Some(libc::ENOTSUP) && !is_directory => {
+            kernel.inval_entry(*parent, OsStr::from_bytes(name))
+        }
+        expired => expired,
+    }
+}

@@ -1,0 +1,195 @@
+//! The names and attributes that the kernel keeps: for how long it may, and taking them back when their unit is recalled.
+//!
+//! A lifetime never outlasts the lease, so a mount that is stopped or cut off shows nothing stale. Each one is asked for just
+//! before its reply is sent, with no `await` between.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::tree_cache::{Cover, Downstream, TreeCache};
+use client::trees::TreeClient;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use platform::clock::{Clock, Instant};
+use proto::tree::change::{Dentry, Rename, RenameMode};
+use proto::tree::lease::{LEASE, UnitFacts};
+use proto::tree::query::Question;
+use proto::tree::rows::Attributes;
+use tree::mode;
+
+use super::convert::Root;
+use super::expiry::{Expiry, Name};
+
+/// The kernel takes a reply in, and starts its lifetime, only when the caller wakes. This long is allowed for that.
+const WAKE_TIME: Duration = Duration::from_millis(20);
+
+/// A reply with a lifetime.
+#[derive(Clone, Copy)]
+struct Given {
+    inode: u64,
+    is_directory: bool,
+    at: Instant,
+    /// When the kernel has forgotten it by itself.
+    until: Instant,
+}
+
+/// What the kernel may have of one unit.
+#[derive(Default)]
+struct Copies {
+    names: BTreeMap<Bytes, Given>,
+    attributes: BTreeMap<u64, Given>,
+}
+
+impl Copies {
+    /// Returns whether any is left.
+    fn retain(&mut self, keeps: impl Fn(&Given) -> bool) -> bool {
+        self.names.retain(|_, given| keeps(given));
+        self.attributes.retain(|_, given| keeps(given));
+        !self.names.is_empty() || !self.attributes.is_empty()
+    }
+}
+
+pub(super) struct KernelCache {
+    clock: Clock,
+    root: Root,
+    cache: Option<Rc<TreeCache>>,
+    /// Names get no lifetime.
+    is_strict: bool,
+    expiry: Expiry,
+    copies: RefCell<BTreeMap<u64, Copies>>,
+    /// By inode, until when a recalled name may still lead to it, if its caller woke after the expiry.
+    doubtful: RefCell<BTreeMap<u64, Instant>>,
+    next_sweep: Cell<Instant>,
+}
+
+impl KernelCache {
+    pub fn new(
+        clock: Clock,
+        root: Root,
+        cache: Option<Rc<TreeCache>>,
+        is_strict: bool,
+        expiry: Expiry,
+    ) -> Rc<KernelCache> {
+        let (copies, doubtful, next_sweep) = Default::default();
+        let kernel = Rc::new(KernelCache { clock, root, cache, is_strict, expiry, copies, doubtful, next_sweep });
+        kernel.cache.as_ref().inspect(|cache| cache.set_downstream(Rc::<KernelCache>::downgrade(&kernel)));
+        kernel
+    }
+
+    pub fn attributes_lifetime(&self, attributes: &Attributes) -> Duration {
+        // A write may clear set-id bits without the kernel noticing.
+        let has_set_id = mode::is_file(attributes.mode) && attributes.mode & (mode::SET_UID | mode::SET_GID) != 0;
+        let cover = self.cache.as_ref().filter(|_| !has_set_id).and_then(|cache| cache.cover_attributes(attributes));
+        self.give(cover, attributes, |copies, given| _ = copies.attributes.insert(given.inode, given))
+    }
+
+    pub fn name_lifetime(&self, at: &Dentry, attributes: &Attributes) -> Duration {
+        let cache = self.cache.as_ref().filter(|_| !self.is_strict);
+        let cover = cache.and_then(|cache| cache.cover_name(at, attributes.inode));
+        self.give(cover, attributes, |copies, given| _ = copies.names.insert(at.name.clone(), given))
+    }
+
+    /// Whether an open should be refused with ESTALE, once, so that the kernel looks the name up again.
+    pub fn take_doubt(&self, inode: u64) -> bool {
+        self.doubtful.borrow_mut().remove(&inode).is_some_and(|until| self.clock.now() < until)
+    }
+
+    /// To be awaited before a rename is answered. The kernel moves a name with its lifetime, so the lease must cover the new place
+    /// too. If it does not, this waits for the lifetime's end: the directory is locked, so the name cannot be expired.
+    pub async fn renamed(&self, tree: &TreeClient, rename: &Rename) {
+        let Some(cache) = &self.cache else { return };
+        let take = |at: &Dentry| self.copies.borrow_mut().get_mut(&at.parent)?.names.remove(&at.name);
+        let mut moves = vec![(take(&rename.from), &rename.from, &rename.to)];
+        if rename.mode() == RenameMode::Exchange {
+            moves.push((take(&rename.to), &rename.to, &rename.from));
+        }
+        let mut uncovered_until = None;
+        for (given, from, to) in moves {
+            let Some(given) = given.filter(|given| self.clock.now() < given.until) else { continue };
+            if cache.cover_name(to, given.inode).is_none() {
+                let asking = tree.ask_cached(Question::Lookup(to.clone()));
+                _ = self.clock.timeout(given.until.saturating_since(self.clock.now()), asking).await;
+            }
+            if cache.cover_name(to, given.inode).is_some() {
+                let moved = Given { at: self.clock.now(), ..given };
+                self.copies.borrow_mut().entry(to.parent).or_default().names.insert(to.name.clone(), moved);
+            } else {
+                // The next rename from there need not wait.
+                cache.mark_shared(from.parent);
+                uncovered_until = uncovered_until.max(Some(given.until));
+            }
+        }
+        if let Some(until) = uncovered_until {
+            self.clock.sleep_until(until).await;
+        }
+    }
+
+    fn give(&self, cover: Option<Cover>, attributes: &Attributes, note: impl FnOnce(&mut Copies, Given)) -> Duration {
+        let Some(cover) = cover.filter(|cover| !cover.is_shared) else { return Duration::ZERO };
+        let (now, mut copies) = (self.clock.now(), self.copies.borrow_mut());
+        if now >= self.next_sweep.get() {
+            copies.retain(|_, copies| copies.retain(|given| now < given.until));
+            self.doubtful.borrow_mut().retain(|_, until| now < *until);
+            self.next_sweep.set(now + LEASE);
+        }
+        let is_directory = mode::is_directory(attributes.mode);
+        let given = Given { inode: attributes.inode, is_directory, at: now, until: cover.until + WAKE_TIME };
+        note(copies.entry(cover.unit).or_default(), given);
+        cover.until.saturating_since(now)
+    }
+
+    /// Ends when the kernel has forgotten the units, or their lifetimes have run out, whichever is first.
+    async fn take_back(&self, units: &[u64]) {
+        let (began, mut inodes, mut names) = (self.clock.now(), Vec::new(), Vec::new());
+        let (mut last_reply, mut until) = (None, began);
+        for unit in units {
+            let mut all = self.copies.borrow_mut();
+            let Some(copies) = all.get_mut(unit) else { continue };
+            copies.retain(|given| began < given.until);
+            for given in copies.names.values().chain(copies.attributes.values()) {
+                (last_reply, until) = (last_reply.max(Some(given.at)), until.max(given.until));
+            }
+            inodes.extend(copies.attributes.keys().map(|inode| self.root.ino(*inode)));
+            for (name, given) in &copies.names {
+                names.push(Name { parent: self.root.ino(*unit), name: name.clone(), is_directory: given.is_directory });
+                self.doubtful.borrow_mut().insert(given.inode, given.until);
+            }
+        }
+        let Some(last_reply) = last_reply else { return };
+        self.clock.sleep_until(last_reply + WAKE_TIME).await;
+        let forgetting = self.expiry.forget(inodes, names);
+        if !self.clock.timeout(until.saturating_since(self.clock.now()), forgetting).await.unwrap_or(false) {
+            self.clock.sleep_until(until).await;
+        }
+        // Only now, since a rename meanwhile had to know of them.
+        for unit in units {
+            self.copies.borrow_mut().get_mut(unit).map(|copies| copies.retain(|given| given.at > began));
+        }
+    }
+}
+
+impl Downstream for KernelCache {
+    fn recall(self: Rc<Self>, units: Vec<u64>) -> LocalBoxFuture<'static, ()> {
+        async move { self.take_back(&units).await }.boxed_local()
+    }
+
+    fn leaving(&self, inodes: &[u64]) {
+        inodes.iter().for_each(|inode| self.expiry.forget_attributes(self.root.ino(*inode)));
+    }
+
+    /// The kernel follows its own requests, with two gaps. An inode that has left a unit is no longer recalled with it. And a
+    /// `getattr` that overlaps a change of names could bring the directory's old attributes back.
+    fn changed(&self, updates: &[UnitFacts]) {
+        let all = self.copies.borrow();
+        for update in updates {
+            let Some(copies) = all.get(&update.unit) else { continue };
+            let outdated = update.left.iter().chain((!update.names.is_empty()).then_some(&update.unit));
+            for inode in outdated.filter(|inode| copies.attributes.contains_key(inode)) {
+                self.expiry.forget_attributes(self.root.ino(*inode));
+            }
+        }
+    }
+}
