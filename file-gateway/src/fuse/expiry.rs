@@ -1,7 +1,8 @@
 //! The thread that makes the kernel forget names and attributes.
 //!
 //! Expiring a name waits for the requests under way in its directory, and those may wait for a recall from another mount. So it
-//! must block neither the reactor nor the thread that reads requests, and nobody may depend on its return.
+//! cannot run on the mount's reactor or on the thread that reads `/dev/fuse`, which serve those requests. Two mounts could also
+//! wait for each other, so a recall waits for this thread only until the names' lifetimes have run out.
 
 use std::ffi::OsStr;
 use std::io;
