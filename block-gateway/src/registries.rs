@@ -137,6 +137,12 @@ impl Registries {
         self.on_all(COUNTS_TIMEOUT, async |registry| registry.counts()).await.into_iter().flatten().flatten().collect()
     }
 
+    /// What attached volumes have written to open chunks, on the reactors that answer.
+    #[boxed(?Send)]
+    pub async fn unsealed_bytes(&self) -> u64 {
+        self.on_all(COUNTS_TIMEOUT, async |registry| registry.unsealed_bytes()).await.into_iter().flatten().sum()
+    }
+
     /// Detaches all volumes at shutdown. Returns whether that was done within `timeout`.
     #[boxed(?Send)]
     pub async fn close(&self, timeout: Duration) -> bool {

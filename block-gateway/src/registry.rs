@@ -312,6 +312,13 @@ impl Registry {
         slots.iter().filter_map(|(name, slot)| Some((name.clone(), of(slot)?))).collect()
     }
 
+    /// What the volumes that are attached here have written to open chunks.
+    pub(crate) fn unsealed_bytes(&self) -> u64 {
+        let slots = self.0.slots.borrow();
+        let of = |slot: &Slot| Some(slot.attached.try_lock().ok()?.as_ref()?.volume().filled());
+        slots.values().filter_map(|slot| of(slot)).flat_map(BTreeMap::into_values).sum()
+    }
+
     /// Of a volume that is attached here: [`Volume::filled`].
     pub fn filled(&self, name: &str) -> BTreeMap<u64, u64> {
         let slots = self.0.slots.borrow();

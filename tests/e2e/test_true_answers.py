@@ -9,6 +9,7 @@ import pytest
 
 from harness import noise, stays, wait_for
 from machines import FAILED, MIB, FileSystem, Machine, Objects, cluster_of, get, needs_loop_devices
+from nbd import Nbd
 from signs import assert_same_words, frozen
 
 
@@ -102,6 +103,12 @@ def test_stored_counts_what_volumes_have_written(tmp_path):
         server.run("volume", "clone", "v0@s", "clone")
         Objects(server).server.client().put_object(Bucket="bucket", Key="key", Body=noise("key", 3 * MIB))
         wait_for("objects count beside them, and a clone does not", lambda: 7 * MIB <= stored() < 9 * MIB, patience=30, pause=0.3)
+        guest = Nbd(server.nbd).go("v1")
+        guest.write(MIB, noise("attached", 5 * MIB))
+        wait_for("an attached volume counts", lambda: 12 * MIB <= stored() < 14 * MIB, patience=30, pause=0.3)
+        guest.disconnect()
+        server.wait_detached()
+        wait_for("it counts once when it is detached", lambda: 12 * MIB <= stored() < 14 * MIB, patience=30, pause=0.3)
 
 
 def test_three_machines_at_one_copy_are_told_so_and_the_remedy_ends_it(tmp_path):

@@ -124,7 +124,8 @@ impl AdminParts {
 
     fn spawn_reporter(&self, admin: String) {
         let (stores, gateway) = (self.stores.clone(), Some(self.gateway.clone()));
-        let parts = ServerParts { admin, stores, gateway, ..ServerParts::default() };
+        let volumes = Some(self.registries.clone());
+        let parts = ServerParts { admin, stores, gateway, volumes, ..ServerParts::default() };
         self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
     }
 

@@ -146,7 +146,7 @@ fn measure(survey: &Survey) -> Capacity {
     let total_bytes = usable(survey, |entry| entry.total_bytes);
     let free_bytes = if survey.health.lacks_space { 0 } else { usable(survey, |entry| entry.available_bytes) };
     let share_used = total_bytes.saturating_sub(free_bytes) as f64 / total_bytes.max(1) as f64;
-    Capacity { stored_bytes: survey.status.live_bytes, free_bytes, total_bytes, share_used, full_at_ms: None }
+    Capacity { stored_bytes: survey.stored_bytes(), free_bytes, total_bytes, share_used, full_at_ms: None }
 }
 
 /// The users' bytes that fit into `space`. A disk takes only so many shards of a chunk, so part of a disk that is much

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use chunkserver::store::status::StoreStatus;
 use client::meta::MetaClient;
+use futures_util::future::{OptionFuture, join};
 use platform::clock::Instant;
 use platform::hardware::{self, Drive};
 use platform::tls::MutualTls;
@@ -32,6 +34,7 @@ pub struct ServerParts {
     pub admin: String,
     pub stores: ChunkService,
     pub gateway: Option<Rc<Gateway>>,
+    pub volumes: Option<Registries>,
 }
 
 /// The worker that sends health reports.
@@ -65,7 +68,10 @@ impl Reporter {
     }
 
     async fn server_report(&mut self) -> Option<ServerReport> {
-        let statuses = self.server.as_ref()?.stores.statuses(self.meta.platform()).await;
+        let ServerParts { stores, volumes, .. } = self.server.as_ref()?;
+        // Together, so that a reactor that hangs delays the report only once.
+        let unsealed = OptionFuture::from(volumes.as_ref().map(Registries::unsealed_bytes));
+        let (statuses, unsealed_bytes) = join(stores.statuses(self.meta.platform()), unsealed).await;
         let stores = self.store_reports(statuses).await;
         let ServerParts { address, admin, gateway, .. } = self.server.as_ref()?;
         let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
@@ -83,6 +89,7 @@ impl Reporter {
             authority_certificate_s,
             stores,
             used_keys: gateway.iter().flat_map(|s3| s3.directory.take_used_account_keys()).collect(),
+            unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
         })
     }
 

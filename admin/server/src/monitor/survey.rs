@@ -79,6 +79,12 @@ impl Survey {
         self.status.is_used || self.status.live_bytes > 0
     }
 
+    /// Users' data in chunks. Only a volume's owner knows what its open chunks hold.
+    pub fn stored_bytes(&self) -> u64 {
+        let unsealed = self.health.servers.iter().map(|server| server.unsealed_volume_bytes);
+        unsealed.fold(self.status.live_bytes, u64::saturating_add)
+    }
+
     /// The redundancy of new data.
     pub fn policy(&self) -> Redundancy {
         self.policy.unwrap_or(Redundancy::Copies(1))

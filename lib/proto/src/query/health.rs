@@ -65,6 +65,9 @@ pub struct ServerReport {
     /// Keys of accounts that signed a request since the last report.
     #[prost(string, repeated, tag = "13")]
     pub used_keys: Vec<String>,
+    /// What its volumes have written to open chunks, whose rows get a length only when they are sealed.
+    #[prost(uint64, tag = "14")]
+    pub unsealed_volume_bytes: u64,
 }
 
 /// The drive and the latency of a store. Unknown values are empty or 0.
