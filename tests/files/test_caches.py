@@ -88,21 +88,57 @@ def finishes(*argv) -> bool:
     return process.returncode == 0
 
 
-@pytest.mark.parametrize("writer", ["itself", "caching", "cache=0", pytest.param("released", marks=pytest.mark.long)])
-@pytest.mark.parametrize("options", [(), ("strict",), ("cache=8k",)], ids=["default", "strict", "tiny"])
-def test_next_call_sees_every_kind_of_change(tree, writer, options):
-    reader, uncached = tree.mount(*options).path, tree.mount("cache=0").path
-    if writer in ("caching", "released"):
-        place = tree.mount(binary=previous_program() if writer == "released" else "").path
-    else:
-        place = reader if writer == "itself" else uncached
+@contextlib.contextmanager
+def tree_of_old_store(folder: pathlib.Path, level: int):
+    """A new tree on a store that is not finalized yet."""
+    subprocess.run(["tar", "-C", folder, "-xzf", pathlib.Path(__file__).parents[1] / f"corpus/v{level}.tar.gz"], check=True)
+    server = Server(folder, dirs=[folder / f"d{number}" for number in (1, 2, 3)])
+    server.start()
+    try:
+        with Tree(server) as tree:
+            yield tree
+    finally:
+        server.stop()
+
+
+def is_cached(tree, file: pathlib.Path) -> bool:
+    file.stat()
+    with stopped(tree.server.process):
+        return finishes("stat", "--format=%s", file)
+
+
+def assert_sees_every_change(reader: pathlib.Path, writer: pathlib.Path, uncached: pathlib.Path) -> None:
     for name in CHANGES:
         populate(uncached / name)
     for name, change in CHANGES.items():
         before = survey(reader / name)
         assert survey(reader / name) == before
-        change(place / name)
+        change(writer / name)
         assert before != survey(reader / name) == survey(uncached / name), name
+
+
+each_kind_of_cache = pytest.mark.parametrize("options", [(), ("strict",), ("cache=8k",)], ids=["default", "strict", "tiny"])
+
+
+@pytest.mark.parametrize("writer", ["itself", "caching", "cache=0"])
+@each_kind_of_cache
+def test_next_call_sees_every_kind_of_change(tree, writer, options):
+    places = {"itself": tree.mount(*options).path, "caching": tree.mount().path, "cache=0": tree.mount("cache=0").path}
+    assert_sees_every_change(places["itself"], places[writer], places["cache=0"])
+
+
+@pytest.mark.long
+@each_kind_of_cache
+def test_next_call_sees_every_change_by_a_released_mount(tmp_path, options):
+    """The released program mounts only at its own level, and stays mounted when the cluster is finalized."""
+    with tree_of_old_store(tmp_path, level=12) as tree:
+        released = tree.mount(binary=previous_program()).path
+        tree.run("cluster", "finalize")
+        reader = tree.mount(*options).path
+        (released / "file").touch()
+        wait_for("the mount caches", lambda: is_cached(tree, reader / "file"))
+        assert_sees_every_change(reader, released, uncached=released)
+        tree.fsck()
 
 
 def test_next_call_sees_changes_by_s3_and_by_the_operator(tree):
@@ -246,23 +282,12 @@ def test_memory_of_a_mount_is_bounded_by_its_option(tree):
 
 @pytest.mark.long
 def test_mounts_work_below_level_16_and_begin_to_cache_with_it(tmp_path):
-    subprocess.run(["tar", "-C", tmp_path, "-xzf", pathlib.Path(__file__).parents[1] / "corpus/v15.tar.gz"], check=True)
-    server = Server(tmp_path, dirs=[tmp_path / f"d{number}" for number in (1, 2, 3)])
-    server.start()
-    with contextlib.ExitStack() as stack:
-        stack.callback(server.stop)
-        tree = stack.enter_context(Tree(server))
-        mount, other = tree.mount(), tree.mount().path
-        populate(other / "top")
-
-        def is_cached() -> bool:
-            (mount.path / "top/file").stat()
-            with stopped(server.process):
-                return finishes("stat", "--format=%s", mount.path / "top/file")
-
-        assert not is_cached() and survey(mount.path / "top") == survey(other / "top")
+    with tree_of_old_store(tmp_path, level=15) as tree:
+        top, other = tree.mount().path / "top", tree.mount().path / "top"
+        populate(other)
+        assert not is_cached(tree, top / "file") and survey(top) == survey(other)
         tree.run("cluster", "finalize")
-        wait_for("the mount caches", is_cached)
-        (other / "top/file").unlink()
-        assert not (mount.path / "top/file").exists()
+        wait_for("the mount caches", lambda: is_cached(tree, top / "file"))
+        (other / "file").unlink()
+        assert not (top / "file").exists()
         tree.fsck()
