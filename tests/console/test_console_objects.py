@@ -76,6 +76,44 @@ def test_an_object_shows_its_metadata_and_the_beginning_of_its_text_and_its_tags
     assert s3.get_object_tagging(**note)["TagSet"] == []
 
 
+def test_metadata_is_changed_and_all_else_of_the_object_stays(server, tab):
+    s3, note = server.client(), {"Bucket": "described", "Key": "a b+ü?"}
+    s3.create_bucket(Bucket="described")
+    kept = {"ServerSideEncryption": "AES256", "StorageClass": "STANDARD_IA", "CacheControl": "max-age=60"}
+    s3.put_object(**note, **kept, Body=b"text", ContentType="text/plain", Metadata={"old": "1"}, Tagging="a=1")
+    tab.go("objects/described")
+    tab.follow(note["Key"])
+
+    def enter(name: str, value: str) -> None:
+        tab.press("Add", tab.dialog)
+        tab.dialog.get_by_label("Name").last.fill(name)
+        tab.dialog.get_by_label("Value").last.fill(value)
+
+    tab.press("Change", tab.section("Metadata"))
+    expect(tab.dialog.get_by_label("Name").first).to_have_value("x-amz-meta-old")
+    tab.press("Delete", tab.dialog.locator(".pair").first)
+    tab.dialog.get_by_label("Value").last.fill("text/csv")
+    enter("x-amz-meta-by", "Zoë 中文")
+    tab.check_appearance()
+    tab.confirm("Save")
+    expect(tab.section("Metadata")).to_contain_text("x-amz-meta-byZoë 中文")
+    stored = s3.get_object(**note)
+    assert (kept | {"ContentType": "text/csv", "TagCount": 1}).items() <= stored.items()
+    assert list(stored["Metadata"]) == ["by"] and stored["Body"].read() == b"text"
+
+    tab.press("Change", tab.section("Metadata"))
+    tab.press("Delete", tab.dialog.locator(".pair").first)
+    enter("x-amz-meta-quoted", "it's")
+    paste(server, tab.copy("copy-object"))
+    stored = s3.head_object(**note)
+    assert (kept | {"ContentType": "text/csv", "Metadata": {"quoted": "it's"}}).items() <= stored.items()
+
+    s3.put_object(**note, Body=b"another content")
+    with tab.page.expect_response(lambda response: response.request.method == "PUT") as refusal:
+        tab.press("Save", tab.dialog)
+    assert refusal.value.status == 412 and s3.head_object(**note)["Metadata"] == {}
+
+
 def test_a_deleted_object_and_an_old_version_come_back(server, tab):
     s3, note = server.client(), {"Bucket": "versions", "Key": "a b+ü?"}
     versioned(s3, "versions")

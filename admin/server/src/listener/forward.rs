@@ -20,7 +20,8 @@ use super::response::{self, AdminResponse};
 use super::session::Sessions;
 
 const PREFIX: &str = "/console/s3";
-const RENAMED_HEADERS: [(&str, &str); 3] = [
+const RENAMED_HEADERS: [(&str, &str); 4] = [
+    ("cache-control", "x-bixi-cache-control"),
     ("content-type", "x-bixi-content-type"),
     ("content-encoding", "x-bixi-content-encoding"),
     ("content-disposition", "x-bixi-content-disposition"),
@@ -56,13 +57,13 @@ pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<Req
     let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));
     let mut response = s3_gateway::server::connection::answer(gateway.clone(), watch.clone(), request).await;
     let headers = response.headers_mut();
-    response::protect(headers);
     // The saved file has the stored bytes, not what the browser would decompress. The page shows the object's own headers.
     for (name, inert_name) in RENAMED_HEADERS {
         if let Some(value) = headers.remove(name) {
             headers.insert(inert_name, value);
         }
     }
+    response::protect(headers);
     headers.insert("content-type", HeaderValue::from_static("application/octet-stream"));
     s3_gateway::protocol::headers::set(headers, "content-disposition", &disposition);
     response.map(Either::Right)

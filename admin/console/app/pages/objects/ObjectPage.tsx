@@ -1,5 +1,7 @@
 import { ApiError } from "../../api/http";
+import { metadataOf } from "../../api/metadata";
 import { s3, type ObjectName } from "../../api/s3";
+import { DialogButton } from "../../components/Dialog";
 import { Facts, type Fact } from "../../components/Facts";
 import { Loaded } from "../../components/Failure";
 import { Heading, Section } from "../../components/Heading";
@@ -10,13 +12,10 @@ import { t } from "../../text/sentences";
 import { SettingSection } from "../settings/SettingSection";
 import { TAGS } from "../settings/tags";
 import { Breadcrumbs } from "./Breadcrumbs";
+import { MetadataDialog } from "./MetadataDialog";
 import { ObjectActions } from "./ObjectTable";
 import { Preview } from "./Preview";
 import { VersionTable } from "./VersionTable";
-
-/** The headers that describe the object. The server puts `x-bixi-` before those that a browser would act on. */
-const METADATA =
-  /^(?:x-bixi-(?=content-)|(?=etag|expires|content-language|x-amz-(?:meta|storage|server-side|object-lock|version|expir|website)))(.*)/;
 
 /** One object: what is in it, what is known about it, its tags and its versions. */
 export function ObjectPage({ object }: { object: ObjectName }) {
@@ -34,7 +33,14 @@ export function ObjectPage({ object }: { object: ObjectName }) {
           headers ? (
             <>
               <Preview key={headers.get("etag")} object={object} headers={headers} />
-              <Section title={t("object.metadata")}>
+              <Section
+                title={t("object.metadata")}
+                tools={
+                  <DialogButton label={t("access.change")}>
+                    <MetadataDialog object={object} headers={headers} />
+                  </DialogButton>
+                }
+              >
                 <Facts of={factsOf(headers)} />
               </Section>
               <SettingSection target={object} setting={TAGS} />
@@ -64,12 +70,7 @@ async function headersOf(object: ObjectName): Promise<Headers | null> {
 }
 
 function factsOf(headers: Headers): Fact[] {
-  const stored = [...headers].flatMap(([header, value]): Fact[] => {
-    const name = METADATA.exec(header)?.[1];
-    // A browser reads the bytes of a header as Latin-1.
-    const text = new TextDecoder().decode(Uint8Array.from(value, (character) => character.charCodeAt(0)));
-    return name ? [[<Name of={name} />, <Name of={text} />]] : [];
-  });
+  const stored = metadataOf(headers).map(([name, value]): Fact => [<Name of={name} />, <Name of={value} />]);
   return [
     [t("size"), bytes(Number(headers.get("content-length")))],
     [t("objects.changed"), past(Date.parse(headers.get("last-modified") ?? ""))],

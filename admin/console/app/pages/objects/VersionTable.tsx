@@ -1,6 +1,7 @@
 import { useSignal } from "@preact/signals";
+import { copyFlags } from "../../api/copy";
 import { keepsVersions, objectUrl, type ObjectName } from "../../api/s3";
-import { copyOptions, deleteVersion, listVersions, restoreVersion } from "../../api/versions";
+import { deleteVersion, listVersions, restoreVersion, versionHeaders } from "../../api/versions";
 import type { Version, VersionCursor } from "../../api/versions";
 import { ChangeDialog, DialogButton } from "../../components/Dialog";
 import { Loaded } from "../../components/Failure";
@@ -100,10 +101,10 @@ function VersionActions(version: Version) {
 function RestoreVersion(version: Version) {
   const { bucket, key, versionId } = version;
   const isVersioned = useQuery(bucket, () => keepsVersions(bucket)).data;
-  const options = useQuery(version, () => copyOptions(version)).data ?? [];
+  const source = useQuery(version, () => versionHeaders(version)).data;
   const flags = {
     "copy-source": `${bucket}/${key}?versionId=${versionId}`,
-    ...Object.fromEntries(options.map(({ flag, value }) => [flag, value])),
+    ...(source && copyFlags(source)),
   };
   return (
     <ChangeDialog
