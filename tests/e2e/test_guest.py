@@ -14,6 +14,7 @@ import pytest
 from guest import machine, prepare
 from guest.machine import SYSTEMS, Ledger, Machine, has_written
 from harness import Server, free_port, program, wait_for
+from machines import cluster_of
 
 ROUNDS = int(os.environ.get("BIXI_TEST_GUEST_ROUNDS", "1"))
 # Durable changes on each file system before the kill.
@@ -152,6 +153,33 @@ def test_guest_over_nbd_sees_nothing_of_a_server_that_is_killed(tmp_path):
         if guest:
             guest.kill()
         server.kill()
+
+
+@pytest.mark.long
+def test_guest_migrates_live_to_another_node_and_outlives_the_first(tmp_path):
+    with cluster_of(tmp_path, "abcd") as (a, b, c, _):
+        a.wait_whole()
+        for name in SYSTEMS:
+            a.run("volume", "create", name, "--size", "512M")
+        guest, ledger = Machine(tmp_path / "writing", machine.Nbd(a.nbd), "make"), Ledger()
+
+        def goes_on() -> None:
+            wait_until_it_goes_on(guest, {system: machine.durable(guest.lines(), system) for system in SYSTEMS})
+
+        try:
+            goes_on()
+            guest.migrate(machine.Nbd(b.nbd))
+            goes_on()
+            wait_for("the volumes have followed", lambda: all(b.ask("volume", "status", name)["attached_by"] == "b" for name in SYSTEMS))
+            a.kill()
+            goes_on()
+            guest.kill()
+            ledger.take(guest.lines())
+            guest = Machine(tmp_path / "verifying", machine.Nbd(c.nbd), "verify")
+            guest.wait_for_word("done")
+            assert ledger.compare(guest.lines()) > 0
+        finally:
+            guest.kill()
 
 
 @pytest.mark.long

@@ -5,10 +5,12 @@ on the second the guest reports what it does (`report`; its lines are listed at 
 
 Promise: only the QEMU that this module started is ever signalled, by its pid."""
 
+import json
 import os
 import pathlib
 import re
 import signal
+import socket
 import subprocess
 import time
 
@@ -73,14 +75,50 @@ class Machine:
         for folder_of_firmware in ("qemu", "seabios"):
             argv += ["-L", str(root / "usr/share" / folder_of_firmware)]
         argv += ["-kernel", str(prepare.kernel()), "-initrd", str(initramfs or prepare.image() / "initramfs.gz"), "-append", words]
-        argv += ["-serial", f"file:{self.console}", "-serial", f"file:{self.report}", *disks.machine()]
+        for log in (self.console, self.report):
+            log.write_text("")
+            # A QEMU that takes the guest over continues these files.
+            argv += ["-chardev", f"file,id={log.stem},path={log},append=on", "-serial", f"chardev:{log.stem}"]
+        self.argv, self.began = argv, time.monotonic()
+        self.process = self.start(disks)
+
+    def start(self, disks, *more: str) -> subprocess.Popen:
+        """Starts a QEMU; `self.monitor` is then connected to it."""
+        self.monitor, its_end = socket.socketpair()
+        argv = [*self.argv, *disks.machine(), *more, "-chardev", f"socket,id=monitor,fd={its_end.fileno()}", "-mon", "monitor,mode=control"]
         for name in SYSTEMS:
             argv += disks.disk(name)
-        self.began = time.monotonic()
         # It looks for its own parts, the emulation among them, beside a program that was installed.
-        environment = {**os.environ, "QEMU_MODULE_DIR": str(root / "usr/lib/x86_64-linux-gnu/qemu")}
-        with open(folder / "qemu.log", "ab") as log:
-            self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+        environment = {**os.environ, "QEMU_MODULE_DIR": str(prepare.system() / "usr/lib/x86_64-linux-gnu/qemu")}
+        with its_end, open(self.folder / "qemu.log", "ab") as log:
+            return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment, pass_fds=[its_end.fileno()])
+
+    def migrate(self, disks) -> None:
+        """Moves the running guest to a second QEMU, which reaches its volumes by `disks`, and ends the first."""
+        source, monitor, channel = self.process, self.monitor.makefile("rw"), self.folder / "migration"
+
+        def ask(command: str, **arguments):
+            print(json.dumps({"execute": command, "arguments": arguments}), file=monitor, flush=True)
+            answer = next(answer for answer in map(json.loads, monitor) if "return" in answer or "error" in answer)
+            assert "return" in answer, answer
+            return answer["return"]
+
+        def is_moved(_lines) -> bool:
+            progress = ask("query-migrate")
+            assert progress["status"] != "failed", progress
+            return progress["status"] == "completed"
+
+        channel.unlink(missing_ok=True)
+        try:
+            self.process = self.start(disks, "-incoming", f"unix:{channel}")
+            self.wait_for("the second QEMU listens", lambda _lines: channel.exists())
+            ask("qmp_capabilities")
+            ask("migrate-set-parameters", **{"max-bandwidth": 1 << 32, "downtime-limit": 2000})
+            ask("migrate", uri=f"unix:{channel}")
+            self.wait_for("the guest has moved", is_moved)
+        finally:
+            source.kill()
+            source.wait()
 
     def lines(self) -> list:
         """The guest's complete report lines, split into words."""
