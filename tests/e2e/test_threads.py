@@ -170,6 +170,7 @@ def test_an_impossible_number_of_threads_is_refused(count, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_memory_is_given_back_after_a_load_of_small_objects(tmp_path):
     loaded = Server(tmp_path)
     loaded.start()
