@@ -1,6 +1,7 @@
 """Every node serves every volume. Stalled nodes and partitions are in tests/simulator/tests/clusters/forwarding.rs."""
 
 import json
+import random
 import subprocess
 
 import pytest
@@ -10,6 +11,7 @@ from machines import MIB, Machine, cluster_of
 from nbd import Nbd, NbdError
 
 ENOSPC, ESHUTDOWN = 28, 108
+DISK_REQUESTS = "bixi_disk_request_duration_seconds_count"
 
 
 @pytest.fixture(scope="module")
@@ -86,3 +88,26 @@ def test_a_forwarded_guest_writes_on_when_the_owner_goes(nodes, how):
     assert said.count("wrote 4096/4096") == 60, said
     assert reader.read(0, 60 * 4096) == b"".join(bytes([block + 1]) * 4096 for block in range(60))
     a.wait_whole()
+
+
+@pytest.mark.long
+def test_a_volume_is_taken_over_from_a_machine_that_holds_all_spare_shards_of_its_unwritten_stripes(tmp_path):
+    with cluster_of(tmp_path, "abc", dirs=2, redundancy="ec:4+2") as (a, b, c):
+        a.wait_whole()
+        a.run("volume", "create", "striped", "--size", "64M")
+        guest, content = Nbd(c.nbd).go("striped"), noise("striped", 4 * MIB)
+        for at in random.Random(1).sample(range(0, len(content), 4096), len(content) // 4096):
+            guest.write(at, content[at : at + 4096])
+
+        def is_ordered() -> bool:
+            """Reads of scattered data have it moved to stripes, and their writer keeps one chunk ahead."""
+            before = disk_requests()
+            assert all(guest.read(at, MIB) == content[at : at + MIB] for at in range(0, len(content), MIB))
+            return disk_requests() - before < 100
+
+        def disk_requests() -> float:
+            return sum(node.metrics()[DISK_REQUESTS] for node in (a, b, c))
+
+        wait_for("the volume is defragmented", is_ordered, pause=1)
+        c.kill()
+        assert Nbd(b.nbd, timeout=50).go("striped").read(0, len(content)) == content

@@ -57,9 +57,9 @@ pub struct Decision {
 /// If enough shards are not cut, the shortest of them gives the length, and every shard that holds it is kept. Lengths
 /// recovered from disk are ignored if the others still leave a shard to spare; otherwise they count, because dropping
 /// them would leave no redundancy. With too few uncut shards, every shard that is not lost must answer, and the length
-/// is the longest prefix that `needed` of them hold. Exception: if more than `needed` shards answer and all report
-/// "unknown, length 0", the chunk was never written and is sealed empty. Fewer such answers could come from stores that
-/// lost the shard's first record.
+/// is the longest prefix that `needed` of them hold. Exception: if `needed` shards answer, at least two, and all report
+/// "unknown, length 0", the chunk was never written and is sealed empty. A single such answer could come from a store that
+/// lost the shard's first record. Stripes need no shard to spare, since one machine may hold all of those.
 pub fn decide(policy: Redundancy, answers: &[FenceReply], unanswered: usize) -> Option<Decision> {
     let needed = policy.needed();
     if answers.len() < needed || !policy.seal_is_safe(policy.shards(), answers.len()) {
@@ -75,7 +75,7 @@ pub fn decide(policy: Redundancy, answers: &[FenceReply], unanswered: usize) -> 
         }
     }
     let is_unknown = |answer: &FenceReply| answer.cut && answer.len == 0 && !answer.from_disk;
-    if answers.len() > needed && answers.iter().all(is_unknown) {
+    if answers.len() >= 2 && answers.iter().all(is_unknown) {
         return Some(Decision { len: 0, keep: answers.iter().map(|answer| answer.placement).collect() });
     }
     if unanswered > 0 {
@@ -360,6 +360,9 @@ mod tests {
         let unknown = |placement| FenceReply { placement, len: 0, cut: true, from_disk: false };
         let (copies, two) = (Redundancy::Copies(3), Redundancy::Copies(2));
         assert_eq!(decide(copies, &[unknown(1), unknown(2)], 1), Some(Decision { len: 0, keep: vec![1, 2] }));
+        let (stripes, four) = (Redundancy::Erasure { data: 4, parity: 2 }, [1, 2, 3, 4].map(unknown));
+        assert_eq!(decide(stripes, &four, 2), Some(Decision { len: 0, keep: vec![1, 2, 3, 4] }));
+        assert_eq!(decide(stripes, &four[..3], 3), None);
         // Not enough evidence: a single "unknown", one that was recovered from disk, or one next to a shard with bytes.
         assert_eq!(decide(two, &[unknown(1)], 1), None);
         assert_eq!(decide(copies, &[unknown(1), FenceReply { from_disk: true, ..unknown(2) }], 1), None);
