@@ -117,7 +117,13 @@ def test_values_are_written_as_the_command_line_writes_them(server, tab):
     expect(details).to_have_text([example[3] for example in examples])
 
 
-def test_charts_are_drawn_once_there_is_history(server, tab):
+def test_charts_are_drawn_once_there_is_history(new_server, open_console):
+    # The other tests give the shared server a history: about as many requests as make a verdict and a chart.
+    server = new_server()
+    server.start()
+    server.client().create_bucket(Bucket="b-1")
+    server.client().put_object(Bucket="b-1", Key="k1", Body=b"1")
+    tab = open_console(server)
     history, now_ms = api(server, "/v1/history"), int(time.time() * 1000)
     rate = {"requests": 900, "per_second": 3, "p50_us": 3600, "p99_us": 31_000}
     rates = dict.fromkeys(("s3", "volumes", "files"), rate)
@@ -163,6 +169,8 @@ def test_a_phone_has_a_menu_and_keeps_the_what_if_answer_in_view(tab):
 def test_the_first_screen_of_an_empty_server(new_server, open_console):
     server = new_server(dirs=1)
     server.start()
+    server.client().create_bucket(Bucket="b-1")
+    server.client().put_object(Bucket="b-1", Key="k1", Body=b"1")
     tab = open_console(server)
     tab.shows("Ready. Nothing is stored yet.")
     tab.check_appearance()
