@@ -11,6 +11,7 @@ use proto::operations::{Body, Command};
 use proto::outcome::{Outcome, Registered};
 use proto::rows::DeviceClass;
 use proto::service::{class, code};
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::drained::wait_until_drain_is_backed_up;
 use super::kms::Kms;
@@ -31,6 +32,9 @@ pub(crate) struct Commands {
     volume_watch: Rc<VolumeWatch>,
     kms: Rc<Kms>,
     removal_count: Rc<RemovalCount>,
+    /// Held from the check that a command leaves enough disks to write on until it is applied: two commands that each
+    /// leave enough may together leave too few.
+    placement_change: Mutex<()>,
 }
 
 impl Commands {
@@ -49,6 +53,7 @@ impl Commands {
             volume_watch: Rc::clone(volume_watch),
             kms: Rc::clone(kms),
             removal_count: Rc::clone(removal_count),
+            placement_change: Mutex::new(()),
         }
     }
 
@@ -67,10 +72,7 @@ impl Commands {
             command.body,
             Some(Body::RegisterDisk(_) | Body::DrainDisks(_) | Body::ConfigureDisks(_) | Body::RemoveDisk(_))
         );
-        let _removal = match &command.body {
-            Some(Body::RemoveDisk(_)) => Some(self.membership.lock_removals().await),
-            _ => None,
-        };
+        let _turn = self.wait_for_turn(&command).await?;
         self.prepare(&mut command).await?;
         let outcome = context.propose(command).await?;
         if changes_disks {
@@ -115,6 +117,20 @@ impl Commands {
             context.needs_level(rule.level).await?;
         }
         Ok(())
+    }
+
+    /// Commands whose checks would not see each other run one at a time.
+    async fn wait_for_turn(&self, command: &Command) -> Result<Option<MutexGuard<'_, ()>>, MetaServerError> {
+        match command.body {
+            Some(Body::RemoveDisk(_)) => Ok(Some(self.membership.lock_removals().await)),
+            Some(Body::DrainDisks(_) | Body::ConfigureDisks(_) | Body::SetRedundancy(_) | Body::SetClass(_)) => {
+                let turn = self.placement_change.lock().await;
+                // An earlier leader may have left such a command in the log.
+                self.parts.context.replica.read_barrier().await?;
+                Ok(Some(turn))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Checks and completes a command with what only the leader knows: liveness and the root key.

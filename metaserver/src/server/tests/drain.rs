@@ -1,5 +1,6 @@
 //! A disk is drained: what the leader plans, leases and reports.
 
+use futures_util::future::join_all;
 use proto::members::{AskSafety, DrainDisks, RemoveDisk, why};
 use proto::meta::{FinishMove, GrantChunks};
 use proto::operations::{Body, Command};
@@ -265,6 +266,16 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
         world.wait(4).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1, 4], draining: false });
         assert_eq!(world.asked(6, drain).await, Ok(None));
+    });
+}
+
+#[test]
+fn drains_that_are_asked_for_together_leave_disks_to_write_on() {
+    story(|world| async move {
+        world.third_disk().await;
+        let drain = |disk| world.asked(3 + disk, Body::DrainDisks(DrainDisks { disks: vec![disk], draining: true }));
+        let outcomes = join_all([1, 2, 3].map(drain)).await;
+        assert_eq!((&outcomes[0], &outcomes[2]), (&Ok(None), &Err(code::CONFLICT)));
     });
 }
 
