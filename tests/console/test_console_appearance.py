@@ -169,8 +169,6 @@ def test_a_phone_has_a_menu_and_keeps_the_what_if_answer_in_view(tab):
 def test_the_first_screen_of_an_empty_server(new_server, open_console):
     server = new_server(dirs=1)
     server.start()
-    server.client().create_bucket(Bucket="b-1")
-    server.client().put_object(Bucket="b-1", Key="k1", Body=b"1")
     tab = open_console(server)
     tab.shows("Ready. Nothing is stored yet.")
     tab.check_appearance()
