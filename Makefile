@@ -67,7 +67,7 @@ TEST_SECONDS ?= 900
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 # What only some targets need.
-TEST_PACKAGES := dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
+TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei
 deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)

@@ -49,7 +49,7 @@ def wait_until(folder: pathlib.Path, is_ready: Callable[[], bool]) -> None:
         time.sleep(0.3)
 
 
-def bixi(program: str) -> Start:
+def bixi(program: str, options: str) -> Start:
     def start(stack: contextlib.ExitStack, folder: pathlib.Path) -> None:
         admin = f"--admin-addr=127.0.0.1:{free_port()}"
         directories = [f"d{number}" for number in range(COPIES)]
@@ -57,7 +57,7 @@ def bixi(program: str) -> Start:
         access = [admin, f"--credentials={folder}/d0/credentials"]
         create = [program, "bucket", "create", "files", "--kind=tree", *access]
         wait_until(folder, lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
-        spawn(stack, folder, [program, "mount", "files", "mount", *access])
+        spawn(stack, folder, [program, "mount", "files", "mount", f"--options={options}", *access])
 
     return start
 
@@ -89,9 +89,9 @@ def moosefs(flushes: bool) -> Start:
         spawn(stack, folder, ["mfsmount", "mount", "-f", "-H", MOOSEFS_ADDRESS, "-P", str(ports["MATOCL"]), "-o", options])
         goal = ["mfssetgoal", str(COPIES), str(folder / "mount")]
         wait_until(folder, lambda: subprocess.run(goal, capture_output=True, check=False).returncode == 0)
-        # Its size is the sum of the chunkservers that have connected.
-        disk = shutil.disk_usage(folder).total
-        wait_until(folder, lambda: shutil.disk_usage(folder / "mount").total > (COPIES - 0.5) * disk)
+        # Its free space is the sum of the chunkservers that have connected.
+        free = shutil.disk_usage(folder).free
+        wait_until(folder, lambda: shutil.disk_usage(folder / "mount").free > (COPIES - 0.5) * free)
 
     return start
 
@@ -134,7 +134,7 @@ def main() -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["ip", "address", "add", f"{MOOSEFS_ADDRESS}/32", "dev", "lo"], check=True)
     program = os.path.abspath(args.program)
-    systems = {"Bixi": bixi(program)}
+    systems = {"Bixi": bixi(program, "defaults"), "Bixi, writeback": bixi(program, "writeback")}
     if shutil.which("mfsmaster"):
         systems |= {"MooseFS, flushing": moosefs(flushes=True), "MooseFS, default": moosefs(flushes=False)}
     seconds: dict[str, dict[str, list[float]]] = collections.defaultdict(lambda: collections.defaultdict(list))

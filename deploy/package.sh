@@ -43,6 +43,7 @@ deb() {
   architecture=$(dpkg --print-architecture)
   stage "$root/usr"
   install -D "$deploy/mount.bixi" "$root/usr/sbin/mount.bixi"
+  ln -s mount.bixi "$root/usr/sbin/mount.fuse.bixi"
   install -D -m 644 "$deploy/bixi.default" "$root/etc/default/bixi"
   install -D -t "$root/DEBIAN" "$deploy"/debian/{postinst,prerm,postrm}
   echo /etc/default/bixi >"$root/DEBIAN/conffiles"

@@ -1,6 +1,7 @@
 """Tree buckets and their FUSE mounts, for tests."""
 
 import concurrent.futures
+import contextlib
 import itertools
 import json
 import os
@@ -13,14 +14,60 @@ from typing import Self
 
 import pytest
 
-from harness import Cluster, program, wait_for
+from harness import Cluster, Server, program, wait_for
 
 numbers = itertools.count()
+# Runs a test again with `-o writeback` on all mounts of its tree.
+in_both_modes = pytest.mark.parametrize(
+    "tree", [pytest.param((), id="default"), pytest.param(("writeback",), id="writeback", marks=pytest.mark.long)], indirect=True
+)
 
 
 def is_mounted(path: pathlib.Path) -> bool:
     """Asks the kernel's table, which answers also for a mount whose process is stopped or dead."""
     return f" {path} " in pathlib.Path("/proc/self/mounts").read_text()
+
+
+@contextlib.contextmanager
+def stopped(process):
+    process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
+
+
+def finishes(*argv) -> bool:
+    """Whether a program ends by itself while something that it might need is stopped. If not, it ends when that goes on."""
+    process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(0.3)
+    return process.returncode == 0
+
+
+@contextlib.contextmanager
+def tree_of_old_store(folder: pathlib.Path, level: int):
+    """A new tree on a store that is not finalized yet."""
+    subprocess.run(["tar", "-C", folder, "-xzf", pathlib.Path(__file__).parent / f"corpus/v{level}.tar.gz"], check=True)
+    server = Server(folder, dirs=[folder / f"d{number}" for number in (1, 2, 3)])
+    server.start()
+    try:
+        with Tree(server) as tree:
+            yield tree
+    finally:
+        server.stop()
+
+
+def shell(place, script, **more):
+    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=place, capture_output=True, text=True, check=False, **more)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def errno_of(call, *arguments) -> int:
+    with pytest.raises(OSError) as refused:
+        call(*arguments)
+    return refused.value.errno
 
 
 def race(places, work):
@@ -32,8 +79,8 @@ def race(places, work):
 class Tree:
     """A new tree bucket of a `Server` or `Cluster`. Leaving its `with` block ends its mounts."""
 
-    def __init__(self, server):
-        self.server, self.name, self.mounts = server, f"tree{next(numbers)}", []
+    def __init__(self, server, options: tuple = ()):
+        self.server, self.name, self.mounts, self.options = server, f"tree{next(numbers)}", [], options
         self.run("bucket", "create", self.name, "--kind", "tree")
         # Not below pytest's directory, which other users cannot enter.
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="bixi-"))
@@ -73,7 +120,7 @@ class Tree:
         if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
             pytest.skip("mounting needs root and /dev/fuse")
         source = f"{self.name}/{directory}".rstrip("/")
-        mount = Mount(self, source, self.folder / f"m{len(self.mounts)}", options, binary or program())
+        mount = Mount(self, source, self.folder / f"m{len(self.mounts)}", (*self.options, *options), binary or program())
         self.mounts.append(mount)
         wait_for("it is mounted", lambda: is_mounted(mount.path) or mount.process.poll() is not None, pause=0.01)
         assert is_mounted(mount.path), mount.log.read_text()

@@ -1,10 +1,13 @@
-//! The worker that renews a mount's read lease, and answers the recalls that come with the renewals.
+//! The worker that renews a mount's read lease, and answers the recalls and revocations that come with the renewals.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use futures_util::future::LocalBoxFuture;
+use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
+use proto::tree::delegation::AcknowledgeRevocations;
 use proto::tree::errno::Errno;
 use proto::tree::lease::{AcknowledgeRecalls, EndLease, LEASE};
 use proto::tree::query::Question;
@@ -15,23 +18,54 @@ use crate::trees::{Result, TreeClient};
 /// After a refusal: a cluster below feature level 16 grants no leases.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
+/// Returning a file's locks may wait for a command, and that for another mount. Until it is done, the reservation excludes others.
+const LOCK_RETURN_WAIT: Duration = Duration::from_secs(1);
+
+/// What a mount holds under delegations besides its queue.
+pub(crate) trait DelegatedFiles {
+    /// Queues the writes that are still gathering, while that is allowed.
+    fn send_writes(&self);
+
+    /// Gives back the reserved locks of files that are no longer delegated.
+    fn return_locks(self: Rc<Self>) -> LocalBoxFuture<'static, ()>;
+}
+
 /// Keeps the cache of one [`TreeClient`] usable.
 pub struct LeaseKeeper {
     tree: TreeClient,
     cache: Rc<TreeCache>,
+    files: Option<Rc<dyn DelegatedFiles>>,
     recalled_count: usize,
 }
 
 impl LeaseKeeper {
     /// `None` if the client has no cache.
     pub fn new(tree: &TreeClient) -> Option<LeaseKeeper> {
-        Some(LeaseKeeper { cache: Rc::clone(tree.cache()?), tree: tree.without_timeout(), recalled_count: 0 })
+        Some(LeaseKeeper {
+            cache: Rc::clone(tree.cache()?),
+            tree: tree.without_timeout(),
+            files: None,
+            recalled_count: 0,
+        })
+    }
+
+    pub(crate) fn with_files(self, files: Rc<dyn DelegatedFiles>) -> LeaseKeeper {
+        LeaseKeeper { files: Some(files), ..self }
     }
 
     async fn renew(&mut self) -> Result<()> {
-        let (request, asked) = self.cache.begin_renewal();
+        let (request, asked) = self.cache.begin_renewal(self.tree.meta().session());
         let renewal = self.tree.ask(Question::RenewLease(request)).await?.renewal.ok_or(Errno::Unsupported)?;
-        if !self.cache.renew(request, asked, &renewal) || renewal.recalled_units.is_empty() {
+        if let Some(files) = self.files.as_ref().filter(|_| renewal.revocations.is_some()) {
+            files.send_writes();
+        }
+        if !self.cache.renew(request, asked, &renewal) {
+            return Ok(());
+        }
+        if let Some(revocations) = &renewal.revocations {
+            self.acknowledge_when_committed(AcknowledgeRevocations { lease: renewal.lease, upto: revocations.upto });
+        }
+        if renewal.recalled_units.is_empty() {
             return Ok(());
         }
         self.recalled_count += renewal.recalled_units.len();
@@ -46,6 +80,25 @@ impl LeaseKeeper {
             tell(&tree, Question::AcknowledgeRecalls(ack)).await;
         });
         Ok(())
+    }
+
+    /// It waits for the changes that are queued by now, and not for later ones, so two mounts cannot wait for each other.
+    fn acknowledge_when_committed(&self, ack: AcknowledgeRevocations) {
+        let (tree, cache, files) = (self.tree.clone(), Rc::clone(&self.cache), self.files.clone());
+        let platform = self.tree.meta().platform();
+        let end =
+            cache.queue().filter(|_| !platform.injected(InjectedBug::QueueNotAwaited)).map_or(0, |queue| queue.end());
+        platform.tasks().spawn(async move {
+            if let Some(queue) = cache.queue() {
+                queue.wait_for(end).await;
+            }
+            if let Some(files) = files {
+                let platform = tree.meta().platform();
+                _ = platform.clock().timeout(LOCK_RETURN_WAIT, platform.tasks().spawn(files.return_locks())).await;
+            }
+            cache.note_acknowledgement(ack);
+            tell(&tree, Question::AcknowledgeRevocations(ack)).await;
+        });
     }
 }
 

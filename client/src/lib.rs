@@ -26,3 +26,4 @@ mod speeds;
 pub mod tree_cache;
 pub mod trees;
 pub mod volume;
+pub mod write_queue;

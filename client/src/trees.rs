@@ -5,25 +5,31 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use platform::injected::InjectedBug;
 use proto::ask;
 use proto::meta::ChunkEntry;
 use proto::operations::Body;
+use proto::outcome::QueueApplied;
 use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{
     Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName,
 };
+use proto::tree::delegation::{ApplyQueued, RevokeAll};
 use proto::tree::errno::Errno;
 use proto::tree::lease::{AskFacts, Leases};
 use proto::tree::query::{
-    AskCheck, AskEntries, AskInode, AskStatus, AskTree, CheckReport, Question, TreeStatus, TreeView,
+    AskCheck, AskEntries, AskInode, AskMap, AskStatus, AskTree, AskXattr, CheckReport, Question, TreeStatus, TreeView,
 };
 use proto::tree::rows::SnapshotRow;
 use tree::inode::ROOT;
 use types::ids::Partition;
 
+use crate::level::KnownLevel;
 use crate::meta::{MetaClient, MetaError};
-use crate::tree_cache::TreeCache;
+use crate::tree_cache::local::LocalChange;
+use crate::tree_cache::{TreeCache, changes_units};
+use crate::write_queue::WriteQueue;
 
 /// The result of an operation on files.
 pub type Result<T> = std::result::Result<T, Errno>;
@@ -52,6 +58,15 @@ impl From<SendError> for Errno {
     }
 }
 
+/// What a change relies on.
+#[derive(Clone, Copy)]
+pub(crate) struct Fence {
+    /// The session whose lock protects it.
+    pub lock_session: Option<u64>,
+    /// Of the mount's queue when the call began. A later discard may have taken what must come before it.
+    pub discard_count: u64,
+}
+
 /// One tree bucket. Cheap to clone.
 #[derive(Clone)]
 pub struct TreeClient {
@@ -59,19 +74,45 @@ pub struct TreeClient {
     bucket: u64,
     timeout: Duration,
     sees_hidden_snapshots: bool,
+    wants_transitions: bool,
     cache: Option<Rc<TreeCache>>,
+    level: Rc<KnownLevel>,
 }
 
 impl TreeClient {
     /// A call that no leader has answered after `timeout` fails with EIO. Calls to a bucket that is no tree fail with ESTALE.
     pub fn new(meta: MetaClient, bucket: u64, timeout: Duration) -> TreeClient {
-        TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false, cache: None }
+        let level = Rc::new(KnownLevel::new(&meta, proto::level::TREES));
+        TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false, wants_transitions: false, cache: None, level }
     }
 
     /// The same tree with a new cache of this size, which stays empty until a mount or a `LeaseKeeper` is started on it.
     #[must_use]
     pub fn with_cache(self, bytes_max: usize) -> TreeClient {
-        TreeClient { cache: Some(Rc::new(TreeCache::new(self.meta.platform().clone(), bytes_max))), ..self }
+        TreeClient { cache: Some(Rc::new(TreeCache::new(self.meta.platform().clone(), bytes_max, None))), ..self }
+    }
+
+    /// The same for a mount that completes changes by itself where it is alone, and commits them afterwards.
+    #[must_use]
+    pub fn with_write_back(self, cache_bytes_max: usize) -> TreeClient {
+        let cache = TreeCache::new(self.meta.platform().clone(), cache_bytes_max, Some(WriteQueue::default()));
+        TreeClient { cache: Some(Rc::new(cache)), ..self }
+    }
+
+    /// The same tree, whose changes return the attributes from before and after them.
+    #[must_use]
+    pub fn with_transitions(self) -> TreeClient {
+        TreeClient { wants_transitions: true, ..self }
+    }
+
+    /// Present with write-back.
+    pub fn queue(&self) -> Option<&WriteQueue> {
+        self.cache()?.queue()
+    }
+
+    /// How often the queue was discarded.
+    pub fn discard_count(&self) -> u64 {
+        self.queue().map_or(0, WriteQueue::discard_count)
     }
 
     pub fn cache(&self) -> Option<&Rc<TreeCache>> {
@@ -121,6 +162,16 @@ impl TreeClient {
         self.ask(Question::Status(AskStatus {})).await?.status.ok_or(Errno::Io)
     }
 
+    /// Has all mounts commit what they have completed, so that totals include it.
+    #[boxed(?Send)]
+    pub async fn flush_mounts(&self) -> Result<()> {
+        match self.ask(Question::RevokeAll(RevokeAll {})).await {
+            // The leader is of a release without delegations.
+            Ok(_) | Err(Errno::Unsupported) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
     /// Starts the consistency check with this random id, or asks for its report. `None` until it has ended.
     #[boxed(?Send)]
     pub async fn check(&self, id: u64) -> Result<Option<CheckReport>> {
@@ -130,7 +181,9 @@ impl TreeClient {
     /// Carries out an operator's command.
     #[boxed(?Send)]
     pub async fn manage(&self, action: Action) -> Result<()> {
-        self.complete(None, Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) })).await.map(drop)
+        self.complete(self.fence(None), Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) }))
+            .await
+            .map(drop)
     }
 
     /// Switches `.snap` off or on. The error is no errno, so that it can name the feature level that the cluster lacks.
@@ -179,6 +232,7 @@ impl TreeClient {
     /// The answer, and the layouts of the chunks it names.
     #[boxed(?Send)]
     pub(crate) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
+        self.wait_for_changes_behind(&question).await?;
         let (view, chunks) = self.query(caller, question, None).await?;
         view.errno().map_or(Ok((view, chunks)), Err)
     }
@@ -208,6 +262,7 @@ impl TreeClient {
     /// Asks the leader, and caches what it may of the reply.
     #[boxed(?Send)]
     pub(crate) async fn fill_cache(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
+        self.wait_for_changes_behind(&question).await?;
         let pending = self.cache.as_ref().and_then(|cache| cache.begin_question(&question));
         let (view, chunks) =
             self.query(caller, question.clone(), pending.as_ref().map(|pending| pending.facts)).await?;
@@ -222,6 +277,89 @@ impl TreeClient {
         self.cache().inspect(|cache| cache.forget_inode(inode));
     }
 
+    /// Fails with EOPNOTSUPP below a feature level.
+    pub(crate) async fn require_level(&self, level: u64) -> Result<()> {
+        if self.level.has(level).await.map_err(|_| Errno::Io)? { Ok(()) } else { Err(Errno::Unsupported) }
+    }
+
+    /// Returns when all that is queued by now is committed or discarded.
+    pub(crate) async fn wait_for_queue(&self) -> Result<()> {
+        self.wait_for_position(WriteQueue::end).await
+    }
+
+    async fn wait_for_position(&self, position: impl FnOnce(&WriteQueue) -> u64) -> Result<()> {
+        let Some(queue) = self.queue() else { return Ok(()) };
+        let position = position(queue);
+        if queue.is_finished(position) {
+            return Ok(());
+        }
+        self.meta.platform().clock().timeout(self.timeout, queue.wait_for(position)).await.map_err(|_| Errno::Io)
+    }
+
+    /// Waits until the leader has the queued changes on which an answer may depend.
+    async fn wait_for_changes_behind(&self, question: &Question) -> Result<()> {
+        match question {
+            Question::Stat(AskInode { inode })
+            | Question::Open(AskInode { inode })
+            | Question::XattrNames(AskInode { inode })
+            | Question::Xattr(AskXattr { inode, .. })
+            | Question::Map(AskMap { inode, .. }) => self.wait_for_position(|queue| queue.end_of(*inode)).await,
+            Question::Lookup(_)
+            | Question::List(_)
+            | Question::TestLock(_)
+            | Question::Parents(_)
+            | Question::Status(_)
+            | Question::Check(_)
+            | Question::RevokeAll(_) => self.wait_for_queue().await,
+            Question::Poll(_)
+            | Question::RenewLease(_)
+            | Question::AcknowledgeRecalls(_)
+            | Question::EndLease(_)
+            | Question::Delegation(_)
+            | Question::AcknowledgeRevocations(_) => Ok(()),
+        }
+    }
+
+    /// A command comes after the queued changes, and one that changes files fails if they are lost.
+    async fn wait_for_turn(&self, change: Option<&Change>, discard_count: u64) -> Result<()> {
+        if matches!(change, Some(Change::Report(_) | Change::ReserveInodes(_)))
+            || self.meta.platform().injected(InjectedBug::CommandOvertakesQueue)
+        {
+            return Ok(());
+        }
+        self.wait_for_queue().await?;
+        if discard_count != self.discard_count() && change.is_none_or(changes_units) { Err(Errno::Io) } else { Ok(()) }
+    }
+
+    /// For a change that begins now.
+    pub(crate) fn fence(&self, lock_session: Option<u64>) -> Fence {
+        Fence { lock_session, discard_count: self.discard_count() }
+    }
+
+    /// Present if the mount can complete the change by itself.
+    pub(crate) fn decide(
+        &self,
+        lock_session: Option<u64>,
+        caller: &Caller,
+        change: &Change,
+    ) -> Option<LocalChange<'_>> {
+        let session =
+            Some(self.meta.session()).filter(|session| lock_session.is_none_or(|locked| locked == *session))?;
+        self.cache()?.decide(session, caller, change)
+    }
+
+    /// Commits queued changes in `session`.
+    pub(crate) async fn apply_queued(
+        &self,
+        session: u64,
+        body: ApplyQueued,
+    ) -> std::result::Result<QueueApplied, SendError> {
+        let leases = self.cache().map(|cache| Leases { sender: cache.lease_id(), recalled: None });
+        let sending =
+            self.meta.command_in_session(session, self.partition(), Body::ApplyQueued(body), leases, self.timeout);
+        Ok(sending.await.map_err(classify)?.read())
+    }
+
     async fn query(
         &self,
         caller: &Caller,
@@ -233,6 +371,7 @@ impl TreeClient {
             caller: caller.clone(),
             sees_hidden_snapshots: self.sees_hidden_snapshots,
             facts,
+            session: self.queue().map_or(0, |_| self.meta.session()),
             question: Some(question),
         }));
         let view = self.meta.query_within(ask, self.timeout).await.map_err(classify)?;
@@ -241,17 +380,19 @@ impl TreeClient {
 
     /// Carries out a change that names no stored bytes, in whichever session the process has.
     pub(crate) async fn change(&self, caller: &Caller, change: Change) -> Result<Changed> {
-        self.change_fenced(None, caller, change).await
+        self.change_fenced(self.fence(None), caller, change).await
     }
 
-    /// The same, but it fails with EIO if it relies on a lock whose session has ended.
-    pub(crate) async fn change_fenced(
-        &self,
-        lock_session: Option<u64>,
-        caller: &Caller,
-        change: Change,
-    ) -> Result<Changed> {
-        self.complete(lock_session, self.body(caller, change)).await
+    /// The same, but it fails with EIO if what it relies on is gone.
+    pub(crate) async fn change_fenced(&self, fence: Fence, caller: &Caller, change: Change) -> Result<Changed> {
+        self.require_level(change.level()).await?;
+        self.wait_for_position(WriteQueue::end_of_excess).await?;
+        if fence.discard_count == self.discard_count()
+            && let Some(local) = self.decide(fence.lock_session, caller, &change)
+        {
+            return Ok(local.enqueue(fence.lock_session, None));
+        }
+        self.complete(fence, self.body(caller, change)).await
     }
 
     /// Carries out a change only if `session` is still alive.
@@ -266,7 +407,7 @@ impl TreeClient {
         caller: &Caller,
         change: Change,
     ) -> std::result::Result<Changed, SendError> {
-        self.send(session, self.body(caller, change)).await
+        self.send(session, self.discard_count(), self.body(caller, change)).await
     }
 
     /// The process's session, registering one if it has none.
@@ -282,13 +423,15 @@ impl TreeClient {
     }
 
     fn body(&self, caller: &Caller, change: Change) -> Body {
-        Body::ChangeTree(ChangeTree { bucket: self.bucket, caller: caller.clone(), change: Some(change) })
+        let TreeClient { bucket, wants_transitions, .. } = *self;
+        Body::ChangeTree(ChangeTree { bucket, caller: caller.clone(), wants_transitions, change: Some(change) })
     }
 
     #[boxed(?Send)]
-    async fn complete(&self, lock_session: Option<u64>, mut body: Body) -> Result<Changed> {
+    async fn complete(&self, fence: Fence, mut body: Body) -> Result<Changed> {
+        let Fence { lock_session, discard_count } = fence;
         loop {
-            match self.send(lock_session.unwrap_or(self.session().await?), body.clone()).await {
+            match self.send(lock_session.unwrap_or(self.session().await?), discard_count, body.clone()).await {
                 Ok(changed) if changed.is_partial => {
                     // The first step has checked the guard, and changed the ctime.
                     if let Body::ChangeTree(ChangeTree { change: Some(Change::SetAttributes(set)), .. }) = &mut body {
@@ -301,9 +444,13 @@ impl TreeClient {
         }
     }
 
-    async fn send(&self, session: u64, body: Body) -> std::result::Result<Changed, SendError> {
+    async fn send(&self, session: u64, discard_count: u64, body: Body) -> std::result::Result<Changed, SendError> {
         let change = if let Body::ChangeTree(body) = &body { body.change.as_ref() } else { None };
         let pending = self.cache.as_ref().map(|cache| cache.begin_command(change));
+        if let Err(errno) = self.wait_for_turn(change, discard_count).await {
+            pending.into_iter().for_each(|pending| pending.decided(&[]));
+            return Err(SendError::Refused(errno));
+        }
         let leases = pending.as_ref().map(|pending| Leases { sender: pending.lease, recalled: None });
         let result = self.meta.command_in_session(session, self.partition(), body, leases, self.timeout).await;
         match (pending, &result) {

@@ -32,7 +32,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.16.0
+          image: bixi:0.17.0
           command:
             - sh
             - -ec

@@ -176,7 +176,11 @@ pub enum Command {
 /// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
     let matches = tilde::expand_in_arguments(Cli::command()).try_get_matches();
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches)).or_else(|error| {
+        let mount = fs::mount::from_fuse_helper(&std::env::args_os().collect::<Vec<_>>());
+        mount.map(|args| Cli { command: Command::Mount(args) }).ok_or(error)
+    });
+    let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are printed on standard output and are no mistakes.

@@ -89,6 +89,7 @@ pub fn print_banner(
          \n  {program} status\n\
          \nAnd this to mount a file system:\n\
          \n  {program} bucket create files --kind tree && mkdir -p mnt && {program} mount files mnt --daemon\n\
+         \nFor builds and other work on many small files, add `-o writeback`: as on a local disk, only fsync then makes it durable.\n\
          {nfs_commands}\nStop with Ctrl-C; start again with the same directories.\n",
     );
     // A closed standard output is no reason to stop serving.

@@ -298,6 +298,34 @@ def check_rotated(running):
     assert running.status()["rebuild_delay_seconds"] == 1800
 
 
+# Since this level files have ACLs and capabilities, and share bytes.
+LINUX_FILES = 17
+
+
+def fill_linux_files(running, place):
+    tell(running, "bucket", "create", "linux", "--kind", "tree")
+    place.mkdir()
+    tell(running, "mount", "linux", str(place), "--daemon", "-o", "writeback")
+    try:
+        (place / "source").write_bytes(pattern("shared", 200_000))
+        script = """
+            mkdir team; setfacl -d -m u:1000:rw,o::- team; cp source team/copy; setcap cap_chown+p team/copy; rm source
+            for n in 1 2 3 4 5 6 7 8 9; do echo $n >team/$n; done; truncate -s 1G sparse; sync .
+        """
+        subprocess.run(["sh", "-ec", script], cwd=place, check=True)
+    finally:
+        subprocess.run(["umount", place], check=True)
+
+
+def check_linux_files(running):
+    named, other = nfs.Client(running), nfs.Client(running, uid=1001)
+    root = named.mount("/linux")
+    copy = named.lookup(named.lookup(root, "team"), "copy")
+    assert named.read(copy) == pattern("shared", 200_000) and nfs.status(other.read, copy) == "ACCES"
+    _, total, free, *_ = named.call(nfs.Op.FSSTAT, root)
+    assert total - free == 200_018
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -314,6 +342,8 @@ if __name__ == "__main__":
             fill_bound_principals(running)
         if running.status()["upgrade"]["level"] >= ROOT_KEY_ROTATION:
             fill_rotated(running)
+        if running.status()["upgrade"]["level"] >= LINUX_FILES:
+            fill_linux_files(running, root / "mount")
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

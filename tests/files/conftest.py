@@ -19,6 +19,6 @@ def server(tmp_path_factory):
 
 
 @pytest.fixture
-def tree(server):
-    with Tree(server) as tree:
+def tree(server, request):
+    with Tree(server, getattr(request, "param", ())) as tree:
         yield tree

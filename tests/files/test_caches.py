@@ -1,19 +1,16 @@
 """Mounts and their kernels cache names, attributes and pages, and never show what another client has changed since."""
 
-import contextlib
 import itertools
 import mmap
 import os
 import pathlib
 import re
-import signal
-import subprocess
 import time
 
 import pytest
 
-from harness import Server, noise, previous_program, wait_for
-from mounts import Tree, race
+from harness import noise, previous_program, wait_for
+from mounts import finishes, race, stopped, tree_of_old_store
 
 # A kernel keeps nothing of a directory that was recalled lately, so each case has a directory that nobody has cached yet.
 CHANGES = {
@@ -71,36 +68,6 @@ def survey(top: pathlib.Path) -> dict:
     return {path: look(top / path) for path in PATHS}
 
 
-@contextlib.contextmanager
-def stopped(process):
-    process.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        process.send_signal(signal.SIGCONT)
-
-
-def finishes(*argv) -> bool:
-    """Whether a program ends by itself while something that it might need is stopped. If not, it ends when that goes on."""
-    process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    with contextlib.suppress(subprocess.TimeoutExpired):
-        process.wait(0.3)
-    return process.returncode == 0
-
-
-@contextlib.contextmanager
-def tree_of_old_store(folder: pathlib.Path, level: int):
-    """A new tree on a store that is not finalized yet."""
-    subprocess.run(["tar", "-C", folder, "-xzf", pathlib.Path(__file__).parents[1] / f"corpus/v{level}.tar.gz"], check=True)
-    server = Server(folder, dirs=[folder / f"d{number}" for number in (1, 2, 3)])
-    server.start()
-    try:
-        with Tree(server) as tree:
-            yield tree
-    finally:
-        server.stop()
-
-
 def is_cached(tree, file: pathlib.Path) -> bool:
     file.stat()
     with stopped(tree.server.process):
@@ -127,8 +94,18 @@ def test_next_call_sees_every_kind_of_change(tree, writer, options):
     assert_sees_every_change(places["itself"], places[writer], places["cache=0"])
 
 
+@pytest.mark.parametrize("reader", ["itself", "writeback", "cache=0"])
+def test_next_call_sees_every_kind_of_change_under_a_delegation(tree, reader):
+    writer, uncached = tree.mount("writeback").path, tree.mount("cache=0").path
+    place = {"itself": writer, "writeback": tree.mount("writeback").path, "cache=0": uncached}[reader]
+    for name, change in CHANGES.items():
+        populate(writer / name)
+        change(writer / name)
+        assert survey(place / name) == survey(uncached / name) == survey(writer / name), name
+
+
 @pytest.mark.long
-@each_kind_of_cache
+@pytest.mark.parametrize("options", [(), ("strict",), ("cache=8k",), ("writeback",)], ids=["default", "strict", "tiny", "writeback"])
 def test_next_call_sees_every_change_by_a_released_mount(tmp_path, options):
     """The released program mounts only at its own level, and stays mounted when the cluster is finalized."""
     with tree_of_old_store(tmp_path, level=12) as tree:
@@ -138,6 +115,10 @@ def test_next_call_sees_every_change_by_a_released_mount(tmp_path, options):
         (released / "file").touch()
         wait_for("the mount caches", lambda: is_cached(tree, reader / "file"))
         assert_sees_every_change(reader, released, uncached=released)
+        for name, change in CHANGES.items():
+            populate(reader / "own" / name)
+            change(reader / "own" / name)
+            assert survey(released / "own" / name) == survey(reader / "own" / name), name
         tree.fsck()
 
 

@@ -51,6 +51,7 @@ def test_mistakes_are_named(server, tree):
         (["mount", tree.name, tree.folder / "missing"], 3, "no such directory"),
         (["mount", f"{tree.name}/missing", tree.folder], 3, "no such file"),
         (["mount", tree.name, tree.folder, "-o", "ro,fast"], 2, "`fast`"),
+        (["mount", tree.name, tree.folder, "-o", "remount,ro"], 3, "no tree is mounted"),
         (["bucket", "create", "flat", "--kind", "tree"], 4, "flat bucket"),
         (["fs", "rm", f"{tree.name}/"], 2, "inside the bucket"),
         (["fs", "rm", f"{tree.name}/a/.."], 2, "inside the bucket"),

@@ -8,8 +8,10 @@ import threading
 import pytest
 
 from harness import noise, wait_for
-from mounts import race
+from mounts import in_both_modes, race
 from nfs import EXCLUSIVE, UNSTABLE, Client, NfsServer, Op, status, u64
+
+pytestmark = in_both_modes
 
 
 class ByMount:

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from harness import Cluster, noise, wait_for
-from mounts import Tree
+from mounts import Tree, errno_of, in_both_modes, shell
 
 SOURCES = pathlib.Path(__file__).parents[2] / "lib/tree"
 INSERTER = """
@@ -23,18 +23,7 @@ while True:
 """
 
 
-def shell(place, script, **more):
-    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=place, capture_output=True, text=True, check=False, **more)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
-def errno_of(call, *arguments) -> int:
-    with pytest.raises(OSError) as refused:
-        call(*arguments)
-    return refused.value.errno
-
-
+@in_both_modes
 def test_git_tar_and_rsync_work_on_a_mount(tree):
     mount = tree.mount()
     script = f"""
@@ -49,11 +38,13 @@ def test_git_tar_and_rsync_work_on_a_mount(tree):
 
 
 @pytest.mark.long
+@in_both_modes
 def test_cargo_builds_on_a_mount(tree):
     assert shell(tree.mount().path, "cargo new -q hello; cd hello; cargo run -q --target-dir target") == "Hello, world!\n"
 
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])
+@in_both_modes
 def test_sqlite_keeps_committed_rows_when_killed(tree, journal):
     path = tree.mount().path / "db"
     with subprocess.Popen([sys.executable, "-c", INSERTER, path, journal], stdout=subprocess.PIPE) as inserter:
@@ -66,6 +57,7 @@ def test_sqlite_keeps_committed_rows_when_killed(tree, journal):
 
 
 @pytest.mark.long
+@in_both_modes
 def test_postgresql_is_whole_after_its_mount_is_killed(tree):
     found = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin/pg_amcheck"))
     if not found:
@@ -101,6 +93,7 @@ def test_postgresql_is_whole_after_its_mount_is_killed(tree):
         server.wait()
 
 
+@in_both_modes
 def test_bad_names_and_offsets_get_their_errno(tree):
     place = tree.mount().path
     assert errno_of(os.mkdir, place / ("n" * 256)) == errno.ENAMETOOLONG
@@ -149,6 +142,8 @@ def survives(tree, faults):
     mount = tree.mount()
     (source := tree.folder / "source").write_bytes(data := noise("survives", 300_000))
     loop = f"exec 3>orphan; rm orphan; for ((n = 0; ; n++)); do dd if={source} of=new bs=64k conv=fsync status=none; mv new $n; echo $n; done"
+    if "writeback" in tree.options:
+        loop = loop.replace("echo", "sync .; echo")
     synced = tree.folder / "synced"
     with open(synced, "w") as out, subprocess.Popen(["bash", "-ec", loop], cwd=mount.path, stdout=out) as writer:
         try:
@@ -169,6 +164,7 @@ def survives(tree, faults):
     wait_for("only live sessions hold orphans", lambda: tree.fsck()["check"]["unheld_orphans"] == 0)
 
 
+@in_both_modes
 def test_synced_files_survive_kills_of_server_and_mount(tree):
     survives(tree, [lambda: (tree.server.kill(), tree.server.start())])
 

@@ -6,8 +6,9 @@ import subprocess
 import pytest
 
 from harness import target_dir
+from mounts import in_both_modes
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, in_both_modes]
 
 PJDFSTEST = """
 [features]

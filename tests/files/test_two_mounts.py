@@ -12,7 +12,9 @@ import time
 import pytest
 
 from harness import noise, wait_for
-from mounts import race
+from mounts import in_both_modes, race
+
+pytestmark = in_both_modes
 
 
 @pytest.fixture

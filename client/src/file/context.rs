@@ -16,6 +16,8 @@ use crate::trees::{Result, TreeClient};
 
 /// Written bytes that a mount holds until they are committed.
 pub(super) const DIRTY_BYTES_MAX: usize = 64 << 20;
+/// With less room than this in the pool nothing is buffered or queued, so that ENOSPC comes from the call itself.
+const POOL_MARGIN: u64 = 1 << 30;
 /// Large batches being stored at once. More would only queue at the disks, in front of small ones.
 const UPLOADS_MAX: usize = 2;
 
@@ -53,6 +55,11 @@ impl Context {
 
     pub fn platform(&self) -> &Platform {
         self.tree.meta().platform()
+    }
+
+    /// Whether anything may be acknowledged before it is committed.
+    pub fn may_buffer(&self) -> bool {
+        self.free_bytes.get() >= POOL_MARGIN && !self.is_snapshot_pending.get()
     }
 
     /// Reads committed bytes.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use proto::tree::change::{Allocate, Caller, Change, SetLock};
+use proto::tree::change::{Allocate, Caller, Change, CopyRange, SetLock, Transition};
 use proto::tree::errno::Errno;
 use proto::tree::query::Question;
 use proto::tree::rows::{Lock, LockKind};
@@ -40,7 +40,10 @@ pub struct Handle {
     streak: Cell<Streak>,
     /// Failed batches of the file that were before the open or have been reported.
     known_failures: Cell<u64>,
+    /// The same for discards of the mount's queue.
+    known_discards: Cell<u64>,
     lock_losses_at_open: u64,
+    is_released: Cell<bool>,
 }
 
 impl Handle {
@@ -58,7 +61,9 @@ impl Handle {
             read_ahead: Rc::clone(read_ahead),
             id,
             streak: Cell::default(),
+            is_released: Cell::new(false),
             known_failures: Cell::new(file.writes.failures().count),
+            known_discards: Cell::new(context.tree.discard_count()),
             lock_losses_at_open: file.locks.loss_count(context.tree.meta().session()),
             file,
         }
@@ -83,6 +88,11 @@ impl Handle {
         let range = start..start + len.min(IO_LEN_MAX) as u64;
         self.streak.update(|streak| streak.after(committed.version, &range));
         self.read_ahead.read(&self.context, self.inode(), committed, self.streak.get(), range).await
+    }
+
+    /// The file's size when this mount last saw its attributes.
+    pub fn known_size(&self) -> u64 {
+        self.file.writes.committed().size
     }
 
     /// Whether the file had a set-uid or set-gid bit when this mount last saw its attributes.
@@ -118,16 +128,28 @@ impl Handle {
 
     /// Writes and commits, by one command with the writes that wait at the same time. It has no timeout.
     #[boxed(?Send)]
-    pub async fn write_together(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
+    pub async fn write_together(&self, caller: &Caller, position: Position, data: Bytes) -> Result<Option<Transition>> {
+        let is_empty = data.is_empty();
         self.buffer(caller, position, data).await?;
         let known = self.known_failures.get();
-        self.file.writes.drain_together().await;
-        self.report_failures_after(known)
+        let transition = self.file.writes.drain_together().await;
+        self.context.tree.wait_for_queue().await?;
+        self.report_failures_after(known).map(|()| transition.filter(|_| !is_empty))
     }
 
     /// `fsync`: makes the file's writes durable and visible everywhere. Reports, once, that buffered writes were dropped.
     #[boxed(?Send)]
     pub async fn flush(&self) -> Result<()> {
+        let known = self.known_failures.get();
+        self.file.writes.drain().await?;
+        self.context.tree.wait_for_queue().await?;
+        self.report_failures_after(known)?;
+        self.context.tree.queue().and_then(|queue| queue.take_unreported_loss(self.inode())).map_or(Ok(()), Err)
+    }
+
+    /// `close`: the same, but under a write delegation the writes are only queued.
+    #[boxed(?Send)]
+    pub async fn publish(&self) -> Result<()> {
         let known = self.known_failures.get();
         self.file.writes.drain().await?;
         self.report_failures_after(known)
@@ -137,11 +159,27 @@ impl Handle {
     #[boxed(?Send)]
     pub async fn allocate(&self, caller: &Caller, allocate: Allocate) -> Result<()> {
         self.check_locks()?;
+        let fence = self.context.tree.fence(self.file.locks.session());
         self.file.writes.drain().await?;
         let change = Change::Allocate(Allocate { inode: self.inode(), ..allocate });
-        let changed = self.context.tree.change_fenced(self.file.locks.session(), caller, change).await?;
+        let changed = self.context.tree.change_fenced(fence, caller, change).await?;
         self.file.writes.observe(&changed.attributes);
         Ok(())
+    }
+
+    /// `copy_file_range` from another open file, without moving bytes. Returns how much of the range it has done.
+    #[boxed(?Send)]
+    pub async fn copy_from(&self, caller: &Caller, source: &Handle, range: CopyRange) -> Result<u64> {
+        let fence = self.context.tree.fence(self.file.locks.session());
+        for handle in [source, self] {
+            handle.check_locks()?;
+            handle.file.writes.drain().await?;
+            handle.pending_failure().map_or(Ok(()), Err)?;
+        }
+        let change = Change::CopyRange(CopyRange { from: source.inode(), to: self.inode(), ..range });
+        let changed = self.context.tree.change_fenced(fence, caller, change).await?;
+        self.file.writes.observe(&changed.attributes);
+        Ok(changed.copied_len)
     }
 
     #[boxed(?Send)]
@@ -181,7 +219,10 @@ impl Handle {
         let _turn = self.file.locks.turn.lock().await;
         let session = self.context.tree.session().await?;
         let wanted = SetLock { inode: self.inode(), lock: Lock { session, ..lock } };
-        let conflict = self.context.tree.ask(Question::TestLock(wanted)).await?.conflict;
+        let conflict = match self.file.locks.test_if_reserved(&self.context.tree, &wanted).await? {
+            Some(conflict) => conflict,
+            None => self.context.tree.ask(Question::TestLock(wanted)).await?.conflict,
+        };
         Ok(conflict.map(|held| Lock { pid: if held.session == session { held.pid } else { 0 }, ..held }))
     }
 
@@ -190,6 +231,10 @@ impl Handle {
     pub async fn try_lock(&self, lock: Lock) -> Result<()> {
         let (tree, locks) = (&self.context.tree, &self.file.locks);
         let _turn = locks.turn.lock().await;
+        // The request of a killed process may go on after its descriptor is closed.
+        if self.is_released.get() {
+            return Err(Errno::Interrupted);
+        }
         self.file.writes.drain().await?;
         loop {
             let session = tree.session().await?;
@@ -216,7 +261,7 @@ impl Handle {
         while result == Err(Errno::WouldBlock) {
             self.context.platform().clock().sleep(pause).await;
             pause = (pause * 2).min(LOCK_PAUSE_MAX);
-            if is_interrupted.get() {
+            if is_interrupted.get() || self.is_released.get() {
                 return Err(Errno::Interrupted);
             }
             if self.test_lock(lock).await?.is_none() {
@@ -240,6 +285,7 @@ impl Handle {
     /// The last close: releases the locks that were taken through this handle, after the writes, however long that takes.
     #[boxed(?Send)]
     pub async fn release(&self) {
+        self.is_released.set(true);
         let _turn = self.file.locks.turn.lock().await;
         for owner in self.file.locks.of_handle(self.id) {
             while self.file.writes.drain().await.is_err() {}
@@ -259,10 +305,22 @@ impl Handle {
     fn report_failures_after(&self, known: u64) -> Result<()> {
         let failures = self.file.writes.failures();
         self.known_failures.set(failures.count);
+        let known_discards = self.known_discards.replace(self.context.tree.discard_count());
+        let lost = self.context.tree.queue().and_then(|queue| {
+            queue.loss_after(self.inode(), known_discards).inspect(|_| _ = queue.take_unreported_loss(self.inode()))
+        });
         if failures.count == known {
-            return self.check_locks();
+            return lost.map_or_else(|| self.check_locks(), Err);
         }
         Err(self.file.writes.take_unreported_failure().unwrap_or(failures.last))
+    }
+
+    /// A loss of writes since the open that this handle has not reported.
+    fn pending_failure(&self) -> Option<Errno> {
+        let lost =
+            self.context.tree.queue().and_then(|queue| queue.loss_after(self.inode(), self.known_discards.get()));
+        let failures = self.file.writes.failures();
+        lost.or((failures.count != self.known_failures.get()).then_some(failures.last))
     }
 
     /// Adds a write to the file's batch and returns where it is expected to end.
@@ -278,9 +336,7 @@ impl Handle {
         }
         let budget = self.reserve(data.len().max(WRITE_COST_MIN) as u32).await?;
         self.check_locks()?;
-        if writes.failures().count != self.known_failures.get() {
-            return Err(writes.failures().last);
-        }
+        self.pending_failure().map_or(Ok(()), Err)?;
         writes.add(caller.uid, position, data, budget, self.file.locks.session());
         Ok(end)
     }

@@ -2,18 +2,22 @@
 //!
 //! Names and attributes come from the leader, or from a cache that it recalls before a change, so all mounts agree. Content is
 //! buffered: writes for at most half a second, and blocks read ahead for as long as the file's version stays the same.
-//! What an operation means is decided by the crate `tree`, in the metaserver.
+//! What an operation means is decided by the crate `tree`, in the metaserver. With write-back, a mount that is alone in a
+//! directory runs that crate itself, and queues the changes.
 
 mod context;
 mod defragment;
+mod delegation_keeper;
 pub mod dirty;
 mod fragments;
 pub mod handle;
 mod locks;
 pub mod mount;
 mod open_files;
+mod queue_sender;
 mod read_ahead;
 mod reporter;
+mod reservations;
 pub mod restore;
 pub mod space;
 pub mod stalls;

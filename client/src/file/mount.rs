@@ -1,6 +1,6 @@
 //! A mounted tree: names, attributes and opening files.
 //!
-//! Whatever shows or changes a file's attributes first commits this mount's buffered writes to it, so there is no local state
+//! Whatever shows or changes a file's attributes first commits or queues this mount's buffered writes to it, so there is no local state
 //! to merge with the leader's.
 
 use std::cell::Cell;
@@ -9,19 +9,22 @@ use std::rc::Rc;
 use async_recursion::async_recursion as boxed;
 use platform::tasks::TaskHandle;
 use proto::tree::change::{
-    Caller, Change, Create, Dentry, Link, Remove, Rename, RenameMode, Report, SetAttributes, SetXattr,
+    Caller, Change, Changed, Create, Dentry, Link, Remove, Rename, RenameMode, Report, SetAttributes, SetXattr,
 };
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskEntries, AskInode, Question, TreeView};
+use proto::tree::query::{AskEntries, AskInode, AskXattr, Question, TreeView};
 use proto::tree::rows::Attributes;
-use tree::{access, mode};
+use tree::{access, mode, security};
 
 use super::context::Context;
 use super::defragment::Defragmenter;
+use super::delegation_keeper::DelegationKeeper;
 use super::handle::Handle;
 use super::open_files::OpenFiles;
+use super::queue_sender::QueueSender;
 use super::read_ahead::ReadAhead;
 use super::reporter::Reporter;
+use super::reservations::Reservations;
 use super::space::{self, Space};
 use super::stalls::Stalls;
 use crate::blob::Blobs;
@@ -59,18 +62,43 @@ impl Mount {
         let platform = context.platform();
         let mut workers =
             vec![platform.spawn_worker(reporter), platform.spawn_worker(Defragmenter::new(Rc::clone(&context)))];
-        workers.extend(LeaseKeeper::new(&context.tree).map(|keeper| platform.spawn_worker(keeper)));
+        let mut keeper = LeaseKeeper::new(&context.tree);
+        if let Some(cache) = context.tree.cache().filter(|cache| cache.queue().is_some()) {
+            let reservations = Reservations { tree: context.tree.without_timeout(), files: Rc::clone(&files) };
+            keeper = keeper.map(|keeper| keeper.with_files(Rc::new(reservations.clone())));
+            workers.push(platform.spawn_worker(reservations));
+            workers.push(platform.spawn_worker(DelegationKeeper::new(&context.tree, cache)));
+            workers.push(platform.spawn_worker(QueueSender::new(Rc::clone(&context), cache)));
+        }
+        workers.extend(keeper.map(|keeper| platform.spawn_worker(keeper)));
         Ok(Mount { context, files, read_ahead, last_handle: Cell::new(0), workers })
     }
 
-    /// Commits buffered writes and unregisters. Without it, orphans and snapshots wait for this mount until its session ends.
+    /// [`Mount::finish`], then [`Mount::unregister`].
     #[boxed(?Send)]
     pub async fn stop(&self) -> Result<()> {
-        let synced = self.sync().await;
+        let finished = self.finish().await;
+        self.unregister().await.and(finished)
+    }
+
+    /// Commits all that is buffered. For queued changes, which programs take for done, it waits without a timeout.
+    #[boxed(?Send)]
+    pub async fn finish(&self) -> Result<()> {
+        if let Some(queue) = self.tree().queue() {
+            self.files.send_all();
+            queue.wait_for(queue.end()).await;
+        }
+        self.sync().await
+    }
+
+    /// Ends a mount that is finished. Without it, orphans and snapshots wait for this mount until its session ends.
+    #[boxed(?Send)]
+    pub async fn unregister(&self) -> Result<()> {
+        Reservations { tree: self.tree().clone(), files: Rc::clone(&self.files) }.give_back(|_| true).await;
         self.workers.iter().for_each(TaskHandle::abort);
         end_lease(self.tree()).await;
         match self.tree().change(&Caller::default(), Change::Report(Report { mount: None })).await {
-            Ok(_) | Err(Errno::Stale) => synced,
+            Ok(_) | Err(Errno::Stale) => Ok(()),
             Err(errno) => Err(errno),
         }
     }
@@ -82,15 +110,17 @@ impl Mount {
 
     /// Differs from one mount to the next, and changes whenever buffered writes are dropped.
     pub fn write_verifier(&self) -> u64 {
-        self.context.write_verifier.get()
+        self.context.write_verifier.get().wrapping_add(self.tree().discard_count())
     }
 
-    /// Commits all buffered writes; EIO if any fail.
+    /// Commits all buffered writes and queued changes. EIO if any fail, or if the queue was discarded since the last call.
     #[boxed(?Send)]
     pub async fn sync(&self) -> Result<()> {
         let before = self.write_verifier();
         self.files.drain_all().await?;
-        if self.write_verifier() == before { Ok(()) } else { Err(Errno::Io) }
+        self.tree().wait_for_queue().await?;
+        let was_discarded = self.tree().queue().is_some_and(|queue| queue.take_unreported_discard());
+        if self.write_verifier() == before && !was_discarded { Ok(()) } else { Err(Errno::Io) }
     }
 
     /// The inode of a name.
@@ -107,6 +137,19 @@ impl Mount {
         Ok(self.observe(self.tree().ask_cached(Question::Stat(AskInode { inode })).await?.attributes))
     }
 
+    /// Whether the mode and the ACL of an inode grant all of `wanted`.
+    #[boxed(?Send)]
+    pub async fn permits(&self, caller: &Caller, attributes: &Attributes, wanted: u32) -> Result<bool> {
+        if !attributes.has_acl || access::owns(caller, attributes) {
+            return Ok(access::permits(caller, attributes, &[], wanted));
+        }
+        let ask = AskXattr { inode: attributes.inode, name: security::ACCESS_ACL.into() };
+        match self.tree().ask_cached(Question::Xattr(ask)).await {
+            Err(Errno::NoAttribute) => Ok(access::permits(caller, attributes, &[], wanted)),
+            acl => Ok(access::permits(caller, attributes, &acl?.value, wanted)),
+        }
+    }
+
     /// A page of a directory. Entries may come without attributes; those of files with buffered writes do.
     #[boxed(?Send)]
     pub async fn list(&self, caller: &Caller, ask: AskEntries) -> Result<TreeView> {
@@ -120,14 +163,19 @@ impl Mount {
     /// `statfs` of a directory.
     #[boxed(?Send)]
     pub async fn space(&self, inode: u64) -> Result<Space> {
+        self.tree().wait_for_queue().await?;
         let view = self.tree().ask(Question::Open(AskInode { inode })).await?;
-        let free_bytes = space::pool_free_bytes(self.tree(), self.context.blobs.config().policy).await?;
-        Ok(Space::of(view.directory.unwrap_or_default(), free_bytes.min(view.quota_left.unwrap_or(u64::MAX))))
+        let pool = space::of_pool(self.tree(), self.context.blobs.config().policy).await?;
+        Ok(Space::of(view.directory.unwrap_or_default(), pool, view.quota_left))
     }
 
     /// Opens a file or directory. The attributes are the committed ones.
     #[boxed(?Send)]
     pub async fn open(&self, inode: u64) -> Result<(Handle, Attributes)> {
+        // No quota is near.
+        if self.tree().cache().is_some_and(|cache| cache.is_delegated(inode)) {
+            return self.open_for_reading(inode).await;
+        }
         let handle = self.handle(inode);
         let view = self.tree().ask(Question::Open(AskInode { inode })).await?;
         if !self.files.may_open(&view.attributes) {
@@ -145,54 +193,67 @@ impl Mount {
         if self.files.may_open(&attributes) { Ok((handle, self.observe(attributes))) } else { Err(Errno::Stale) }
     }
 
+    /// Carries out a change of names or attributes, after the buffered writes that it must not overtake.
+    #[boxed(?Send)]
+    pub async fn change(&self, caller: &Caller, change: Change) -> Result<Changed> {
+        let mut fence = self.tree().fence(None);
+        match &change {
+            Change::Link(link) => self.publish(link.inode).await?,
+            Change::Rename(rename) | Change::RenameWithWhiteout(rename) => self.publish_moved(caller, rename).await?,
+            Change::SetAttributes(set) => {
+                let truncated = self.files.get(set.inode).filter(|_| set.size.is_some());
+                fence.lock_session = truncated.and_then(|file| file.locks.session());
+                self.drain(set.inode).await?;
+            }
+            // A write that came later would clear a capability, or set-id bits.
+            Change::SetXattr(set) if security::NAMES.contains(&&set.name[..]) => self.drain(set.inode).await?,
+            _ => {}
+        }
+        let changed = self.tree().change_fenced(fence, caller, change).await?;
+        self.observe(changed.attributes);
+        Ok(changed)
+    }
+
     /// Makes an inode of any type.
     #[boxed(?Send)]
     pub async fn create(&self, caller: &Caller, create: Create) -> Result<Attributes> {
-        Ok(self.tree().change(caller, Change::Create(create)).await?.attributes)
+        Ok(self.change(caller, Change::Create(create)).await?.attributes)
     }
 
     /// Makes a file and opens it.
     #[boxed(?Send)]
     pub async fn create_and_open(&self, caller: &Caller, create: Create) -> Result<(Handle, Attributes)> {
-        let _creating = self.files.creating.read().await;
-        let changed = self.tree().change(caller, Change::Create(create)).await?;
-        let handle = self.handle(changed.attributes.inode);
-        handle.file.writes.observe_quota(changed.quota_left);
-        Ok((handle, self.observe(changed.attributes)))
+        self.open_new(caller, Change::Create(create)).await
+    }
+
+    /// `O_TMPFILE`: makes a file without a name, and opens it.
+    #[boxed(?Send)]
+    pub async fn create_unnamed(&self, caller: &Caller, create: Create) -> Result<(Handle, Attributes)> {
+        self.open_new(caller, Change::CreateUnnamed(create)).await
     }
 
     /// Gives a file another name, after its content.
     #[boxed(?Send)]
     pub async fn link(&self, caller: &Caller, link: Link) -> Result<Attributes> {
-        self.commit(link.inode).await?;
-        Ok(self.observe(self.tree().change(caller, Change::Link(link)).await?.attributes))
+        Ok(self.change(caller, Change::Link(link)).await?.attributes)
     }
 
     /// `unlink` or `rmdir`.
     #[boxed(?Send)]
     pub async fn remove(&self, caller: &Caller, remove: Remove) -> Result<()> {
-        self.tree().change(caller, Change::Remove(remove)).await.map(drop)
+        self.change(caller, Change::Remove(remove)).await.map(drop)
     }
 
     /// Moves a name, after the content under it: no crash leaves the new name without its bytes.
     #[boxed(?Send)]
     pub async fn rename(&self, caller: &Caller, rename: Rename) -> Result<()> {
-        if self.files.has_uncommitted_writes() {
-            self.commit_under(caller, &rename.from).await?;
-            if rename.mode() == RenameMode::Exchange {
-                self.commit_under(caller, &rename.to).await?;
-            }
-        }
-        self.tree().change(caller, Change::Rename(rename)).await.map(drop)
+        self.change(caller, Change::Rename(rename)).await.map(drop)
     }
 
     /// `chmod`, `chown`, `truncate` and `utimens`.
     #[boxed(?Send)]
     pub async fn set_attributes(&self, caller: &Caller, set: SetAttributes) -> Result<Attributes> {
-        let lock_session =
-            self.files.get(set.inode).filter(|_| set.size.is_some()).and_then(|file| file.locks.session());
-        self.drain(set.inode).await?;
-        Ok(self.observe(self.tree().change_fenced(lock_session, caller, Change::SetAttributes(set)).await?.attributes))
+        Ok(self.change(caller, Change::SetAttributes(set)).await?.attributes)
     }
 
     /// Clears the set-id bits that a write of the caller clears, without undoing a concurrent `chmod`. The tree does so too when
@@ -220,7 +281,15 @@ impl Mount {
     /// Sets or removes an extended attribute.
     #[boxed(?Send)]
     pub async fn set_xattr(&self, set: SetXattr) -> Result<()> {
-        self.tree().change(&Caller::default(), Change::SetXattr(set)).await.map(drop)
+        self.change(&Caller::default(), Change::SetXattr(set)).await.map(drop)
+    }
+
+    async fn open_new(&self, caller: &Caller, change: Change) -> Result<(Handle, Attributes)> {
+        let _creating = self.files.creating.read().await;
+        let changed = self.tree().change(caller, change).await?;
+        let handle = self.handle(changed.attributes.inode);
+        handle.file.writes.observe_quota(changed.quota_left);
+        Ok((handle, self.observe(changed.attributes)))
     }
 
     fn handle(&self, inode: u64) -> Handle {
@@ -235,19 +304,42 @@ impl Mount {
     }
 
     /// Waits for a file's buffered writes, and fails if they do or if earlier ones were dropped unnoticed.
-    async fn commit(&self, inode: u64) -> Result<()> {
+    async fn publish(&self, inode: u64) -> Result<()> {
         let handle = self.handle(inode);
-        handle.flush().await?;
-        handle.file.writes.take_unreported_failure().map_or(Ok(()), Err)
+        handle.publish().await?;
+        let lost = self.tree().queue().and_then(|queue| queue.take_unreported_loss(inode));
+        handle.file.writes.take_unreported_failure().or(lost).map_or(Ok(()), Err)
     }
 
-    /// The same for the file with this name, or for all files below the directory with it.
-    async fn commit_under(&self, caller: &Caller, at: &Dentry) -> Result<()> {
+    async fn publish_moved(&self, caller: &Caller, rename: &Rename) -> Result<()> {
+        if self.files.has_uncommitted_writes() || self.tree().queue().is_some_and(|queue| queue.has_losses()) {
+            self.publish_under(caller, &rename.from).await?;
+            if rename.mode() == RenameMode::Exchange {
+                self.publish_under(caller, &rename.to).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails once if queued changes in a directory or below it were discarded.
+    async fn report_losses_below(&self, top: u64) -> Result<()> {
+        let (Some(queue), mut lost) = (self.tree().queue(), None) else { return Ok(()) };
+        for directory in queue.directories_with_losses() {
+            if directory == top || self.tree().is_below(directory, top).await? {
+                lost = queue.take_unreported_loss(directory).or(lost);
+            }
+        }
+        lost.map_or(Ok(()), Err)
+    }
+
+    /// [`Mount::publish`] for the file with this name, or for all files below the directory with it.
+    async fn publish_under(&self, caller: &Caller, at: &Dentry) -> Result<()> {
         let named = self.tree().ask_cached_as(caller, Question::Lookup(at.clone())).await?.0.attributes;
         if !mode::is_directory(named.mode) {
-            return self.commit(named.inode).await;
+            return self.publish(named.inode).await;
         }
         self.files.drain_all().await?;
+        self.report_losses_below(named.inode).await?;
         for file in self.files.with_unreported_failure() {
             if self.tree().is_below(file.inode, named.inode).await? {
                 return Err(file.writes.take_unreported_failure().unwrap_or(file.writes.failures().last));

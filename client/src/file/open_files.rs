@@ -58,14 +58,16 @@ impl OpenFiles {
     pub async fn promise(&self, poll: Poll) -> MountRow {
         let _no_creates = if poll.orphans.is_empty() { None } else { Some(self.creating.write().await) };
         let (mut files, mut promise) = (self.files.borrow_mut(), self.promise.borrow_mut());
-        files.retain(|_, file| Rc::strong_count(file) > 1 || file.writes.is_dirty());
+        files.retain(|_, file| {
+            Rc::strong_count(file) > 1 || file.writes.is_dirty() || file.locks.reserved_at().is_some()
+        });
         promise.upto = promise.upto.max(poll.orphans_upto);
         promise.except.extend(poll.orphans);
         promise.except.retain(|inode| files.contains_key(inode));
         MountRow {
             orphans_upto: promise.upto,
             open_orphans: promise.except.iter().copied().collect(),
-            flushed_request: 0,
+            ..MountRow::default()
         }
     }
 
@@ -77,6 +79,11 @@ impl OpenFiles {
     /// The files that have lost writes without an application knowing.
     pub fn with_unreported_failure(&self) -> Vec<Rc<OpenFile>> {
         self.files.borrow().values().filter(|file| file.writes.has_unreported_failure()).cloned().collect()
+    }
+
+    /// The files whose locks are reserved.
+    pub fn with_reservation(&self) -> Vec<Rc<OpenFile>> {
+        self.files.borrow().values().filter(|file| file.locks.reserved_at().is_some()).cloned().collect()
     }
 
     pub fn send_all(&self) {

@@ -42,9 +42,20 @@ impl Streak {
     }
 }
 
+/// Names one content of a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Version {
+    number: u64,
+    discard_count: u64,
+}
+
+fn version_of(file: Committed) -> Version {
+    Version { number: file.version, discard_count: file.discard_count }
+}
+
 struct Block {
     bytes: Shared<TaskHandle<Result<Bytes>>>,
-    version: u64,
+    version: Version,
     unread: u64,
     expires: Instant,
 }
@@ -71,7 +82,7 @@ impl ReadAhead {
         let mut parts = Vec::new();
         for index in range.start / BLOCK..range.end.div_ceil(BLOCK) {
             let wanted = range.start.max(index * BLOCK)..range.end.min((index + 1) * BLOCK);
-            let part = match self.take(inode, file.version, &wanted).await {
+            let part = match self.take(inode, version_of(file), &wanted).await {
                 Some(part) => part,
                 None => context.read(inode, wanted.clone()).await?,
             };
@@ -91,18 +102,18 @@ impl ReadAhead {
 
     fn fetch(&self, context: &Rc<Context>, key: (u64, u64), file: Committed) {
         let mut blocks = self.0.borrow_mut();
-        if blocks.get(&key).map_or(blocks.len() >= BLOCKS_MAX, |block| block.version == file.version) {
+        if blocks.get(&key).map_or(blocks.len() >= BLOCKS_MAX, |block| block.version == version_of(file)) {
             return;
         }
         let (reader, inode, start) = (Rc::clone(context), key.0, key.1 * BLOCK);
         let bytes =
             context.platform().tasks().spawn(async move { reader.read(inode, start..start + BLOCK).await }).shared();
         let expires = context.platform().clock().now() + BLOCK_LIFETIME;
-        blocks.insert(key, Block { bytes, version: file.version, unread: BLOCK.min(file.size - start), expires });
+        blocks.insert(key, Block { bytes, version: version_of(file), unread: BLOCK.min(file.size - start), expires });
     }
 
     /// A range inside one block, if that block was fetched.
-    async fn take(&self, inode: u64, version: u64, range: &Range<u64>) -> Option<Bytes> {
+    async fn take(&self, inode: u64, version: Version, range: &Range<u64>) -> Option<Bytes> {
         let (key, len) = ((inode, range.start / BLOCK), range.end - range.start);
         let coming = self.0.borrow().get(&key).filter(|block| block.version == version)?.bytes.clone();
         let bytes = coming.await.ok()?.ok()?;

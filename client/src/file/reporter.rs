@@ -45,9 +45,11 @@ impl Reporter {
         let after = self.polls.back().map_or(0, |poll| poll.orphans_upto);
         let poll = tree.ask(Question::Poll(AskOrphans { after })).await?.poll.ok_or(Errno::Io)?;
         context.is_snapshot_pending.set(poll.snapshot_request != 0);
+        self.pause_queue_if_needed();
         let flushed_request = self.reported.1.flushed_request.max(poll.snapshot_request);
         if flushed_request != self.reported.1.flushed_request {
             self.files.drain_all().await?;
+            tree.wait_for_queue().await?;
         }
         self.polls.push_back(poll);
         let row = MountRow { flushed_request, ..self.files.promise(self.polls.pop_front().unwrap_or_default()).await };
@@ -56,10 +58,15 @@ impl Reporter {
             self.reported = (session, row);
         }
         if self.round_count.is_multiple_of(SPACE_ROUNDS) {
-            context.free_bytes.set(space::pool_free_bytes(tree, context.blobs.config().policy).await?);
+            context.free_bytes.set(space::of_pool(tree, context.blobs.config().policy).await?.free_bytes);
+            self.pause_queue_if_needed();
         }
         self.round_count += 1;
         Ok(())
+    }
+
+    fn pause_queue_if_needed(&self) {
+        self.context.tree.queue().inspect(|queue| queue.set_paused(!self.context.may_buffer()));
     }
 }
 

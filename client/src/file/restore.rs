@@ -12,7 +12,7 @@ use proto::tree::change::{
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
 use proto::tree::rows::{Attributes, Quota};
-use tree::mode;
+use tree::{mode, security};
 
 use super::dirty::Position;
 use super::mount::Mount;
@@ -115,7 +115,15 @@ async fn create(mount: &Mount, source: Attributes, at: Dentry) -> Result<u64> {
     if create.mode == mode::SYMLINK {
         create.target = mount.tree().ask(Question::Stat(AskInode { inode: source.inode })).await?.target;
     }
-    Ok(mount.create(&Caller::default(), create).await?.inode)
+    let made = mount.create(&Caller::default(), create).await?;
+    // What it has inherited is not what the source had.
+    let default_acl = Question::Xattr(AskXattr { inode: made.inode, name: security::DEFAULT_ACL.into() });
+    if made.has_acl || mode::is_directory(made.mode) && mount.tree().ask(default_acl).await.is_ok() {
+        for name in [security::ACCESS_ACL, security::DEFAULT_ACL] {
+            mount.set_xattr(SetXattr { inode: made.inode, name: name.into(), ..SetXattr::default() }).await?;
+        }
+    }
+    Ok(made.inode)
 }
 
 async fn copy_content(mount: &Mount, from: u64, to: u64) -> Result<()> {
@@ -134,10 +142,15 @@ async fn copy_content(mount: &Mount, from: u64, to: u64) -> Result<()> {
 
 async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result<()> {
     let names = mount.tree().ask(Question::XattrNames(AskInode { inode: source.inode })).await?.value;
+    let mut capability = None;
     for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(|name| names.slice_ref(name)) {
         let value =
             mount.tree().ask(Question::Xattr(AskXattr { inode: source.inode, name: name.clone() })).await?.value;
-        mount.set_xattr(SetXattr { inode: copy, name, value: Some(value), must_exist: None }).await?;
+        match (SetXattr { inode: copy, name, value: Some(value), must_exist: None }) {
+            // Setting the owner would clear it.
+            set if set.name == security::CAPABILITY => capability = Some(set),
+            set => mount.set_xattr(set).await?,
+        }
     }
     let set = SetAttributes {
         inode: copy,
@@ -149,5 +162,6 @@ async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result
         modified: Some(NewTime { time: Some(source.modified) }),
         if_changed: None,
     };
-    mount.set_attributes(&Caller::default(), set).await.map(drop)
+    mount.set_attributes(&Caller::default(), set).await?;
+    if let Some(set) = capability { mount.set_xattr(set).await } else { Ok(()) }
 }

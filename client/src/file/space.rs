@@ -20,11 +20,23 @@ pub struct Space {
     pub free_inodes: u64,
 }
 
+/// Bytes of files that the pool can hold in all, and has room for.
+#[derive(Clone, Copy)]
+pub(super) struct PoolSpace {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+}
+
 impl Space {
-    /// `free_bytes` is what the pool and the quotas above the directory leave.
-    pub(super) fn of(directory: Directory, free_bytes: u64) -> Space {
+    /// `quota_left` is what the quotas above the directory leave. Holes take no space, but count towards a quota.
+    pub(super) fn of(directory: Directory, pool: PoolSpace, quota_left: Option<u64>) -> Space {
         let Directory { usage, quota, .. } = directory;
-        let (used_bytes, used_inodes) = (usage.bytes as u64, (usage.files + usage.directories) as u64);
+        // Copies share bytes, and holes from before feature level 17 are not counted.
+        let stored_bytes =
+            ((usage.bytes - usage.hole_bytes) as u64).min(pool.total_bytes.saturating_sub(pool.free_bytes));
+        let used_bytes = if quota.bytes == 0 { stored_bytes } else { usage.bytes as u64 };
+        let (free_bytes, used_inodes) =
+            (pool.free_bytes.min(quota_left.unwrap_or(u64::MAX)), (usage.files + usage.directories) as u64);
         let left = |limit: u64, used: u64| if limit == 0 { u64::MAX } else { limit.saturating_sub(used) };
         Space {
             used_bytes,
@@ -35,12 +47,15 @@ impl Space {
     }
 }
 
-/// Bytes of files that the pool has room for. Directories on one file system count once.
-pub(super) async fn pool_free_bytes(tree: &TreeClient, policy: Redundancy) -> Result<u64> {
+/// Directories on one file system count once.
+pub(super) async fn of_pool(tree: &TreeClient, policy: Redundancy) -> Result<PoolSpace> {
     let disks = tree.meta().query_within(ask::Disks, tree.timeout()).await.map_err(classify)?;
     let usable = disks.iter().filter(|disk| disk.alive && disk.row.takes_shards());
-    let filesystems: BTreeMap<_, _> = usable
-        .map(|disk| ((disk.filesystem, if disk.filesystem == 0 { disk.disk } else { 0 }), disk.available_bytes))
-        .collect();
-    Ok(filesystems.values().sum::<u64>() / policy.shards() as u64 * policy.needed() as u64)
+    let filesystems: BTreeMap<_, _> =
+        usable.map(|disk| ((disk.filesystem, if disk.filesystem == 0 { disk.disk } else { 0 }), disk)).collect();
+    let of_files = |raw_bytes: u64| raw_bytes / policy.shards() as u64 * policy.needed() as u64;
+    Ok(PoolSpace {
+        total_bytes: of_files(filesystems.values().map(|disk| disk.total_bytes).sum()),
+        free_bytes: of_files(filesystems.values().map(|disk| disk.available_bytes).sum()),
+    })
 }

@@ -3,6 +3,7 @@
 //! A batch keeps its bytes until it is committed, so it can store them again if its session ends. Two kinds are never sent again:
 //! appends whose fate is unknown, and writes made under a lock that ended with the session. A batch that fails takes all that
 //! were written before the failure was known with it, so that the file does not go on behind a gap.
+//! Under a write delegation a batch goes into the mount's queue instead, and counts as finished at once.
 //! A mount that watches for [stalls](super::stalls) also abandons the batches that were begun before one.
 
 use std::cell::{Cell, RefCell};
@@ -12,8 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use platform::tasks::{TaskHandle, yield_now};
-use proto::tree::change::{Caller, Change, Changed, Run, Write};
+use proto::tree::change::{Caller, Change, Changed, Run, Transition, Write};
 use proto::tree::errno::Errno;
+use proto::tree::query::{AskInode, Question};
 use proto::tree::rows::Attributes;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
@@ -23,6 +25,7 @@ use super::stalls::{StallCount, Stalls};
 use crate::chunk::writer::Pin;
 use crate::error::ObjectError;
 use crate::trees::{Result, SendError};
+use crate::write_queue::Content;
 
 /// A batch is sent when it has this many bytes or runs, or is this old.
 const BATCH_BYTES: usize = 8 << 20;
@@ -30,8 +33,7 @@ const BATCH_RUNS: usize = 256;
 const BATCH_AGE: Duration = Duration::from_millis(500);
 /// A batch above this size waits for its turn to be stored.
 const LARGE_BYTES: usize = 1 << 20;
-/// With less room than this nothing is buffered, so that ENOSPC and EDQUOT come from the write itself.
-const POOL_MARGIN: u64 = 1 << 30;
+/// With less room than this nothing is buffered, so that EDQUOT comes from the write itself.
 const QUOTA_MARGIN: u64 = 4 * DIRTY_BYTES_MAX as u64;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -41,6 +43,8 @@ pub(super) struct Committed {
     pub version: u64,
     pub size: u64,
     pub mode: u32,
+    /// Of the mount's queue. After a discard, versions that were shown already stand for other content.
+    pub discard_count: u64,
 }
 
 /// Failed batches of a file: how many, and why the last one did.
@@ -63,9 +67,17 @@ struct Terms {
     /// The session whose lock protects these writes.
     lock_session: Option<u64>,
     failures_before: u64,
+    discards_before: u64,
+    write_count: usize,
     stalls_before: StallCount,
     /// Root only if all of the writes are root's, since any other user clears the file's set-id bits.
     uid: u32,
+}
+
+impl Terms {
+    fn caller(&self) -> Caller {
+        Caller { uid: self.uid, is_checked: self.uid != 0, ..Caller::default() }
+    }
 }
 
 pub(super) struct WriteBehind {
@@ -80,6 +92,8 @@ pub(super) struct WriteBehind {
     unreported: Cell<Option<Errno>>,
     committed: Cell<Committed>,
     quota_left: Cell<Option<u64>>,
+    /// Of the last batch, with its number.
+    transition: Cell<Option<(u64, Transition)>>,
 }
 
 impl WriteBehind {
@@ -95,6 +109,7 @@ impl WriteBehind {
             unreported: Cell::default(),
             committed: Cell::default(),
             quota_left: Cell::default(),
+            transition: Cell::default(),
         }
     }
 
@@ -117,8 +132,9 @@ impl WriteBehind {
 
     /// Notes attributes that came from the leader.
     pub fn observe(&self, attributes: &Attributes) {
-        if attributes.version >= self.committed().version {
-            self.committed.set(Committed { version: attributes.version, size: attributes.size, mode: attributes.mode });
+        let (Attributes { version, size, mode, .. }, discard_count) = (*attributes, self.context.tree.discard_count());
+        if version >= self.committed().version || discard_count != self.committed().discard_count {
+            self.committed.set(Committed { version, size, mode, discard_count });
         }
     }
 
@@ -133,9 +149,7 @@ impl WriteBehind {
     /// Whether a write that ends here may be acknowledged before it is committed.
     pub fn may_buffer(&self, end: u64) -> bool {
         let growth = end.saturating_sub(self.committed().size);
-        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
-            && self.context.free_bytes.get() >= POOL_MARGIN
-            && !self.context.is_snapshot_pending.get()
+        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN) && self.context.may_buffer()
     }
 
     pub fn add(
@@ -147,12 +161,12 @@ impl WriteBehind {
         lock_session: Option<u64>,
     ) {
         self.context.free_bytes.update(|free| free.saturating_sub(data.len() as u64));
-        let failures_before = self.failures().count;
+        let (failures_before, discards_before) = (self.failures().count, self.context.tree.discard_count());
         let stalls_before = self.context.stalls.as_ref().map(Stalls::count).unwrap_or_default();
         let fits = |batch: &Gathering| {
             batch.dirty.accepts(position)
                 && (batch.terms.lock_session, batch.terms.failures_before) == (lock_session, failures_before)
-                && batch.terms.stalls_before == stalls_before
+                && (batch.terms.stalls_before, batch.terms.discards_before) == (stalls_before, discards_before)
         };
         if !self.gathering.borrow().as_ref().is_none_or(fits) {
             self.send();
@@ -160,12 +174,21 @@ impl WriteBehind {
         let mut batch = match self.gathering.take() {
             Some(mut batch) => {
                 batch.terms.budget.merge(budget);
+                batch.terms.write_count += 1;
                 batch.terms.uid = batch.terms.uid.max(uid);
                 batch
             }
             None => Gathering {
                 dirty: Dirty::default(),
-                terms: Terms { budget, lock_session, failures_before, stalls_before, uid },
+                terms: Terms {
+                    budget,
+                    lock_session,
+                    failures_before,
+                    discards_before,
+                    write_count: 1,
+                    stalls_before,
+                    uid,
+                },
                 timer: self.send_later(),
             },
         };
@@ -181,9 +204,10 @@ impl WriteBehind {
     pub fn send(self: &Rc<Self>) {
         let Some(Gathering { dirty, terms, timer }) = self.gathering.take() else { return };
         timer.abort();
+        let runs = dirty.into_runs();
+        let Some(terms) = self.enqueue(&runs, terms) else { return };
         let (this, earlier) = (Rc::clone(self), self.sent_count.replace(self.sent_count.get() + 1));
         self.context.platform().tasks().spawn(async move {
-            let runs = dirty.into_runs();
             let committing = this.commit(&runs, &terms, earlier);
             let result = match &this.context.stalls {
                 Some(stalls) => stalls.unless_stalled(terms.stalls_before, committing).await,
@@ -192,6 +216,10 @@ impl WriteBehind {
             this.wait_for(earlier).await;
             // An abandoned batch is no failure: its writers are abandoned too, and have not been answered.
             if let Some(result) = result {
+                let transition = result.as_ref().ok().and_then(|changed| changed.transitions.first().copied());
+                let alone =
+                    |own: Transition| Transition { before: own.before.filter(|_| terms.write_count == 1), ..own };
+                this.transition.set(transition.map(|transition| (earlier + 1, alone(transition))));
                 this.record(&runs, result);
             }
             this.finished_count.update(|count| count + 1);
@@ -210,8 +238,8 @@ impl WriteBehind {
     }
 
     /// Group commit: waits until everything written so far is committed or has failed, but leaves the batch open for other
-    /// writers while an earlier one is under way.
-    pub async fn drain_together(self: &Rc<Self>) {
+    /// writers while an earlier one is under way. Returns the file's attributes around that batch, if they were asked for.
+    pub async fn drain_together(self: &Rc<Self>) -> Option<Transition> {
         let batch_count = self.sent_count.get() + u64::from(self.gathering.borrow().is_some());
         yield_now().await;
         self.wait_for(batch_count.saturating_sub(1)).await;
@@ -219,6 +247,35 @@ impl WriteBehind {
             self.send();
         }
         self.wait_for(batch_count).await;
+        self.transition.get().filter(|(number, _)| *number == batch_count).map(|(_, transition)| transition)
+    }
+
+    /// Completes a batch under a delegation. Gives its terms back if it has to be committed.
+    fn enqueue(&self, runs: &[DirtyRun], terms: Terms) -> Option<Terms> {
+        let is_next = self.finished_count.get() == self.sent_count.get() && self.failure_since(&terms).is_none();
+        let cache =
+            self.context.tree.cache().filter(|cache| cache.queue().is_some() && is_next && self.context.may_buffer());
+        let Some(view) = cache.and_then(|cache| cache.answer(&Question::Stat(AskInode { inode: self.inode }))) else {
+            return Some(terms);
+        };
+        let (mut size, mut write) = (view.attributes.size, Write { inode: self.inode, runs: Vec::new() });
+        for run in runs {
+            let offset = if let Position::At(offset) = run.position { offset } else { size };
+            size = size.max(offset + run.len);
+            write.runs.push(Run { offset: Some(offset), body: tree::local::unstored_body(run.len) });
+        }
+        let Some(local) = self.context.tree.decide(terms.lock_session, &terms.caller(), &Change::Write(write)) else {
+            return Some(terms);
+        };
+        let content = Content { runs: runs.iter().map(|run| run.parts.clone()).collect(), budget: terms.budget };
+        self.record(runs, Ok(local.enqueue(terms.lock_session, Some(content))));
+        None
+    }
+
+    /// Why earlier writes to the file were dropped since a batch began.
+    fn failure_since(&self, terms: &Terms) -> Option<Errno> {
+        let lost = self.context.tree.queue().and_then(|queue| queue.loss_after(self.inode, terms.discards_before));
+        lost.or((self.failures().count != terms.failures_before).then_some(self.failures().last))
     }
 
     fn send_later(self: &Rc<Self>) -> TaskHandle<()> {
@@ -237,7 +294,7 @@ impl WriteBehind {
 
     async fn commit(&self, runs: &[DirtyRun], terms: &Terms, earlier: u64) -> Result<Changed> {
         let tree = self.context.tree.without_timeout();
-        let caller = Caller { uid: terms.uid, is_checked: terms.uid != 0, ..Caller::default() };
+        let caller = terms.caller();
         let can_repeat = runs.iter().all(|run| run.position != Position::End);
         loop {
             let session = tree.session().await?;
@@ -248,8 +305,8 @@ impl WriteBehind {
                 // The pins keep the chunks from being released before the command is applied.
                 Ok((runs, _pins)) => {
                     self.wait_for(earlier).await;
-                    if self.failures().count != terms.failures_before {
-                        return Err(self.failures().last);
+                    if let Some(errno) = self.failure_since(terms) {
+                        return Err(errno);
                     }
                     match tree.change_in_as(session, &caller, Change::Write(Write { inode: self.inode, runs })).await {
                         Err(SendError::NotApplied) => {}

@@ -9,6 +9,7 @@ use proto::tree::change::{Change, Dentry};
 use proto::tree::errno::Errno;
 use proto::tree::lease::{InodeFact, UnitFacts};
 use proto::tree::query::{AskEntries, AskInode, AskMap, AskXattr, Entry, Question, TreeView};
+use tree::local::Known;
 use tree::mode;
 use tree::units::is_plain_name;
 
@@ -74,7 +75,7 @@ impl Contents {
             }
             Change::Remove(remove) => vec![&remove.at],
             Change::Rename(rename) if rename.from.parent == rename.to.parent => vec![&rename.to],
-            Change::Rename(rename) => vec![&rename.from, &rename.to],
+            Change::Rename(rename) | Change::RenameWithWhiteout(rename) => vec![&rename.from, &rename.to],
             _ => Vec::new(),
         };
         let mut known = Vec::new();
@@ -88,6 +89,52 @@ impl Contents {
 
     pub fn end_command(&mut self, command: u64) {
         self.leaving.retain(|leaving| leaving.command != command);
+    }
+
+    /// The units that a command may change, if the cache can tell. Inodes are among them, since one may become a unit.
+    pub fn units_of(&mut self, change: &Change) -> Option<Vec<u64>> {
+        let (names, inode) = subjects(change);
+        let mut units = Vec::from_iter(inode);
+        if let Some(inode) = inode {
+            units.push(self.inode(inode)?.unit);
+        }
+        for at in names {
+            units.push(at.parent);
+            if !matches!(change, Change::Create(_) | Change::Link(_)) {
+                units.push(self.name(at)?);
+            }
+        }
+        Some(units)
+    }
+
+    /// All that a change depends on, its first directory first. `None` if any of it is missing, or is a file with several names.
+    pub fn known_for(&mut self, change: &Change) -> Option<Vec<Known>> {
+        let (names, inode) = subjects(change);
+        let mut known = Vec::new();
+        for at in names {
+            known.push(self.known(at.parent, None)?);
+            match self.name(at)? {
+                0 => {}
+                child => known.push(self.known(child, Some(at))?),
+            }
+        }
+        if let Some(inode) = inode {
+            let own = self.known(inode, None)?;
+            if own.unit != inode {
+                known.push(self.known(own.unit, None)?);
+            }
+            known.push(own);
+        }
+        Some(known)
+    }
+
+    fn known(&mut self, inode: u64, name: Option<&Dentry>) -> Option<Known> {
+        let cached = self.inode(inode)?;
+        let (fact, unit) = (cached.fact.clone(), cached.unit);
+        let is_plain = mode::is_directory(fact.attributes.mode) == (unit == inode);
+        let Unit { changes, names, .. } = self.units.peek(&unit).filter(|_| is_plain)?;
+        let is_empty = unit == inode && names.page(0, 1).is_some_and(|(entries, _)| entries.is_empty());
+        Some(Known { fact, unit, changes: *changes, is_empty, name: name.cloned() })
     }
 
     /// The inode of a name, 0 if there is none, and `None` if that is not known.
@@ -155,8 +202,13 @@ impl Contents {
             return self.forget_unit(update.unit);
         }
         unit.changes = update.changes;
-        let changed = update.inodes.iter().map(|fact| fact.attributes.inode);
-        changed.chain(update.left.iter().copied()).for_each(|inode| self.forget_inode(inode));
+        update.inodes.iter().for_each(|fact| self.forget_inode(fact.attributes.inode));
+        for inode in &update.left {
+            // The update of its new unit may have come first.
+            if self.inodes.get(inode).is_some_and(|cached| cached.unit == update.unit) {
+                self.forget_inode(*inode);
+            }
+        }
         self.merge(update);
         self.evict();
     }
@@ -223,6 +275,28 @@ impl Contents {
             entry.attributes = self.inode(entry.inode).map(|cached| cached.fact.attributes);
         }
         Some(TreeView { attributes, entries, has_more, ..TreeView::default() })
+    }
+}
+
+/// The names and the inode that a change is about.
+fn subjects(change: &Change) -> (Vec<&Dentry>, Option<u64>) {
+    match change {
+        Change::Create(create) => (vec![&create.at], None),
+        Change::Link(link) => (vec![&link.at], Some(link.inode)),
+        Change::Remove(remove) => (vec![&remove.at], None),
+        Change::Rename(rename) | Change::RenameWithWhiteout(rename) => (vec![&rename.from, &rename.to], None),
+        Change::SetAttributes(set) => (Vec::new(), Some(set.inode)),
+        Change::Write(write) => (Vec::new(), Some(write.inode)),
+        Change::Allocate(allocate) => (Vec::new(), Some(allocate.inode)),
+        Change::SetXattr(set) => (Vec::new(), Some(set.inode)),
+        Change::CopyRange(copy) => (Vec::new(), Some(copy.to)),
+        Change::CreateUnnamed(_)
+        | Change::Rewrite(_)
+        | Change::Report(_)
+        | Change::ReserveInodes(_)
+        | Change::SetLock(_)
+        | Change::ReserveLocks(_)
+        | Change::ReturnLocks(_) => (Vec::new(), None),
     }
 }
 

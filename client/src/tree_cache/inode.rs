@@ -6,6 +6,7 @@ use bytes::Bytes;
 use proto::tree::errno::Errno;
 use proto::tree::lease::InodeFact;
 use proto::tree::query::{AskMap, FileMap, Question, TreeView};
+use tree::security;
 
 /// The memory of an inode, of an extended attribute or map, and of a piece or extent, besides their bytes.
 const INODE_OVERHEAD: usize = 640;
@@ -32,7 +33,7 @@ impl CachedInode {
     pub fn new(unit: u64, fact: &InodeFact) -> CachedInode {
         CachedInode {
             unit,
-            fact: InodeFact { target: Bytes::copy_from_slice(&fact.target), ..*fact },
+            fact: InodeFact { target: Bytes::copy_from_slice(&fact.target), ..fact.clone() },
             xattrs: BTreeMap::new(),
             maps: BTreeMap::new(),
             is_fragmented: false,
@@ -42,7 +43,8 @@ impl CachedInode {
 
     /// About the bytes that it takes.
     pub fn weight(&self) -> usize {
-        INODE_OVERHEAD + self.fact.target.len() + self.answers_weight
+        let acl_len = self.fact.security.as_ref().map_or(0, |own| own.access_acl.len() + own.default_acl.len());
+        INODE_OVERHEAD + self.fact.target.len() + acl_len + self.answers_weight
     }
 
     pub fn view(&self) -> TreeView {
@@ -51,8 +53,12 @@ impl CachedInode {
 
     /// The value of an extended attribute, or with an empty name the names of all.
     pub fn xattr(&self, name: &[u8]) -> Option<TreeView> {
-        let value =
-            if self.fact.has_xattrs { self.xattrs.get(name)?.clone() } else { name.is_empty().then(Bytes::new) };
+        let own = self.fact.security.as_deref();
+        let value = match name {
+            _ if self.fact.has_xattrs && !security::NAMES.contains(&name) => self.xattrs.get(name)?.clone(),
+            b"" => Some(security::list(own).collect()),
+            _ => security::get(own, self.fact.attributes.mode, name),
+        };
         Some(value.map_or(TreeView::failed(Errno::NoAttribute), |value| TreeView { value, ..TreeView::default() }))
     }
 

@@ -4,7 +4,9 @@
 //! what has changed. The rules and their reasons are in `docs/decisions/leases.md`.
 
 mod contents;
+mod delegations;
 mod inode;
+pub(crate) mod local;
 mod names;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -19,15 +21,21 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::tree::change::{Change, Dentry};
+use proto::tree::delegation::WriteBackState;
 use proto::tree::lease::{AskFacts, LEASE, RenewLease, Renewal, UnitFacts};
 use proto::tree::query::{AskMap, Question, TreeView};
 use proto::tree::rows::Attributes;
+use tokio::sync::Notify;
 
 use self::contents::Contents;
+use self::delegations::Delegations;
+use crate::write_queue::WriteQueue;
 
 /// A unit counts as shared for this long after a recall.
 const SHARED_FOR: Duration = Duration::from_secs(10);
 const SHARED_UNITS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
+/// With fewer reserved inode numbers left, a mount with write-back asks for more.
+const INODES_LEFT_MIN: u64 = 2048;
 
 /// Who keeps copies of what the cache has said: the kernel.
 pub trait Downstream {
@@ -78,6 +86,12 @@ pub struct TreeCache {
     last_number: Cell<u64>,
     recalled_at: RefCell<LruCache<u64, Instant>>,
     downstream: RefCell<Option<Weak<dyn Downstream>>>,
+    /// Present with write-back.
+    queue: Option<WriteQueue>,
+    delegations: RefCell<Delegations>,
+    demand: Notify,
+    /// When the last renewal arrived, and the leader's time in it.
+    leader_time: Cell<(Instant, u64)>,
 }
 
 /// A question on its way to the leader.
@@ -95,7 +109,7 @@ pub(crate) struct PendingCommand<'a> {
 }
 
 impl TreeCache {
-    pub(crate) fn new(platform: Platform, bytes_max: usize) -> TreeCache {
+    pub(crate) fn new(platform: Platform, bytes_max: usize, queue: Option<WriteQueue>) -> TreeCache {
         TreeCache {
             platform,
             lease: Cell::default(),
@@ -104,7 +118,30 @@ impl TreeCache {
             last_number: Cell::new(0),
             recalled_at: RefCell::new(LruCache::sparse(SHARED_UNITS_MAX)),
             downstream: RefCell::default(),
+            queue,
+            delegations: RefCell::new(Delegations::new()),
+            demand: Notify::new(),
+            leader_time: Cell::default(),
         }
+    }
+
+    /// Present with write-back.
+    pub fn queue(&self) -> Option<&WriteQueue> {
+        self.queue.as_ref()
+    }
+
+    /// The lease, while it holds.
+    pub fn valid_lease(&self) -> Option<u64> {
+        self.usable().map(|_| self.lease_id()).filter(|id| *id != 0)
+    }
+
+    /// 0 = none.
+    pub(crate) fn lease_id(&self) -> u64 {
+        self.lease.get().id
+    }
+
+    pub(crate) fn lacks_inodes(&self) -> bool {
+        self.queue().is_some_and(|queue| queue.inodes_left() < INODES_LEFT_MIN)
     }
 
     pub fn set_downstream(&self, downstream: Weak<dyn Downstream>) {
@@ -155,13 +192,19 @@ impl TreeCache {
             _ => None,
         };
         self.last_number.update(|last| last + 1);
-        self.floors.borrow_mut().insert(self.last_number.get(), BTreeMap::new());
+        self.floors
+            .borrow_mut()
+            .insert(self.last_number.get(), self.queue().map(WriteQueue::counters).unwrap_or_default());
         Some(PendingQuestion { cache: self, number: self.last_number.get(), facts: AskFacts { lease, page_after } })
     }
 
     pub(crate) fn begin_command(&self, change: Option<&Change>) -> PendingCommand<'_> {
         self.last_number.update(|last| last + 1);
         let number = self.last_number.get();
+        if self.queue.is_some() && change.is_none_or(changes_units) {
+            let units = change.and_then(|change| self.usable()?.units_of(change));
+            self.delegations.borrow_mut().begin_command(number, units);
+        }
         if let Some(change) = change {
             let leaving = self.contents.borrow_mut().begin_command(number, change);
             self.downstream().inspect(|downstream| downstream.leaving(&leaving));
@@ -170,9 +213,12 @@ impl TreeCache {
     }
 
     /// What to ask the leader for, and when that is.
-    pub(crate) fn begin_renewal(&self) -> (RenewLease, Moment) {
+    pub(crate) fn begin_renewal(&self, session: u64) -> (RenewLease, Moment) {
+        let delegations = self.delegations.borrow();
+        let state = WriteBackState { session, received: delegations.received, acknowledged: delegations.acknowledged };
+        let write_back = self.queue.is_some().then_some(state);
         let (Lease { id, received, .. }, clock) = (self.lease.get(), self.platform.clock());
-        (RenewLease { lease: id, received }, Moment { instant: clock.now(), unix_ms: clock.unix_ms() })
+        (RenewLease { lease: id, received, write_back }, Moment { instant: clock.now(), unix_ms: clock.unix_ms() })
     }
 
     /// Drops the recalled units and prolongs the rest. Returns false if the lease has been given up since the request.
@@ -183,7 +229,12 @@ impl TreeCache {
         if renewal.lease != request.lease {
             self.give_up();
         }
+        self.leader_time.set((self.platform.clock().now(), renewal.now_ms));
+        if let Some(revocations) = &renewal.revocations {
+            self.delegations.borrow_mut().revoke(revocations, self.platform.clock().now());
+        }
         for unit in &renewal.recalled_units {
+            self.delegations.borrow_mut().remove(*unit);
             self.contents.borrow_mut().forget_unit(*unit);
             self.mark_shared(*unit);
             if !self.platform.injected(InjectedBug::CachedAfterRecall) {
@@ -197,6 +248,7 @@ impl TreeCache {
     /// Empties the cache and returns the lease that it had. Copies downstream run out before that lease does at the leader.
     pub(crate) fn give_up(&self) -> u64 {
         self.contents.borrow_mut().clear();
+        self.delegations.borrow_mut().end_lease();
         self.lease.take().id
     }
 
@@ -257,6 +309,13 @@ impl PendingCommand<'_> {
                 cache.contents.borrow_mut().update(update);
             }
         }
+        if cache.queue.is_some() {
+            let (mut delegations, now) = (cache.delegations.borrow_mut(), cache.platform.clock().now());
+            updates.iter().for_each(|update| delegations.note_change(update.unit, cache.last_number.get(), now));
+            if delegations.has_wanted() {
+                cache.demand.notify_one();
+            }
+        }
         cache.downstream().inspect(|downstream| downstream.changed(updates));
     }
 }
@@ -264,8 +323,22 @@ impl PendingCommand<'_> {
 impl Drop for PendingCommand<'_> {
     fn drop(&mut self) {
         self.cache.contents.borrow_mut().end_command(self.number);
+        self.cache.delegations.borrow_mut().end_command(self.number);
         if self.lease != 0 && self.lease == self.cache.lease.get().id {
             self.cache.give_up();
         }
     }
+}
+
+/// Whether a change can raise the counter of any unit.
+pub(crate) fn changes_units(change: &Change) -> bool {
+    !matches!(
+        change,
+        Change::Rewrite(_)
+            | Change::Report(_)
+            | Change::ReserveInodes(_)
+            | Change::SetLock(_)
+            | Change::ReserveLocks(_)
+            | Change::ReturnLocks(_)
+    )
 }

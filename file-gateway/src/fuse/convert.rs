@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use client::trees::Result;
 use fuser::{FileAttr, FileType, INodeNo, Owner, TimeOrNow};
-use proto::tree::change::{Allocate, Caller, Dentry, NewTime, RenameMode};
+use proto::tree::change::{Allocate, Caller, Create, Dentry, NewTime, RenameMode};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, LockKind, Time};
 use tree::mode;
@@ -48,6 +48,11 @@ pub(super) fn caller(owner: Owner) -> Caller {
 /// The caller of an operation that makes no inode.
 pub(super) fn checked() -> Caller {
     Caller { is_checked: true, ..Caller::default() }
+}
+
+pub(super) fn create(at: Dentry, mode: u32, umask: u32) -> Create {
+    let masked_bits = mode & umask & 0o777;
+    Create { at, mode: mode & !masked_bits, masked_bits, ..Create::default() }
 }
 
 pub(super) fn attributes(ino: INodeNo, attributes: &Attributes) -> FileAttr {

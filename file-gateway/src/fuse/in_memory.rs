@@ -17,7 +17,7 @@ use proto::tree::rows::Attributes;
 use tree::mode;
 
 use super::convert;
-use super::requests::GENERATION;
+use super::replies::GENERATION;
 
 /// Every call reaches the file system, so that requests are measured and not the kernel's cache.
 const TTL: Duration = Duration::ZERO;

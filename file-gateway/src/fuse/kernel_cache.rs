@@ -16,12 +16,13 @@ use futures_util::future::LocalBoxFuture;
 use platform::clock::{Clock, Instant};
 use proto::tree::change::{Dentry, Rename, RenameMode};
 use proto::tree::lease::{LEASE, UnitFacts};
-use proto::tree::query::Question;
+use proto::tree::query::{AskInode, Question};
 use proto::tree::rows::Attributes;
 use tree::mode;
 
 use super::convert::Root;
 use super::expiry::{Expiry, Name};
+use super::plain_inodes::PlainInodes;
 
 /// The kernel takes a reply in, and starts its lifetime, only when the caller wakes. This long is allowed for that.
 const WAKE_TIME: Duration = Duration::from_millis(20);
@@ -59,6 +60,7 @@ pub(super) struct KernelCache {
     /// Names get no lifetime.
     is_strict: bool,
     expiry: Expiry,
+    plain: PlainInodes,
     copies: RefCell<BTreeMap<u64, Copies>>,
     /// By inode, until when a recalled name may still lead to it, if its caller woke after the expiry.
     doubtful: RefCell<BTreeMap<u64, Instant>>,
@@ -72,9 +74,11 @@ impl KernelCache {
         cache: Option<Rc<TreeCache>>,
         is_strict: bool,
         expiry: Expiry,
+        plain: PlainInodes,
     ) -> Rc<KernelCache> {
         let (copies, doubtful, next_sweep) = Default::default();
-        let kernel = Rc::new(KernelCache { clock, root, cache, is_strict, expiry, copies, doubtful, next_sweep });
+        let kernel =
+            Rc::new(KernelCache { clock, root, cache, is_strict, expiry, plain, copies, doubtful, next_sweep });
         kernel.cache.as_ref().inspect(|cache| cache.set_downstream(Rc::<KernelCache>::downgrade(&kernel)));
         kernel
     }
@@ -83,7 +87,14 @@ impl KernelCache {
         // A write may clear set-id bits without the kernel noticing.
         let has_set_id = mode::is_file(attributes.mode) && attributes.mode & (mode::SET_UID | mode::SET_GID) != 0;
         let cover = self.cache.as_ref().filter(|_| !has_set_id).and_then(|cache| cache.cover_attributes(attributes));
-        self.give(cover, attributes, |copies, given| _ = copies.attributes.insert(given.inode, given))
+        let lifetime = self.give(cover, attributes, |copies, given| _ = copies.attributes.insert(given.inode, given));
+        if let Some((cover, cache)) = cover.zip(self.cache.as_ref()).filter(|_| !lifetime.is_zero()) {
+            let names = cache.answer(&Question::XattrNames(AskInode { inode: attributes.inode }));
+            if names.is_some_and(|names| names.value.is_empty()) {
+                self.plain.insert(attributes.inode, || cover.until.saturating_since(self.clock.now()));
+            }
+        }
+        lifetime
     }
 
     pub fn name_lifetime(&self, at: &Dentry, attributes: &Attributes) -> Duration {
@@ -133,6 +144,7 @@ impl KernelCache {
         if now >= self.next_sweep.get() {
             copies.retain(|_, copies| copies.retain(|given| now < given.until));
             self.doubtful.borrow_mut().retain(|_, until| now < *until);
+            self.plain.forget_expired();
             self.next_sweep.set(now + LEASE);
         }
         let is_directory = mode::is_directory(attributes.mode);
@@ -152,6 +164,7 @@ impl KernelCache {
             for given in copies.names.values().chain(copies.attributes.values()) {
                 (last_reply, until) = (last_reply.max(Some(given.at)), until.max(given.until));
             }
+            self.plain.remove(copies.attributes.keys().copied());
             inodes.extend(copies.attributes.keys().map(|inode| self.root.ino(*inode)));
             for (name, given) in &copies.names {
                 names.push(Name { parent: self.root.ino(*unit), name: name.clone(), is_directory: given.is_directory });
@@ -177,6 +190,7 @@ impl Downstream for KernelCache {
     }
 
     fn leaving(&self, inodes: &[u64]) {
+        self.plain.remove(inodes.iter().copied());
         inodes.iter().for_each(|inode| self.expiry.forget_attributes(self.root.ino(*inode)));
     }
 
@@ -185,6 +199,8 @@ impl Downstream for KernelCache {
     fn changed(&self, updates: &[UnitFacts]) {
         let all = self.copies.borrow();
         for update in updates {
+            let with_xattrs = update.inodes.iter().filter(|fact| fact.has_xattrs || fact.security.is_some());
+            self.plain.remove(with_xattrs.map(|fact| fact.attributes.inode).chain(update.left.iter().copied()));
             let Some(copies) = all.get(&update.unit) else { continue };
             let outdated = update.left.iter().chain((!update.names.is_empty()).then_some(&update.unit));
             for inode in outdated.filter(|inode| copies.attributes.contains_key(inode)) {

@@ -4,11 +4,15 @@
 //! mount's lease. It writes through: its write-back cache would ignore sizes that other mounts have changed.
 
 mod convert;
+mod dispatch;
 mod expiry;
 pub mod in_memory;
 mod kernel_cache;
+mod killed;
 mod page_cache;
+mod plain_inodes;
 mod process;
+mod replies;
 mod requests;
 mod service;
 pub mod session;

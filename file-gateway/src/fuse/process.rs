@@ -1,9 +1,12 @@
-//! The process behind a request, as far as it decides whether a change of content clears set-id bits.
+//! The process behind a request: whether it may keep set-id bits, and whether it still waits.
 //!
-//! The kernel clears them itself, but not for descriptors that bypass its cache, not if another mount has set them since it last
-//! looked, and not a set-gid bit without group execute. A request names neither groups nor capabilities; `/proc` has them.
+//! A request names neither groups nor capabilities, and on a mount that can be idmapped not even a user. `/proc` has them.
+
+use std::pin::{Pin, pin};
+use std::time::Duration;
 
 use fuser::Request;
+use futures_util::future::{Either, select};
 use platform::Platform;
 use proto::tree::change::Caller;
 
@@ -13,44 +16,110 @@ const NOBODY: u32 = 65_534;
 /// The `uid_map` of the first user namespace. Any user can have all capabilities in another one, where they count for nothing.
 const ALL_USERS: [&str; 3] = ["0", "0", "4294967295"];
 
+/// How often the process of a request that takes long is looked at.
+const WATCH_PERIOD: Duration = Duration::from_millis(200);
+const SIGKILL_BIT: u64 = 1 << (libc::SIGKILL - 1);
+/// They look at a mount before they unmount it, and go on if that fails.
+const UNMOUNT_PROGRAMS: [&str; 3] = ["umount", "fusermount", "fusermount3"];
+
 /// The ids in the header of a request.
 #[derive(Clone, Copy)]
 pub(super) struct Process {
     pid: u32,
-    uid: u32,
-    gid: u32,
+    uid: Option<u32>,
+    gid: Option<u32>,
+    /// The kernel has said that it may keep set-id bits.
+    keeps_set_id: bool,
 }
 
 impl Process {
     pub fn of(request: &Request) -> Process {
-        Process { pid: request.pid(), uid: request.uid().unwrap_or(NOBODY), gid: request.gid().unwrap_or(NOBODY) }
+        Process { pid: request.pid(), uid: request.uid(), gid: request.gid(), keeps_set_id: false }
     }
 
+    /// For a write that the kernel has not marked as one that clears set-id bits. Only kernels that withhold the user are
+    /// certain to mark all.
+    pub fn keeping_set_id(self) -> Process {
+        Process { keeps_set_id: self.uid.is_none(), ..self }
+    }
+
+    /// Without its groups.
     pub fn caller(self) -> Caller {
-        Caller { uid: self.uid, gid: self.gid, ..Caller::default() }
+        if self.keeps_set_id {
+            return Caller::default();
+        }
+        Caller { uid: self.uid.unwrap_or(NOBODY), gid: self.gid.unwrap_or(NOBODY), ..Caller::default() }
     }
 
     /// The caller with its groups. It is user 0 exactly if it may keep set-id bits. A process outside this mount's pid namespace
-    /// is judged by its ids alone.
+    /// is judged by its request alone.
     pub async fn writer(self, platform: &Platform) -> Caller {
-        #[expect(clippy::disallowed_methods, reason = "FUSE is served on real machines only")]
-        let read = move |name: &str| std::fs::read(format!("/proc/{}/{name}", self.pid)).ok();
-        let text = move |name: &str| read(name).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let found =
-            platform.blocking_pool().run(move || self.parse(&text("status")?, text("uid_map").as_deref())).await;
-        found.unwrap_or_else(|| self.caller())
+        let finding = move || self.parse(&self.read("status")?, self.read("uid_map").as_deref());
+        platform.blocking_pool().run(finding).await.unwrap_or_else(|| self.caller())
+    }
+
+    /// Whether its call is `open_by_handle_at`, as far as the mount may see that.
+    pub async fn opens_by_handle(self, platform: &Platform) -> bool {
+        let finding = move || {
+            // It may not have gone to sleep yet.
+            let call = (0..100).map_while(|_| self.read("syscall")).find(|call| !call.starts_with("running"))?;
+            call.split_whitespace().next()?.parse::<libc::c_long>().ok()
+        };
+        platform.blocking_pool().run(finding).await == Some(libc::SYS_open_by_handle_at)
+    }
+
+    /// The result of `work`, or `None` once the process has no use for it. The kernel lets a killed process end only when its
+    /// request is answered, which may take minutes while the cluster is away.
+    pub async fn unless_gone<T>(self, platform: &Platform, work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+        let watching = pin!(async {
+            loop {
+                platform.clock().sleep(WATCH_PERIOD).await;
+                if platform
+                    .blocking_pool()
+                    .run(move || self.read("status").is_some_and(|status| is_gone(&status)))
+                    .await
+                {
+                    return;
+                }
+            }
+        });
+        match select(work, watching).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "FUSE is served on real machines only")]
+    fn read(self, name: &str) -> Option<String> {
+        std::fs::read(format!("/proc/{}/{name}", self.pid))
+            .ok()
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// A kernel without user namespaces has no `uid_map`.
     fn parse(self, status: &str, uid_map: Option<&str>) -> Option<Caller> {
-        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::split_whitespace);
+        let file_system_id = |name: &str| field(status, name)?.split_whitespace().next_back()?.parse::<u32>().ok();
         // A kernel thread may act for another user than its own.
-        field("Uid:")?.next_back().filter(|file_system_uid| file_system_uid.parse() == Ok(self.uid))?;
-        let has_capability = u64::from_str_radix(field("CapEff:")?.next()?, 16).ok()? & CAP_FSETID != 0;
-        if has_capability && uid_map.is_none_or(|map| map.split_whitespace().eq(ALL_USERS)) {
+        let uid = file_system_id("Uid:").filter(|uid| self.uid.is_none_or(|sent| sent == *uid))?;
+        if has_bit(status, "CapEff:", CAP_FSETID) && uid_map.is_none_or(|map| map.split_whitespace().eq(ALL_USERS)) {
             return Some(Caller::default());
         }
-        let groups = field("Groups:")?.filter_map(|group| group.parse().ok()).collect();
-        Some(Caller { uid: if self.uid == 0 { NOBODY } else { self.uid }, groups, ..self.caller() })
+        let groups = field(status, "Groups:")?.split_whitespace().filter_map(|group| group.parse().ok()).collect();
+        let gid = self.gid.or_else(|| file_system_id("Gid:"))?;
+        Some(Caller { uid: if uid == 0 { NOBODY } else { uid }, gid, groups, is_checked: false })
     }
+}
+
+/// Every fatal signal shows as a pending SIGKILL.
+fn is_gone(status: &str) -> bool {
+    ["SigPnd:", "ShdPnd:"].into_iter().any(|name| has_bit(status, name, SIGKILL_BIT))
+        || field(status, "Name:").is_some_and(|name| UNMOUNT_PROGRAMS.contains(&name))
+}
+
+fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
+    status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
+fn has_bit(status: &str, name: &str, bit: u64) -> bool {
+    field(status, name).and_then(|bits| u64::from_str_radix(bits, 16).ok()).is_some_and(|bits| bits & bit != 0)
 }

@@ -3,126 +3,38 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::pin::Pin;
-use std::rc::Rc;
-use std::time::{Duration, SystemTime};
+use std::pin::pin;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use client::file::dirty::Position;
 use client::trees::Result;
 use fuser::{
-    BsdFileFlags, FileHandle, Filesystem, Generation, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    BsdFileFlags, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock,
+    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
 };
-use proto::tree::change::{Create, Dentry, Link, Remove, Rename, SetAttributes, SetXattr};
+use proto::tree::change::{CopyRange, Create, Link, Remove, Rename, SetAttributes, SetXattr};
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskEntries, AskInode, AskXattr, Entry, Question};
-use proto::tree::rows::{Attributes, Lock};
-use tokio::sync::mpsc::UnboundedSender;
+use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
+use proto::tree::rows::Lock;
 use tree::mode;
 
-use super::convert::{self, Root, checked};
+use super::convert::{self, checked};
+use super::dispatch::{Requests, serve};
+use super::killed::{Kind, Served};
 use super::process::Process;
-use super::service::Service;
+use super::replies::{add_entry, created, entry};
 
-/// Inode numbers are never reused.
-pub(super) const GENERATION: Generation = Generation(0);
 const WRITE_LEN_MAX: u32 = 1 << 20;
 /// Reads ahead and page write-backs that the kernel has under way.
 const BACKGROUND_MAX: u16 = 64;
+/// A reply can name no more than 32 bits of bytes.
+const COPY_LEN_MAX: u64 = 1 << 30;
 const BLOCK_SIZE: u32 = 4096;
 /// The smallest entry in a reply to readdir, and to readdirplus.
 const DIRENT_LEN_MIN: usize = 32;
 const DIRENT_PLUS_LEN_MIN: usize = 160;
-
-/// A request on its way to the reactor. The queue is bounded by the processes that wait in the kernel.
-pub(super) type Job = Box<dyn FnOnce(Rc<Service>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
-
-pub(super) struct Requests {
-    pub root: Root,
-    /// Listings carry attributes. That pays only if the kernel may keep them.
-    pub lists_attributes: bool,
-    pub jobs: UnboundedSender<Job>,
-}
-
-/// Runs `$work` on the reactor, then `$answer` with its value, or replies with its error. `fuser`'s replies share no trait for it.
-macro_rules! serve {
-    ($requests:ident, $reply:ident, |$service:ident| $work:expr) => {
-        serve!($requests, $reply, |$service| $work, |()| $reply.ok())
-    };
-    ($requests:ident, $reply:ident, |$service:ident| $work:expr, |$value:pat_param| $answer:expr) => {
-        $requests.send(Box::new(move |$service| {
-            Box::pin(async move {
-                let result: Result<_> = async { $work }.await;
-                match result {
-                    Ok($value) => $answer,
-                    Err(errno) => $reply.error(convert::errno(errno)),
-                }
-            })
-        }))
-    };
-}
-
-impl Requests {
-    fn send(&self, job: Job) {
-        // If the reactor has stopped, the dropped reply answers EIO.
-        let _ = self.jobs.send(job);
-    }
-
-    fn make(&self, owner: Owner, create: Create, reply: ReplyEntry) {
-        let (root, at) = (self.root, create.at.clone());
-        serve!(self, reply, |service| service.mount.create(&convert::caller(owner), create).await, |made| {
-            entry(reply, &service, root, &at, &made)
-        });
-    }
-
-    fn remove(&self, remove: Remove, reply: ReplyEmpty) {
-        serve!(self, reply, |service| service.mount.remove(&checked(), remove).await);
-    }
-
-    fn change_xattr(&self, set: SetXattr, reply: ReplyEmpty) {
-        if !tree::xattrs::is_supported(&set.name) {
-            return reply.error(convert::errno(Errno::Unsupported));
-        }
-        serve!(self, reply, |service| service.mount.set_xattr(set).await);
-    }
-
-    fn read_xattr(&self, question: Question, size: u32, reply: ReplyXattr) {
-        serve!(self, reply, |service| service.mount.tree().ask_cached(question).await, |view| match size as usize {
-            0 => reply.size(view.value.len() as u32),
-            size if size < view.value.len() => reply.error(convert::errno(Errno::Range)),
-            _ => reply.data(&view.value),
-        });
-    }
-
-    fn lock(&self, waiter: Option<RequestId>, fh: FileHandle, lock: Lock, reply: ReplyEmpty) {
-        serve!(self, reply, |service| match waiter {
-            Some(request) => service.wait_for_lock(request.0, fh, lock).await,
-            None => service.handle(fh)?.try_lock(lock).await,
-        });
-    }
-}
-
-fn entry(reply: ReplyEntry, service: &Service, root: Root, at: &Dentry, attributes: &Attributes) {
-    let (lifetime, name_lifetime) = (service.lifetime(attributes), service.kernel.name_lifetime(at, attributes));
-    reply.entry_with_ttls(&lifetime, &name_lifetime, &root.attributes(attributes), GENERATION);
-}
-
-/// Adds an entry to a listing with attributes, and returns whether that is full.
-fn add_entry(reply: &mut ReplyDirectoryPlus, service: &Service, root: Root, parent: u64, entry: Entry) -> bool {
-    let (at, mut lifetimes) = (Dentry { parent, name: entry.name }, (Duration::ZERO, Duration::ZERO));
-    let attributes = match entry.attributes.filter(|_| entry.cookie >= tree::keys::FIRST_COOKIE) {
-        Some(known) => {
-            lifetimes = (service.lifetime(&known), service.kernel.name_lifetime(&at, &known));
-            known
-        }
-        // The kernel lists an entry with an impossible size, and keeps nothing of it.
-        None => Attributes { inode: entry.inode, mode: entry.kind, size: u64::MAX, ..Attributes::default() },
-    };
-    let (attributes, name) = (root.attributes(&attributes), OsStr::from_bytes(&at.name));
-    reply.add_with_ttls(attributes.ino, entry.cookie, name, &lifetimes.0, &lifetimes.1, &attributes, GENERATION)
-}
 
 fn range_lock(owner: LockOwner, first: u64, last: u64, kind: i32, pid: u32) -> Lock {
     Lock { owner: owner.0, kind: convert::lock_kind(kind).into(), first, last, pid, ..Lock::default() }
@@ -137,11 +49,17 @@ impl Filesystem for Requests {
         let needed = InitFlags::FUSE_AUTO_INVAL_DATA | InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
         let mut welcome =
             InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+        // The tree applies the umask unless there is a default ACL, and clears set-id bits and capabilities. That spares each
+        // write a request for the capabilities.
+        welcome |= InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
+        welcome |= InitFlags::FUSE_EXPORT_SUPPORT;
         welcome.set(InitFlags::FUSE_DO_READDIRPLUS, self.lists_attributes);
         let lacks = |what: String| std::io::Error::other(format!("the kernel's FUSE lacks {what}"));
         config
             .add_capabilities(needed | welcome & config.capabilities())
             .map_err(|flags| lacks(format!("{flags:?}")))?;
+        // Before Linux 6.12, and without `allow_other`, the mount cannot be idmapped.
+        _ = config.add_capabilities(InitFlags::FUSE_ALLOW_IDMAP);
         config.set_max_write(WRITE_LEN_MAX).map_err(|_| lacks("large writes".into()))?;
         config.set_max_background(BACKGROUND_MAX).map_err(|_| lacks("background requests".into()))?;
         Ok(())
@@ -152,16 +70,16 @@ impl Filesystem for Requests {
         Ok(())
     }
 
-    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (root, at) = (self.root, self.root.dentry(parent, name));
-        serve!(self, reply, |service| service.mount.lookup(&checked(), at.clone()).await, |found| {
+        serve!(Other, self, request, reply, |service| service.lookup(at.clone()).await, |found| {
             entry(reply, &service, root, &at, &found)
         });
     }
 
-    fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let root = self.root;
-        serve!(self, reply, |service| service.attributes(root.inode(ino)).await, |found| reply
+        serve!(Other, self, request, reply, |service| service.attributes(root.inode(ino)).await, |found| reply
             .attr(&service.lifetime(&found), &root.attributes(&found)));
     }
 
@@ -187,101 +105,157 @@ impl Filesystem for Requests {
         let (root, accessed, modified) = (self.root, atime.map(convert::new_time), mtime.map(convert::new_time));
         let set = SetAttributes { inode: root.inode(ino), mode, uid, gid, size, accessed, modified, if_changed: None };
         let process = Process::of(request);
-        serve!(self, reply, |service| service.set_attributes(process, fh, set).await, |new| reply
+        serve!(Change, self, request, reply, |service| service.set_attributes(process, fh, set).await, |new| reply
             .attr(&service.lifetime(&new), &root.attributes(&new)));
     }
 
-    fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
+    fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
         let question = Question::Stat(AskInode { inode: self.root.inode(ino) });
-        serve!(self, reply, |service| service.mount.tree().ask_cached(question).await, |view| reply.data(&view.target));
+        serve!(Other, self, request, reply, |service| service.mount.tree().ask_cached(question).await, |view| reply
+            .data(&view.target));
     }
 
     fn mknod(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         device: u32,
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        self.make(owner, Create { at: self.root.dentry(parent, name), mode, device, ..Create::default() }, reply);
+        self.make(
+            request,
+            owner,
+            Create { device, ..convert::create(self.root.dentry(parent, name), mode, umask) },
+            reply,
+        );
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, owner: Owner, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
         let at = self.root.dentry(parent, name);
-        self.make(owner, Create { at, mode: mode | mode::DIRECTORY, ..Create::default() }, reply);
+        self.make(request, owner, convert::create(at, mode | mode::DIRECTORY, umask), reply);
     }
 
-    fn symlink(&self, _: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
         let (at, target) = (self.root.dentry(parent, name), bytes(target.as_os_str()));
-        self.make(owner, Create { at, mode: mode::SYMLINK, target, ..Create::default() }, reply);
+        self.make(request, owner, Create { at, mode: mode::SYMLINK, target, ..Create::default() }, reply);
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(Remove { at: self.root.dentry(parent, name), is_directory: false }, reply);
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove(request, Remove { at: self.root.dentry(parent, name), is_directory: false }, reply);
     }
 
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(Remove { at: self.root.dentry(parent, name), is_directory: true }, reply);
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove(request, Remove { at: self.root.dentry(parent, name), is_directory: true }, reply);
     }
 
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
-        _: Option<Owner>,
+        whiteout_owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let (from, to) = (self.root.dentry(parent, name), self.root.dentry(new_parent, new_name));
-        let rename = convert::rename_mode(flags.bits()).map(|mode| Rename { from, to, mode: mode.into() });
-        serve!(self, reply, |service| service.rename(rename?).await);
+        let rename = convert::rename_mode(flags.bits() & !libc::RENAME_WHITEOUT).map(|mode| Rename {
+            from,
+            to,
+            mode: mode.into(),
+        });
+        serve!(Change, self, request, reply, |service| service
+            .rename(rename?, whiteout_owner.map(convert::caller))
+            .await);
     }
 
-    fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let root = self.root;
         let link = Link { inode: root.inode(ino), at: root.dentry(parent, name) };
-        serve!(self, reply, |service| service.mount.link(&checked(), link.clone()).await, |file| {
+        serve!(Change, self, request, reply, |service| service.mount.link(&checked(), link.clone()).await, |file| {
             entry(reply, &service, root, &link.at, &file)
         });
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        let inode = self.root.inode(ino);
-        serve!(self, reply, |service| service.open(inode, flags.0).await, |file| reply.opened(file.handle, file.flags));
+    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        let (inode, process) = (self.root.inode(ino), Process::of(request));
+        serve!(Other, self, request, reply, |service| service.open(process, inode, flags.0).await, |file| {
+            let file = service.register(file, flags.0);
+            reply.opened(file.handle, file.flags)
+        });
     }
 
     fn create(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
         _: bool,
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let root = self.root;
-        let create = Create { at: root.dentry(parent, name), mode: mode | mode::FILE, ..Create::default() };
-        serve!(self, reply, |service| service.create(convert::caller(owner), create.clone(), flags).await, |file| {
-            let lifetime = service.lifetime(&file.attributes);
-            let name_lifetime = service.kernel.name_lifetime(&create.at, &file.attributes);
-            let attributes = root.attributes(&file.attributes);
-            reply.created_with_ttls(&lifetime, &name_lifetime, &attributes, GENERATION, file.handle, file.flags)
-        });
+        let (root, create) = (self.root, convert::create(self.root.dentry(parent, name), mode | mode::FILE, umask));
+        serve!(
+            Change,
+            self,
+            request,
+            reply,
+            |service| service.create(convert::caller(owner), create.clone(), flags).await,
+            |file| { created(reply, &service, root, &create.at, file, flags) }
+        );
+    }
+
+    fn tmpfile(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (root, create) =
+            (self.root, convert::create(self.root.dentry(parent, OsStr::new("")), mode | mode::FILE, umask));
+        serve!(
+            Change,
+            self,
+            request,
+            reply,
+            |service| service.mount.create_unnamed(&convert::caller(owner), create.clone()).await,
+            |file| { created(reply, &service, root, &create.at, file, flags) }
+        );
     }
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -290,7 +264,8 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        serve!(self, reply, |service| service.read(fh, offset, len as usize).await, |data| reply.data(&data));
+        serve!(Other, self, request, reply, |service| service.read(fh, offset, len as usize).await, |data| reply
+            .data(&data));
     }
 
     fn write(
@@ -306,23 +281,37 @@ impl Filesystem for Requests {
         reply: ReplyWrite,
     ) {
         let (process, len, data) = (Process::of(request), data.len() as u32, Bytes::copy_from_slice(data));
+        let process =
+            if origin.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) { process } else { process.keeping_set_id() };
         if origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
             // Pages of a mapping are written back through any handle, whose flags then mean nothing. As on ext4, set-id bits stay.
-            serve!(self, reply, |service| service.handle(fh)?.write(Position::At(offset), data).await, |()| reply
-                .written(len));
+            serve!(
+                Change,
+                self,
+                request,
+                reply,
+                |service| service.handle(fh)?.write(Position::At(offset), data).await,
+                |()| { reply.written(len) }
+            );
         } else {
-            serve!(self, reply, |service| service.write(process, fh, offset, flags.0, data).await, |()| reply
-                .written(len));
+            serve!(
+                Change,
+                self,
+                request,
+                reply,
+                |service| service.write(process, fh, offset, flags.0, data).await,
+                |()| reply.written(len)
+            );
         }
     }
 
-    fn flush(&self, _: &Request, _: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
-        serve!(self, reply, |service| service.close(fh, owner.0).await);
+    fn flush(&self, request: &Request, _: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
+        serve!(Other, self, request, reply, |service| service.close(fh, owner.0).await);
     }
 
     fn release(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         fh: FileHandle,
         _: OpenFlags,
@@ -330,21 +319,21 @@ impl Filesystem for Requests {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        serve!(self, reply, |service| service.release(fh).await);
+        serve!(Other, self, request, reply, |service| service.release(fh).await);
     }
 
-    fn fsync(&self, _: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
-        serve!(self, reply, |service| service.handle(fh)?.flush().await);
+    fn fsync(&self, request: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+        serve!(Other, self, request, reply, |service| service.handle(fh)?.flush().await);
     }
 
     fn opendir(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         self.open(request, ino, flags, false, reply);
     }
 
-    fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectory) {
+    fn readdir(&self, request: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectory) {
         let (root, max) = (self.root, (reply.remaining_capacity() / DIRENT_LEN_MIN) as u32);
         let ask = AskEntries { inode: root.inode(ino), after, max, with_attributes: false };
-        serve!(self, reply, |service| service.mount.list(&checked(), ask).await, |page| {
+        serve!(Other, self, request, reply, |service| service.mount.list(&checked(), ask).await, |page| {
             for entry in page.entries {
                 if reply.add(
                     root.ino(entry.inode),
@@ -359,10 +348,10 @@ impl Filesystem for Requests {
         });
     }
 
-    fn readdirplus(&self, _: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectoryPlus) {
+    fn readdirplus(&self, request: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectoryPlus) {
         let (root, max) = (self.root, (reply.remaining_capacity() / DIRENT_PLUS_LEN_MIN) as u32);
         let ask = AskEntries { inode: root.inode(ino), after, max, with_attributes: true };
-        serve!(self, reply, |service| service.mount.list(&checked(), ask).await, |page| {
+        serve!(Other, self, request, reply, |service| service.mount.list(&checked(), ask).await, |page| {
             for entry in page.entries {
                 if add_entry(&mut reply, &service, root, ask.inode, entry) {
                     break;
@@ -372,21 +361,21 @@ impl Filesystem for Requests {
         });
     }
 
-    fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        serve!(self, reply, |service| service.release(fh).await);
+    fn releasedir(&self, request: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        serve!(Other, self, request, reply, |service| service.release(fh).await);
     }
 
-    fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.syncfs(request, ino, reply);
+    fn fsyncdir(&self, request: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+        serve!(Other, self, request, reply, |service| service.sync_directory(fh).await);
     }
 
-    fn syncfs(&self, _: &Request, _: INodeNo, reply: ReplyEmpty) {
-        serve!(self, reply, |service| service.mount.sync().await);
+    fn syncfs(&self, request: &Request, _: INodeNo, reply: ReplyEmpty) {
+        serve!(Other, self, request, reply, |service| service.mount.sync().await);
     }
 
-    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
         let root = self.root;
-        serve!(self, reply, |service| service.mount.space(root.0).await, |space| {
+        serve!(Other, self, request, reply, |service| service.mount.space(root.0).await, |space| {
             let [all, free] =
                 [space.used_bytes + space.free_bytes, space.free_bytes].map(|len| len / u64::from(BLOCK_SIZE));
             let inodes = space.used_inodes + space.free_inodes;
@@ -394,30 +383,58 @@ impl Filesystem for Requests {
         });
     }
 
-    fn setxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, value: &[u8], flags: i32, _: u32, reply: ReplyEmpty) {
+    fn setxattr(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
         let must_exist = (flags != 0).then_some(flags & libc::XATTR_REPLACE != 0);
         let value = Some(Bytes::copy_from_slice(value));
-        self.change_xattr(SetXattr { inode: self.root.inode(ino), name: bytes(name), value, must_exist }, reply);
+        self.change_xattr(
+            request,
+            SetXattr { inode: self.root.inode(ino), name: bytes(name), value, must_exist },
+            reply,
+        );
     }
 
-    fn removexattr(&self, _: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.change_xattr(SetXattr { inode: self.root.inode(ino), name: bytes(name), ..SetXattr::default() }, reply);
+    fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.change_xattr(
+            request,
+            SetXattr { inode: self.root.inode(ino), name: bytes(name), ..SetXattr::default() },
+            reply,
+        );
     }
 
-    fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+    fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         if !tree::xattrs::is_supported(name.as_bytes()) {
             return reply.error(convert::errno(Errno::Unsupported));
         }
-        self.read_xattr(Question::Xattr(AskXattr { inode: self.root.inode(ino), name: bytes(name) }), size, reply);
+        if self.plain.contains(self.root.inode(ino)) {
+            return reply.error(convert::errno(Errno::NoAttribute));
+        }
+        self.read_xattr(
+            request,
+            Question::Xattr(AskXattr { inode: self.root.inode(ino), name: bytes(name) }),
+            size,
+            reply,
+        );
     }
 
-    fn listxattr(&self, _: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        self.read_xattr(Question::XattrNames(AskInode { inode: self.root.inode(ino) }), size, reply);
+    fn listxattr(&self, request: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
+        if self.plain.contains(self.root.inode(ino)) {
+            return if size == 0 { reply.size(0) } else { reply.data(&[]) };
+        }
+        self.read_xattr(request, Question::XattrNames(AskInode { inode: self.root.inode(ino) }), size, reply);
     }
 
     fn getlk(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         fh: FileHandle,
         owner: LockOwner,
@@ -428,7 +445,7 @@ impl Filesystem for Requests {
         reply: ReplyLock,
     ) {
         let lock = range_lock(owner, first, last, kind, pid);
-        serve!(self, reply, |service| service.handle(fh)?.test_lock(lock).await, |held| {
+        serve!(Other, self, request, reply, |service| service.handle(fh)?.test_lock(lock).await, |held| {
             let held = held.unwrap_or_default();
             reply.locked(held.first, held.last, convert::lock_type(held.kind()), held.pid);
         });
@@ -447,7 +464,7 @@ impl Filesystem for Requests {
         waits: bool,
         reply: ReplyEmpty,
     ) {
-        self.lock(waits.then(|| request.request_id()), fh, range_lock(owner, first, last, kind, pid), reply);
+        self.lock(request, waits.then(|| request.request_id()), fh, range_lock(owner, first, last, kind, pid), reply);
     }
 
     fn flock(
@@ -462,7 +479,7 @@ impl Filesystem for Requests {
         reply: ReplyEmpty,
     ) {
         let lock = Lock { is_flock: true, ..range_lock(owner, 0, u64::MAX, kind, pid) };
-        self.lock(waits.then(|| request.request_id()), fh, lock, reply);
+        self.lock(request, waits.then(|| request.request_id()), fh, lock, reply);
     }
 
     fn fallocate(
@@ -476,12 +493,16 @@ impl Filesystem for Requests {
         reply: ReplyEmpty,
     ) {
         let process = Process::of(request);
-        serve!(self, reply, |service| service.allocate(process, fh, convert::allocate(offset, len, flags)?).await);
+        serve!(Change, self, request, reply, |service| service
+            .allocate(process, fh, convert::allocate(offset, len, flags)?)
+            .await);
     }
 
-    fn lseek(&self, _: &Request, _: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+    fn lseek(&self, request: &Request, _: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
         serve!(
+            Other,
             self,
+            request,
             reply,
             |service| match whence {
                 libc::SEEK_DATA => service.pages.seek_data(&*service.handle(fh)?, offset as u64).await,
@@ -492,7 +513,26 @@ impl Filesystem for Requests {
         );
     }
 
-    // For the next four, ENOSYS makes the kernel fall back for good. `fuser`'s defaults would also log a warning.
+    fn copy_file_range(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        source: FileHandle,
+        from_offset: u64,
+        _: INodeNo,
+        target: FileHandle,
+        to_offset: u64,
+        len: u64,
+        _: fuser::CopyFileRangeFlags,
+        reply: ReplyWrite,
+    ) {
+        let range = CopyRange { from_offset, to_offset, len: len.min(COPY_LEN_MAX), ..CopyRange::default() };
+        let process = Process::of(request);
+        serve!(Change, self, request, reply, |service| service.copy(process, source, target, range).await, |len| reply
+            .written(len as u32));
+    }
+
+    // For the next two, ENOSYS makes the kernel fall back for good. `fuser`'s defaults would also log a warning.
     fn statx(
         &self,
         _: &Request,
@@ -514,26 +554,6 @@ impl Filesystem for Requests {
         _: fuser::PollEvents,
         _: fuser::PollFlags,
         reply: fuser::ReplyPoll,
-    ) {
-        reply.error(fuser::Errno::ENOSYS);
-    }
-
-    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
-        reply.error(fuser::Errno::ENOSYS);
-    }
-
-    fn copy_file_range(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: u64,
-        _: INodeNo,
-        _: FileHandle,
-        _: u64,
-        _: u64,
-        _: fuser::CopyFileRangeFlags,
-        reply: ReplyWrite,
     ) {
         reply.error(fuser::Errno::ENOSYS);
     }

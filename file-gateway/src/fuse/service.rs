@@ -12,15 +12,19 @@ use client::file::mount::Mount;
 use client::trees::Result;
 use fuser::{FileHandle, FopenFlags, Notifier};
 use platform::Platform;
-use proto::tree::change::{Allocate, Caller, Create, Rename, SetAttributes};
+use proto::tree::change::{Allocate, Caller, Change, CopyRange, Create, Dentry, Rename, SetAttributes, SetXattr};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Lock};
-use tree::{access, mode};
+use tree::{access, mode, security};
 
 use super::convert;
 use super::kernel_cache::KernelCache;
+use super::killed::KilledRequests;
 use super::page_cache::PageCache;
 use super::process::Process;
+
+/// Shorter ranges are copied by the kernel, as reads and writes: those need no commit of their own.
+const SHARED_LEN_MIN: u64 = 64 << 10;
 
 /// What the kernel is told of an open file.
 pub(super) struct Opened {
@@ -34,6 +38,7 @@ pub(super) struct Service {
     pub mount: Rc<Mount>,
     pub pages: PageCache,
     pub kernel: Rc<KernelCache>,
+    pub killed: KilledRequests,
     /// Each with the flags it was opened with.
     handles: RefCell<BTreeMap<u64, (Rc<Handle>, i32)>>,
     /// Requests that wait for a lock, and whether a signal has interrupted them.
@@ -47,25 +52,37 @@ impl Service {
             mount,
             kernel,
             pages: PageCache::new(platform.clone(), notifier),
+            killed: KilledRequests::default(),
             handles: RefCell::default(),
             waiters: RefCell::default(),
         }
+    }
+
+    pub fn platform(&self) -> &Platform {
+        &self.platform
+    }
+
+    /// For `open_by_handle_at` the kernel asks for `.` of any inode.
+    pub async fn lookup(&self, at: Dentry) -> Result<Attributes> {
+        if at.name != "." {
+            return self.mount.lookup(&convert::checked(), at).await;
+        }
+        Some(self.attributes(at.parent).await?).filter(|attributes| attributes.links > 0).ok_or(Errno::Stale)
     }
 
     pub fn handle(&self, handle: FileHandle) -> Result<Rc<Handle>> {
         Ok(self.handle_and_flags(handle)?.0)
     }
 
-    pub async fn open(&self, inode: u64, flags: i32) -> Result<Opened> {
+    pub async fn open(&self, process: Process, inode: u64, flags: i32) -> Result<(Handle, Attributes)> {
         if is_for_writing(flags) && tree::inode::is_in_snapshot(inode) {
             return Err(Errno::ReadOnly);
         }
-        if self.kernel.take_doubt(inode) {
+        // An open by handle has used no name, and would not be tried again.
+        if self.kernel.take_doubt(inode) && !process.opens_by_handle(&self.platform).await {
             return Err(Errno::Stale);
         }
-        let opened =
-            if is_for_writing(flags) { self.mount.open(inode).await } else { self.mount.open_for_reading(inode).await };
-        Ok(self.register(opened?, flags))
+        if is_for_writing(flags) { self.mount.open(inode).await } else { self.mount.open_for_reading(inode).await }
     }
 
     /// How long the kernel may keep attributes that it is about to get.
@@ -73,18 +90,25 @@ impl Service {
         if self.pages.tell(attributes) { self.kernel.attributes_lifetime(attributes) } else { Duration::ZERO }
     }
 
-    pub async fn rename(&self, rename: Rename) -> Result<()> {
-        self.mount.rename(&convert::checked(), rename.clone()).await?;
+    pub async fn rename(&self, rename: Rename, whiteout_owner: Option<Caller>) -> Result<()> {
+        match whiteout_owner {
+            None => self.mount.rename(&convert::checked(), rename.clone()).await?,
+            Some(owner) => match self.mount.change(&owner, Change::RenameWithWhiteout(rename.clone())).await {
+                // What `renameat2` says of flags that a file system lacks.
+                Err(Errno::Unsupported) => return Err(Errno::Invalid),
+                renamed => drop(renamed?),
+            },
+        }
         self.kernel.renamed(self.mount.tree(), &rename).await;
         Ok(())
     }
 
     /// `open` with `O_CREAT` of a name that the kernel has just found free. Another mount may have taken it since.
-    pub async fn create(&self, caller: Caller, create: Create, flags: i32) -> Result<Opened> {
+    pub async fn create(&self, caller: Caller, create: Create, flags: i32) -> Result<(Handle, Attributes)> {
         loop {
             match self.mount.create_and_open(&caller, create.clone()).await {
                 Err(Errno::Exists) if flags & libc::O_EXCL == 0 => {}
-                created => return Ok(self.register(created?, flags)),
+                created => return created,
             }
             match self.mount.lookup(&caller, create.at.clone()).await {
                 Err(Errno::NotFound) => {}
@@ -94,10 +118,15 @@ impl Service {
     }
 
     /// Opens a file whose permissions the kernel has not seen. In all but the plain case ESTALE makes it look again itself.
-    async fn open_unchecked(&self, caller: Caller, mut attributes: Attributes, flags: i32) -> Result<Opened> {
+    async fn open_unchecked(
+        &self,
+        caller: Caller,
+        mut attributes: Attributes,
+        flags: i32,
+    ) -> Result<(Handle, Attributes)> {
         let caller = Caller { is_checked: false, ..caller };
-        let may_open =
-            access::owns(&caller, &attributes) && access::permits(&caller, &attributes, access::READ | access::WRITE);
+        let may_open = access::owns(&caller, &attributes)
+            && access::permits(&caller, &attributes, &[], access::READ | access::WRITE);
         if !may_open || !mode::is_file(attributes.mode) {
             return Err(Errno::Stale);
         }
@@ -106,7 +135,7 @@ impl Service {
             let truncate = SetAttributes { inode: attributes.inode, size: Some(0), ..SetAttributes::default() };
             attributes = self.mount.set_attributes(&caller, truncate).await?;
         }
-        Ok(self.register((handle, attributes), flags))
+        Ok((handle, attributes))
     }
 
     pub async fn attributes(&self, inode: u64) -> Result<Attributes> {
@@ -136,7 +165,7 @@ impl Service {
     ) -> Result<()> {
         let handle = self.handle(handle)?;
         self.pages.used(handle.inode());
-        let caller = self.begin_change(&handle, process).await?;
+        let caller = if handle.has_set_id() { self.clear_set_id(&handle, process).await? } else { process.caller() };
         let position = if flags & libc::O_APPEND == 0 { Position::At(offset) } else { Position::End };
         if flags & (libc::O_DSYNC | libc::O_DIRECT) == 0 {
             handle.write_as(&caller, position, data).await
@@ -147,17 +176,61 @@ impl Service {
 
     pub async fn allocate(&self, process: Process, handle: FileHandle, allocate: Allocate) -> Result<()> {
         let handle = self.handle(handle)?;
-        handle.allocate(&self.begin_change(&handle, process).await?, allocate).await
+        handle.allocate(&self.clear_set_id(&handle, process).await?, allocate).await
+    }
+
+    /// `copy_file_range`. After EOPNOTSUPP the kernel copies the bytes itself.
+    pub async fn copy(
+        &self,
+        process: Process,
+        source: FileHandle,
+        target: FileHandle,
+        range: CopyRange,
+    ) -> Result<u64> {
+        let (source, target) = (self.handle(source)?, self.handle(target)?);
+        if range.len.min(source.known_size().saturating_sub(range.from_offset)) < SHARED_LEN_MIN {
+            return Err(Errno::Unsupported);
+        }
+        target.copy_from(&self.clear_set_id(&target, process).await?, &source, range).await
+    }
+
+    pub async fn set_xattr(&self, process: Process, set: SetXattr) -> Result<()> {
+        // An ACL sets the mode, and as with `chmod` only a member of the file's group keeps its set-gid bit.
+        while set.name == security::ACCESS_ACL && set.value.is_some() {
+            let Attributes { inode, mode, gid, changed, .. } = self.mount.attributes(set.inode).await?;
+            if mode & mode::SET_GID == 0 || access::is_in_group(&process.writer(&self.platform).await, gid) {
+                break;
+            }
+            let (mode, if_changed) = (Some(mode & !mode::SET_GID), Some(changed));
+            let clear = SetAttributes { inode, mode, if_changed, ..SetAttributes::default() };
+            match self.mount.set_attributes(&convert::checked(), clear).await {
+                Ok(_) | Err(Errno::WouldBlock) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+        self.mount.set_xattr(set).await
+    }
+
+    /// Commits all that the mount has buffered. It reports what was lost in this directory, and any loss that no directory has.
+    pub async fn sync_directory(&self, handle: FileHandle) -> Result<()> {
+        let synced = self.mount.sync().await;
+        self.handle(handle)?.flush().await.and(synced)
     }
 
     pub async fn set_attributes(
         &self,
         process: Process,
         handle: Option<FileHandle>,
-        set: SetAttributes,
+        mut set: SetAttributes,
     ) -> Result<Attributes> {
         if let Some(handle) = handle {
             self.handle(handle)?.check_locks()?;
+        }
+        // With an empty request the kernel asks for set-id bits to be cleared.
+        let is_empty = set == SetAttributes { inode: set.inode, ..SetAttributes::default() };
+        if set.mode.is_none() && (is_empty || set.uid.is_some() || set.gid.is_some()) {
+            let old = self.mount.attributes(set.inode).await?.mode;
+            set.mode = Some(mode::without_privileges(old)).filter(|new| *new != old && !mode::is_directory(old));
         }
         if set.size.is_none() {
             return self.mount.set_attributes(&convert::checked(), set).await;
@@ -171,7 +244,7 @@ impl Service {
     /// A process closes one descriptor.
     pub async fn close(&self, handle: FileHandle, lock_owner: u64) -> Result<()> {
         let (handle, flags) = self.handle_and_flags(handle)?;
-        let flushed = if is_for_writing(flags) { handle.flush().await } else { Ok(()) };
+        let flushed = if is_for_writing(flags) { handle.publish().await } else { Ok(()) };
         flushed.and(handle.release_locks_of(lock_owner).await)
     }
 
@@ -199,7 +272,7 @@ impl Service {
         result
     }
 
-    /// Only waiting for a lock can be interrupted: programs expect no EINTR from other calls on files.
+    /// Only waiting for a lock can be interrupted by a signal that the process survives: programs expect no EINTR from other calls on files.
     pub fn interrupt(&self, request: u64) {
         if let Some(is_interrupted) = self.waiters.borrow().get(&request) {
             is_interrupted.set(true);
@@ -207,12 +280,9 @@ impl Service {
     }
 
     /// Clears the set-id bits that a change of content by this process clears, and returns the caller of that change.
-    async fn begin_change(&self, handle: &Handle, process: Process) -> Result<Caller> {
-        if !handle.has_set_id() {
-            return Ok(process.caller());
-        }
+    async fn clear_set_id(&self, handle: &Handle, process: Process) -> Result<Caller> {
         let writer = process.writer(&self.platform).await;
-        if writer.uid != 0 {
+        if writer.uid != 0 && handle.has_set_id() {
             self.mount.clear_set_id(&writer, self.mount.attributes(handle.inode()).await?).await?;
         }
         Ok(writer)
@@ -222,7 +292,8 @@ impl Service {
         self.handles.borrow().get(&handle.0).cloned().ok_or(Errno::Stale)
     }
 
-    fn register(&self, (handle, attributes): (Handle, Attributes), open_flags: i32) -> Opened {
+    /// Keeps a handle that the kernel is about to get.
+    pub fn register(&self, (handle, attributes): (Handle, Attributes), open_flags: i32) -> Opened {
         let mut flags = FopenFlags::empty();
         if bypasses_cache(open_flags) {
             flags = FopenFlags::FOPEN_DIRECT_IO;

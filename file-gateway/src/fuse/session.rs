@@ -1,8 +1,10 @@
 //! Mounting and unmounting.
 
-use std::io;
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::{io, ptr};
 
 use async_recursion::async_recursion as boxed;
 use client::file::mount::Mount;
@@ -12,9 +14,10 @@ use platform::stop::Stop;
 use tokio::sync::mpsc;
 
 use super::convert::Root;
+use super::dispatch::{Job, Requests};
 use super::expiry::Expiry;
 use super::kernel_cache::KernelCache;
-use super::requests::{Job, Requests};
+use super::plain_inodes::PlainInodes;
 use super::service::Service;
 
 #[derive(Clone, Default, Debug)]
@@ -34,6 +37,8 @@ pub struct Options {
     pub no_exec: bool,
     pub suid: bool,
     pub dev: bool,
+    /// SELinux's options, as they were written.
+    pub labels: Vec<String>,
 }
 
 /// A file system that the kernel has mounted. The thread that serves it must not touch its files.
@@ -51,12 +56,13 @@ impl Session {
         mark_io_flusher();
         let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
         let (root, is_strict, cache) = (Root(options.root), options.strict, mount.tree().cache().cloned());
-        let requests = Requests { root, lists_attributes: cache.is_some() && !is_strict, jobs };
+        let plain = PlainInodes::default();
+        let requests = Requests { root, plain: plain.clone(), lists_attributes: cache.is_some() && !is_strict, jobs };
         let mounting = move || fuser::Session::new(requests, &options.place, &config(&options));
         let mut session = platform.blocking_pool().run(mounting).await?;
         let unmounter = session.unmount_callable();
         let expiry = Expiry::start(platform, session.notifier())?;
-        let kernel = KernelCache::new(platform.clock().clone(), root, cache, is_strict, expiry);
+        let kernel = KernelCache::new(platform.clock().clone(), root, cache, is_strict, expiry, plain);
         let (service, ended) = (Rc::new(Service::new(platform, mount, kernel, session.notifier())), Stop::default());
         let (reactor, serving, ending) = (platform.clone(), Rc::clone(&service), ended.clone());
         platform.tasks().spawn(async move {
@@ -98,7 +104,8 @@ fn config(options: &Options) -> Config {
     config.mount_options = vec![
         // A comma would begin another option.
         MountOption::FSName(options.source.replace([',', '\\'], "_")),
-        MountOption::Subtype("bixi".into()),
+        // `MountOption::Subtype` would reach the kernel only by way of fusermount.
+        MountOption::CUSTOM("subtype=bixi".into()),
         MountOption::DefaultPermissions,
         MountOption::NoAtime,
     ];
@@ -110,7 +117,27 @@ fn config(options: &Options) -> Config {
         (options.dev, MountOption::Dev),
     ];
     config.mount_options.extend(chosen.into_iter().filter_map(|(is_on, option)| is_on.then_some(option)));
+    config.mount_options.extend(options.labels.iter().cloned().map(MountOption::CUSTOM));
     config
+}
+
+/// Changes the flags of the mount on `options.place`. Its process goes on, with its other options.
+pub fn remount(options: &Options) -> io::Result<()> {
+    let flags = [
+        (options.read_only, libc::MS_RDONLY),
+        (options.sync, libc::MS_SYNCHRONOUS),
+        (options.no_exec, libc::MS_NOEXEC),
+        (!options.suid, libc::MS_NOSUID),
+        (!options.dev, libc::MS_NODEV),
+    ];
+    let flags = flags
+        .into_iter()
+        .filter(|(is_on, _)| *is_on)
+        .fold(libc::MS_REMOUNT | libc::MS_NOATIME, |all, (_, flag)| all | flag);
+    let place = CString::new(options.place.as_os_str().as_bytes())?;
+    // SAFETY: `place` is a C string, and a remount reads no other argument.
+    let result = unsafe { libc::mount(ptr::null(), place.as_ptr(), ptr::null(), flags, ptr::null()) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Keeps the kernel from waiting for this file system's write-back when this thread, or one it starts, needs memory. Only a

@@ -65,7 +65,7 @@ pub(super) fn time(time: nfstime3) -> Time {
     Time { seconds: time.seconds.into(), nanos: time.nseconds }
 }
 
-fn nfs_time(time: Time) -> nfstime3 {
+pub(super) fn nfs_time(time: Time) -> nfstime3 {
     nfstime3 { seconds: time.seconds.clamp(0, u32::MAX.into()) as u32, nseconds: time.nanos }
 }
 

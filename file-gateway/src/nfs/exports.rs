@@ -98,7 +98,7 @@ impl Exports {
 
     /// Calls wait for a leader without limit: when to give up is the client's choice (`hard` or `soft`).
     fn tree(&self, bucket: u64) -> TreeClient {
-        TreeClient::new(self.meta.clone(), bucket, FOR_EVER)
+        TreeClient::new(self.meta.clone(), bucket, FOR_EVER).with_transitions()
     }
 
     fn now(&self) -> Instant {

@@ -149,11 +149,29 @@ mistakes! {
     CacheOutlivesLease = "cache-outlives-lease",
     /// Apply lets a command change other units than were recalled for it.
     RecalledUnitsUnchecked = "recalled-units-unchecked",
+    /// Apply takes a queued change although its units have changed since it was decided.
+    QueuedCountersUnchecked = "queued-counters-unchecked",
+    /// A mount sends the rest of its queue after a change was refused.
+    QueueOutlivesRefusal = "queue-outlives-refusal",
+    /// A mount sends a command before the changes that it has queued.
+    CommandOvertakesQueue = "command-overtakes-queue",
+    /// A mount acknowledges a revocation before its queue is committed.
+    QueueNotAwaited = "queue-not-awaited",
+    /// A mount completes changes by itself after its lease has expired.
+    DelegationOutlivesLease = "delegation-outlives-lease",
+    /// The leader answers a query about a unit that is delegated to another mount.
+    ReadPassesDelegation = "read-passes-delegation",
+    /// A new leader does not wait for the queues that mounts have from the old one's delegations.
+    OldQueuesIgnored = "old-queues-ignored",
+    /// The leader waits for a revocation for as long as the mount renews its lease.
+    StuckQueueAwaited = "stuck-queue-awaited",
+    /// A mount gives its reservation of a file's locks back without the locks that it holds.
+    LocksNotReturned = "locks-not-returned",
 }
 
 /// The mistakes that are switched on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct InjectedBugs(u64);
+pub struct InjectedBugs(u128);
 
 impl InjectedBugs {
     /// Those of a list.

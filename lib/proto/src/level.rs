@@ -22,10 +22,11 @@
 //! | 14 | stores keep a journal beside their checkpoint, and further data files; disks have a device class; voters spread over zones, and there can be five; the metadata has a backup, and can be recovered; ended sessions are deleted; a huge object is released by pages |
 //! | 15 | a disk that was given up may return; nodes have maintenance; the rebuild delay is a setting; the root encryption key is replaced |
 //! | 16 | mounts cache under read leases; the units of a tree count their changes |
+//! | 17 | mounts get write delegations; files have ACLs and capabilities, share bytes and can be made without a name; directories count holes |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 16;
+pub const CURRENT: u64 = 17;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -94,3 +95,7 @@ pub const RETURNING_DISKS: u64 = 15;
 pub const ROOT_KEY_ROTATION: u64 = 15;
 /// From this level on mounts get read leases, and a command changes only units of a tree that were recalled for it.
 pub const READ_LEASES: u64 = 16;
+/// From this level on mounts get write delegations, and reserve inode numbers and locks.
+pub const WRITE_BACK: u64 = 17;
+/// From this level on files have ACLs and capabilities, share bytes and can be made without a name, and directories count holes.
+pub const LINUX_FILES: u64 = 17;

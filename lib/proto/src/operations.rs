@@ -9,6 +9,7 @@ use crate::query::{self, AskAll, health};
 use crate::roles::Roles;
 use crate::rows::{self, BucketKind, DeviceClass};
 use crate::tree::change::{self, Action, Change};
+use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, backup, class, encryption, event, lifecycle, members, meta, root_key, trash, version, volume};
@@ -214,10 +215,12 @@ operations! {
         FlattenVolume(volume::FlattenVolume) = 77 => level::FLATTEN, AND_HOSTS, ALWAYS;
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
-            => level::TREES, MOUNTS, body.change.as_ref().is_some_and(Change::grows);
+            => body.change.as_ref().map_or(level::TREES, Change::level), MOUNTS, body.change.as_ref().is_some_and(Change::grows);
         ManageTree(change::ManageTree) = 81 as body
             => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS;
         MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS;
+        // Its changes have been acknowledged to programs. A full disk ends the delegations instead.
+        ApplyQueued(ApplyQueued) = 83 => level::WRITE_BACK, MOUNTS, ALWAYS;
     }
 }
 

@@ -1,18 +1,23 @@
 //! POSIX permissions, for callers whose kernel cannot be trusted with them (NFS).
 
 use proto::tree::change::Caller;
-use proto::tree::rows::Attributes;
+use proto::tree::rows::{Attributes, Node};
 
-use crate::mode;
+use crate::acl::Acl;
+use crate::{mode, security};
 
 pub const READ: u32 = 4;
 pub const WRITE: u32 = 2;
 pub const EXECUTE: u32 = 1;
 
-/// Whether the mode bits grant all of `wanted`.
-pub fn permits(caller: &Caller, attributes: &Attributes, wanted: u32) -> bool {
+/// Whether the mode bits and the access ACL, which may be empty, grant all of `wanted`.
+pub fn permits(caller: &Caller, attributes: &Attributes, acl: &[u8], wanted: u32) -> bool {
     if is_privileged(caller) {
         return wanted & EXECUTE == 0 || mode::is_directory(attributes.mode) || attributes.mode & 0o111 != 0;
+    }
+    // As on Linux, an ACL whose mask is empty is not looked at.
+    if caller.uid != attributes.uid && attributes.mode & 0o070 != 0 && !acl.is_empty() {
+        return Acl::parse(acl).is_ok_and(|acl| acl.permits(caller, attributes, wanted));
     }
     let shift = match () {
         () if caller.uid == attributes.uid => 6,
@@ -20,6 +25,10 @@ pub fn permits(caller: &Caller, attributes: &Attributes, wanted: u32) -> bool {
         () => 0,
     };
     (attributes.mode >> shift) & wanted == wanted
+}
+
+pub(crate) fn node_permits(caller: &Caller, node: &Node, wanted: u32) -> bool {
+    permits(caller, &node.attributes, security::access_acl(node), wanted)
 }
 
 /// Whether the caller has the rights of the owner.
@@ -44,7 +53,8 @@ pub fn is_privileged(caller: &Caller) -> bool {
     caller.is_checked || caller.uid == 0
 }
 
-pub(crate) fn is_in_group(caller: &Caller, gid: u32) -> bool {
+/// Whether the caller has the rights of a member of the group.
+pub fn is_in_group(caller: &Caller, gid: u32) -> bool {
     is_privileged(caller) || caller.gid == gid || caller.groups.contains(&gid)
 }
 

@@ -2,16 +2,16 @@
 
 use proto::tree::change::{Caller, Changed, SetAttributes};
 use proto::tree::errno::Errno;
-use proto::tree::rows::Attributes;
+use proto::tree::rows::{Attributes, Node};
 
 use crate::inode::Inode;
 use crate::rows::{Result, require};
 use crate::store::Tree;
-use crate::{access, content, mode, time};
+use crate::{access, content, mode, security, time};
 
 pub(crate) fn set(tree: &mut Tree<'_>, caller: &Caller, set: &SetAttributes) -> Result<Changed> {
     let mut inode = Inode::load_live(tree, set.inode)?;
-    check(caller, &inode.node.attributes, set)?;
+    check(caller, &inode.node, set)?;
     match set.size {
         Some(size) => content::truncate(tree, caller, &mut inode, size)?,
         None => inode.mark_changed(tree),
@@ -20,17 +20,21 @@ pub(crate) fn set(tree: &mut Tree<'_>, caller: &Caller, set: &SetAttributes) -> 
     if !is_partial {
         assign(caller, &mut inode.node.attributes, set);
     }
+    if (set.uid.is_some() || set.gid.is_some()) && !inode.is_directory() {
+        security::drop_capability(&mut inode.node);
+    }
     inode.node.verifier = None;
     inode.make_explicit();
     inode.save(tree)?;
     Ok(Changed { attributes: inode.node.attributes, is_partial, ..Changed::default() })
 }
 
-fn check(caller: &Caller, old: &Attributes, set: &SetAttributes) -> Result<()> {
+fn check(caller: &Caller, node: &Node, set: &SetAttributes) -> Result<()> {
+    let old = &node.attributes;
     require(set.if_changed.is_none_or(|changed| changed == old.changed), Errno::WouldBlock)?;
     let owns = access::owns(caller, old);
     // NFS has no opens: the owner of a read-only file may have opened it for writing while creating it.
-    let may_write = owns || access::permits(caller, old, access::WRITE);
+    let may_write = owns || access::node_permits(caller, node, access::WRITE);
     require(set.size.is_none() || may_write, Errno::Access)?;
     require(set.mode.is_none() || owns, Errno::NotPermitted)?;
     require(set.uid.is_none_or(|uid| access::is_privileged(caller) || owns && uid == old.uid), Errno::NotPermitted)?;
@@ -48,7 +52,7 @@ fn check(caller: &Caller, old: &Attributes, set: &SetAttributes) -> Result<()> {
 
 fn assign(caller: &Caller, attributes: &mut Attributes, set: &SetAttributes) {
     let drops_privileges = set.uid.is_some() || set.gid.is_some() || set.size.is_some() && caller.uid != 0;
-    // A kernel that checks permissions also sends the mode without these bits.
+    // A gateway whose kernel checks permissions sends the mode without these bits.
     if drops_privileges && !caller.is_checked && !mode::is_directory(attributes.mode) {
         attributes.mode = mode::without_privileges(attributes.mode);
     }

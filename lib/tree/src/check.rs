@@ -152,6 +152,7 @@ impl TreeCheck<'_> {
                 usage.bytes = usage.bytes.saturating_add(weight.bytes);
                 usage.files = usage.files.saturating_add(weight.files);
                 usage.directories = usage.directories.saturating_add(weight.directories);
+                usage.hole_bytes = usage.hole_bytes.saturating_add(weight.hole_bytes);
             }
             Ok(())
         })?;

@@ -7,7 +7,8 @@
 //! after    |- a', tick 1 -|- b, 2 -|- a''', 1 -|      a'' is freed, or kept aside if a snapshot sees it
 //! ```
 //!
-//! So every stored byte has one holder, and is freed exactly when neither the file nor a snapshot can read it.
+//! So every stored byte has one holder, and is freed exactly when neither the file nor a snapshot can read it. The exception is
+//! a blob that a copy shares: it stays whole until its last piece goes.
 
 use std::ops::Range;
 
@@ -21,7 +22,7 @@ use proto::tree::rows::{Piece, Usage};
 use crate::inode::{self, Inode};
 use crate::rows::{Result, require};
 use crate::store::{self, Tree, Version};
-use crate::{access, keys, mode, usage};
+use crate::{access, keys, mode, security, usage};
 
 /// The largest file: 1 PiB.
 pub const FILE_SIZE_MAX: u64 = 1 << 50;
@@ -93,10 +94,11 @@ pub(crate) fn truncate(tree: &mut Tree<'_>, caller: &Caller, file: &mut Inode, m
     check_file(file)?;
     end_of(size, 0)?;
     let old = file.node.attributes.size;
-    while pieces(tree, file, size..old, PIECES_MAX + 1)?.len() > PIECES_MAX {
+    // A queued change is one step. Mounts queue only short truncations.
+    while tree.queued.is_none() && pieces(tree, file, size..old, PIECES_MAX + 1)?.len() > PIECES_MAX {
         size = size.midpoint(old);
     }
-    punch(tree, file, size..old, PIECES_MAX)?;
+    punch(tree, file, size..old, usize::MAX)?;
     clear_set_id(tree, caller, file);
     set_new_content(tree, file, size)
 }
@@ -167,12 +169,12 @@ pub(crate) fn discard(tree: &mut Tree<'_>, piece: &Version<Piece>) -> Result<()>
     tree.delete(&piece.key)
 }
 
-fn load_file(tree: &Tree<'_>, inode: u64) -> Result<Inode> {
+pub(crate) fn load_file(tree: &Tree<'_>, inode: u64) -> Result<Inode> {
     let file = Inode::load_live(tree, inode)?;
     check_file(&file).map(|()| file)
 }
 
-fn check_file(inode: &Inode) -> Result<()> {
+pub(crate) fn check_file(inode: &Inode) -> Result<()> {
     require(mode::is_file(inode.mode()), if inode.is_directory() { Errno::IsDirectory } else { Errno::Invalid })
 }
 
@@ -186,17 +188,23 @@ fn replace(tree: &mut Tree<'_>, file: &mut Inode, offset: u64, body: &NewBody, s
 }
 
 /// In the same command as the change of content, because a gateway may not know of a `chmod` that another one has just made.
-fn clear_set_id(tree: &Tree<'_>, caller: &Caller, file: &mut Inode) {
+pub(crate) fn clear_set_id(tree: &Tree<'_>, caller: &Caller, file: &mut Inode) {
     if tree.rows.feature_level() >= level::TREE_GUARDS {
         file.node.attributes.mode = access::mode_after_write(caller, &file.node.attributes);
     }
+    security::drop_capability(&mut file.node);
 }
 
 /// Updates size, usage and times, and drops what S3 knew of the old bytes.
-fn set_new_content(tree: &mut Tree<'_>, file: &mut Inode, size: u64) -> Result<()> {
+pub(crate) fn set_new_content(tree: &mut Tree<'_>, file: &mut Inode, size: u64) -> Result<()> {
     let bytes = size as i64 - file.node.attributes.size as i64;
-    if bytes != 0 && file.parent != 0 {
-        usage::charge(tree, Inode::load(tree, file.parent)?, Usage { bytes, ..Usage::default() })?;
+    let mut delta = Usage { bytes, ..Usage::default() };
+    if tree.rows.feature_level() >= level::LINUX_FILES {
+        let hole_bytes = size.saturating_sub(file.node.attributes.stored_bytes);
+        delta.hole_bytes = hole_bytes as i64 - std::mem::replace(&mut file.node.hole_bytes, hole_bytes) as i64;
+    }
+    if delta != Usage::default() && file.parent != 0 {
+        usage::charge(tree, Inode::load_for_totals(tree, file.parent)?, delta)?;
     }
     file.node.attributes.size = size;
     file.mark_modified(tree);
@@ -212,7 +220,7 @@ fn set_new_content(tree: &mut Tree<'_>, file: &mut Inode, size: u64) -> Result<(
 }
 
 /// Takes a range out of its first `max` pieces, and returns how many there were.
-fn punch(tree: &mut Tree<'_>, file: &mut Inode, range: Range<u64>, max: usize) -> Result<usize> {
+pub(crate) fn punch(tree: &mut Tree<'_>, file: &mut Inode, range: Range<u64>, max: usize) -> Result<usize> {
     let found = pieces(tree, file, range.clone(), max)?;
     let count = found.len();
     for mut piece in found {
@@ -242,7 +250,7 @@ fn split(tree: &mut Tree<'_>, file: &Inode, piece: &Version<Piece>, offset: u64)
 }
 
 /// The part of a piece inside a range that overlaps it.
-fn clip(piece: &Piece, range: Range<u64>) -> Piece {
+pub(crate) fn clip(piece: &Piece, range: Range<u64>) -> Piece {
     let start = piece.start.max(range.start);
     let (skipped, len) = (start - piece.start, (piece.start + piece.len).min(range.end) - start);
     if piece.blob == 0 {
@@ -261,7 +269,7 @@ fn key_of(file: &Inode, piece: &Piece) -> Vec<u8> {
 }
 
 /// The first `max` pieces that overlap a range. Pages grow, since most ranges have one piece.
-fn pieces(tree: &Tree<'_>, file: &Inode, mut range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
+pub(crate) fn pieces(tree: &Tree<'_>, file: &Inode, mut range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
     let (at, number) = inode::split(file.number());
     let mut found: Vec<Version<Piece>> = Vec::new();
     while !range.is_empty() && found.len() < max {

@@ -28,7 +28,7 @@ pub(crate) fn is_reserved(name: &[u8]) -> bool {
 pub(crate) fn open(tree: &Tree<'_>, caller: &Caller, inode: u64, wanted: u32) -> Result<Inode> {
     let directory = Inode::load(tree, inode)?;
     require(directory.is_directory(), Errno::NotDirectory)?;
-    require(access::permits(caller, &directory.node.attributes, wanted), Errno::Access)?;
+    require(access::node_permits(caller, &directory.node, wanted), Errno::Access)?;
     Ok(directory)
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn list(tree: &Tree<'_>, caller: &Caller, ask: &AskEntries) -> Result
     entries.retain(|entry| entry.cookie > ask.after);
     let has_more = entries.len() > max;
     entries.truncate(max);
-    if ask.with_attributes && access::permits(caller, &directory.node.attributes, access::EXECUTE) {
+    if ask.with_attributes && access::node_permits(caller, &directory.node, access::EXECUTE) {
         for entry in &mut entries {
             entry.attributes = Some(Inode::load(tree, entry.inode)?.node.attributes);
         }

@@ -54,7 +54,20 @@ impl Inode {
         Inode::load(tree, inode)
     }
 
+    /// Loads an inode for what belongs to no unit: its totals, its quota and its place in the tree.
+    pub fn load_for_totals(tree: &Tree<'_>, inode: u64) -> Result<Inode> {
+        Ok(Inode::fetch(tree, inode)?.ok_or(Errno::Stale)?)
+    }
+
     pub fn try_load(tree: &Tree<'_>, inode: u64) -> Result<Option<Inode>> {
+        let found = Inode::fetch(tree, inode)?;
+        if let Some(unit) = found.as_ref().and_then(Inode::unit) {
+            tree.rows.note_read(unit);
+        }
+        Ok(found)
+    }
+
+    fn fetch(tree: &Tree<'_>, inode: u64) -> Result<Option<Inode>> {
         let (at, number) = split(inode);
         if at != LIVE && tree.hides_snapshots() {
             return Ok(None);
@@ -97,7 +110,7 @@ impl Inode {
             changed: tree.head.snapshots_changed,
             ..self.node.attributes
         };
-        let node = Node { attributes, ..Node::default() };
+        let node = Node { attributes, security: self.node.security.clone(), ..Node::default() };
         Inode { parent: self.number(), name: Bytes::new(), node, is_embedded: false }
     }
 

@@ -6,27 +6,32 @@
 //! Invariants:
 //! - the usage of a directory is the sum over everything below it, after every operation;
 //! - no directory is below itself;
-//! - a blob is held by exactly one piece, current or old;
+//! - a blob counts the pieces that hold it, current or old: one, unless it was copied;
 //! - an orphan stays until every live mount has reported that it does not have it open;
 //! - a snapshot reads as the tree did when it was taken;
 //! - while `.snap` is switched off, no inode of a snapshot can be loaded, except for an operator's restore.
 
 pub mod access;
+mod acl;
 mod attributes;
 pub mod check;
 pub mod content;
+mod copy;
 mod directory;
 pub mod inode;
 pub mod keys;
 pub mod listing;
-mod locks;
+pub mod local;
+pub mod locks;
 pub mod mode;
-mod mounts;
+pub mod mounts;
 mod names;
 pub mod objects;
 pub mod operations;
 mod orphans;
+pub mod queued;
 pub mod rows;
+pub mod security;
 pub mod snapshots;
 pub mod store;
 pub mod time;

@@ -1,6 +1,6 @@
 //! Advisory locks. A lock ends with its session. Waiters are in no row, so a dead one cannot inherit a lock.
 
-use proto::tree::change::SetLock;
+use proto::tree::change::{ReturnLocks, SetLock};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Lock, LockKind, LocksRow};
 
@@ -12,9 +12,34 @@ use crate::store::{LIVE, Tree};
 /// Locked ranges of one file.
 const LOCKS_MAX: usize = 10_000;
 
-/// A lock that stands in the way of the wanted one.
+/// A lock among `held` that stands in the way of the wanted one.
+pub fn conflict_among(held: &[Lock], wanted: &Lock) -> Option<Lock> {
+    held.iter().copied().find(|held| excludes(held, wanted))
+}
+
+/// Takes, changes or releases a lock among `held`, and returns whether its owner holds any afterwards.
+///
+/// # Errors
+/// It conflicts with another, is malformed or is one too many. `held` stays as it was.
+pub fn set_among(held: &mut Vec<Lock>, new: Lock) -> std::result::Result<bool, Errno> {
+    if new.first > new.last {
+        return Err(Errno::Invalid);
+    }
+    if conflict_among(held, &new).is_some() {
+        return Err(Errno::WouldBlock);
+    }
+    let locks = merged(held.clone(), new);
+    if locks.len() > LOCKS_MAX {
+        return Err(Errno::NoLocks);
+    }
+    *held = locks;
+    Ok(held.iter().any(|lock| has_same_owner(lock, &new)))
+}
+
 pub(crate) fn conflict(tree: &Tree<'_>, wanted: &SetLock) -> Result<Option<Lock>> {
-    Ok(held(tree, wanted.inode)?.into_iter().find(|held| excludes(held, &wanted.lock)))
+    // A mount that has reserved the locks gives them back with the file's delegation.
+    Inode::try_load(tree, wanted.inode)?;
+    Ok(conflict_among(&held(tree, wanted.inode)?, &wanted.lock))
 }
 
 /// Returns whether the owner holds any lock on the file afterwards.
@@ -25,14 +50,32 @@ pub(crate) fn set(tree: &mut Tree<'_>, inode: u64, new: Lock) -> Result<bool> {
     if inode::is_in_snapshot(inode) {
         return Ok(false);
     }
-    let held = held(tree, inode)?;
-    require(!held.iter().any(|held| excludes(held, &new)), Errno::WouldBlock)?;
-    let locks = merged(held, new);
-    require(locks.len() <= LOCKS_MAX, Errno::NoLocks)?;
-    let holds_locks = locks.iter().any(|lock| has_same_owner(lock, &new));
+    let mut locks = held(tree, inode)?;
+    locks.retain(|lock| !(lock.is_reservation && lock.session == new.session));
+    let holds_locks = set_among(&mut locks, Lock { is_reservation: false, ..new })?;
+    save(tree, inode, locks).map(|()| holds_locks)
+}
+
+pub(crate) fn reserve(tree: &mut Tree<'_>, session: u64, inode: u64) -> Result<()> {
+    require(!inode::is_in_snapshot(inode), Errno::ReadOnly)?;
+    require(tree.rows.get(&keys::of(keys::INODE, &[inode]))?.is_some(), Errno::Stale)?;
+    require(held(tree, inode)?.is_empty(), Errno::WouldBlock)?;
+    let kind = LockKind::Exclusive.into();
+    save(tree, inode, vec![Lock { session, kind, last: u64::MAX, is_reservation: true, ..Lock::default() }])
+}
+
+pub(crate) fn give_back(tree: &mut Tree<'_>, session: u64, returned: &ReturnLocks) -> Result<()> {
+    require(returned.locks.len() <= LOCKS_MAX, Errno::NoLocks)?;
+    if !held(tree, returned.inode)?.iter().any(|lock| lock.is_reservation && lock.session == session) {
+        return Ok(());
+    }
+    let locks = returned.locks.iter().map(|lock| Lock { session, is_reservation: false, ..*lock });
+    save(tree, returned.inode, locks.collect())
+}
+
+fn save(tree: &mut Tree<'_>, inode: u64, locks: Vec<Lock>) -> Result<()> {
     let key = keys::of(keys::LOCKS, &[inode]);
-    if locks.is_empty() { tree.delete(&key) } else { tree.put(&key, &LocksRow { locks }) }?;
-    Ok(holds_locks)
+    if locks.is_empty() { tree.delete(&key) } else { tree.put(&key, &LocksRow { locks }) }
 }
 
 fn held(tree: &Tree<'_>, inode: u64) -> Result<Vec<Lock>> {
@@ -51,6 +94,9 @@ fn has_same_owner(one: &Lock, other: &Lock) -> bool {
 }
 
 fn excludes(held: &Lock, wanted: &Lock) -> bool {
+    if held.is_reservation {
+        return held.session != wanted.session && wanted.kind() != LockKind::Unlocked;
+    }
     let kinds = (held.kind(), wanted.kind());
     matches!(kinds, (_, LockKind::Exclusive) | (LockKind::Exclusive, LockKind::Shared))
         && held.is_flock == wanted.is_flock

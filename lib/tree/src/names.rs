@@ -8,9 +8,9 @@ use proto::tree::rows::{Attributes, DentryRow, Directory, InodeRef, Node, Usage}
 use crate::inode::{self, Inode};
 use crate::rows::{Result, require};
 use crate::store::Tree;
-use crate::{access, directory, keys, mode, orphans, snapshots, time, usage};
+use crate::{access, directory, keys, mode, orphans, security, snapshots, time, usage};
 
-const DEPTH_MAX: usize = 1000;
+pub(crate) const DEPTH_MAX: usize = 1000;
 const LINKS_MAX: u32 = 65_000;
 const TARGET_LEN_MAX: usize = 4095;
 /// The size that directories show.
@@ -18,7 +18,7 @@ const DIRECTORY_SIZE: u64 = 4096;
 
 /// A name about to be changed: its directory, and what it stands for now.
 struct Slot {
-    directory: Attributes,
+    directory: Node,
     occupant: Option<Inode>,
 }
 
@@ -32,12 +32,12 @@ impl Slot {
         require(at.name != snapshots::DIRECTORY || !tree.hides_snapshots(), Errno::NotPermitted)?;
         require(!directory::is_reserved(&at.name), if_reserved)?;
         require(directory.node.attributes.links > 0, Errno::NotFound)?;
-        Ok(Slot { occupant: directory::child(tree, &directory, &at.name)?, directory: directory.node.attributes })
+        Ok(Slot { occupant: directory::child(tree, &directory, &at.name)?, directory: directory.node })
     }
 
     fn check_change(&self, caller: &Caller) -> Result<()> {
-        require(access::permits(caller, &self.directory, access::WRITE), Errno::Access)?;
-        let passes = |inode: &Inode| access::passes_sticky(caller, &self.directory, &inode.node.attributes);
+        require(access::node_permits(caller, &self.directory, access::WRITE), Errno::Access)?;
+        let passes = |inode: &Inode| access::passes_sticky(caller, &self.directory.attributes, &inode.node.attributes);
         require(self.occupant.as_ref().is_none_or(passes), Errno::NotPermitted)
     }
 
@@ -48,13 +48,23 @@ impl Slot {
     }
 }
 
+/// Takes inode numbers that were never used, and returns the first.
+pub(crate) fn take_numbers(tree: &mut Tree<'_>, count: u32) -> Result<u64> {
+    let first = tree.head.last_inode + 1;
+    tree.head.last_inode += u64::from(count);
+    require(tree.head.last_inode <= inode::NUMBER_MAX, Errno::NoSpace)?;
+    Ok(first)
+}
+
 /// A new inode without a name, not saved yet.
 pub(crate) fn allocate(tree: &mut Tree<'_>, owner: &Caller, mode: u32) -> Result<Inode> {
-    require(tree.head.last_inode < inode::NUMBER_MAX, Errno::NoSpace)?;
-    tree.head.last_inode += 1;
+    let number = match tree.queued {
+        Some(queued) => queued.new_inode,
+        None => take_numbers(tree, 1)?,
+    };
     let (now, is_directory) = (time::of_ms(tree.now_ms), mode::is_directory(mode));
     let attributes = Attributes {
-        inode: tree.head.last_inode,
+        inode: number,
         mode: mode & (mode::KIND | mode::PERMISSIONS),
         uid: owner.uid,
         gid: owner.gid,
@@ -76,14 +86,36 @@ pub(crate) fn create(tree: &mut Tree<'_>, caller: &Caller, create: &Create) -> R
         return Ok(existing);
     }
     slot.check_change(caller)?;
+    let mut inode = make(tree, caller, &slot.directory, create)?;
+    add_name(tree, &create.at, &mut inode)?;
+    Ok(inode)
+}
+
+pub(crate) fn create_unnamed(tree: &mut Tree<'_>, caller: &Caller, create: &Create) -> Result<Inode> {
+    require(!inode::is_in_snapshot(create.at.parent), Errno::ReadOnly)?;
+    require(mode::is_file(create.mode), Errno::Invalid)?;
+    let directory = directory::open(tree, caller, create.at.parent, access::WRITE | access::EXECUTE)?;
+    require(directory.node.attributes.links > 0, Errno::NotFound)?;
+    let mut inode = make(tree, caller, &directory.node, create)?;
+    let number = inode.number();
+    (inode.node.attributes.links, inode.node.is_linkable) = (0, true);
+    orphans::add(tree, inode)?;
+    Inode::load(tree, number)
+}
+
+/// A new inode with what it inherits from its directory, not saved yet.
+fn make(tree: &mut Tree<'_>, caller: &Caller, directory: &Node, create: &Create) -> Result<Inode> {
     let mut inode = allocate(tree, caller, create.mode)?;
     let attributes = &mut inode.node.attributes;
     match create.mode & mode::KIND {
         mode::FILE => inode.node.verifier = create.verifier,
         mode::FIFO | mode::SOCKET => {}
         mode::DIRECTORY => {
-            check_new_parent(tree, attributes.inode, create.at.parent)?;
-            attributes.mode |= slot.directory.mode & mode::SET_GID;
+            // The mount has checked the depth that it knew.
+            if tree.queued.is_none() {
+                check_new_parent(tree, attributes.inode, create.at.parent)?;
+            }
+            attributes.mode |= directory.attributes.mode & mode::SET_GID;
         }
         mode::CHARACTER_DEVICE | mode::BLOCK_DEVICE => {
             require(access::is_privileged(caller), Errno::NotPermitted)?;
@@ -97,13 +129,15 @@ pub(crate) fn create(tree: &mut Tree<'_>, caller: &Caller, create: &Create) -> R
         }
         _ => return Err(Errno::Invalid.into()),
     }
-    if slot.directory.mode & mode::SET_GID != 0 {
-        attributes.gid = slot.directory.gid;
+    if directory.attributes.mode & mode::SET_GID != 0 {
+        attributes.gid = directory.attributes.gid;
     }
     if !mode::is_directory(create.mode) && !access::is_in_group(caller, attributes.gid) {
         attributes.mode &= !mode::SET_GID;
     }
-    add_name(tree, &create.at, &mut inode)?;
+    if create.mode & mode::KIND != mode::SYMLINK {
+        security::inherit(directory, &mut inode.node, create.mode | create.masked_bits)?;
+    }
     Ok(inode)
 }
 
@@ -114,9 +148,11 @@ pub(crate) fn link(tree: &mut Tree<'_>, caller: &Caller, link: &Link) -> Result<
     require(!inode::is_in_snapshot(link.inode), Errno::CrossDevice)?;
     let mut inode = Inode::load(tree, link.inode)?;
     require(!inode.is_directory(), Errno::NotPermitted)?;
-    require(inode.node.attributes.links > 0, Errno::NotFound)?;
+    require(inode.node.attributes.links > 0 || inode.node.is_linkable, Errno::NotFound)?;
     require(inode.node.attributes.links < LINKS_MAX, Errno::TooMany)?;
-    if inode.is_embedded {
+    if std::mem::take(&mut inode.node.is_linkable) {
+        orphans::adopt(tree, &mut inode)?;
+    } else if inode.is_embedded {
         inode.touch(tree);
         inode.is_embedded = false;
         inode.save_dentry(tree, inode.parent, &inode.name)?;
@@ -193,6 +229,16 @@ pub(crate) fn rename(tree: &mut Tree<'_>, caller: &Caller, rename: &Rename) -> R
     add_name(tree, to, &mut moved)
 }
 
+pub(crate) fn rename_with_whiteout(tree: &mut Tree<'_>, caller: &Caller, change: &Rename) -> Result<()> {
+    require(change.mode() != RenameMode::Exchange, Errno::Invalid)?;
+    rename(tree, caller, change)?;
+    // A rename onto another name of the same file does nothing.
+    if Slot::find(tree, caller, &change.from, Errno::Invalid)?.occupant.is_none() {
+        create(tree, caller, &Create { at: change.from.clone(), mode: mode::CHARACTER_DEVICE, ..Create::default() })?;
+    }
+    Ok(())
+}
+
 /// The directories in which an inode of the live tree has a name; none if it is gone.
 pub(crate) fn parents(tree: &Tree<'_>, inode: u64) -> Result<Vec<u64>> {
     let links = tree.first::<()>(&keys::of(keys::LINK, &[inode]), LINKS_MAX as usize)?;
@@ -215,7 +261,7 @@ fn check_move(tree: &Tree<'_>, caller: &Caller, inode: &Inode, parent: u64) -> R
     }
     check_new_parent(tree, inode.number(), parent)?;
     // Its `..` changes.
-    require(access::permits(caller, &inode.node.attributes, access::WRITE), Errno::Access)
+    require(access::node_permits(caller, &inode.node, access::WRITE), Errno::Access)
 }
 
 fn check_new_parent(tree: &Tree<'_>, directory: u64, parent: u64) -> Result<()> {
@@ -237,7 +283,7 @@ pub(crate) fn unlink(tree: &mut Tree<'_>, at: &Dentry, mut inode: Inode) -> Resu
         // It counted under this name; from now on it counts under another.
         let other = tree.first::<()>(&inode.key(keys::LINK), 1)?.pop().ok_or(Errno::Io)?.key;
         (inode.parent, inode.name) = (keys::number(&other, 1), Bytes::copy_from_slice(keys::name(&other, 2)));
-        usage::charge(tree, Inode::load(tree, inode.parent)?, usage::weight(&inode))?;
+        usage::charge(tree, Inode::load_for_totals(tree, inode.parent)?, usage::weight(&inode))?;
     }
     inode.save(tree)
 }

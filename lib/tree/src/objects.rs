@@ -3,6 +3,7 @@
 //! Symbolic links are neither shown nor followed, and file permissions do not apply.
 
 use bytes::Bytes;
+use proto::level;
 use proto::rows::{MetaRow, ObjectRow, Pair};
 use proto::tree::change::{Caller, Dentry};
 use proto::tree::errno::Errno;
@@ -11,7 +12,7 @@ use proto::tree::rows::{PartsRow, Piece};
 use crate::inode::{self, Inode, ROOT};
 use crate::rows::{Result, require};
 use crate::store::Tree;
-use crate::{content, directory, keys, mode, names, snapshots, time, usage, xattrs};
+use crate::{content, directory, keys, mode, names, security, snapshots, time, usage, xattrs};
 
 const USER: &[u8] = b"user.";
 /// Bytes of attributes that are shown as user metadata: clients refuse long headers.
@@ -71,13 +72,10 @@ pub fn put(tree: &mut Tree<'_>, key: &str, object: &ObjectRow, pieces: &[Piece])
         return usage::enforce_quotas(tree);
     }
     let at = Dentry::new(parent.number(), name);
-    let (mut owner, mut permissions) = (owner_of(&parent), 0o644);
-    if let Some(old) = directory::child(tree, &parent, &at.name)? {
-        require(mode::is_file(old.mode()), if old.is_directory() { Errno::IsDirectory } else { Errno::Exists })?;
-        (owner, permissions) = (owner_of(&old), old.mode() & 0o777);
-        names::unlink(tree, &at, old)?;
-    }
-    let mut file = names::allocate(tree, &owner, mode::FILE | permissions)?;
+    let mut file = match directory::child(tree, &parent, &at.name)? {
+        Some(old) => take_place_of(tree, &at, old)?,
+        None => new_below(tree, &parent, mode::FILE | 0o644)?,
+    };
     file.node.attributes.size = content::end_of(0, object.size)?;
     pieces.iter().try_for_each(|piece| content::insert(tree, &mut file, piece))?;
     describe(tree, &mut file, &object.meta)?;
@@ -155,7 +153,29 @@ fn owner_of(inode: &Inode) -> Caller {
     Caller { uid: inode.node.attributes.uid, gid: inode.node.attributes.gid, ..Caller::default() }
 }
 
-/// `mkdir -p`. New directories belong to the owner of their parent.
+/// Unlinks a file, and makes one with its owner and permissions.
+fn take_place_of(tree: &mut Tree<'_>, at: &Dentry, old: Inode) -> Result<Inode> {
+    require(mode::is_file(old.mode()), if old.is_directory() { Errno::IsDirectory } else { Errno::Exists })?;
+    let mut file = names::allocate(tree, &owner_of(&old), mode::FILE | old.mode() & 0o777)?;
+    let acl = security::get(old.node.security.as_deref(), old.mode(), security::ACCESS_ACL);
+    security::set(&mut file.node, security::ACCESS_ACL, acl.as_deref())?;
+    names::unlink(tree, at, old)?;
+    Ok(file)
+}
+
+/// Makes an inode that belongs to the owner of its directory. S3 has no umask, so a directory that a group shares (by a default
+/// ACL or the set-group-id bit) decides what the group and others may do.
+fn new_below(tree: &mut Tree<'_>, parent: &Inode, plain_mode: u32) -> Result<Inode> {
+    let mut new = names::allocate(tree, &owner_of(parent), plain_mode)?;
+    let most = if new.is_directory() { 0o777 } else { 0o666 };
+    let has_acl = security::inherit(&parent.node, &mut new.node, most)?;
+    if !has_acl && parent.mode() & mode::SET_GID != 0 && tree.rows.feature_level() >= level::LINUX_FILES {
+        new.node.attributes.mode = plain_mode & !0o077 | parent.mode() & most & 0o075;
+    }
+    Ok(new)
+}
+
+/// `mkdir -p`.
 fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
     let mut parent = Inode::load(tree, ROOT)?;
     let mut missing = components(path).peekable();
@@ -169,8 +189,7 @@ fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
     // The new ones are linked from the deepest up, so that usage is carried to the root once and not for each.
     let mut links = Vec::new();
     for name in missing {
-        let mut new =
-            names::allocate(tree, &owner_of(&parent), mode::DIRECTORY | 0o755 | parent.mode() & mode::SET_GID)?;
+        let mut new = new_below(tree, &parent, mode::DIRECTORY | 0o755 | parent.mode() & mode::SET_GID)?;
         new.node.directory.get_or_insert_default().is_implicit = true;
         new.save(tree)?;
         links.push((Dentry::new(parent.number(), name), new.number()));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proto::tree::change::{Action, Caller, Change, Changed};
+use proto::tree::change::{Action, Caller, Change, Changed, Transition};
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeStatus, TreeView};
 use proto::tree::rows::{Lock, TreeRow};
@@ -11,7 +11,8 @@ use crate::inode::{Inode, ROOT};
 use crate::rows::{Result, Rows};
 use crate::store::{self, Tree};
 use crate::{
-    attributes, content, directory, keys, locks, mode, mounts, names, orphans, snapshots, time, usage, xattrs,
+    attributes, content, copy, directory, keys, locks, mode, mounts, names, orphans, security, snapshots, time, usage,
+    xattrs,
 };
 
 /// Makes an empty tree. Any user may write to its root until an operator changes the mode.
@@ -44,9 +45,46 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
             mounts::report(tree, session, report)?;
             snapshots::take_requested(tree).map(|_| Changed::default())
         }
+        Change::CreateUnnamed(create) => {
+            names::create_unnamed(tree, caller, create).and_then(|inode| outcome(tree, &inode))
+        }
+        Change::RenameWithWhiteout(rename) => names::rename_with_whiteout(tree, caller, rename).map(nothing),
+        Change::CopyRange(range) => copy::copy(tree, caller, range),
+        Change::ReserveInodes(reserve) => {
+            mounts::mark_writing_back(tree, session)?;
+            Ok(Changed { first_reserved_inode: names::take_numbers(tree, reserve.count)?, ..Changed::default() })
+        }
+        Change::ReserveLocks(reserve) => locks::reserve(tree, session, reserve.inode).map(nothing),
+        Change::ReturnLocks(returned) => locks::give_back(tree, session, returned).map(nothing),
     }?;
-    usage::enforce_quotas(tree)?;
+    // Refusing a queued change would lose all behind it. Near a quota mounts queue none.
+    if tree.queued.is_none() {
+        usage::enforce_quotas(tree)?;
+    }
     Ok(changed)
+}
+
+/// [`change`], with `Changed::transitions`.
+pub fn change_with_transitions(tree: &mut Tree<'_>, session: u64, caller: &Caller, wanted: &Change) -> Result<Changed> {
+    let inodes = match wanted {
+        Change::Create(create) => vec![create.at.parent],
+        Change::Link(link) => vec![link.at.parent],
+        Change::Remove(remove) => vec![remove.at.parent],
+        Change::Rename(rename) => vec![rename.from.parent, rename.to.parent],
+        Change::SetAttributes(set) => vec![set.inode],
+        Change::Write(write) => vec![write.inode],
+        _ => Vec::new(),
+    };
+    let attributes = |tree: &Tree<'_>| -> Result<Vec<_>> {
+        inodes.iter().map(|inode| Ok(Inode::load(tree, *inode)?.node.attributes)).collect()
+    };
+    let before = attributes(tree)?;
+    let changed = change(tree, session, caller, wanted)?;
+    let pairs = before.into_iter().zip(attributes(tree)?);
+    Ok(Changed {
+        transitions: pairs.map(|(before, after)| Transition { before: Some(before), after }).collect(),
+        ..changed
+    })
 }
 
 /// Carries out an operator's command.
@@ -95,9 +133,10 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
             TreeView { value, ..TreeView::default() }
         }
         Question::XattrNames(ask) => {
-            let names = xattrs::names(tree, &Inode::load(tree, ask.inode)?)?;
+            let inode = Inode::load(tree, ask.inode)?;
+            let names = xattrs::names(tree, &inode)?.into_iter().flat_map(|name| name.into_iter().chain([0]));
             TreeView {
-                value: names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect(),
+                value: security::list(inode.node.security.as_deref()).chain(names).collect(),
                 ..TreeView::default()
             }
         }
@@ -106,10 +145,13 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
         Question::Parents(ask) => TreeView { parents: names::parents(tree, ask.inode)?, ..TreeView::default() },
         // It reads the whole tree, so it needs frozen rows: see `check::run`.
         Question::Check(_) => return Err(Errno::Unsupported.into()),
-        // Leases are in the leader's memory, not in rows.
-        Question::RenewLease(_) | Question::AcknowledgeRecalls(_) | Question::EndLease(_) => {
-            return Err(Errno::Unsupported.into());
-        }
+        // Leases and delegations are in the leader's memory, not in rows.
+        Question::RenewLease(_)
+        | Question::AcknowledgeRecalls(_)
+        | Question::EndLease(_)
+        | Question::Delegation(_)
+        | Question::AcknowledgeRevocations(_)
+        | Question::RevokeAll(_) => return Err(Errno::Unsupported.into()),
         Question::Status(_) => TreeView { status: Some(status(tree)?), ..TreeView::default() },
     })
 }
@@ -120,7 +162,7 @@ pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
     let open: BTreeSet<&u64> = mounts.values().flat_map(|mount| &mount.open_orphans).collect();
     let has_rows = |table: u8| tree.first::<()>(&[table], 1).map(|rows| !rows.is_empty());
     Ok(TreeStatus {
-        usage: Inode::load(tree, ROOT)?.node.directory.unwrap_or_default().usage,
+        usage: Inode::load_for_totals(tree, ROOT)?.node.directory.unwrap_or_default().usage,
         snapshots: snapshots::all(tree)?,
         requested: tree.head.requested.clone(),
         schedule: tree.head.schedule,

@@ -27,6 +27,12 @@ pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
     inode.save(tree)
 }
 
+/// The reverse of [`add`], for an inode that gets its first name. The caller saves it.
+pub(crate) fn adopt(tree: &mut Tree<'_>, inode: &mut Inode) -> Result<()> {
+    inode.is_embedded = true;
+    tree.delete(&keys::of(keys::ORPHAN, &[std::mem::take(&mut inode.node.attributes.orphan)]))
+}
+
 pub(crate) fn poll(tree: &Tree<'_>, after: u64) -> Result<Poll> {
     let orphans = page(tree, after, PAGE)?;
     Ok(Poll {

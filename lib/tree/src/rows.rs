@@ -44,8 +44,14 @@ pub trait Rows {
     fn create_blob(&mut self, body: &NewBody) -> Result<u64>;
     fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>>;
     /// Divides a blob into the bytes before a logical offset and the rest. Both halves keep their logical offsets.
+    /// A blob with several holders stays whole and gets one more.
     fn split_blob(&mut self, blob: u64, offset: u64) -> Result<(u64, u64)>;
+    /// Counts one more holder.
+    fn share_blob(&mut self, blob: u64) -> Result<()>;
     fn release_blob(&mut self, blob: u64) -> Result<()>;
+
+    /// The result of the operation depends on this unit.
+    fn note_read(&self, _unit: u64) {}
 }
 
 /// Fails with `errno` unless the condition holds.

@@ -51,6 +51,7 @@ impl Sample {
                 device: 259,
                 target: "d".into(),
                 verifier: Some(5),
+                masked_bits: 0,
             }));
         }
         sample.fill_file();
@@ -61,7 +62,7 @@ impl Sample {
         sample.manage(Action::TakeSnapshot(SnapshotName { name: "gone".into() }));
         sample.manage(Action::DeleteSnapshot(SnapshotName { name: "gone".into() }));
         sample.change(Change::Remove(Remove { at: Dentry::new(ROOT, "orphan"), is_directory: false }));
-        let mount = Some(MountRow { orphans_upto: 1, open_orphans: vec![5], flushed_request: 2 });
+        let mount = Some(MountRow { orphans_upto: 1, open_orphans: vec![5], flushed_request: 2, writes_back: false });
         sample.change(Change::Report(Report { mount }));
         sample
     }
@@ -83,6 +84,9 @@ impl Sample {
             value: Some("b".into()),
             must_exist: None,
         }));
+        let capability = Some("\x01\0\0\x02".into());
+        let name = crate::security::CAPABILITY.into();
+        self.change(Change::SetXattr(SetXattr { inode: FILE, name, value: capability, must_exist: None }));
         let lock = Lock { owner: 4, kind: LockKind::Exclusive.into(), first: 1, last: 2, pid: 3, ..Lock::default() };
         self.change(Change::SetLock(SetLock { inode: FILE, lock }));
         self.run(|tree| tree.put(&keys::of(keys::PARTS, &[FILE]), &PartsRow { parts: vec![PartBound::default()] }));
@@ -135,6 +139,10 @@ impl Rows for Sample {
 
     fn split_blob(&mut self, _: u64, _: u64) -> Result<(u64, u64)> {
         unreachable!("nothing is overwritten")
+    }
+
+    fn share_blob(&mut self, _: u64) -> Result<()> {
+        unreachable!("nothing is copied")
     }
 
     fn release_blob(&mut self, _: u64) -> Result<()> {

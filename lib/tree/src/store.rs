@@ -25,9 +25,18 @@ pub struct Tree<'a> {
     pub(crate) charged: BTreeMap<u64, Usage>,
     /// The units that this operation has changed, but not made.
     pub(crate) touched: BTreeMap<u64, Touched>,
+    /// Present if a mount has completed this operation already.
+    pub(crate) queued: Option<Queued>,
     /// The last inode number from before this operation.
     last_old_inode: u64,
     sees_hidden_snapshots: bool,
+}
+
+/// What a mount has decided for an operation.
+#[derive(Clone, Copy)]
+pub(crate) struct Queued {
+    pub queue: u64,
+    pub new_inode: u64,
 }
 
 /// What an operation has changed in one unit.
@@ -55,6 +64,7 @@ impl Tree<'_> {
             now_ms,
             charged: BTreeMap::new(),
             touched: BTreeMap::new(),
+            queued: None,
             last_old_inode: before.last_inode,
             sees_hidden_snapshots: false,
         };
@@ -77,7 +87,8 @@ impl Tree<'_> {
 
     /// Where to note a change of a unit; `None` if this operation has made the unit.
     pub(crate) fn touch(&mut self, unit: u64) -> Option<&mut Touched> {
-        (unit <= self.last_old_inode).then(|| self.touched.entry(unit).or_default())
+        let is_old = unit <= self.last_old_inode && self.queued.is_none_or(|queued| queued.new_inode != unit);
+        is_old.then(|| self.touched.entry(unit).or_default())
     }
 
     /// Whether `.snap` and all inodes in snapshots are absent for this operation.

@@ -31,6 +31,7 @@ pub fn count_changes(tree: &mut Tree<'_>) -> Result<Vec<UnitFacts>> {
     for unit in tree.touched.keys().copied().collect::<Vec<u64>>() {
         if let Some(mut head) = Inode::try_load(tree, unit)? {
             head.node.changes += 1;
+            head.node.changed_by = tree.queued.map_or(0, |queued| queued.queue);
             head.save_counters(tree)?;
             counted.push(UnitFacts { unit, changes: head.node.changes, ..UnitFacts::default() });
         } else {
@@ -161,6 +162,7 @@ fn inode_fact(inode: &Inode) -> InodeFact {
         target: inode.node.target.clone(),
         has_xattrs: inode.node.xattr_name_bytes > 0,
         parent: if inode.is_directory() { directory::parent_of(inode) } else { 0 },
+        security: inode.node.security.clone(),
     }
 }
 

@@ -14,14 +14,15 @@ pub(crate) fn weight(inode: &Inode) -> Usage {
     match inode.node.directory {
         Some(directory) => Usage { directories: directory.usage.directories + 1, ..directory.usage },
         None if mode::is_file(inode.mode()) => {
-            Usage { bytes: inode.node.attributes.size as i64, files: 1, directories: 0 }
+            let (bytes, hole_bytes) = (inode.node.attributes.size as i64, inode.node.hole_bytes as i64);
+            Usage { bytes, files: 1, directories: 0, hole_bytes }
         }
-        None => Usage { bytes: 0, files: 1, directories: 0 },
+        None => Usage { files: 1, ..Usage::default() },
     }
 }
 
 pub(crate) fn negated(usage: Usage) -> Usage {
-    Usage { bytes: -usage.bytes, files: -usage.files, directories: -usage.directories }
+    Usage { bytes: -usage.bytes, files: -usage.files, directories: -usage.directories, hole_bytes: -usage.hole_bytes }
 }
 
 /// Adds `delta` to a directory and to all above it, and saves them.
@@ -36,11 +37,12 @@ pub(crate) fn charge(tree: &mut Tree<'_>, mut inode: Inode, delta: Usage) -> Res
         directory.usage.bytes = directory.usage.bytes.checked_add(delta.bytes).ok_or(Errno::NoSpace)?;
         directory.usage.files += delta.files;
         directory.usage.directories += delta.directories;
+        directory.usage.hole_bytes += delta.hole_bytes;
         inode.save_counters(tree)?;
         if inode.parent == 0 || delta == Usage::default() {
             return Ok(());
         }
-        inode = Inode::load(tree, inode.parent)?;
+        inode = Inode::load_for_totals(tree, inode.parent)?;
     }
 }
 
@@ -49,7 +51,7 @@ pub(crate) fn enforce_quotas(tree: &Tree<'_>) -> Result<()> {
     let fits = |before: i64, now: i64, limit: u64| limit == 0 || now <= before || now as u64 <= limit;
     let inodes = |usage: Usage| usage.files + usage.directories;
     for (number, before) in &tree.charged {
-        let now = Inode::load(tree, *number)?.node.directory.unwrap_or_default();
+        let now = Inode::load_for_totals(tree, *number)?.node.directory.unwrap_or_default();
         require(fits(before.bytes, now.usage.bytes, now.quota.bytes), Errno::Quota)?;
         require(fits(inodes(*before), inodes(now.usage), now.quota.inodes), Errno::Quota)?;
     }
@@ -70,7 +72,7 @@ pub(crate) fn quota_left(tree: &Tree<'_>, inode: &Inode) -> Result<Option<u64>> 
 pub(crate) fn ancestors(tree: &Tree<'_>, mut directory: u64) -> Result<Vec<Inode>> {
     let mut all = Vec::new();
     while directory != 0 {
-        let inode = Inode::load(tree, directory)?;
+        let inode = Inode::load_for_totals(tree, directory)?;
         directory = inode.parent;
         all.push(inode);
     }

@@ -1,14 +1,15 @@
 //! Extended attributes.
 
 use bytes::Bytes;
+use proto::level;
 use proto::tree::change::SetXattr;
 use proto::tree::errno::Errno;
 use proto::tree::rows::XattrRow;
 
 use crate::inode::Inode;
-use crate::keys;
 use crate::rows::{Result, require};
 use crate::store::Tree;
+use crate::{keys, security};
 
 const NAME_LEN_MAX: usize = 255;
 /// Linux's limit for a value and for the list of names.
@@ -16,20 +17,23 @@ const LEN_MAX: usize = 64 << 10;
 /// Attributes that one scan holds in memory.
 const PAGE: usize = 64;
 
-/// Whether a file can have an attribute of this name. ACLs (`system.`) would not be enforced. File capabilities are left out
-/// because the kernel asks for them before every write, which would cost a round trip each time.
+/// Whether a file can have an attribute of this name.
 pub fn is_supported(name: &[u8]) -> bool {
     let has_namespace = ["user.", "trusted.", "security."].iter().any(|prefix| name.starts_with(prefix.as_bytes()));
-    has_namespace && name != b"security.capability"
+    has_namespace || security::NAMES.contains(&name)
 }
 
 pub(crate) fn get(tree: &Tree<'_>, inode: &Inode, name: &[u8]) -> Result<Option<Bytes>> {
+    if security::NAMES.contains(&name) {
+        return Ok(security::get(inode.node.security.as_deref(), inode.mode(), name));
+    }
     if inode.node.xattr_name_bytes == 0 {
         return Ok(None);
     }
     Ok(tree.get::<XattrRow>(inode.at(), &key_of(inode, name))?.map(|row| row.value))
 }
 
+/// Those that have rows of their own, which the ones in [`security`] have not.
 pub(crate) fn names(tree: &Tree<'_>, inode: &Inode) -> Result<Vec<Vec<u8>>> {
     let (mut names, mut listed_bytes, mut from) = (Vec::new(), 0, Vec::new());
     while listed_bytes < inode.node.xattr_name_bytes as usize {
@@ -46,11 +50,16 @@ pub(crate) fn names(tree: &Tree<'_>, inode: &Inode) -> Result<Vec<Vec<u8>>> {
 pub(crate) fn set(tree: &mut Tree<'_>, set: &SetXattr) -> Result<Inode> {
     let mut inode = Inode::load_live(tree, set.inode)?;
     require(is_supported(&set.name), Errno::Unsupported)?;
-    if let Some(must_exist) = if set.value.is_none() { Some(true) } else { set.must_exist } {
+    let grants_rights = security::NAMES.contains(&&set.name[..]);
+    require(!grants_rights || tree.rows.feature_level() >= level::LINUX_FILES, Errno::Unsupported)?;
+    // Removing an ACL succeeds also if there is none.
+    let is_acl = grants_rights && set.name != security::CAPABILITY;
+    if let Some(must_exist) = if set.value.is_none() { (!is_acl).then_some(true) } else { set.must_exist } {
         let exists = get(tree, &inode, &set.name)?.is_some();
         require(exists == must_exist, if exists { Errno::Exists } else { Errno::NoAttribute })?;
     }
     match &set.value {
+        value if grants_rights => security::set(&mut inode.node, &set.name, value.as_deref())?,
         Some(value) => put(tree, &mut inode, &set.name, value.clone())?,
         None => remove(tree, &mut inode, &set.name)?,
     }

@@ -42,6 +42,7 @@ use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::rows::{ClockRow, ClusterRow, OutcomeRow, SessionRow};
+use proto::tree::change::Change;
 use proto::volume::{CreateVolume, Encryption};
 use types::checksum::crc64;
 use types::ids::{Partition, SessionId};
@@ -170,6 +171,13 @@ fn body_hash(command: &Command) -> u64 {
     if let Some(Body::CreateVolume(CreateVolume { encryption: Some(encryption), .. })) = &mut bare.body {
         *encryption = Encryption { suite: encryption.suite, ..Encryption::default() };
     }
+    // Replicas below feature level 17 do not know these fields.
+    if let Some(Body::ChangeTree(body)) = &mut bare.body {
+        body.wants_transitions = false;
+        if let Some(Change::Create(create)) = &mut body.change {
+            create.masked_bits = 0;
+        }
+    }
     crc64(&proto::encode(&bare))
 }
 
@@ -283,6 +291,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::FlattenVolume(body) => snapshots::flatten(txn, env, body)?.into(),
         Body::SweepVolume(body) => snapshots::sweep(txn, env, body)?.into(),
         Body::ChangeTree(body) => trees::change(txn, env, body)?.into(),
+        Body::ApplyQueued(body) => trees::apply_queued(txn, env, body)?.into(),
         Body::ManageTree(body) => trees::manage(txn, env, body)?.into(),
         Body::MaintainTree(body) => trees::maintain(txn, env, body)?.into(),
     })

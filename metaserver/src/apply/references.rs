@@ -45,11 +45,13 @@ pub(super) fn create_blob(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result
 
 /// Counts one more row that names the blobs of a body.
 pub(super) fn share(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<(), Stop> {
-    for part in &body.blobs {
-        let key = keys::blob(env.partition, BlobId(part.blob));
-        let Some(row) = txn.get::<BlobRow>(&key)? else { return refuse(Refusal::Chunk, "a blob is missing") };
-        txn.put(key, &BlobRow { shares: row.shares + 1, ..row });
-    }
+    body.blobs.iter().try_for_each(|part| share_blob(txn, env, BlobId(part.blob)))
+}
+
+pub(super) fn share_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<(), Stop> {
+    let key = keys::blob(env.partition, blob);
+    let Some(row) = txn.get::<BlobRow>(&key)? else { return refuse(Refusal::Chunk, "a blob is missing") };
+    txn.put(key, &BlobRow { shares: row.shares + 1, ..row });
     Ok(())
 }
 
@@ -184,8 +186,12 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
 }
 
 /// Divides a blob at a logical offset. The half with more extents keeps the number, so fewer references are rewritten.
+/// A shared blob stays whole, and stands for both halves.
 pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64) -> Result<[BlobId; 2], Stop> {
-    let extents = txn.get::<BlobRow>(&keys::blob(env.partition, blob))?.unwrap_or_default().extents;
+    let BlobRow { extents, shares, .. } = txn.get(&keys::blob(env.partition, blob))?.unwrap_or_default();
+    if shares > 0 {
+        return share_blob(txn, env, blob).map(|()| [blob, blob]);
+    }
     let [left, right]: [Vec<ExtentRow>; 2] = [0..offset, offset..u64::MAX]
         .map(|range| extents.iter().filter_map(|extent| extent.slice(range.clone())).collect());
     let new = BlobId(txn.next(env.partition, Counter::Blob)?);

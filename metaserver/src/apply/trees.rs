@@ -1,15 +1,20 @@
 //! Tree buckets: runs the operations of the crate `tree` on the transaction.
 
+use std::collections::BTreeSet;
+
+use platform::injected::InjectedBug;
 use proto::meta::NewBody;
-use proto::outcome::Progress;
+use proto::outcome::{Progress, QueueApplied};
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BodyRow, ExtentRow};
 use proto::tree::change::{ChangeTree, Changed, MaintainTree, ManageTree};
+use proto::tree::delegation::ApplyQueued;
+use proto::tree::errno::Errno;
 use proto::tree::rows::Piece;
 use proto::{keys, level};
 use tree::rows::{KeyValue, Rows, TreeError};
 use tree::store::Tree;
-use tree::{operations, units};
+use tree::{operations, queued, units};
 use types::ids::{BlobId, SessionId};
 
 use super::chunks::live_session;
@@ -28,8 +33,18 @@ pub fn inspect<T>(
     now_ms: u64,
     read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> tree::rows::Result<T> {
+    inspect_in(&mut Txn::new(store), bucket, now_ms, read)
+}
+
+/// The same in a transaction that the caller discards.
+pub(crate) fn inspect_in<T>(
+    txn: &mut Txn<'_>,
+    bucket: u64,
+    now_ms: u64,
+    read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
+) -> tree::rows::Result<T> {
     let env = Env { partition: keys::partition_of(bucket), now_ms, clock_ms: 0, session: SessionId(0), level: 0 };
-    Tree::run(&mut TreeRows { txn: &mut Txn::new(store), env: &env, bucket }, now_ms, read)
+    Tree::run(&mut TreeRows { txn, env: &env, bucket }, now_ms, read)
 }
 
 /// Whether the bucket is a tree and not in the trash.
@@ -65,7 +80,33 @@ pub(super) fn run<T>(
 
 pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied<Changed> {
     let Some(change) = &body.change else { return refuse(Refusal::Malformed, "unknown operation") };
-    run(txn, env, body.bucket, |tree| operations::change(tree, env.session.0, &body.caller, change))
+    let has_transitions = body.wants_transitions && env.level >= level::LINUX_FILES;
+    let operation = if has_transitions { operations::change_with_transitions } else { operations::change };
+    run(txn, env, body.bucket, |tree| operation(tree, env.session.0, &body.caller, change))
+}
+
+pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> Applied<QueueApplied> {
+    let Some(last) = body.changes.last().filter(|_| body.queue != 0) else {
+        return refuse(Refusal::Malformed, "no queue or no changes");
+    };
+    // The sender has followed these changes already.
+    txn.changed_units.wants_updates = false;
+    let checks_counters = !txn.injected(InjectedBug::QueuedCountersUnchecked);
+    if !run(txn, env, body.bucket, |tree| queued::was_applied(tree, body.queue, last))? {
+        for change in &body.changes {
+            run(txn, &Env { now_ms: change.now_ms, ..*env }, body.bucket, |tree| {
+                if checks_counters && !queued::is_current(tree, change)? {
+                    return Err(Errno::WouldBlock.into());
+                }
+                queued::apply(tree, env.session.0, body.queue, change)
+            })?;
+        }
+    }
+    let units: BTreeSet<u64> = body.changes.iter().flat_map(|change| &change.counters).map(|one| one.unit).collect();
+    let is_any_near = |tree: &mut Tree<'_>| {
+        units.iter().try_fold(false, |is_near, unit| Ok(is_near || queued::is_near_quota(tree, *unit)?))
+    };
+    Ok(QueueApplied { is_near_quota: run(txn, env, body.bucket, is_any_near)? })
 }
 
 pub(super) fn manage(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
@@ -157,6 +198,14 @@ impl Rows for TreeRows<'_, '_> {
     fn split_blob(&mut self, blob: u64, offset: u64) -> tree::rows::Result<(u64, u64)> {
         let [left, right] = references::split_blob(self.txn, self.env, BlobId(blob), offset)?;
         Ok((left.0, right.0))
+    }
+
+    fn share_blob(&mut self, blob: u64) -> tree::rows::Result<()> {
+        Ok(references::share_blob(self.txn, self.env, BlobId(blob))?)
+    }
+
+    fn note_read(&self, unit: u64) {
+        self.txn.note_read(unit);
     }
 
     fn release_blob(&mut self, blob: u64) -> tree::rows::Result<()> {

@@ -1,6 +1,7 @@
 //! A transaction over the state store: reads see its own writes; it ends as one batch.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use platform::injected::{InjectedBug, InjectedBugs};
@@ -35,6 +36,8 @@ pub struct Txn<'a> {
     injected: InjectedBugs,
     /// Of the command that is being applied.
     pub(super) changed_units: ChangedUnits,
+    /// The units of trees on which results have depended, if they are gathered.
+    read_units: Option<RefCell<BTreeSet<u64>>>,
 }
 
 impl<'a> Txn<'a> {
@@ -45,7 +48,22 @@ impl<'a> Txn<'a> {
             undo: None,
             injected: InjectedBugs::default(),
             changed_units: ChangedUnits::default(),
+            read_units: None,
         }
+    }
+
+    /// For a query or a dry run, after which the leader revokes the delegations of what it has read.
+    pub(crate) fn gathering_units(store: &'a dyn FrozenState) -> Txn<'a> {
+        Txn { read_units: Some(RefCell::default()), ..Txn::new(store) }
+    }
+
+    pub(super) fn note_read(&self, unit: u64) {
+        self.read_units.as_ref().inspect(|units| _ = units.borrow_mut().insert(unit));
+    }
+
+    /// Ascending.
+    pub(crate) fn take_read_units(&self) -> Vec<u64> {
+        self.read_units.iter().flat_map(RefCell::take).collect()
     }
 
     /// Switches these injected bugs on.

@@ -14,9 +14,10 @@ use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{MetaState, MetaStateRequest};
 use proto::query::DiskEntry;
-use proto::rows::{ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState, TrashRow};
+use proto::rows::{BucketRow, ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState, TrashRow};
 use proto::service::{Answer, Request, class, code};
 use proto::trash::TrashedVolumeRow;
+use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::{Leases, Units};
 use rpc::peers::Peers;
 use types::ids::{ChunkId, Partition, StoreId};
@@ -36,6 +37,8 @@ use crate::store::StoreFault;
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Attempts of one command that each found more units to recall. After them its client tries again.
 const RECALL_ROUNDS_MAX: usize = 8;
+/// The same for reads that each found more delegations to revoke.
+pub(crate) const REVOCATION_ROUNDS_MAX: usize = 16;
 
 /// What judgements about chunks depend on, besides the chunks.
 #[derive(PartialEq, Eq)]
@@ -97,6 +100,12 @@ impl Context {
         let sender = command.leases.take().map_or(0, |leases| leases.sender);
         command.leases = Some(Leases { sender, recalled: None });
         self.stamp(&mut command).await?;
+        if let Some(bucket) = self.tree_of(&command)?
+            && self.tree_leases.may_have_queues(bucket, command.session)
+        {
+            Box::pin(self.revoke_what_it_reads(bucket, &command)).await?;
+            self.stamp(&mut command).await?;
+        }
         let units = match self.expected_units(&command, sender)? {
             Some(units) => units,
             None => {
@@ -115,24 +124,63 @@ impl Context {
         Ok(())
     }
 
-    /// The units that a command will probably change. A wrong guess costs another entry in the log, since apply checks them.
-    fn expected_units(&self, command: &Command, sender: u64) -> Result<Option<Units>, StoreFault> {
+    /// The tree bucket on whose files the outcome of a command depends, from the level on at which mounts cache them.
+    fn tree_of(&self, command: &Command) -> Result<Option<u64>, StoreFault> {
+        let store = self.replica.store();
         let bucket = match &command.body {
             Some(Body::ChangeTree(body)) => body.bucket,
             Some(Body::ManageTree(body)) => body.bucket,
             Some(Body::MaintainTree(body)) => body.bucket,
             Some(Body::PutObject(body)) => body.bucket,
             Some(Body::DeleteObject(body)) => body.bucket,
+            Some(Body::CompleteUpload(body)) => body.bucket,
+            Some(Body::UpdateObject(body)) => body.target.bucket,
+            Some(Body::DeleteBucket(body)) => {
+                Txn::new(store).get::<BucketRow>(&keys::bucket(&body.name))?.map_or(0, |row| row.id)
+            }
             _ => return Ok(None),
         };
-        let mut txn = Txn::new(self.replica.store());
-        if !crate::apply::trees::exists(&txn, bucket)? || self.level() < proto::level::READ_LEASES {
-            return Ok(None);
+        let is_tree = crate::apply::trees::exists(&Txn::new(store), bucket)?;
+        Ok((is_tree && self.level() >= proto::level::READ_LEASES).then_some(bucket))
+    }
+
+    /// Has other mounts commit the queued changes on which a command's outcome depends. What it changes is revoked with the
+    /// recall, but a command that fails changes nothing.
+    async fn revoke_what_it_reads(&self, bucket: u64, command: &Command) -> Result<(), MetaServerError> {
+        let leases = &self.tree_leases;
+        // These depend on totals, or change the quotas under which delegations were granted.
+        if matches!(
+            command.body,
+            Some(Body::DeleteBucket(_) | Body::ManageTree(ManageTree { action: Some(Action::SetQuota(_)), .. }))
+        ) {
+            return Ok(leases.revoke_all(bucket, command.session).await?);
         }
+        for _ in 0..REVOCATION_ROUNDS_MAX {
+            let start = leases.start_read(bucket);
+            let units = {
+                let mut txn = Txn::gathering_units(self.replica.store());
+                crate::apply::apply(&mut txn, command)?;
+                txn.take_read_units()
+            };
+            if leases.confirm_read(bucket, command.session, &units, start).await? {
+                return Ok(());
+            }
+        }
+        Err(files_keep_changing())
+    }
+
+    /// The units that a command will probably change. A wrong guess costs another entry in the log, since apply checks them.
+    fn expected_units(&self, command: &Command, sender: u64) -> Result<Option<Units>, StoreFault> {
+        if let Some(Body::ApplyQueued(body)) = &command.body {
+            self.tree_leases.adopt(body, sender);
+            let units: BTreeSet<u64> = body.changes.iter().flat_map(|one| &one.counters).map(|one| one.unit).collect();
+            return Ok(Some(Units { bucket: body.bucket, units: units.into_iter().collect(), is_whole_tree: false }));
+        }
+        let Some(bucket) = self.tree_of(command)? else { return Ok(None) };
         if self.tree_leases.is_unshared(bucket, sender) {
             return Ok(Some(Units::whole_tree(bucket)));
         }
-        Ok(crate::apply::apply(&mut txn, command)?.to_recall)
+        Ok(crate::apply::apply(&mut Txn::new(self.replica.store()), command)?.to_recall)
     }
 
     async fn recall_and_propose(
@@ -161,11 +209,7 @@ impl Context {
                 None => return Ok(outcome),
             }
         }
-        Err(MetaServerError::new(
-            class::RETRY,
-            code::OTHER,
-            "the files keep moving while they are recalled from mounts",
-        ))
+        Err(files_keep_changing())
     }
 
     /// The leader's reading of the cluster clock; 0 while the feature level has none.
@@ -377,6 +421,11 @@ impl Context {
         });
         futures_util::future::join_all(asks).await.into_iter().collect()
     }
+}
+
+/// After this error the client tries again.
+pub(crate) fn files_keep_changing() -> MetaServerError {
+    MetaServerError::new(class::RETRY, code::OTHER, "the files keep moving while they are recalled from mounts")
 }
 
 /// The network address and store id of a disk.

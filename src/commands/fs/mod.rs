@@ -34,6 +34,7 @@ pub async fn run(platform: Platform, command: FsCommand) -> Result<(), Failure> 
     match command {
         FsCommand::Usage { path, read } => {
             let tree = connect(&path, &read.access).await?;
+            tree.client.flush_mounts().await.map_err(failure(&path))?;
             print_usage(&path, directory(&tree, &path).await?.1, read.output)
         }
         FsCommand::Quota { path, bytes, inodes, change } => {

@@ -1,17 +1,18 @@
 //! `bixi mount`: serves a tree bucket to this machine's kernel by FUSE.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
 use client::trees::FOR_EVER;
-use file_gateway::fuse::session::{Options, Session};
+use file_gateway::fuse::session::{self, Options, Session};
 use futures_util::future::select;
 use platform::Platform;
 use proto::tree::errno::Errno;
@@ -30,6 +31,7 @@ pub struct MountArgs {
     /// The directory to mount it on
     pub place: PathBuf,
     /// Separated by commas: ro, sync, allow_other (the default for root), noallow_other, noexec, suid, dev,
+    /// writeback (many small files are made much faster, and are durable only after fsync or a second), remount, context=LABEL,
     /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (of
     /// --daemon), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
@@ -40,6 +42,9 @@ pub struct MountArgs {
     /// This is the background process of --daemon
     #[arg(long, hide = true)]
     pub detached: bool,
+    /// See [`from_fuse_helper`].
+    #[arg(skip)]
+    pub is_from_helper: bool,
     /// Where the server is.
     #[command(flatten)]
     pub access: Access,
@@ -50,15 +55,49 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The default of `-o cache`: enough for about 150,000 files.
 const CACHE_BYTES: usize = 128 << 20;
 
+/// How long the process waits to tell the cluster that it has ended. Otherwise the cluster notices it after 30 s.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
+const LABEL_OPTIONS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
+
+/// For the type `fuse.bixi`, FUSE's mount helper runs `bixi SOURCE PLACE -o OPTIONS`. Returns the command that this stands for.
+pub fn from_fuse_helper(arguments: &[OsString]) -> Option<MountArgs> {
+    let [_, source, place, flag, options] = arguments else { return None };
+    if flag != "-o" || !Path::new(place).is_absolute() {
+        return None;
+    }
+    let words = ["mount".as_ref(), "--daemon".as_ref(), flag.as_os_str(), options, "--".as_ref(), source, place];
+    let matches = MountArgs::augment_args(clap::Command::new("mount")).try_get_matches_from(words).ok()?;
+    Some(MountArgs { is_from_helper: true, ..MountArgs::from_arg_matches(&matches).ok()? })
+}
+
 /// Serves until `umount`, SIGINT or SIGTERM; with `--daemon`, starts a process that does.
 pub fn run(args: &MountArgs) -> Result<(), Failure> {
     let settings = Settings::parse(args)?;
+    if settings.is_remount {
+        return remount(&settings.fuse);
+    }
     if args.daemon && !args.detached {
-        return start_daemon();
+        return start_daemon(args);
     }
     let log = args.detached.then(|| File::options().create(true).append(true).open(&settings.log)).transpose();
     let log = log.map_err(|error| Failure::caused(&settings.log.display().to_string(), &error))?;
     platform::run(|platform| serve(platform, settings, log))
+}
+
+/// The kernel would change whichever file system is mounted there.
+fn remount(options: &Options) -> Result<(), Failure> {
+    let subject = format!("cannot remount {}", options.place.display());
+    let table = std::fs::read("/proc/self/mounts").map_err(|error| Failure::caused(&subject, &error))?;
+    let place = options.place.to_string_lossy();
+    let escaped = ['\\', ' ', '\t', '\n']
+        .into_iter()
+        .fold(place.into_owned(), |text, letter| text.replace(letter, &format!("\\{:03o}", letter as u32)));
+    let table = String::from_utf8_lossy(&table);
+    let kind = table.lines().rev().find_map(|line| line.split_once(&format!(" {escaped} "))?.1.split(' ').next());
+    if kind != Some("fuse.bixi") {
+        return Err(Failure::not_found(format!("{subject}: no tree is mounted there")));
+    }
+    session::remount(options).map_err(|error| Failure::caused(&subject, &error))
 }
 
 /// The arguments, with those of `-o` applied.
@@ -67,6 +106,10 @@ struct Settings {
     access: Access,
     timeout: Duration,
     cache_bytes: usize,
+    writes_back: bool,
+    /// Changes of directories must be committed before they return.
+    is_dirsync: bool,
+    is_remount: bool,
     log: PathBuf,
 }
 
@@ -89,9 +132,15 @@ impl Settings {
             access: args.access.clone(),
             timeout: TIMEOUT,
             cache_bytes: CACHE_BYTES,
+            writes_back: false,
+            is_dirsync: false,
+            is_remount: false,
             log: "/dev/null".into(),
         };
-        args.options.iter().try_for_each(|option| settings.apply(option))?;
+        join_quoted(&args.options).iter().try_for_each(|option| settings.apply(option))?;
+        if settings.writes_back && (settings.cache_bytes == 0 || settings.fuse.sync || settings.is_dirsync) {
+            return Err(Failure::usage("-o writeback cannot be combined with sync, dirsync or cache=0"));
+        }
         Ok(settings)
     }
 
@@ -104,6 +153,13 @@ impl Settings {
             ("suid" | "nosuid", None) => self.fuse.suid = option == "suid",
             ("dev" | "nodev", None) => self.fuse.dev = option == "dev",
             ("strict" | "nostrict", None) => self.fuse.strict = option == "strict",
+            ("writeback" | "nowriteback", None) => self.writes_back = option == "writeback",
+            ("dirsync", None) => self.is_dirsync = true,
+            ("remount", None) => self.is_remount = true,
+            // As mount(8), leaves them out where the kernel would refuse them.
+            (name, Some(_)) if LABEL_OPTIONS.contains(&name) => {
+                self.fuse.labels.extend(Path::new("/sys/fs/selinux/enforce").exists().then(|| option.to_owned()));
+            }
             ("cache", Some(size)) => {
                 let bytes =
                     types::size::parse_size(size).map_err(|error| Failure::usage(format!("-o {option}: {error}")))?;
@@ -123,19 +179,37 @@ impl Settings {
             ("" | "defaults" | "auto" | "noauto" | "nofail" | "_netdev" | "comment", _) => {}
             ("user" | "nouser" | "users" | "owner" | "group", _) => {}
             (name, _) if name.starts_with("x-") || name.starts_with("X-") => {}
-            // Reads never change access times, and changes of directories are always synchronous.
-            ("noatime" | "nodiratime" | "relatime" | "lazytime" | "dirsync" | "default_permissions", None) => {}
+            // Reads never change access times.
+            ("atime" | "noatime" | "diratime" | "nodiratime" | "relatime" | "norelatime", None) => {}
+            ("strictatime" | "nostrictatime" | "lazytime" | "nolazytime", None) => {}
+            // These always hold, or come back from the kernel's table with a remount.
+            ("default_permissions" | "acl" | "user_xattr" | "iversion" | "noiversion" | "nomand", None) => {}
+            ("silent" | "loud" | "seclabel", None) | ("user_id" | "group_id", Some(_)) => {}
             _ => return Err(Failure::usage(format!("unknown mount option `{option}`; see bixi mount --help"))),
         }
         Ok(())
     }
 }
 
+/// An SELinux label may have commas between its quotes.
+fn join_quoted(parts: &[String]) -> Vec<String> {
+    let mut options: Vec<String> = Vec::new();
+    for part in parts {
+        match options.last_mut().filter(|last| last.contains("context=") && last.matches('"').count() % 2 == 1) {
+            Some(open) => *open = format!("{open},{part}"),
+            None => options.push(part.clone()),
+        }
+    }
+    options
+}
+
 async fn serve(platform: Platform, settings: Settings, daemon_log: Option<File>) -> Result<(), Failure> {
-    let Settings { fuse, access, timeout, cache_bytes, .. } = settings;
+    let Settings { fuse, access, timeout, cache_bytes, writes_back, .. } = settings;
     let (bucket, path) = split(&fuse.source);
     let mut tree = Tree::connect(&platform, &access, bucket, timeout).await?;
-    if cache_bytes > 0 {
+    if writes_back {
+        tree.client = tree.client.with_write_back(cache_bytes);
+    } else if cache_bytes > 0 {
         tree.client = tree.client.with_cache(cache_bytes);
     }
     let root = tree.client.resolve(path.as_bytes()).await.map_err(failure(&fuse.source))?.attributes;
@@ -161,14 +235,26 @@ async fn serve(platform: Platform, settings: Settings, daemon_log: Option<File>)
             &error,
         )),
     };
-    mount.stop().await.map_err(failure("the last writes may not be stored")).and(served)
+    if let Some(queue) = mount.tree().queue().filter(|queue| !queue.is_empty()) {
+        tracing::info!(count = queue.len(), "the process ends when the last changes are committed");
+    }
+    let finished = mount.finish().await.map_err(failure("the last writes may not be stored"));
+    if !matches!(platform.clock().timeout(UNREGISTER_TIMEOUT, mount.unregister()).await, Ok(Ok(()))) {
+        tracing::info!("the cluster does not answer; it will notice the unmount within 30 s");
+    }
+    finished.and(served)
 }
 
 /// Runs this command again in the background, and waits for the line that it prints when it has mounted.
-fn start_daemon() -> Result<(), Failure> {
+fn start_daemon(args: &MountArgs) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::caused("cannot start the background process", &error);
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    command.args(["mount", "--detached"]).args(std::env::args_os().skip(2));
+    command.args(["mount", "--detached"]);
+    if args.is_from_helper {
+        command.args(["-o", &args.options.join(","), "--", &args.source]).arg(&args.place);
+    } else {
+        command.args(std::env::args_os().skip(2));
+    }
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().map_err(failed)?;
     // The pipe closes when the child has detached or exited.
     if child.stdout.take().is_some_and(|pipe| BufReader::new(pipe).lines().map_while(Result::ok).count() > 0) {

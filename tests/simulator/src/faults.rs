@@ -102,6 +102,7 @@ impl Faults {
         faults.every(rates.finalize, Faults::finalize);
         faults.every(rates.owner, Faults::catch_owner);
         faults.every(rates.split_owner, Faults::split_owner);
+        faults.every(rates.split_mount, Faults::split_mount);
         faults.every(rates.redundancy, Faults::change_redundancy);
         faults.every_by(|this| &this.apart, rates.full_disk, Faults::fill);
         faults.every_by(|this| &this.apart, rates.upgrade, Faults::upgrade);

@@ -321,6 +321,11 @@ fn without_parent(meta: &impl Metadata) -> Vec<String> {
 /// Every blob counts exactly the versions, parts and files that name it, each of its extents is counted once in its
 /// chunk, and nothing is outside a bucket.
 pub fn references(meta: &impl Metadata) -> Vec<String> {
+    references_with_copies(meta, 0)
+}
+
+/// The same where files of one tree bucket are copied. Their blobs are shared, and so may have more bytes than a piece names.
+pub fn references_with_copies(meta: &impl Metadata, bucket: u64) -> Vec<String> {
     let mut out = without_parent(meta);
     // A blob's number is unique in its partition: the key after the table byte.
     let blobs: BTreeMap<Vec<u8>, BlobRow> = rows(meta, table::BLOB)
@@ -345,7 +350,13 @@ pub fn references(meta: &impl Metadata) -> Vec<String> {
         let Some(piece) = holder.expect("apply wrote the row") else { continue };
         // A bucket's number begins with its partition.
         let id = [&key[1..3], &piece.blob.to_be_bytes()].concat();
-        let mut extents = blobs.get(&id).into_iter().flat_map(|blob| &blob.extents);
+        let range = if key.starts_with(&keys::tree_row(bucket, &[])) {
+            piece.blob_offset..piece.blob_offset + piece.len
+        } else {
+            0..u64::MAX
+        };
+        let all = blobs.get(&id).into_iter().flat_map(|blob| &blob.extents);
+        let mut extents = all.filter_map(|extent| extent.slice(range.clone()));
         let end = extents.try_fold(piece.blob_offset, |at, extent| (extent.logical == at).then_some(at + extent.len));
         if end != Some(piece.blob_offset + piece.len) {
             out.push(format!("blob {id:02x?} does not have exactly the bytes of {piece:?}"));

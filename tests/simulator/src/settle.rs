@@ -151,7 +151,7 @@ async fn become_whole(cluster: &Cluster, clock: &Clock) {
         return;
     }
     let Some(leader) = cluster.leader() else { return };
-    for what in inspect::references(&leader).into_iter().take(5) {
+    for what in inspect::references_with_copies(&leader, cluster.files.write_back.borrow().bucket).into_iter().take(5) {
         cluster.violated(Checker::References, what);
     }
 }

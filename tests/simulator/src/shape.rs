@@ -99,6 +99,8 @@ pub struct Rates {
     pub meta_damage: Option<Duration>,
     /// A client that may own volumes or has a mount is cut off from the metaservers only.
     pub split_owner: Option<Duration>,
+    /// A client that has a mount is cut off from the chunkservers only.
+    pub split_mount: Option<Duration>,
     /// The owner of a volume loses its power at a critical moment, or is paused there.
     pub owner: Option<Duration>,
     /// A metaserver loses its power at a critical moment.
@@ -123,6 +125,10 @@ pub struct Work {
     pub volumes: Option<VolumeWork>,
     /// Whether every client mounts a tree bucket.
     pub files: bool,
+    /// Whether every client also mounts a second one, with write-back.
+    pub write_back: bool,
+    /// No fault of this seed keeps a mount from the next leader, so all that it has completed must be seen.
+    pub loses_no_queues: bool,
     /// Mean pause between the questions that fill a watching cache.
     pub watch: Duration,
     /// Every client works in a bucket with versions, locks and lifecycle rules.
@@ -234,6 +240,8 @@ fn work(draw: &Draw) -> Work {
         trash: None,
         volumes: None,
         files: false,
+        write_back: false,
+        loses_no_queues: false,
         watch: Duration::from_millis(150),
         versions: false,
         think,
@@ -450,6 +458,8 @@ impl Shape {
         self.times.session_silent = draw.millis(4000, 8000);
         self.rates.crash_client = rate(&draw, 0.7, 4, 15);
         self.rates.split_owner = rate(&draw, 0.7, 6, 20);
+        self.work.write_back = draw.chance(0.5);
+        self.rates.split_mount = rate(&draw, 0.3, 10, 30);
         self.reduce_other_work();
     }
 

@@ -149,6 +149,9 @@ pub const FILES: &[&str] = &[
     "lock is refused",
     "lock ends with its session",
     "cached unit is recalled",
+    "change is completed under a delegation",
+    "queue of a mount is discarded",
+    "mount is cut off from the chunkservers",
 ];
 
 /// Reached only by seeds with versions.

@@ -144,6 +144,23 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
         InjectedBug::OldLeasesIgnored => {
             have_busy_caches(shape, Rates { split: often(6), crash_meta: often(3), ..Rates::default() });
         }
+        InjectedBug::CommandOvertakesQueue
+        | InjectedBug::QueueNotAwaited
+        | InjectedBug::ReadPassesDelegation
+        | InjectedBug::LocksNotReturned => have_write_back(shape, Rates::default()),
+        InjectedBug::QueuedCountersUnchecked
+        | InjectedBug::QueueOutlivesRefusal
+        | InjectedBug::DelegationOutlivesLease => {
+            have_write_back(shape, Rates { split_owner: often(5), ..Rates::default() });
+        }
+        InjectedBug::OldQueuesIgnored => {
+            have_write_back(shape, Rates { crash_meta: often(5), ..Rates::default() });
+            shape.work.loses_no_queues = true;
+        }
+        InjectedBug::StuckQueueAwaited => {
+            have_write_back(shape, Rates { split_mount: often(15), ..Rates::default() });
+            shape.inline_max = 0;
+        }
         InjectedBug::ListingSkipsKey => {
             work.mix[4] = 4.0;
             work.registers = 6;
@@ -252,4 +269,13 @@ fn volumes(shape: &mut Shape, turn_up: impl FnOnce(&mut VolumeWork)) {
 fn have_busy_caches(shape: &mut Shape, rates: Rates) {
     shape.have_files();
     (shape.rates, shape.work.volumes, shape.work.watch) = (rates, None, Duration::from_millis(5));
+    shape.work.write_back = false;
+}
+
+/// Mounts with write-back on a sound network, under these faults alone.
+fn have_write_back(shape: &mut Shape, rates: Rates) {
+    shape.have_files();
+    (shape.rates, shape.work.volumes, shape.work.write_back) = (rates, None, true);
+    let machine = &mut shape.machine;
+    (machine.loss, machine.cut, machine.damage, machine.net_slow) = (0.0, 0.0, 0.0, 0.0);
 }

@@ -24,6 +24,7 @@ const PLACES: &[&str] = &[
     "block-gateway/src/vhost/",
     "lib/erasure/src/decode_cache.rs",
     "file-gateway/src/fuse/in_memory.rs",
+    "file-gateway/src/fuse/plain_inodes.rs",
     "metaserver/src/server/placement/disk_table.rs",
     "metaserver/src/server/requests/checks.rs",
     "metaserver/src/store/rocks/cache.rs",

@@ -3,8 +3,8 @@
 use nfs3_types::nfs3::{
     self, ACCESS3resok, FSINFO3resok, FSSTAT3resok, Nfs3Option, PATHCONF3resok, nfstime3, sattr3, sattrguard3, wcc_data,
 };
-use proto::tree::change::SetAttributes;
-use tree::access::{self, EXECUTE, READ, WRITE};
+use proto::tree::change::{Change, SetAttributes};
+use tree::access::{EXECUTE, READ, WRITE};
 use tree::mode;
 
 use super::Operation;
@@ -34,16 +34,24 @@ impl Operation<'_> {
         self.committed().await?;
         let if_changed = convert::option(guard).map(convert::time);
         let set = SetAttributes { if_changed, ..convert::set_attributes(self.file.inode, new) };
-        let attributes = self.export.mount.set_attributes(&self.caller, set).await?;
-        Ok(xdr::success(&wcc_data { before: Nfs3Option::None, after: self.post_op(&attributes) }))
+        let changed = self.change(Change::SetAttributes(set)).await?;
+        Ok(xdr::success(&wcc_data {
+            after: self.post_op(&changed.attributes),
+            ..self.wcc(changed.transitions.first())
+        }))
     }
 
     pub(super) async fn access(&self, wanted: u32) -> Result<Vec<u8>> {
         let attributes = self.current().await?;
         let rights = if mode::is_directory(attributes.mode) { DIRECTORY_RIGHTS } else { FILE_RIGHTS };
         let forbidden = if tree::inode::is_in_snapshot(self.file.inode) { WRITE } else { 0 };
-        let permits = |needed: u32| needed & forbidden == 0 && access::permits(&self.caller, &attributes, needed);
-        let granted = rights.into_iter().filter(|(_, needed)| permits(*needed)).fold(0, |all, (bits, _)| all | bits);
+        let mut granted = 0;
+        for (bits, needed) in rights.into_iter().filter(|(bits, needed)| bits & wanted != 0 && needed & forbidden == 0)
+        {
+            if self.export.mount.permits(&self.caller, &attributes, needed).await? {
+                granted |= bits;
+            }
+        }
         Ok(xdr::success(&ACCESS3resok { obj_attributes: self.post_op(&attributes), access: granted & wanted }))
     }
 

@@ -29,7 +29,9 @@ impl Operation<'_> {
         let file = self.export.open(self.file.inode).await?;
         let attributes = self.current().await?;
         // A client has to read a program in order to execute it.
-        self.check(&attributes, access::READ).or_else(|_| self.check(&attributes, access::EXECUTE))?;
+        if self.check(&attributes, access::READ).await.is_err() {
+            self.check(&attributes, access::EXECUTE).await?;
+        }
         let data = file.read(offset, len as usize).await?;
         let count = data.len() as u32;
         let eof = count < len || offset.saturating_add(count.into()) >= attributes.size;
@@ -38,16 +40,16 @@ impl Operation<'_> {
 
     pub(super) async fn write(&self, offset: u64, data: Bytes) -> Result<Vec<u8>> {
         let attributes = self.committed().await?.attributes;
-        self.check(&attributes, access::WRITE)?;
+        self.check(&attributes, access::WRITE).await?;
         if !data.is_empty() {
             self.export.mount.clear_set_id(&self.caller, attributes).await?;
         }
         let (file, count) = (self.export.open(self.file.inode).await?, data.len() as u32);
         let written = file.write_together(&self.caller, Position::At(offset), data).await;
         // The next write starts with a handle that knows of no failure.
-        written.inspect_err(|_| self.export.close(self.file.inode))?;
+        let transition = written.inspect_err(|_| self.export.close(self.file.inode))?;
         let (committed, verf) = (stable_how::FILE_SYNC, self.verifier());
-        Ok(xdr::success(&WRITE3resok { file_wcc: wcc_data::default(), count, committed, verf }))
+        Ok(xdr::success(&WRITE3resok { file_wcc: self.wcc(transition.as_ref()), count, committed, verf }))
     }
 
     /// There is nothing left to commit. The verifier tells a client whether another gateway took its unstable writes.
@@ -57,8 +59,9 @@ impl Operation<'_> {
     }
 
     /// The owner always passes: it may have opened the file before the mode changed (RFC 1813, section 4.4).
-    fn check(&self, attributes: &Attributes, wanted: u32) -> Result<()> {
-        let permits = access::owns(&self.caller, attributes) || access::permits(&self.caller, attributes, wanted);
+    async fn check(&self, attributes: &Attributes, wanted: u32) -> Result<()> {
+        let permits = access::owns(&self.caller, attributes)
+            || self.export.mount.permits(&self.caller, attributes, wanted).await?;
         match attributes.mode & mode::KIND {
             mode::FILE if permits => Ok(()),
             mode::FILE => Err(Errno::Access.into()),

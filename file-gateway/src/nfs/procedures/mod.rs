@@ -1,14 +1,14 @@
 //! The procedures of NFS. Each returns its encoded results.
 //!
-//! Optional attributes are sent only where they are current and cost no further query; otherwise the client asks.
+//! Changes carry the attributes before and after them. Other optional attributes are sent only where they are current and cost no further query; otherwise the client asks.
 
 mod attributes;
 mod content;
 mod listing;
 mod names;
 
-use nfs3_types::nfs3::{Nfs3Option, nfs_fh3, post_op_attr};
-use proto::tree::change::{Caller, Dentry};
+use nfs3_types::nfs3::{Nfs3Option, nfs_fh3, post_op_attr, wcc_attr, wcc_data};
+use proto::tree::change::{Caller, Change, Changed, Dentry, Transition};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskInode, Question, TreeView};
 use proto::tree::rows::Attributes;
@@ -69,6 +69,21 @@ impl Operation<'_> {
 
     fn handle(&self, inode: u64) -> nfs_fh3 {
         nfs_fh3 { data: self.key.encode(FileId { inode, ..self.file }).into() }
+    }
+
+    async fn change(&self, change: Change) -> Result<Changed> {
+        Ok(self.export.mount.change(&self.caller, change).await?)
+    }
+
+    /// A client keeps its cache if the attributes before a change are those that it has.
+    fn wcc(&self, transition: Option<&Transition>) -> wcc_data {
+        let Some(Transition { before, after }) = transition else { return wcc_data::default() };
+        let brief = |of: Attributes| wcc_attr {
+            size: of.size,
+            mtime: convert::nfs_time(of.modified),
+            ctime: convert::nfs_time(of.changed),
+        };
+        wcc_data { before: before.map(brief).map_or(Nfs3Option::None, Nfs3Option::Some), after: self.post_op(after) }
     }
 
     fn post_op(&self, attributes: &Attributes) -> post_op_attr {

@@ -5,7 +5,7 @@ use nfs3_types::nfs3::{
     CREATE3resok, LINK3resok, LOOKUP3resok, Nfs3Option, RENAME3resok, createhow3, mknoddata3, nfsstat3, sattr3,
     wcc_data,
 };
-use proto::tree::change::{Create, Dentry, Link, Remove, Rename, RenameMode, SetAttributes};
+use proto::tree::change::{Change, Create, Dentry, Link, Remove, Rename, RenameMode, SetAttributes};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
 use tree::mode;
@@ -52,18 +52,22 @@ impl Operation<'_> {
     }
 
     pub(super) async fn remove(&self, at: Dentry, is_directory: bool) -> Result<Vec<u8>> {
-        self.export.mount.remove(&self.caller, Remove { at, is_directory }).await?;
-        Ok(xdr::success(&wcc_data::default()))
+        let changed = self.change(Change::Remove(Remove { at, is_directory })).await?;
+        Ok(xdr::success(&self.wcc(changed.transitions.first())))
     }
 
     pub(super) async fn rename(&self, from: Dentry, to: Dentry) -> Result<Vec<u8>> {
-        self.export.mount.rename(&self.caller, Rename { from, to, mode: RenameMode::Replace.into() }).await?;
-        Ok(xdr::success(&RENAME3resok { fromdir_wcc: wcc_data::default(), todir_wcc: wcc_data::default() }))
+        let changed = self.change(Change::Rename(Rename { from, to, mode: RenameMode::Replace.into() })).await?;
+        let (fromdir_wcc, todir_wcc) = (self.wcc(changed.transitions.first()), self.wcc(changed.transitions.last()));
+        Ok(xdr::success(&RENAME3resok { fromdir_wcc, todir_wcc }))
     }
 
     pub(super) async fn link(&self, at: Dentry) -> Result<Vec<u8>> {
-        let file = self.export.mount.link(&self.caller, Link { inode: self.file.inode, at }).await?;
-        Ok(xdr::success(&LINK3resok { file_attributes: self.post_op(&file), linkdir_wcc: wcc_data::default() }))
+        // A file without a name may be waiting for its first, from the process that has it open.
+        self.committed().await?;
+        let changed = self.change(Change::Link(Link { inode: self.file.inode, at })).await?;
+        let linkdir_wcc = self.wcc(changed.transitions.first());
+        Ok(xdr::success(&LINK3resok { file_attributes: self.post_op(&changed.attributes), linkdir_wcc }))
     }
 
     /// The new name of a rename or link.
@@ -91,14 +95,16 @@ impl Operation<'_> {
             return Err(Errno::Exists.into());
         }
         let size = convert::option(initial.size);
-        self.finish_create(existing, SetAttributes { inode: existing.inode, size, ..SetAttributes::default() }).await
+        let rest = SetAttributes { inode: existing.inode, size, ..SetAttributes::default() };
+        self.finish_create(existing, rest, wcc_data::default()).await
     }
 
     /// `create.mode` holds only the file type.
     async fn make(&self, mut create: Create, initial: &sattr3) -> Result<Vec<u8>> {
         let private = if mode::is_directory(create.mode) { 0o700 } else { 0o600 };
         create.mode |= convert::option(initial.mode).unwrap_or(private) & mode::PERMISSIONS;
-        let made = self.export.mount.create(&self.caller, create).await?;
+        let changed = self.change(Change::Create(create)).await?;
+        let made = changed.attributes;
         let wanted = convert::set_attributes(made.inode, initial);
         let rest = SetAttributes {
             mode: None,
@@ -108,15 +114,15 @@ impl Operation<'_> {
             size: wanted.size.filter(|size| *size != 0 && mode::is_file(made.mode)),
             ..wanted
         };
-        self.finish_create(made, rest).await
+        self.finish_create(made, rest, self.wcc(changed.transitions.first())).await
     }
 
     /// Sets the remaining attributes, if any. The results of CREATE, MKDIR, SYMLINK and MKNOD have the same form.
-    async fn finish_create(&self, mut file: Attributes, rest: SetAttributes) -> Result<Vec<u8>> {
+    async fn finish_create(&self, mut file: Attributes, rest: SetAttributes, dir_wcc: wcc_data) -> Result<Vec<u8>> {
         if rest != (SetAttributes { inode: file.inode, ..SetAttributes::default() }) {
             file = self.export.mount.set_attributes(&self.caller, rest).await?;
         }
         let obj = Nfs3Option::Some(self.handle(file.inode));
-        Ok(xdr::success(&CREATE3resok { obj, obj_attributes: self.post_op(&file), dir_wcc: wcc_data::default() }))
+        Ok(xdr::success(&CREATE3resok { obj, obj_attributes: self.post_op(&file), dir_wcc }))
     }
 }

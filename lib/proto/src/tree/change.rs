@@ -29,7 +29,10 @@ pub struct ChangeTree {
     pub bucket: u64,
     #[prost(message, required, tag = "2")]
     pub caller: Caller,
-    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20")]
+    /// Asks for `Changed::transitions`. Ignored below feature level 17, and outside the command's hash.
+    #[prost(bool, tag = "3")]
+    pub wants_transitions: bool,
+    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26")]
     pub change: Option<Change>,
 }
 
@@ -58,13 +61,37 @@ pub enum Change {
     SetLock(SetLock),
     #[prost(message, tag = "20")]
     Report(Report),
+    /// `O_TMPFILE`: makes an orphan that can be given a name. The name in `at` is ignored.
+    #[prost(message, tag = "21")]
+    CreateUnnamed(Create),
+    /// Leaves the character device 0:0 under the old name, for overlayfs.
+    #[prost(message, tag = "22")]
+    RenameWithWhiteout(Rename),
+    #[prost(message, tag = "23")]
+    CopyRange(CopyRange),
+    #[prost(message, tag = "24")]
+    ReserveInodes(ReserveInodes),
+    #[prost(message, tag = "25")]
+    ReserveLocks(ReserveLocks),
+    #[prost(message, tag = "26")]
+    ReturnLocks(ReturnLocks),
 }
 
 impl Change {
+    /// The feature level since which the cluster knows it.
+    pub fn level(&self) -> u64 {
+        match self {
+            Change::CreateUnnamed(_) | Change::RenameWithWhiteout(_) | Change::CopyRange(_) => level::LINUX_FILES,
+            Change::ReserveInodes(_) | Change::ReserveLocks(_) | Change::ReturnLocks(_) => level::WRITE_BACK,
+            _ => level::TREES,
+        }
+    }
+
     /// Whether it makes the metadata larger, and so is refused while the metadata's disk is nearly full.
     pub fn grows(&self) -> bool {
         match self {
             Change::Create(_) | Change::Link(_) | Change::Write(_) => true,
+            Change::CreateUnnamed(_) | Change::RenameWithWhiteout(_) | Change::CopyRange(_) => true,
             Change::SetXattr(set) => set.value.is_some(),
             Change::Remove(_)
             | Change::Rename(_)
@@ -72,7 +99,10 @@ impl Change {
             | Change::Rewrite(_)
             | Change::Allocate(_)
             | Change::SetLock(_)
-            | Change::Report(_) => false,
+            | Change::Report(_)
+            | Change::ReserveInodes(_)
+            | Change::ReserveLocks(_)
+            | Change::ReturnLocks(_) => false,
         }
     }
 }
@@ -109,6 +139,9 @@ pub struct Create {
     /// A repeated create with the same verifier succeeds (NFS).
     #[prost(uint64, optional, tag = "5")]
     pub verifier: Option<u64>,
+    /// Permission bits that the umask has taken out of `mode`; under a default ACL it does not apply. Outside the command's hash.
+    #[prost(uint32, tag = "6")]
+    pub masked_bits: u32,
 }
 
 /// Gives a file another name.
@@ -212,6 +245,22 @@ pub struct Rewrite {
     pub fingerprint: u64,
 }
 
+/// `copy_file_range`: makes a range of one file share the bytes of a range of another. It may do less than `len`.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CopyRange {
+    /// It may be in a snapshot.
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(uint64, tag = "2")]
+    pub from_offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+    #[prost(uint64, tag = "4")]
+    pub to_offset: u64,
+    #[prost(uint64, tag = "5")]
+    pub len: u64,
+}
+
 /// `fallocate`. It reserves no space.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Allocate {
@@ -252,6 +301,29 @@ pub struct SetLock {
     pub lock: Lock,
 }
 
+/// Reserves all locks of a file for the session, which then decides on them by itself. Fails with EAGAIN if the file has any.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ReserveLocks {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+}
+
+/// Replaces the session's reservation by the locks that it holds. Without a reservation it does nothing.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReturnLocks {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub locks: Vec<Lock>,
+}
+
+/// Sets inode numbers aside for the session's queued creates, and marks it as a mount with write-back.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ReserveInodes {
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+}
+
 /// Registers the session as a mount, updates its row, or unmounts.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Report {
@@ -261,7 +333,7 @@ pub struct Report {
 }
 
 /// The outcome of an operation.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Changed {
     /// Of the inode that was made or changed.
     #[prost(message, required, tag = "1")]
@@ -275,6 +347,23 @@ pub struct Changed {
     /// After a change of locks: the owner still has some on the file.
     #[prost(bool, tag = "4")]
     pub holds_locks: bool,
+    #[prost(uint64, tag = "5")]
+    pub copied_len: u64,
+    #[prost(uint64, tag = "6")]
+    pub first_reserved_inode: u64,
+    /// If asked for: of the directories in which a name has changed, or else of the file.
+    #[prost(message, repeated, tag = "7")]
+    pub transitions: Vec<Transition>,
+}
+
+/// The attributes of an inode just before and just after one change.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Transition {
+    /// Absent if the change held the writes of several calls.
+    #[prost(message, optional, tag = "1")]
+    pub before: Option<Attributes>,
+    #[prost(message, required, tag = "2")]
+    pub after: Attributes,
 }
 
 /// An operator's command.

@@ -8,7 +8,8 @@ use std::time::Duration;
 use prost::Message;
 use prost::bytes::Bytes;
 
-use super::rows::Attributes;
+use super::delegation::{Revocations, WriteBackState};
+use super::rows::{Attributes, Security};
 
 /// How long a mount may use its cache after it has asked for a renewal.
 pub const LEASE: Duration = Duration::from_secs(1);
@@ -108,11 +109,14 @@ pub struct InodeFact {
     /// Of a symbolic link.
     #[prost(bytes = "bytes", tag = "2")]
     pub target: Bytes,
+    /// Others than those in `security`.
     #[prost(bool, tag = "3")]
     pub has_xattrs: bool,
     /// Of a directory: its `..`.
     #[prost(uint64, tag = "4")]
     pub parent: u64,
+    #[prost(message, optional, boxed, tag = "5")]
+    pub security: Option<Box<Security>>,
 }
 
 /// Positions in a directory.
@@ -134,6 +138,8 @@ pub struct RenewLease {
     /// The mount has received the recalls up to this number.
     #[prost(uint64, tag = "2")]
     pub received: u64,
+    #[prost(message, optional, tag = "3")]
+    pub write_back: Option<WriteBackState>,
 }
 
 /// The answer to [`RenewLease`]. The mount drops the recalled units before it relies on the renewal.
@@ -147,6 +153,12 @@ pub struct Renewal {
     /// The number of the last of these recalls.
     #[prost(uint64, tag = "3")]
     pub upto: u64,
+    /// Those that the mount has not received, if there are any.
+    #[prost(message, optional, tag = "4")]
+    pub revocations: Option<Revocations>,
+    /// The leader's time, milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub now_ms: u64,
 }
 
 /// Says that neither the mount nor its kernel holds any more what the recalls with these numbers asked for.

@@ -3,6 +3,7 @@
 //! What they mean is in the crate `tree`.
 
 pub mod change;
+pub mod delegation;
 pub mod errno;
 pub mod lease;
 pub mod query;

@@ -4,6 +4,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use super::change::{Caller, Dentry, SetLock};
+use super::delegation::{AcknowledgeRevocations, AskDelegation, Delegation, RevokeAll};
 use super::errno::Errno;
 use super::lease::{AcknowledgeRecalls, AskFacts, EndLease, RenewLease, Renewal, UnitFacts};
 use super::rows::{Attributes, Directory, Lock, Piece, Schedule, SnapshotRow, Usage};
@@ -23,7 +24,10 @@ pub struct AskTree {
     /// From a mount with a lease.
     #[prost(message, optional, tag = "4")]
     pub facts: Option<AskFacts>,
-    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24")]
+    /// From a mount with write-back, whose own delegations a question does not revoke.
+    #[prost(uint64, tag = "5")]
+    pub session: u64,
+    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27")]
     pub question: Option<Question>,
 }
 
@@ -65,6 +69,13 @@ pub enum Question {
     AcknowledgeRecalls(AcknowledgeRecalls),
     #[prost(message, tag = "24")]
     EndLease(EndLease),
+    /// Unsupported below feature level 17.
+    #[prost(message, tag = "25")]
+    Delegation(AskDelegation),
+    #[prost(message, tag = "26")]
+    AcknowledgeRevocations(AcknowledgeRevocations),
+    #[prost(message, tag = "27")]
+    RevokeAll(RevokeAll),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -168,6 +179,8 @@ pub struct TreeView {
     pub facts: Vec<UnitFacts>,
     #[prost(message, optional, tag = "16")]
     pub renewal: Option<Renewal>,
+    #[prost(message, optional, tag = "17")]
+    pub delegation: Option<Delegation>,
 }
 
 impl TreeView {

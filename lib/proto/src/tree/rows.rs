@@ -101,6 +101,9 @@ pub struct Attributes {
     /// Its number as an orphan; 0 = it is none.
     #[prost(uint64, tag = "13")]
     pub orphan: u64,
+    /// It has an access ACL, so the mode does not tell all. Since feature level 17.
+    #[prost(bool, tag = "14")]
+    pub has_acl: bool,
 }
 
 /// A file, directory or other inode.
@@ -128,6 +131,29 @@ pub struct Node {
     /// Counts the commands that have changed the unit of this number. Since feature level 16.
     #[prost(uint64, tag = "8")]
     pub changes: u64,
+    /// The queue of the mount that made the last of these changes; 0 = none. This and the rest since feature level 17.
+    #[prost(fixed64, tag = "9")]
+    pub changed_by: u64,
+    #[prost(message, optional, boxed, tag = "10")]
+    pub security: Option<Box<Security>>,
+    /// What it adds to `Usage::hole_bytes`; 0 for a file whose content is older than that count.
+    #[prost(uint64, tag = "11")]
+    pub hole_bytes: u64,
+    /// An orphan that has never had a name.
+    #[prost(bool, tag = "12")]
+    pub is_linkable: bool,
+}
+
+/// The extended attributes that grant rights, in Linux's encodings; empty = absent.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Security {
+    /// The mode overrides its entries for the owner, the mask and others.
+    #[prost(bytes = "vec", tag = "1")]
+    pub access_acl: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub default_acl: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub capability: Vec<u8>,
 }
 
 /// What only directories have.
@@ -156,6 +182,9 @@ pub struct Usage {
     pub files: i64,
     #[prost(sint64, tag = "3")]
     pub directories: i64,
+    /// The part of `bytes` that takes no space.
+    #[prost(sint64, tag = "4")]
+    pub hole_bytes: i64,
 }
 
 /// Limits of a subtree; 0 = none.
@@ -264,6 +293,9 @@ pub struct Lock {
     pub last: u64,
     #[prost(uint32, tag = "7")]
     pub pid: u32,
+    /// It stands for all locks of the session on this file, and excludes every lock of another. Since feature level 17.
+    #[prost(bool, tag = "8")]
+    pub is_reservation: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -284,6 +316,9 @@ pub struct MountRow {
     /// It has flushed its writes for snapshot requests up to this one.
     #[prost(uint64, tag = "3")]
     pub flushed_request: u64,
+    /// It may have completed changes that are not committed. Set by `ReserveInodes`, and kept by reports.
+    #[prost(bool, tag = "4")]
+    pub writes_back: bool,
 }
 
 /// A snapshot of the whole tree.

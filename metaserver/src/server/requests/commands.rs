@@ -135,7 +135,7 @@ impl Commands {
 
     /// Checks and completes a command with what only the leader knows: liveness and the root key.
     async fn prepare(&self, command: &mut Command) -> Result<(), MetaServerError> {
-        let Parts { context, allocator, backups, .. } = &*self.parts;
+        let Parts { context, allocator, backups, is_full, .. } = &*self.parts;
         if matches!(command.body, Some(Body::RegisterDisk(_))) && !context.replica.has_read() {
             // The level that a new leader's state has may be behind.
             context.replica.read_barrier().await?;
@@ -159,6 +159,7 @@ impl Commands {
             Some(Body::RegisterDisk(row)) if context.level() < level::DEVICE_CLASSES => {
                 row.set_detected_device(DeviceClass::Unknown);
             }
+            Some(Body::ApplyQueued(body)) if is_full.get() => context.tree_leases.end_delegations(body.bucket),
             Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
             Some(Body::ChangeKmsKey(body)) => self.kms.prepare(body)?,
             Some(Body::AttachVolume(body)) => {

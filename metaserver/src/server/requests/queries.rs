@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use platform::injected::InjectedBug;
@@ -12,6 +13,7 @@ use proto::operations::{Ask, Query};
 use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
 use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
+use proto::tree::delegation::AskDelegation;
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskTree, Question, TreeView};
 
@@ -24,12 +26,14 @@ use super::removal::safety;
 use super::removal_count::RemovalCount;
 use super::status::{disk_entries, status};
 use super::trash::list_trash;
+use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
 use super::{lookups, trees, usage};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{accounts, settings, snapshots, volumes};
+use crate::server::context::{REVOCATION_ROUNDS_MAX, files_keep_changing};
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
 use crate::store::{FrozenState, StoreFault};
@@ -70,7 +74,9 @@ impl Queries {
             Some(Ask::Tree(ask)) if matches!(ask.question, Some(Question::RenewLease(_))) => {
                 context.platform.injected(InjectedBug::LeaseWithoutBarrier)
             }
-            Some(Ask::Tree(ask)) => matches!(ask.question, Some(Question::AcknowledgeRecalls(_))),
+            Some(Ask::Tree(ask)) => {
+                matches!(ask.question, Some(Question::AcknowledgeRecalls(_) | Question::AcknowledgeRevocations(_)))
+            }
             _ => false,
         };
         if !(needs_no_barrier && context.replica.has_read()) {
@@ -94,7 +100,7 @@ impl Queries {
             Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
                 if is_tree(txn, bucket)? =>
             {
-                self.look_up_in_tree(Query { ask: Some(ask), generations }).await?
+                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations })).await?
             }
             Ask::Object(_)
             | Ask::Objects(_)
@@ -176,23 +182,57 @@ impl Queries {
                 leases.end(bucket, end.lease);
                 TreeView::default()
             }
-            _ => {
-                let read = ask.facts.map(|facts| leases.begin_read(bucket, facts.lease));
-                let mut view = self.look_up_in_tree(Query { ask: Some(Ask::Tree(ask)), generations }).await?;
-                if let Some((read, tree)) = read.zip(view.tree_mut()) {
-                    read.grant(&mut tree.facts);
-                }
-                return Ok(view);
+            Some(Question::Delegation(wanted)) => self.delegate(bucket, wanted)?,
+            Some(Question::AcknowledgeRevocations(ack)) => {
+                leases.acknowledge_revocations(bucket, ack);
+                TreeView::default()
             }
+            Some(Question::RevokeAll(_)) => {
+                leases.revoke_all(bucket, ask.session).await?;
+                TreeView::default()
+            }
+            _ => return self.look_up_in_tree(bucket, Query { ask: Some(Ask::Tree(ask)), generations }).await,
         };
         Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
     }
 
-    async fn look_up_in_tree(&self, query: Query) -> Result<View, MetaServerError> {
-        let context = &self.parts.context;
-        let now_ms = context.platform.clock().unix_ms();
-        let answer = move |state: &dyn FrozenState| Ok(trees::answer(state, &query, now_ms));
-        Ok(context.replica.store().look_up(&context.platform, answer).await??)
+    fn delegate(&self, bucket: u64, wanted: AskDelegation) -> Result<TreeView, MetaServerError> {
+        let Parts { context, is_full, .. } = &*self.parts;
+        if context.level() < proto::level::WRITE_BACK {
+            return Ok(TreeView::failed(Errno::Unsupported));
+        }
+        let delegation = match context.read_tree(bucket, |tree| tree::queued::delegation(tree, wanted.unit)) {
+            Err(tree::rows::TreeError::Errno(errno)) => return Ok(TreeView::failed(errno)),
+            allowed => allowed?.filter(|_| !is_full.get() && context.tree_leases.delegate(bucket, wanted)),
+        };
+        Ok(if delegation.is_some() {
+            TreeView { delegation, ..TreeView::default() }
+        } else {
+            TreeView::failed(Errno::WouldBlock)
+        })
+    }
+
+    /// Reads until the answer depends on no unit in which another mount may have queued changes.
+    async fn look_up_in_tree(&self, bucket: u64, query: Query) -> Result<View, MetaServerError> {
+        let (context, query) = (&self.parts.context, Arc::new(query));
+        let leases = &context.tree_leases;
+        let (session, facts) = if let Some(Ask::Tree(ask)) = &query.ask { (ask.session, ask.facts) } else { (0, None) };
+        for _ in 0..REVOCATION_ROUNDS_MAX {
+            let (start, cached) =
+                (leases.start_read(bucket), facts.map(|facts| leases.begin_read(bucket, facts.lease)));
+            let (query, now_ms) = (Arc::clone(&query), context.platform.clock().unix_ms());
+            let answer = move |state: &dyn FrozenState| Ok(trees::answer(state, &query, now_ms));
+            let TreeRead { mut view, units } = context.replica.store().look_up(&context.platform, answer).await??;
+            if context.platform.injected(InjectedBug::ReadPassesDelegation)
+                || leases.confirm_read(bucket, session, &units, start).await?
+            {
+                if let Some((read, tree)) = cached.zip(view.tree_mut()) {
+                    read.grant(&mut tree.facts);
+                }
+                return Ok(view);
+            }
+        }
+        Err(files_keep_changing())
     }
 }
 

@@ -6,54 +6,69 @@ use proto::ask::{self, ObjectView, TreeAnswer, TypedQuery, View};
 use proto::operations::{Ask, Query};
 use proto::query::AskObject;
 use proto::tree::errno::Errno;
+use proto::tree::lease::UnitFacts;
 use proto::tree::query::{AskMap, AskTree, Question, TreeView};
 use tree::operations;
 use tree::rows::{Result, TreeError};
 
 use super::lookups;
-use crate::apply::trees::inspect;
+use crate::apply::trees::{inspect, inspect_in};
 use crate::apply::txn::Txn;
 use crate::store::FrozenState;
 
-pub(super) fn answer(state: &dyn FrozenState, query: &Query, now_ms: u64) -> Result<View> {
-    // The bucket may have gone since the reactor looked.
-    if let Some(view) = lookups::refusal(&Txn::new(state), query)? {
-        return Ok(view);
-    }
-    Ok(match &query.ask {
-        Some(Ask::Tree(ask)) => ask::Tree::view(of_mount(state, ask, now_ms)?),
-        Some(Ask::Object(ask)) => ask::Object::view(object(state, ask, now_ms)?),
-        Some(Ask::Objects(ask)) => {
-            ask::Objects::view(inspect(state, ask.bucket, now_ms, |tree| tree::listing::list(tree, ask))?)
-        }
-        _ => unreachable!("`queries` passes on no other kind"),
-    })
+/// An answer, and the units on which it depends.
+pub(super) struct TreeRead {
+    pub view: View,
+    pub units: Vec<u64>,
 }
 
-fn of_mount(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer> {
-    let mut facts = Vec::new();
-    let answer = inspect(state, ask.bucket, now_ms, |tree| {
+pub(super) fn answer(state: &dyn FrozenState, query: &Query, now_ms: u64) -> Result<TreeRead> {
+    let mut txn = Txn::gathering_units(state);
+    // The bucket may have gone since the reactor looked.
+    let view = match (lookups::refusal(&txn, query)?, &query.ask) {
+        (Some(refusal), _) => refusal,
+        (None, Some(Ask::Tree(ask))) => {
+            let mut answer = of_mount(&mut txn, ask, now_ms)?;
+            // Not in `txn`: facts about a delegated unit are left out, and revoke nothing.
+            answer.tree.get_or_insert_default().facts = facts(state, ask, now_ms)?;
+            ask::Tree::view(answer)
+        }
+        (None, Some(Ask::Object(ask))) => ask::Object::view(object(&mut txn, ask, now_ms)?),
+        (None, Some(Ask::Objects(ask))) => {
+            ask::Objects::view(inspect_in(&mut txn, ask.bucket, now_ms, |tree| tree::listing::list(tree, ask))?)
+        }
+        _ => unreachable!("`queries` passes on no other kind"),
+    };
+    Ok(TreeRead { view, units: txn.take_read_units() })
+}
+
+fn facts(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<Vec<UnitFacts>> {
+    let Some((wanted, question)) = ask.facts.zip(ask.question.as_ref()) else { return Ok(Vec::new()) };
+    match inspect(state, ask.bucket, now_ms, |tree| tree::units::read(tree, question, wanted.page_after)) {
+        Err(TreeError::Errno(_)) => Ok(Vec::new()),
+        facts => facts,
+    }
+}
+
+fn of_mount(txn: &mut Txn<'_>, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer> {
+    let answer = inspect_in(txn, ask.bucket, now_ms, |tree| {
         if ask.sees_hidden_snapshots {
             tree.reveal_snapshots();
         }
-        let question = ask.question.as_ref().ok_or(Errno::Unsupported)?;
-        if let Some(wanted) = ask.facts {
-            facts = tree::units::read(tree, question, wanted.page_after)?;
-        }
-        operations::answer(tree, &ask.caller, question)
+        operations::answer(tree, &ask.caller, ask.question.as_ref().ok_or(Errno::Unsupported)?)
     });
     let answer = match answer {
-        Err(TreeError::Errno(errno)) => TreeView { facts, ..TreeView::failed(errno) },
-        answer => TreeView { facts, ..answer? },
+        Err(TreeError::Errno(errno)) => TreeView::failed(errno),
+        answer => answer?,
     };
     let extents = answer.map.iter().flat_map(|map| &map.spans).flat_map(|span| &span.extents);
-    let chunks = lookups::chunks(&Txn::new(state), extents.map(|extent| extent.chunk).collect::<BTreeSet<u64>>())?;
+    let chunks = lookups::chunks(txn, extents.map(|extent| extent.chunk).collect::<BTreeSet<u64>>())?;
     Ok(TreeAnswer { tree: Some(Box::new(answer)), chunks })
 }
 
 /// A file as an object, with the first page of its map.
-fn object(state: &dyn FrozenState, ask: &AskObject, now_ms: u64) -> Result<ObjectView> {
-    let found = inspect(state, ask.bucket, now_ms, |tree| {
+fn object(txn: &mut Txn<'_>, ask: &AskObject, now_ms: u64) -> Result<ObjectView> {
+    let found = inspect_in(txn, ask.bucket, now_ms, |tree| {
         if tree::objects::is_in_place(tree, &ask.key)? { tree::objects::head(tree, &ask.key) } else { Ok(None) }
     })?;
     let Some((inode, row)) = found else {
@@ -61,7 +76,6 @@ fn object(state: &dyn FrozenState, ask: &AskObject, now_ms: u64) -> Result<Objec
     };
     let question = Some(Question::Map(AskMap { inode, offset: 0, len: row.size }));
     let map = AskTree { bucket: ask.bucket, question, ..AskTree::default() };
-    let TreeAnswer { tree, chunks } =
-        if row.size == 0 { TreeAnswer::default() } else { of_mount(state, &map, now_ms)? };
+    let TreeAnswer { tree, chunks } = if row.size == 0 { TreeAnswer::default() } else { of_mount(txn, &map, now_ms)? };
     Ok(ObjectView { object: Some(row), blobs: Vec::new(), chunks, tree })
 }

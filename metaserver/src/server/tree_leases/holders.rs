@@ -59,6 +59,23 @@ impl Holders {
         self.revoked_until.is_none() && self.leases.keys().all(|other| *other == lease)
     }
 
+    /// Whether this mount, and no other, may have the unit in its cache.
+    pub fn is_only_holder(&self, lease: u64, unit: u64) -> bool {
+        self.revoked_until.is_none()
+            && self.leases.get(&lease).is_some_and(|holder| holder.units.contains(&unit))
+            && self.by_unit.range((unit, 0)..=(unit, u64::MAX)).all(|(_, holder)| *holder == lease)
+    }
+
+    /// `None` if the lease is unknown.
+    pub fn expires(&self, lease: u64) -> Option<Instant> {
+        self.leases.get(&lease).map(|holder| holder.expires)
+    }
+
+    /// Answers the renewal that waits for recalls.
+    pub fn wake(&self, lease: u64) {
+        self.leases.get(&lease).inspect(|holder| holder.recalled.notify_waiters());
+    }
+
     pub fn begin(&mut self, lease: u64, now: Instant) {
         let holder = Holder {
             expires: now + LEASE_AT_LEADER,
@@ -89,7 +106,7 @@ impl Holders {
     pub fn renewal(&self, lease: u64, received: u64) -> Option<Renewal> {
         let holder = self.leases.get(&lease)?;
         let recalled_units = holder.recalls.range(received.saturating_add(1)..).map(|(_, unit)| *unit).collect();
-        Some(Renewal { lease, recalled_units, upto: holder.last_recall })
+        Some(Renewal { lease, recalled_units, upto: holder.last_recall, ..Renewal::default() })
     }
 
     pub fn acknowledge(&mut self, lease: u64, numbers: RangeInclusive<u64>) {
@@ -128,6 +145,17 @@ impl Holders {
         holder.units.insert(unit);
         self.by_unit.insert((unit, lease));
         true
+    }
+
+    /// Records a unit that a mount has made and so caches already. If it may not, the unit is recalled.
+    pub fn adopt(&mut self, lease: u64, unit: u64, units_max: usize) {
+        if !self.grant(lease, unit, units_max)
+            && let Some(holder) = self.leases.get_mut(&lease).filter(|holder| !holder.deadlines.contains_key(&unit))
+        {
+            holder.units.insert(unit);
+            self.by_unit.insert((unit, lease));
+            holder.recall(unit);
+        }
     }
 
     /// Recalls a unit from all mounts but the sender of the change.

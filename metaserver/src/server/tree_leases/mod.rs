@@ -1,8 +1,11 @@
-//! The leader's side of read leases: what mounts may cache of trees, and its recall before a change.
+//! The leader's side of read leases: what mounts may cache of trees, and its recall before a change. Write delegations are
+//! part of a lease.
 //!
 //! All of it is in memory and belongs to one term. A new leader knows no lease, so it changes no unit until those of the old one
 //! have expired. The rules and their reasons are in `docs/decisions/leases.md`.
 
+mod delegates;
+mod delegations;
 mod holders;
 mod under_way;
 
@@ -14,9 +17,11 @@ use std::time::Duration;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
+use proto::tree::delegation::{AcknowledgeRevocations, WriteBackState};
 use proto::tree::lease::{AcknowledgeRecalls, LEASE_AT_LEADER, RenewLease, Renewal, UnitFacts, Units};
 use tokio::sync::Notify;
 
+use self::delegates::Delegates;
 use self::holders::Holders;
 use self::under_way::UnderWay;
 use crate::consensus::replica::{Replica, ReplicaError};
@@ -45,6 +50,7 @@ struct Table {
 #[derive(Default)]
 struct TreeState {
     holders: Holders,
+    delegates: Delegates,
     under_way: UnderWay,
     acknowledged: Rc<Notify>,
 }
@@ -75,7 +81,7 @@ impl TreeLeases {
     pub async fn renew(
         &self,
         bucket: u64,
-        RenewLease { lease, received }: RenewLease,
+        RenewLease { lease, received, write_back }: RenewLease,
     ) -> Result<Renewal, ReplicaError> {
         let term = self.replica.term();
         self.check_leads(term)?;
@@ -83,15 +89,24 @@ impl TreeLeases {
             self.acknowledge(bucket, AcknowledgeRecalls { lease, after: 0, upto: u64::MAX });
         }
         let renewed = self.tree(bucket).holders.renew(lease, received, self.now());
-        let renewal = || self.tree(bucket).holders.renewal(lease, received);
+        if let Some(state) = write_back {
+            self.tree(bucket).delegates.set_session(lease, state.session);
+            self.acknowledge_revocations(bucket, AcknowledgeRevocations { lease, upto: state.acknowledged });
+        }
+        let renewal = || {
+            let tree = self.tree(bucket);
+            let revocations = write_back.and_then(|state| tree.delegates.revocations(lease, state.received));
+            tree.holders.renewal(lease, received).map(|renewal| Renewal { revocations, ..renewal })
+        };
         if let Some(recalled) = renewed
-            && renewal().is_some_and(|renewal| renewal.recalled_units.is_empty())
+            && renewal().is_some_and(|renewal| renewal.recalled_units.is_empty() && renewal.revocations.is_none())
         {
             _ = self.platform.clock().timeout(RENEWAL_WAIT, recalled.notified()).await;
         }
         // The numbers of another term's leases are for its own leader to give out.
         self.check_leads(term)?;
-        Ok(renewal().unwrap_or_else(|| self.begin(bucket)))
+        let renewal = renewal().unwrap_or_else(|| self.begin(bucket, write_back));
+        Ok(Renewal { now_ms: self.platform.clock().unix_ms(), ..renewal })
     }
 
     pub fn acknowledge(&self, bucket: u64, ack: AcknowledgeRecalls) {
@@ -103,6 +118,7 @@ impl TreeLeases {
     pub fn end(&self, bucket: u64, lease: u64) {
         let mut tree = self.tree(bucket);
         tree.holders.end(lease);
+        tree.delegates.retain(|other| other != lease);
         tree.acknowledged.notify_waiters();
     }
 
@@ -118,16 +134,17 @@ impl TreeLeases {
 
     /// Takes units from all mounts but the sender, and returns when none can use them any more.
     pub async fn recall(self: &Rc<Self>, units: Units, sender: u64) -> Result<ChangeGuard, ReplicaError> {
+        self.tree(units.bucket).under_way.begin_change(&units, sender);
+        let guard = ChangeGuard { leases: Rc::clone(self), term: self.replica.term(), units, sender };
+        self.revoke_for_change(&guard.units, sender, guard.term).await?;
         let acknowledged = {
-            let mut tree = self.tree(units.bucket);
-            tree.under_way.begin_change(&units, sender);
+            let (units, mut tree) = (&guard.units, self.tree(guard.units.bucket));
             if units.is_whole_tree {
                 tree.holders.revoke_all(sender);
             }
             units.units.iter().for_each(|unit| tree.holders.recall(*unit, sender));
             Rc::clone(&tree.acknowledged)
         };
-        let guard = ChangeGuard { leases: Rc::clone(self), term: self.replica.term(), units, sender };
         loop {
             guard.check()?;
             let cached_until = self.tree(guard.units.bucket).holders.cached_until(&guard.units.units, sender);
@@ -147,18 +164,28 @@ impl TreeLeases {
         let (now, mut table) = (self.now(), self.table());
         table.trees.retain(|_, tree| {
             tree.holders.forget_expired(now);
+            tree.delegates.retain(|lease| tree.holders.expires(lease).is_some());
             !tree.holders.is_empty() || !tree.under_way.is_empty()
         });
         table.lease_count = table.trees.values().map(|tree| tree.holders.lease_count()).sum();
     }
 
-    fn begin(&self, bucket: u64) -> Renewal {
+    fn begin(&self, bucket: u64, write_back: Option<WriteBackState>) -> Renewal {
         let mut table = self.table();
         table.last_lease = table.last_lease.wrapping_add(1);
         table.lease_count += 1;
         let lease = table.term << 32 | u64::from(table.last_lease);
-        table.trees.entry(bucket).or_default().holders.begin(lease, self.now());
-        Renewal { lease, ..Renewal::default() }
+        let tree = table.trees.entry(bucket).or_default();
+        tree.holders.begin(lease, self.now());
+        if let Some(state) = write_back {
+            tree.delegates.begin(lease, state.session, self.now());
+        }
+        Renewal { lease, revocations: tree.delegates.revocations(lease, 0), ..Renewal::default() }
+    }
+
+    /// Of one mount.
+    fn units_max(&self) -> usize {
+        UNITS_OF_MOUNT_MAX.min(UNITS_MAX / self.table().lease_count.max(1))
     }
 
     fn check_leads(&self, term: u64) -> Result<(), ReplicaError> {
@@ -211,13 +238,14 @@ impl CachedRead<'_> {
     /// Records that the mount holds these units, and takes out those that it must not cache.
     pub fn grant(self, facts: &mut Vec<UnitFacts>) {
         let leases = self.leases;
-        let units_max = UNITS_OF_MOUNT_MAX.min(UNITS_MAX / leases.table().lease_count.max(1));
+        let units_max = leases.units_max();
         let ignores_changes = leases.platform.injected(InjectedBug::CachedDuringChange);
-        let TreeState { holders, under_way, .. } = &mut *leases.tree(self.bucket);
+        let TreeState { holders, delegates, under_way, .. } = &mut *leases.tree(self.bucket);
         // A lease of another term is unknown, so the ticket of another term does no harm.
         facts.retain(|facts| {
             self.lease >> 32 == self.term
                 && (under_way.is_undisturbed(self.ticket, facts.unit) || ignores_changes)
+                && !delegates.is_held_by_another(facts.unit, self.lease)
                 && holders.grant(self.lease, facts.unit, units_max)
         });
     }

@@ -52,10 +52,14 @@ impl UnderWay {
     /// Whether only the reader itself can have changed a unit since the read began, or be about to.
     pub fn is_undisturbed(&self, ticket: u64, unit: u64) -> bool {
         let Some((lease, changed)) = self.reads.get(&ticket) else { return false };
-        [unit, WHOLE_TREE].into_iter().all(|unit| {
-            let mut changes = self.counts.range((unit, 0)..=(unit, u64::MAX));
-            !changed.contains(&unit) && changes.all(|((_, sender), _)| sender == lease)
-        })
+        !changed.contains(&unit) && !changed.contains(&WHOLE_TREE) && !self.is_changed_by_another(unit, *lease)
+    }
+
+    /// Whether a change of the unit is under way whose sender has another lease.
+    pub fn is_changed_by_another(&self, unit: u64, lease: u64) -> bool {
+        let mut changes =
+            [unit, WHOLE_TREE].into_iter().flat_map(|unit| self.counts.range((unit, 0)..=(unit, u64::MAX)));
+        changes.any(|((_, sender), _)| *sender != lease)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::Faults;
-use crate::shape::{METAS, Node};
+use crate::shape::{CHUNKS, METAS, Node};
 
 const PLACES: [&str; 5] = [
     "volume index is half stored",
@@ -32,6 +32,16 @@ impl Faults {
             self.simulation().partition(&name, &meta.name(), true);
         }
         self.later(self.cluster.draw.millis(2000, 12_000), |this| this.simulation().heal_all());
+    }
+
+    /// A mount keeps its lease, but cannot store what it has queued.
+    pub(super) fn split_mount(self: &Rc<Faults>) {
+        let name = Node::Client(self.below(self.cluster.shape.work.clients)).name();
+        self.cluster.fault("mount is cut off from the chunkservers", &format!("{name} cut off from the chunkservers"));
+        for chunk in (0..CHUNKS).map(Node::Chunk) {
+            self.simulation().partition(&name, &chunk.name(), true);
+        }
+        self.later(self.cluster.draw.millis(2000, 25_000), |this| this.simulation().heal_all());
     }
 
     /// Cuts an owner's power at one of `PLACES`, or pauses it there until another owner may have taken its volume.

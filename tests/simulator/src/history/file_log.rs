@@ -21,6 +21,7 @@ type Verdict = std::result::Result<(), String>;
 
 #[derive(Default)]
 pub(crate) struct LogChecker {
+    bucket: u64,
     last_index: u64,
     /// Every state so far; none until the directory exists.
     states: Vec<Rc<Model>>,
@@ -34,7 +35,8 @@ pub(crate) struct LogChecker {
 
 impl LogChecker {
     /// Begins with an empty directory.
-    pub fn watch(&mut self, top: u64) {
+    pub fn watch(&mut self, bucket: u64, top: u64) {
+        self.bucket = bucket;
         self.states.push(Rc::new(Model::new(top)));
     }
 
@@ -62,6 +64,10 @@ impl LogChecker {
         self.decisions.get(&call).copied()
     }
 
+    pub fn has_session_ended(&self, session: u64) -> bool {
+        self.ended_sessions.contains(&session)
+    }
+
     /// Takes an entry that some replica has applied.
     pub fn on_applied(&mut self, index: u64, command: &Command, outcome: &Outcome) -> Verdict {
         if index <= self.last_index || self.states.is_empty() {
@@ -72,6 +78,11 @@ impl LogChecker {
             Some(Body::EndSession(end)) if outcome.refusal().is_none() => {
                 self.ended_sessions.insert(end.session);
                 self.edit(|model| model.end_session(end.session));
+                Ok(())
+            }
+            Some(Body::ChangeTree(ChangeTree { bucket, .. }) | Body::ManageTree(ManageTree { bucket, .. }))
+                if *bucket != self.bucket =>
+            {
                 Ok(())
             }
             Some(body) if inodes_of(body).iter().any(|inode| self.model().inodes.contains_key(inode)) => {
@@ -90,7 +101,7 @@ impl LogChecker {
             return Ok(());
         }
         if let Some(first) = self.first_outcomes.insert((command.session, command.sequence), outcome.clone()) {
-            return compare("as a retry", (outcome.refusal(), outcome.changed), (first.refusal(), first.changed));
+            return compare("as a retry", (outcome.refusal(), &outcome.changed), (first.refusal(), &first.changed));
         }
         // An orphan may have been purged.
         if outcome.refusal() == Some(Refusal::Tree(Errno::Stale))
@@ -112,7 +123,7 @@ impl LogChecker {
     }
 
     fn change(&mut self, session: u64, change: &Change, outcome: &Outcome) -> std::result::Result<Result<u64>, String> {
-        let (model, attributes) = (self.model(), outcome.changed.unwrap_or_default().attributes);
+        let (model, attributes) = (self.model(), outcome.changed.clone().unwrap_or_default().attributes);
         let found = match outcome.refusal() {
             None => Ok(attributes.inode),
             Some(Refusal::Tree(errno)) => Err(errno),
@@ -177,7 +188,7 @@ fn inodes_of(body: &Body) -> Vec<u64> {
             Change::SetAttributes(set) => vec![set.inode],
             Change::Write(write) => vec![write.inode],
             Change::SetLock(set) => vec![set.inode],
-            Change::Rewrite(_) | Change::Allocate(_) | Change::SetXattr(_) | Change::Report(_) => Vec::new(),
+            _ => Vec::new(),
         },
         _ => Vec::new(),
     }

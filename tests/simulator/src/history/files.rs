@@ -9,6 +9,7 @@ use proto::outcome::Outcome;
 
 use super::file_log::LogChecker;
 use super::plain_tree::PlainTree;
+use super::write_back::WriteBackHistory;
 
 /// The expected state of the tree bucket.
 #[derive(Default)]
@@ -21,6 +22,8 @@ pub struct Files {
     pub(crate) log: Cell<u64>,
     /// For each record, by its number, whether the append was acknowledged.
     pub(crate) records: RefCell<Vec<bool>>,
+    /// Of another bucket.
+    pub(crate) write_back: RefCell<WriteBackHistory>,
 }
 
 /// A directory that one mount changes at a time.

@@ -10,3 +10,4 @@ pub mod plain_tree;
 pub mod registers;
 pub mod versions;
 pub mod volumes;
+pub(crate) mod write_back;

@@ -29,6 +29,7 @@ pub enum Operation {
     Write { path: String, offset: Option<u64>, value: u64, len: usize },
     Truncate { path: String, size: u64 },
     Punch { path: String, offset: u64, len: u64 },
+    Copy { from: String, from_offset: u64, to: String, to_offset: u64, len: u64 },
 }
 
 /// A file system in memory. A clone is a snapshot.
@@ -94,6 +95,13 @@ impl PlainTree {
         }
     }
 
+    /// A copy between two random files, or within one. Its source range may go beyond the end.
+    pub fn draw_copy(&self, draw: &Draw) -> Option<Operation> {
+        let (from, to) = (self.draw_file(draw)?, self.draw_file(draw)?);
+        let within = |path: &String| draw.below(self.files[&self.names[path]].len() as u64 + 2);
+        Some(Operation::Copy { from_offset: within(&from), to_offset: within(&to), len: within(&from) + 1, from, to })
+    }
+
     /// Carries out an operation. One that fails changes nothing.
     pub fn apply(&mut self, operation: &Operation) -> Result<(), Errno> {
         match operation {
@@ -122,6 +130,20 @@ impl PlainTree {
                 let [start, end] = [*offset, offset + len].map(|at| bytes.len().min(at as usize));
                 bytes[start..end].fill(0);
             }),
+            Operation::Copy { from, from_offset, to, to_offset, len } => {
+                let source = &self.files[&self.names[from]];
+                let [start, end] = [*from_offset, from_offset + len].map(|at| source.len().min(at as usize));
+                let (copied, at) = (source.slice(start..end), *to_offset as usize);
+                if self.names[from] == self.names[to] && at.abs_diff(*from_offset as usize) < copied.len() {
+                    return Err(Errno::Invalid);
+                }
+                if !copied.is_empty() {
+                    self.edit(to, |bytes| {
+                        bytes.resize(bytes.len().max(at + copied.len()), 0);
+                        bytes[at..at + copied.len()].copy_from_slice(&copied);
+                    });
+                }
+            }
         }
         Ok(())
     }

@@ -125,6 +125,9 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     if cluster.shape.work.files {
         platform.tasks().spawn(files::actor::run(cluster.clone(), layers.clone())).detach();
     }
+    if cluster.shape.work.write_back {
+        platform.tasks().spawn(files::write_back::run(cluster.clone(), layers.clone())).detach();
+    }
     if cluster.shape.work.versions {
         layers.objects.run_transitions();
         let (stack, tasks) = on(index);

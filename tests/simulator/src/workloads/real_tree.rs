@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use proto::tree::change::{Allocate, Caller, Change, Create, Dentry, Link, Remove, Rename, SetAttributes};
+use proto::tree::change::{Allocate, Caller, Change, CopyRange, Create, Dentry, Link, Remove, Rename, SetAttributes};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, Question, TreeView};
 use proto::tree::rows::Attributes;
@@ -66,6 +66,13 @@ pub(crate) trait RealTree {
                 let inode = self.resolve(top, path).await?;
                 Change::SetAttributes(SetAttributes { inode, size: Some(*size), ..SetAttributes::default() })
             }
+            Operation::Copy { from, from_offset, to, to_offset, len } => Change::CopyRange(CopyRange {
+                from: self.resolve(top, from).await?,
+                from_offset: *from_offset,
+                to: self.resolve(top, to).await?,
+                to_offset: *to_offset,
+                len: *len,
+            }),
             Operation::Punch { path, offset, len } => {
                 let inode = self.resolve(top, path).await?;
                 Change::Allocate(Allocate { inode, offset: *offset, len: *len, punches: true, keeps_size: true })

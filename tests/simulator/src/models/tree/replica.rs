@@ -33,7 +33,12 @@ impl Replica {
 
     /// Applies a change, repeatedly if it takes several commands.
     pub fn change(&mut self, session: u64, caller: Caller, change: Change) -> Result<(), Errno> {
-        let body = Body::ChangeTree(ChangeTree { bucket: self.bucket, caller, change: Some(change) });
+        let body = Body::ChangeTree(ChangeTree {
+            bucket: self.bucket,
+            caller,
+            wants_transitions: false,
+            change: Some(change),
+        });
         while self.command(session, body.clone())?.changed.is_some_and(|changed| changed.is_partial) {}
         Ok(())
     }

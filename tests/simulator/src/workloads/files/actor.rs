@@ -60,7 +60,11 @@ struct OpenFile {
 
 impl<'a> FileActor<'a> {
     pub async fn start(cluster: &'a Cluster, layers: &Layers) -> Result<FileActor<'a>> {
-        let mut tree = TreeClient::new(layers.meta.clone(), cluster.files.bucket.get(), FOR_EVER);
+        FileActor::start_in(cluster, layers, cluster.files.bucket.get()).await
+    }
+
+    pub async fn start_in(cluster: &'a Cluster, layers: &Layers, bucket: u64) -> Result<FileActor<'a>> {
+        let mut tree = TreeClient::new(layers.meta.clone(), bucket, FOR_EVER);
         if let Some(bytes) = cluster.draw.pick(&CACHE_BYTES) {
             tree = tree.with_cache(*bytes);
         }
@@ -119,13 +123,13 @@ impl<'a> FileActor<'a> {
         self.pause(self.cluster.draw.wait(THINK)).await
     }
 
-    async fn pause(&self, duration: Duration) -> bool {
+    pub async fn pause(&self, duration: Duration) -> bool {
         self.sleep(duration).await;
         !self.cluster.stopping.get() && self.cluster.violations().is_empty()
     }
 
     /// Counts an operation, and reports an error that no fault explains.
-    fn judge(&self, what: &str, result: Result<()>) {
+    pub fn judge(&self, what: &str, result: Result<()>) {
         self.cluster.counts.operations.update(|count| count + 1);
         match result {
             Ok(()) => {}
@@ -223,7 +227,7 @@ impl<'a> FileActor<'a> {
     }
 
     /// One operation, or buffered writes to a file and perhaps a rename, which must not overtake them.
-    fn draw_operations(&self, plain: &PlainTree) -> Vec<Operation> {
+    pub fn draw_operations(&self, plain: &PlainTree) -> Vec<Operation> {
         let draw = &self.cluster.draw;
         let scale = *draw.pick(&SCALES);
         let mut operations = vec![plain.draw_operation(draw, scale)];
@@ -260,7 +264,7 @@ impl<'a> FileActor<'a> {
     }
 
     /// Writes go through the handle in `written`, which the caller flushes.
-    async fn send(&self, request: Request, written: &mut Option<Handle>) -> Result<()> {
+    pub async fn send(&self, request: Request, written: &mut Option<Handle>) -> Result<()> {
         let (mount, draw) = (&self.mount, &self.cluster.draw);
         match request {
             Request::RemoveAll(at) => mount.tree().manage(Action::RemoveAll(at)).await,
@@ -284,6 +288,10 @@ impl<'a> FileActor<'a> {
                 Change::SetAttributes(set) => mount.set_attributes(&caller, set).await.map(drop),
                 Change::Allocate(allocate) => {
                     mount.open(allocate.inode).await?.0.allocate(&Caller::default(), allocate).await
+                }
+                Change::CopyRange(range) => {
+                    let (source, target) = (mount.open(range.from).await?.0, mount.open(range.to).await?.0);
+                    target.copy_from(&caller, &source, range).await.map(drop)
                 }
                 other => unreachable!("no operation becomes {other:?}"),
             },

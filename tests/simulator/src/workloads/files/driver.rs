@@ -6,12 +6,14 @@ use std::time::Duration;
 use client::trees::Result;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Caller, Create, Dentry, SnapshotName};
+use proto::tree::query::{AskEntries, Question};
 use tree::inode::ROOT;
 use tree::mode;
 use types::names::BucketName;
 
 use super::actor::FileActor;
 use super::racer::Racer;
+use super::write_back;
 use crate::cluster::Cluster;
 use crate::inspect;
 use crate::workloads::layers::Layers;
@@ -33,13 +35,21 @@ pub async fn create(cluster: &Cluster, layers: &Layers) -> std::result::Result<(
         directory.inode.set(mount.create(&root, new(&index.to_string(), mode::DIRECTORY)).await?.inode);
     }
     let shared = mount.create(&root, new(SHARED, mode::DIRECTORY)).await?.inode;
-    files.shared.borrow_mut().watch(shared);
+    files.shared.borrow_mut().watch(bucket.id, shared);
     files.log.set(mount.create(&root, new(LOG, mode::FILE)).await?.inode);
+    if cluster.shape.work.write_back {
+        let name = BucketName::new("write-back")?;
+        let bucket = layers.objects.create_bucket_of_kind(&name, "owner", BucketKind::Tree).await?;
+        files.write_back.borrow_mut().bucket = bucket.id;
+    }
     Ok(mount.stop().await?)
 }
 
 /// Reads everything through a new mount, then removes it. No row may be left.
 pub async fn finish(cluster: &Cluster, layers: &Layers) -> Result<()> {
+    if cluster.shape.work.write_back {
+        finish_write_back(cluster, layers).await?;
+    }
     let actor = FileActor::start(cluster, layers).await?;
     let (files, mount) = (&cluster.files, &actor.mount);
     wait_until_idle(&actor).await?;
@@ -64,6 +74,20 @@ pub async fn finish(cluster: &Cluster, layers: &Layers) -> Result<()> {
         actor.report(inspect::tree_leftovers(&leader).pop().or(inspect::references(&leader).pop()));
     }
     Ok(())
+}
+
+async fn finish_write_back(cluster: &Cluster, layers: &Layers) -> Result<()> {
+    let bucket = cluster.files.write_back.borrow().bucket;
+    let actor = FileActor::start_in(cluster, layers, bucket).await?;
+    wait_until_idle(&actor).await?;
+    write_back::verify_logs(&actor).await?;
+    actor.fsck().await?;
+    let (tree, ask) = (actor.mount.tree(), AskEntries { inode: ROOT, after: 2, max: 1000, with_attributes: false });
+    for entry in tree.ask(Question::List(ask)).await?.entries {
+        tree.manage(Action::RemoveAll(Dentry::new(ROOT, entry.name))).await?;
+    }
+    actor.mount.stop().await?;
+    wait_until_idle(&actor).await
 }
 
 /// Waits until the other mounts are gone and no background work is left.

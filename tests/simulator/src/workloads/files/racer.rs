@@ -14,7 +14,7 @@ use proto::tree::change::{
 };
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, Question, TreeView};
-use proto::tree::rows::{Lock, LockKind, Quota};
+use proto::tree::rows::{Lock, LockKind, Quota, Usage};
 use tree::mode;
 
 use crate::checkers::Checker;
@@ -187,8 +187,9 @@ impl<'a> Racer<'a> {
     async fn verify_inode(&self, inode: u64) -> Result<()> {
         let has_totals = |model: &Model, view: &TreeView| {
             let expected = (model.usage(inode), model.inodes[&inode].quota);
+            // The plain tree has sizes, but no content.
             has_attributes(model, &view.attributes)
-                && view.directory.is_none_or(|found| (found.usage, found.quota) == expected)
+                && view.directory.is_none_or(|found| (Usage { hole_bytes: 0, ..found.usage }, found.quota) == expected)
         };
         if self.verify(Question::Stat(AskInode { inode }), has_totals).await?.directory.is_some() {
             let list = Question::List(AskEntries { inode, max: 100, ..AskEntries::default() });

@@ -1,0 +1,144 @@
+//! The worker that commits a mount's queue: one command at a time, each with many changes.
+//!
+//! A command is applied whole or not at all. After a refusal its first half is sent alone, and so on, so that only the refused
+//! change and those behind it are lost.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use platform::injected::InjectedBug;
+use platform::worker::{Next, Worker};
+use proto::outcome::QueueApplied;
+use proto::tree::change::Change;
+use proto::tree::delegation::{ApplyQueued, QueuedChange};
+use proto::tree::errno::Errno;
+
+use super::context::Context;
+use crate::chunk::writer::Pin;
+use crate::error::ObjectError;
+use crate::tree_cache::TreeCache;
+use crate::trees::{Result, SendError};
+use crate::write_queue::{BATCH_CHANGES, Entry};
+
+/// How long a change waits for others to share its command, unless a caller waits for it.
+const GATHER: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct QueueSender {
+    context: Rc<Context>,
+    cache: Rc<TreeCache>,
+    /// See `ApplyQueued::queue`.
+    id: u64,
+    batch_len_max: usize,
+}
+
+impl QueueSender {
+    pub fn new(context: Rc<Context>, cache: &Rc<TreeCache>) -> QueueSender {
+        let id = context.platform().random().next_u64() | 1;
+        QueueSender { context, cache: Rc::clone(cache), id, batch_len_max: BATCH_CHANGES }
+    }
+
+    /// Tries until the changes are applied or refused. They keep their bytes, so those can be stored again in another session.
+    async fn commit(&self, batch: &[Rc<Entry>]) -> Result<QueueApplied> {
+        let tree = self.context.tree.without_timeout();
+        loop {
+            let session = tree.session().await?;
+            if batch.iter().any(|entry| entry.lock_session.is_some_and(|locked| locked != session)) {
+                return Err(Errno::NoLocks);
+            }
+            match try_join_all(batch.iter().map(|entry| self.store(entry))).await {
+                Ok(stored) => {
+                    // The pins keep the chunks from being released before the command is applied.
+                    let (changes, _pins): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
+                    match tree
+                        .apply_queued(session, ApplyQueued { bucket: tree.bucket(), queue: self.id, changes })
+                        .await
+                    {
+                        Err(SendError::NotApplied) => {}
+                        Err(SendError::Unknown) => {
+                            if let Some(applied) = self.outcome_after_session(batch).await? {
+                                return Ok(applied);
+                            }
+                        }
+                        done => return Ok(done?),
+                    }
+                }
+                Err(ObjectError::NoSpace(_)) => return Err(Errno::NoSpace),
+                Err(error) => tracing::warn!(%error, "written bytes are not stored yet"),
+            }
+            self.context.platform().clock().sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Present if a batch was applied in a session that has ended. Its last change is sent without its content, which apply
+    /// recognises if it has had it, and refuses otherwise.
+    async fn outcome_after_session(&self, batch: &[Rc<Entry>]) -> Result<Option<QueueApplied>> {
+        let tree = self.context.tree.without_timeout();
+        let changes = Vec::from_iter(batch.last().map(|last| QueuedChange { change: None, ..last.change.clone() }));
+        let probe = ApplyQueued { bucket: tree.bucket(), queue: self.id, changes };
+        loop {
+            match tree.apply_queued(tree.session().await?, probe.clone()).await {
+                Err(SendError::NotApplied | SendError::Unknown) => {
+                    self.context.platform().clock().sleep(RETRY_PAUSE).await
+                }
+                answered => return Ok(answered.ok()),
+            }
+        }
+    }
+
+    /// The change as it is sent: a write names its stored bytes.
+    async fn store(&self, entry: &Entry) -> std::result::Result<(QueuedChange, Vec<Vec<Pin>>), ObjectError> {
+        let (Context { tree, blobs, .. }, mut change) = (&*self.context, entry.change.clone());
+        let (Some(Change::Write(write)), Some(content)) = (&mut change.change, &entry.content) else {
+            return Ok((change, Vec::new()));
+        };
+        let storing = write.runs.iter_mut().zip(&content.runs).map(async |(run, parts)| {
+            let (body, pins) = blobs.store_run(tree.partition(), run.offset.unwrap_or(0), parts).await?;
+            run.body = body;
+            Ok::<_, ObjectError>(pins)
+        });
+        let pins = try_join_all(storing).await?;
+        Ok((change, pins))
+    }
+}
+
+impl Worker for QueueSender {
+    fn name(&self) -> String {
+        "mount-write-back".into()
+    }
+
+    fn state(&self) -> String {
+        format!(
+            "bucket {}: {} changes queued",
+            self.context.tree.bucket(),
+            self.cache.queue().map_or(0, |queue| queue.len())
+        )
+    }
+
+    async fn step(&mut self) -> Next {
+        let (Some(queue), platform) = (self.cache.queue(), self.context.platform()) else { return Next::Done };
+        let due = queue.wait_for_change().await + GATHER;
+        _ = platform.clock().timeout(due.saturating_since(platform.clock().now()), queue.wait_until_urgent()).await;
+        let batch = queue.batch(std::mem::replace(&mut self.batch_len_max, BATCH_CHANGES));
+        match self.commit(&batch).await {
+            Ok(applied) => {
+                if applied.is_near_quota {
+                    self.cache.drop_delegations();
+                }
+                queue.finish(batch.len());
+            }
+            Err(_) if batch.len() > 1 => self.batch_len_max = batch.len() / 2,
+            Err(errno) => {
+                if errno == Errno::NoSpace {
+                    self.context.free_bytes.set(0);
+                }
+                // The cache shows what will never be.
+                self.cache.give_up();
+                queue
+                    .discard(if platform.injected(InjectedBug::QueueOutlivesRefusal) { 1 } else { queue.len() }, errno);
+            }
+        }
+        Next::Now
+    }
+}

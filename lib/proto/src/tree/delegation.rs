@@ -1,0 +1,102 @@
+//! Write delegations: a mount that is alone in a directory completes changes there by itself, and sends them afterwards.
+//!
+//! A delegation covers one [unit](super::lease), and is part of the mount's read lease.
+
+use prost::Message;
+
+use super::change::{Caller, Change};
+
+/// Asks for the delegation of a directory. It is refused with EAGAIN while another client uses it, or space is short.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskDelegation {
+    #[prost(uint64, tag = "1")]
+    pub lease: u64,
+    #[prost(uint64, tag = "2")]
+    pub unit: u64,
+}
+
+/// What the holder of a delegation must know of the directories above.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Delegation {
+    /// 1 for the root.
+    #[prost(uint32, tag = "1")]
+    pub depth: u32,
+    /// This directory or one above it has a quota.
+    #[prost(bool, tag = "2")]
+    pub has_quota: bool,
+}
+
+/// What a mount with write-back adds to the renewal of its lease.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct WriteBackState {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// The mount has received the revocations up to this number.
+    #[prost(uint64, tag = "2")]
+    pub received: u64,
+    /// See [`AcknowledgeRevocations`].
+    #[prost(uint64, tag = "3")]
+    pub acknowledged: u64,
+}
+
+/// Delegations that the leader takes back. Revocation 1 of a lease names no unit: it stands for all of earlier leases.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Revocations {
+    #[prost(uint64, repeated, tag = "1")]
+    pub units: Vec<u64>,
+    /// The number of the last of them.
+    #[prost(uint64, tag = "2")]
+    pub upto: u64,
+}
+
+/// Says that all that the mount had completed when it received the revocations up to a number is committed or discarded.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AcknowledgeRevocations {
+    #[prost(uint64, tag = "1")]
+    pub lease: u64,
+    #[prost(uint64, tag = "2")]
+    pub upto: u64,
+}
+
+/// Has all mounts of the tree commit what they have completed, so that totals are exact.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RevokeAll {}
+
+/// Applies the oldest changes of a mount's queue, all or none. Fails with EAGAIN if a unit has changed since one was decided.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ApplyQueued {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    /// Drawn by the mount; never 0. Changes that are sent again in another session are recognised by it.
+    #[prost(fixed64, tag = "2")]
+    pub queue: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub changes: Vec<QueuedChange>,
+}
+
+/// A change that a mount has completed, with all that its result depends on.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct QueuedChange {
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The leader's time, as the mount knew it.
+    #[prost(uint64, tag = "2")]
+    pub now_ms: u64,
+    /// Of a create: a number that the mount has reserved.
+    #[prost(uint64, tag = "3")]
+    pub new_inode: u64,
+    /// Of the units that it changes, before the change.
+    #[prost(message, repeated, tag = "4")]
+    pub counters: Vec<UnitCounter>,
+    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26")]
+    pub change: Option<Change>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct UnitCounter {
+    #[prost(uint64, tag = "1")]
+    pub unit: u64,
+    /// See `Node::changes`.
+    #[prost(uint64, tag = "2")]
+    pub changes: u64,
+}

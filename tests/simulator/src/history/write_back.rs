@@ -1,0 +1,108 @@
+//! What mounts with write-back have done to their tree. It outlives their processes.
+//!
+//! They append numbered records to logs. A record that was synced is never lost, and of a mount's records a prefix survives. One
+//! that was only closed is seen by every later read, unless its mount has lost its lease since.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use platform::clock::Instant;
+
+/// Between two looks of a mount at its lease.
+pub(crate) const LEASE_CHECK_PERIOD: Duration = Duration::from_millis(25);
+/// The leader waits ten seconds for a queue that is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(9);
+
+#[derive(Default)]
+pub(crate) struct WriteBackHistory {
+    pub bucket: u64,
+    /// Their inodes, oldest first.
+    pub logs: Vec<u64>,
+    /// By number.
+    pub records: Vec<Record>,
+    pub mounts: Vec<LeaseHistory>,
+    /// By log, the session that has its lock.
+    pub lock_holders: BTreeMap<u64, u64>,
+    pub chain_count: u64,
+}
+
+pub(crate) struct Record {
+    pub log: u64,
+    pub mount: usize,
+    /// The same for records that one mount has appended in a row, without an error or a discard between them.
+    pub chain: u64,
+    pub began: Instant,
+    pub closed: Option<Instant>,
+    pub is_synced: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LeaseHistory {
+    pub last_check: Instant,
+    /// When the mount was last found without the lease that it had at the check before.
+    pub last_lapse: Instant,
+}
+
+impl LeaseHistory {
+    /// A process that is paused or dead makes no checks.
+    pub fn is_running(&self, now: Instant) -> bool {
+        now <= self.last_check + LEASE_CHECK_PERIOD * 2
+    }
+
+    pub fn has_held_since(&self, moment: Instant, now: Instant) -> bool {
+        self.is_running(now) && self.last_lapse < moment
+    }
+}
+
+impl WriteBackHistory {
+    /// What is wrong with the content of a log that was read from `began` on. `excuses_lapses`: leases may have been lost.
+    pub fn judge_read(
+        &self,
+        log: u64,
+        bytes: &[u8],
+        began: Instant,
+        now: Instant,
+        excuses_lapses: bool,
+    ) -> Option<String> {
+        let Some(found) = self.numbers(log, bytes) else {
+            return Some(format!("log {log} has a torn, repeated or foreign record"));
+        };
+        let must_show = |record: &Record| {
+            let mount = &self.mounts[record.mount];
+            let could_send =
+                if excuses_lapses { mount.has_held_since(record.began, now) } else { mount.is_running(now) };
+            record.closed.is_some_and(|closed| closed < began) && could_send && now < record.began + STUCK_AFTER
+        };
+        let mut own = self.records.iter().enumerate().filter(|(_, record)| record.log == log);
+        let (number, _) = own.find(|(number, record)| !found.contains(number) && must_show(record))?;
+        Some(format!("a read of log {log} misses record {number}, which was closed before"))
+    }
+
+    /// What is wrong with the final content of all logs.
+    pub fn judge_end(&self, contents: &BTreeMap<u64, Vec<u8>>) -> Option<String> {
+        let (mut found, mut broken_chains) = (BTreeSet::new(), BTreeMap::new());
+        for (log, bytes) in contents {
+            let Some(numbers) = self.numbers(*log, bytes) else {
+                return Some(format!("log {log} has a torn, repeated or foreign record"));
+            };
+            found.extend(numbers);
+        }
+        for (number, record) in self.records.iter().enumerate() {
+            match (found.contains(&number), broken_chains.get(&record.chain)) {
+                (false, _) if record.is_synced => return Some(format!("synced record {number} is lost")),
+                (false, _) => _ = broken_chains.insert(record.chain, number),
+                (true, Some(lost)) => return Some(format!("record {number} has outlived the earlier record {lost}")),
+                (true, None) => {}
+            }
+        }
+        None
+    }
+
+    /// A log consists of big-endian record numbers.
+    fn numbers(&self, log: u64, bytes: &[u8]) -> Option<BTreeSet<usize>> {
+        let (words, rest) = bytes.as_chunks::<8>();
+        let numbers: BTreeSet<usize> = words.iter().map(|word| u64::from_be_bytes(*word) as usize).collect();
+        let is_own = |number: &usize| self.records.get(*number).is_some_and(|record| record.log == log);
+        (rest.is_empty() && numbers.len() == words.len() && numbers.iter().all(is_own)).then_some(numbers)
+    }
+}
