@@ -5,14 +5,16 @@
 use std::rc::Rc;
 
 use platform::injected::InjectedBug;
-use proto::level;
 use proto::members::{ConfigureDisks, DrainDisks};
 use proto::operations::{Body, Command};
 use proto::outcome::{Outcome, Registered};
 use proto::rows::DeviceClass;
 use proto::service::{class, code};
+use proto::{keys, level};
 use tokio::sync::{Mutex, MutexGuard};
+use types::ids::{Partition, SessionId};
 
+use super::attempts::Attempts;
 use super::drained::wait_until_drain_is_backed_up;
 use super::kms::Kms;
 use super::membership::Membership;
@@ -35,6 +37,7 @@ pub(crate) struct Commands {
     /// Held from the check that a command leaves enough disks to write on until it is applied: two commands that each
     /// leave enough may together leave too few.
     placement_change: Mutex<()>,
+    attempts: Attempts,
 }
 
 impl Commands {
@@ -54,6 +57,7 @@ impl Commands {
             kms: Rc::clone(kms),
             removal_count: Rc::clone(removal_count),
             placement_change: Mutex::new(()),
+            attempts: Attempts::default(),
         }
     }
 
@@ -61,6 +65,7 @@ impl Commands {
     pub(crate) async fn propose(&self, mut command: Box<Command>) -> Result<Box<Outcome>, MetaServerError> {
         let Parts { context, scheduler, inventory, .. } = &*self.parts;
         self.admit(&command).await?;
+        let _attempt = self.attempts.begin(&command);
         if context.platform.injected(InjectedBug::ConditionBeforeLog)
             && let Some(refusal) = crate::apply::too_early(&Txn::new(context.replica.store()), &command)?
         {
@@ -105,7 +110,7 @@ impl Commands {
             return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "command without a session"));
         }
         let rule = command.body.as_ref().map(Body::rule);
-        if is_full.get() && rule.is_some_and(|rule| rule.grows) {
+        if is_full.get() && rule.is_some_and(|rule| rule.grows) && !Box::pin(self.was_admitted(command)).await? {
             return Err(MetaServerError::new(
                 class::RETRY,
                 code::FULL,
@@ -117,6 +122,14 @@ impl Commands {
             context.needs_level(rule.level).await?;
         }
         Ok(())
+    }
+
+    /// Whether an earlier attempt of the command is under way, or was applied under any leader.
+    async fn was_admitted(&self, command: &Command) -> Result<bool, MetaServerError> {
+        let replica = &self.parts.context.replica;
+        replica.read_barrier().await?;
+        let outcome = keys::outcome(Partition(0), SessionId(command.session), command.sequence);
+        Ok(self.attempts.has_any_of(command) || Txn::new(replica.store()).get_bytes(&outcome)?.is_some())
     }
 
     /// Commands whose checks would not see each other run one at a time.

@@ -1,5 +1,6 @@
 //! Requests to a metaserver: this file dispatches them, and each kind has a file of its own.
 
+mod attempts;
 mod checks;
 mod commands;
 mod drained;
