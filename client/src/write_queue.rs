@@ -70,7 +70,7 @@ struct Pending {
 #[derive(Default)]
 pub struct WriteQueue {
     pending: RefCell<Pending>,
-    /// Somebody waits for the changes up to this position.
+    /// A call such as `fsync`, or a revocation, waits for the changes up to this position, so they are sent without gathering.
     awaited: Cell<u64>,
     /// For the sender: there is a new change, or a new waiter.
     stirred: Notify,

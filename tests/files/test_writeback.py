@@ -8,7 +8,6 @@ import pathlib
 import sqlite3
 import subprocess
 import sys
-import time
 
 import pytest
 
@@ -147,9 +146,13 @@ def test_umount_commits_the_queue(tree):
 def test_restart_of_the_server_loses_and_hides_nothing(tree):
     mount, other = tree.mount("writeback"), tree.mount("cache=0").path
     top = delegated(tree, mount)
+    script = "echo ready; read; for n in $(seq 50); do echo $n >$n; echo $n; done"
+    writer = subprocess.Popen(["bash", "-ec", script], cwd=top, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    writer.stdout.readline()
     tree.server.kill()
-    writer = subprocess.Popen(["bash", "-ec", "for n in $(seq 50); do echo $n >$n; echo $n; done"], cwd=top, stdout=subprocess.PIPE)
-    time.sleep(0.5)
+    # It queues what it can while the lease holds and the server starts, and then waits.
+    writer.stdin.write(b"\n")
+    writer.stdin.close()
     tree.server.start()
     for line in writer.stdout:
         assert (other / "top" / line.decode().strip()).read_bytes() == line
@@ -227,6 +230,8 @@ def test_sqlite_on_two_mounts_loses_no_row(tree):
     database.close()
 
 
+# Two calls must fit into what is left of the lease when the server dies.
+@pytest.mark.alone
 def test_changes_that_another_client_has_overtaken_are_reported_as_lost(tmp_path):
     """The server dies with changes queued, and comes back while the mount is stopped."""
     with NfsServer(tmp_path) as server, Tree(server) as tree:

@@ -73,7 +73,7 @@ pub(crate) fn inherit(directory: &Node, node: &mut Node, requested: u32) -> Resu
     Ok(true)
 }
 
-/// After a change of content or owner, whoever made it.
+/// A change of content or owner removes the capability, as on Linux. Unlike set-id bits, it goes for root too.
 pub(crate) fn drop_capability(node: &mut Node) {
     if node.security.is_some() {
         edit(node, |security| security.capability.clear());
