@@ -15,7 +15,7 @@
 #   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
-#   make compare  speed beside the peers on PATH, in turns
+#   make compare  S3 and files beside the peers on PATH, in turns; with ARGS, S3 alone
 #   make compare-files  everyday programs on a mount, beside MooseFS and the local disk
 #   make compare-volumes  volumes beside other builds, also after random writes
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
@@ -313,6 +313,7 @@ bench: setup programs build
 
 compare: setup build venv
 	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(or $(ARGS),--write)
+	$(if $(ARGS),,$(MAKE) --no-print-directory compare-files)
 
 compare-files: setup build venv
 	@"$(VENV)/bin/python" benches/compare_files.py --program "$(BIN)" $(or $(ARGS),--write)

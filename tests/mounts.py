@@ -45,6 +45,29 @@ def finishes(*argv) -> bool:
     return process.returncode == 0
 
 
+def is_delegated(tree, directory: pathlib.Path) -> bool:
+    """Changes the directory a few times, and then once while the server is stopped. It is left as it was."""
+    for _ in range(3):
+        (probe := directory / f"probe{next(numbers)}").mkdir()
+        probe.rmdir()
+    with stopped(tree.server.process):
+        return finishes("touch", "--no-create", directory)
+
+
+def delegated(tree, mount, name: str = "top") -> pathlib.Path:
+    (mount.path / name).mkdir(exist_ok=True)
+    wait_for("the directory is delegated", lambda: is_delegated(tree, mount.path / name))
+    return mount.path / name
+
+
+def sync(path: pathlib.Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 @contextlib.contextmanager
 def tree_of_old_store(folder: pathlib.Path, level: int):
     """A new tree on a store that is not finalized yet."""

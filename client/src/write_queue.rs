@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use platform::clock::Instant;
-use proto::tree::change::{Change, Dentry};
+use proto::tree::change::Change;
 use proto::tree::delegation::QueuedChange;
 use proto::tree::errno::Errno;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
@@ -23,9 +23,8 @@ const BATCH_COMMAND_BYTES: usize = 512 << 10;
 const BATCH_CONTENT_BYTES: usize = 16 << 20;
 /// Of a run, this much may travel in the command.
 const INLINE_BYTES_MAX: usize = 8 << 10;
-/// Files whose loss is remembered, and named in the log for one refusal.
+/// Files whose loss is remembered.
 const LOSSES_MAX: usize = 100_000;
-const LOGGED_MAX: usize = 100;
 
 /// The bytes of a queued write.
 pub(crate) struct Content {
@@ -221,8 +220,8 @@ impl WriteQueue {
         self.finished.notify_waiters();
     }
 
-    /// Drops the oldest changes, because the first of them was refused.
-    pub(crate) fn discard(&self, count: usize, errno: Errno) {
+    /// Drops the oldest changes, because the first of them was refused, and returns them.
+    pub(crate) fn discard(&self, count: usize, errno: Errno) -> Vec<QueuedChange> {
         let cause = match errno {
             Errno::WouldBlock => "another client has changed their files".into(),
             Errno::NoLocks => "their lock has ended with its session".into(),
@@ -233,22 +232,21 @@ impl WriteQueue {
         self.has_unreported_discard.set(true);
         let errno = if errno == Errno::NoSpace { errno } else { Errno::Io };
         let loss = Loss { discard_count: self.discard_count(), errno, is_reported: false, is_old_directory: false };
-        let mut made = BTreeSet::new();
+        let (mut made, mut lost) = (BTreeSet::new(), Vec::new());
         let mut losses = self.losses.borrow_mut();
-        for (index, entry) in self.pending.borrow().entries.iter().take(count).enumerate() {
+        for entry in self.pending.borrow().entries.iter().take(count) {
             made.insert(entry.change.new_inode);
             for inode in &entry.inodes {
                 let is_unit = entry.change.counters.iter().any(|counter| counter.unit == *inode);
                 losses.insert(*inode, Loss { is_old_directory: is_unit && !made.contains(inode), ..loss });
             }
-            if index < LOGGED_MAX {
-                tracing::warn!("lost: {}", entry.describe());
-            }
+            lost.push(entry.change.clone());
         }
         while losses.len() > LOSSES_MAX {
             losses.pop_first();
         }
         self.finish(count);
+        lost
     }
 
     pub(crate) fn has_losses(&self) -> bool {
@@ -293,17 +291,6 @@ impl Entry {
             Some(Change::SetXattr(set)) => set.value.as_ref().map_or(0, Bytes::len),
             Some(Change::Create(create)) => create.target.len(),
             _ => 0,
-        }
-    }
-
-    fn describe(&self) -> String {
-        let name = |at: &Dentry| format!("\"{}\" in directory {}", at.name.escape_ascii(), at.parent);
-        match &self.change.change {
-            Some(Change::Create(create)) => format!("making {} as inode {}", name(&create.at), self.change.new_inode),
-            Some(Change::Remove(remove)) => format!("removing {}", name(&remove.at)),
-            Some(Change::Rename(rename)) => format!("renaming {} to {}", name(&rename.from), name(&rename.to)),
-            Some(Change::Write(write)) => format!("writing to inode {}", write.inode),
-            _ => format!("changing attributes of the inodes {:?}", self.inodes),
         }
     }
 }

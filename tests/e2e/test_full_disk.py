@@ -13,18 +13,18 @@ import pytest
 
 import nfs
 from harness import Server, free_port, noise, wait_for
-from mounts import Tree
+from mounts import Tree, delegated, sync
 from nbd import ENOSPC, Nbd, NbdError
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a loop device")
 
 
 @pytest.fixture
-def small_disk(tmp_path):
+def small_disk(tmp_path, request):
     image, mount = tmp_path / "disk.img", tmp_path / "mnt"
     mount.mkdir()
     with open(image, "wb") as file:
-        file.truncate(400 << 20)
+        file.truncate(getattr(request, "param", 400 << 20))
     subprocess.run(["mkfs.ext4", "-q", "-F", image], check=True)
     subprocess.run(["mount", "-o", "loop", image, mount], check=True)
     yield mount
@@ -244,6 +244,36 @@ def test_write_to_a_mount_fails_when_the_disk_is_full_and_space_comes_back(small
             (place / "large").unlink()
             again = ["dd", "if=/dev/zero", f"of={place}/again", "bs=1M", "count=20", "status=none"]
             wait_for("space comes back", lambda: subprocess.run(again).returncode == 0, pause=1)
+    finally:
+        server.stop()
+
+
+# A mount queues changes only while the pool has more than 1 GiB.
+@pytest.mark.parametrize("small_disk", [3 << 30], indirect=True)
+def test_write_back_reports_a_disk_that_runs_full_and_keeps_what_was_synced(small_disk, tmp_path):
+    server = Server(tmp_path / "server", [small_disk / "data"])
+    server.start()
+    try:
+        with Tree(server) as tree:
+            top, synced = delegated(tree, tree.mount("writeback")), 0
+            left = shutil.disk_usage(small_disk).free - (150 << 20)
+            subprocess.run(["fallocate", "--length", str(left), small_disk / "foreign"], check=True)
+            with pytest.raises(OSError) as refused:
+                for number in range(1000):
+                    (top / str(number)).write_bytes(body(number))
+                    if number % 10 == 9:
+                        sync(top)
+                        synced = number + 1
+            assert refused.value.errno in (errno.ENOSPC, errno.EIO) and synced > 0
+            with pytest.raises(OSError) as refused:
+                (top / "more").write_bytes(bytes(100 << 20))
+            assert refused.value.errno == errno.ENOSPC
+            (small_disk / "foreign").unlink()
+            again = ["dd", "if=/dev/zero", f"of={top}/again", "bs=1M", "count=20", "conv=fsync", "status=none"]
+            wait_for("space comes back", lambda: subprocess.run(again, check=False).returncode == 0, pause=1)
+            other = tree.mount().path / "top"
+            assert all((other / str(number)).read_bytes() == body(number) for number in range(synced))
+            tree.fsck()
     finally:
         server.stop()
 

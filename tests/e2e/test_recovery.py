@@ -12,7 +12,7 @@ import pytest
 
 from backups import Backup, lose_replicas, recover, recovered
 from harness import Server, free_port, is_ready, noise, wait_for
-from mounts import Tree
+from mounts import Tree, delegated, sync
 from nbd import Nbd, NbdError
 from signs import Admin, assert_same_words, running
 from test_nodes import Node, joined, told, voters
@@ -197,6 +197,23 @@ def test_volumes_and_trees_come_back_and_a_mount_from_before_is_refused(server, 
         with pytest.raises(OSError):
             (mount.path / "later").write_bytes(b"over a disk that went back")
         assert "was recovered" in backup.refusal()
+        tree.fsck()
+
+
+def test_mount_with_write_back_applies_nothing_to_a_recovered_tree(server, tmp_path):
+    with Tree(server) as tree, Backup(server, tmp_path / "backup") as backup:
+        top = delegated(tree, tree.mount("writeback"))
+        (top / "file").write_bytes(noise("file", MIB))
+        sync(top)
+        backup.catch_up()
+        lose_replicas(server)
+        recovered(server, "--from", backup.directory)
+
+        with pytest.raises(OSError):
+            (top / "later").write_bytes(b"over a disk that went back")
+            sync(top)
+        found = {path.name: path.read_bytes() for path in (tree.mount().path / "top").iterdir()}
+        assert found == {"file": noise("file", MIB)}
         tree.fsck()
 
 

@@ -4,7 +4,7 @@ import errno
 import fcntl
 import itertools
 import os
-import pathlib
+import re
 import sqlite3
 import subprocess
 import sys
@@ -12,17 +12,22 @@ import sys
 import pytest
 
 from harness import noise, wait_for
-from mounts import Tree, errno_of, finishes, race, shell, stopped, tree_of_old_store
+from mounts import Tree, delegated, errno_of, finishes, is_delegated, race, shell, stopped, sync, tree_of_old_store
 from nfs import Client, NfsServer
 
 probes = itertools.count()
 OVERTAKEN = """
-import os, sys
-file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
+import os, signal, sys
+os.chdir(sys.argv[1])
+file = os.open("file", os.O_CREAT | os.O_WRONLY)
 os.fsync(file)
-input("synced\\n")
+os.kill(int(sys.argv[2]), signal.SIGSTOP)
 os.write(file, b"mine")
 os.fchmod(file, 0o600)
+os.mkdir("neu\\n\\u00e4")
+os.mknod("neu\\n\\u00e4/first")
+os.rename("neu\\n\\u00e4/first", "second")
+os.chmod("second", 0o640)
 input("queued\\n")
 try:
     os.fsync(file)
@@ -35,29 +40,6 @@ except OSError as error:
 def server(tmp_path_factory):
     with NfsServer(tmp_path_factory.mktemp("server"), "--nfs-no-root-squash") as server:
         yield server
-
-
-def is_delegated(tree, directory: pathlib.Path) -> bool:
-    """Changes the directory a few times, and then once while the server is stopped. It is left as it was."""
-    for _ in range(3):
-        (probe := directory / f"probe{next(probes)}").mkdir()
-        probe.rmdir()
-    with stopped(tree.server.process):
-        return finishes("touch", "--no-create", directory)
-
-
-def delegated(tree, mount, name: str = "top") -> pathlib.Path:
-    (mount.path / name).mkdir(exist_ok=True)
-    wait_for("the directory is delegated", lambda: is_delegated(tree, mount.path / name))
-    return mount.path / name
-
-
-def sync(path: pathlib.Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def test_calls_return_without_the_server_and_fsync_waits_for_it(tree):
@@ -160,6 +142,19 @@ def test_restart_of_the_server_loses_and_hides_nothing(tree):
     sync(top)
 
 
+def test_bucket_takes_queued_changes_into_the_trash_and_back(tree):
+    mount = tree.mount("writeback")
+    top = delegated(tree, mount)
+    for number in range(50):
+        (top / str(number)).write_text(str(number))
+    tree.run("bucket", "delete", tree.name, "--with-objects", "--yes")
+    assert errno_of((top / "later").touch) == errno.ESTALE
+    tree.run("bucket", "restore", tree.name)
+    found = {path.name: path.read_text() for path in (tree.mount().path / "top").iterdir()}
+    assert found == {str(number): str(number) for number in range(50)}
+    tree.fsck()
+
+
 def test_near_a_quota_the_call_itself_fails(tree):
     top = delegated(tree, tree.mount("writeback"))
     tree.run("fs", "quota", f"{tree.name}/top", "--inodes", "20", "--bytes", str(1 << 20))
@@ -230,7 +225,7 @@ def test_sqlite_on_two_mounts_loses_no_row(tree):
     database.close()
 
 
-# Two calls must fit into what is left of the lease when the server dies.
+# The calls must fit into what is left of the lease when the server stops.
 @pytest.mark.alone
 def test_changes_that_another_client_has_overtaken_are_reported_as_lost(tmp_path):
     """The server dies with changes queued, and comes back while the mount is stopped."""
@@ -238,17 +233,25 @@ def test_changes_that_another_client_has_overtaken_are_reported_as_lost(tmp_path
         mount = tree.mount("writeback")
         top = delegated(tree, mount)
         # In a process of its own, since starting the server would close a copy of the descriptor on the stopped mount.
-        with subprocess.Popen([sys.executable, "-c", OVERTAKEN, top / "file"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as writer:
+        argv = [sys.executable, "-c", OVERTAKEN, top, str(server.process.pid)]
+        with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as writer:
             writer.stdout.readline()
             server.kill()
-            writer.stdin.write(b"\n")
-            writer.stdout.readline()
             with stopped(mount.process):
                 server.start()
                 server.client().put_object(Bucket=tree.name, Key="top/other", Body=b"")
             assert int(writer.communicate(b"\n")[0]) == errno_of(sync, top) == errno.EIO
         sync(top)
         assert "another client has changed their files" in mount.log.read_text()
+        wait_for("the last loss is logged", lambda: 'of "/top/second"' in mount.log.read_text())
+        assert re.findall("lost: (.*)", mount.log.read_text()) == [
+            'writing to "/top/file"',
+            'changing attributes of "/top/file"',
+            r'making "/top/neu\nä"',
+            r'making "/top/neu\nä/first"',
+            r'renaming "/top/neu\nä/first" to "/top/second"',
+            'changing attributes of "/top/second"',
+        ]
         wait_for("the kernel has forgotten them", lambda: (top / "file").read_bytes() == b"")
         (top / "file").write_bytes(b"again")
         assert server.client().get_object(Bucket=tree.name, Key="top/file")["Body"].read() == b"again"

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use platform::Platform;
+use platform::tasks::TaskHandle;
 use tokio::sync::Semaphore;
 
 use super::fragments::Fragments;
@@ -36,6 +37,8 @@ pub(super) struct Context {
     pub fragments: RefCell<Fragments>,
     /// Present if writes are abandoned after a stall.
     pub stalls: Option<Stalls>,
+    /// Logs what the last discard of the queue has lost.
+    pub loss_log: Cell<Option<TaskHandle<()>>>,
 }
 
 impl Context {
@@ -50,6 +53,7 @@ impl Context {
             is_snapshot_pending: Cell::new(false),
             fragments: RefCell::default(),
             stalls,
+            loss_log: Cell::new(None),
         }
     }
 

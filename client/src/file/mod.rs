@@ -12,6 +12,7 @@ pub mod dirty;
 mod fragments;
 pub mod handle;
 mod locks;
+mod loss_log;
 pub mod mount;
 mod open_files;
 mod queue_sender;

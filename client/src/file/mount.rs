@@ -88,6 +88,9 @@ impl Mount {
             self.files.send_all();
             queue.wait_for(queue.end()).await;
         }
+        if let Some(logging) = self.context.loss_log.take() {
+            _ = logging.await;
+        }
         self.sync().await
     }
 

@@ -15,6 +15,7 @@ use proto::tree::delegation::{ApplyQueued, QueuedChange};
 use proto::tree::errno::Errno;
 
 use super::context::Context;
+use super::loss_log::log_lost;
 use crate::chunk::writer::Pin;
 use crate::error::ObjectError;
 use crate::tree_cache::TreeCache;
@@ -135,8 +136,10 @@ impl Worker for QueueSender {
                 }
                 // The cache shows what will never be.
                 self.cache.give_up();
-                queue
-                    .discard(if platform.injected(InjectedBug::QueueOutlivesRefusal) { 1 } else { queue.len() }, errno);
+                let count = if platform.injected(InjectedBug::QueueOutlivesRefusal) { 1 } else { queue.len() };
+                // Apart, because its questions wait for the changes that are queued from now on.
+                let logging = log_lost(self.context.tree.clone(), queue.discard(count, errno));
+                self.context.loss_log.set(Some(platform.tasks().spawn(logging)));
             }
         }
         Next::Now
