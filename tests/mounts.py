@@ -69,10 +69,10 @@ def sync(path: pathlib.Path) -> None:
 
 
 @contextlib.contextmanager
-def tree_of_old_store(folder: pathlib.Path, level: int):
+def tree_of_old_store(folder: pathlib.Path, level: int, kind: type = Server):
     """A new tree on a store that is not finalized yet."""
     subprocess.run(["tar", "-C", folder, "-xzf", pathlib.Path(__file__).parent / f"corpus/v{level}.tar.gz"], check=True)
-    server = Server(folder, dirs=[folder / f"d{number}" for number in (1, 2, 3)])
+    server = kind(folder, dirs=[folder / f"d{number}" for number in (1, 2, 3)])
     server.start()
     try:
         with Tree(server) as tree:

@@ -157,6 +157,60 @@ def test_open_file_and_its_mapping_follow_a_change_that_keeps_size_and_time(tree
             overwrite(one / "file", noise(str(number + 1), 100_000))
 
 
+@pytest.mark.parametrize("writer", [None, "before", "after"])
+@pytest.mark.parametrize("call", [lambda fd: os.fchmod(fd, 0o600), os.utime, lambda fd: os.ftruncate(fd, 100_000)], ids=["chmod", "utime", "truncate"])
+def test_open_file_follows_a_change_that_its_own_next_change_of_attributes_hides(tree, call, writer):
+    """The reader may also write a byte itself, before or after the other mount."""
+    one, other = tree.mount().path, tree.mount().path
+    (one / "file").write_bytes(b"1" * 100_000)
+    with open(other / "file", "r+b", buffering=0) as file:
+        assert file.read() == b"1" * 100_000
+        if writer == "before":
+            os.pwrite(file.fileno(), b"2", 0)
+            os.fsync(file.fileno())
+        with open(one / "file", "r+b") as changed:
+            changed.write(b"2" * 100_000)
+        if writer == "after":
+            os.pwrite(file.fileno(), b"2", 0)
+        call(file.fileno())
+        assert os.pread(file.fileno(), 100_000, 0) == b"2" * 100_000
+
+
+def test_short_copy_from_an_open_file_has_what_another_mount_wrote(tree):
+    one, other = tree.mount().path, tree.mount().path
+    (one / "file").write_bytes(b"old")
+    with open(other / "file", "rb", buffering=0) as file, open(other / "copy", "wb") as copy:
+        assert file.read() == b"old"
+        (one / "file").write_bytes(b"new")
+        assert os.copy_file_range(file.fileno(), copy.fileno(), 3, 0, 0) == 3
+    assert (one / "copy").read_bytes() == b"new"
+
+
+def test_open_file_grows_after_a_change_that_the_kernel_could_not_tell(tree):
+    one, other = tree.mount().path, tree.mount().path
+    (one / "file").write_bytes(b"old")
+    with open(other / "file", "rb", buffering=0) as file:
+        assert file.read() == b"old"
+        overwrite(one / "file", b"new")
+        os.fchmod(file.fileno(), 0o600)
+        (one / "file").write_bytes(b"new and longer")
+        assert os.pread(file.fileno(), 100, 0) == b"new and longer"
+
+
+@pytest.mark.long
+def test_open_file_follows_a_change_after_many_other_files_were_opened(tree):
+    one, other = tree.mount().path, tree.mount("writeback").path
+    (one / "file").write_bytes(b"old")
+    with open(other / "file", "rb", buffering=0) as file:
+        assert file.read() == b"old"
+        for directory in range(66):
+            (other / str(directory)).mkdir()
+            for name in range(1000):
+                os.close(os.open(other / f"{directory}/{name}", os.O_CREAT))
+        overwrite(one / "file", b"new")
+        assert os.pread(file.fileno(), 3, 0) == b"new"
+
+
 def test_file_that_a_mount_has_moved_is_recalled_in_its_new_place(tree):
     one, other = tree.mount().path, tree.mount("cache=0").path
     for number, change in enumerate([os.unlink, lambda path: path.chmod(0o600)]):

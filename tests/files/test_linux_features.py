@@ -4,14 +4,16 @@ import ctypes
 import errno
 import os
 import pathlib
+import socket
 import subprocess
 import sys
+import time
 
 import pytest
 
 from harness import noise, program, wait_for
 from mounts import Tree, errno_of, in_both_modes, is_mounted, shell, stopped
-from nfs import GUARDED, Client, NfsServer, Op, sattr, status, u64
+from nfs import EXCLUSIVE, GUARDED, Client, NfsServer, Op, sattr, status, u64
 
 MIB = 1 << 20
 HELPER = pathlib.Path(__file__).parents[2] / "deploy/mount.bixi"
@@ -88,6 +90,26 @@ def test_other_mounts_and_nfs_follow_an_acl_at_once(tree):
     assert status(nfs.create, top, "new") == status(nfs.write, nfs.lookup(top, "file"), 0, b"x") == "ACCES"
 
 
+@pytest.mark.parametrize("change", ["-x u:1002", "-b"])
+def test_acl_that_a_kernel_has_kept_does_not_count_under_a_new_name(tree, change):
+    one, other = tree.mount().path, tree.mount().path
+    shell(one, "mkdir old new; echo text >old/file; chmod 640 old/file; setfacl -m u:1002:r old/file")
+    assert shell(other, AS + "as 1002 ': <old/file'") == "1002 may\n"
+    # Past the lifetime of its attributes, a recall takes nothing from the kernel.
+    time.sleep(1.5)
+    shell(one, f"setfacl {change} old/file; mv old/file new")
+    assert shell(other, AS + "as 1002 ': <new/file'") == "1002 may not\n"
+
+
+def test_default_acl_limits_the_mode_of_an_exclusive_create_by_nfs(tree):
+    top, nfs = tree.mount().path, Client(tree.server, uid=1002)
+    shell(top, "setfacl -d -m u::rwx,g::rwx,g:1003:rwx,o::- .")
+    file = nfs.call(Op.CREATE, nfs.mount(f"/{tree.name}"), "file", EXCLUSIVE, u64(1))[0]
+    for mode_afterwards in "640", "644":
+        nfs.set(file, mode=0o644)
+        assert shell(top, "stat -c %a file").strip() == mode_afterwards
+
+
 def test_snapshot_and_restore_keep_acls_and_capabilities(tree):
     top = tree.mount().path
     show = "getfacl -nR top | sort; getcap top/file"
@@ -104,9 +126,11 @@ def test_put_follows_the_group_and_default_acl_of_its_directory(tree):
     top, s3 = tree.mount().path, tree.server.client()
     shell(top, "mkdir -m 2770 team; chgrp 1002 team; mkdir acl plain; setfacl -d -m u:1003:rwx acl")
     shell(top, "touch plain/old; chmod 600 plain/old; setfacl -m u:1003:rw plain/old")
-    for key in "team/sub/file", "acl/sub/file", "plain/file", "plain/old":
+    shell(top, "mkdir -m 2750 masked; setfacl -m u:1003:rwx masked")
+    for key in "team/sub/file", "masked/sub/file", "acl/sub/file", "plain/file", "plain/old":
         s3.put_object(Bucket=tree.name, Key=key, Body=b"text")
     assert shell(top, "stat -c '%a %g' team/sub team/sub/file plain/file") == "2770 1002\n660 1002\n644 0\n"
+    assert shell(top, "stat -c %a masked masked/sub masked/sub/file") == "2770\n2750\n640\n", "a mask is no right of the group"
     writes = "as 1002 ': >>team/sub/file'; as 1003 ': >>acl/sub/file'; as 1003 ': >>plain/old'; as 1003 ': >>plain/file'"
     assert shell(top, AS + writes) == "1002 may\n1003 may\n1003 may\n1003 may not\n"
 
@@ -255,6 +279,25 @@ def test_mount_command_takes_the_usual_options_and_remounts(tree, kind):
     environment = {**os.environ, "OPTIONS": options}
     done = subprocess.run(argv, cwd=tree.folder, env=environment, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0 and done.stdout.split() == ["fuse.bixi", "Read-only", "file"], done
+
+
+def test_background_mount_logs_to_the_system_and_outlives_its_log(tree):
+    tree.mount()
+    # The socket is /dev/log in a mount namespace of the test's own.
+    script = f"""
+        mkdir place dev; mount -t tmpfs none dev; cp -a /dev/fuse /dev/null /dev/urandom dev; ln -s "$PWD/log" dev/log; mount --move dev /dev
+        '{program()}' mount {tree.name} place --daemon
+        ls place; read line; echo text >place/file; cat place/file; umount place
+    """
+    environment = {**tree.environment(), "BIXI_LOG": "debug"}
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as log:
+        log.bind(str(tree.folder / "log"))
+        log.settimeout(60)
+        argv = ["unshare", "--mount", "sh", "-ec", script]
+        with subprocess.Popen(argv, cwd=tree.folder, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell_process:
+            assert b" DEBUG " in log.recv(1 << 16)
+            log.close()
+            assert shell_process.communicate(b"\n", timeout=60)[0] == b"text\n" and shell_process.returncode == 0
 
 
 def test_nfs_replies_carry_the_attributes_before_and_after_a_change(tree):

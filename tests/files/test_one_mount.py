@@ -31,7 +31,7 @@ def test_git_tar_and_rsync_work_on_a_mount(tree):
         git -C first init -q; git -C first add .; git -C first -c user.name=test -c user.email= commit -qm all
         git clone -q first second; git -C second gc -q; git -C second fsck --strict
         rsync -aHX --exclude .git second/ third; tar -C third -c . | tar -C second -d; diff -r third '{SOURCES}'
-        rm -r first second third; ls -A
+        rm -r first second third; ls -A --ignore 'by-*'
     """
     assert shell(mount.path, script) == ""
     mount.unmount()

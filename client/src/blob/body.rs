@@ -72,7 +72,8 @@ impl Body {
             segments.extend(extents.into_iter().map(|row| BodySegment::Extent {
                 extent: row.extent(),
                 blob: piece.blob,
-                base: piece.start - piece.blob_offset,
+                // Below zero if the piece is a copy from further on in a file.
+                base: piece.start.wrapping_sub(piece.blob_offset),
             }));
             segments.push(BodySegment::Inline { logical: piece.start, bytes: piece.inline });
             at = piece.start + piece.len;

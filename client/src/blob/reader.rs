@@ -97,7 +97,7 @@ impl BlobReader {
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
                 BodySegment::Extent { extent, blob, base } => {
-                    let work = read_piece(self.reader.clone(), extent, blob, extent.logical - base);
+                    let work = read_piece(self.reader.clone(), extent, blob, extent.logical.wrapping_sub(base));
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
             });

@@ -3,6 +3,7 @@
 //! Changes name inodes, and the cache has gone with the lease. So names come from the lost changes themselves, or from the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proto::tree::change::{Change, Dentry};
 use proto::tree::delegation::QueuedChange;
@@ -15,15 +16,18 @@ use crate::trees::{Result, TreeClient};
 /// A name is searched for in this many pages of its directory, of this many entries.
 const PAGES_MAX: usize = 100;
 const PAGE_ENTRIES: u32 = 1000;
+/// The system's log drops lines that come faster than it reads them.
+const LINE_PAUSE: Duration = Duration::from_millis(1);
 
 /// One line for each change. A path begins at the root of the tree, or else with the number of an inode that has no known name.
 pub(super) async fn log_lost(tree: TreeClient, lost: Vec<QueuedChange>) {
     let wanted = lost.iter().filter_map(|queued| changed_inode(queued.change.as_ref()?)).collect();
-    let mut paths = Paths { tree: Some(tree), wanted, names: BTreeMap::new() };
+    let mut paths = Paths { tree: Some(tree.clone()), wanted, names: BTreeMap::new() };
     for queued in &lost {
         let Some(change) = &queued.change else { continue };
         let what = paths.describe(change, queued.new_inode).await;
         tracing::warn!("lost: {what}");
+        tree.meta().platform().clock().sleep(LINE_PAUSE).await;
     }
 }
 

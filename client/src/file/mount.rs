@@ -116,6 +116,11 @@ impl Mount {
         self.context.write_verifier.get().wrapping_add(self.tree().discard_count())
     }
 
+    /// The last version of an open file that may not come from this mount's own writes; 0 if it is not open.
+    pub fn foreign_version(&self, inode: u64) -> u64 {
+        self.files.get(inode).map_or(0, |file| file.writes.foreign_version())
+    }
+
     /// Commits all buffered writes and queued changes. EIO if any fail, or if the queue was discarded since the last call.
     #[boxed(?Send)]
     pub async fn sync(&self) -> Result<()> {

@@ -142,6 +142,12 @@ async fn copy_content(mount: &Mount, from: u64, to: u64) -> Result<()> {
 
 async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result<()> {
     let names = mount.tree().ask(Question::XattrNames(AskInode { inode: source.inode })).await?.value;
+    if source.has_acl {
+        // An ACL sets the mode, which must not apply to the group that the copy was made with.
+        let owner =
+            SetAttributes { inode: copy, uid: Some(source.uid), gid: Some(source.gid), ..SetAttributes::default() };
+        mount.set_attributes(&Caller::default(), owner).await?;
+    }
     let mut capability = None;
     for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(|name| names.slice_ref(name)) {
         let value =

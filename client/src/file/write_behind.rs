@@ -91,6 +91,7 @@ pub(super) struct WriteBehind {
     /// Why a batch failed, until some call has returned that error.
     unreported: Cell<Option<Errno>>,
     committed: Cell<Committed>,
+    foreign_version: Cell<u64>,
     quota_left: Cell<Option<u64>>,
     /// Of the last batch, with its number.
     transition: Cell<Option<(u64, Transition)>>,
@@ -108,6 +109,7 @@ impl WriteBehind {
             failures: Cell::default(),
             unreported: Cell::default(),
             committed: Cell::default(),
+            foreign_version: Cell::default(),
             quota_left: Cell::default(),
             transition: Cell::default(),
         }
@@ -115,6 +117,11 @@ impl WriteBehind {
 
     pub fn committed(&self) -> Committed {
         self.committed.get()
+    }
+
+    /// The last version that is not known to come from a batch of this file.
+    pub fn foreign_version(&self) -> u64 {
+        self.foreign_version.get()
     }
 
     pub fn failures(&self) -> Failures {
@@ -132,7 +139,15 @@ impl WriteBehind {
 
     /// Notes attributes that came from the leader.
     pub fn observe(&self, attributes: &Attributes) {
+        self.observe_after(0, attributes);
+    }
+
+    /// The same for the outcome of a command that has made the last `own_count` versions itself.
+    fn observe_after(&self, own_count: u64, attributes: &Attributes) {
         let (Attributes { version, size, mode, .. }, discard_count) = (*attributes, self.context.tree.discard_count());
+        if version > self.committed().version + own_count {
+            self.foreign_version.set(version - own_count);
+        }
         if version >= self.committed().version || discard_count != self.committed().discard_count {
             self.committed.set(Committed { version, size, mode, discard_count });
         }
@@ -340,7 +355,7 @@ impl WriteBehind {
     fn record(&self, runs: &[DirtyRun], result: Result<Changed>) {
         match result {
             Ok(changed) => {
-                self.observe(&changed.attributes);
+                self.observe_after(1, &changed.attributes);
                 self.observe_quota(changed.quota_left);
                 for run in runs {
                     let offset = if let Position::At(offset) = run.position {

@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use client::tree_cache::{Cover, Downstream, TreeCache};
 use client::trees::TreeClient;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use lru::LruCache;
 use platform::clock::{Clock, Instant};
 use proto::tree::change::{Dentry, Rename, RenameMode};
 use proto::tree::lease::{LEASE, UnitFacts};
@@ -26,6 +28,8 @@ use super::plain_inodes::PlainInodes;
 
 /// The kernel takes a reply in, and starts its lifetime, only when the caller wakes. This long is allowed for that.
 const WAKE_TIME: Duration = Duration::from_millis(20);
+/// Inodes of which it is remembered that they had an ACL.
+const HAD_ACL_MAX: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
 /// A reply with a lifetime.
 #[derive(Clone, Copy)]
@@ -65,6 +69,8 @@ pub(super) struct KernelCache {
     /// By inode, until when a recalled name may still lead to it, if its caller woke after the expiry.
     doubtful: RefCell<BTreeMap<u64, Instant>>,
     next_sweep: Cell<Instant>,
+    /// The kernel keeps an ACL without a lifetime, also after it was removed.
+    had_acl: RefCell<LruCache<u64, ()>>,
 }
 
 impl KernelCache {
@@ -77,8 +83,19 @@ impl KernelCache {
         plain: PlainInodes,
     ) -> Rc<KernelCache> {
         let (copies, doubtful, next_sweep) = Default::default();
-        let kernel =
-            Rc::new(KernelCache { clock, root, cache, is_strict, expiry, plain, copies, doubtful, next_sweep });
+        let had_acl = RefCell::new(LruCache::sparse(HAD_ACL_MAX));
+        let kernel = Rc::new(KernelCache {
+            clock,
+            root,
+            cache,
+            is_strict,
+            expiry,
+            plain,
+            copies,
+            doubtful,
+            next_sweep,
+            had_acl,
+        });
         kernel.cache.as_ref().inspect(|cache| cache.set_downstream(Rc::<KernelCache>::downgrade(&kernel)));
         kernel
     }
@@ -95,6 +112,17 @@ impl KernelCache {
             }
         }
         lifetime
+    }
+
+    /// Notes attributes that the kernel is about to get.
+    pub fn note_acl(&self, attributes: &Attributes) {
+        if attributes.has_acl {
+            self.had_acl.borrow_mut().put(attributes.inode, ());
+        }
+    }
+
+    pub fn has_had_acl(&self, inode: u64) -> bool {
+        self.had_acl.borrow().contains(&inode)
     }
 
     pub fn name_lifetime(&self, at: &Dentry, attributes: &Attributes) -> Duration {

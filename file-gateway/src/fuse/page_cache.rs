@@ -16,13 +16,15 @@ use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Time};
 use tree::mode;
 
-/// Files whose pages the kernel may keep from one open to the next.
+/// Closed files whose pages the kernel may keep until their next open.
 const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
 #[derive(Default)]
 struct CachedFile {
     /// The file's version and the write verifier at its last cached open. While both stay, the kernel's pages are right.
     last_opened: Option<(u64, u64)>,
+    /// The pages are certain to be no older than this version. What the kernel was told is not certain: it ignores some replies.
+    dropped_version: u64,
     has_pages: bool,
     /// As the kernel was last told.
     told: Stamp,
@@ -36,52 +38,92 @@ struct Stamp {
     version: u64,
     size: u64,
     modified: Time,
+    /// It changes when writes are lost. The pages may have them, and versions may go back.
+    write_verifier: u64,
 }
 
 impl Stamp {
-    fn of(attributes: &Attributes) -> Stamp {
-        Stamp { version: attributes.version, size: attributes.size, modified: attributes.modified }
+    fn of(attributes: &Attributes, write_verifier: u64) -> Stamp {
+        Stamp { version: attributes.version, size: attributes.size, modified: attributes.modified, write_verifier }
+    }
+}
+
+#[derive(Default)]
+struct OpenFile {
+    cached: CachedFile,
+    handle_count: usize,
+    /// The handles through which a mapping can store. The kernel releases a handle after its last mapping.
+    mappable_count: usize,
+}
+
+/// By inode. An open file is never forgotten, since only its next open would drop its pages then.
+struct Files {
+    open: BTreeMap<u64, OpenFile>,
+    closed: LruCache<u64, CachedFile>,
+}
+
+impl Files {
+    fn get(&mut self, inode: u64) -> Option<&mut CachedFile> {
+        self.open.get_mut(&inode).map(|file| &mut file.cached).or_else(|| self.closed.peek_mut(&inode))
     }
 }
 
 pub(super) struct PageCache {
     platform: Platform,
     notifier: Notifier,
-    files: RefCell<LruCache<u64, CachedFile>>,
-    /// By inode, the handles through which a mapping can store. The kernel releases a handle after its last mapping.
-    mappable_counts: RefCell<BTreeMap<u64, usize>>,
+    files: RefCell<Files>,
 }
 
 impl PageCache {
     pub fn new(platform: Platform, notifier: Notifier) -> PageCache {
-        PageCache {
-            platform,
-            notifier,
-            files: RefCell::new(LruCache::new(CACHED_FILES)),
-            mappable_counts: RefCell::default(),
+        let files = Files { open: BTreeMap::new(), closed: LruCache::new(CACHED_FILES) };
+        PageCache { platform, notifier, files: RefCell::new(files) }
+    }
+
+    pub fn opened(&self, inode: u64, flags: i32) {
+        let Files { open, closed } = &mut *self.files.borrow_mut();
+        let file = open
+            .entry(inode)
+            .or_insert_with(|| OpenFile { cached: closed.pop(&inode).unwrap_or_default(), ..OpenFile::default() });
+        file.handle_count += 1;
+        file.mappable_count += usize::from(is_mappable(flags));
+    }
+
+    pub fn released(&self, inode: u64, flags: i32) {
+        let Files { open, closed } = &mut *self.files.borrow_mut();
+        let Some(mut file) = open.remove(&inode) else { return };
+        file.handle_count -= 1;
+        file.mappable_count -= usize::from(is_mappable(flags));
+        if file.handle_count == 0 {
+            closed.put(inode, file.cached);
+        } else {
+            open.insert(inode, file);
         }
     }
 
-    /// Notes an open that uses the cache, and returns whether the pages from earlier opens are still right.
+    /// Notes that an open uses the cache, and returns whether the pages from earlier opens are still right.
     pub fn revalidate(&self, attributes: &Attributes, write_verifier: u64) -> bool {
         let now = (attributes.version, write_verifier);
         let mut files = self.files.borrow_mut();
-        let file = files.get_or_insert_mut(attributes.inode, CachedFile::default);
+        let Some(file) = files.get(attributes.inode) else { return false };
         let are_right = file.last_opened.replace(now) == Some(now);
         if !are_right {
-            (file.told, file.is_outdated) = (Stamp::of(attributes), false);
+            (file.told, file.is_outdated) = (Stamp::of(attributes, write_verifier), false);
         }
+        file.dropped_version = attributes.version;
         are_right
     }
 
     /// Notes attributes that the kernel is about to get, and returns whether it may keep them. If not, it asks before each read.
-    pub fn tell(&self, attributes: &Attributes) -> bool {
+    pub fn tell(&self, attributes: &Attributes, write_verifier: u64) -> bool {
         // A store to a mapping would change the answer of `attributes`.
         let may_hide_data = attributes.size > 0 && attributes.stored_bytes == 0 && mode::is_file(attributes.mode);
         let mut files = self.files.borrow_mut();
-        let Some(file) = files.peek_mut(&attributes.inode) else { return !may_hide_data };
-        let (old, new) = (file.told, Stamp::of(attributes));
-        if old.version <= new.version {
+        let Some(file) = files.get(attributes.inode) else { return !may_hide_data };
+        let (old, new) = (file.told, Stamp::of(attributes, write_verifier));
+        if old.write_verifier != new.write_verifier {
+            (file.told, file.is_outdated, file.dropped_version) = (new, file.has_pages, 0);
+        } else if old.version <= new.version {
             let looks_the_same = (old.size, old.modified) == (new.size, new.modified);
             file.is_outdated |= file.has_pages && looks_the_same && old.version != new.version;
             file.told = new;
@@ -89,38 +131,39 @@ impl PageCache {
         !file.is_outdated && !may_hide_data
     }
 
-    /// Drops a file's pages if its content has changed while its size and modification time have not.
-    pub async fn drop_if_outdated(&self, attributes: &Attributes) -> Result<()> {
+    /// To be called before the reply to `setattr`, from which the kernel takes a new modification time without dropping pages.
+    /// `foreign_version` is the last version that may not come from this mount's own writes.
+    pub fn attributes_set(&self, attributes: &Attributes, foreign_version: u64) {
+        if let Some(file) = self.files.borrow_mut().get(attributes.inode) {
+            file.is_outdated |= file.has_pages && attributes.size > 0 && file.dropped_version < foreign_version;
+        }
+    }
+
+    /// To be awaited before the reply to `getattr`. Drops a file's pages if they are outdated and the kernel cannot tell.
+    pub async fn drop_if_outdated(&self, attributes: &Attributes, write_verifier: u64) -> Result<()> {
         let inode = attributes.inode;
-        self.tell(attributes);
-        if self.files.borrow().peek(&inode).is_some_and(|file| file.is_outdated) {
-            self.write_back(inode, 0, None).await?;
-            let mut files = self.files.borrow_mut();
-            let file = files.peek_mut(&inode).filter(|file| file.told.version == attributes.version);
-            file.into_iter().for_each(|file| file.is_outdated = false);
+        let told_size = self.files.borrow_mut().get(inode).map(|file| file.told.size);
+        self.tell(attributes, write_verifier);
+        // The kernel ignores a reply that a drop has overtaken, and must not miss a new size. For that it drops the pages itself.
+        let is_due = |file: &mut CachedFile| file.is_outdated && told_size == Some(attributes.size);
+        if self.files.borrow_mut().get(inode).is_some_and(is_due) {
+            self.drop_pages(attributes).await?;
         }
         Ok(())
     }
 
-    pub fn opened(&self, inode: u64, flags: i32) {
-        if is_mappable(flags) {
-            *self.mappable_counts.borrow_mut().entry(inode).or_default() += 1;
+    /// For a call that will use the pages without asking for attributes. `foreign_version` is as for `attributes_set`.
+    pub async fn drop_if_changed(&self, attributes: &Attributes, foreign_version: u64) -> Result<()> {
+        let is_due = |file: &mut CachedFile| file.has_pages && file.dropped_version < foreign_version;
+        if self.files.borrow_mut().get(attributes.inode).is_some_and(is_due) {
+            self.drop_pages(attributes).await?;
         }
-    }
-
-    pub fn released(&self, inode: u64, flags: i32) {
-        let mut counts = self.mappable_counts.borrow_mut();
-        if is_mappable(flags)
-            && let Some(count) = counts.remove(&inode)
-            && count > 1
-        {
-            counts.insert(inode, count - 1);
-        }
+        Ok(())
     }
 
     /// Notes a read or write.
     pub fn used(&self, inode: u64) {
-        if let Some(file) = self.files.borrow_mut().peek_mut(&inode) {
+        if let Some(file) = self.files.borrow_mut().get(inode) {
             file.has_pages = true;
         }
     }
@@ -158,8 +201,16 @@ impl PageCache {
     }
 
     fn may_be_dirty(&self, inode: u64) -> bool {
-        self.mappable_counts.borrow().contains_key(&inode)
-            && self.files.borrow().peek(&inode).is_none_or(|file| file.has_pages)
+        self.files.borrow().open.get(&inode).is_some_and(|file| file.mappable_count > 0 && file.cached.has_pages)
+    }
+
+    async fn drop_pages(&self, attributes: &Attributes) -> Result<()> {
+        self.write_back(attributes.inode, 0, None).await?;
+        if let Some(file) = self.files.borrow_mut().get(attributes.inode) {
+            file.is_outdated &= file.told.version != attributes.version;
+            file.dropped_version = attributes.version;
+        }
+        Ok(())
     }
 
     /// Has the kernel drop the pages of a range, without a length up to the end. It first sends the dirty ones as writes and waits

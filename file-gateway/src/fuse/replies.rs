@@ -17,7 +17,8 @@ use super::service::Service;
 pub(super) const GENERATION: Generation = Generation(0);
 
 pub(super) fn entry(reply: ReplyEntry, service: &Service, root: Root, at: &Dentry, attributes: &Attributes) {
-    let (lifetime, name_lifetime) = (service.lifetime(attributes), service.kernel.name_lifetime(at, attributes));
+    let (lifetime, name_lifetime) =
+        (service.lifetime_with_name(attributes), service.kernel.name_lifetime(at, attributes));
     reply.entry_with_ttls(&lifetime, &name_lifetime, &root.attributes(attributes), GENERATION);
 }
 
@@ -32,7 +33,7 @@ pub(super) fn add_entry(
     let (at, mut lifetimes) = (Dentry { parent, name: entry.name }, (Duration::ZERO, Duration::ZERO));
     let attributes = match entry.attributes.filter(|_| entry.cookie >= tree::keys::FIRST_COOKIE) {
         Some(known) => {
-            lifetimes = (service.lifetime(&known), service.kernel.name_lifetime(&at, &known));
+            lifetimes = (service.lifetime_with_name(&known), service.kernel.name_lifetime(&at, &known));
             known
         }
         // The kernel lists an entry with an impossible size, and keeps nothing of it.
@@ -52,7 +53,7 @@ pub(super) fn created(
 ) {
     let file = service.register(file, flags);
     let (lifetime, name_lifetime) =
-        (service.lifetime(&file.attributes), service.kernel.name_lifetime(at, &file.attributes));
+        (service.lifetime_with_name(&file.attributes), service.kernel.name_lifetime(at, &file.attributes));
     let attributes = root.attributes(&file.attributes);
     reply.created_with_ttls(&lifetime, &name_lifetime, &attributes, GENERATION, file.handle, file.flags);
 }

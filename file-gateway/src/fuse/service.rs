@@ -87,7 +87,15 @@ impl Service {
 
     /// How long the kernel may keep attributes that it is about to get.
     pub fn lifetime(&self, attributes: &Attributes) -> Duration {
-        if self.pages.tell(attributes) { self.kernel.attributes_lifetime(attributes) } else { Duration::ZERO }
+        self.kernel.note_acl(attributes);
+        let may_keep = self.pages.tell(attributes, self.mount.write_verifier());
+        if may_keep { self.kernel.attributes_lifetime(attributes) } else { Duration::ZERO }
+    }
+
+    /// The same for attributes that come with a name. The kernel then keeps an ACL that it has, which a `getattr` makes it forget.
+    pub fn lifetime_with_name(&self, attributes: &Attributes) -> Duration {
+        let lifetime = self.lifetime(attributes);
+        if self.kernel.has_had_acl(attributes.inode) { Duration::ZERO } else { lifetime }
     }
 
     pub async fn rename(&self, rename: Rename, whiteout_owner: Option<Caller>) -> Result<()> {
@@ -140,7 +148,7 @@ impl Service {
 
     pub async fn attributes(&self, inode: u64) -> Result<Attributes> {
         let attributes = self.mount.attributes(inode).await?;
-        self.pages.drop_if_outdated(&attributes).await?;
+        self.pages.drop_if_outdated(&attributes, self.mount.write_verifier()).await?;
         Ok(self.pages.attributes(attributes))
     }
 
@@ -189,9 +197,12 @@ impl Service {
     ) -> Result<u64> {
         let (source, target) = (self.handle(source)?, self.handle(target)?);
         if range.len.min(source.known_size().saturating_sub(range.from_offset)) < SHARED_LEN_MIN {
-            return Err(Errno::Unsupported);
+            return self.leave_copy_to_kernel(source.inode()).await;
         }
-        target.copy_from(&self.clear_set_id(&target, process).await?, &source, range).await
+        match target.copy_from(&self.clear_set_id(&target, process).await?, &source, range).await {
+            Err(Errno::Unsupported) => self.leave_copy_to_kernel(source.inode()).await,
+            copied => copied,
+        }
     }
 
     pub async fn set_xattr(&self, process: Process, set: SetXattr) -> Result<()> {
@@ -232,13 +243,16 @@ impl Service {
             let old = self.mount.attributes(set.inode).await?.mode;
             set.mode = Some(mode::without_privileges(old)).filter(|new| *new != old && !mode::is_directory(old));
         }
-        if set.size.is_none() {
-            return self.mount.set_attributes(&convert::checked(), set).await;
-        }
-        let writer = process.writer(&self.platform).await;
-        let truncated = self.mount.set_attributes(&Caller { uid: writer.uid, ..convert::checked() }, set).await?;
-        // Afterwards, because the kernel may have sent a mode along that keeps the set-gid bit.
-        self.mount.clear_set_id(&writer, truncated).await
+        let new = if set.size.is_none() {
+            self.mount.set_attributes(&convert::checked(), set).await?
+        } else {
+            let writer = process.writer(&self.platform).await;
+            let truncated = self.mount.set_attributes(&Caller { uid: writer.uid, ..convert::checked() }, set).await?;
+            // Afterwards, because the kernel may have sent a mode along that keeps the set-gid bit.
+            self.mount.clear_set_id(&writer, truncated).await?
+        };
+        self.pages.attributes_set(&new, self.mount.foreign_version(new.inode));
+        Ok(new)
     }
 
     /// A process closes one descriptor.
@@ -279,6 +293,13 @@ impl Service {
         }
     }
 
+    /// The kernel copies from its pages without asking whether they are still right.
+    async fn leave_copy_to_kernel(&self, source: u64) -> Result<u64> {
+        let attributes = self.mount.attributes(source).await?;
+        self.pages.drop_if_changed(&attributes, self.mount.foreign_version(source)).await?;
+        Err(Errno::Unsupported)
+    }
+
     /// Clears the set-id bits that a change of content by this process clears, and returns the caller of that change.
     async fn clear_set_id(&self, handle: &Handle, process: Process) -> Result<Caller> {
         let writer = process.writer(&self.platform).await;
@@ -295,12 +316,14 @@ impl Service {
     /// Keeps a handle that the kernel is about to get.
     pub fn register(&self, (handle, attributes): (Handle, Attributes), open_flags: i32) -> Opened {
         let mut flags = FopenFlags::empty();
+        if mode::is_file(attributes.mode) {
+            self.pages.opened(attributes.inode, open_flags);
+        }
         if bypasses_cache(open_flags) {
             flags = FopenFlags::FOPEN_DIRECT_IO;
         } else if mode::is_file(attributes.mode) {
             flags.set(FopenFlags::FOPEN_KEEP_CACHE, self.pages.revalidate(&attributes, self.mount.write_verifier()));
         }
-        self.pages.opened(attributes.inode, open_flags);
         let id = handle.id();
         self.handles.borrow_mut().insert(id, (Rc::new(handle), open_flags));
         Opened { handle: FileHandle(id), flags, attributes }

@@ -68,6 +68,12 @@ impl Acl {
         self.0.iter().filter_map(|entry| Some(entry.permissions << self.shift(entry.tag)?)).sum()
     }
 
+    /// A mode in which the mask has given way to what it leaves to the owning group.
+    pub fn without_mask(&self, mode: u32) -> u32 {
+        let own = self.0.iter().find(|entry| entry.tag == OWNING_GROUP).map_or(0, |entry| entry.permissions);
+        mode & (!0o070 | own << 3)
+    }
+
     /// The same ACL after a `chmod`.
     pub fn with_mode(&self, mode: u32) -> Acl {
         let changed = |entry: &AclEntry| match self.shift(entry.tag) {

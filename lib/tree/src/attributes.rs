@@ -20,6 +20,14 @@ pub(crate) fn set(tree: &mut Tree<'_>, caller: &Caller, set: &SetAttributes) -> 
     if !is_partial {
         assign(caller, &mut inode.node.attributes, set);
     }
+    // An exclusive create by NFS brings its mode only now. As for any create, a default ACL limits it.
+    if inode.node.verifier.is_some()
+        && !caller.is_checked
+        && set.mode.is_some()
+        && let Some(parent) = Inode::try_load(tree, inode.parent)?
+    {
+        inode.node.attributes.mode = security::within_default(&parent.node, inode.mode());
+    }
     if (set.uid.is_some() || set.gid.is_some()) && !inode.is_directory() {
         security::drop_capability(&mut inode.node);
     }

@@ -120,7 +120,7 @@ pub(crate) fn map(tree: &Tree<'_>, file: &Inode, range: Range<u64>) -> Result<Fi
                 .extend(all.iter().filter_map(|extent| extent.slice(piece.blob_offset..piece.blob_offset + piece.len)));
             // Bytes that are missing must not pass for a hole.
             require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
-            extents.iter_mut().for_each(|extent| extent.logical += piece.start - piece.blob_offset);
+            extents.iter_mut().for_each(|extent| extent.logical = extent.logical - piece.blob_offset + piece.start);
         }
         extent_count += extents.len();
         encoded.extend(proto::encode(&piece));

@@ -170,7 +170,7 @@ fn new_below(tree: &mut Tree<'_>, parent: &Inode, plain_mode: u32) -> Result<Ino
     let most = if new.is_directory() { 0o777 } else { 0o666 };
     let has_acl = security::inherit(&parent.node, &mut new.node, most)?;
     if !has_acl && parent.mode() & mode::SET_GID != 0 && tree.rows.feature_level() >= level::LINUX_FILES {
-        new.node.attributes.mode = plain_mode & !0o077 | parent.mode() & most & 0o075;
+        new.node.attributes.mode = plain_mode & !0o077 | security::mode_for_group(&parent.node) & most & 0o075;
     }
     Ok(new)
 }

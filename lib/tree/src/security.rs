@@ -62,6 +62,12 @@ pub(crate) fn access_acl(node: &Node) -> &[u8] {
     node.security.as_ref().map_or(&[], |security| &security.access_acl)
 }
 
+/// An inode's mode with the rights of its own group. With an access ACL the stored mode has the mask in their place.
+pub(crate) fn mode_for_group(node: &Node) -> u32 {
+    let mode = node.attributes.mode;
+    Acl::parse(access_acl(node)).map_or(mode, |acl| acl.without_mask(mode))
+}
+
 /// Gives a new inode its directory's default ACL, limited to the `requested` mode. Returns whether there is one.
 pub(crate) fn inherit(directory: &Node, node: &mut Node, requested: u32) -> Result<bool> {
     let Some(default) = get(directory.security.as_deref(), 0, DEFAULT_ACL) else { return Ok(false) };
@@ -71,6 +77,12 @@ pub(crate) fn inherit(directory: &Node, node: &mut Node, requested: u32) -> Resu
         edit(node, |security| security.default_acl = default.to_vec());
     }
     Ok(true)
+}
+
+/// A mode without the rights that the directory's default ACL withholds.
+pub(crate) fn within_default(directory: &Node, mode: u32) -> u32 {
+    let default = directory.security.as_ref().and_then(|security| Acl::parse(&security.default_acl).ok());
+    default.map_or(mode, |acl| mode & (!RIGHTS | acl.mode()))
 }
 
 /// A change of content or owner removes the capability, as on Linux. Unlike set-id bits, it goes for root too.

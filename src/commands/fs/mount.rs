@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::{Command, Stdio};
@@ -33,7 +34,7 @@ pub struct MountArgs {
     /// Separated by commas: ro, sync, allow_other (the default for root), noallow_other, noexec, suid, dev,
     /// writeback (many small files are made much faster, and are durable only after fsync or a second), remount, context=LABEL,
     /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (of
-    /// --daemon), and the usual words of fstab
+    /// --daemon; the system's log by default), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
     pub options: Vec<String>,
     /// Return when it is mounted, and serve in the background
@@ -57,6 +58,7 @@ const CACHE_BYTES: usize = 128 << 20;
 
 /// How long the process waits to tell the cluster that it has ended. Otherwise the cluster notices it after 30 s.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
+const SYSTEM_LOG: &str = "/dev/log";
 const LABEL_OPTIONS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
 
 /// For the type `fuse.bixi`, FUSE's mount helper runs `bixi SOURCE PLACE -o OPTIONS`. Returns the command that this stands for.
@@ -79,9 +81,25 @@ pub fn run(args: &MountArgs) -> Result<(), Failure> {
     if args.daemon && !args.detached {
         return start_daemon(args);
     }
-    let log = args.detached.then(|| File::options().create(true).append(true).open(&settings.log)).transpose();
-    let log = log.map_err(|error| Failure::caused(&settings.log.display().to_string(), &error))?;
+    let log = args.detached.then(|| open_log(settings.log.as_deref())).transpose()?;
     platform::run(|platform| serve(platform, settings, log))
+}
+
+/// Where a background process logs: into the file, or else to syslog or the journal, if the machine has one.
+fn open_log(file: Option<&Path>) -> Result<OwnedFd, Failure> {
+    let connect = |socket: UnixDatagram| {
+        // A log that is stuck loses lines, and does not stop the reactor.
+        socket.set_nonblocking(true)?;
+        socket.connect(SYSTEM_LOG).map(|()| socket)
+    };
+    if file.is_none()
+        && let Ok(socket) = UnixDatagram::unbound().and_then(connect)
+    {
+        return Ok(socket.into());
+    }
+    let path = file.unwrap_or(Path::new("/dev/null"));
+    let opened = File::options().create(true).append(true).open(path);
+    opened.map(OwnedFd::from).map_err(|error| Failure::caused(&path.display().to_string(), &error))
 }
 
 /// The kernel would change whichever file system is mounted there.
@@ -110,7 +128,7 @@ struct Settings {
     /// Changes of directories must be committed before they return.
     is_dirsync: bool,
     is_remount: bool,
-    log: PathBuf,
+    log: Option<PathBuf>,
 }
 
 impl Settings {
@@ -135,7 +153,7 @@ impl Settings {
             writes_back: false,
             is_dirsync: false,
             is_remount: false,
-            log: "/dev/null".into(),
+            log: None,
         };
         join_quoted(&args.options).iter().try_for_each(|option| settings.apply(option))?;
         if settings.writes_back && (settings.cache_bytes == 0 || settings.fuse.sync || settings.is_dirsync) {
@@ -167,7 +185,7 @@ impl Settings {
             }
             ("admin", Some(address)) => self.access.admin_addr = address.to_owned(),
             ("credentials", Some(file)) => self.access.credentials = file.into(),
-            ("log", Some(file)) => self.log = file.into(),
+            ("log", Some(file)) => self.log = Some(file.into()),
             ("timeout", Some(seconds)) => {
                 self.timeout = match seconds.parse() {
                     Ok(0) => FOR_EVER,
@@ -203,7 +221,7 @@ fn join_quoted(parts: &[String]) -> Vec<String> {
     options
 }
 
-async fn serve(platform: Platform, settings: Settings, daemon_log: Option<File>) -> Result<(), Failure> {
+async fn serve(platform: Platform, settings: Settings, daemon_log: Option<OwnedFd>) -> Result<(), Failure> {
     let Settings { fuse, access, timeout, cache_bytes, writes_back, .. } = settings;
     let (bucket, path) = split(&fuse.source);
     let mut tree = Tree::connect(&platform, &access, bucket, timeout).await?;
@@ -249,7 +267,8 @@ async fn serve(platform: Platform, settings: Settings, daemon_log: Option<File>)
 fn start_daemon(args: &MountArgs) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::caused("cannot start the background process", &error);
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    command.args(["mount", "--detached"]);
+    // It starts on this terminal, but does not log there.
+    command.args(["mount", "--detached"]).env("NO_COLOR", "1");
     if args.is_from_helper {
         command.args(["-o", &args.options.join(","), "--", &args.source]).arg(&args.place);
     } else {
@@ -265,7 +284,7 @@ fn start_daemon(args: &MountArgs) -> Result<(), Failure> {
 }
 
 /// Leaves the caller's terminal, working directory and output streams.
-fn detach(log: &File) {
+fn detach(log: &OwnedFd) {
     // SAFETY: the path is a C string, and `log` is open.
     unsafe {
         libc::setsid();

@@ -11,6 +11,8 @@ use tokio::sync::Notify;
 
 /// An expired lease is remembered this long, so that a short outage does not cost a mount its cache. No change waits for it.
 const REMEMBERED: Duration = Duration::from_secs(10);
+/// One renewal recalls at most this many units from a mount that has more than its share.
+const SHED_MAX: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct Holders {
@@ -41,6 +43,15 @@ impl Holder {
             self.recalls.insert(self.last_recall, unit);
             self.deadlines.insert(unit, self.expires);
             self.recalled.notify_waiters();
+        }
+    }
+
+    /// Recalls so many units, each in turn.
+    fn evict(&mut self, count: usize) {
+        for _ in 0..count {
+            let next = self.units.range(self.last_evicted..).next().or(self.units.first());
+            self.last_evicted = next.copied().unwrap_or(0);
+            self.recall(self.last_evicted);
         }
     }
 }
@@ -102,6 +113,13 @@ impl Holders {
         Some(recalled)
     }
 
+    /// Recalls some of what a mount holds beyond `units_max`. Its share falls when other mounts come, also while it is idle.
+    pub fn shed(&mut self, lease: u64, units_max: usize) {
+        if let Some(holder) = self.leases.get_mut(&lease).filter(|holder| holder.recalls.is_empty()) {
+            holder.evict(holder.units.len().saturating_sub(units_max).min(SHED_MAX));
+        }
+    }
+
     /// The recalls that the mount has not received; `None` if the lease is unknown.
     pub fn renewal(&self, lease: u64, received: u64) -> Option<Renewal> {
         let holder = self.leases.get(&lease)?;
@@ -134,11 +152,7 @@ impl Holders {
             return true;
         }
         // Two for one, so that a mount comes down to a limit that has fallen.
-        for _ in 0..(holder.units.len() + 1).saturating_sub(units_max).min(2) {
-            let next = holder.units.range(holder.last_evicted..).next().or(holder.units.first());
-            holder.last_evicted = next.copied().unwrap_or(0);
-            holder.recall(holder.last_evicted);
-        }
+        holder.evict((holder.units.len() + 1).saturating_sub(units_max).min(2));
         if holder.recalls.len() > units_max {
             return false;
         }
@@ -237,6 +251,18 @@ mod tests {
         let mut holders = holding();
         holders.recall(UNIT, LEASE);
         assert_eq!(holders.renewal(LEASE, 0).map(|renewal| renewal.upto), Some(0));
+    }
+
+    #[test]
+    fn idle_mount_comes_down_to_a_share_that_has_fallen() {
+        let mut holders = holding();
+        (100..2600).for_each(|unit| assert!(holders.grant(LEASE, unit, 10_000)));
+        let held_counts = [(); 4].map(|()| {
+            holders.shed(LEASE, 10);
+            holders.acknowledge(LEASE, 0..=u64::MAX);
+            holders.by_unit.len()
+        });
+        assert_eq!(held_counts, [1501, 501, 10, 10]);
     }
 
     #[test]

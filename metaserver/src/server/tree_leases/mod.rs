@@ -89,6 +89,8 @@ impl TreeLeases {
             self.acknowledge(bucket, AcknowledgeRecalls { lease, after: 0, upto: u64::MAX });
         }
         let renewed = self.tree(bucket).holders.renew(lease, received, self.now());
+        let units_max = self.units_max();
+        self.tree(bucket).holders.shed(lease, units_max);
         if let Some(state) = write_back {
             self.tree(bucket).delegates.set_session(lease, state.session);
             self.acknowledge_revocations(bucket, AcknowledgeRevocations { lease, upto: state.acknowledged });
