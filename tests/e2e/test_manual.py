@@ -691,7 +691,8 @@ def test_using_files(lab, pages):
     nfs.leave("sudo mount")  # The kernel's client is that of the guest, in tests/files.
     a, b = lab.server(), lab.machine()
     b.run(*nfs.all())
-    a.run("mkdir -p /mnt/home /var/lib/bixi", files("bixi bucket create"), files("bixi mount"))
+    a.run("mkdir -p /mnt/home /var/lib/bixi", files("bixi bucket create"))
+    a.run(files("bixi mount home /mnt/home --daemon -o writeback"), "umount /mnt/home", files("bixi mount home /mnt/home --daemon"))
     a.run("mkdir -p /mnt/home/ann/build", "echo note >/mnt/home/ann/notes.txt")
     a.run(snapshots("bixi fs snapshots home --take"), snapshots("cp "), snapshots("bixi fs restore"))
     a.run(snapshots("bixi bench") + " --files 20 --size 4M", *snapshots.all(), files("umount"))
