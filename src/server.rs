@@ -21,6 +21,7 @@ use admin_server::handlers::AdminParts;
 use admin_server::listener::starting;
 use admin_server::monitor::Monitor;
 use block_gateway::registries::Registries;
+use file_gateway::nfs::config::PlainNames;
 use node::NodeError;
 use node::certificates::identity_files;
 use node::gateways::credentials::CredentialsFiles;
@@ -168,12 +169,16 @@ async fn start_gateways(
         service.volumes.get_or_init(|| registries.forwarded_calls(memory::shares().calls / 4));
     }
     let nbd = listeners.nbd.map(|listener| {
-        gateways::spawn_nbd(platform, listener, &registries, certificate.nbd.clone(), limits.nbd, &stop)
+        let served = if args.exports_only { registries.without_plain_names() } else { registries.clone() };
+        gateways::spawn_nbd(platform, listener, &served, certificate.nbd.clone(), limits.nbd, &stop)
     });
-    let nfs_commands = listeners.nfs.as_ref().map(nfs::mount_commands).unwrap_or_default();
+    let nfs_commands =
+        listeners.nfs.as_ref().filter(|_| !args.exports_only).map(nfs::mount_commands).unwrap_or_default();
     let nfs = listeners.nfs.as_ref().map(|listener| listener.local_addr());
     if let Some(listener) = listeners.nfs {
-        nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs), &stop);
+        let access_keys = gateway.config.audit.roles.iter().flat_map(|roles| roles.system_keys()).cloned().collect();
+        let plain_names = if args.exports_only { PlainNames::Off } else { PlainNames::OfOperator { access_keys } };
+        nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs, plain_names), &stop);
     }
     let admin_tls = certificate.admin.clone();
     let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };
@@ -194,8 +199,9 @@ async fn start_gateways(
         metadata_copies: voters,
         trash_keep,
         registries,
-        nbd,
-        nfs,
+        // No line that is made of these would work.
+        nbd: nbd.filter(|_| !args.exports_only),
+        nfs: nfs.filter(|_| !args.exports_only),
         monitor,
         others,
     }

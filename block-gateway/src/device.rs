@@ -30,7 +30,7 @@ impl From<&VolumeError> for Fault {
     fn from(error: &VolumeError) -> Fault {
         match error {
             VolumeError::OutOfRange { .. } | VolumeError::Stored { .. } => Fault::Invalid,
-            VolumeError::NoSpace(_) => Fault::NoSpace,
+            VolumeError::NoSpace(_) | VolumeError::OverQuota(_) => Fault::NoSpace,
             VolumeError::ReadOnly => Fault::ReadOnly,
             VolumeError::Fenced(_) | VolumeError::NotFound(_) | VolumeError::Busy(_) => Fault::Shutdown,
             VolumeError::Unavailable(_) | VolumeError::Damaged(_) | VolumeError::Refused(_) => Fault::Io,

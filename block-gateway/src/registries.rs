@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use platform::reactor::remote::Remote;
 use proto::service::{Request, class, code};
 use rpc::call::{Call, Handler, Reply};
+use types::volume::{split_account, without_snapshot};
 
 use crate::device::DeviceFuture;
 use crate::exports::{Export, Exports, Opened, RemoteExport};
@@ -33,6 +34,25 @@ pub struct Registries {
     first: Registry,
     all: Rc<[Remote<Registry>]>,
     reach: Reach,
+    plain_names: PlainNames,
+}
+
+/// Which volumes a protocol's client gets by their names. Such a client has shown no key.
+#[derive(Clone, Copy, Debug)]
+enum PlainNames {
+    OfAllAccounts,
+    OfRootAccount,
+    Off,
+}
+
+impl PlainNames {
+    fn include(self, name: &str) -> bool {
+        match self {
+            PlainNames::OfAllAccounts => true,
+            PlainNames::OfRootAccount => split_account(name).0.is_none(),
+            PlainNames::Off => false,
+        }
+    }
 }
 
 /// Which volumes a process serves.
@@ -48,12 +68,28 @@ impl Registries {
     /// For a server. `first` is of the calling reactor.
     pub fn new(first: Registry, others: Vec<Remote<Registry>>) -> Registries {
         let own = Remote::new(first.meta().platform(), first.clone());
-        Registries { first, all: std::iter::once(own).chain(others).collect(), reach: Reach::Cluster }
+        let all = std::iter::once(own).chain(others).collect();
+        Registries { first, all, reach: Reach::Cluster, plain_names: PlainNames::OfRootAccount }
+    }
+
+    /// The same volumes for a protocol that serves none of them by its plain name.
+    #[must_use]
+    pub fn without_plain_names(&self) -> Registries {
+        Registries { plain_names: PlainNames::Off, ..self.clone() }
+    }
+
+    /// A name that is not served gets the answer of one that does not exist.
+    fn admit(&self, name: &str) -> Result<(), VolumeError> {
+        if self.plain_names.include(name) { Ok(()) } else { Err(VolumeError::no_volume(without_snapshot(name))) }
     }
 
     /// For a host outside the cluster, which may not forward to nodes.
     pub fn of_host(registry: Registry) -> Registries {
-        Registries { reach: Reach::Own, ..Registries::new(registry, Vec::new()) }
+        Registries {
+            reach: Reach::Own,
+            plain_names: PlainNames::OfAllAccounts,
+            ..Registries::new(registry, Vec::new())
+        }
     }
 
     /// Serves the calls that other nodes forward. Writes that wait for a volume's limits may hold `budget_bytes`, which
@@ -166,19 +202,28 @@ impl Registries {
 
 impl Exports for Registries {
     fn names(&self) -> DeviceFuture<'_, Vec<String>> {
-        self.first.names()
+        Box::pin(async move {
+            Ok(self.first.names().await?.into_iter().filter(|name| self.plain_names.include(name)).collect())
+        })
     }
 
     fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
-        self.first.size_of(name)
+        Box::pin(async move {
+            self.admit(name)?;
+            self.first.size_of(name).await
+        })
     }
 
     fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
-        self.first.snapshots_of(name)
+        Box::pin(async move {
+            self.admit(name)?;
+            self.first.snapshots_of(name).await
+        })
     }
 
     fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened> {
         Box::pin(async move {
+            self.admit(name)?;
             let reach = self.reach;
             if home_of(name, self.all.len()) == 0 {
                 return export(&self.first, name, reach).await.map(Opened::Here);
@@ -205,7 +250,7 @@ async fn export(registry: &Registry, name: &str, reach: Reach) -> Result<Export,
 /// The reactor, out of `count`, of a volume and of its snapshots.
 fn home_of(name: &str, count: usize) -> usize {
     let mut hasher = DefaultHasher::new();
-    name.split_once('@').map_or(name, |(volume, _)| volume).hash(&mut hasher);
+    without_snapshot(name).hash(&mut hasher);
     let homes = platform::reactor::storing(count);
     homes.start + (hasher.finish() % homes.len() as u64) as usize
 }

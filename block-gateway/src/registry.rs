@@ -16,6 +16,7 @@ use client::volume::{AttachOptions, Counts, SnapshotId, Volume, VolumeContext, V
 use lru::LruCache;
 use platform::clock::Instant;
 use proto::volume::{SnapshotRow, VolumeRow};
+use types::volume::split_snapshot;
 
 use crate::attachment::{Attachment, GatewayContext, SnapshotDevice};
 use crate::lease::{Lease, VolumeLease};
@@ -56,11 +57,6 @@ fn stopping() -> VolumeError {
     VolumeError::Unavailable("this process is stopping".into())
 }
 
-/// The halves of `VOLUME@SNAPSHOT`.
-fn halves(name: &str) -> Option<(&str, &str)> {
-    name.split_once('@')
-}
-
 impl Registry {
     /// `owner` names this process to others.
     pub fn new(meta: MetaClient, shards: Shards, reader: ChunkReader, owner: &str) -> Registry {
@@ -90,7 +86,7 @@ impl Registry {
     #[boxed(?Send)]
     pub async fn size_of(&self, name: &str) -> Result<u64, VolumeError> {
         let meta = self.meta();
-        let Some((volume, snapshot)) = halves(name) else { return Ok(named(meta, name).await?.size) };
+        let Some((volume, snapshot)) = split_snapshot(name) else { return Ok(named(meta, name).await?.size) };
         let all = snapshots(meta, named(meta, volume).await?.id).await?;
         let found = all.into_iter().find(|row| !row.hidden && row.name == snapshot);
         found.map(|row| row.size).ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {name}")))
@@ -102,7 +98,7 @@ impl Registry {
     /// There is no such volume, no leader in time.
     #[boxed(?Send)]
     pub async fn snapshots_of(&self, name: &str) -> Result<Vec<String>, VolumeError> {
-        let (volume, upto) = halves(name).map_or((name, None), |(volume, upto)| (volume, Some(upto)));
+        let (volume, upto) = split_snapshot(name).map_or((name, None), |(volume, upto)| (volume, Some(upto)));
         let all = snapshots(self.meta(), named(self.meta(), volume).await?.id).await?;
         let shown = all.into_iter().filter(|row| !row.hidden).map(|row| row.name);
         Ok(shown.take_while(|name| Some(name.as_str()) != upto).collect())
@@ -114,7 +110,7 @@ impl Registry {
     /// No such volume, another process owns it, its chunks are unavailable.
     #[boxed(?Send)]
     pub async fn open(&self, name: &str) -> Result<Lease, VolumeError> {
-        if let Some((volume, snapshot)) = halves(name) {
+        if let Some((volume, snapshot)) = split_snapshot(name) {
             return Ok(Lease::of_snapshot(self.frozen(volume, snapshot).await?));
         }
         self.attach(name, AttachOptions::default()).await.map(Lease::of_volume)

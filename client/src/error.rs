@@ -131,7 +131,9 @@ fn refused(refusal: Refusal, text: String) -> ObjectError {
         Refusal::Trash => ObjectError::Trash(text),
         Refusal::NoAccessKey => ObjectError::NoSuchAccessKey,
         Refusal::Chunk | Refusal::NotInitialised | Refusal::Disk | Refusal::Epoch => ObjectError::Unavailable(text),
-        Refusal::Tree(Errno::Quota) => ObjectError::QuotaExceeded("a directory above this key".into()),
+        Refusal::Tree(Errno::Quota) => {
+            ObjectError::QuotaExceeded("a directory above this key or of the bucket's account".into())
+        }
         Refusal::Tree(Errno::NoSpace) => ObjectError::NoSpace("the tree is full".into()),
         Refusal::Tree(Errno::Io) => ObjectError::Damaged("rows of the tree are missing".into()),
         Refusal::Tree(Errno::Range) => {

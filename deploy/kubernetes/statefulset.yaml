@@ -32,7 +32,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.17.0
+          image: bixi:0.18.0
           command:
             - sh
             - -ec

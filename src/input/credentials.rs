@@ -1,5 +1,5 @@
 //! Reads the file with `access_key=` and `secret_key=` lines that a server keeps in its first
-//! directory. A shell's quotes, `export` and comments are understood. The secret is never printed.
+//! directory; temporary credentials add `session_token=`. A shell's quotes, `export` and comments are understood. The secret is never printed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -14,7 +14,7 @@ use crate::flags::CREDENTIALS_FILE;
 
 /// Semicolons tried as the end of one command; each costs a pass over the line.
 const COMMANDS_MAX: usize = 256;
-const KEYS: [&str; 2] = ["access_key", "secret_key"];
+const KEYS: [&str; 3] = ["access_key", "secret_key", "session_token"];
 /// How the values begin and end that only a shell could tell.
 const EXPANSIONS: [(&str, char); 5] = [("${", '}'), ("$(", ')'), ("$'", '\''), ("\"$", '"'), ("`", '`')];
 
@@ -46,11 +46,11 @@ pub fn read(path: &Path) -> Result<Credentials, Failure> {
 
 /// The first assignment of a key counts. A shell takes the last, so one with another value gets a warning.
 fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Credentials, String> {
-    let mut found: [Option<(usize, String)>; 2] = [None, None];
+    let mut found: [Option<(usize, String)>; 3] = [None, None, None];
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         let assigned = match assignments(line) {
             Ok(assigned) => assigned,
-            Err(why) if found.contains(&None) => return Err(format!("cannot be used: line {number} {why}")),
+            Err(why) if found[..2].contains(&None) => return Err(format!("cannot be used: line {number} {why}")),
             Err(why) => {
                 warnings.push(format!("line {number} is not used, and {why}"));
                 continue;
@@ -66,10 +66,11 @@ fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Credentials, String> 
             }
         }
     }
-    let [Some((_, access_key)), Some((_, secret_key))] = found else {
+    let [Some((_, access_key)), Some((_, secret_key)), session_token] = found else {
         return Err("need the lines access_key=... and secret_key=...".into());
     };
-    Ok(Credentials { access_key, secret_key: Secret::new(secret_key) })
+    let session_token = session_token.map(|(_, token)| Secret::new(token));
+    Ok(Credentials { access_key, secret_key: Secret::new(secret_key), session_token })
 }
 
 /// What a line assigns. A shell would not take `name = value`, or a bare value with spaces or a lone quote; they are

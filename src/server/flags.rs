@@ -18,7 +18,7 @@ pub struct ServerArgs {
     /// Where health, metrics and the admin API are served [default: 127.0.0.1:9001]
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR")]
     pub admin_addr: Option<String>,
-    /// Export every volume by name over NBD at HOST:PORT or unix:PATH; off by default
+    /// Export the root account's volumes by name over NBD at HOST:PORT or unix:PATH; off by default
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_NBD_ADDR")]
     pub nbd_addr: Option<String>,
     /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it the only
@@ -62,6 +62,9 @@ pub struct ServerArgs {
     pub nbd_client_ca: Option<PathBuf>,
     #[command(flatten)]
     pub nfs: crate::server::nfs::NfsArgs,
+    /// Serve no volume or tree by its plain name over NBD and NFS
+    #[arg(long, env = "BIXI_EXPORTS_ONLY")]
+    pub exports_only: bool,
     /// File with the root encryption key, which wraps the keys of volumes and objects (one line of 64 hex digits; created if this
     /// start creates the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use client::meta::MetaClient;
 use client::object::Objects;
-use file_gateway::nfs::config::{Config, Network};
+use file_gateway::nfs::config::{Config, Network, PlainNames};
 use file_gateway::nfs::handles::HandleKey;
 use file_gateway::nfs::server;
 use platform::net::Listener;
@@ -14,7 +14,7 @@ use platform::stop::Stop;
 /// The flags of `bixi server` for NFS.
 #[derive(Args, Clone, Debug)]
 pub struct NfsArgs {
-    /// Export every tree bucket as /BUCKET over NFSv3 at this address; off by default
+    /// Export the root account's tree buckets as /BUCKET over NFSv3 at this address; off by default
     #[arg(long, value_name = "IP:PORT", env = "BIXI_NFS_ADDR")]
     pub nfs_addr: Option<SocketAddr>,
     /// Serve NFS clients of this network, and trust the user ids they send. May be repeated [default: loopback]
@@ -27,8 +27,13 @@ pub struct NfsArgs {
 
 impl NfsArgs {
     /// The gateway's settings.
-    pub fn config(&self, connections_max: usize) -> Config {
-        Config { allowed: self.nfs_allow.clone(), squashes_root: !self.nfs_no_root_squash, connections_max }
+    pub fn config(&self, connections_max: usize, plain_names: PlainNames) -> Config {
+        Config {
+            allowed: self.nfs_allow.clone(),
+            squashes_root: !self.nfs_no_root_squash,
+            connections_max,
+            plain_names,
+        }
     }
 }
 

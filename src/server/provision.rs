@@ -96,7 +96,7 @@ fn checked(access_key: String, secret_key: Secret<String>) -> Result<Credentials
     if !SECRET_KEY_LEN.contains(&secret.chars().count()) || secret.contains(char::is_control) {
         return Err(Failure::usage(format!("{SECRET_KEY} must be one line of 8 to 256 characters")));
     }
-    Ok(Credentials { access_key, secret_key })
+    Ok(Credentials::new(access_key, secret_key))
 }
 
 /// The variable `name`, or the contents of the file that `name_FILE` names, without a byte order mark or line end.

@@ -17,6 +17,7 @@ import harness  # noqa: E402
 import identities  # noqa: E402
 import nfs  # noqa: E402
 from nbd import Nbd  # noqa: E402
+from tenants import Caller  # noqa: E402
 
 SIZES = [0, 1, 100, 4096, 8192, 8193, 70_000, 300_000, 1 << 20, (3 << 20) + 17]
 
@@ -150,7 +151,7 @@ def check_later(running):
         assert client.size == VOLUME and client.read(0, VOLUME) == image(pieces), name
         client.disconnect()
     encrypted = {row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]}
-    encrypted.pop("gone", None)
+    encrypted = {name: cipher for name, cipher in encrypted.items() if name not in ("gone", "anna/disk")}
     assert encrypted == {"copy": None, "disk": None, "secret": "aes-256-xts"}
     client = running.client()
     if "trashed" not in [bucket["Name"] for bucket in client.list_buckets()["Buckets"]]:
@@ -326,6 +327,35 @@ def check_linux_files(running):
     assert total - free == 200_018
 
 
+# Since this level accounts own volumes, and a random key seals secrets.
+TENANTS = 18
+
+
+def fill_tenant(running):
+    key = json.loads(tell(running, "key", "create", "--user", "anna", "--output", "json"))
+    running.client().put_object(Bucket="vault", Key="anna", Body=f"{key['access_key']} {key['secret_key']}")
+    tell(running, "quota", "set", "--account", "anna", "--bytes", "2M")
+    anna = tenant(running)
+    anna.bixi("volume", "create", "disk", "--size", str(MIB))
+    anna.write("disk", pattern("tenant", 8192))
+    tree = anna.new_tree()
+    anna.principal.s3.put_object(Bucket=tree, Key="file", Body=pattern("tenant", 70_000))
+    anna.bixi("fs", "snapshots", tree, "--take", "before")
+    anna.principal.s3.delete_object(Bucket=tree, Key="file")
+
+
+def tenant(running) -> Caller:
+    key = running.client().get_object(Bucket="vault", Key="anna")["Body"].read().decode().split()
+    return Caller(running, identities.Principal(harness.Access(running.endpoint, *key), "anna"))
+
+
+def check_tenant(running):
+    anna = tenant(running)
+    assert anna.volumes() == ["disk"] and anna.read("disk", 8192) == pattern("tenant", 8192)
+    assert anna.usage()["quota_used_bytes"] == MIB + 70_000
+    assert "quota" in anna.refused(4, "volume", "create", "other", "--size", str(MIB))
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -344,6 +374,8 @@ if __name__ == "__main__":
             fill_rotated(running)
         if running.status()["upgrade"]["level"] >= LINUX_FILES:
             fill_linux_files(running, root / "mount")
+        if running.status()["upgrade"]["level"] >= TENANTS:
+            fill_tenant(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

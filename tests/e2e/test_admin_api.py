@@ -19,7 +19,7 @@ def server(tmp_path_factory):
     server.stop()
 
 
-def test_only_health_and_metrics_are_public_and_only_status_and_uploads_take_any_key(server):
+def test_only_health_and_metrics_are_public_and_an_account_cannot_operate_the_cluster(server):
     key = json.loads(server.command("key", "create", "--user", "user", "--output", "json").stdout)
     user = Raw(harness.Access(server.admin, key["access_key"], key["secret_key"]))
     routes = [(method.upper(), path) for path, methods in OPENAPI["paths"].items() for method in methods]
@@ -31,7 +31,9 @@ def test_only_health_and_metrics_are_public_and_only_status_and_uploads_take_any
     assert admitted(sign=False) == public
     for_the_console = {"/v1/overview", "/v1/history", "/v1/buckets", "/v1/access", "/v1/access/check"}
     for_commands = {"/v1/status", "/v1/uploads", "/v1/usage", "/v1/classes", "/v1/migrate/following"}
-    assert admitted(sign=True) == public | for_the_console | for_commands
+    for_its_own = {path for _, path in routes if path.startswith(("/v1/volumes", "/v1/trees"))}
+    for_its_own -= {"/v1/volumes/door", "/v1/trees/credentials", "/v1/trees/check"}
+    assert admitted(sign=True) == public | for_the_console | for_commands | for_its_own
 
 
 def test_task_list_shows_the_workers_and_their_progress(server):

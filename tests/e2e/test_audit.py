@@ -73,7 +73,7 @@ def test_s3_iam_admin_calls_and_sign_ins_are_recorded_also_when_refused_and_with
     s3.delete_objects(Bucket="data", Delete={"Objects": [{"Key": "1"}, {"Key": "2"}]})
     user, tenant = bixi(server, "user", "create", "app"), bixi(server, "key", "create", "--user", "tenant")
     Raw(harness.Access(server.endpoint, user["access_key"], user["secret_key"])).send("GET", "/data/3")
-    admin(server, tenant).send("POST", "/v1/volumes", body=b'{"name": "vm", "size": 512, "secret_key": "canary-field"}')
+    admin(server, user).send("POST", "/v1/volumes", body=b'{"name": "vm", "size": 512, "secret_key": "canary-field"}')
     token = json.loads(admin(server, root).send("POST", "/console/session").body)["token"]
     admin(server, root | {"secret_key": "wrong"}).send("POST", "/console/session")
     admin(server, root | {"access_key": "canary-in-the-wrong-field"}).send("POST", "/console/session")
@@ -88,7 +88,7 @@ def test_s3_iam_admin_calls_and_sign_ins_are_recorded_also_when_refused_and_with
     assert found.keys() >= {
         ("root", "iam:CreateAccessKey", "app", ""),
         ("root", "admin:CreateKey", "tenant", ""),
-        ("tenant", "admin:CreateVolume", "vm", "AccessDenied"),
+        ("root", "admin:CreateVolume", "vm", "AccessDenied"),
         ("root", "console:SignIn", "", ""),
         ("", "console:SignIn", "", "InvalidAccessKeyId"),
     }

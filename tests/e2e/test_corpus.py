@@ -36,5 +36,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_rotated(server)
             if int(version[1:].split(".")[0]) >= make_store.LINUX_FILES:
                 make_store.check_linux_files(server)
+            if int(version[1:].split(".")[0]) >= make_store.TENANTS:
+                make_store.check_tenant(server)
         finally:
             assert server.stop() == 0

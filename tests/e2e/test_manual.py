@@ -676,6 +676,18 @@ def test_using_objects(lab, pages):
 
 
 @pytest.mark.long
+@follows("docs/use/tenants.md")
+def test_serving_tenants(lab, page):
+    a = lab.server()
+    a.write("/home/hosts.json", page.fenced("json"))
+    keys = a.json(page("bixi key create"))
+    a.run(*page.under("Accounts"), "bixi volume create image --size 1G", "bixi volume snapshot image@v1")
+    a.run(*page.under("What the operator sees"), *page.under("Hosts"))
+    a.write("/home/anna.credentials", f"access_key={keys['access_key']}\nsecret_key={keys['secret_key']}\n")
+    a.run(*page.all())
+
+
+@pytest.mark.long
 @follows("docs/use/volumes.md")
 def test_using_volumes(lab, page):
     a = lab.machine()

@@ -1,12 +1,14 @@
-"""Policies that the last release stored, before and after `bixi cluster finalize`."""
+"""Policies, keys and sessions of the last release, before and after `bixi cluster finalize`."""
 
 import contextlib
+import json
 
 import pytest
 
 import harness
 from buckets import Bucket, refused
-from identities import Principal, policy, statement
+from identities import Principal, new_account, policy, statement
+from tenants import Caller
 
 pytestmark = pytest.mark.long
 
@@ -74,3 +76,32 @@ def test_before_finalize_the_last_release_reads_what_this_one_stores(tmp_path):
         server.command("bucket", "restore", bucket.name, "--as", "renamed", check=True)
     with running(server, released):
         ann.s3.put_object(Bucket="renamed", Key="a")
+
+
+def test_keys_sessions_and_volumes_of_the_last_release_hold_when_accounts_begin_to_own_volumes(tmp_path):
+    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
+    with running(server, released) as root:
+        anna, user = Caller(server, new_account(server)), root.new_user(statement("s3:*"), statement("bixi:ConnectDirect"))
+        session = user.holder(user.sts.get_session_token()["Credentials"])
+        server.command("volume", "create", "old", "--size", "1M", check=True)
+        server.command("bucket", "create", "files", "--kind", "tree", check=True)
+        anna.principal.s3.create_bucket(Bucket="flat")
+        server.command("quota", "set", "--account", anna.name, "--bytes", "2M", check=True)
+    with running(server, present) as root:
+        host = Caller(server, user)
+        assert "finalize" in anna.refused(4, "volume", "create", "db", "--size", "1M")
+        assert host.send("POST /v1/volumes/door", {"host": "host"}).status == 409
+        server.command("cluster", "finalize", check=True)
+        anna.bixi("volume", "create", "db", "--size", "2M")
+        refused("QuotaExceeded", anna.principal.s3.put_object, Bucket="flat", Key="a", Body=b"a")
+        assert host.send("POST /v1/trees/credentials", {"host": "host"}).status == 200
+
+        def is_resealed() -> bool:
+            tasks = json.loads(server.command("task", "list", "--output", "json").stdout)["tasks"]
+            return any(task["name"] == "secret-resealing" and task["steps"] > 3 and "nothing" in task["state"] for task in tasks)
+
+        harness.wait_for("secrets are sealed anew", is_resealed, pause=0.5)
+    with running(server, present) as root:
+        for holder in (root, anna.principal, user, session):
+            holder.s3.list_buckets()
+        assert Caller(server, root).volumes() == [f"{anna.name}/db", "old"] and anna.volumes() == ["db"]

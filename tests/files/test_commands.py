@@ -210,7 +210,8 @@ def test_restore_brings_back_content_and_attributes(server, tree):
     (folder / "sparse").write_text("changed")
 
     tree.run("fs", "quota", tree.name, "--inodes", "50")
-    assert b"quota" in server.command("fs", "restore", path, "--from", "one").stderr
+    failed = server.command("fs", "restore", path, "--from", "one")
+    assert failed.returncode == 1 and b"quota" in failed.stderr
     assert os.listdir(folder.parent) == ["dir"] and (folder / "sparse").read_text() == "changed"
     tree.run("fs", "quota", tree.name, "--inodes", "0")
     tree.run("fs", "restore", path, "--from", "one")

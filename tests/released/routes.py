@@ -85,6 +85,12 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/snapshot", {"bucket": "tree", "name": "one"})
     call("POST /v1/trees/restore", {"bucket": "tree", "snapshot": "one", "path": "file"})
     call("GET /v1/trees")
+    call("POST /v1/trees/status", {"bucket": "tree"})
+    call("POST /v1/trees/snapshot/configure", {"bucket": "tree", "hidden": True})
+    call("POST /v1/trees/snapshot/delete", {"bucket": "tree", "name": "one"})
+    call("POST /v1/trees/directory", {"bucket": "tree"})
+    call("POST /v1/trees/directory/quota", {"bucket": "tree", "inodes": 100})
+    call("POST /v1/trees/remove", {"bucket": "tree", "path": "file", "dry_run": True})
 
 
 def first_screen(call: Recorder):

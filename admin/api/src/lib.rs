@@ -23,6 +23,7 @@ pub mod overview;
 pub mod process;
 pub mod rights;
 pub mod status;
+pub mod tree_paths;
 pub mod trees;
 pub mod usage;
 pub mod volume_data;

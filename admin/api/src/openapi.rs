@@ -28,7 +28,7 @@ pub fn document() -> Value {
     }
     let signature = format!(
         "AWS Signature Version 4 for service s3 and region {REGION}, with the body's hash in x-amz-content-sha256. \
-         The role `root` stands for a key of the root user."
+         The role `root` stands for a key of the root user, any other for an action that policies can allow."
     );
     json!({
         "openapi": "3.1.0",
@@ -48,8 +48,11 @@ fn operation(route: &Route, requests: &mut SchemaGenerator, responses: &mut Sche
     let mut operation = json!({ "operationId": route.name, "summary": route.summary.trim() });
     operation["responses"][route.status.to_string()] = response("Success.", (route.response)(responses));
     if route.access != Access::Public {
-        let roles = Vec::from_iter((route.access == Access::Root).then_some("root"));
-        operation["security"] = json!([{ "sigv4": roles }]);
+        operation["security"] = match route.access {
+            Access::Policy(actions) => actions.iter().map(|action| json!({ "sigv4": [action] })).collect(),
+            Access::Root => json!([{ "sigv4": ["root"] }]),
+            Access::Public | Access::AnyKey => json!([{ "sigv4": [] }]),
+        };
         operation["responses"]["default"] = json!({ "$ref": "#/components/responses/Error" });
     }
     if let Some(content) = media_types((route.request)(requests)) {

@@ -7,18 +7,35 @@ use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{audit, classes, history, machines, metadata, migration, overview, rights, usage};
-use crate::{buckets, cluster, disks, keys, kms, process, status, trees, volume_data, volume_trash, volumes};
+use crate::{buckets, cluster, disks, keys, kms, process, status};
+use crate::{tree_paths, trees, volume_data, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
+
+/// The message of the error for an unknown route.
+pub const NO_ROUTE: &str = "no such admin resource";
+
+/// Allows a host to attach every volume and to mount every tree. Only the root account can grant it.
+pub const CONNECT_DIRECT: &str = "bixi:ConnectDirect";
+/// Allows reading a volume's bytes, also by a clone.
+pub const READ_VOLUME: &str = "bixi:ReadVolume";
+/// Allows deleting a volume's snapshot.
+pub const DELETE_SNAPSHOT: &str = "bixi:DeleteSnapshot";
+/// Allows deleting a volume for good, also by keeping it for less than the server's default.
+pub const PURGE_VOLUME: &str = "bixi:PurgeVolume";
+/// Allows reading the account's usage.
+pub const GET_USAGE: &str = "bixi:GetUsage";
 
 /// The credentials that a route requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
     /// None.
     Public,
-    /// A signature with any access key.
+    /// A signature with the own key of any account, not with one from IAM or STS.
     AnyKey,
+    /// A signature with any key whose policies allow one of these actions. It is the first, unless the handler says otherwise.
+    Policy(&'static [&'static str]),
     /// A signature with a key of the root user.
     Root,
 }
@@ -50,6 +67,11 @@ impl Route {
         })
     }
 
+    /// The actions by which policies allow it.
+    pub fn actions(&self) -> &'static [&'static str] {
+        if let Access::Policy(actions) = self.access { actions } else { &[] }
+    }
+
     /// The path up to its first parameter.
     pub fn prefix(&self) -> &'static str {
         self.path.split_once('{').map_or(self.path, |(prefix, _)| prefix)
@@ -79,13 +101,13 @@ async fn run<R: Request>(server: &impl Handle<R>, parameters: &str, body: Bytes)
 macro_rules! routes {
     ($(
         #[doc = $summary:literal]
-        $access:ident $method:ident $path:literal $module:ident::$request:ident => $status:literal $response:ty;
+        $access:ident $([$($action:expr),+])? $method:ident $path:literal $module:ident::$request:ident => $status:literal $response:ty;
     )*) => {
         $(impl Request for $module::$request {
             const ROUTE: Route = Route {
                 method: stringify!($method),
                 path: $path,
-                access: Access::$access,
+                access: Access::$access $((&[$($action),+]))?,
                 body_max: Self::LEN_MAX,
                 name: stringify!($request),
                 summary: $summary,
@@ -141,11 +163,11 @@ routes! {
     AnyKey POST "/v1/access/check" rights::CheckAccess => 200 rights::AccessDecision;
 
     /// Show the usage and quotas of buckets and accounts.
-    AnyKey GET "/v1/usage" usage::GetUsage => 200 usage::UsageReport;
-    /// Check the reference counts of blobs and the usage of flat buckets.
+    Policy[GET_USAGE] GET "/v1/usage" usage::GetUsage => 200 usage::UsageReport;
+    /// Check the reference counts of blobs and the usage of buckets and accounts.
     Root POST "/v1/usage/check" usage::CheckObjects => 200 usage::ObjectCheck;
     /// Set the quota of a bucket or an account.
-    Root POST "/v1/quota" usage::SetQuota => 200 usage::Totals;
+    Root POST "/v1/quota" usage::SetQuota => 200 usage::QuotaUsage;
     /// Copy a bucket from another S3 store, or ask how far that is.
     Root POST "/v1/migrate" migration::MigrateBucket => 200 migration::MigrationProgress;
     /// List the buckets that follow another S3 store.
@@ -230,67 +252,83 @@ routes! {
         => 200 Outcome<buckets::TrashedBucketUsage, buckets::TrashedBucket>;
 
     /// List tree buckets with their mounts and orphans.
-    Root GET "/v1/trees" trees::ListTrees => 200 trees::TreeList;
+    Policy["bixi:ListTrees"] GET "/v1/trees" trees::ListTrees => 200 trees::TreeList;
     /// Create a tree bucket.
-    Root POST "/v1/trees" trees::CreateTree => 200 trees::Tree;
+    Policy["bixi:CreateTree"] POST "/v1/trees" trees::CreateTree => 200 trees::Tree;
     /// Look a tree bucket up.
-    Root POST "/v1/trees/lookup" trees::GetTree => 200 trees::Tree;
+    Policy["bixi:GetTree", CONNECT_DIRECT] POST "/v1/trees/lookup" trees::GetTree => 200 trees::Tree;
+    /// Show the totals and snapshots of a tree bucket.
+    Policy["bixi:GetTree"] POST "/v1/trees/status" trees::GetTreeStatus => 200 trees::TreeTotals;
     /// Check a tree bucket for consistency.
     Root POST "/v1/trees/check" trees::CheckTree => 200 trees::TreeCheck;
     /// Limit the size of a tree bucket.
-    Root POST "/v1/trees/quota" trees::SetTreeQuota => 200 trees::TreeTotals;
+    Policy["bixi:SetTreeQuota"] POST "/v1/trees/quota" trees::SetTreeQuota => 200 trees::TreeTotals;
     /// Take a snapshot of a tree bucket.
-    Root POST "/v1/trees/snapshot" trees::TakeTreeSnapshot => 200 trees::TreeTotals;
+    Policy["bixi:TakeTreeSnapshot"] POST "/v1/trees/snapshot" trees::TakeTreeSnapshot => 200 trees::TreeTotals;
+    /// Delete a snapshot of a tree bucket.
+    Policy["bixi:DeleteTreeSnapshot"] POST "/v1/trees/snapshot/delete" trees::DeleteTreeSnapshot => 200 trees::TreeTotals;
+    /// Schedule the snapshots of a tree bucket, or switch `.snap` off or on.
+    Policy["bixi:ConfigureTreeSnapshots"] POST "/v1/trees/snapshot/configure" trees::ConfigureTreeSnapshots
+        => 200 trees::TreeTotals;
+    /// Show the usage and the limits of a directory.
+    Policy["bixi:GetTree"] POST "/v1/trees/directory" tree_paths::GetDirectory => 200 tree_paths::DirectoryUsage;
+    /// Set the limits of a directory.
+    Policy["bixi:SetTreeQuota"] POST "/v1/trees/directory/quota" tree_paths::SetDirectoryQuota
+        => 200 tree_paths::DirectoryUsage;
+    /// Remove a file, or a directory with everything in it.
+    Policy["bixi:RemoveTreePath"] POST "/v1/trees/remove" tree_paths::RemoveTreePath => 200 tree_paths::RemovedTreePath;
     /// Restore a file or directory from a snapshot.
-    Root POST "/v1/trees/restore" trees::RestoreTreePath => 200 trees::TreeTotals;
+    Policy["bixi:RestoreTreePath"] POST "/v1/trees/restore" tree_paths::RestoreTreePath
+        => 200 tree_paths::RestoredTreePath;
     /// Issue credentials with which a host mounts trees.
-    Root POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
+    Policy[CONNECT_DIRECT] POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
 
     /// List volumes.
-    Root GET "/v1/volumes" volumes::ListVolumes => 200 volumes::VolumeList;
+    Policy["bixi:ListVolumes"] GET "/v1/volumes" volumes::ListVolumes => 200 volumes::VolumeList;
     /// Create a volume.
-    Root POST "/v1/volumes" volumes::CreateVolume => 200 volumes::Volume;
+    Policy["bixi:CreateVolume"] POST "/v1/volumes" volumes::CreateVolume => 200 volumes::Volume;
     /// Show a volume and its snapshots.
-    Root POST "/v1/volumes/status" volumes::GetVolume => 200 volumes::VolumeStatus;
+    Policy["bixi:GetVolume"] POST "/v1/volumes/status" volumes::GetVolume => 200 volumes::VolumeStatus;
     /// Resize a volume.
-    Root POST "/v1/volumes/resize" volumes::ResizeVolume => 200 volumes::Volume;
+    Policy["bixi:ResizeVolume"] POST "/v1/volumes/resize" volumes::ResizeVolume => 200 volumes::Volume;
     /// Rename a volume.
-    Root POST "/v1/volumes/rename" volumes::RenameVolume => 200 volumes::NamedVolume;
+    Policy["bixi:RenameVolume"] POST "/v1/volumes/rename" volumes::RenameVolume => 200 volumes::NamedVolume;
     /// Detach a volume.
-    Root POST "/v1/volumes/detach" volumes::DetachVolume => 200 volumes::DetachedVolume;
+    Policy["bixi:DetachVolume"] POST "/v1/volumes/detach" volumes::DetachVolume => 200 volumes::DetachedVolume;
     /// Take a snapshot.
-    Root POST "/v1/volumes/snapshot" volumes::TakeSnapshot => 200 volumes::Snapshot;
+    Policy["bixi:TakeSnapshot"] POST "/v1/volumes/snapshot" volumes::TakeSnapshot => 200 volumes::Snapshot;
     /// Reset a volume to a snapshot.
-    Root POST "/v1/volumes/rollback" volumes::RollBackVolume => 200 volumes::RolledBackVolume;
+    Policy["bixi:RollBackVolume"] POST "/v1/volumes/rollback" volumes::RollBackVolume => 200 volumes::RolledBackVolume;
     /// Clone a snapshot.
-    Root POST "/v1/volumes/clone" volumes::CloneVolume => 200 volumes::Volume;
+    Policy["bixi:CreateVolume"] POST "/v1/volumes/clone" volumes::CloneVolume => 200 volumes::Volume;
     /// Start or cancel flattening a clone.
-    Root POST "/v1/volumes/flatten" volumes::FlattenVolume => 200 volumes::Volume;
+    Policy["bixi:FlattenVolume"] POST "/v1/volumes/flatten" volumes::FlattenVolume => 200 volumes::Volume;
     /// Set the rate limits of a volume.
-    Root POST "/v1/volumes/qos" volumes::SetRateLimits => 200 volumes::Volume;
+    Policy["bixi:SetRateLimits"] POST "/v1/volumes/qos" volumes::SetRateLimits => 200 volumes::Volume;
     /// Issue credentials with which a host attaches volumes directly.
-    Root POST "/v1/volumes/door" volumes::IssueHostCredentials => 200 volumes::HostCredentials;
+    Policy[CONNECT_DIRECT] POST "/v1/volumes/door" volumes::IssueHostCredentials => 200 volumes::HostCredentials;
 
     /// Delete a volume or snapshot.
-    Root POST "/v1/volumes/delete" volume_trash::DeleteVolume
+    Policy["bixi:DeleteVolume", DELETE_SNAPSHOT] POST "/v1/volumes/delete" volume_trash::DeleteVolume
         => 200 Outcome<volume_trash::DeleteVolumePreview, volume_trash::DeletedVolume>;
     /// List the volumes in the trash.
-    Root GET "/v1/volumes/trash" volume_trash::ListVolumeTrash => 200 volume_trash::VolumeTrash;
+    Policy["bixi:ListVolumes"] GET "/v1/volumes/trash" volume_trash::ListVolumeTrash => 200 volume_trash::VolumeTrash;
     /// Restore a volume.
-    Root POST "/v1/volumes/restore" volume_trash::RestoreVolume
+    Policy["bixi:RestoreVolume"] POST "/v1/volumes/restore" volume_trash::RestoreVolume
         => 200 Outcome<RestorePreview, volume_trash::RestoredVolume>;
     /// Purge a volume from the trash.
-    Root POST "/v1/volumes/purge" volume_trash::PurgeVolume
+    Policy[PURGE_VOLUME] POST "/v1/volumes/purge" volume_trash::PurgeVolume
         => 200 Outcome<volume_trash::TrashedVolumeUsage, volume_trash::DeletedVolume>;
 
     /// Map the allocated or changed ranges of a volume.
-    Root POST "/v1/volumes/map" volume_data::MapVolume => 200 volume_data::VolumeMap;
+    Policy[READ_VOLUME] POST "/v1/volumes/map" volume_data::MapVolume => 200 volume_data::VolumeMap;
     /// Read a range.
-    Root POST "/v1/volumes/read" volume_data::ReadVolume => 200 Binary;
+    Policy[READ_VOLUME] POST "/v1/volumes/read" volume_data::ReadVolume => 200 Binary;
     /// Zero a range.
-    Root POST "/v1/volumes/zero" volume_data::ZeroVolume => 200 volumes::NamedVolume;
+    Policy["bixi:WriteVolume"] POST "/v1/volumes/zero" volume_data::ZeroVolume => 200 volumes::NamedVolume;
     /// Write up to 8 MiB at a byte offset.
-    Root PUT "/v1/volumes/data/{name}/{start}" volume_data::WriteVolume => 200 volumes::NamedVolume;
+    Policy["bixi:WriteVolume"] PUT "/v1/volumes/data/{name}/{start}" volume_data::WriteVolume
+        => 200 volumes::NamedVolume;
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub struct MountCredentials {
 }
 
 request_without_body! {
-    /// Requests the totals of all tree buckets.
+    /// Requests the totals of the tree buckets that the caller may list.
     ListTrees
 }
 
@@ -66,12 +66,22 @@ pub struct TreeList {
     pub trees: Vec<TreeTotals>,
 }
 
+/// Requests the totals of one tree bucket.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetTreeStatus {
+    /// Its name.
+    pub bucket: String,
+}
+
 /// The totals of a tree bucket.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TreeTotals {
     /// Its name.
     pub bucket: String,
+    /// The account that owns it.
+    pub account: String,
     /// Files and directories, without those that only snapshots hold.
     pub inodes: u64,
     /// Sessions that have it mounted.
@@ -92,6 +102,8 @@ pub struct TreeTotals {
     pub snapshots: Vec<TreeSnapshot>,
     /// The period of automatic snapshots; 0 = none.
     pub snapshot_every_ms: u64,
+    /// How many automatic snapshots stay; 0 if that was never set.
+    pub snapshot_keep: u32,
     /// `.snap` is switched off: mounts, NFS and S3 do not reach the snapshots.
     pub snapshots_hidden: bool,
 }
@@ -156,14 +168,34 @@ pub struct TakeTreeSnapshot {
     pub name: String,
 }
 
-/// Replaces a file or directory by its version in a snapshot.
+/// Deletes a snapshot of a tree bucket.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct RestoreTreePath {
+pub struct DeleteTreeSnapshot {
     /// The bucket.
     pub bucket: String,
     /// The snapshot's name.
-    pub snapshot: String,
-    /// A path inside the bucket, without `.`, `..` or `.snap`.
-    pub path: String,
+    pub name: String,
+}
+
+/// Changes how a tree bucket takes and shows snapshots. What is not given stays.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigureTreeSnapshots {
+    /// The bucket.
+    pub bucket: String,
+    /// Its automatic snapshots.
+    pub schedule: Option<SnapshotSchedule>,
+    /// Switch `.snap` off.
+    pub hidden: Option<bool>,
+}
+
+/// Automatic snapshots.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotSchedule {
+    /// The period, at least 1000; 0 = none are taken.
+    pub every_ms: u64,
+    /// How many stay, 1 to 1023.
+    pub keep: u32,
 }

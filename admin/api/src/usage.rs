@@ -18,7 +18,7 @@ pub struct UsageReport {
     pub schema: u32,
     /// By name; those in the trash come last.
     pub buckets: Vec<BucketUsage>,
-    /// By name. Their totals are those of their flat buckets, the trash included.
+    /// By name. The trash is included.
     pub accounts: Vec<AccountUsage>,
 }
 
@@ -63,9 +63,28 @@ pub struct BucketUsage {
 pub struct AccountUsage {
     /// Its name.
     pub account: String,
-    /// What it holds.
+    /// What its flat buckets hold, and its limits.
     #[serde(flatten)]
     pub totals: Totals,
+    /// The sizes of the files in its trees, and their unfinished uploads.
+    pub tree_bytes: u64,
+    /// The sizes of its volumes.
+    pub volume_bytes: u64,
+    /// What only their snapshots hold. Those of the root account's volumes are not measured.
+    pub snapshot_bytes: u64,
+    /// What `quota_bytes` is compared with: the sum of all these for a tenant, `bytes` for the root account.
+    pub quota_used_bytes: Option<u64>,
+}
+
+/// The limits of a bucket or an account, and how much of them is used.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct QuotaUsage {
+    /// The limits, and what the bucket or the account's flat buckets hold.
+    #[serde(flatten)]
+    pub totals: Totals,
+    /// What `quota_bytes` is compared with.
+    pub quota_used_bytes: Option<u64>,
 }
 
 /// Sets the limits of one bucket or one account. A limit that is not given stays; 0 removes it.

@@ -77,8 +77,10 @@ impl RequestBody for WriteVolume {
     }
 
     fn decode(parameters: &str, data: Bytes) -> ApiResult<WriteVolume> {
-        let parsed = parameters.split_once('/').and_then(|(name, start)| Some((name.to_owned(), start.parse().ok()?)));
+        let parsed = parameters.rsplit_once('/').and_then(|(name, start)| Some((name, start.parse().ok()?)));
         let (name, start) = parsed.ok_or_else(|| ApiError::invalid("not /v1/volumes/data/NAME/START"))?;
+        // These are the only characters of `ACCOUNT/NAME` that a client may have encoded.
+        let name = name.replace("%2F", "/").replace("%2f", "/").replace("%40", "@");
         Ok(WriteVolume { name, start, data })
     }
 

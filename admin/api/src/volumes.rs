@@ -1,4 +1,6 @@
 //! Volumes, snapshots and clones. Sizes are bytes, rounded up to sectors of 512.
+//!
+//! A name means a volume of the caller's account. The operator names those of other accounts as `ACCOUNT/NAME`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,11 +9,11 @@ use crate::body::request_without_body;
 use crate::outcome::Disposition;
 
 request_without_body! {
-    /// Requests all volumes.
+    /// Requests the volumes that the caller may list.
     ListVolumes
 }
 
-/// All volumes.
+/// Volumes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VolumeList {
@@ -23,8 +25,10 @@ pub struct VolumeList {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Volume {
-    /// Its name.
+    /// Its name; `ACCOUNT/NAME` if it is of another account than the caller's.
     pub name: String,
+    /// The account that owns it.
+    pub account: String,
     /// Its size in bytes.
     pub size: u64,
     /// Allocated bytes.
@@ -45,7 +49,7 @@ pub struct Volume {
     pub encryption: Option<String>,
     /// Its rate limits.
     pub qos: RateLimits,
-    /// Where this process exports it. Only in the responses to create, clone and status.
+    /// Where this process exports it. Only for the root account's volumes, in the responses to create, clone and status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nbd: Option<NbdEndpoint>,
     /// The number of its snapshots. Only in the list.

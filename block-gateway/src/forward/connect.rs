@@ -13,7 +13,7 @@ use crate::registry::Registry;
 /// # Errors
 /// No such volume; a process that takes no links owns it; neither its owner nor its chunks can be reached.
 pub async fn connect(registry: &Registry, name: &str) -> Result<Export, VolumeError> {
-    if name.contains('@') {
+    if types::volume::split_snapshot(name).is_some() {
         return registry.open(name).await.map(Export::from);
     }
     let mut caller = Caller::new(registry, name);

@@ -398,7 +398,7 @@ fn text_of(data: &[u8]) -> String {
 }
 
 fn is_read_only(name: &str) -> bool {
-    name.contains('@')
+    types::volume::split_snapshot(name).is_some()
 }
 
 fn refusal(error: &VolumeError) -> u32 {

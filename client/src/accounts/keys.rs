@@ -1,8 +1,7 @@
-//! Access keys. Secrets are stored encrypted in the metadata, under a key derived from the cluster secret.
+//! Access keys. Their secrets are stored sealed.
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use crypto::hash::hmac_sha256;
 use crypto::keys::{make_access_key, make_secret_key};
 use crypto::secret::Secret;
 use proto::ask;
@@ -12,13 +11,11 @@ use proto::query::AskAccessKey;
 use proto::refusal::Refusal;
 use proto::rows::AccessKeyRow;
 use types::ids::Partition;
+use types::names::ROOT_ACCOUNT;
 
 use super::Accounts;
 use crate::error::ObjectError;
 use crate::meta::MetaError;
-
-/// The user whose keys may do everything.
-const ROOT_USER: &str = "root";
 
 /// An access key; the secret only where a caller must verify or show it.
 #[derive(Clone)]
@@ -33,34 +30,16 @@ pub struct AccessKey {
     pub created_ms: u64,
 }
 
-fn sealing_key(accounts: &Accounts) -> [u8; 32] {
-    hmac_sha256(&accounts.0.meta.peers().secret(), &[b"bixi access keys v1"])
-}
-
-fn unseal(accounts: &Accounts, access_key: &str, row: &AccessKeyRow) -> Result<AccessKey, ObjectError> {
-    let damaged = || ObjectError::Damaged(format!("secret of {access_key} cannot be opened"));
-    Ok(AccessKey {
-        access_key: access_key.to_owned(),
-        secret_key: accounts.open_secret(access_key, &row.sealed_secret).ok_or_else(damaged)?,
-        user: row.user.clone(),
-        is_root: row.is_root,
-        created_ms: row.created_ms,
-    })
-}
-
 impl Accounts {
-    /// Encrypts a secret so that every gateway of the cluster can open it, given the same `context`.
-    pub fn seal_secret(&self, context: &str, secret: &[u8]) -> Vec<u8> {
-        let mut nonce = [0; 12];
-        self.0.meta.platform().random().fill(&mut nonce);
-        [&nonce[..], &crypto::seal::seal(&sealing_key(self), nonce, context.as_bytes(), secret)].concat()
-    }
-
-    /// Opens what [`Accounts::seal_secret`] made of a text.
-    pub fn open_secret(&self, context: &str, sealed: &[u8]) -> Option<Secret<String>> {
-        let (nonce, sealed) = sealed.split_first_chunk::<12>()?;
-        let opened = crypto::seal::open(&sealing_key(self), *nonce, context.as_bytes(), sealed).ok()?;
-        String::from_utf8(opened.expose().clone()).ok().map(Secret::new)
+    async fn unseal(&self, access_key: &str, row: &AccessKeyRow) -> Result<AccessKey, ObjectError> {
+        let damaged = || ObjectError::Damaged(format!("secret of {access_key} cannot be opened"));
+        Ok(AccessKey {
+            access_key: access_key.to_owned(),
+            secret_key: self.open_secret(access_key, &row.sealed_secret).await?.ok_or_else(damaged)?.text,
+            user: row.user.clone(),
+            is_root: row.is_root,
+            created_ms: row.created_ms,
+        })
     }
 
     /// Looks an access key up (cached for a few seconds); `None` if there is none.
@@ -79,7 +58,7 @@ impl Accounts {
             self.0.keys.forget(access_key);
             return Ok(None);
         };
-        let key = unseal(self, access_key, &found.row)?;
+        let key = self.unseal(access_key, &found.row).await?;
         self.0.keys.put(access_key, stamp, &key);
         Ok(Some(key))
     }
@@ -115,7 +94,7 @@ impl Accounts {
             if let Some(root) = roots.max_by_key(|key| (is_given(key), key.created_ms)) {
                 return Ok(root);
             }
-            match self.make_key(ROOT_USER, given, true).await {
+            match self.make_key(ROOT_ACCOUNT, given, true).await {
                 Ok(key) => return Ok(key),
                 // Another process was first.
                 Err(ObjectError::Invalid(_)) => {}
@@ -131,7 +110,7 @@ impl Accounts {
         given: Option<(&str, &str)>,
         only_first_root: bool,
     ) -> Result<AccessKey, ObjectError> {
-        let is_root = user == ROOT_USER;
+        let is_root = user == ROOT_ACCOUNT;
         let random = self.0.meta.platform().random();
         let (mut id, mut secret) = ([0; 15], [0; 30]);
         random.fill(&mut id);
@@ -140,7 +119,7 @@ impl Accounts {
             Some((access_key, secret_key)) => (access_key.to_owned(), secret_key.to_owned()),
             None => (make_access_key(&id), make_secret_key(&secret)),
         };
-        let sealed_secret = self.seal_secret(&access_key, secret_key.as_bytes());
+        let sealed_secret = self.sealer().await?.seal(&access_key, secret_key.as_bytes());
         let row =
             AccessKeyRow { user: user.to_owned(), sealed_secret: Bytes::from(sealed_secret), is_root, created_ms: 0 };
         let body = CommandBody::PutAccessKey(PutAccessKey { access_key: access_key.clone(), row, only_first_root });
@@ -166,8 +145,11 @@ impl Accounts {
     /// `Unavailable`, `Damaged`.
     #[boxed(?Send)]
     pub async fn list_access_keys(&self) -> Result<Vec<AccessKey>, ObjectError> {
-        let access_keys = self.0.meta.query(ask::AccessKeys).await?;
-        access_keys.iter().map(|found| unseal(self, &found.access_key, &found.row)).collect()
+        let mut access_keys = Vec::new();
+        for found in self.0.meta.query(ask::AccessKeys).await? {
+            access_keys.push(self.unseal(&found.access_key, &found.row).await?);
+        }
+        Ok(access_keys)
     }
 
     /// Removes a key; other gateways accept it for a few seconds more.

@@ -1,7 +1,9 @@
 //! Accounts, their access keys, and console sessions. What the entities of an account mean is the gateway's business.
 
 pub mod keys;
+pub mod sealing;
 
+use std::cell::RefCell;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use proto::refusal::Refusal;
 use types::ids::Partition;
 
 use self::keys::AccessKey;
+use self::sealing::Sealer;
 use crate::error::ObjectError;
 use crate::level::KnownLevel;
 use crate::lookups::{ChangeCount, LookupCache};
@@ -43,6 +46,7 @@ struct AccountContext {
     meta: MetaClient,
     level: Rc<KnownLevel>,
     keys: LookupCache<AccessKey>,
+    sealer: RefCell<Option<Rc<Sealer>>>,
     changes: ChangeCount,
 }
 
@@ -53,6 +57,7 @@ impl Accounts {
             meta: meta.clone(),
             level: Rc::clone(level),
             keys,
+            sealer: RefCell::default(),
             changes: changes.clone(),
         }))
     }

@@ -42,6 +42,9 @@ pub enum VolumeError {
     /// The pool is full.
     #[error("no space: {0}")]
     NoSpace(String),
+    /// The quota of the volume's account does not allow it.
+    #[error("{0}")]
+    OverQuota(String),
     /// A temporary failure: retry.
     #[error("{0}")]
     Unavailable(String),

@@ -48,5 +48,6 @@ pub use ownership::idle::start_idle_maintenance;
 pub use ownership::leaked::start_detach_retries;
 pub use ownership::recover::AttachOptions;
 pub use resize::resize;
+pub use snapshots::meter::{measure_snapshots, start_snapshot_meter};
 pub use snapshots::unique::unique;
 pub use snapshots::{Snapshot, roll_back, take_snapshot};

@@ -10,6 +10,17 @@ pub struct Config {
     /// User and group 0 are treated as 65534.
     pub squashes_root: bool,
     pub connections_max: usize,
+    pub plain_names: PlainNames,
+}
+
+/// Which trees clients mount as `/BUCKET`. Such a client has shown no key.
+#[derive(Clone, Debug)]
+pub enum PlainNames {
+    /// Those of the root account, and of the accounts that have these keys: system administrators create trees in their own.
+    OfOperator {
+        access_keys: Vec<String>,
+    },
+    Off,
 }
 
 impl Config {

@@ -10,6 +10,7 @@ use client::file::mount::Mount;
 use client::file::stalls::Stalls;
 use client::meta::MetaClient;
 use client::object::Objects;
+use client::object::api::BucketInfo;
 use client::trees::{FOR_EVER, Result, TreeClient};
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
@@ -17,8 +18,9 @@ use proto::rows::BucketKind;
 use proto::tree::errno::Errno;
 use tokio::sync::Mutex;
 use tree::mode;
-use types::names::BucketName;
+use types::names::{BucketName, ROOT_ACCOUNT};
 
+use super::config::PlainNames;
 use super::export::Export;
 use super::handles::FileId;
 
@@ -29,6 +31,7 @@ pub(super) struct Exports {
     meta: MetaClient,
     objects: Objects,
     stalls: Stalls,
+    plain_names: PlainNames,
     /// By bucket, each with the time of its last use.
     active: RefCell<BTreeMap<u64, (Rc<Export>, Instant)>>,
     /// Held while a mount starts or stops: a process may have only one for each bucket.
@@ -36,16 +39,17 @@ pub(super) struct Exports {
 }
 
 impl Exports {
-    pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls) -> Exports {
-        Exports { meta, objects, stalls, active: RefCell::default(), changing: Mutex::new(()) }
+    pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls, plain_names: PlainNames) -> Exports {
+        Exports { meta, objects, stalls, plain_names, active: RefCell::default(), changing: Mutex::new(()) }
     }
 
-    /// `/BUCKET` for each tree bucket.
+    /// `/BUCKET` for each tree bucket that is served.
     pub async fn paths(&self) -> Result<Vec<String>> {
         let buckets = self.objects.list_buckets(None).await.map_err(errno)?;
+        let owners = self.served_accounts().await?;
         Ok(buckets
             .iter()
-            .filter(|bucket| bucket.kind == BucketKind::Tree)
+            .filter(|bucket| bucket.kind == BucketKind::Tree && owners.contains(&bucket.owner))
             .map(|tree| format!("/{}", tree.name))
             .collect())
     }
@@ -55,12 +59,19 @@ impl Exports {
         let mut parts = path.strip_prefix(b"/").unwrap_or(path).splitn(2, |byte| *byte == b'/');
         let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
         let name = BucketName::new(&name).map_err(|_| Errno::NotFound)?;
-        let bucket = self.objects.bucket(&name).await.map_err(errno)?.id;
+        let BucketInfo { id: bucket, owner, .. } = self.objects.bucket(&name).await.map_err(errno)?;
+        if !self.served_accounts().await?.contains(&owner) {
+            return Err(Errno::NotFound);
+        }
         let found = self.tree(bucket).resolve(parts.next().unwrap_or_default()).await?.attributes;
         mode::is_directory(found.mode).then_some(FileId { bucket, inode: found.inode }).ok_or(Errno::NotDirectory)
     }
 
+    /// The bucket is that of a handle, and clients get handles only of trees that are served.
     pub async fn get(&self, bucket: u64) -> Result<Rc<Export>> {
+        if matches!(self.plain_names, PlainNames::Off) {
+            return Err(Errno::Stale);
+        }
         if let Some(export) = self.touch(bucket) {
             return Ok(export);
         }
@@ -87,6 +98,15 @@ impl Exports {
                 tracing::warn!(bucket, %errno, "an NFS export did not stop cleanly");
             }
         }
+    }
+
+    async fn served_accounts(&self) -> Result<Vec<String>> {
+        let PlainNames::OfOperator { access_keys } = &self.plain_names else { return Ok(Vec::new()) };
+        let mut accounts = vec![ROOT_ACCOUNT.to_owned()];
+        for access_key in access_keys {
+            accounts.extend(self.objects.accounts().access_key(access_key).await.map_err(errno)?.map(|key| key.user));
+        }
+        Ok(accounts)
     }
 
     fn touch(&self, bucket: u64) -> Option<Rc<Export>> {

@@ -32,13 +32,13 @@ const BACKLOG_MAX: usize = 4096;
 /// The queue counts as empty when no connection comes for this long.
 const BACKLOG_WAIT: Duration = Duration::from_millis(2);
 
-/// Exports every tree bucket. When `stop` begins, it answers the calls in flight.
+/// Exports the operator's tree buckets. When `stop` begins, it answers the calls in flight.
 #[boxed(?Send)]
 pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: HandleKey, config: Config, stop: Stop) {
     let (platform, _working) = (meta.platform().clone(), stop.work());
     let stalls = Stalls::new(platform.clock().clone());
     let stall_check = platform.spawn_worker(stalls.clone());
-    let exports = Rc::new(Exports::new(meta, objects, stalls.clone()));
+    let exports = Rc::new(Exports::new(meta, objects, stalls.clone(), config.plain_names.clone()));
     let expiry = platform.spawn_worker(Expiry(Rc::clone(&exports)));
     let service = Rc::new(Service { config, key, exports, replies: ReplyCache::new(platform.clock().clone()), stalls });
     let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));

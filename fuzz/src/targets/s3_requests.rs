@@ -4,13 +4,15 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use client::accounts::keys::AccessKey;
-use client::error::ObjectError;
 use crypto::secret::Secret;
 use http::request::Parts;
 use s3_client::dates;
 use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
 use s3_client::uri::{Query, decode, encode, encode_path};
+use s3_gateway::accounts::directory::unknown_key;
+use s3_gateway::accounts::sender::Credential;
 use s3_gateway::authentication::Verifier;
+use s3_gateway::errors::S3Result;
 use s3_gateway::protocol::range::{Wanted, copy_source, wanted};
 use s3_gateway::protocol::target::RequestTarget;
 
@@ -113,7 +115,7 @@ fn signed(input: &mut Input, now_ms: u64) -> Option<Wire> {
         .map(|at| (format!("x-amz-meta-{at}"), input.text("ab  c", 12)))
         .filter(|(_, value)| value.bytes().all(|byte| (0x20..0x7f).contains(&byte)))
         .collect();
-    let credentials = Credentials { access_key: ACCESS_KEY.to_owned(), secret_key: Secret::new(SECRET_KEY.to_owned()) };
+    let credentials = Credentials::new(ACCESS_KEY.to_owned(), Secret::new(SECRET_KEY.to_owned()));
     let signer = Signer::new(credentials, REGION, HOST);
     let unsigned =
         Unsigned { method: &method, path: &path, query: &query, headers: &headers, payload_hash: UNSIGNED_PAYLOAD };
@@ -167,8 +169,11 @@ fn parts_of(wire: &Wire) -> Option<Parts> {
 
 fn is_taken(parts: &Parts, now_ms: u64) -> bool {
     let verifier = Verifier::new(REGION);
-    let lookup = async |name: &str| -> Result<Option<AccessKey>, ObjectError> {
-        Ok((name == ACCESS_KEY).then(|| AccessKey {
+    let lookup = async |name: &str, token: Option<&str>| -> S3Result<Credential> {
+        if name != ACCESS_KEY || token.is_some() {
+            return Err(unknown_key(name));
+        }
+        Ok(Credential::from(AccessKey {
             access_key: ACCESS_KEY.to_owned(),
             secret_key: Secret::new(SECRET_KEY.to_owned()),
             user: "fuzz".to_owned(),

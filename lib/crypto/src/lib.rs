@@ -19,6 +19,8 @@ pub mod jws;
 
 pub mod seal;
 
+pub mod sealing_key;
+
 pub mod mac;
 
 pub mod md5_lanes;

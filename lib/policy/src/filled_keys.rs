@@ -15,6 +15,8 @@ pub(crate) enum Service {
     S3,
     Iam,
     Sts,
+    /// The admin API's routes for volumes, trees and usage.
+    Bixi,
 }
 
 const OF_EVERY_REQUEST: &str = "aws:currenttime aws:epochtime aws:federatedprovider aws:multifactorauthpresent \
@@ -53,7 +55,7 @@ pub const TRUST_CLAIMS: [&str; 4] = ["amr", "azp", "email", "groups"];
 const NO_PROVIDERS: &str = "aws iam jwt ldap s3 saml sts";
 
 impl Service {
-    pub const ALL: [Service; 3] = [Service::S3, Service::Iam, Service::Sts];
+    pub const ALL: [Service; 4] = [Service::S3, Service::Iam, Service::Sts, Service::Bixi];
 
     /// What its actions begin with.
     pub fn prefix(self) -> &'static str {
@@ -61,6 +63,7 @@ impl Service {
             Service::S3 => "s3:",
             Service::Iam => "iam:",
             Service::Sts => "sts:",
+            Service::Bixi => "bixi:",
         }
     }
 
@@ -71,6 +74,7 @@ impl Service {
             Service::S3 => key.name.starts_with("s3:") && key.is_known() && !has(OF_ACCESS_POINTS),
             Service::Iam => has(OF_ENTITIES) || has(OF_IAM),
             Service::Sts => has(OF_ENTITIES) || has(OF_STS),
+            Service::Bixi => false,
         };
         is_own || has(OF_EVERY_REQUEST) || is_claim(key, is_trust_policy)
     }

@@ -98,6 +98,11 @@ impl Pattern {
         }
     }
 
+    /// Whether it begins with this text, before any wildcard. Case is ignored.
+    pub(crate) fn begins_with(&self, prefix: &str) -> bool {
+        matches!(self.0.first(), Some(Token::Literal(_))) && self.reaches(prefix)
+    }
+
     /// The keys of its variables that have no default.
     pub(crate) fn required_keys(&self) -> impl Iterator<Item = &ConditionKey> {
         self.0.iter().filter_map(|token| match token {

@@ -135,6 +135,24 @@ impl Policy {
         if evaluation.is_exhausted() { Verdict::Deny } else { verdict.unwrap_or_default() }
     }
 
+    /// Whether it allows the action on some resource under some condition.
+    pub fn may_allow(&self, action: &str) -> bool {
+        let selects = |statement: &Statement| statement.actions.selects(|pattern| pattern.matches_name(action));
+        self.statements.iter().any(|statement| statement.allows && selects(statement))
+    }
+
+    /// The same, but only by an `Action` that spells out the service. Neither `*` nor a `NotAction` does.
+    pub fn may_allow_by_name(&self, action: &str) -> bool {
+        self.statements.iter().any(|statement| statement.allows && statement.spells_out(action))
+    }
+
+    /// Whether such a statement allows this request. Denials are left to [`Policy::evaluate`].
+    pub fn allows_by_name(&self, request: &Request<'_>) -> bool {
+        let evaluation = Evaluation::new(request.context);
+        let mut naming = self.statements.iter().filter(|statement| statement.spells_out(request.action));
+        naming.any(|statement| matches!(statement.evaluate(request, &evaluation), Some(Verdict::Allow(_))))
+    }
+
     /// Whether it allows something to everybody without confining that to fixed callers or networks.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
@@ -188,6 +206,12 @@ impl Policy {
 }
 
 impl Statement {
+    fn spells_out(&self, action: &str) -> bool {
+        let service = action.split_inclusive(':').next().unwrap_or_default();
+        let names = |pattern: &Pattern| pattern.begins_with(service) && pattern.matches_name(action);
+        !self.actions.is_negated && self.actions.members.iter().any(names)
+    }
+
     fn evaluate(&self, request: &Request<'_>, evaluation: &Evaluation<'_>) -> Option<Verdict> {
         let named = self.principals.members.iter().filter_map(|principal| principal.names(request.caller)).max();
         let principal_match = match (self.principals.is_negated, named) {

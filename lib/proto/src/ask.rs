@@ -6,7 +6,7 @@
 use prost::Message;
 
 use crate::account::{AccountPage, AskAccount, ConsoleSession, IamKeyRow};
-use crate::bucket::{AccountQuota, BucketUsage, SettingEntry};
+use crate::bucket::{AccountQuota, AccountStorage, BucketUsage, SettingEntry};
 use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::event::{AskEvents, EventQueueRow, EventRow};
 use crate::members::{self, AskSafety, PlanView};
@@ -18,6 +18,7 @@ use crate::query::{
     AskVersions, DiskEntry, ListedAccessKey, ListedObject, ListedPart, ListedUpload, ListedVersion, StatusView,
 };
 use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
+use crate::sealing::SealingRow;
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
@@ -107,6 +108,7 @@ single_answers! {
     CheckObjects(AskCheck) -> check: Option<CheckReport>;
     AccessKey(AskAccessKey) -> access_keys: Vec<ListedAccessKey>;
     AccessKeys -> access_keys: Vec<ListedAccessKey>;
+    SealingKey -> sealing: Option<SealingRow>;
     Account(AskAccount) -> account: Option<AccountPage>;
     IamKey(AskAccessKey) -> iam_key: Option<IamKeyRow>;
     RevokedSession(ConsoleSession) -> is_revoked: bool;
@@ -159,7 +161,7 @@ struct_answers! {
     Uploads(AskUploads) -> UploadListing { uploads: Vec<ListedUpload>, prefixes: Vec<String>, truncated: bool }
     /// The upload, if it exists, and a page of its parts.
     Parts(AskParts) -> PartListing { uploads: Vec<ListedUpload>, parts: Vec<ListedPart>, truncated: bool }
-    Usage -> UsageView { usage: Vec<BucketUsage>, account_quotas: Vec<AccountQuota> }
+    Usage -> UsageView { usage: Vec<BucketUsage>, account_quotas: Vec<AccountQuota>, account_storage: Vec<AccountStorage> }
     Events(AskEvents) -> EventPage { events: Vec<EventRow>, event_queue: Option<EventQueueRow> }
     /// All that a monitor judges.
     Health(AskHealth) -> ClusterView {
@@ -248,6 +250,10 @@ pub struct View {
     usage: Vec<BucketUsage>,
     #[prost(message, repeated, tag = "53")]
     account_quotas: Vec<AccountQuota>,
+    #[prost(message, repeated, tag = "56")]
+    account_storage: Vec<AccountStorage>,
+    #[prost(message, optional, tag = "64")]
+    sealing: Option<SealingRow>,
     #[prost(message, repeated, tag = "54")]
     transitions: Vec<Transition>,
     #[prost(message, repeated, tag = "70")]

@@ -84,7 +84,7 @@ pub struct Quota {
     pub objects: u64,
 }
 
-/// The usage of a flat bucket, or of an account that has a quota.
+/// The usage of a flat bucket, of the unfinished uploads of a tree, or of the flat buckets of an account that has a quota.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct UsageRow {
     #[prost(message, required, tag = "1")]
@@ -103,6 +103,38 @@ pub struct UsageRow {
     /// Versions with a legal hold or an event hold.
     #[prost(uint64, tag = "6")]
     pub holds: u64,
+    /// Of a tenant's account: [`AccountStorage::bytes`], which its quota covers too. Since feature level 18.
+    #[prost(uint64, optional, tag = "7")]
+    pub other_bytes: Option<u64>,
+}
+
+impl UsageRow {
+    /// What the quota is compared with.
+    pub fn limited_usage(&self) -> Usage {
+        Usage { bytes: self.usage.bytes.saturating_add(self.other_bytes.unwrap_or(0)), ..self.usage }
+    }
+}
+
+/// What an account holds beside flat buckets, the trash included.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AccountStorage {
+    #[prost(string, tag = "1")]
+    pub account: String,
+    /// The sizes of files, and unfinished uploads into trees.
+    #[prost(uint64, tag = "2")]
+    pub tree_bytes: u64,
+    /// The sizes of volumes.
+    #[prost(uint64, tag = "3")]
+    pub volume_bytes: u64,
+    /// What only snapshots of those hold.
+    #[prost(uint64, tag = "4")]
+    pub snapshot_bytes: u64,
+}
+
+impl AccountStorage {
+    pub fn bytes(&self) -> u64 {
+        self.tree_bytes.saturating_add(self.volume_bytes).saturating_add(self.snapshot_bytes)
+    }
 }
 
 /// Counts the next page of a bucket's rows. The outcome's `existed` says whether more are left.

@@ -38,7 +38,8 @@
 //! | KMS key | `44` `00`, name | KmsKeyRow |
 //! | use of a KMS key | `44` `01`, name escaped, bucket u64 | empty |
 //! | revoked console session | `45` expiry u64, nonce u64 | empty |
-//! | volume | `50` name | VolumeRow |
+//! | sealing key | `46` | SealingRow |
+//! | volume | `50` name, with `ACCOUNT/` before a tenant's | VolumeRow |
 //! | volume of a number | `51` partition u16, volume u64 | name |
 //! | chunk of a volume | `52` volume u64, chunk u64 | VolumeChunkRow |
 //! | volume that is deleted | `53` partition u16, volume u64 | VolumeRow |
@@ -91,6 +92,7 @@ pub mod table {
     pub const IAM_KEY: u8 = 0x43;
     pub const KMS: u8 = 0x44;
     pub const REVOKED_SESSION: u8 = 0x45;
+    pub const SEALING: u8 = 0x46;
     pub const VOLUME: u8 = 0x50;
     pub const VOLUME_NUMBER: u8 = 0x51;
     pub const VOLUME_CHUNK: u8 = 0x52;
@@ -473,6 +475,15 @@ pub fn account(account: u64) -> Vec<u8> {
 
 pub fn entity(account: u64, name: &str) -> Vec<u8> {
     Key::table(table::ENTITY).u64(account).bytes(name.as_bytes()).0
+}
+
+/// The account in a key of [`entity`].
+pub fn account_of_entity(key: &[u8]) -> Option<u64> {
+    last_u64(key.get(..9)?)
+}
+
+pub fn sealing() -> Vec<u8> {
+    Key::table(table::SEALING).0
 }
 
 pub fn iam_key(access_key: &str) -> Vec<u8> {

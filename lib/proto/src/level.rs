@@ -23,10 +23,11 @@
 //! | 15 | a disk that was given up may return; nodes have maintenance; the rebuild delay is a setting; the root encryption key is replaced |
 //! | 16 | mounts cache under read leases; the units of a tree count their changes |
 //! | 17 | mounts get write delegations; files have ACLs and capabilities, share bytes and can be made without a name; directories count holes |
+//! | 18 | accounts own volumes; their quotas cover trees, volumes and snapshots; secrets are sealed by a random key |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 17;
+pub const CURRENT: u64 = 18;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -99,3 +100,5 @@ pub const READ_LEASES: u64 = 16;
 pub const WRITE_BACK: u64 = 17;
 /// From this level on files have ACLs and capabilities, share bytes and can be made without a name, and directories count holes.
 pub const LINUX_FILES: u64 = 17;
+/// From this level on accounts own volumes, their quotas cover all services, and hosts do not have the key that seals secrets.
+pub const TENANTS: u64 = 18;

@@ -33,6 +33,7 @@ mod request_roles;
 pub mod roles;
 pub mod root_key;
 pub mod rows;
+pub mod sealing;
 pub mod service;
 pub mod trash;
 pub mod tree;

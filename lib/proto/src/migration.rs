@@ -7,6 +7,9 @@ use prost::bytes::Bytes;
 /// An object that was written without versioning has the number 0, and gets this one when its key's first import arrives.
 pub const IMPORTED_BELOW: u64 = 1 << 55;
 
+/// The context for which a source's secret key is sealed.
+pub const SEALED_FOR: &str = "migration source";
+
 /// Whether a version's number is that of an import.
 pub fn is_imported(number: u64) -> bool {
     (1..IMPORTED_BELOW).contains(&number)

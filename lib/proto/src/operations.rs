@@ -12,7 +12,8 @@ use crate::tree::change::{self, Action, Change};
 use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
-use crate::{account, backup, class, encryption, event, lifecycle, members, meta, root_key, trash, version, volume};
+use crate::{account, backup, class, encryption, event, lifecycle, members, meta};
+use crate::{root_key, sealing, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -169,6 +170,8 @@ operations! {
         NoteKeyUse(account::NoteKeyUse) = 101 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         RevokeSession(account::ConsoleSession) = 102 => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
         DeleteAccessKey(meta::DeleteAccessKey) = 41 => FIRST, GATEWAY, ALWAYS;
+        CreateSealingKey(sealing::CreateSealingKey) = 135 => level::TENANTS, GATEWAY, ALWAYS;
+        ResealSecrets(sealing::ResealSecrets) = 136 => level::TENANTS, LEADER, ALWAYS;
         // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS;
         CopyObject(version::CopyObject) = 93 => level::S3_SETTINGS, GATEWAY, GROWS;
@@ -213,6 +216,7 @@ operations! {
         SweepVolume(volume::SweepVolume) = 75 => FIRST, LEADER, ALWAYS;
         WantSize(volume::WantSize) = 76 => level::VOLUME_TRASH, AND_HOSTS, ALWAYS;
         FlattenVolume(volume::FlattenVolume) = 77 => level::FLATTEN, AND_HOSTS, ALWAYS;
+        NoteHeldBytes(volume::NoteHeldBytes) = 78 => level::TENANTS, GATEWAY, ALWAYS;
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
             => body.change.as_ref().map_or(level::TREES, Change::level), MOUNTS, body.change.as_ref().is_some_and(Change::grows);
@@ -252,6 +256,7 @@ operations! {
         IamKey(query::AskAccessKey) = 56 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         RevokedSession(account::ConsoleSession) = 57 => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
         AccessKeys(AskAll) = 8 => FIRST, GATEWAY, ALWAYS;
+        SealingKey(AskAll) = 63 => level::TENANTS, GATEWAY, ALWAYS;
         Chunks(query::AskChunks) = 9 => FIRST, CLIENTS, ALWAYS;
         Disks(AskAll) = 10 => FIRST, CLIENTS, ALWAYS;
         Cluster(AskAll) = 12 => FIRST, CLIENTS, ALWAYS;

@@ -105,6 +105,9 @@ pub struct VolumeRow {
     /// itself would run on over a disk that went back.
     #[prost(bool, tag = "32")]
     pub is_held_back: bool,
+    /// The sum of [`Held::bytes`] over its snapshots; once it is deleted, what clones keep of it. Since feature level 18.
+    #[prost(uint64, tag = "33")]
+    pub snapshot_bytes: u64,
 }
 
 /// A smaller size that the owner is asked for, and what it answers.
@@ -144,6 +147,11 @@ impl VolumeRow {
     /// Whether a session has attached it and not detached. That session may have ended, or only do maintenance.
     pub fn has_owner(&self) -> bool {
         self.session != 0
+    }
+
+    /// What it counts toward the quota of its account.
+    pub fn charged_bytes(&self) -> u64 {
+        self.size.saturating_add(self.snapshot_bytes)
     }
 
     /// The base snapshot whose index serves a clone that has none of its own yet. An empty root alone does not show
@@ -220,6 +228,30 @@ pub struct SnapshotRow {
     /// For a clone: its index names no chunk of its base.
     #[prost(bool, tag = "14")]
     pub is_alone: bool,
+    /// Absent until it is measured, which happens for tenants' volumes only. Since feature level 18.
+    #[prost(message, optional, tag = "15")]
+    pub held: Option<Held>,
+}
+
+/// What a snapshot has and its successor lacks. That is the next snapshot, or else the volume.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Held {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// A hash of where the successor's index lay when this was measured.
+    #[prost(fixed64, tag = "2")]
+    pub successor: u64,
+}
+
+/// Stores a measurement of a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NoteHeldBytes {
+    #[prost(uint64, tag = "1")]
+    pub volume: u64,
+    #[prost(uint64, tag = "2")]
+    pub snapshot: u64,
+    #[prost(message, required, tag = "3")]
+    pub held: Held,
 }
 
 impl SnapshotRow {

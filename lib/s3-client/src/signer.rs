@@ -18,6 +18,15 @@ pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 pub struct Credentials {
     pub access_key: String,
     pub secret_key: Secret<String>,
+    /// Present for temporary credentials.
+    pub session_token: Option<Secret<String>>,
+}
+
+impl Credentials {
+    /// A permanent key.
+    pub fn new(access_key: String, secret_key: Secret<String>) -> Credentials {
+        Credentials { access_key, secret_key, session_token: None }
+    }
 }
 
 /// Signs requests for one key, host and region.
@@ -58,6 +67,7 @@ impl Signer {
         headers.push(("host".to_owned(), self.host.clone()));
         headers.push(("x-amz-content-sha256".to_owned(), request.payload_hash.to_owned()));
         headers.push(("x-amz-date".to_owned(), amz_date.clone()));
+        headers.extend(self.session_token().map(|token| ("x-amz-security-token".to_owned(), token.to_owned())));
         headers.sort();
         let mut query = request.query.to_vec();
         query.sort();
@@ -88,9 +98,14 @@ impl Signer {
         ] {
             query.push((name.to_owned(), uri::encode(value)));
         }
+        query.extend(self.session_token().map(|token| ("X-Amz-Security-Token".to_owned(), uri::encode(token))));
         query.sort();
         let (signature, _) = self.signature(request, &query, &headers, &amz_date);
         format!("{}?{}&X-Amz-Signature={signature}", request.path, joined(&query))
+    }
+
+    fn session_token(&self) -> Option<&str> {
+        self.credentials.session_token.as_ref().map(|token| token.expose().as_str())
     }
 
     fn credential(&self, amz_date: &str) -> String {

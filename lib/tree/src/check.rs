@@ -10,7 +10,9 @@ use proto::Encodable;
 use proto::rows::ExtentRow;
 use proto::tree::errno::Errno;
 use proto::tree::query::CheckReport;
-use proto::tree::rows::{DentryRow, Directory, InodeRef, InodeRow, MountRow, Piece, Quota, TreeRow, Usage};
+use proto::tree::rows::{
+    DentryRow, Directory, InodeRef, InodeRow, MountRow, OldRow, OrphanRow, Piece, Quota, TreeRow, Usage,
+};
 
 use crate::inode::{Inode, ROOT};
 use crate::rows::Result;
@@ -40,10 +42,12 @@ pub trait FrozenRows {
 /// Checks a whole tree. Fails if a row cannot be read or decoded.
 pub fn run(rows: &dyn FrozenRows) -> Result<CheckReport> {
     let head = decode(&rows.get(&[keys::HEAD])?.ok_or(Errno::Stale)?)?;
-    let mut check = TreeCheck { rows, head, half_purged: BTreeSet::new(), report: CheckReport::default() };
+    let mut check =
+        TreeCheck { rows, head, half_purged: BTreeSet::new(), snapshot_bytes: 0, report: CheckReport::default() };
     check.expect(check.load(ROOT)?.is_some(), ROOT, "is the root and does not exist");
     check.orphans()?;
     rows.scan(&[], &mut |key, value| check.row(key, value))?;
+    check.compare(ROOT, "the bytes of snapshots", check.head.snapshot_bytes, check.snapshot_bytes);
     Ok(check.report)
 }
 
@@ -52,6 +56,8 @@ struct TreeCheck<'a> {
     head: TreeRow,
     /// Orphans whose inode is gone while pieces are left. A purge leaves one at a time.
     half_purged: BTreeSet<u64>,
+    /// The sum over old rows and orphans.
+    snapshot_bytes: u64,
     report: CheckReport,
 }
 
@@ -67,7 +73,7 @@ impl TreeCheck<'_> {
             Ok(())
         })?;
         rows.scan(&[keys::ORPHAN], &mut |key, value| {
-            let (number, inode) = (keys::number(key, 0), decode::<InodeRef>(value)?.inode);
+            let (number, inode) = (keys::number(key, 0), decode::<OrphanRow>(value)?.inode);
             let is_queued = self.head.purged_orphan < number && number <= self.head.last_orphan;
             self.expect(is_queued, inode, "is an orphan that no purge will reach");
             self.report.unheld_orphans += u64::from(number <= passed && !open.contains(&inode));
@@ -94,6 +100,8 @@ impl TreeCheck<'_> {
                 let is_named = self.is_named(number, keys::number(key, 1), keys::name(key, 2), mode::FILE)?;
                 self.expect(is_named, number, "has a link without an entry");
             }
+            keys::OLD_BY_TICK => self.add_snapshot_bytes(decode::<OldRow>(value)?.snapshot_bytes),
+            keys::ORPHAN => self.add_snapshot_bytes(decode::<OrphanRow>(value)?.snapshot_bytes),
             keys::PIECE if self.half_purged.contains(&number) => {}
             keys::PIECE | keys::XATTR | keys::PARTS | keys::LOCKS | keys::REMOVAL => {
                 self.expect(self.has(&keys::of(keys::INODE, &[number]))?, number, "does not exist but has rows");
@@ -101,6 +109,10 @@ impl TreeCheck<'_> {
             _ => {}
         }
         Ok(())
+    }
+
+    fn add_snapshot_bytes(&mut self, bytes: u64) {
+        self.snapshot_bytes = self.snapshot_bytes.saturating_add(bytes);
     }
 
     fn dentry(&mut self, key: &[u8], dentry: &DentryRow) -> Result<()> {
@@ -132,7 +144,7 @@ impl TreeCheck<'_> {
         if inode.parent != 0 {
             self.expect(self.is_named(number, inode.parent, &inode.name, inode.mode())?, number, "has no entry");
         } else if number != ROOT {
-            let orphan = self.get::<InodeRef>(&keys::of(keys::ORPHAN, &[inode.node.attributes.orphan]))?;
+            let orphan = self.get::<OrphanRow>(&keys::of(keys::ORPHAN, &[inode.node.attributes.orphan]))?;
             let is_listed = orphan.is_some_and(|row| row.inode == number) || self.has(&inode.key(keys::REMOVAL))?;
             self.expect(is_listed, number, "has no name and is not listed as an orphan");
         }

@@ -12,12 +12,12 @@
 //! | link | `10` inode u64, directory u64, name | empty; one for each name of a file that has had several |
 //! | locks | `11` inode u64 | LocksRow |
 //! | mount | `12` session u64 | MountRow |
-//! | orphan | `13` number u64 | InodeRef |
+//! | orphan | `13` number u64 | OrphanRow |
 //! | removal | `14` directory u64 | empty; a removed directory that is being emptied |
 //! | snapshot | `15` tick u64 | SnapshotRow |
 //! | sweep | `16` tick u64 | SweepRow |
 //! | old row | `20` its key escaped, tick at which it was replaced u64 | its value |
-//! | old row by tick | `21` tick at which it was replaced u64, its key | empty |
+//! | old row by tick | `21` tick at which it was replaced u64, its key | OldRow |
 //!
 //! Every value begins with the tick (u32) at which it was written. Snapshots see tables `01` to `06`. "Escaped" writes `00` as
 //! `00 ff` and ends with `00 01`, which keeps the order.

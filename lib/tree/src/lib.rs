@@ -29,6 +29,7 @@ mod names;
 pub mod objects;
 pub mod operations;
 mod orphans;
+pub mod owner_quota;
 pub mod queued;
 pub mod rows;
 pub mod security;

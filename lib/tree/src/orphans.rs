@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use proto::tree::query::Poll;
-use proto::tree::rows::{InodeRef, Piece};
+use proto::tree::rows::{InodeRow, OrphanRow, Piece};
 
 use crate::inode::Inode;
 use crate::rows::Result;
@@ -22,9 +22,17 @@ pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
     tree.head.last_orphan += 1;
     inode.node.attributes.orphan = tree.head.last_orphan;
     inode.is_embedded = false;
-    let row = InodeRef { inode: inode.number(), kind: inode.mode() & mode::KIND };
+    // Its size has left the tree's usage. Its owner must not fill that room before the purge finds what snapshots keep.
+    let kept = if is_in_snapshot(tree, &inode)? { inode.node.attributes.stored_bytes } else { 0 };
+    let snapshot_bytes = tree.hold_bytes(kept);
+    let row = OrphanRow { inode: inode.number(), kind: inode.mode() & mode::KIND, snapshot_bytes };
     tree.put(&keys::of(keys::ORPHAN, &[tree.head.last_orphan]), &row)?;
     inode.save(tree)
+}
+
+fn is_in_snapshot(tree: &Tree<'_>, inode: &Inode) -> Result<bool> {
+    let newest = tree.head.newest_snapshot;
+    Ok(newest != LIVE && tree.get::<InodeRow>(newest, &inode.key(keys::INODE))?.is_some())
 }
 
 /// The reverse of [`add`], for an inode that gets its first name. The caller saves it.
@@ -57,13 +65,19 @@ pub(crate) fn purge(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
             is_oldest = false;
             continue;
         }
+        let held_before = tree.head.snapshot_bytes;
         left -= delete_rows(tree, orphan.row.inode, left)?;
         if left > 0 {
             left -= 1;
+            tree.release_bytes(orphan.row.snapshot_bytes);
             tree.delete(&orphan.key)?;
             if is_oldest {
                 tree.head.purged_orphan = number;
             }
+        } else if orphan.row.snapshot_bytes > 0 {
+            let found = (tree.head.snapshot_bytes - held_before).min(orphan.row.snapshot_bytes);
+            tree.release_bytes(found);
+            tree.put(&orphan.key, &OrphanRow { snapshot_bytes: orphan.row.snapshot_bytes - found, ..orphan.row })?;
         }
     }
     Ok(left < budget)
@@ -91,7 +105,7 @@ fn delete_rows(tree: &mut Tree<'_>, number: u64, max: usize) -> Result<usize> {
     Ok(pieces.len())
 }
 
-fn page(tree: &Tree<'_>, after: u64, max: usize) -> Result<Vec<Version<InodeRef>>> {
+fn page(tree: &Tree<'_>, after: u64, max: usize) -> Result<Vec<Version<OrphanRow>>> {
     let after = after.max(tree.head.purged_orphan);
     if after >= tree.head.last_orphan {
         return Ok(Vec::new());

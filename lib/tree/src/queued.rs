@@ -11,7 +11,7 @@ use proto::tree::rows::Directory;
 use crate::inode::{self, Inode};
 use crate::rows::{Result, require};
 use crate::store::{Queued, Tree};
-use crate::{keys, operations, usage};
+use crate::{keys, operations, owner_quota, usage};
 
 /// With less than this left under a quota, nothing is delegated. It is more than one mount queues.
 const QUOTA_MARGIN_BYTES: u64 = 256 << 20;
@@ -64,6 +64,9 @@ pub fn delegation(tree: &Tree<'_>, unit: u64) -> Result<Option<Delegation>> {
 
 /// Whether changes in a directory must be synchronous, so that EDQUOT comes from the call.
 pub fn is_near_quota(tree: &Tree<'_>, directory: u64) -> Result<bool> {
+    if owner_quota::current(tree)?.is_some_and(|quota| quota.left_bytes() < QUOTA_MARGIN_BYTES) {
+        return Ok(true);
+    }
     if !tree.head.has_quotas || inode::is_in_snapshot(directory) || Inode::try_load(tree, directory)?.is_none() {
         return Ok(false);
     }

@@ -25,6 +25,23 @@ pub type Result<T> = std::result::Result<T, TreeError>;
 /// A row as it is stored.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
+/// An account's limit, and what all that it owns takes of it.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnerQuota {
+    pub limit_bytes: u64,
+    pub used_bytes: u64,
+}
+
+impl OwnerQuota {
+    pub fn left_bytes(self) -> u64 {
+        self.limit_bytes.saturating_sub(self.used_bytes)
+    }
+
+    pub fn is_exceeded(self) -> bool {
+        self.used_bytes > self.limit_bytes
+    }
+}
+
 /// The rows of one tree, and the blobs and sessions they refer to. Reads see earlier writes.
 pub trait Rows {
     /// The value of a key.
@@ -49,6 +66,15 @@ pub trait Rows {
     /// Counts one more holder.
     fn share_blob(&mut self, blob: u64) -> Result<()>;
     fn release_blob(&mut self, blob: u64) -> Result<()>;
+
+    /// Present if the quota of the tree's account covers it.
+    fn owner_quota(&self) -> Result<Option<OwnerQuota>> {
+        Ok(None)
+    }
+    /// The tree's share in that quota has changed by so much.
+    fn charge_owner(&mut self, _bytes: i64) -> Result<()> {
+        Ok(())
+    }
 
     /// The result of the operation depends on this unit.
     fn note_read(&self, _unit: u64) {}

@@ -3,12 +3,12 @@
 //! A requested snapshot is taken once every live mount has flushed what it had buffered. Taking it only raises the tick.
 
 use proto::tree::errno::Errno;
-use proto::tree::rows::{Schedule, SnapshotRow, SweepRow};
+use proto::tree::rows::{OldRow, Schedule, SnapshotRow, SweepRow};
 
 use crate::inode::SNAP_DIRECTORY;
 use crate::rows::{Result, require};
 use crate::store::{LIVE, Tree};
-use crate::{content, keys, mounts, time};
+use crate::{content, keys, mounts, owner_quota, time};
 
 /// The hidden directory through which each directory shows its snapshots.
 pub const DIRECTORY: &[u8] = b".snap";
@@ -34,6 +34,7 @@ pub(crate) fn request(tree: &mut Tree<'_>, name: &str) -> Result<()> {
     if let Some(errno) = obstacle(tree, name)? {
         return Err(errno.into());
     }
+    require(!owner_quota::is_exceeded(tree)?, Errno::Quota)?;
     enqueue(tree, SnapshotRow { name: name.to_owned(), ..SnapshotRow::default() })
 }
 
@@ -103,6 +104,11 @@ pub(crate) fn follow_schedule(tree: &mut Tree<'_>) -> Result<bool> {
     if obstacle(tree, &name)?.is_some() {
         return Ok(false);
     }
+    // Over its account's quota a tree gets only a snapshot that ends an older one, which may free the room.
+    let automatic_count = all(tree)?.iter().filter(|snapshot| snapshot.is_automatic).count();
+    if automatic_count < tree.head.schedule.keep as usize && owner_quota::is_exceeded(tree)? {
+        return Ok(false);
+    }
     tree.head.scheduled_ms = tree.now_ms;
     enqueue(tree, SnapshotRow { name, is_automatic: true, ..SnapshotRow::default() })?;
     Ok(true)
@@ -123,13 +129,14 @@ pub(crate) fn sweep(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     let ticks: Vec<u64> = all(tree)?.iter().map(|snapshot| snapshot.tick.into()).collect();
     let previous = ticks.iter().copied().rfind(|tick| *tick < deleted).unwrap_or(0);
     let next = ticks.iter().copied().find(|tick| *tick > deleted).unwrap_or(u64::MAX);
-    let mut page = tree.scan::<()>(LIVE, &[keys::OLD_BY_TICK], &sweep.row.next, budget)?;
+    let mut page = tree.scan::<OldRow>(LIVE, &[keys::OLD_BY_TICK], &sweep.row.next, budget)?;
     page.retain(|old| keys::number(&old.key, 0) <= next);
     for old in page.iter().filter(|old| u64::from(old.since) > previous) {
         let key = keys::old(keys::name(&old.key, 1), keys::number(&old.key, 0));
         if let Some(piece) = content::blob_holder(&key, &tree.rows.get(&key)?.ok_or(Errno::Io)?)? {
             tree.rows.release_blob(piece.blob)?;
         }
+        tree.release_bytes(old.row.snapshot_bytes);
         tree.delete(&key)?;
         tree.delete(&old.key)?;
     }

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use proto::Encodable;
 use proto::tree::errno::Errno;
-use proto::tree::rows::{TreeRow, Usage};
+use proto::tree::rows::{OldRow, Piece, TreeRow, Usage};
+use proto::{Encodable, level};
 
 use crate::keys;
 use crate::rows::{Result, Rows, TreeError};
@@ -23,6 +23,8 @@ pub struct Tree<'a> {
     pub(crate) now_ms: u64,
     /// Directories with a quota whose usage this operation has changed, and their usage before it.
     pub(crate) charged: BTreeMap<u64, Usage>,
+    /// By how much this operation has changed the tree's share in its owner's quota.
+    pub(crate) grown_bytes: i64,
     /// The units that this operation has changed, but not made.
     pub(crate) touched: BTreeMap<u64, Touched>,
     /// Present if a mount has completed this operation already.
@@ -63,6 +65,7 @@ impl Tree<'_> {
             head: before.clone(),
             now_ms,
             charged: BTreeMap::new(),
+            grown_bytes: 0,
             touched: BTreeMap::new(),
             queued: None,
             last_old_inode: before.last_inode,
@@ -71,6 +74,9 @@ impl Tree<'_> {
         let result = operation(&mut tree)?;
         if tree.head != before {
             tree.rows.put(&[keys::HEAD], encode(tree.head.tick, &tree.head));
+        }
+        if tree.grown_bytes != 0 {
+            tree.rows.charge_owner(tree.grown_bytes)?;
         }
         Ok(result)
     }
@@ -174,6 +180,19 @@ impl Tree<'_> {
         since <= self.head.newest_snapshot
     }
 
+    /// Counts bytes that stay only for snapshots. Returns what the caller stores and later passes to [`Tree::release_bytes`].
+    pub(crate) fn hold_bytes(&mut self, bytes: u64) -> u64 {
+        let counted = if self.rows.feature_level() >= level::TENANTS { bytes } else { 0 };
+        self.head.snapshot_bytes = self.head.snapshot_bytes.saturating_add(counted);
+        self.grown_bytes = self.grown_bytes.saturating_add_unsigned(counted);
+        counted
+    }
+
+    pub(crate) fn release_bytes(&mut self, bytes: u64) {
+        self.head.snapshot_bytes = self.head.snapshot_bytes.saturating_sub(bytes);
+        self.grown_bytes = self.grown_bytes.saturating_sub_unsigned(bytes);
+    }
+
     fn keep_for_snapshots(&mut self, key: &[u8]) -> Result<()> {
         if self.head.newest_snapshot != 0
             && keys::is_seen_by_snapshots(key)
@@ -181,7 +200,9 @@ impl Tree<'_> {
             && self.is_in_snapshot(since(&value))
         {
             let until = u64::from(self.head.tick);
-            self.rows.put(&keys::named(keys::OLD_BY_TICK, &[until], key), encode(since(&value), &()));
+            let len = if key.first() == Some(&keys::PIECE) { decode::<Piece>(&value)?.len } else { 0 };
+            let old = OldRow { snapshot_bytes: self.hold_bytes(len) };
+            self.rows.put(&keys::named(keys::OLD_BY_TICK, &[until], key), encode(since(&value), &old));
             self.rows.put(&keys::old(key, until), value);
         }
         Ok(())

@@ -4,10 +4,10 @@ use proto::tree::change::SetQuota;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Usage;
 
-use crate::inode::Inode;
-use crate::mode;
-use crate::rows::{Result, require};
+use crate::inode::{Inode, ROOT};
+use crate::rows::{OwnerQuota, Result, require};
 use crate::store::Tree;
+use crate::{mode, owner_quota};
 
 /// What an inode adds to the usage of the directories above it.
 pub(crate) fn weight(inode: &Inode) -> Usage {
@@ -39,6 +39,9 @@ pub(crate) fn charge(tree: &mut Tree<'_>, mut inode: Inode, delta: Usage) -> Res
         directory.usage.directories += delta.directories;
         directory.usage.hole_bytes += delta.hole_bytes;
         inode.save_counters(tree)?;
+        if number == ROOT {
+            tree.grown_bytes = tree.grown_bytes.saturating_add(delta.bytes);
+        }
         if inode.parent == 0 || delta == Usage::default() {
             return Ok(());
         }
@@ -46,7 +49,7 @@ pub(crate) fn charge(tree: &mut Tree<'_>, mut inode: Inode, delta: Usage) -> Res
     }
 }
 
-/// Fails if the operation as a whole has grown a directory beyond its quota. Moving files inside a full one stays possible.
+/// Fails if the operation as a whole has grown a directory or the account beyond its quota. Moving files inside a full one stays possible.
 pub(crate) fn enforce_quotas(tree: &Tree<'_>) -> Result<()> {
     let fits = |before: i64, now: i64, limit: u64| limit == 0 || now <= before || now as u64 <= limit;
     let inodes = |usage: Usage| usage.files + usage.directories;
@@ -55,17 +58,24 @@ pub(crate) fn enforce_quotas(tree: &Tree<'_>) -> Result<()> {
         require(fits(before.bytes, now.usage.bytes, now.quota.bytes), Errno::Quota)?;
         require(fits(inodes(*before), inodes(now.usage), now.quota.inodes), Errno::Quota)?;
     }
-    Ok(())
+    owner_quota::enforce(tree)
 }
 
 /// Bytes left under the tightest quota above an inode of the live tree.
 pub(crate) fn quota_left(tree: &Tree<'_>, inode: &Inode) -> Result<Option<u64>> {
-    if !tree.head.has_quotas || crate::inode::is_in_snapshot(inode.number()) {
+    if crate::inode::is_in_snapshot(inode.number()) {
         return Ok(None);
+    }
+    let of_owner = owner_quota::current(tree)?.map(OwnerQuota::left_bytes);
+    if !tree.head.has_quotas {
+        return Ok(of_owner);
     }
     let directories = ancestors(tree, inode.parent)?.into_iter().filter_map(|inode| inode.node.directory);
     let limited = directories.filter(|directory| directory.quota.bytes != 0);
-    Ok(limited.map(|directory| directory.quota.bytes.saturating_sub(directory.usage.bytes as u64)).min())
+    Ok(limited
+        .map(|directory| directory.quota.bytes.saturating_sub(directory.usage.bytes as u64))
+        .chain(of_owner)
+        .min())
 }
 
 /// A directory and all above it.

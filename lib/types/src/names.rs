@@ -7,6 +7,9 @@ use thiserror::Error;
 /// The longest object key, in bytes of UTF-8.
 pub const KEY_LEN_MAX: usize = 1024;
 
+/// The operator's account. Its own keys may do everything.
+pub const ROOT_ACCOUNT: &str = "root";
+
 /// Why a name was refused.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum NameError {

@@ -1,6 +1,10 @@
 //! Names and sizes of volumes.
+//!
+//! A volume of the root account is `NAME`, one of another account `ACCOUNT/NAME`. A snapshot adds `@SNAPSHOT`.
 
 use thiserror::Error;
+
+use crate::names::ROOT_ACCOUNT;
 
 /// The largest volume, bytes: 64 TiB.
 pub const SIZE_MAX: u64 = 64 << 40;
@@ -44,9 +48,45 @@ impl VolumeName {
     }
 }
 
+/// The account, if the name has one, and the rest.
+pub fn split_account(name: &str) -> (Option<&str>, &str) {
+    name.split_once('/').map_or((None, name), |(account, rest)| (Some(account), rest))
+}
+
+/// The account that owns a volume.
+pub fn account_of(name: &str) -> &str {
+    split_account(name).0.unwrap_or(ROOT_ACCOUNT)
+}
+
+/// The name under which an account's volume is stored.
+pub fn in_account(account: &str, name: &str) -> String {
+    if account == ROOT_ACCOUNT { name.to_owned() } else { format!("{account}/{name}") }
+}
+
+/// The volume and the snapshot of `[ACCOUNT/]VOLUME@SNAPSHOT`. An account's name may have an `@` of its own.
+pub fn split_snapshot(name: &str) -> Option<(&str, &str)> {
+    let (_, snapshot) = split_account(name).1.split_once('@')?;
+    Some((&name[..name.len() - snapshot.len() - 1], snapshot))
+}
+
+/// The volume of a name that may be a snapshot's.
+pub fn without_snapshot(name: &str) -> &str {
+    split_snapshot(name).map_or(name, |(volume, _)| volume)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::VolumeName;
+    use super::{VolumeName, account_of, in_account, split_snapshot};
+
+    #[test]
+    fn an_at_sign_in_an_account_names_no_snapshot() {
+        assert_eq!(split_snapshot("ann@example.com/db"), None);
+        assert_eq!(split_snapshot("ann@example.com/db@monday"), Some(("ann@example.com/db", "monday")));
+        assert_eq!(split_snapshot("db@monday"), Some(("db", "monday")));
+        for account in ["root", "ann@example.com"] {
+            assert_eq!(account_of(&in_account(account, "db")), account);
+        }
+    }
 
     #[test]
     fn names_that_would_confuse_are_refused() {

@@ -9,9 +9,11 @@ use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
 use proto::{keys, level};
 
+use super::account_quotas::{self, Fit};
 use super::blob_queue::Releases;
 use super::context::{Env, Stop, refuse};
 use super::txn::Txn;
+use crate::store::StoreFault;
 
 /// A version and the key of its row.
 pub(crate) struct StoredVersion {
@@ -36,30 +38,45 @@ impl StoredVersion {
     }
 }
 
+/// The bucket of a number, unless it is in the trash.
+pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>, StoreFault> {
+    match txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))? {
+        Some(name) => txn.get(&keys::bucket(&String::from_utf8_lossy(&name))),
+        None => Ok(None),
+    }
+}
+
+pub(crate) fn has_usage_row(bucket: &BucketRow, feature_level: u64) -> bool {
+    feature_level >= if bucket.kind() == BucketKind::Flat { level::S3_SETTINGS } else { level::TENANTS }
+}
+
 /// A bucket while one command changes it.
 pub(super) struct BucketRows<'a, 'store> {
     pub txn: &'a mut Txn<'store>,
     pub env: &'a Env,
     pub bucket: &'a BucketRow,
     totals: UsageRow,
+    /// As it is stored; `None` if the bucket has no usage row at this feature level.
+    settled: Option<UsageRow>,
     releases: Releases,
 }
 
 impl BucketRows<'_, '_> {
-    /// Runs `step`, then checks the quotas and stores the usage. Trees count their own usage.
+    /// Runs `step`, then checks the quotas and stores the usage. Of a tree only the unfinished uploads count here.
     pub fn change<T>(
         txn: &mut Txn<'_>,
         env: &Env,
         bucket: &BucketRow,
         step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
-        let has_usage = env.level >= level::S3_SETTINGS && bucket.kind() == BucketKind::Flat;
-        let before: UsageRow = if has_usage { txn.get(&keys::usage(bucket.id))? } else { None }.unwrap_or_default();
-        let mut rows = BucketRows { txn, env, bucket, totals: before.clone(), releases: Releases::default() };
+        let settled: Option<UsageRow> = match has_usage_row(bucket, env.level) {
+            true => Some(txn.get(&keys::usage(bucket.id))?.unwrap_or_default()),
+            false => None,
+        };
+        let totals = settled.clone().unwrap_or_default();
+        let mut rows = BucketRows { txn, env, bucket, totals, settled, releases: Releases::default() };
         let result = step(&mut rows)?;
-        if has_usage && rows.totals != before {
-            rows.settle(&before)?;
-        }
+        rows.settle()?;
         Ok(result)
     }
 
@@ -138,22 +155,25 @@ impl BucketRows<'_, '_> {
         self.txn.delete(version.place.clone());
     }
 
-    fn settle(mut self, before: &UsageRow) -> Result<(), Stop> {
-        if before.is_counted && !before.quota.allows(before.usage, self.totals.usage) {
+    /// Checks the quotas and stores the usage, for the changes so far.
+    pub fn settle(&mut self) -> Result<(), Stop> {
+        let Some(before) = self.settled.clone().filter(|settled| *settled != self.totals) else { return Ok(()) };
+        let (owner, after) = (&self.bucket.owner, self.totals.usage);
+        if before.is_counted && !before.quota.allows(before.usage, after) {
             return refuse(Refusal::Quota, "the bucket");
         }
-        let account_key = keys::account_usage(&self.bucket.owner);
-        if let Some(account) = self.txn.get::<UsageRow>(&account_key)? {
-            let usage = account.usage.plus(self.totals.usage).minus(before.usage);
-            if before.is_counted && !account.quota.allows(account.usage, usage) {
-                return refuse(Refusal::Quota, "the account that owns the bucket");
-            }
-            self.txn.put(account_key, &UsageRow { usage, ..account });
+        let fit = match self.bucket.kind() {
+            BucketKind::Flat => account_quotas::change_flat(self.txn, owner, before.usage, after)?,
+            BucketKind::Tree => account_quotas::change_other(self.txn, owner, before.usage.bytes, after.bytes)?,
+        };
+        if before.is_counted && fit == Fit::Beyond {
+            return refuse(Refusal::Quota, "the account that owns the bucket");
         }
         if self.totals.is_counted && self.totals.usage.versions() == 0 {
             self.totals.locked_until_clock_ms = 0;
         }
         self.txn.put(keys::usage(self.bucket.id), &self.totals);
+        self.settled = Some(self.totals.clone());
         Ok(())
     }
 }

@@ -9,18 +9,10 @@ use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
 use proto::tree::lease::Units;
 
+use super::bucket_rows::{by_number, has_usage_row};
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
 use super::{settings, trash, trees};
-use crate::store::StoreFault;
-
-/// The bucket of a number, unless it is in the trash.
-pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>, StoreFault> {
-    match txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))? {
-        Some(name) => txn.get(&keys::bucket(&String::from_utf8_lossy(&name))),
-        None => Ok(None),
-    }
-}
 
 /// The bucket of a number, which must be in the command's partition.
 pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
@@ -59,7 +51,8 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     remember(txn, env, &row);
     if row.kind() == BucketKind::Tree {
         trees::format(txn, env, id)?;
-    } else if env.level >= level::S3_SETTINGS {
+    }
+    if has_usage_row(&row, env.level) {
         txn.put(keys::usage(id), &UsageRow { is_counted: true, ..UsageRow::default() });
     }
     Ok(row.into())

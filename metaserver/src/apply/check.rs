@@ -1,4 +1,4 @@
-//! Recounts what apply keeps up to date: the reference counts of blobs, and the usage of flat buckets and accounts.
+//! Recounts what apply keeps up to date: the reference counts of blobs, and the usage of buckets and accounts.
 //!
 //! Each row adds a hash of every blob that it names, and each blob subtracts its hash once per reference. So the check
 //! needs memory for each bucket, but not for each blob.
@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
-use proto::bucket::{Usage, UsageRow};
+use proto::bucket::{AccountStorage, Usage, UsageRow};
 use proto::keys::{self, table};
 use proto::rows::{BlobRow, BodyRow, BucketKind, BucketRow, ObjectRow, PartRow, QueuedBlobRow, TrashRow};
 use proto::tree::query::CheckReport;
 use types::ids::BlobId;
 
+use super::account_storage;
 use super::bucket_rows::StoredVersion;
-use super::txn::Row;
+use super::txn::{Row, Txn};
 use crate::store::{FrozenState, StoreFault};
 
 const PROBLEMS_MAX: usize = 100;
@@ -63,8 +64,14 @@ impl Recount<'_> {
         if self.balance != 0 {
             self.problem("the reference counts of blobs differ from the rows that name them".into());
         }
+        let storage = account_storage::count(&Txn::new(self.state), None)?;
         self.scan(&[table::ACCOUNT_USAGE], |this, key, value| {
-            let (name, stored) = (String::from_utf8_lossy(&key[1..]), UsageRow::from_bytes(value)?.usage);
+            let name = String::from_utf8_lossy(&key[1..]);
+            let UsageRow { usage: stored, other_bytes, .. } = UsageRow::from_bytes(value)?;
+            let held = storage.get(&*name).map_or(0, AccountStorage::bytes);
+            if let Some(counted) = other_bytes.filter(|counted| *counted != held) {
+                this.problem(format!("account {name} counts {counted} bytes in trees and volumes, but holds {held}"));
+            }
             let found = this.accounts.remove(&*name).unwrap_or_default();
             if found != stored {
                 this.problem(format!("account {name} counts {stored:?}, but holds {found:?}"));
@@ -88,11 +95,11 @@ impl Recount<'_> {
                 Ok(())
             })?;
         }
-        if bucket.kind() == BucketKind::Tree {
-            return self.tree(bucket);
-        }
         if found != stored {
             self.problem(format!("bucket {} counts {stored:?}, but holds {found:?}", bucket.name));
+        }
+        if bucket.kind() == BucketKind::Tree {
+            return self.tree(bucket);
         }
         let account = self.accounts.entry(bucket.owner.clone()).or_default();
         *account = account.plus(found.usage);

@@ -45,6 +45,10 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     }
     let raised_ms = if body.level >= level::UPLOADS_EXPIRE { env.now_ms } else { 0 };
     txn.put(keys::cluster(), &ClusterRow { feature_level: body.level, raised_ms, ..row });
+    if body.level == level::TENANTS {
+        super::sealing::retire_derived_key(txn, env);
+        super::account_storage::cover_all_services(txn)?;
+    }
     Ok(())
 }
 

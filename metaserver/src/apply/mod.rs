@@ -5,10 +5,12 @@
 //! recognised by the hash of its body. A retry returns the first outcome; a command below the floor, or of an unknown
 //! or ended session, is refused.
 
+mod account_quotas;
+pub(crate) mod account_storage;
 pub(crate) mod accounts;
 mod blob_queue;
-mod bucket_rows;
-pub(crate) mod buckets;
+pub(crate) mod bucket_rows;
+mod buckets;
 mod changed_units;
 pub mod check;
 pub(crate) mod chunks;
@@ -23,6 +25,7 @@ mod objects;
 pub mod recovery;
 mod references;
 mod root_key;
+mod sealing;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod snapshots;
@@ -254,6 +257,8 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::RevokeSession(body) => accounts::revoke_session(txn, env, body)?.into(),
         Body::NoteKeyUse(body) => accounts::note_key_use(txn, env, body)?.into(),
         Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body)?.into(),
+        Body::CreateSealingKey(body) => sealing::create_key(txn, body)?.into(),
+        Body::ResealSecrets(body) => sealing::reseal(txn, body)?.into(),
         Body::ConfigureBucket(body) => buckets::configure(txn, env, body)?.into(),
         Body::CopyObject(body) => objects::copy(txn, env, body)?.into(),
         Body::UpdateObject(body) => objects::update(txn, env, body)?.into(),
@@ -289,6 +294,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::RenameVolume(body) => volumes::rename(txn, env, body)?.into(),
         Body::WantSize(body) => volumes::want_size(txn, env, body)?.into(),
         Body::FlattenVolume(body) => snapshots::flatten(txn, env, body)?.into(),
+        Body::NoteHeldBytes(body) => snapshots::note_held(txn, env, body)?.into(),
         Body::SweepVolume(body) => snapshots::sweep(txn, env, body)?.into(),
         Body::ChangeTree(body) => trees::change(txn, env, body)?.into(),
         Body::ApplyQueued(body) => trees::apply_queued(txn, env, body)?.into(),

@@ -72,6 +72,8 @@ pub(super) fn replace(
     let (env, bucket) = (rows.env, rows.bucket);
     (row.modified_ms, row.clock_ms) = (env.now_ms, env.clock_ms);
     if bucket.kind() == BucketKind::Tree {
+        // The parts of a completed upload leave the account's usage before the file enters it.
+        rows.settle()?;
         let pieces = trees::into_pieces(rows.txn, env, &row.body)?;
         trees::run(rows.txn, env, bucket.id, |tree| tree::objects::put(tree, key, &row, &pieces))?;
         return Ok(row);

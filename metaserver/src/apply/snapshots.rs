@@ -11,17 +11,19 @@ use proto::level;
 use proto::outcome::PageDone;
 use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow};
+use proto::trash::TrashedVolumeRow;
 use proto::volume::{
-    Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, RollBack, SnapshotRow, SweepRow, SweepVolume,
-    TakeSnapshot, VolumeChunkRow, VolumeRow, WantSnapshot,
+    Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, Held, NoteHeldBytes, RollBack, SnapshotRow, SweepRow,
+    SweepVolume, TakeSnapshot, VolumeChunkRow, VolumeRow, WantSnapshot,
 };
 use types::ids::{ChunkId, Partition};
-use types::volume::{SIZE_MAX, VolumeName};
+use types::volume::{SIZE_MAX, VolumeName, account_of, split_account};
 
+use super::account_quotas;
 use super::chunks::chunk_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
-use super::volumes::{give_back, named, owned, save, tick};
+use super::volumes::{check_name, give_back, named, numbered, owned, save, tick};
 use crate::store::StoreFault;
 
 /// Snapshots of a volume at most: each checkpoint looks at all of them.
@@ -71,6 +73,7 @@ pub(super) fn want(txn: &mut Txn<'_>, env: &Env, body: &WantSnapshot) -> Applied
     row.wanted.retain(|name| *name != body.snapshot);
     if !body.withdraw {
         check_new(txn, &row, &body.snapshot)?;
+        account_quotas::admit_snapshot(txn, &row.name)?;
         if row.wanted.len() >= WANTED_MAX {
             return refuse(Refusal::VolumeBusy, "its owner is asked for too many snapshots already");
         }
@@ -91,6 +94,9 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
     let all = check_new(txn, &row, &body.snapshot)?;
     if sequence < row.sequence || all.iter().any(|snapshot| snapshot.sequence > sequence) {
         return refuse(Refusal::Malformed, "a snapshot of a moment that is past");
+    }
+    if !row.wanted.contains(&body.snapshot) {
+        account_quotas::admit_snapshot(txn, &row.name)?;
     }
     row.snapshots_made += 1;
     row.wanted.retain(|name| *name != body.snapshot);
@@ -113,6 +119,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
         clones: 0,
         upto_order: row.next_order,
         is_alone: ready && row.is_alone,
+        held: None,
     };
     txn.put(keys::snapshot(row.id, snapshot.number), &snapshot);
     save(txn, env, &mut row);
@@ -192,6 +199,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
         txn.put(key, &snapshot);
     } else {
         txn.delete(key);
+        pass_held_back(txn, &mut row, &snapshot)?;
         has_to_sweep(txn, env.partition, row.id);
         // Chunks that compaction spared for this snapshot may be compacted now.
         row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
@@ -200,12 +208,68 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
     Ok((row, snapshot))
 }
 
+/// What a deleted snapshot held may be its predecessor's too, and counts there until that is measured again.
+fn pass_held_back(txn: &mut Txn<'_>, row: &mut VolumeRow, deleted: &SnapshotRow) -> Applied {
+    let Some(Held { bytes, .. }) = deleted.held else { return Ok(()) };
+    count_held(txn, row, bytes, 0)?;
+    let Some(mut earlier) = of(txn, row.id)?.into_iter().rfind(|one| one.number < deleted.number) else {
+        return Ok(());
+    };
+    let before = earlier.held.unwrap_or_default().bytes;
+    let held = Held { bytes: before.saturating_add(bytes).min(earlier.used), ..Held::default() };
+    earlier.held = Some(held);
+    txn.put(keys::snapshot(row.id, earlier.number), &earlier);
+    count_held(txn, row, before, held.bytes)
+}
+
+/// The same for a nameless snapshot that has lost its last clone. If its volume is deleted, the sweep counts again.
+fn release_base(txn: &mut Txn<'_>, env: &Env, volume: u64, deleted: &SnapshotRow) -> Applied {
+    let in_trash = keys::trashed_volume(env.partition, volume);
+    if let Some(mut trashed) = txn.get::<TrashedVolumeRow>(&in_trash)? {
+        pass_held_back(txn, &mut trashed.volume, deleted)?;
+        txn.put(in_trash, &trashed);
+    } else if txn.get_bytes(&keys::volume_number(env.partition, volume))?.is_some() {
+        let mut row = numbered(txn, env, volume)?;
+        pass_held_back(txn, &mut row, deleted)?;
+        save(txn, env, &mut row);
+    }
+    Ok(())
+}
+
+/// Counts for a tenant's deleted volume the snapshots that clones still read, up to `limit_bytes`. Otherwise a chain of clones
+/// could keep any number of bytes outside the quota.
+pub(super) fn count_bases(txn: &mut Txn<'_>, row: &mut VolumeRow, limit_bytes: u64) -> Applied {
+    let mut bytes = 0_u64;
+    if split_account(&row.name).0.is_some() {
+        bytes = of(txn, row.id)?.iter().filter(|one| one.clones > 0).fold(0, |sum, one| sum.saturating_add(one.used));
+    }
+    let before = row.snapshot_bytes;
+    if before == bytes.min(limit_bytes) { Ok(()) } else { count_held(txn, row, before, bytes.min(limit_bytes)) }
+}
+
+/// The volume's revision stays, since its owner has no use for this.
+pub(super) fn note_held(txn: &mut Txn<'_>, env: &Env, body: &NoteHeldBytes) -> Applied {
+    let (mut row, key) = (numbered(txn, env, body.volume)?, keys::snapshot(body.volume, body.snapshot));
+    let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else {
+        return refuse(Refusal::NoVolume, "there is no such snapshot");
+    };
+    count_held(txn, &mut row, snapshot.held.replace(body.held).unwrap_or_default().bytes, body.held.bytes)?;
+    txn.put(key, &snapshot);
+    txn.put(keys::volume(&row.name), &row);
+    Ok(())
+}
+
+/// Counts that a snapshot holds `after` bytes in place of `before`, even beyond the quota.
+fn count_held(txn: &mut Txn<'_>, row: &mut VolumeRow, before: u64, after: u64) -> Applied {
+    row.snapshot_bytes = row.snapshot_bytes.saturating_add(after).saturating_sub(before);
+    account_quotas::change_other(txn, account_of(&row.name), before, after)?;
+    Ok(())
+}
+
 pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied<VolumeRow> {
     let parent = named(txn, env, &body.from)?;
     let mut snapshot = of_name(txn, &parent, &body.snapshot)?;
-    if let Err(error) = VolumeName::new(&body.name) {
-        return refuse(Refusal::Malformed, error.to_string());
-    }
+    check_name(env, &body.name)?;
     let size = if body.size == 0 { snapshot.size } else { body.size };
     if size < snapshot.size || size > SIZE_MAX {
         return refuse(
@@ -220,6 +284,7 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied
     if txn.get_bytes(&keys::volume(&body.name))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
+    account_quotas::charge_volume(txn, &body.name, 0, size)?;
     snapshot.clones += 1;
     txn.put(keys::snapshot(parent.id, snapshot.number), &snapshot);
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
@@ -256,14 +321,14 @@ fn let_go_if_alone(txn: &mut Txn<'_>, env: &Env, volume: u64, snapshots: &[Snaps
     let Some(name) = name.and_then(|name| String::from_utf8(name).ok()) else { return Ok(()) };
     let mut row = named(txn, env, &name)?;
     if row.is_alone && snapshots.iter().all(|snapshot| snapshot.is_alone) {
-        let_go(txn, &mut row)?;
+        let_go(txn, env, &mut row)?;
         save(txn, env, &mut row);
     }
     Ok(())
 }
 
 /// Releases a clone's base snapshot.
-pub(super) fn let_go(txn: &mut Txn<'_>, row: &mut VolumeRow) -> Result<(), Stop> {
+pub(super) fn let_go(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow) -> Result<(), Stop> {
     let Some(base) = row.base.take() else { return Ok(()) };
     (row.is_alone, row.is_flattening, row.borrowed) = (false, false, 0);
     let key = keys::snapshot(base.volume, base.snapshot);
@@ -272,6 +337,9 @@ pub(super) fn let_go(txn: &mut Txn<'_>, row: &mut VolumeRow) -> Result<(), Stop>
     if snapshot.hidden && snapshot.clones == 0 {
         txn.delete(key);
         has_to_sweep(txn, keys::partition_of(base.volume), base.volume);
+        if snapshot.held.is_some() {
+            release_base(txn, env, base.volume, &snapshot)?;
+        }
     } else {
         txn.put(key, &snapshot);
     }
@@ -298,6 +366,7 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
     row.root = snapshot.root.clone();
     row.used = snapshot.used;
     row.is_alone = snapshot.is_alone;
+    account_quotas::charge_volume(txn, &row.name, row.size, snapshot.size)?;
     row.size = snapshot.size;
     row.sequence = body.sequence;
     row.from_order = body.from_order;
@@ -338,8 +407,10 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     txn.delete(key);
     if let Some(mut row) = deleted {
         let key = keys::deleted_volume(env.partition, row.id);
+        let counted_bytes = row.snapshot_bytes;
+        count_bases(txn, &mut row, counted_bytes)?;
         if snapshots.is_empty() {
-            let_go(txn, &mut row)?;
+            let_go(txn, env, &mut row)?;
             txn.delete(key);
         } else {
             row.parked = true;

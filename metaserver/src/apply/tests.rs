@@ -430,6 +430,7 @@ mod blob_queue;
 mod disks;
 mod imports;
 mod pages;
+mod tenants;
 mod transcode;
 mod trash;
 mod uploads;

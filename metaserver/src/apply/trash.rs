@@ -17,7 +17,7 @@ use types::names::BucketName;
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
-use super::{buckets, locks, references, settings};
+use super::{account_quotas, buckets, locks, references, settings, trees};
 
 /// The longest time a bucket or volume is kept: a hundred years.
 pub(super) const KEEP_MS_MAX: u64 = 36_525 * 86_400_000;
@@ -100,7 +100,7 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
             && page.versions(rows, keys::table::OLD_VERSION)?
             && page.uploads(rows)?
             && page.tombstones(rows.txn, body.bucket)?
-            && page.tree(rows.txn, env, body.bucket)?)
+            && page.tree(rows.txn, env, rows.bucket)?)
     })?;
     let key = keys::trash(env.partition, body.bucket);
     if is_gone {
@@ -166,10 +166,15 @@ impl Page {
     }
 
     /// Removes the rows of a tree; returns whether none is left.
-    fn tree(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<bool, Stop> {
-        for (key, value) in txn.scan_prefix_from(&keys::tree_row(bucket, &[]), &self.upto, PAGE_WORK + 1)? {
+    fn tree(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Result<bool, Stop> {
+        for (key, value) in txn.scan_prefix_from(&keys::tree_row(bucket.id, &[]), &self.upto, PAGE_WORK + 1)? {
             if self.work >= PAGE_WORK {
                 return Ok(false);
+            }
+            // The head is the first row.
+            if key[keys::TREE_PREFIX_LEN..] == [tree::keys::HEAD] {
+                let share = trees::share(txn, bucket.id)?;
+                account_quotas::change_other(txn, &bucket.owner, share.files.saturating_add(share.snapshots), 0)?;
             }
             if let Some(piece) = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], &value)? {
                 self.work += references::release_blob(txn, env, BlobId(piece.blob))?;

@@ -9,12 +9,12 @@ use proto::keys;
 use proto::refusal::Refusal;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
-use types::volume::VolumeName;
 
+use super::account_quotas;
 use super::context::{Applied, Env, Stop, refuse};
 use super::trash::KEEP_MS_MAX;
 use super::txn::Txn;
-use super::volumes::{begin_to_delete, forget, free_to_delete, save};
+use super::volumes::{begin_to_delete, check_name, forget, free_to_delete, save};
 
 fn trashed(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<TrashedVolumeRow, Stop> {
     match txn.get(&keys::trashed_volume(env.partition, volume))? {
@@ -44,15 +44,13 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
 
 pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> Applied<VolumeRow> {
     let mut volume = trashed(txn, env, body.volume)?.volume;
-    if !body.name.is_empty() {
-        volume.name.clone_from(&body.name);
+    let name = if body.name.is_empty() { volume.name.clone() } else { body.name.clone() };
+    check_name(env, &name)?;
+    if txn.get_bytes(&keys::volume(&name))?.is_some() {
+        return refuse(Refusal::Exists, format!("there is a volume {name}"));
     }
-    if let Err(error) = VolumeName::new(&volume.name) {
-        return refuse(Refusal::Malformed, error.to_string());
-    }
-    if txn.get_bytes(&keys::volume(&volume.name))?.is_some() {
-        return refuse(Refusal::Exists, format!("there is a volume {}", volume.name));
-    }
+    account_quotas::move_volume(txn, &volume, &name)?;
+    volume.name = name;
     txn.delete(keys::trashed_volume(env.partition, volume.id));
     txn.put_bytes(keys::volume_number(env.partition, volume.id), volume.name.clone().into_bytes());
     save(txn, env, &mut volume);
@@ -65,5 +63,5 @@ pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Appl
         return refuse(Refusal::Trash, "the volume is to be kept");
     }
     txn.delete(keys::trashed_volume(env.partition, body.volume));
-    Ok(begin_to_delete(txn, env, row.volume))
+    begin_to_delete(txn, env, row.volume)
 }

@@ -12,15 +12,16 @@ use proto::tree::delegation::ApplyQueued;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Piece;
 use proto::{keys, level};
-use tree::rows::{KeyValue, Rows, TreeError};
+use tree::owner_quota::TreeBytes;
+use tree::rows::{KeyValue, OwnerQuota, Rows, TreeError};
 use tree::store::Tree;
 use tree::{operations, queued, units};
 use types::ids::{BlobId, SessionId};
 
 use super::chunks::live_session;
 use super::context::{Applied, Env, Stop, refuse};
-use super::references;
 use super::txn::Txn;
+use super::{account_quotas, bucket_rows, references};
 use crate::store::{FrozenState, StoreFault};
 
 /// Rows of each kind that one command of background work handles.
@@ -50,6 +51,12 @@ pub(crate) fn inspect_in<T>(
 /// Whether the bucket is a tree and not in the trash.
 pub(crate) fn exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::tree_bucket(bucket))?.is_some())
+}
+
+/// What a tree, in or out of the trash, counts toward its account's quota.
+pub(super) fn share(txn: &Txn<'_>, bucket: u64) -> Result<TreeBytes, StoreFault> {
+    let get = |key: &[u8]| Ok(txn.get_bytes(&keys::tree_row(bucket, key))?);
+    tree::owner_quota::share(get).map_err(|error| StoreFault(error.to_string()))
 }
 
 pub(super) fn format(txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
@@ -202,6 +209,20 @@ impl Rows for TreeRows<'_, '_> {
 
     fn share_blob(&mut self, blob: u64) -> tree::rows::Result<()> {
         Ok(references::share_blob(self.txn, self.env, BlobId(blob))?)
+    }
+
+    fn owner_quota(&self) -> tree::rows::Result<Option<OwnerQuota>> {
+        let Some(bucket) = bucket_rows::by_number(self.txn, self.bucket)? else { return Ok(None) };
+        Ok(account_quotas::of_owner(self.txn, &bucket.owner)?)
+    }
+
+    fn charge_owner(&mut self, bytes: i64) -> tree::rows::Result<()> {
+        if let Some(bucket) = bucket_rows::by_number(self.txn, self.bucket)? {
+            let (before, after) = if bytes < 0 { (bytes.unsigned_abs(), 0) } else { (0, bytes.unsigned_abs()) };
+            // The tree has refused what must not pass the quota.
+            account_quotas::change_other(self.txn, &bucket.owner, before, after)?;
+        }
+        Ok(())
     }
 
     fn note_read(&self, unit: u64) {

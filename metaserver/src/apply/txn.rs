@@ -134,6 +134,22 @@ impl<'a> Txn<'a> {
         self.scan_prefix(&[table], usize::MAX)?.iter().map(|(_, value)| R::from_bytes(value)).collect()
     }
 
+    /// Visits the values of all rows with a prefix, and has no more than `at_once` in memory.
+    pub(crate) fn for_each_value(
+        &self,
+        prefix: &[u8],
+        at_once: usize,
+        mut visit: impl FnMut(&[u8]) -> Result<(), StoreFault>,
+    ) -> Result<(), StoreFault> {
+        let mut from = prefix.to_vec();
+        loop {
+            let rows = self.scan_prefix_from(prefix, &from, at_once)?;
+            rows.iter().try_for_each(|(_, value)| visit(value))?;
+            let Some((last, _)) = rows.last() else { return Ok(()) };
+            from = keys::after(last);
+        }
+    }
+
     /// All rows with a prefix, at most `max`, own changes included.
     pub fn scan_prefix(&self, prefix: &[u8], max: usize) -> Result<Vec<KeyValue>, StoreFault> {
         self.scan_prefix_from(prefix, prefix, max)

@@ -1,11 +1,12 @@
-//! Quotas, and the first count of buckets that are older than the usage table.
+//! The quotas of buckets, and the first count of buckets that are older than the usage table.
 
-use proto::bucket::{BucketUsage, CountUsage, Quota, SetQuota, Usage, UsageRow};
+use proto::bucket::{BucketUsage, CountUsage, SetQuota, Usage, UsageRow};
 use proto::keys::{self, table};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow, TrashRow};
 
+use super::account_storage;
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, refuse};
@@ -34,15 +35,9 @@ pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, body: &SetQuota) -> Applie
         }
         let row = txn.get(&keys::usage(body.bucket))?.unwrap_or_default();
         txn.put(keys::usage(body.bucket), &UsageRow { quota: body.quota, ..row });
-    } else if body.quota == Quota::default() {
-        // Only an account with a quota has a row, so that the others' writes change one row less.
-        txn.delete(keys::account_usage(&body.account));
-    } else {
-        let owned = of_buckets(txn)?.into_iter().filter(|entry| entry.bucket.owner == body.account);
-        let usage = owned.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
-        txn.put(keys::account_usage(&body.account), &UsageRow { usage, quota: body.quota, ..UsageRow::default() });
+        return Ok(());
     }
-    Ok(())
+    account_storage::set_quota(txn, env, &body.account, body.quota)
 }
 
 pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied<Progress> {

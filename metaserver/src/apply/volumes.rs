@@ -14,12 +14,13 @@ use proto::volume::{
     SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
 };
 use types::ids::{ChunkId, Partition, SessionId};
-use types::volume::{SIZE_MAX, VolumeName};
+use types::names::ROOT_ACCOUNT;
+use types::volume::{SIZE_MAX, VolumeName, split_account};
 
 use super::chunks::{chunk_row, live_session, settle};
 use super::context::{Applied, Env, Stop, refuse};
-use super::snapshots;
 use super::txn::{Row, Txn};
+use super::{account_quotas, snapshots};
 use crate::store::StoreFault;
 
 /// Chunks that one command gives back, takes or drops at most.
@@ -38,16 +39,30 @@ pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, S
     }
 }
 
+/// The volume of a number in the command's partition.
+pub(super) fn numbered(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<VolumeRow, Stop> {
+    let name = txn.get_bytes(&keys::volume_number(env.partition, volume))?;
+    match name.and_then(|name| String::from_utf8(name).ok()) {
+        Some(name) => named(txn, env, &name),
+        None => refuse(Refusal::NoVolume, "there is no such volume"),
+    }
+}
+
+/// Refuses a name that no volume can have.
+pub(super) fn check_name(env: &Env, name: &str) -> Applied {
+    let own = match split_account(name) {
+        (Some(account), own) if env.level >= level::TENANTS && !account.is_empty() && account != ROOT_ACCOUNT => own,
+        _ => name,
+    };
+    VolumeName::new(own).map(drop).or_else(|error| refuse(Refusal::Malformed, error.to_string()))
+}
+
 /// The volume that the command's session owns by this epoch.
 pub(super) fn owned(txn: &Txn<'_>, env: &Env, volume: u64, epoch: u64) -> Result<VolumeRow, Stop> {
     live_session(txn, env.session)?;
-    let name = txn.get_bytes(&keys::volume_number(env.partition, volume))?;
-    let Some(name) = name.and_then(|name| String::from_utf8(name).ok()) else {
-        return refuse(Refusal::NoVolume, "there is no such volume");
-    };
-    let row = named(txn, env, &name)?;
+    let row = numbered(txn, env, volume)?;
     if row.epoch != epoch || row.session != env.session.0 {
-        return refuse(Refusal::VolumeFenced, format!("volume {name} belongs to {} now", row.owner));
+        return refuse(Refusal::VolumeFenced, format!("volume {} belongs to {} now", row.name, row.owner));
     }
     Ok(row)
 }
@@ -65,15 +80,14 @@ pub(super) fn tick(env: &Env, row: &mut VolumeRow) -> u64 {
 }
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Applied<VolumeRow> {
-    if let Err(error) = VolumeName::new(&body.name) {
-        return refuse(Refusal::Malformed, error.to_string());
-    }
+    check_name(env, &body.name)?;
     if body.size == 0 || body.size > SIZE_MAX || body.redundancy.policy().is_none() {
         return refuse(Refusal::Malformed, format!("a volume has 1 to {SIZE_MAX} bytes"));
     }
     if txn.get_bytes(&keys::volume(&body.name))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
+    account_quotas::charge_volume(txn, &body.name, 0, body.size)?;
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
     let row = VolumeRow {
         id,
@@ -132,31 +146,33 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &VolumeRow) {
 }
 
 /// Queues an unreachable volume, so that the leader frees its chunks.
-pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, row: VolumeRow) -> VolumeRow {
+pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, mut row: VolumeRow) -> Applied<VolumeRow> {
+    let charged_bytes = row.charged_bytes();
+    account_quotas::charge_volume(txn, &row.name, row.size, 0)?;
+    snapshots::count_bases(txn, &mut row, charged_bytes)?;
     // Without the key its chunks are unreadable at once, however late they are freed. Clones hold their own copy of the
     // key.
     let row = VolumeRow { deleting: true, encryption: None, ..row };
     txn.put(keys::deleted_volume(env.partition, row.id), &row);
-    row
+    Ok(row)
 }
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteVolume) -> Applied<VolumeRow> {
     let row = free_to_delete(txn, env, &body.name)?;
     forget(txn, env, &row);
-    Ok(begin_to_delete(txn, env, row))
+    begin_to_delete(txn, env, row)
 }
 
 pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
-    if let Err(error) = VolumeName::new(&body.to) {
-        return refuse(Refusal::Malformed, error.to_string());
-    }
+    check_name(env, &body.to)?;
     if is_attached(txn, &row)? {
         return refuse(Refusal::VolumeBusy, format!("volume {} is attached by {}", row.name, row.owner));
     }
     if txn.get_bytes(&keys::volume(&body.to))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {}", body.to));
     }
+    account_quotas::move_volume(txn, &row, &body.to)?;
     txn.delete(keys::volume(&row.name));
     row = without_maintainer(row);
     row.name = body.to.clone();
@@ -200,6 +216,7 @@ pub(super) fn resize(txn: &mut Txn<'_>, env: &Env, body: &ResizeVolume) -> Appli
     if body.size < row.size && !is_owner {
         return refuse(Refusal::VolumeBusy, "only who has a volume attached can shrink it");
     }
+    account_quotas::charge_volume(txn, &row.name, row.size, body.size)?;
     row.size = body.size;
     if is_owner {
         row.wanted_size = None;
@@ -352,7 +369,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
         row.is_flattening &= !body.is_alone;
     }
     if body.is_alone && kept.iter().all(|snapshot| snapshot.is_alone) {
-        snapshots::let_go(txn, &mut row)?;
+        snapshots::let_go(txn, env, &mut row)?;
     }
     save(txn, env, &mut row);
     Ok(row)

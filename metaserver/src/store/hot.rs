@@ -59,6 +59,7 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::EVENT_QUEUE
                 | table::ACCOUNT_USAGE
                 | table::ACCESS_KEY
+                | table::SEALING
                 | table::VOLUME
                 | table::VOLUME_NUMBER
                 | table::TREE_BUCKET

@@ -19,7 +19,9 @@ use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
 use client::object::Objects;
-use client::volume::{MaintenanceConfig, VolumeContext, start_detach_retries, start_idle_maintenance};
+use client::volume::{
+    MaintenanceConfig, VolumeContext, start_detach_retries, start_idle_maintenance, start_snapshot_meter,
+};
 use platform::Platform;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
@@ -97,7 +99,7 @@ pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, owner: &str) -> Registry 
     Registry::new(meta.clone(), chunks.shards.clone(), chunks.reader.clone(), owner)
 }
 
-/// The volume registries of a server. Its last reactor also maintains the detached volumes.
+/// The volume registries of a server. Its last reactor also maintains the detached volumes and measures snapshots.
 ///
 /// # Errors
 /// The process is stopping.
@@ -111,6 +113,7 @@ pub async fn spawn_volumes(
         let context = VolumeContext { meta: meta.clone(), shards, reader, owner: owner.to_owned() };
         if is_last {
             start_idle_maintenance(context.clone(), MaintenanceConfig::default());
+            start_snapshot_meter(meta.clone(), chunks.reader.clone());
         }
         start_detach_retries(context, MaintenanceConfig::default());
         volumes(meta, chunks, owner)

@@ -1,7 +1,11 @@
 //! Restores files from a snapshot inside a server.
 //!
 //! A session has one mount of a tree, and the server's own belongs to NFS. So restores have a session of their own,
-//! and run one at a time.
+//! and those of one tree run one at a time. Each is a task, which finishes even if its client disconnects.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::{Rc, Weak};
 
 use client::file::mount::Mount;
 use client::meta::MetaClient;
@@ -10,7 +14,7 @@ use client::trees::TreeClient;
 use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell, watch};
 
 use super::ChunkLayer;
 use crate::gateways;
@@ -19,28 +23,90 @@ use crate::membership::heartbeat::Heartbeat;
 /// How long a step of a restore waits for a leader.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// The session for restores, opened on first use.
+/// Ended restores whose results are kept for their clients to fetch.
+const RESULTS_MAX: usize = 1024;
+
 #[derive(Default)]
-pub struct TreeRestorer(Mutex<Option<(MetaClient, Objects)>>);
+pub struct TreeRestorer {
+    /// Opened on first use.
+    session: OnceCell<(MetaClient, Objects)>,
+    /// By bucket, what its restores hold in turn.
+    turns: RefCell<BTreeMap<u64, Weak<Mutex<()>>>>,
+    /// Those to which a client has given an id, oldest first.
+    named: RefCell<VecDeque<NamedRestore>>,
+}
+
+/// Makes `to` a copy of `source`, an inode in a snapshot.
+pub struct Restore {
+    pub source: Attributes,
+    pub to: Dentry,
+}
+
+/// A restore that has begun.
+#[derive(Clone)]
+pub struct RunningRestore(watch::Receiver<Option<Result<(), Errno>>>);
+
+struct NamedRestore {
+    bucket: u64,
+    id: u64,
+    running: RunningRestore,
+}
+
+impl RunningRestore {
+    /// Waits for its result.
+    pub async fn end(mut self) -> Result<(), Errno> {
+        self.0.wait_for(Option::is_some).await.ok().and_then(|result| *result).unwrap_or(Err(Errno::Io))
+    }
+
+    fn has_ended(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+}
 
 impl TreeRestorer {
-    /// Makes `to` a copy of `source`. It must run to its end, or the mount stays registered.
-    pub async fn restore(
-        &self,
+    /// With an `id`, [`TreeRestorer::find`] finds it again.
+    pub fn start(
+        self: &Rc<Self>,
         tree: &TreeClient,
         replicas: usize,
-        source: Attributes,
-        to: Dentry,
-    ) -> Result<(), Errno> {
-        let mut session = self.0.lock().await;
-        let (meta, objects) = match &mut *session {
-            Some(open) => open,
-            none => none.insert(open_session(tree.meta(), replicas).await?),
-        };
+        restore: Restore,
+        id: Option<u64>,
+    ) -> RunningRestore {
+        let (result, running) = watch::channel(None);
+        let (restorer, target, running) = (Rc::clone(self), tree.clone(), RunningRestore(running));
+        let work = async move { _ = result.send_replace(Some(restorer.restore(&target, replicas, restore).await)) };
+        tree.meta().platform().tasks().spawn(work).detach();
+        let mut named = self.named.borrow_mut();
+        named.extend(id.map(|id| NamedRestore { bucket: tree.bucket(), id, running: running.clone() }));
+        if named.len() > RESULTS_MAX
+            && let Some(oldest) = named.iter().position(|one| one.running.has_ended())
+        {
+            named.remove(oldest);
+        }
+        running
+    }
+
+    pub fn find(&self, bucket: u64, id: u64) -> Option<RunningRestore> {
+        self.named.borrow().iter().find(|one| (one.bucket, one.id) == (bucket, id)).map(|one| one.running.clone())
+    }
+
+    /// It must run to its end, or the mount stays registered.
+    async fn restore(&self, tree: &TreeClient, replicas: usize, Restore { source, to }: Restore) -> Result<(), Errno> {
+        let turn = self.turn_of(tree.bucket());
+        let _turn = turn.lock().await;
+        let (meta, objects) = self.session.get_or_try_init(|| open_session(tree.meta(), replicas)).await?;
         meta.set_addresses(tree.meta().addresses());
         let tree = TreeClient::new(meta.clone(), tree.bucket(), TIMEOUT).with_hidden_snapshots();
         let mount = Mount::start(tree, objects.blobs().clone()).await?;
         client::file::restore::restore(&mount, source, to).await.and(mount.stop().await)
+    }
+
+    fn turn_of(&self, bucket: u64) -> Rc<Mutex<()>> {
+        let mut turns = self.turns.borrow_mut();
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = turns.get(&bucket).and_then(Weak::upgrade).unwrap_or_default();
+        turns.insert(bucket, Rc::downgrade(&turn));
+        turn
     }
 }
 

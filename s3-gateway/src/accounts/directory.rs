@@ -72,8 +72,9 @@ impl Directory {
     /// The credential that a request claims to be signed with.
     pub async fn credential(&self, access_key: &str, token: Option<&str>) -> S3Result<Credential> {
         let Some(text) = token else { return self.of_key(access_key).await?.ok_or_else(|| unknown_key(access_key)) };
-        let token = self.open_token(access_key, text).ok_or(Code::InvalidToken)?;
-        if self.clock.unix_ms() >= token.expires_ms {
+        let token = Box::pin(self.open_token(access_key, text)).await?.ok_or(Code::InvalidToken)?;
+        let key_end_ms = if token.has_old_key { self.objects.accounts().old_tokens_end_ms().await? } else { u64::MAX };
+        if self.clock.unix_ms() >= token.expires_ms.min(key_end_ms) {
             return Err(Code::ExpiredToken.into());
         }
         let identity = Box::pin(self.of_token(access_key, &token)).await?.ok_or_else(|| unknown_key(access_key))?;
@@ -166,10 +167,9 @@ impl Directory {
 
     /// The credential of a permanent key, unless it is unknown or inactive.
     pub async fn of_key(&self, access_key: &str) -> Lookup<Option<Credential>> {
-        let look = |account: &Account| self.of_iam_key(account, access_key);
         let known = self.iam_keys.borrow_mut().get(access_key).copied();
         if let Some((account, _)) = known {
-            if let Some(credential) = self.find(account, look).await? {
+            if let Some(credential) = self.of_iam_key(account, access_key).await? {
                 return Ok(Some(credential));
             }
             self.iam_keys.borrow_mut().pop(access_key);
@@ -179,16 +179,20 @@ impl Directory {
         }
         let Some(row) = self.objects.accounts().iam_key(access_key).await? else { return Ok(None) };
         self.iam_keys.borrow_mut().put(access_key.to_owned(), (AccountId(row.account), None));
-        self.find(AccountId(row.account), look).await
+        self.of_iam_key(AccountId(row.account), access_key).await
     }
 
-    fn of_iam_key(&self, account: &Account, access_key: &str) -> Option<Credential> {
-        let holder = account.holder(access_key)?;
-        let key = holder.keys.get(access_key).filter(|key| key.is_active)?;
-        let secret = self.objects.accounts().open_secret(access_key, &base64_decode(&key.sealed_secret)?)?;
-        let mut identity = Identity { access_key: access_key.to_owned(), ..account.identity_of(holder) };
-        identity.policies.session.extend(key.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
-        Some(Credential { identity, secret })
+    async fn of_iam_key(&self, account: AccountId, access_key: &str) -> Lookup<Option<Credential>> {
+        let look = |account: &Account| {
+            let holder = account.holder(access_key)?;
+            let key = holder.keys.get(access_key).filter(|key| key.is_active)?;
+            let mut identity = Identity { access_key: access_key.to_owned(), ..account.identity_of(holder) };
+            identity.policies.session.extend(key.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
+            Some((identity, base64_decode(&key.sealed_secret)?))
+        };
+        let Some((identity, sealed)) = self.find(account, look).await? else { return Ok(None) };
+        let secret = self.objects.accounts().open_secret(access_key, &sealed).await?;
+        Ok(secret.map(|secret| Credential { identity, secret: secret.text }))
     }
 
     async fn of_token(&self, access_key: &str, token: &Rc<Token>) -> Lookup<Option<Identity>> {
@@ -217,14 +221,15 @@ impl Directory {
         self.find(account, narrow).await
     }
 
-    fn open_token(&self, access_key: &str, text: &str) -> Option<Rc<Token>> {
-        let mut tokens = self.tokens.borrow_mut();
-        if let Some((own_key, token)) = tokens.get(text) {
-            return (own_key == access_key).then(|| token.clone());
+    async fn open_token(&self, access_key: &str, text: &str) -> Lookup<Option<Rc<Token>>> {
+        if let Some((own_key, token)) = self.tokens.borrow_mut().get(text) {
+            return Ok((own_key == access_key).then(|| token.clone()));
         }
-        let token = Rc::new(Token::open(&self.objects, access_key, text)?);
-        tokens.put(text.to_owned(), (access_key.to_owned(), token.clone()));
-        Some(token)
+        let token = Token::open(self.objects.accounts(), access_key, text).await?.map(Rc::new);
+        if let Some(token) = &token {
+            self.tokens.borrow_mut().put(text.to_owned(), (access_key.to_owned(), token.clone()));
+        }
+        Ok(token)
     }
 }
 

@@ -98,7 +98,7 @@ pub struct Entity {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Key {
-    /// Sealed under the cluster secret, in base64.
+    /// In base64. The leader finds it by this name when it seals secrets anew.
     pub sealed_secret: String,
     /// An inactive key signs nothing.
     pub is_active: bool,

@@ -1,7 +1,6 @@
 //! Who a key or a session token belongs to, and which policies come with it.
 //!
-//! A key from `bixi key create` is the root of its account. Everything else lives in the account's entities, where the
-//! admin API never looks, so that no IAM user or session has rights there.
+//! A key from `bixi key create` is the root of its account. Everything else lives in the account's entities.
 
 pub mod directory;
 pub mod sender;

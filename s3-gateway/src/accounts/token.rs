@@ -1,7 +1,9 @@
-//! Session tokens. A token is the JSON of [`Token`], sealed under the cluster secret and bound to its access key id, so
+//! Session tokens. A token is the JSON of [`Token`], sealed and bound to its access key id, so
 //! every gateway can open it and nothing is stored. It names a role or a key, and ends when that is gone.
 
-use client::object::Objects;
+use client::accounts::Accounts;
+use client::accounts::sealing::Sealer;
+use client::error::ObjectError;
 use crypto::hash::{base64_decode, base64_encode};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +26,9 @@ pub struct Token {
     pub transitive_tags: Vec<String>,
     pub issued_ms: u64,
     pub expires_ms: u64,
+    /// It was sealed before the cluster had a key that hosts lack, so its time is limited.
+    #[serde(skip)]
+    pub has_old_key: bool,
 }
 
 /// The source of a session's rights.
@@ -37,15 +42,18 @@ pub enum Subject {
 
 impl Token {
     /// The text that the client gets.
-    pub fn seal(&self, objects: &Objects, access_key: &str, len_min: usize) -> String {
+    pub fn seal(&self, sealer: &Sealer, access_key: &str, len_min: usize) -> String {
         let mut json = serde_json::to_vec(self).expect("a token is JSON");
         json.resize(json.len().max(len_min * 3 / 4), b' ');
-        base64_encode(&objects.accounts().seal_secret(&binding(access_key), &json))
+        base64_encode(&sealer.seal(&binding(access_key), &json))
     }
 
     /// `None` unless this cluster issued the text together with this access key.
-    pub fn open(objects: &Objects, access_key: &str, text: &str) -> Option<Token> {
-        serde_json::from_str(objects.accounts().open_secret(&binding(access_key), &base64_decode(text)?)?.expose()).ok()
+    pub async fn open(accounts: &Accounts, access_key: &str, text: &str) -> Result<Option<Token>, ObjectError> {
+        let Some(sealed) = base64_decode(text) else { return Ok(None) };
+        let Some(opened) = accounts.open_secret(&binding(access_key), &sealed).await? else { return Ok(None) };
+        let token: Option<Token> = serde_json::from_str(opened.text.expose()).ok();
+        Ok(token.map(|token| Token { has_old_key: opened.has_old_key, ..token }))
     }
 }
 

@@ -17,8 +17,6 @@ pub mod policy_document;
 pub mod signature;
 mod version2;
 
-use client::accounts::keys::AccessKey;
-use client::error::ObjectError;
 use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256};
 use crypto::secret::Secret;
 use http::request::Parts;
@@ -29,7 +27,7 @@ use telemetry::audit::note::AuditNote;
 use self::canonical::Spelling;
 use self::keys::SigningKeys;
 use self::signature::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
-use crate::accounts::directory::{Directory, unknown_key};
+use crate::accounts::directory::Directory;
 use crate::accounts::sender::{Credential, Identity};
 use crate::body::chunk_signature::{ChunkSigning, SignedHead};
 use crate::body::payload::SignedPayload;
@@ -118,19 +116,16 @@ impl Verifier {
         }
     }
 
-    /// Authenticates a request that only an account's own key may sign; `lookup` finds such a key.
+    /// Authenticates a request that must be signed. `lookup` finds the credential of an access key and a session token.
     pub async fn authenticate(
         &self,
         parts: &Parts,
         now_ms: u64,
-        lookup: impl AsyncFnOnce(&str) -> Result<Option<AccessKey>, ObjectError>,
+        lookup: impl AsyncFnOnce(&str, Option<&str>) -> S3Result<Credential>,
     ) -> S3Result<Authenticated> {
         let authorization = read_checked(parts, self.s3_endpoint(parts), now_ms)?;
-        if authorization.token.is_some() {
-            return Err(Code::InvalidToken.into());
-        }
-        let key = lookup(&authorization.access_key).await?.ok_or_else(|| unknown_key(&authorization.access_key))?;
-        self.check(parts, authorization, key.into())
+        let credential = lookup(&authorization.access_key, authorization.token.as_deref()).await?;
+        self.check(parts, authorization, credential)
     }
 
     /// Authenticates a sign-in to the console. A temporary key is refused, because the session could outlive it.

@@ -11,6 +11,8 @@ use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
 use s3_client::uri;
 
 use super::{Authenticated, Verifier};
+use crate::accounts::directory::unknown_key;
+use crate::accounts::sender::Credential;
 use crate::body::payload::SignedPayload;
 use crate::errors::{Code, S3Result};
 
@@ -31,7 +33,13 @@ fn known_key() -> AccessKey {
 
 fn check_at(parts: &Parts, now_ms: u64) -> S3Result<Authenticated> {
     let verifier = Verifier::new("us-east-1");
-    let known = async |name: &str| Ok((name == ACCESS).then(known_key));
+    let known = async |name: &str, token: Option<&str>| -> S3Result<Credential> {
+        match token {
+            Some(_) => Err(Code::InvalidToken.into()),
+            None if name == ACCESS => Ok(known_key().into()),
+            None => Err(unknown_key(name)),
+        }
+    };
     let future = pin!(verifier.authenticate(parts, now_ms, known));
     match future.poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
@@ -71,7 +79,7 @@ fn signed(method: &str, path: &str, query: &[(&str, &str)], extra: &[(&str, &str
 }
 
 fn signer() -> Signer {
-    let credentials = Credentials { access_key: ACCESS.to_owned(), secret_key: Secret::new(SECRET.to_owned()) };
+    let credentials = Credentials::new(ACCESS.to_owned(), Secret::new(SECRET.to_owned()));
     Signer::new(credentials, "us-east-1", "localhost:9000")
 }
 

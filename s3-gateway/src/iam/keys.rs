@@ -85,7 +85,7 @@ fn add(call: &mut IamCall<'_>, id: &str, secret: &str, policy: Option<Document>)
     if call.account.holder(id).is_some() {
         return Err(taken());
     }
-    let sealed_secret = base64_encode(&call.request.gateway.objects.accounts().seal_secret(id, secret.as_bytes()));
+    let sealed_secret = base64_encode(&call.request.sealer.seal(id, secret.as_bytes()));
     let key = Key { sealed_secret, is_active: true, created_ms: call.request.now_ms, policy };
     call.set(|user| drop(user.keys.insert(id.to_owned(), key)))
 }

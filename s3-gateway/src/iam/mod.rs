@@ -118,8 +118,9 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     if other.is_some() {
         return Err(authentication::signature::other_service());
     }
+    let sealer = gateway.objects.accounts().sealer().await?;
     let mut request =
-        QueryRequest { gateway, parts, parameters, identity: Identity::default(), now_ms: clock.unix_ms() };
+        QueryRequest { gateway, parts, parameters, identity: Identity::default(), now_ms: clock.unix_ms(), sealer };
     if request.parameters.action() != sts::UNSIGNED_ACTION {
         let hash = hex_encode(&sha256(&body));
         request.identity =

@@ -1,5 +1,8 @@
 //! An authenticated request to IAM or STS, and its condition keys.
 
+use std::rc::Rc;
+
+use client::accounts::sealing::Sealer;
 use crypto::keys::{make_access_key, make_secret_key};
 use http::request::Parts;
 use policy::context::{ConditionKey, Context, Values};
@@ -19,6 +22,8 @@ pub struct QueryRequest<'a> {
     pub parameters: Parameters,
     pub identity: Identity,
     pub now_ms: u64,
+    /// For the secrets and tokens that it makes.
+    pub sealer: Rc<Sealer>,
 }
 
 /// The global condition keys, and those of one action.

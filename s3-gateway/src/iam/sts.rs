@@ -189,13 +189,14 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
         transitive_tags: Vec::new(),
         issued_ms: request.now_ms,
         expires_ms: request.now_ms + duration_s * 1_000,
+        has_old_key: false,
     })
 }
 
 fn issue(request: &QueryRequest<'_>, token: &Token, out: &mut Writer) -> S3Result<()> {
     let access_key = request.new_id("BT");
     let len_min = request.parameters.number("MinimumSessionTokenSize", 0..=4_096)?.unwrap_or(0) as usize;
-    let sealed = token.seal(&request.gateway.objects, &access_key, len_min);
+    let sealed = token.seal(&request.sealer, &access_key, len_min);
     if sealed.len() > TOKEN_LEN_MAX {
         return Err(Code::PackedPolicyTooLarge.into());
     }

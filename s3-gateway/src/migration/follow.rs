@@ -65,7 +65,7 @@ impl<'a> MissingKey<'a> {
             Err(ObjectError::NoSuchBucket) => return Ok(None),
             bucket => bucket?,
         };
-        let Some(source) = Source::of(&call.gateway, &bucket)? else { return Ok(None) };
+        let Some(source) = Source::of(&call.gateway, &bucket).await? else { return Ok(None) };
         match objects.head_version(&bucket, &object_key, None).await {
             Err(ObjectError::NoSuchKey) => Ok(Some(MissingKey { call, bucket, source, key })),
             Ok(_) | Err(ObjectError::DeleteMarker { .. }) => Ok(None),

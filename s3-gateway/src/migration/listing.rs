@@ -13,7 +13,7 @@ use crate::gateway::Gateway;
 
 /// Adds to a local page the keys that are only in the source so far, if the bucket is following one.
 pub async fn merged(gateway: &Gateway, bucket: &BucketInfo, query: &ListQuery, local: ListPage) -> S3Result<ListPage> {
-    let Some(source) = Source::of(gateway, bucket)? else { return Ok(local) };
+    let Some(source) = Source::of(gateway, bucket).await? else { return Ok(local) };
     let (mut rows, source_end) = source_page(&source, query).await?;
     // Behind the end of either page, rows of that side are unknown.
     let mut end = source_end.into_iter().chain(local.truncated.then_some(local.next_after)).min();

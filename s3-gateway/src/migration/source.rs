@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::object::api::BucketInfo;
+use crypto::secret::Secret;
 use platform::clock::Elapsed;
 use platform::tls::ClientTls;
 use proto::bucket::SettingKind;
-use proto::migration::SourceRow;
+use proto::migration::{SEALED_FOR, SourceRow};
 use s3_client::client::{Call, Client, Endpoint};
 use s3_client::connection::{ClientError, ClientResponse, Connection, RequestBody};
 use s3_client::retry;
@@ -19,8 +20,6 @@ use s3_client::xml::read::{self, Element, Limits};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 
-/// What the source's secret key is sealed for.
-pub const SEALED_FOR: &str = "migration source";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT: Limits = Limits { bytes: 16 << 20, elements: 1 << 16 };
 /// The pauses before a copy repeats a request, in milliseconds.
@@ -84,7 +83,7 @@ pub(super) fn failed(why: impl std::fmt::Display) -> S3Error {
 
 impl Source {
     /// `row.url` is `http://HOST:PORT` or `https://HOST:PORT`.
-    pub fn new(gateway: &Gateway, bucket: &str, row: &SourceRow) -> S3Result<Source> {
+    pub fn new(gateway: &Gateway, bucket: &str, row: &SourceRow, secret_key: Secret<String>) -> S3Result<Source> {
         let (address, tls) = match row.url.split_once("://") {
             Some(("http", address)) => (address, None),
             Some(("https", address)) if row.ca_pem.is_empty() => {
@@ -95,9 +94,7 @@ impl Source {
             }
             _ => return Err(S3Error::new(Code::InvalidArgument, "The source must be an http or https URL.")),
         };
-        let secret_key =
-            gateway.objects.accounts().open_secret(SEALED_FOR, &row.sealed_secret).ok_or(Code::InternalError)?;
-        let credentials = Credentials { access_key: row.access_key.clone(), secret_key };
+        let credentials = Credentials::new(row.access_key.clone(), secret_key);
         let endpoint = Endpoint { addr: address.into(), tls };
         Ok(Source {
             // Only the cluster's root names a source, and it is usually private.
@@ -115,8 +112,10 @@ impl Source {
     }
 
     /// The source that a bucket is following, if any.
-    pub fn of(gateway: &Gateway, bucket: &BucketInfo) -> S3Result<Option<Rc<Source>>> {
-        let open = |bytes: &[u8]| Source::new(gateway, &bucket.name, &proto::decode(bytes).ok()?).ok().map(Rc::new);
+    pub async fn of(gateway: &Gateway, bucket: &BucketInfo) -> S3Result<Option<Rc<Source>>> {
+        let Some(row) = followed(bucket) else { return Ok(None) };
+        let secret_key = gateway.objects.accounts().open_secret(SEALED_FOR, &row.sealed_secret).await?;
+        let open = |_: &[u8]| Source::new(gateway, &bucket.name, &row, secret_key?.text).ok().map(Rc::new);
         let found = bucket.settings.parsed(SettingKind::Source, open).cloned();
         found.map(|source| source.ok_or_else(|| failed("its address or key is unusable"))).transpose()
     }

@@ -1,6 +1,6 @@
 //! `bixi usage` and `bixi quota set|clear`.
 
-use admin_api::usage::{GetUsage, SetQuota, Totals};
+use admin_api::usage::{AccountUsage, GetUsage, SetQuota, Totals};
 use clap::{ArgGroup, Args, Subcommand};
 use platform::Platform;
 use types::size::format_size;
@@ -43,7 +43,7 @@ pub struct QuotaHolder {
     /// The bucket
     #[arg(long, value_name = "NAME")]
     pub bucket: Option<String>,
-    /// The account, with all its flat buckets
+    /// The account, with all its buckets and volumes; of the root account only the flat buckets
     #[arg(long, value_name = "NAME")]
     pub account: Option<String>,
 }
@@ -62,8 +62,7 @@ pub async fn show(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
         };
         row(&entry.account, format!("{}{note}", entry.bucket), &entry.totals)
     });
-    let accounts = report.accounts.iter().map(|entry| row(&entry.account, "(all flat buckets)".into(), &entry.totals));
-    let mut rows: Vec<_> = accounts.chain(buckets).collect();
+    let mut rows: Vec<_> = report.accounts.iter().flat_map(account_rows).chain(buckets).collect();
     rows.sort_by(|left, right| left[0].cmp(&right[0]));
     print_bytes(table(&["ACCOUNT", "BUCKET", "USED", "OBJECTS", "OLD VERSIONS", "QUOTA"], &rows).as_bytes())
 }
@@ -75,9 +74,29 @@ pub async fn quota(platform: Platform, command: QuotaCommand) -> Result<(), Fail
         QuotaCommand::Clear { of, change } => (of, Some(0), Some(0), change),
     };
     let request = SetQuota { bucket: of.bucket, account: of.account, bytes, objects, dry_run: change.dry_run };
-    let totals = Admin::new(&platform, &change.access)?.call(&request).await?.body;
+    let found = Admin::new(&platform, &change.access)?.call(&request).await?.body;
+    let used = format_size(found.quota_used_bytes.unwrap_or(found.totals.bytes));
     let name = request.bucket.or(request.account).unwrap_or_default();
-    print_change(&change, &format!("quota of {name}: {}; {} used", limits(&totals), format_size(totals.bytes)), &totals)
+    print_change(&change, &format!("quota of {name}: {}; {used} used", limits(&found.totals)), &found)
+}
+
+/// A row for each service that the account uses. The limits stand beside the sum that they are compared with.
+fn account_rows(entry: &AccountUsage) -> Vec<Vec<String>> {
+    let AccountUsage { account, totals, tree_bytes, volume_bytes, snapshot_bytes, quota_used_bytes } = entry;
+    let size_row = |what: &str, bytes: u64| {
+        vec![account.clone(), what.to_owned(), format_size(bytes), "-".to_owned(), "-".to_owned(), "-".to_owned()]
+    };
+    let mut rows = match quota_used_bytes.filter(|bytes| *bytes != totals.bytes) {
+        Some(bytes) => vec![
+            row(account, "(in all)".into(), &Totals { bytes, ..totals.clone() }),
+            size_row("(all flat buckets)", totals.bytes),
+        ],
+        None => vec![row(account, "(all flat buckets)".into(), totals)],
+    };
+    let others =
+        [("(all trees)", tree_bytes), ("(all volumes)", volume_bytes), ("(only in snapshots)", snapshot_bytes)];
+    rows.extend(others.into_iter().filter(|(_, bytes)| **bytes > 0).map(|(what, bytes)| size_row(what, *bytes)));
+    rows
 }
 
 fn row(account: &str, bucket: String, totals: &Totals) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! A connection to a tree bucket, for `bixi mount` and `bixi fs`.
+//! The direct connection to a tree bucket that `bixi mount` has.
 
 use std::time::Duration;
 

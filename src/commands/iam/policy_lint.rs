@@ -2,17 +2,20 @@
 //!
 //! IAM stores such a policy, as AWS does. A misspelt Allow then gives nothing, and a misspelt Deny protects nothing.
 
+use admin_api::routes::ROUTES;
 use policy::pattern::Pattern;
 use serde_json::Value;
 
 use crate::input::spelling::nearest;
 
 const S3_PREFIX: &str = "arn:aws:s3:::";
+const VOLUME_HEAD: &str = "arn:aws:bixi:::";
 const IAM_PREFIX: &str = "arn:aws:iam::";
 
 /// Each warning with the action or resource that it is about.
 pub fn warnings(document: &Value) -> Vec<(&str, String)> {
-    let known = [policy::actions::all(), s3_gateway::iam::action_names()].concat();
+    let of_routes = ROUTES.iter().flat_map(|route| route.actions()).map(|action| (*action).to_owned()).collect();
+    let known = [policy::actions::all(), s3_gateway::iam::action_names(), of_routes].concat();
     let mut warnings = Vec::new();
     for statement in members(&document["Statement"]) {
         let texts = |name: &str| members(&statement[name]).iter().filter_map(Value::as_str).collect::<Vec<_>>();
@@ -45,10 +48,15 @@ fn of_resource(resource: &str) -> Option<&'static str> {
         let is_valid = bucket.bytes().all(is_allowed) && !path.is_empty() && !path.starts_with('/');
         return (!is_valid).then_some("a bucket's name has only a-z, 0-9, '-' and '.'");
     }
+    if let Some(path) = resource.strip_prefix(VOLUME_HEAD) {
+        let is_valid = path.contains(['*', '$']) || path.starts_with("volume/") && path.matches('/').count() == 2;
+        return (!is_valid).then_some("write arn:aws:bixi:::volume/ACCOUNT/NAME");
+    }
     // What stands before the name, as far as it is spelt out.
     let head = resource.match_indices(':').nth(4).map_or(resource, |(colon, _)| &resource[..=colon]);
     let account = head.split(':').nth(4).filter(|account| account.len() == 12 || *account == "aws");
-    let heads = [S3_PREFIX.to_owned(), format!("{IAM_PREFIX}{}:", account.unwrap_or("000000000000"))];
+    let heads =
+        [S3_PREFIX.to_owned(), VOLUME_HEAD.to_owned(), format!("{IAM_PREFIX}{}:", account.unwrap_or("000000000000"))];
     let is_valid = heads.iter().any(|valid| Pattern::wildcards(head).matches_name(valid))
         && !head.contains(char::is_uppercase)
         || resource.starts_with(IAM_PREFIX) && resource.contains("${");

@@ -284,7 +284,7 @@ impl Migration {
         let quota: Value = self.exported.json(&format!("{bucket}/quota.json"))?;
         let bytes @ Some(1..) = quota["size"].as_u64().max(quota["quota"].as_u64()) else { return Ok(()) };
         let unchanged = SetQuota { bucket: Some(bucket.into()), ..SetQuota::default() };
-        if self.admin.call(&SetQuota { dry_run: true, ..unchanged.clone() }).await?.quota_bytes == 0 {
+        if self.admin.call(&SetQuota { dry_run: true, ..unchanged.clone() }).await?.totals.quota_bytes == 0 {
             self.admin.call(&SetQuota { bytes, ..unchanged }).await?;
         }
         Ok(())
@@ -302,8 +302,7 @@ impl Migration {
 }
 
 fn client_of_old_store(platform: &Platform, args: &MigrateArgs, region: &str) -> Result<S3, Failure> {
-    let credentials =
-        Credentials { access_key: args.access_key.clone(), secret_key: Secret::new(args.secret_key.clone()) };
+    let credentials = Credentials::new(args.access_key.clone(), Secret::new(args.secret_key.clone()));
     let access = &args.change.access;
     Ok(S3::at(platform, s3_endpoint::of_url(&args.source, access)?, credentials, region, access))
 }

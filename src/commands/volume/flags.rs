@@ -15,7 +15,7 @@ const DEFAULT_CIPHER: &str = "aes-256-xts";
 pub enum VolumeCommand {
     /// Make a volume; it takes space as it is written
     Create {
-        /// Its name
+        /// Its name; the operator writes ACCOUNT/NAME for a tenant's volume
         name: String,
         /// How large it is, like 10G; may be left out with --from-snapshot
         #[arg(long, value_name = "SIZE", required_unless_present = "from_snapshot")]
@@ -57,7 +57,7 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Rename a detached volume
+    /// Rename a detached volume; with ACCOUNT/NAME the operator hands it to another account
     Rename {
         /// Its name
         name: String,

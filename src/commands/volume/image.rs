@@ -21,7 +21,7 @@ use platform::Platform;
 use platform::disk::real::written_before;
 use serde_json::json;
 use types::size::format_size;
-use types::volume::{SIZE_MAX, VolumeName};
+use types::volume::{SIZE_MAX, VolumeName, split_account};
 
 use super::flags::{ExportArgs, ImageFormat, ImportArgs};
 use super::{cipher, split_snapshot};
@@ -142,7 +142,7 @@ pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failur
     }
     let since = match &args.since {
         None => "",
-        Some(since) => match since.split_once('@') {
+        Some(since) => match types::volume::split_snapshot(since) {
             Some((of, snapshot)) if of == volume => snapshot,
             Some(_) => return Err(Failure::usage(format!("{since} is not a snapshot of {volume}"))),
             None => since.as_str(),
@@ -383,7 +383,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         check_target(&admin, &args.name, size).await?
     } else {
         // Check the name now, so that the final rename does not fail.
-        VolumeName::new(&args.name).map_err(|error| Failure::usage(error.to_string()))?;
+        VolumeName::new(split_account(&args.name).1).map_err(|error| Failure::usage(error.to_string()))?;
         admin.has_no_volume(&args.name).await?
     }
     if args.change.dry_run {
@@ -436,7 +436,8 @@ async fn delete_partial(platform: &Platform, admin: &Admin, name: String) {
 
 /// The temporary name of a volume during import. `name` must be a valid volume name.
 fn unfinished(platform: &Platform, name: &str) -> String {
-    let most = name.len().min(63 - ".import-0123".len());
+    let account_len = name.len() - split_account(name).1.len();
+    let most = name.len().min(account_len + 63 - ".import-0123".len());
     format!("{}.import-{:04x}", &name[..most], platform.random().below(1 << 16))
 }
 

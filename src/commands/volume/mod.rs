@@ -122,7 +122,7 @@ pub(super) fn cipher(name: Option<&str>) -> Result<&'static str, Failure> {
 }
 
 pub(super) fn split_snapshot(name: &str) -> Result<(&str, &str), Failure> {
-    name.split_once('@').ok_or_else(|| Failure::usage(format!("{name:?} is not VOLUME@SNAPSHOT")))
+    types::volume::split_snapshot(name).ok_or_else(|| Failure::usage(format!("{name:?} is not VOLUME@SNAPSHOT")))
 }
 
 fn bytes(text: &str) -> Result<u64, Failure> {

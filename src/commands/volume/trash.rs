@@ -22,7 +22,7 @@ pub async fn delete(
     yes: bool,
     change: &ChangeArgs,
 ) -> Result<(), Failure> {
-    let is_snapshot = name.contains('@');
+    let is_snapshot = types::volume::split_snapshot(name).is_some();
     if is_snapshot && keep_days.is_some() {
         return Err(Failure::usage("snapshots do not go to the trash: leave --keep-days out"));
     }

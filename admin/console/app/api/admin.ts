@@ -9,7 +9,7 @@ export interface ReadRoutes {
   "GET /v1/history": api.History;
   "GET /v1/machines": { machines: api.Machine[] };
   "GET /v1/buckets": { buckets: api.Bucket[] };
-  "GET /v1/usage": { buckets: api.BucketUsage[] };
+  "GET /v1/usage": { buckets: api.BucketUsage[]; accounts: api.AccountUsage[] };
   "GET /v1/trash": { buckets: api.Trashed[] };
   "GET /v1/volumes": { volumes: api.Volume[] };
   "GET /v1/volumes/trash": { volumes: api.Trashed[] };

@@ -154,6 +154,16 @@ export interface BucketUsage {
   quota_objects: number;
 }
 
+export interface AccountUsage {
+  account: string;
+  bytes: number;
+  tree_bytes: number;
+  volume_bytes: number;
+  snapshot_bytes: number;
+  quota_used_bytes: number;
+  quota_bytes: number;
+}
+
 export interface Trashed {
   id: string;
   name: string;
@@ -162,6 +172,7 @@ export interface Trashed {
 
 export interface Volume {
   name: string;
+  account: string;
   size: number;
   used: number;
   attached_by: string | null;
@@ -175,6 +186,7 @@ export interface VolumeStatus extends Volume {
 
 export interface Tree {
   bucket: string;
+  account: string;
   bytes: number;
   files: number;
   quota_bytes: number;

@@ -24,6 +24,7 @@ pub(super) fn volume_error(error: VolumeError) -> ApiError {
         VolumeError::Stored { stored, size } => ApiError::conflict(format!(
             "{stored} bytes are stored behind the first {size}; --force discards them when the volume is made smaller"
         )),
+        VolumeError::OverQuota(text) => ApiError::new(409, "QuotaExceeded", text),
         VolumeError::Refused(text) => ApiError::invalid(text),
         VolumeError::OutOfRange { .. } => ApiError::invalid(error.to_string()),
         error => ApiError::unavailable(error.to_string()),

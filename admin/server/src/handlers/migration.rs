@@ -8,12 +8,12 @@ use admin_api::migration::{
 use admin_api::routes::Handle;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
-use proto::migration::SourceRow;
+use proto::migration::{SEALED_FOR, SourceRow};
 use proto::rows::BucketKind;
 use s3_gateway::config::NotifyFormat;
 use s3_gateway::errors::S3Error;
 use s3_gateway::migration::job::JobRequest;
-use s3_gateway::migration::source::{SEALED_FOR, Source, followed};
+use s3_gateway::migration::source::{Source, followed};
 use types::names::BucketName;
 
 use super::AdminCall;
@@ -34,10 +34,11 @@ impl Handle<MigrateBucket> for AdminCall {
                 bucket.name
             )));
         }
-        let sealed_secret = objects.accounts().seal_secret(SEALED_FOR, secret_key.as_bytes()).into();
+        let sealer = objects.accounts().sealer().await.map_err(object_error)?;
+        let sealed_secret = sealer.seal(SEALED_FOR, secret_key.as_bytes()).into();
         let since_ms = followed(&bucket).map_or(self.now_ms(), |earlier| earlier.since_ms);
         let row = SourceRow { url, region, access_key, sealed_secret, ca_pem, since_ms, bucket: bucket.name.clone() };
-        let source = Source::new(gateway, &bucket.name, &row)?.patient();
+        let source = Source::new(gateway, &bucket.name, &row, secret_key.into())?.patient();
         if follow || self.migrations.is_new(&bucket, run) {
             source.check_is_another(gateway).await?;
         }

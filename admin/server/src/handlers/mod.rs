@@ -1,6 +1,7 @@
 //! The handlers of the admin API: one `impl Handle<Request> for AdminCall` for each row of [`admin_api::routes`].
 //!
-//! Each file serves the module of `admin_api` with the same name. The listener has already checked the caller's access.
+//! Each file serves the module of `admin_api` with the same name. The listener has checked that the caller may use the
+//! route; `resources` checks the volume or tree that a request names.
 
 mod audit;
 mod bucket_restore;
@@ -17,6 +18,7 @@ mod overview;
 mod process;
 mod rights;
 mod status;
+mod tree_paths;
 mod trees;
 mod usage;
 mod volume_data;
@@ -24,6 +26,7 @@ mod volume_trash;
 mod volumes;
 
 mod errors;
+mod resources;
 pub mod trash;
 
 use std::cell::RefCell;
@@ -32,11 +35,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
+use admin_api::routes::Route;
 use admin_api::volumes::NbdEndpoint;
 use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
+use http::HeaderMap;
 use node::gateways::credentials::CredentialsFiles;
 use node::gateways::reactors::ClientStack;
 use node::gateways::tree_restore::TreeRestorer;
@@ -46,6 +51,7 @@ use node::membership::service::NodeService;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
 use proto::ask;
+use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::migration::job::MigrationJobs;
@@ -54,7 +60,7 @@ use telemetry::audit_log::readers::LogReaders;
 use super::metrics::process::ReactorReport;
 use super::monitor::Monitor;
 use super::monitor::reporter::{Reporter, ServerParts};
-use crate::listener::api::{AdminApi, Dispatch};
+use crate::listener::api::{AdminApi, Admitted, Dispatch};
 use crate::listener::console::Console;
 use crate::listener::tls::AdminTls;
 use crate::monitor::readiness::ReadinessWatch;
@@ -99,14 +105,17 @@ impl AdminParts {
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
         let (log_readers, last_reports) = (LogReaders::default(), Rc::default());
-        let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
+        let dispatch: Dispatch = Box::new(move |Admitted { route, parameters, caller, peer, headers }, body| {
             let call = AdminCall {
                 parts: Rc::clone(&parts),
                 migrations: Rc::clone(&migrations),
                 restorer: Rc::clone(&restorer),
                 log_readers: log_readers.clone(),
                 last_reports: Rc::clone(&last_reports),
+                route,
                 caller,
+                peer,
+                headers,
             };
             Box::pin(async move {
                 call.parts.gateway.directory.note_use(&call.caller, "admin");
@@ -144,7 +153,10 @@ struct AdminCall {
     log_readers: LogReaders,
     /// What each of the other reactors reported last.
     last_reports: Rc<RefCell<BTreeMap<usize, ReactorReport>>>,
+    route: &'static Route,
     caller: Identity,
+    peer: Peer,
+    headers: HeaderMap,
 }
 
 impl AdminCall {

@@ -24,7 +24,7 @@ const CHANGES: [(&str, &str, &str); 16] = [
     ("/v1/trees", "bucket", "event.tree_created"),
     ("/v1/trees/quota", "bucket", "event.tree_limited"),
     ("/v1/trees/snapshot", "bucket", "event.snapshot_taken"),
-    ("/v1/trees/restore", "bucket", "event.tree_restored"),
+    ("/v1/trees/directory/quota", "bucket", "event.tree_limited"),
     ("/v1/volumes", "name", "event.volume_created"),
     ("/v1/volumes/clone", "name", "event.volume_created"),
     ("/v1/volumes/resize", "name", "event.volume_resized"),
@@ -84,8 +84,12 @@ impl AdminCall {
     /// Records the event of a request that has succeeded, if it has one.
     pub(super) async fn note_change(&self, route: &Route, body: &[u8]) {
         if let Some(change) = describe_change(route, body) {
-            self.parts.monitor.last().await.borrow_mut().note_change(self.now_ms(), change, &self.caller.user);
+            self.note_event(change).await;
         }
+    }
+
+    pub(super) async fn note_event(&self, change: Sentence) {
+        self.parts.monitor.last().await.borrow_mut().note_change(self.now_ms(), change, &self.caller.user);
     }
 
     pub(super) fn now_ms(&self) -> u64 {

@@ -1,35 +1,52 @@
-//! Handlers for tree buckets.
+//! Handlers for tree buckets and their snapshots.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::routes::Handle;
+use admin_api::routes::{CONNECT_DIRECT, Handle};
 use admin_api::trees::{
-    CheckTree, CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, RestoreTreePath, SetTreeQuota,
-    TakeTreeSnapshot, Tree, TreeCheck, TreeList, TreeSnapshot, TreeTotals,
+    CheckTree, ConfigureTreeSnapshots, CreateTree, DeleteTreeSnapshot, GetTree, GetTreeStatus, IssueMountCredentials,
+    ListTrees, MountCredentials, SetTreeQuota, SnapshotSchedule, TakeTreeSnapshot, Tree, TreeCheck, TreeList,
+    TreeSnapshot, TreeTotals,
 };
 use client::error::ObjectError;
+use client::object::api::BucketInfo;
 use client::trees::TreeClient;
+use proto::level;
 use proto::roles::Roles;
 use proto::rows::BucketKind;
-use proto::tree::change::{Action, Dentry, SetQuota};
+use proto::tree::change::{Action, SetQuota, SetSnapDirectory, SnapshotName};
 use proto::tree::errno::Errno;
 use proto::tree::query::CheckReport;
-use proto::tree::rows::Quota;
+use proto::tree::rows::{Quota, Schedule};
 use tree::inode::ROOT;
+use types::names::ROOT_ACCOUNT;
 
 use super::AdminCall;
-use super::buckets::{bucket_name, refused};
-use super::errors::object_error;
+use super::buckets::bucket_name;
+use super::errors::{meta_error, object_error};
+use super::resources::bucket_arn;
 
 /// How long the status of a tree waits for a leader.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Other calls may have to wait until the lease of a stalled mount has ended.
+const CALL_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// A tree bucket that the caller may use.
+pub(super) struct TreeBucket {
+    pub client: TreeClient,
+    pub bucket: BucketInfo,
+}
 
 impl Handle<CreateTree> for AdminCall {
     async fn handle(&self, CreateTree { bucket }: CreateTree) -> ApiResult<Tree> {
+        self.require(self.action(), &bucket_arn(&bucket))?;
+        if !self.caller.is_root && self.caller.user != ROOT_ACCOUNT {
+            // An older node would serve it to every NFS client.
+            self.require_level(level::TENANTS).await?;
+        }
         match self.objects().create_bucket_of_kind(&bucket_name(&bucket)?, &self.caller.user, BucketKind::Tree).await {
-            Ok(_) | Err(ObjectError::BucketAlreadyOwnedByYou) => self.handle(GetTree { bucket }).await,
+            Ok(_) | Err(ObjectError::BucketAlreadyOwnedByYou) => self.describe_tree(self.bucket(&bucket).await?),
             Err(error) => Err(object_error(error)),
         }
     }
@@ -37,18 +54,14 @@ impl Handle<CreateTree> for AdminCall {
 
 impl Handle<GetTree> for AdminCall {
     async fn handle(&self, GetTree { bucket }: GetTree) -> ApiResult<Tree> {
-        let found = self.objects().bucket(&bucket_name(&bucket)?).await.map_err(|error| refused(error, &bucket))?;
-        if found.kind != BucketKind::Tree {
-            return Err(ApiError::conflict(format!(
-                "{bucket} is a flat bucket; files need one made with `bixi bucket create NAME --kind tree`"
-            )));
-        }
-        Ok(Tree { bucket, number: found.id, metadata_copies: self.parts.metadata_copies })
+        let is_host = self.may_do(CONNECT_DIRECT, "*");
+        self.describe_tree(if is_host { self.any_bucket(&bucket).await? } else { self.bucket(&bucket).await? })
     }
 }
 
 impl Handle<IssueMountCredentials> for AdminCall {
     async fn handle(&self, request: IssueMountCredentials) -> ApiResult<MountCredentials> {
+        self.require_direct().await?;
         self.parts
             .mounts
             .issue(self.meta(), &request.host, Roles::MOUNT)
@@ -59,23 +72,31 @@ impl Handle<IssueMountCredentials> for AdminCall {
 
 impl Handle<ListTrees> for AdminCall {
     async fn handle(&self, _: ListTrees) -> ApiResult<TreeList> {
-        let mut trees = Vec::new();
-        let buckets = self.objects().list_buckets(None).await.map_err(object_error)?;
-        for bucket in buckets.into_iter().filter(|bucket| bucket.kind == BucketKind::Tree) {
-            match totals(&TreeClient::new(self.meta().clone(), bucket.id, STATUS_TIMEOUT), &bucket.name).await {
+        let (mut buckets, mut trees) = (self.objects().list_buckets(None).await.map_err(object_error)?, Vec::new());
+        buckets.retain(|bucket| bucket.kind == BucketKind::Tree);
+        self.keep_listable_buckets(&mut buckets)?;
+        for bucket in buckets {
+            let tree = TreeBucket { client: TreeClient::new(self.meta().clone(), bucket.id, STATUS_TIMEOUT), bucket };
+            match tree.read_totals().await {
                 Ok(totals) => trees.push(totals),
                 // Deleted since the listing.
                 Err(Errno::Stale) => {}
-                Err(errno) => return Err(ApiError::unavailable(format!("bucket {}: {errno}", bucket.name))),
+                Err(errno) => return Err(ApiError::unavailable(format!("bucket {}: {errno}", tree.bucket.name))),
             }
         }
         Ok(TreeList { schema: 1, trees })
     }
 }
 
+impl Handle<GetTreeStatus> for AdminCall {
+    async fn handle(&self, GetTreeStatus { bucket }: GetTreeStatus) -> ApiResult<TreeTotals> {
+        self.tree(&bucket).await?.totals().await
+    }
+}
+
 impl Handle<CheckTree> for AdminCall {
     async fn handle(&self, CheckTree { bucket, id }: CheckTree) -> ApiResult<TreeCheck> {
-        let Tree { bucket, number, .. } = self.handle(GetTree { bucket }).await?;
+        let Tree { bucket, number, .. } = self.describe_tree(self.any_bucket(&bucket).await?)?;
         match TreeClient::new(self.meta().clone(), number, STATUS_TIMEOUT).check(id).await {
             Ok(Some(CheckReport { problem_count, problems, unheld_orphans, over_quota, metadata_bytes })) => {
                 Ok(TreeCheck { done: true, problem_count, problems, unheld_orphans, over_quota, metadata_bytes })
@@ -90,76 +111,103 @@ impl Handle<CheckTree> for AdminCall {
 impl Handle<SetTreeQuota> for AdminCall {
     async fn handle(&self, SetTreeQuota { bucket, bytes }: SetTreeQuota) -> ApiResult<TreeTotals> {
         let tree = self.tree(&bucket).await?;
-        let quota = Quota { bytes, ..root_quota(&tree).await.map_err(tree_error(&bucket))? };
-        tree.manage(Action::SetQuota(SetQuota { inode: ROOT, quota })).await.map_err(tree_error(&bucket))?;
-        totals(&tree, &bucket).await.map_err(tree_error(&bucket))
+        let quota = Quota { bytes, ..tree.root_quota().await.map_err(tree_error(&bucket))? };
+        tree.client.manage(Action::SetQuota(SetQuota { inode: ROOT, quota })).await.map_err(tree_error(&bucket))?;
+        tree.totals().await
     }
 }
 
 impl Handle<TakeTreeSnapshot> for AdminCall {
     async fn handle(&self, TakeTreeSnapshot { bucket, name }: TakeTreeSnapshot) -> ApiResult<TreeTotals> {
         let tree = self.tree(&bucket).await?;
-        tree.take_snapshot(&name).await.map_err(tree_error(&format!("snapshot {name:?}")))?;
-        totals(&tree, &bucket).await.map_err(tree_error(&bucket))
+        tree.client.take_snapshot(&name).await.map_err(tree_error(&format!("snapshot {name:?}")))?;
+        tree.totals().await
     }
 }
 
-impl Handle<RestoreTreePath> for AdminCall {
-    async fn handle(&self, RestoreTreePath { bucket, snapshot, path }: RestoreTreePath) -> ApiResult<TreeTotals> {
-        let (tree, path) = (self.tree(&bucket).await?.with_hidden_snapshots(), path.trim_matches('/'));
-        if path.split('/').any(|name| matches!(name, "" | "." | ".." | ".snap")) {
-            return Err(ApiError::invalid("give a path inside the bucket, without `.`, `..` or `.snap`"));
+impl Handle<DeleteTreeSnapshot> for AdminCall {
+    async fn handle(&self, DeleteTreeSnapshot { bucket, name }: DeleteTreeSnapshot) -> ApiResult<TreeTotals> {
+        let (tree, subject) = (self.tree(&bucket).await?, format!("snapshot {name:?}"));
+        tree.client.manage(Action::DeleteSnapshot(SnapshotName { name })).await.map_err(tree_error(&subject))?;
+        tree.totals().await
+    }
+}
+
+impl Handle<ConfigureTreeSnapshots> for AdminCall {
+    async fn handle(&self, request: ConfigureTreeSnapshots) -> ApiResult<TreeTotals> {
+        let tree = self.tree(&request.bucket).await?;
+        if let Some(SnapshotSchedule { every_ms, keep }) = request.schedule {
+            let set = Action::SetSchedule(Schedule { every_ms, keep });
+            tree.client.manage(set).await.map_err(tree_error(&format!("the schedule of {}", request.bucket)))?;
         }
-        if !tree.status().await.map_err(tree_error(&bucket))?.snapshots.iter().any(|known| known.name == snapshot) {
-            return Err(ApiError::not_found(format!("{bucket} has no snapshot {snapshot:?}")));
+        if let Some(is_hidden) = request.hidden {
+            tree.client.set_snap_directory(SetSnapDirectory { is_hidden }).await.map_err(meta_error)?;
         }
-        let source = tree.resolve(format!(".snap/{snapshot}/{path}").as_bytes()).await;
-        let source = source.map_err(tree_error(&format!("{path} in snapshot {snapshot}")))?.attributes;
-        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let to = Dentry::new(tree.resolve(parent.as_bytes()).await.map_err(tree_error(parent))?.attributes.inode, name);
-        let (restorer, replicas, target) = (Rc::clone(&self.restorer), self.parts.metadata_copies, tree.clone());
-        // As a task it finishes even if the client disconnects.
-        let task =
-            self.meta().platform().tasks().spawn(async move { restorer.restore(&target, replicas, source, to).await });
-        task.await.unwrap_or(Err(Errno::Io)).map_err(tree_error(&format!("cannot restore {path}")))?;
-        totals(&tree, &bucket).await.map_err(tree_error(&bucket))
+        tree.totals().await
     }
 }
 
 impl AdminCall {
-    async fn tree(&self, bucket: &str) -> ApiResult<TreeClient> {
-        let found = self.handle(GetTree { bucket: bucket.to_owned() }).await?;
-        Ok(TreeClient::new(self.meta().clone(), found.number, STATUS_TIMEOUT))
+    /// The tree on which the caller may do the route's action.
+    pub(super) async fn tree(&self, name: &str) -> ApiResult<TreeBucket> {
+        let bucket = require_tree(self.bucket(name).await?)?;
+        Ok(TreeBucket { client: TreeClient::new(self.meta().clone(), bucket.id, CALL_TIMEOUT), bucket })
+    }
+
+    fn describe_tree(&self, bucket: BucketInfo) -> ApiResult<Tree> {
+        let BucketInfo { name, id, .. } = require_tree(bucket)?;
+        Ok(Tree { bucket: name, number: id, metadata_copies: self.parts.metadata_copies })
     }
 }
 
-async fn root_quota(tree: &TreeClient) -> Result<Quota, Errno> {
-    Ok(tree.resolve(b"").await?.directory.ok_or(Errno::NotDirectory)?.quota)
+impl TreeBucket {
+    pub(super) async fn totals(&self) -> ApiResult<TreeTotals> {
+        self.read_totals().await.map_err(tree_error(&self.bucket.name))
+    }
+
+    async fn root_quota(&self) -> Result<Quota, Errno> {
+        Ok(self.client.resolve(b"").await?.directory.ok_or(Errno::NotDirectory)?.quota)
+    }
+
+    async fn read_totals(&self) -> Result<TreeTotals, Errno> {
+        let status = self.client.status().await?;
+        let snapshots = status.snapshots.into_iter();
+        let snapshots = snapshots.map(|row| TreeSnapshot {
+            name: row.name,
+            created_ms: row.created_ms,
+            automatic: row.is_automatic,
+        });
+        Ok(TreeTotals {
+            bucket: self.bucket.name.clone(),
+            account: self.bucket.owner.clone(),
+            inodes: (status.usage.files + status.usage.directories).try_into().unwrap_or(0),
+            mounts: status.mounts.len(),
+            orphans: status.orphans,
+            open_orphans: status.open_orphans,
+            freeing: status.is_freeing,
+            bytes: status.usage.bytes.try_into().unwrap_or(0),
+            files: status.usage.files.try_into().unwrap_or(0),
+            quota_bytes: self.root_quota().await?.bytes,
+            snapshots: snapshots.collect(),
+            snapshot_every_ms: status.schedule.every_ms,
+            snapshot_keep: status.schedule.keep,
+            snapshots_hidden: status.hides_snapshots,
+        })
+    }
 }
 
-async fn totals(tree: &TreeClient, bucket: &str) -> Result<TreeTotals, Errno> {
-    let status = tree.status().await?;
-    let snapshots = status.snapshots.into_iter();
-    let snapshots =
-        snapshots.map(|row| TreeSnapshot { name: row.name, created_ms: row.created_ms, automatic: row.is_automatic });
-    Ok(TreeTotals {
-        bucket: bucket.to_owned(),
-        inodes: (status.usage.files + status.usage.directories).try_into().unwrap_or(0),
-        mounts: status.mounts.len(),
-        orphans: status.orphans,
-        open_orphans: status.open_orphans,
-        freeing: status.is_freeing,
-        bytes: status.usage.bytes.try_into().unwrap_or(0),
-        files: status.usage.files.try_into().unwrap_or(0),
-        quota_bytes: root_quota(tree).await?.bytes,
-        snapshots: snapshots.collect(),
-        snapshot_every_ms: status.schedule.every_ms,
-        snapshots_hidden: status.hides_snapshots,
-    })
+fn require_tree(bucket: BucketInfo) -> ApiResult<BucketInfo> {
+    if bucket.kind == BucketKind::Tree {
+        return Ok(bucket);
+    }
+    Err(ApiError::conflict(format!(
+        "{} is a flat bucket; files need one made with `bixi bucket create NAME --kind tree`",
+        bucket.name
+    )))
 }
 
 /// Maps an errno to an error whose message begins with `subject`.
-fn tree_error(subject: &str) -> impl Fn(Errno) -> ApiError {
+pub(super) fn tree_error(subject: &str) -> impl Fn(Errno) -> ApiError {
     move |errno| {
         let message = format!("{subject}: {errno}");
         match errno {

@@ -4,23 +4,27 @@ use std::collections::BTreeMap;
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
-use admin_api::usage::{AccountUsage, BucketUsage, CheckObjects, GetUsage, ObjectCheck, SetQuota, Totals, UsageReport};
+use admin_api::usage::{
+    AccountUsage, BucketUsage, CheckObjects, GetUsage, ObjectCheck, QuotaUsage, SetQuota, Totals, UsageReport,
+};
 use client::error::ObjectError;
 use proto::ask::{self, UsageView};
-use proto::bucket::{self, Quota, Usage};
+use proto::bucket::{self, AccountStorage, Quota, Usage};
 use proto::operations::Body;
 use proto::rows::BucketKind;
 use proto::tree::query::{AskCheck, CheckReport};
 use proto::{keys, level};
+use types::names::ROOT_ACCOUNT;
 
 use super::AdminCall;
 use super::errors::{meta_error, object_error};
 
 impl Handle<GetUsage> for AdminCall {
     async fn handle(&self, _: GetUsage) -> ApiResult<UsageReport> {
+        self.require(self.action(), "*")?;
         let mut report = self.usage_report().await?;
-        report.buckets.retain(|entry| self.caller.is_root || entry.account == self.caller.user);
-        report.accounts.retain(|entry| self.caller.is_root || entry.account == self.caller.user);
+        report.buckets.retain(|entry| self.reaches(&entry.account));
+        report.accounts.retain(|entry| self.reaches(&entry.account));
         Ok(report)
     }
 }
@@ -38,32 +42,47 @@ impl Handle<CheckObjects> for AdminCall {
 }
 
 impl Handle<SetQuota> for AdminCall {
-    async fn handle(&self, request: SetQuota) -> ApiResult<Totals> {
+    async fn handle(&self, request: SetQuota) -> ApiResult<QuotaUsage> {
         let view = self.usage().await?;
-        let (bucket, (usage, old)) = match (&request.bucket, &request.account) {
+        let (bucket, mut found) = match (&request.bucket, &request.account) {
             (Some(name), None) => {
                 let found = view.usage.iter().find(|entry| entry.bucket.name == *name && !entry.is_trashed);
-                let found = found.ok_or_else(|| ApiError::not_found(format!("there is no bucket {name}")))?;
-                (found.bucket.id, (found.row.usage, found.row.quota))
+                let bucket::BucketUsage { bucket, row, .. } =
+                    found.ok_or_else(|| ApiError::not_found(format!("there is no bucket {name}")))?;
+                (
+                    bucket.id,
+                    QuotaUsage { totals: totals(row.usage, row.quota), quota_used_bytes: Some(row.usage.bytes) },
+                )
             }
             (None, Some(name)) => (0, self.account_usage(&view, name).await?),
             _ => return Err(ApiError::invalid("name either a bucket or an account")),
         };
-        let quota =
-            Quota { bytes: request.bytes.unwrap_or(old.bytes), objects: request.objects.unwrap_or(old.objects) };
+        let quota = Quota {
+            bytes: request.bytes.unwrap_or(found.totals.quota_bytes),
+            objects: request.objects.unwrap_or(found.totals.quota_objects),
+        };
         if !request.dry_run {
             let body = Body::SetQuota(bucket::SetQuota { bucket, account: request.account.unwrap_or_default(), quota });
             let outcome = self.meta().command(keys::partition_of(bucket), body).await;
             outcome.map_err(ObjectError::from).map_err(object_error)?;
         }
-        Ok(totals(usage, quota))
+        (found.totals.quota_bytes, found.totals.quota_objects) = (quota.bytes, quota.objects);
+        Ok(found)
     }
 }
 
 impl AdminCall {
     /// Of all accounts.
     pub(super) async fn usage_report(&self) -> ApiResult<UsageReport> {
-        Ok(report(&self.usage().await?))
+        let view = self.usage().await?;
+        let buckets = view.usage.iter().map(|entry| BucketUsage {
+            bucket: entry.bucket.name.clone(),
+            account: entry.bucket.owner.clone(),
+            in_trash: entry.is_trashed,
+            is_counted: entry.row.is_counted,
+            totals: totals(entry.row.usage, entry.row.quota),
+        });
+        Ok(UsageReport { schema: 1, buckets: buckets.collect(), accounts: self.accounts(&view).await? })
     }
 
     async fn usage(&self) -> ApiResult<UsageView> {
@@ -71,43 +90,51 @@ impl AdminCall {
         self.meta().query(ask::Usage).await.map_err(meta_error)
     }
 
-    /// An account exists if it has a bucket, a quota or a key.
-    async fn account_usage(&self, view: &UsageView, name: &str) -> ApiResult<(Usage, Quota)> {
-        let has_key = self
-            .objects()
-            .accounts()
-            .list_access_keys()
-            .await
-            .map_err(object_error)?
-            .iter()
-            .any(|key| key.user == name);
-        let found = by_account(view).remove(name).or(has_key.then(Default::default));
-        found.ok_or_else(|| ApiError::not_found(format!("there is no account {name}")))
+    /// An account exists if it owns something, or has a quota or a key.
+    async fn account_usage(&self, view: &UsageView, name: &str) -> ApiResult<QuotaUsage> {
+        match self.accounts(view).await?.into_iter().find(|entry| entry.account == name) {
+            Some(AccountUsage { totals, quota_used_bytes, .. }) => Ok(QuotaUsage { totals, quota_used_bytes }),
+            None if self.parts.gateway.directory.has_account(name).await.map_err(object_error)? => {
+                Ok(QuotaUsage { totals: Totals::default(), quota_used_bytes: Some(0) })
+            }
+            None => Err(ApiError::not_found(format!("there is no account {name}"))),
+        }
+    }
+
+    /// Those that own something or have a quota, by name.
+    async fn accounts(&self, view: &UsageView) -> ApiResult<Vec<AccountUsage>> {
+        let mut all: BTreeMap<&str, AccountSum> = BTreeMap::new();
+        for entry in &view.account_quotas {
+            all.entry(&entry.account).or_default().quota = entry.quota;
+        }
+        for entry in view.usage.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat) {
+            let sum = all.entry(&entry.bucket.owner).or_default();
+            sum.flat = sum.flat.plus(entry.row.usage);
+        }
+        for entry in &view.account_storage {
+            all.entry(&entry.account).or_default().other = entry.clone();
+        }
+        let has_tenants = self.objects().has_level(level::TENANTS).await.map_err(object_error)?;
+        let describe = |(name, AccountSum { flat, other, quota }): (&str, AccountSum)| {
+            let covered_bytes = if has_tenants && name != ROOT_ACCOUNT { other.bytes() } else { 0 };
+            AccountUsage {
+                account: name.to_owned(),
+                totals: totals(flat, quota),
+                tree_bytes: other.tree_bytes,
+                volume_bytes: other.volume_bytes,
+                snapshot_bytes: other.snapshot_bytes,
+                quota_used_bytes: Some(flat.bytes.saturating_add(covered_bytes)),
+            }
+        };
+        Ok(all.into_iter().map(describe).collect())
     }
 }
 
-fn by_account(view: &UsageView) -> BTreeMap<&str, (Usage, Quota)> {
-    let limited = view.account_quotas.iter().map(|entry| (entry.account.as_str(), (Usage::default(), entry.quota)));
-    let mut accounts: BTreeMap<_, _> = limited.collect();
-    for entry in view.usage.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat) {
-        let (usage, _) = accounts.entry(&entry.bucket.owner).or_default();
-        *usage = usage.plus(entry.row.usage);
-    }
-    accounts
-}
-
-fn report(view: &UsageView) -> UsageReport {
-    let buckets = view.usage.iter().map(|entry| BucketUsage {
-        bucket: entry.bucket.name.clone(),
-        account: entry.bucket.owner.clone(),
-        in_trash: entry.is_trashed,
-        is_counted: entry.row.is_counted,
-        totals: totals(entry.row.usage, entry.row.quota),
-    });
-    let accounts = by_account(view)
-        .into_iter()
-        .map(|(name, (usage, quota))| AccountUsage { account: name.to_owned(), totals: totals(usage, quota) });
-    UsageReport { schema: 1, buckets: buckets.collect(), accounts: accounts.collect() }
+#[derive(Default)]
+struct AccountSum {
+    flat: Usage,
+    other: AccountStorage,
+    quota: Quota,
 }
 
 fn totals(Usage { bytes, objects, old_versions, delete_markers }: Usage, quota: Quota) -> Totals {

@@ -47,7 +47,7 @@ impl Handle<WriteVolume> for AdminCall {
 }
 
 impl AdminCall {
-    /// Runs `work` on the volume's reactor while the volume is attached.
+    /// Runs `work` on the volume's reactor while the volume is attached, if the caller may do the route's action on it.
     async fn with_device<T, F>(
         &self,
         name: &str,
@@ -57,7 +57,8 @@ impl AdminCall {
         T: Send + 'static,
         F: Future<Output = Result<T, VolumeError>> + 'static,
     {
-        let done = self.registries().on(name, async |registry, name| {
+        let name = self.volume(name)?;
+        let done = self.registries().on(&name, async |registry, name| {
             let export = connect(&registry, &name).await?;
             work(Rc::clone(&export.device)).await
         });

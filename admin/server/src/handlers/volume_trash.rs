@@ -5,53 +5,47 @@ use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::{Disposition, Outcome, RestorePreview};
-use admin_api::routes::Handle;
+use admin_api::routes::{DELETE_SNAPSHOT, Handle, PURGE_VOLUME};
 use admin_api::volume_trash::{
     DeleteVolume, DeleteVolumePreview, DeletedVolume, ListVolumeTrash, PurgeVolume, RestoreVolume, RestoredVolume,
     TrashedVolume, TrashedVolumeUsage, VolumeTrash,
 };
-use client::meta::MetaClient;
 use client::volume;
 use proto::trash::TrashedVolumeRow;
+use types::volume::{account_of, split_snapshot};
 
 use super::AdminCall;
 use super::errors::volume_error;
+use super::resources::volume_arn;
 use super::trash::{ambiguous_name, id, keep_time};
-use super::volumes::{describe, space_usage};
+use super::volumes::space_usage;
+
+type Deletion = Outcome<DeleteVolumePreview, DeletedVolume>;
 
 impl Handle<DeleteVolume> for AdminCall {
-    async fn handle(&self, request: DeleteVolume) -> ApiResult<Outcome<DeleteVolumePreview, DeletedVolume>> {
-        let (meta, registries) = (self.meta(), self.registries());
-        if let Some((name, snapshot)) = request.name.split_once('@') {
-            let of = volume::named(meta, name).await.map_err(volume_error)?.id;
-            let all = volume::snapshots(meta, of).await.map_err(volume_error)?;
-            let Some(row) = all.iter().find(|row| !row.hidden && row.name == snapshot) else {
-                return Err(ApiError::not_found(format!("there is no snapshot {}", request.name)));
-            };
-            if registries.is_read(of, Some(row.number)).await.map_err(volume_error)? {
-                return Err(ApiError::conflict(format!("{} is being read by a client of this server", request.name)));
-            }
-            if !request.dry_run {
-                volume::delete_snapshot(meta, name, snapshot).await.map_err(volume_error)?;
-                return Ok(Outcome::Done(DeletedVolume::Deleted { name: request.name }));
-            }
-            return Ok(Outcome::Preview(DeleteVolumePreview { name: request.name, ..Default::default() }));
+    async fn handle(&self, request: DeleteVolume) -> ApiResult<Deletion> {
+        if split_snapshot(&request.name).is_some() {
+            return self.delete_snapshot(request).await;
         }
+        let (meta, registries, name) = (self.meta(), self.registries(), self.volume(&request.name)?);
         let keep = match request.keep_days {
             None => self.parts.trash_keep,
             Some(days) => keep_time(days).ok_or_else(|| ApiError::invalid("a volume is kept for 0 to 36525 days"))?,
         };
+        if keep < self.parts.trash_keep {
+            self.require(PURGE_VOLUME, &volume_arn(&name))?;
+        }
         let has_trash = volume::has_trash(meta).await.map_err(volume_error)?;
         let is_kept = has_trash && !keep.is_zero();
         if !is_kept {
-            let id = volume::named(meta, &request.name).await.map_err(volume_error)?.id;
+            let id = volume::named(meta, &name).await.map_err(volume_error)?.id;
             if registries.is_read(id, None).await.map_err(volume_error)? {
                 let text = format!("a snapshot of {} is being read by a client of this server", request.name);
                 return Err(ApiError::conflict(text));
             }
         }
         if request.dry_run {
-            volume::named(meta, &request.name).await.map_err(volume_error)?;
+            volume::named(meta, &name).await.map_err(volume_error)?;
             let keep = if is_kept { keep } else { Duration::ZERO };
             return Ok(Outcome::Preview(DeleteVolumePreview {
                 name: request.name,
@@ -60,24 +54,25 @@ impl Handle<DeleteVolume> for AdminCall {
             }));
         }
         // This process keeps a volume attached for a moment after its last client has left.
-        registries.release(&request.name).await.map_err(volume_error)?;
+        registries.release(&name).await.map_err(volume_error)?;
         if is_kept {
-            let row = volume::discard(meta, &request.name, keep).await.map_err(volume_error)?;
-            tracing::info!(volume = %request.name, id = %id(row.volume.id), "a volume went to the trash");
-            return Ok(Outcome::Done(DeletedVolume::Kept(describe_trashed(&row))));
+            self.measure_snapshots(&name).await;
+            let row = volume::discard(meta, &name, keep).await.map_err(volume_error)?;
+            tracing::info!(volume = %name, id = %id(row.volume.id), "a volume went to the trash");
+            return Ok(Outcome::Done(DeletedVolume::Kept(self.describe_trashed(&row))));
         }
-        volume::delete(meta, &request.name).await.map_err(volume_error)?;
-        tracing::info!(volume = %request.name, "a volume was deleted for good");
+        volume::delete(meta, &name).await.map_err(volume_error)?;
+        tracing::info!(volume = %name, "a volume was deleted for good");
         Ok(Outcome::Done(DeletedVolume::Deleted { name: request.name }))
     }
 }
 
 impl Handle<ListVolumeTrash> for AdminCall {
     async fn handle(&self, _: ListVolumeTrash) -> ApiResult<VolumeTrash> {
-        let meta = self.meta();
-        let mut volumes = Vec::new();
-        for row in volume::discarded(meta).await.map_err(volume_error)? {
-            volumes.push(with_usage(meta, &row).await?);
+        let (mut rows, mut volumes) = (volume::discarded(self.meta()).await.map_err(volume_error)?, Vec::new());
+        self.keep_listable_volumes(&mut rows, |row| &row.volume.name)?;
+        for row in rows {
+            volumes.push(self.with_usage(&row).await?);
         }
         Ok(VolumeTrash { schema: 1, volumes })
     }
@@ -85,68 +80,96 @@ impl Handle<ListVolumeTrash> for AdminCall {
 
 impl Handle<RestoreVolume> for AdminCall {
     async fn handle(&self, request: RestoreVolume) -> ApiResult<Outcome<RestorePreview, RestoredVolume>> {
-        let meta = self.meta();
-        let found = select(volume::discarded(meta).await.map_err(volume_error)?, &request.volume)?;
-        let (number, was) = (found.volume.id, found.volume.name);
-        let name = if request.new_name.is_empty() { was.clone() } else { request.new_name };
+        let (meta, found) = (self.meta(), self.trashed_volume(&request.volume).await?.volume);
+        let (number, was) = (found.id, self.shown_name(&found.name));
+        let name = if request.new_name.is_empty() { found.name } else { self.new_volume(&request.new_name).await? };
+        let shown = self.shown_name(&name);
         if volume::list(meta).await.map_err(volume_error)?.iter().any(|row| row.name == name) {
             return Err(ApiError::conflict(format!(
-                "there is a volume {name}; restore it under another name with --as"
+                "there is a volume {shown}; restore it under another name with --as"
             )));
         }
         if request.dry_run {
-            return Ok(Outcome::Preview(RestorePreview { id: id(number), name, policies: None }));
+            return Ok(Outcome::Preview(RestorePreview { id: id(number), name: shown, policies: None }));
         }
         let row = volume::restore(meta, number, Some(&name)).await.map_err(volume_error)?;
         tracing::info!(volume = %row.name, id = %id(number), was, "a volume was restored from the trash");
-        Ok(Outcome::Done(RestoredVolume { volume: describe(&row), was }))
+        Ok(Outcome::Done(RestoredVolume { volume: self.describe(&row), was }))
     }
 }
 
 impl Handle<PurgeVolume> for AdminCall {
     async fn handle(&self, request: PurgeVolume) -> ApiResult<Outcome<TrashedVolumeUsage, DeletedVolume>> {
-        let meta = self.meta();
-        let found = select(volume::discarded(meta).await.map_err(volume_error)?, &request.volume)?;
+        let found = self.trashed_volume(&request.volume).await?;
         if request.dry_run {
-            return with_usage(meta, &found).await.map(Outcome::Preview);
+            return self.with_usage(&found).await.map(Outcome::Preview);
         }
-        volume::purge(meta, found.volume.id).await.map_err(volume_error)?;
+        volume::purge(self.meta(), found.volume.id).await.map_err(volume_error)?;
         tracing::info!(volume = %found.volume.name, id = %id(found.volume.id), "a volume in the trash was given up");
-        Ok(Outcome::Done(DeletedVolume::Deleted { name: found.volume.name }))
+        Ok(Outcome::Done(DeletedVolume::Deleted { name: self.shown_name(&found.volume.name) }))
     }
 }
 
-/// Finds the trash entry with this name or id.
-fn select(mut trash: Vec<TrashedVolumeRow>, wanted: &str) -> ApiResult<TrashedVolumeRow> {
-    trash.retain(|one| one.volume.name == wanted || id(one.volume.id) == wanted);
+impl AdminCall {
+    async fn delete_snapshot(&self, request: DeleteVolume) -> ApiResult<Deletion> {
+        let (meta, stored) = (self.meta(), self.volume_for(DELETE_SNAPSHOT, &request.name)?);
+        let missing = || ApiError::not_found(format!("there is no snapshot {}", request.name));
+        let (name, snapshot) = split_snapshot(&stored).ok_or_else(missing)?;
+        let of = volume::named(meta, name).await.map_err(volume_error)?.id;
+        let all = volume::snapshots(meta, of).await.map_err(volume_error)?;
+        let row = all.iter().find(|row| !row.hidden && row.name == snapshot).ok_or_else(missing)?;
+        if self.registries().is_read(of, Some(row.number)).await.map_err(volume_error)? {
+            return Err(ApiError::conflict(format!("{} is being read by a client of this server", request.name)));
+        }
+        if request.dry_run {
+            return Ok(Outcome::Preview(DeleteVolumePreview { name: request.name, ..Default::default() }));
+        }
+        volume::delete_snapshot(meta, name, snapshot).await.map_err(volume_error)?;
+        self.measure_snapshots(name).await;
+        Ok(Outcome::Done(DeletedVolume::Deleted { name: request.name }))
+    }
+
+    /// The trash entry with this name or id, if the caller may do the route's action on it.
+    async fn trashed_volume(&self, wanted: &str) -> ApiResult<TrashedVolumeRow> {
+        let mut trash = volume::discarded(self.meta()).await.map_err(volume_error)?;
+        trash.retain(|row| self.reaches(account_of(&row.volume.name)));
+        let found = select(trash, wanted, self.stored_name(wanted).as_deref())?;
+        self.require(self.action(), &volume_arn(&found.volume.name)).map(|()| found)
+    }
+
+    fn describe_trashed(&self, row: &TrashedVolumeRow) -> TrashedVolume {
+        TrashedVolume {
+            id: id(row.volume.id),
+            name: self.shown_name(&row.volume.name),
+            size: row.volume.size,
+            used: row.volume.used,
+            deleted_ms: row.trashed_ms,
+            kept_until_ms: row.keep_until_ms,
+        }
+    }
+
+    async fn with_usage(&self, row: &TrashedVolumeRow) -> ApiResult<TrashedVolumeUsage> {
+        let meta = self.meta();
+        let chunks = volume::chunks(meta, row.volume.id).await.map_err(volume_error)?;
+        let snapshots = volume::snapshots(meta, row.volume.id).await.map_err(volume_error)?;
+        Ok(TrashedVolumeUsage {
+            volume: self.describe_trashed(row),
+            state: Disposition::Kept,
+            stored: space_usage(meta, &chunks, &BTreeMap::new()).await?.stored,
+            snapshots: snapshots.iter().filter(|snapshot| !snapshot.hidden).count() as u64,
+        })
+    }
+}
+
+/// Finds the trash entry whose id is `wanted`, or which has the stored name that `wanted` stands for.
+fn select(mut trash: Vec<TrashedVolumeRow>, wanted: &str, name: Option<&str>) -> ApiResult<TrashedVolumeRow> {
+    trash.retain(|one| Some(one.volume.name.as_str()) == name || id(one.volume.id) == wanted);
     if trash.len() > 1 {
         let kept: Vec<(u64, u64)> = trash.iter().map(|one| (one.volume.id, one.trashed_ms)).collect();
         return Err(ApiError::conflict(ambiguous_name("volumes", wanted, &kept)));
     }
     let missing = || format!("there is no volume {wanted} in the trash; bixi volume trash lists what is");
     trash.pop().ok_or_else(|| ApiError::not_found(missing()))
-}
-
-fn describe_trashed(row: &TrashedVolumeRow) -> TrashedVolume {
-    TrashedVolume {
-        id: id(row.volume.id),
-        name: row.volume.name.clone(),
-        size: row.volume.size,
-        used: row.volume.used,
-        deleted_ms: row.trashed_ms,
-        kept_until_ms: row.keep_until_ms,
-    }
-}
-
-async fn with_usage(meta: &MetaClient, row: &TrashedVolumeRow) -> ApiResult<TrashedVolumeUsage> {
-    let chunks = volume::chunks(meta, row.volume.id).await.map_err(volume_error)?;
-    let snapshots = volume::snapshots(meta, row.volume.id).await.map_err(volume_error)?;
-    Ok(TrashedVolumeUsage {
-        volume: describe_trashed(row),
-        state: Disposition::Kept,
-        stored: space_usage(meta, &chunks, &BTreeMap::new()).await?.stored,
-        snapshots: snapshots.iter().filter(|snapshot| !snapshot.hidden).count() as u64,
-    })
 }
 
 #[cfg(test)]
@@ -163,7 +186,7 @@ mod tests {
             ..TrashedVolumeRow::default()
         };
         let trash = || vec![trashed((5 << 48) | 3, "a"), trashed(9, "a"), trashed(10, "b")];
-        let number = |wanted: &str| select(trash(), wanted).ok().map(|found| found.volume.id);
+        let number = |wanted: &str| select(trash(), wanted, Some(wanted)).ok().map(|found| found.volume.id);
         assert_eq!([number("5:3"), number("0:9"), number("b")], [Some((5 << 48) | 3), Some(9), Some(10)]);
         assert_eq!([number("a"), number("c")], [None, None]);
     }

@@ -1,10 +1,11 @@
 //! Handlers for volumes, snapshots and clones.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::Disposition;
-use admin_api::routes::Handle;
+use admin_api::routes::{Handle, READ_VOLUME};
 use admin_api::volumes::{
     CloneVolume, CreateVolume, DetachVolume, DetachedVolume, FlattenVolume, GetVolume, HostCredentials,
     IssueHostCredentials, ListVolumes, NamedVolume, RateLimits, RenameVolume, ResizeVolume, RollBackVolume,
@@ -19,12 +20,16 @@ use proto::roles::Roles;
 use proto::rows::{ChunkState, DiskState};
 use proto::volume::{Qos, SnapshotRow, VolumeChunk, VolumeRow};
 use types::ids::Partition;
+use types::names::ROOT_ACCOUNT;
 use types::redundancy::{BadRedundancy, Redundancy};
+use types::volume::account_of;
 
 use super::AdminCall;
 use super::errors::{unavailable, volume_error};
 
 const CHUNKS_AT_ONCE: usize = 256;
+/// How long a request waits for snapshots to be measured.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Virtual machines address whole sectors and could not write a partial last one.
 const SECTOR: u64 = 512;
@@ -35,12 +40,17 @@ fn in_sectors(size: u64) -> u64 {
 
 impl Handle<ListVolumes> for AdminCall {
     async fn handle(&self, _: ListVolumes) -> ApiResult<VolumeList> {
-        let mut volumes = Vec::new();
-        for row in volume::list(self.meta()).await.map_err(volume_error)? {
+        let (mut rows, mut volumes) = (volume::list(self.meta()).await.map_err(volume_error)?, Vec::new());
+        self.keep_listable_volumes(&mut rows, |row| &row.name)?;
+        for row in rows {
             let snapshots = volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?;
             let taken_ms = snapshots.iter().filter(|snapshot| !snapshot.hidden).map(|snapshot| snapshot.created_ms);
             let (snapshot_count, last_snapshot_ms) = (Some(taken_ms.clone().count()), taken_ms.max());
-            volumes.push(Volume { snapshot_count, last_snapshot_ms, ..describe(&with_base(self.meta(), row).await?) });
+            volumes.push(Volume {
+                snapshot_count,
+                last_snapshot_ms,
+                ..self.describe(&with_base(self.meta(), row).await?)
+            });
         }
         volumes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(VolumeList { volumes })
@@ -49,7 +59,7 @@ impl Handle<ListVolumes> for AdminCall {
 
 impl Handle<GetVolume> for AdminCall {
     async fn handle(&self, request: GetVolume) -> ApiResult<VolumeStatus> {
-        let (meta, registries, name) = (self.meta(), self.registries(), request.name.as_str());
+        let (meta, registries, name) = (self.meta(), self.registries(), &self.volume(&request.name)?);
         let row = volume::named(meta, name).await.map_err(volume_error)?;
         let chunks = volume::chunks(meta, row.id).await.map_err(volume_error)?;
         let snapshots = volume::snapshots(meta, row.id).await.map_err(volume_error)?;
@@ -67,7 +77,7 @@ impl Handle<GetVolume> for AdminCall {
             .filter(|row| !row.hidden)
             .map(|row| SnapshotUsage { snapshot: describe_snapshot(row), unique: unique.get(&row.number).copied() });
         Ok(VolumeStatus {
-            volume: Volume { nbd: self.parts.nbd.clone(), ..describe(&row) },
+            volume: self.describe_with_endpoint(&row),
             journal: usage.journal,
             kept_for_snapshots: usage.for_snapshots,
             stored: usage.stored,
@@ -78,7 +88,7 @@ impl Handle<GetVolume> for AdminCall {
 
 impl Handle<CreateVolume> for AdminCall {
     async fn handle(&self, request: CreateVolume) -> ApiResult<Volume> {
-        let meta = self.meta();
+        let (meta, name) = (self.meta(), self.new_volume(&request.name).await?);
         let cluster = meta.query(ask::Cluster).await.map_err(unavailable)?;
         let cluster = cluster.ok_or_else(|| ApiError::unavailable("the cluster is not initialised"))?;
         let policy = if request.redundancy.is_empty() {
@@ -93,52 +103,55 @@ impl Handle<CreateVolume> for AdminCall {
             name => Some(name.parse::<Suite>().map_err(|error| ApiError::invalid(error.to_string()))?),
         };
         let partition = Partition(partition as u16);
-        let row = volume::create(meta, &request.name, in_sectors(request.size), policy, partition, cipher)
+        let row = volume::create(meta, &name, in_sectors(request.size), policy, partition, cipher)
             .await
             .map_err(volume_error)?;
-        Ok(Volume { nbd: self.parts.nbd.clone(), ..describe(&row) })
+        Ok(self.describe_with_endpoint(&row))
     }
 }
 
 impl Handle<CloneVolume> for AdminCall {
     async fn handle(&self, request: CloneVolume) -> ApiResult<Volume> {
-        let meta = self.meta();
+        let (meta, from) = (self.meta(), self.volume_for(READ_VOLUME, &request.from)?);
+        let name = self.new_volume(&request.name).await?;
         let policy = if request.redundancy.is_empty() {
             None
         } else {
             Some(can_hold(meta, policy_of(&request.redundancy)?).await?)
         };
-        let of = volume::snapshots(meta, volume::named(meta, &request.from).await.map_err(volume_error)?.id).await;
+        let of = volume::snapshots(meta, volume::named(meta, &from).await.map_err(volume_error)?.id).await;
         let of = of.map_err(volume_error)?.into_iter().find(|row| !row.hidden && row.name == request.snapshot);
         if let Some(of) = of.filter(|of| request.size != 0 && request.size < of.size) {
             let text = format!("the snapshot has {} bytes, a clone cannot have {}", of.size, request.size);
             return Err(ApiError::invalid(text));
         }
         let size = in_sectors(request.size);
-        let made = volume::clone(meta, &request.from, &request.snapshot, &request.name, size, policy).await;
-        Ok(Volume { nbd: self.parts.nbd.clone(), ..describe(&made.map_err(volume_error)?) })
+        let made = volume::clone(meta, &from, &request.snapshot, &name, size, policy).await;
+        Ok(self.describe_with_endpoint(&made.map_err(volume_error)?))
     }
 }
 
 impl Handle<ResizeVolume> for AdminCall {
     async fn handle(&self, ResizeVolume { name, size, discard }: ResizeVolume) -> ApiResult<Volume> {
-        let size = in_sectors(size);
+        let (name, size) = (self.volume(&name)?, in_sectors(size));
         let resized =
             self.registries().on(&name, async move |registry, name| registry.resize(&name, size, discard).await);
-        Ok(describe(&resized.await.map_err(volume_error)?))
+        Ok(self.describe(&resized.await.map_err(volume_error)?))
     }
 }
 
 impl Handle<RenameVolume> for AdminCall {
     async fn handle(&self, RenameVolume { name, to }: RenameVolume) -> ApiResult<NamedVolume> {
+        let (name, to) = (self.volume(&name)?, self.new_volume(&to).await?);
         self.registries().release(&name).await.map_err(volume_error)?;
         volume::rename(self.meta(), &name, &to).await.map_err(volume_error)?;
-        Ok(NamedVolume { name: to })
+        Ok(NamedVolume { name: self.shown_name(&to) })
     }
 }
 
 impl Handle<DetachVolume> for AdminCall {
     async fn handle(&self, DetachVolume { name, force }: DetachVolume) -> ApiResult<DetachedVolume> {
+        let name = self.volume(&name)?;
         // This process keeps a volume attached for a moment after its last client has left.
         self.registries().release(&name).await.map_err(volume_error)?;
         let row = volume::named(self.meta(), &name).await.map_err(volume_error)?;
@@ -149,12 +162,14 @@ impl Handle<DetachVolume> for AdminCall {
             let taken = self.registries().on(&name, async |registry, name| registry.take_away(&name).await);
             taken.await.map_err(volume_error)?;
         }
-        Ok(DetachedVolume { name, state: Disposition::Detached })
+        Ok(DetachedVolume { name: self.shown_name(&name), state: Disposition::Detached })
     }
 }
 
 impl Handle<TakeSnapshot> for AdminCall {
     async fn handle(&self, TakeSnapshot { name, snapshot }: TakeSnapshot) -> ApiResult<Snapshot> {
+        let name = self.volume(&name)?;
+        self.measure_snapshots(&name).await;
         let taken =
             self.registries().on(&name, async move |registry, name| registry.take_snapshot(&name, &snapshot).await);
         Ok(describe_snapshot(&taken.await.map_err(volume_error)?))
@@ -163,34 +178,81 @@ impl Handle<TakeSnapshot> for AdminCall {
 
 impl Handle<RollBackVolume> for AdminCall {
     async fn handle(&self, RollBackVolume { name, snapshot }: RollBackVolume) -> ApiResult<RolledBackVolume> {
-        let target = snapshot.clone();
+        let (name, target) = (self.volume(&name)?, snapshot.clone());
         let done = self.registries().on(&name, async move |registry, name| registry.roll_back(&name, &target).await);
         done.await.map_err(volume_error)?;
-        Ok(RolledBackVolume { name, snapshot })
+        self.measure_snapshots(&name).await;
+        Ok(RolledBackVolume { name: self.shown_name(&name), snapshot })
     }
 }
 
 impl Handle<FlattenVolume> for AdminCall {
     async fn handle(&self, FlattenVolume { name, stop }: FlattenVolume) -> ApiResult<Volume> {
-        Ok(describe(&volume::flatten(self.meta(), &name, stop).await.map_err(volume_error)?))
+        Ok(self.describe(&volume::flatten(self.meta(), &self.volume(&name)?, stop).await.map_err(volume_error)?))
     }
 }
 
 impl Handle<SetRateLimits> for AdminCall {
     async fn handle(&self, SetRateLimits { name, iops, bytes, burst_s }: SetRateLimits) -> ApiResult<Volume> {
         let qos = (iops > 0 || bytes > 0).then_some(Qos { iops, bytes, burst_s });
-        Ok(describe(&volume::set_qos(self.meta(), &name, qos).await.map_err(volume_error)?))
+        Ok(self.describe(&volume::set_qos(self.meta(), &self.volume(&name)?, qos).await.map_err(volume_error)?))
     }
 }
 
 impl Handle<IssueHostCredentials> for AdminCall {
     async fn handle(&self, request: IssueHostCredentials) -> ApiResult<HostCredentials> {
+        self.require_direct().await?;
         let text = "this process is not reachable from other hosts: start it with --internal-addr HOST:PORT";
         let node_service = self.parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
         node_service
             .host_credentials(&request.host, Roles::VOLUME)
             .await
             .map_err(|error| ApiError::conflict(error.text))
+    }
+}
+
+impl AdminCall {
+    pub(super) fn describe(&self, row: &VolumeRow) -> Volume {
+        let Qos { iops, bytes, burst_s } = row.qos.unwrap_or_default();
+        let cipher = row.encryption.as_ref().map(|how| Suite::of_number(how.suite).map_or("unknown", Suite::name));
+        Volume {
+            name: self.shown_name(&row.name),
+            account: account_of(&row.name).to_owned(),
+            size: row.size,
+            used: row.used,
+            redundancy: row.redundancy.policy().map(|policy| policy.to_string()),
+            created_ms: row.created_ms,
+            attached_by: attached_by(row).map(str::to_owned),
+            cloned_from: row.base.as_ref().map(|base| self.describe_base(&base.name)),
+            // Before its first checkpoint a clone reads everything from its base.
+            borrowed: if row.base_to_read().is_some() { row.used } else { row.borrowed },
+            flattening: row.is_flattening,
+            encryption: cipher.map(str::to_owned),
+            qos: RateLimits { iops, bytes, burst_s },
+            ..Volume::default()
+        }
+    }
+
+    /// The operator may have cloned it from another account.
+    fn describe_base(&self, name: &str) -> String {
+        if self.reaches(account_of(name)) { self.shown_name(name) } else { "(another account)".to_owned() }
+    }
+
+    fn describe_with_endpoint(&self, row: &VolumeRow) -> Volume {
+        let nbd = self.parts.nbd.clone().filter(|_| account_of(&row.name) == ROOT_ACCOUNT);
+        Volume { nbd, ..self.describe(row) }
+    }
+
+    /// Brings the account's usage up to date around a change of a volume's snapshots. What fails here is left to the meter.
+    pub(super) async fn measure_snapshots(&self, name: &str) {
+        if account_of(name) == ROOT_ACCOUNT {
+            return;
+        }
+        let (meta, reader) = (self.meta(), self.objects().blobs().reader());
+        let measuring = async { volume::measure_snapshots(meta, reader, &volume::named(meta, name).await?).await };
+        if let Ok(Err(error)) = meta.platform().clock().timeout(MEASURE_TIMEOUT, measuring).await {
+            tracing::debug!(volume = name, %error, "snapshots were not measured");
+        }
     }
 }
 
@@ -264,26 +326,6 @@ pub(super) async fn space_usage(
 /// The volume's owner, unless it has died or is only doing maintenance.
 fn attached_by(row: &VolumeRow) -> Option<&str> {
     (row.session != 0 && !row.is_abandoned && !row.is_maintained).then_some(row.owner.as_str())
-}
-
-pub(super) fn describe(row: &VolumeRow) -> Volume {
-    let Qos { iops, bytes, burst_s } = row.qos.unwrap_or_default();
-    let cipher = row.encryption.as_ref().map(|how| Suite::of_number(how.suite).map_or("unknown", Suite::name));
-    Volume {
-        name: row.name.clone(),
-        size: row.size,
-        used: row.used,
-        redundancy: row.redundancy.policy().map(|policy| policy.to_string()),
-        created_ms: row.created_ms,
-        attached_by: attached_by(row).map(str::to_owned),
-        cloned_from: row.base.as_ref().map(|base| base.name.clone()),
-        // Before its first checkpoint a clone reads everything from its base.
-        borrowed: if row.base_to_read().is_some() { row.used } else { row.borrowed },
-        flattening: row.is_flattening,
-        encryption: cipher.map(str::to_owned),
-        qos: RateLimits { iops, bytes, burst_s },
-        ..Volume::default()
-    }
 }
 
 fn describe_snapshot(row: &SnapshotRow) -> Snapshot {

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use admin_api::body::{BODY_MAX, Encoded};
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::routes::{Access, REGION, Route};
+use admin_api::routes::{Access, NO_ROUTE, REGION, Route};
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use futures_util::future::LocalBoxFuture;
-use http::Request;
 use http::request::Parts;
+use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Limited};
+use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::authentication::Verifier;
 use s3_gateway::body::payload::SignedPayload;
@@ -29,9 +30,29 @@ use super::tls::AdminTls;
 use super::{files, forward, permissions, session};
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Executes an authorized request: its route, path parameters, body and sender (the default for a public route).
-pub type Dispatch = Box<dyn Fn(&'static Route, String, Bytes, Identity) -> LocalBoxFuture<'static, ApiResult<Encoded>>>;
+/// Executes a request that its sender may make, with its body.
+pub type Dispatch = Box<dyn Fn(Admitted, Bytes) -> LocalBoxFuture<'static, ApiResult<Encoded>>>;
+
+/// The head of a request that has passed the check of its route.
+pub struct Admitted {
+    pub route: &'static Route,
+    /// The part of the path that holds its parameters.
+    pub parameters: String,
+    /// The default for a public route.
+    pub caller: Identity,
+    /// Policies can have conditions on the peer and the headers.
+    pub peer: Peer,
+    pub headers: HeaderMap,
+}
+
+impl Admitted {
+    fn new(route: &'static Route, parameters: &str, caller: Identity, parts: &Parts) -> Admitted {
+        let (parameters, headers) = (parameters.to_owned(), parts.headers.clone());
+        Admitted { route, parameters, caller, peer: Peer::of(parts), headers }
+    }
+}
 
 /// What the connections of the admin listener share.
 pub struct AdminApi {
@@ -81,7 +102,8 @@ impl AdminApi {
     async fn public(&self, parts: &Parts) -> Option<ApiResult<AdminResponse>> {
         match Route::find(parts.method.as_str(), parts.uri.path()) {
             Some((route, parameters)) if route.access == Access::Public => {
-                let result = (self.dispatch)(route, parameters.to_owned(), Bytes::new(), Identity::default()).await;
+                let result =
+                    (self.dispatch)(Admitted::new(route, parameters, Identity::default(), parts), Bytes::new()).await;
                 Some(result.map(response::encoded))
             }
             _ => files::respond(self.console.files, parts).map(Ok),
@@ -129,20 +151,25 @@ impl AdminApi {
 
     async fn call_route(&self, parts: &Parts, incoming: RequestBody) -> ApiResult<Encoded> {
         let (identity, signed) = self.authenticate(parts).await?;
+        // The gateway's copy of an account may be seconds old, and a right that was taken away must be gone at once.
+        let identity = self.gateway.directory.refresh(&identity).await.map_err(S3Error::from)?;
+        let identity = identity.ok_or_else(|| S3Error::from(Code::InvalidAccessKeyId))?;
         let found = Route::find(parts.method.as_str(), parts.uri.path());
         let roles = self.gateway.config.audit.roles.as_ref();
-        let permitted =
-            found.ok_or_else(|| ApiError::not_found("no such admin resource")).and_then(|(route, parameters)| {
-                Ok((route, parameters, permissions::authorize(roles, &identity, route, parameters)?))
-            });
-        let body = self.read_body(incoming, permitted.as_ref().map_or(BODY_MAX, |(route, ..)| route.body_max)).await?;
+        let permitted = found.ok_or_else(|| ApiError::not_found(NO_ROUTE)).and_then(|(route, parameters)| {
+            Ok((route, parameters, permissions::authorize(roles, &identity, route, parameters)?))
+        });
+        let len_max = permitted.as_ref().map_or(BODY_MAX, |(route, ..)| route.body_max);
+        let is_tenant = permitted.as_ref().is_ok_and(|(.., caller)| !caller.is_root);
+        let _memory = if is_tenant && len_max > BODY_MAX { Some(self.reserve(parts, len_max).await?) } else { None };
+        let body = self.read_body(incoming, len_max).await?;
         signed.map_or(Ok(()), |signed| check_body(&body, &signed))?;
         // A route with parameters in its path has no JSON body; a volume's data must not be recorded.
         if self.gateway.config.audit.dir.is_some() && found.is_some_and(|(route, _)| route.prefix() == route.path) {
             recording::describe_body(&AuditNote::of(parts), &body);
         }
         let (route, parameters, caller) = permitted?;
-        (self.dispatch)(route, parameters.to_owned(), body, caller).await
+        (self.dispatch)(Admitted::new(route, parameters, caller, parts), body).await
     }
 
     /// The sender and, unless it has a session, what its signature says about the body.
@@ -151,8 +178,25 @@ impl AdminApi {
             return Ok((self.console.sessions.check(parts).await?.credential.identity, None));
         }
         let (keys, now_ms) = (&self.console.keys, self.gateway.platform.clock().unix_ms());
-        let signed = self.verifier.authenticate(parts, now_ms, async |id| keys.account_key(parts, id).await).await?;
+        let lookup = async |id: &str, token: Option<&str>| match token {
+            Some(_) => self.gateway.directory.credential(id, token).await,
+            None => keys.credential(parts, id).await,
+        };
+        let signed = self.verifier.authenticate(parts, now_ms, lookup).await?;
         Ok((signed.identity, Some(signed.payload)))
+    }
+
+    /// Tenants' writes to volumes share the memory for bodies with S3. They wait for it, since an import does not retry.
+    async fn reserve(&self, parts: &Parts, len_max: usize) -> ApiResult<impl Sized + use<>> {
+        let announced = parts.headers.get("content-length").and_then(|value| value.to_str().ok()?.parse().ok());
+        let (len, clock) = (announced.unwrap_or(len_max).min(len_max), self.gateway.platform.clock());
+        let deadline = clock.now() + BODY_TIMEOUT;
+        loop {
+            match self.gateway.reserve_incoming(len as u64) {
+                Err(_) if clock.now() < deadline => clock.sleep(MEMORY_PAUSE).await,
+                reserved => return Ok(reserved?),
+            }
+        }
     }
 
     async fn read_body(&self, incoming: RequestBody, len_max: usize) -> ApiResult<Bytes> {

@@ -96,7 +96,7 @@ impl Console {
         note.resource(&object);
         note.detail("seconds", &link.seconds.to_string());
         let (scheme, host) = link.check()?;
-        let credentials = Credentials { access_key: identity.access_key, secret_key: secret };
+        let credentials = Credentials::new(identity.access_key, secret);
         let (path, now_ms) = (format!("/{}", uri::encode_path(&object)), self.gateway.platform.clock().unix_ms());
         let request = Unsigned { method: "GET", path: &path, query: &[], headers: &[], payload_hash: UNSIGNED_PAYLOAD };
         let target =

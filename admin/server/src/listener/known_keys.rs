@@ -36,7 +36,7 @@ impl KnownKeys {
         keys
     }
 
-    pub async fn account_key(&self, parts: &Parts, id: &str) -> Result<Option<AccessKey>, ObjectError> {
+    async fn account_key(&self, parts: &Parts, id: &str) -> Result<Option<AccessKey>, ObjectError> {
         let seen = self.seen.borrow_mut().get(id).cloned();
         self.or_remembered(parts, seen.map(Some), self.look_up(id)).await
     }

@@ -12,7 +12,7 @@
 
 pub mod api;
 mod known_keys;
-mod permissions;
+pub(crate) mod permissions;
 mod recording;
 mod response;
 pub mod starting;

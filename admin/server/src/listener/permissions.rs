@@ -1,9 +1,17 @@
 //! Which admin routes a sender may call, with and without the three administrator roles.
+//!
+//! For a route with actions this only turns away senders whose policies could allow none of them. Its handler then has them
+//! judged on the volume or tree that the request names.
+
+use std::rc::Rc;
 
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::routes::{Access, Route};
+use admin_api::routes::{Access, CONNECT_DIRECT, Route};
+use policy::policy::Policy;
+use policy::principal::Caller;
 use s3_gateway::accounts::sender::Identity;
 use telemetry::audit::config::{Role, Roles};
+use types::names::ROOT_ACCOUNT;
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
 const OWNERS: [(&str, Role); 5] = [
@@ -16,19 +24,50 @@ const OWNERS: [(&str, Role); 5] = [
 
 /// The sender as the route's handler sees it. With roles, an administrator counts as root on the routes of that role.
 pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parameters: &str) -> ApiResult<Identity> {
-    let denied = |why: &str| Err(ApiError::new(403, "AccessDenied", why));
-    if sender.entity.is_some() {
-        return denied("the admin API takes an account's own key, not a key made by IAM");
-    }
+    let is_account_key = sender.entity.is_none() && sender.token.is_none();
     let owner = OWNERS.iter().find(|(prefix, _)| route.path.starts_with(prefix)).map_or(Role::System, |row| row.1);
-    let is_root = roles.map_or(sender.is_root, |roles| roles.of(&sender.access_key) == Some(owner));
-    let is_allowed = is_root || route.access != Access::Root;
-    match roles {
-        None if !is_allowed => denied("only the root user may do this"),
-        Some(_) if !is_allowed => denied(&format!("only the {} administrator may do this", owner.name())),
-        Some(roles) if route.method == "DELETE" && roles.of(parameters).is_some() => {
-            denied("this key has an administrator's role; take it out of [audit.roles] first")
+    let is_root = is_account_key && roles.map_or(sender.is_root, |roles| roles.of(&sender.access_key) == Some(owner));
+    let only_for_role = || denied(format!("only the {} administrator may do this", owner.name()));
+    match route.access {
+        _ if is_root => {}
+        Access::Policy(actions) if actions.iter().any(|action| may_be_allowed(roles, sender, action)) => {}
+        Access::Policy([CONNECT_DIRECT]) if roles.is_some() => return Err(only_for_role()),
+        Access::Policy([CONNECT_DIRECT]) => {
+            return Err(denied(format!(
+                "a direct host needs a key of the root account whose policy names {CONNECT_DIRECT}"
+            )));
         }
-        _ => Ok(Identity { is_root, ..sender.clone() }),
+        Access::Policy(actions) => {
+            return Err(denied(format!("no policy of {} allows {}", sender.caller.arn(), actions[0])));
+        }
+        _ if !is_account_key => return Err(denied("this takes an account's own key, not a key made by IAM or STS")),
+        Access::Root if roles.is_some() => return Err(only_for_role()),
+        Access::Root => return Err(denied("only the root user may do this")),
+        Access::Public | Access::AnyKey => {}
     }
+    if route.method == "DELETE" && roles.is_some_and(|roles| roles.of(parameters).is_some()) {
+        return Err(denied("this key has an administrator's role; take it out of [audit.roles] first"));
+    }
+    Ok(Identity { is_root, ..sender.clone() })
+}
+
+/// Whether the action can be allowed on some resource to a sender that is not the operator.
+pub fn may_be_allowed(roles: Option<&Roles>, sender: &Identity, action: &str) -> bool {
+    let is_account_root = matches!(sender.caller, Caller::Root(_));
+    if action != CONNECT_DIRECT {
+        return is_account_root || sender.policies.identity.iter().any(|policy| policy.may_allow(action));
+    }
+    // A host reaches the data of every account, which no `*` has meant. With roles the root account has no such right to grant.
+    roles.is_none()
+        && sender.user == ROOT_ACCOUNT
+        && granting(sender).iter().any(|policy| policy.may_allow_by_name(action))
+}
+
+/// The policies that can name an action for a sender. An account's root has only those of its session.
+pub fn granting(sender: &Identity) -> &[Rc<Policy>] {
+    if matches!(sender.caller, Caller::Root(_)) { &sender.policies.session } else { &sender.policies.identity }
+}
+
+pub fn denied(why: impl Into<String>) -> ApiError {
+    ApiError::new(403, "AccessDenied", why)
 }

@@ -78,7 +78,7 @@ impl Sessions {
             nonce,
             token: token(&credential, nonce),
         };
-        let sealed = objects.accounts().seal_secret(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
+        let sealed = objects.accounts().last_sealer().seal(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
         (
             Session { credential, id: ticket.id(), token: ticket.token },
             set_cookie(parts, &base64_encode(&sealed), lifetime_s),
@@ -107,7 +107,7 @@ impl Sessions {
 
     /// The session of a download.
     pub async fn check_cookie(&self, parts: &Parts) -> ApiResult<Session> {
-        let ticket = self.valid_ticket(parts).ok_or_else(ended)?;
+        let ticket = self.valid_ticket(parts).await?.ok_or_else(ended)?;
         let revoked = || ApiError::new(401, "KeyRevoked", "the session's access key was deleted or disabled");
         let (credential, has_ended) =
             join(self.keys.credential(parts, &ticket.access_key), self.has_ended(parts, &ticket)).await;
@@ -132,13 +132,15 @@ impl Sessions {
         Ok(self.keys.or_remembered(parts, Some(false), lookup).await?)
     }
 
-    fn valid_ticket(&self, parts: &Parts) -> Option<Ticket> {
+    /// Either sealing key will do: a ticket counts only with a token that was made from its key's secret.
+    async fn valid_ticket(&self, parts: &Parts) -> S3Result<Option<Ticket>> {
         let prefix = format!("{}=", cookie_name(parts));
-        let sealed = header(parts, "cookie").split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix))?;
-        let text = self.gateway.objects.accounts().open_secret(SEAL_CONTEXT, &base64_decode(sealed)?)?;
-        let ticket: Ticket = serde_json::from_str(text.expose()).ok()?;
-        let is_current = self.gateway.platform.clock().unix_ms() < ticket.expires_ms;
-        (is_current && !self.signed_out.borrow().contains(&ticket.token)).then_some(ticket)
+        let sealed = header(parts, "cookie").split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix));
+        let Some(sealed) = sealed.and_then(base64_decode) else { return Ok(None) };
+        let opened = self.gateway.objects.accounts().open_secret(SEAL_CONTEXT, &sealed).await?;
+        let ticket: Option<Ticket> = opened.and_then(|opened| serde_json::from_str(opened.text.expose()).ok());
+        let now_ms = self.gateway.platform.clock().unix_ms();
+        Ok(ticket.filter(|ticket| now_ms < ticket.expires_ms && !self.signed_out.borrow().contains(&ticket.token)))
     }
 }
 

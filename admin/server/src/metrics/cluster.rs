@@ -1,7 +1,7 @@
 //! Metrics of the whole cluster. Every server reports the same, so queries take the maximum over instances.
 
 use admin_api::overview::{Finding, Overview, Rate};
-use admin_api::usage::{Totals, UsageReport};
+use admin_api::usage::{AccountUsage, Totals, UsageReport};
 use proto::query::DiskEntry;
 
 use super::text::{Labels, Page};
@@ -37,6 +37,14 @@ pub fn write_usage(page: &mut Page, UsageReport { buckets, accounts, .. }: Usage
         let series = accounts.iter().map(|entry| (Labels::of("account", &entry.account), of(&entry.totals)));
         page.family(&format!("bixi_account_{name}"), help, series);
     }
+    let each = |value: fn(&AccountUsage) -> u64| {
+        accounts.iter().map(move |entry| (Labels::of("account", &entry.account), value(entry)))
+    };
+    page.family("bixi_account_tree_bytes", "Files and unfinished uploads in trees.", each(|entry| entry.tree_bytes));
+    page.family("bixi_account_volume_bytes", "The sizes of volumes.", each(|entry| entry.volume_bytes));
+    page.family("bixi_account_snapshot_bytes", "What only snapshots hold.", each(|entry| entry.snapshot_bytes));
+    let used = each(|entry| entry.quota_used_bytes.unwrap_or(entry.totals.bytes));
+    page.family("bixi_account_quota_used_bytes", "What the limit of bytes is compared with.", used);
 }
 
 fn write_findings(page: &mut Page, all: &[Finding]) {

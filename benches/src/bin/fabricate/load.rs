@@ -75,7 +75,7 @@ fn credentials(args: &LoadArgs) -> Fallible<Credentials> {
         let value = text.lines().find_map(|line| line.strip_prefix(name));
         value.map(str::to_owned).ok_or_else(|| format!("{path} has no line {name}"))
     };
-    Ok(Credentials { access_key: field("access_key=")?, secret_key: Secret::new(field("secret_key=")?) })
+    Ok(Credentials::new(field("access_key=")?, Secret::new(field("secret_key=")?)))
 }
 
 /// One connection, one request after the other.

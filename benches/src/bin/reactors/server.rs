@@ -190,7 +190,7 @@ async fn start_gateway(peers: Peers, service: ChunkService, cache: Cache) -> Rem
     let tls =
         ServerTls::from_pem(certificate.as_bytes(), own.signing_key.serialize_pem().as_bytes()).expect("it is ours");
     let (http, https) = (listen(&platform, &objects, None).await, listen(&platform, &objects, Some(tls)).await);
-    let credentials = Credentials { access_key: root.access_key, secret_key: root.secret_key };
+    let credentials = Credentials::new(root.access_key, root.secret_key);
     Remote::new(&platform, Endpoint { platform: platform.clone(), http, https, certificate, credentials })
 }
 

@@ -3,6 +3,7 @@
 //! Taking one freezes the index in memory and records the moment in the volume's row; the next checkpoint stores the
 //! frozen index. After a crash in between, the next owner freezes the index at the same moment during replay.
 
+pub(super) mod meter;
 pub(super) mod unique;
 
 use std::rc::Rc;
@@ -197,7 +198,12 @@ pub async fn roll_back(context: &VolumeContext, name: &str, snapshot: &str) -> R
         return Err(VolumeError::NotFound(format!("there is no snapshot {name}@{snapshot}")));
     }
     let volume = Volume::attach_idle(context, name).await?;
-    volume.become_snapshot(snapshot).await
+    let rolled_back = volume.become_snapshot(snapshot).await;
+    // After other errors the command may have been applied, and this owner's index would be the wrong one.
+    if matches!(rolled_back, Err(VolumeError::OverQuota(_))) {
+        volume.detach().await?;
+    }
+    rolled_back
 }
 
 struct OpenSnapshot {

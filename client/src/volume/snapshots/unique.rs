@@ -18,6 +18,8 @@ use crate::volume::index::mapped::{Change, Mapped, compare};
 /// Pages of indexes that are compared at most, and indexes that are read.
 const PAGES_MAX: usize = 8192;
 const INDEXES_MAX: usize = 256;
+/// Pages that are passed without giving other tasks a turn.
+const PAGES_AT_ONCE: u64 = 1024;
 
 /// Unique bytes by snapshot number, as of the volume's last checkpoint. Snapshots are omitted while an index is not
 /// stored yet, or if counting would take too long.
@@ -48,7 +50,7 @@ pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Resu
             None => Some(open(&row.root).await?),
         };
         let others = [before.as_ref(), next.as_ref()];
-        let Some(bytes) = only_in(&this, others, snapshot.size, &own, &mut pages).await? else { break };
+        let Some(bytes) = only_in(&this, others, snapshot.size, Some(&own), &mut pages).await? else { break };
         found.insert(snapshot.number, bytes);
         let Some(next) = next else { break };
         before = Some(std::mem::replace(&mut this, next));
@@ -56,13 +58,13 @@ pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Resu
     Ok(found)
 }
 
-/// Bytes of `map` in the chunks `own` that none of `others` shares; `None` when the pages that may be compared are used
-/// up.
-async fn only_in(
+/// Bytes of `map` that none of `others` shares; with `own`, only those in these chunks. `None` when the pages that may be
+/// compared are used up.
+pub(super) async fn only_in(
     map: &Mapped,
     others: [Option<&Mapped>; 2],
     size: u64,
-    own: &BTreeSet<u64>,
+    own: Option<&BTreeSet<u64>>,
     pages: &mut usize,
 ) -> Result<Option<u64>, VolumeError> {
     let (mut bytes, mut at) = (0, 0);
@@ -71,6 +73,9 @@ async fn only_in(
         let number = next / PAGE_SPAN;
         let (start, end) = (number * PAGE_SPAN, ((number + 1) * PAGE_SPAN).min(size));
         at = end;
+        if number.is_multiple_of(PAGES_AT_ONCE) {
+            platform::tasks::yield_now().await;
+        }
         let stored = map.index.borrow().stored_at(number);
         let is_same = |other: &&Mapped| stored.is_some() && other.index.borrow().stored_at(number) == stored;
         if others.iter().flatten().any(is_same) {
@@ -87,7 +92,9 @@ async fn only_in(
             compare(&other.lookup(start, end - start).await?, &pieces, &mut found);
             differs.push(found);
         }
-        for piece in pieces.iter().filter(|piece| piece.at.is_some_and(|(chunk, _)| own.contains(&chunk))) {
+        for piece in
+            pieces.iter().filter(|piece| piece.at.is_some_and(|(chunk, _)| own.is_none_or(|own| own.contains(&chunk))))
+        {
             bytes += changed_in_all(piece.start, piece.len, &differs);
         }
     }

@@ -43,6 +43,9 @@ pub struct TreeRow {
     /// `.snap` is switched off. Since feature level 13.
     #[prost(bool, tag = "12")]
     pub hides_snapshots: bool,
+    /// The bytes of files that only snapshots hold: the sum over [`OldRow`] and [`OrphanRow`]. Since feature level 18.
+    #[prost(uint64, tag = "13")]
+    pub snapshot_bytes: u64,
 }
 
 /// Automatic snapshots.
@@ -220,7 +223,7 @@ pub struct InodeRow {
     pub node: Option<Node>,
 }
 
-/// An inode and its file type: the value of cookie and orphan rows.
+/// An inode and its file type: the value of a cookie row.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct InodeRef {
     #[prost(uint64, tag = "1")]
@@ -228,6 +231,27 @@ pub struct InodeRef {
     /// The file type bits of its mode.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
+}
+
+/// An inode that waits to be purged.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct OrphanRow {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// The file type bits of its mode.
+    #[prost(uint32, tag = "2")]
+    pub kind: u32,
+    /// What snapshots may keep of it. The purge puts the exact amount in its place.
+    #[prost(uint64, tag = "3")]
+    pub snapshot_bytes: u64,
+}
+
+/// Lists a replaced row that a snapshot sees.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct OldRow {
+    /// The length of a piece; 0 for other rows, and for those replaced below feature level 18.
+    #[prost(uint64, tag = "1")]
+    pub snapshot_bytes: u64,
 }
 
 /// A run of a file's bytes. It is the only holder of its blob.

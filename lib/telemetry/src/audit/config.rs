@@ -66,6 +66,11 @@ impl Roles {
         self.all().into_iter().find(|(_, keys)| keys.iter().any(|key| key == access_key)).map(|(role, _)| role)
     }
 
+    /// The access keys of the system administrators.
+    pub fn system_keys(&self) -> &[String] {
+        &self.system
+    }
+
     fn check(&self) -> Result<(), String> {
         for (role, keys) in self.all() {
             if keys.is_empty() {

@@ -66,7 +66,7 @@ fn names_sizes_and_policies_are_looked_at() {
     };
     let good = RedundancyRow::from(Redundancy::Copies(2));
     for body in [
-        create("a/b", 1, good),
+        create("a/b/c", 1, good),
         create("a", 0, good),
         create("a", (64 << 40) + 1, good),
         create("a", 1, RedundancyRow::default()),
@@ -504,7 +504,7 @@ fn volume_goes_to_the_trash_whole_and_comes_back_as_it_was() {
     let other = journal.world.volume("v");
     assert_ne!(other.id, volume.id);
     assert_eq!(journal.restore("").refusal(), Some(Refusal::Exists));
-    assert_eq!(journal.restore("a/b").refusal(), Some(Refusal::Malformed));
+    assert_eq!(journal.restore("a/b/c").refusal(), Some(Refusal::Malformed));
     let back = journal.restore("w").volume.expect("restored");
     assert_eq!((back.id, back.name.as_str(), back.root[0].chunk), (volume.id, "w", root));
     assert_eq!(journal.restore("x").refusal(), Some(Refusal::NoVolume), "it is there already");

@@ -104,13 +104,13 @@ impl OldKeys {
     }
 
     fn find(mut self, txn: &Txn<'_>) -> Result<OldKeys, StoreFault> {
-        for_each_row(txn, &[keys::table::VOLUME], |value| {
+        txn.for_each_value(&[keys::table::VOLUME], READ_AT_ONCE, |value| {
             VolumeRow::from_bytes(value).map(|row| self.add_volume(row))
         })?;
-        for_each_row(txn, &[keys::table::TRASHED_VOLUME], |value| {
+        txn.for_each_value(&[keys::table::TRASHED_VOLUME], READ_AT_ONCE, |value| {
             TrashedVolumeRow::from_bytes(value).map(|row| self.add_volume(row.volume))
         })?;
-        for_each_row(txn, &keys::kms_key(""), |value| {
+        txn.for_each_value(&keys::kms_key(""), READ_AT_ONCE, |value| {
             let row = KmsKeyRow::from_bytes(value)?;
             if let Some(root) = self.earlier_root(&row.root).filter(|_| self.kms_keys.len() < KMS_KEYS_MAX) {
                 self.kms_keys.push(OldKmsKey { row, stored_crc64: crc64(value), root });
@@ -180,18 +180,4 @@ fn drawn<const LEN: usize>(random: &Random) -> [u8; LEN] {
     let mut bytes = [0; LEN];
     random.fill(&mut bytes);
     bytes
-}
-
-fn for_each_row(
-    txn: &Txn<'_>,
-    prefix: &[u8],
-    mut visit: impl FnMut(&[u8]) -> Result<(), StoreFault>,
-) -> Result<(), StoreFault> {
-    let mut from = prefix.to_vec();
-    loop {
-        let rows = txn.scan_prefix_from(prefix, &from, READ_AT_ONCE)?;
-        rows.iter().try_for_each(|(_, value)| visit(value))?;
-        let Some((last, _)) = rows.last() else { return Ok(()) };
-        from = [last.as_slice(), &[0]].concat();
-    }
 }

@@ -14,6 +14,7 @@ mod move_expiry;
 mod orphaned_chunks;
 mod periodic;
 mod reserve;
+mod secret_resealing;
 mod session_expiry;
 mod session_purge;
 mod shard_deletion;
@@ -35,6 +36,7 @@ use self::lifecycle_scan::LifecycleScan;
 use self::move_expiry::MoveExpiry;
 use self::orphaned_chunks::OrphanedChunks;
 use self::reserve::Reserve;
+use self::secret_resealing::SecretResealing;
 use self::session_expiry::SessionExpiry;
 use self::session_purge::SessionPurge;
 use self::shard_deletion::ShardDeletion;
@@ -69,4 +71,5 @@ pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     periodic::spawn(context, LifecycleScan::new(transitions));
     periodic::spawn(context, StateHashCheck::default());
     periodic::spawn(context, KeyRewrap::new(keyring));
+    periodic::spawn(context, SecretResealing::default());
 }

@@ -1,12 +1,11 @@
 //! Counts, page by page, the buckets that are older than the usage table. Newer ones are counted from their first write.
 
 use proto::bucket::CountUsage;
-use proto::level;
 use proto::operations::Body;
 use proto::outcome::Progress;
-use proto::rows::BucketKind;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
+use crate::apply::bucket_rows::has_usage_row;
 use crate::apply::txn::Txn;
 use crate::apply::usage;
 use crate::server::context::Context;
@@ -14,7 +13,8 @@ use crate::server::error::MetaServerError;
 
 #[derive(Default)]
 pub(super) struct UsageCount {
-    is_done: bool,
+    /// The feature level at which it has last found all counted. The next one may bring usage rows for more buckets.
+    done_at_level: Option<u64>,
 }
 
 impl Periodic for UsageCount {
@@ -22,15 +22,17 @@ impl Periodic for UsageCount {
     const RUNS_ON: RunsOn = RunsOn::Leader;
 
     fn state(&self) -> String {
-        if self.is_done { "all buckets are counted" } else { "buckets may be uncounted" }.into()
+        if self.done_at_level.is_some() { "all buckets are counted" } else { "buckets may be uncounted" }.into()
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        if self.is_done || context.level() < level::S3_SETTINGS {
+        let level = context.level();
+        if self.done_at_level == Some(level) || level < proto::level::S3_SETTINGS {
             return Ok(());
         }
+        self.done_at_level = None;
         let buckets = usage::of_buckets(&Txn::new(context.replica.store()))?;
-        for entry in buckets.iter().filter(|entry| !entry.row.is_counted && entry.bucket.kind() == BucketKind::Flat) {
+        for entry in buckets.iter().filter(|entry| !entry.row.is_counted && has_usage_row(&entry.bucket, level)) {
             let (bucket, mut has_more) = (entry.bucket.id, true);
             while has_more {
                 let began = context.platform.clock().now();
@@ -39,7 +41,7 @@ impl Periodic for UsageCount {
                 yield_to_clients(context, began).await;
             }
         }
-        self.is_done = true;
+        self.done_at_level = Some(level);
         Ok(())
     }
 }

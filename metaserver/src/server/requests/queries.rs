@@ -114,7 +114,7 @@ impl Queries {
                 context.replica.store().look_up(&context.platform, answer).await?
             }
             Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(unfinished_uploads(context).await?),
-            Ask::Usage(_) => ask::Usage::view(usage::all(context)?),
+            Ask::Usage(_) => ask::Usage::view(Box::pin(usage::all(context)).await?),
             Ask::Events(ask) => {
                 ask::Events::view(self.event_leases.answer(txn, &ask, context.platform.clock().now())?)
             }
@@ -125,6 +125,7 @@ impl Queries {
                 ask::AccessKey::view(Vec::from_iter(row.map(|row| ListedAccessKey { access_key, row })))
             }
             Ask::AccessKeys(_) => ask::AccessKeys::view(access_keys(txn)?),
+            Ask::SealingKey(_) => ask::SealingKey::view(txn.get(&keys::sealing())?),
             Ask::Account(ask) => ask::Account::view(Some(accounts::page(txn, &ask)?)),
             Ask::IamKey(ask) => ask::IamKey::view(txn.get(&keys::iam_key(&ask.access_key))?),
             Ask::RevokedSession(ask) => {

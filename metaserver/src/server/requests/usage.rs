@@ -1,4 +1,4 @@
-//! The usage of all buckets, and the quotas of accounts.
+//! The usage of all buckets, and the quotas, trees and volumes of accounts.
 
 use proto::ask::UsageView;
 use proto::bucket::{AccountQuota, Usage, UsageRow};
@@ -6,13 +6,15 @@ use proto::keys::table;
 use proto::rows::BucketKind;
 
 use crate::apply::txn::{Row, Txn};
-use crate::apply::usage;
+use crate::apply::{account_storage, usage};
 use crate::server::context::Context;
-use crate::store::StoreFault;
+use crate::store::{FrozenState, StoreFault};
 
-pub(super) fn all(context: &Context) -> Result<UsageView, StoreFault> {
+pub(super) async fn all(context: &Context) -> Result<UsageView, StoreFault> {
+    let count = |state: &dyn FrozenState| account_storage::count(&Txn::new(state), None);
+    let account_storage = context.replica.store().read_page(&context.platform, count).await?.into_values().collect();
     let txn = Txn::new(context.replica.store());
-    let mut view = UsageView { usage: usage::of_buckets(&txn)?, ..UsageView::default() };
+    let mut view = UsageView { usage: usage::of_buckets(&txn)?, account_storage, ..UsageView::default() };
     for entry in view.usage.iter_mut().filter(|entry| entry.bucket.kind() == BucketKind::Tree) {
         // A tree knows its totals until its purge begins.
         if let Ok(status) = context.read_tree(entry.bucket.id, |tree| tree::operations::status(tree)) {

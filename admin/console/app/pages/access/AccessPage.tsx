@@ -9,14 +9,17 @@ import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { may, session } from "../../state/connection";
 import { useAdmin } from "../../state/query";
+import { href } from "../../state/route";
 import { past } from "../../text/format";
 import { t } from "../../text/sentences";
 import { AccessCheck } from "./AccessCheck";
+import { AccountsPage } from "./AccountsPage";
 import { ChangeRights, DeleteKey, DeleteUser, NewKeyDialog } from "./dialogs";
 import { IdentityList } from "./IdentityList";
 import { IdentityPage } from "./IdentityPage";
 
 export function AccessPage({ path: [kind, name] }: { path: string[] }) {
+  if (kind === "accounts") return <AccountsPage />;
   return name ? <IdentityPage kind={kind === "role" ? "Role" : "Group"} name={name} /> : <AllAccess />;
 }
 
@@ -56,6 +59,9 @@ function AllAccess() {
               columns={columns}
             />
             <small>{t("access.advice")}</small>
+            <p>
+              <a href={href("access", "accounts")}>{t("accounts")}</a>
+            </p>
             <IdentityList kind="Group" />
             <IdentityList kind="Role" />
             {buckets?.[0] && (

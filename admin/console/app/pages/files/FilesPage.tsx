@@ -9,7 +9,7 @@ import { Filter, matches } from "../../components/Fields";
 import { Heading, Section } from "../../components/Heading";
 import { Name, Prose } from "../../components/Text";
 import { announce } from "../../components/Toast";
-import { overview, reachable } from "../../state/connection";
+import { may, overview, reachable } from "../../state/connection";
 import { useAdmin } from "../../state/query";
 import { href } from "../../state/route";
 import { nextSnapshotName } from "../../text/names";
@@ -79,18 +79,19 @@ function SharedFolder({ tree }: { tree: Tree }) {
       <p>
         {tree.quota_bytes ? t("files.usage_limited", figures) : t("files.usage", figures)} {t("files.counts", figures)}
       </p>
-      <MountLines bucket={bucket} />
+      <MountLines {...tree} />
     </Section>
   );
 }
 
-function MountLines({ bucket }: { bucket: string }) {
+function MountLines({ bucket, account }: Tree) {
   const place = `mnt/${bucket}`;
   const address = overview.value?.addresses.nfs;
-  const nfs = address && reachable(address);
+  const nfs = account === "root" && address && reachable(address);
+  const label = may("POST /v1/trees/credentials") ? t("files.mount") : t("on_trusted_host");
   return (
     <>
-      <Command label={t("files.mount")} line={sh`mkdir -p ${place} && bixi mount ${bucket} ${place} --daemon`} />
+      <Command label={label} line={sh`mkdir -p ${place} && bixi mount ${bucket} ${place} --daemon`} />
       {nfs && (
         <Command
           label={t("files.mount_nfs")}

@@ -1,3 +1,4 @@
+import type { Volume } from "../../api/types";
 import { Command } from "../../components/Command";
 import { Prose } from "../../components/Text";
 import { overview, reachable } from "../../state/connection";
@@ -10,7 +11,14 @@ const WITH_TLS = {
 };
 
 /** How Linux and QEMU get a volume as a disk. */
-export function AttachLines({ name }: { name: string }) {
+export function AttachLines({ name, account }: Volume) {
+  if (account !== "root")
+    return (
+      <Command
+        label={t("on_trusted_host")}
+        line={sh`bixi volume attach ${name.includes("/") ? name : `${account}/${name}`} --nbd-unix volume.sock`}
+      />
+    );
   if (!overview.value) return null;
   const { nbd } = overview.value.addresses;
   if (!nbd)

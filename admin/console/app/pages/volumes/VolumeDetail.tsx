@@ -50,7 +50,7 @@ export function VolumeDetail({ name }: { name: string }) {
               {volume.attached_by ? t("volumes.attached", { ...volume }) : t("volumes.detached")}
             </p>
             <Section title={t("volumes.attach")}>
-              <AttachLines name={name} />
+              <AttachLines {...volume} />
             </Section>
             <Snapshots {...volume} />
           </>

@@ -7,7 +7,7 @@ import { announce } from "../../components/Toast";
 import { useQuery } from "../../state/query";
 import { navigate } from "../../state/route";
 import { GIB } from "../../text/format";
-import { NAME_PATTERN } from "../../text/names";
+import { VOLUME_PATTERN } from "../../text/names";
 import { t } from "../../text/sentences";
 import { sh } from "../../text/shell";
 
@@ -32,7 +32,7 @@ export function NewVolume() {
       confirm={t("create")}
       run={create}
     >
-      <Field label={t("name")} hint={t("name_rule")} model={name} pattern={NAME_PATTERN} />
+      <Field label={t("name")} hint={t("name_rule")} model={name} pattern={VOLUME_PATTERN} />
       <Field label={t("size_gib")} model={gib} type="number" min={1} />
     </ChangeDialog>
   );
@@ -108,7 +108,7 @@ export function CloneSnapshot({ name, snapshot }: SnapshotName) {
       confirm={t("create")}
       run={create}
     >
-      <Field label={t("name")} hint={t("name_rule")} model={clone} pattern={NAME_PATTERN} />
+      <Field label={t("name")} hint={t("name_rule")} model={clone} pattern={VOLUME_PATTERN} />
     </ChangeDialog>
   );
 }

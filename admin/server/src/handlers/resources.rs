@@ -1,0 +1,181 @@
+//! From the names in a request to the volumes and trees that its caller may use.
+//!
+//! The operator reaches those of every account. Everybody else reaches those of the own account, as far as policies allow.
+//!
+//! Invariant: what another account owns gets the answer of something that does not exist.
+
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::routes::{CONNECT_DIRECT, GET_USAGE};
+use client::error::ObjectError;
+use client::object::api::BucketInfo;
+use client::volume::VolumeError;
+use policy::context::{ConditionKey, Context, Values};
+use policy::decision::{Decision, ResourcePolicies, decide};
+use policy::policy::Request;
+use policy::principal::AccountId;
+use proto::level;
+use s3_gateway::accounts::context::GlobalContext;
+use types::names::ROOT_ACCOUNT;
+use types::volume::{account_of, in_account, split_account, without_snapshot};
+
+use super::AdminCall;
+use super::buckets::{bucket_name, refused};
+use super::errors::{object_error, volume_error};
+use crate::listener::permissions::{denied, granting, may_be_allowed};
+
+impl AdminCall {
+    /// The stored name of a volume or snapshot on which the caller may do the route's action. It need not exist.
+    pub(super) fn volume(&self, given: &str) -> ApiResult<String> {
+        self.volume_for(self.action(), given)
+    }
+
+    /// The same for another action.
+    pub(super) fn volume_for(&self, action: &str, given: &str) -> ApiResult<String> {
+        let missing = || volume_error(VolumeError::no_volume(without_snapshot(given)));
+        let name = self.stored_name(given).ok_or_else(missing)?;
+        self.require(action, &volume_arn(&name)).map(|()| name)
+    }
+
+    /// The same for a name that a volume is to get.
+    pub(super) async fn new_volume(&self, given: &str) -> ApiResult<String> {
+        let invalid = |why: &str| ApiError::invalid(format!("volume name \"{given:.150}\" is not valid: {why}"));
+        let name = self.stored_name(given).ok_or_else(|| match self.caller.is_root {
+            true => invalid("write NAME or ACCOUNT/NAME"),
+            false => denied("a volume can be made only in the own account; leave the '/' out of its name"),
+        })?;
+        self.require(self.action(), &volume_arn(&name))?;
+        if let Some(account) = split_account(&name).0 {
+            if self.caller.is_root && !self.parts.gateway.directory.has_account(account).await.map_err(object_error)? {
+                return Err(invalid("there is no such account; bixi key create --user ACCOUNT makes one"));
+            }
+            self.require_level(level::TENANTS).await?;
+        }
+        Ok(name)
+    }
+
+    /// Keeps the volumes on which the caller may do the route's action.
+    pub(super) fn keep_listable_volumes<T>(&self, rows: &mut Vec<T>, name: impl Fn(&T) -> &str) -> ApiResult<()> {
+        rows.retain(|row| self.reaches(account_of(name(row))) && self.may_do(self.action(), &volume_arn(name(row))));
+        self.require_for_empty_list(rows, &volume_arn(&in_account(self.own_account(), "*")))
+    }
+
+    /// A stored name as the caller writes it.
+    pub(super) fn shown_name(&self, stored: &str) -> String {
+        match (account_of(stored), split_account(stored).1) {
+            (account, name) if account == self.own_account() => name.to_owned(),
+            (account, name) => format!("{account}/{name}"),
+        }
+    }
+
+    /// `None` if the name leads out of the caller's reach.
+    pub(super) fn stored_name(&self, given: &str) -> Option<String> {
+        let (account, name) = split_account(given);
+        let account = account.unwrap_or(self.own_account());
+        (self.reaches(account) && !name.contains('/')).then(|| in_account(account, name))
+    }
+
+    /// A bucket on which the caller may do the route's action.
+    pub(super) async fn bucket(&self, name: &str) -> ApiResult<BucketInfo> {
+        self.require(self.action(), &bucket_arn(name))?;
+        let found = self.any_bucket(name).await?;
+        if self.reaches(&found.owner) { Ok(found) } else { Err(refused(ObjectError::NoSuchBucket, name)) }
+    }
+
+    /// A bucket of any account, as it is now. The caller has been checked.
+    pub(super) async fn any_bucket(&self, name: &str) -> ApiResult<BucketInfo> {
+        self.objects().forget_bucket(name);
+        self.objects().bucket(&bucket_name(name)?).await.map_err(|error| refused(error, name))
+    }
+
+    /// Keeps the buckets on which the caller may do the route's action.
+    pub(super) fn keep_listable_buckets(&self, buckets: &mut Vec<BucketInfo>) -> ApiResult<()> {
+        buckets.retain(|bucket| self.reaches(&bucket.owner) && self.may_do(self.action(), &bucket_arn(&bucket.name)));
+        self.require_for_empty_list(buckets, &bucket_arn("*"))
+    }
+
+    /// Checks that the caller may have the credentials of a host.
+    pub(super) async fn require_direct(&self) -> ApiResult<()> {
+        self.require(CONNECT_DIRECT, "*")?;
+        // Below this level they hold the key that seals session tokens.
+        if self.caller.is_root { Ok(()) } else { self.require_level(level::TENANTS).await }
+    }
+
+    /// Fails unless the caller may do an action on a resource of its own account.
+    pub(super) fn require(&self, action: &str, resource: &str) -> ApiResult<()> {
+        if self.is_for_system_role(action) {
+            return Err(denied("only the system administrator may do this"));
+        }
+        self.require_policies(action, resource)
+    }
+
+    pub(super) fn may_do(&self, action: &str, resource: &str) -> bool {
+        !self.is_for_system_role(action) && self.policies_allow(action, resource)
+    }
+
+    /// The first action of the request's route.
+    pub(super) fn action(&self) -> &'static str {
+        self.route.actions().first().expect("only routes with an action name resources")
+    }
+
+    /// A caller that may list nothing is told so, not shown an empty list.
+    fn require_for_empty_list<T>(&self, rows: &[T], all: &str) -> ApiResult<()> {
+        if rows.is_empty() { self.require_policies(self.action(), all) } else { Ok(()) }
+    }
+
+    fn require_policies(&self, action: &str, resource: &str) -> ApiResult<()> {
+        if self.policies_allow(action, resource) {
+            return Ok(());
+        }
+        Err(denied(format!("{} is not allowed {action} on {resource:.200}", self.caller.caller.arn())))
+    }
+
+    fn policies_allow(&self, action: &str, resource: &str) -> bool {
+        let (identity, config) = (&self.caller, &self.parts.gateway.config);
+        if identity.is_root {
+            return true;
+        }
+        let (peer, headers, region, now_ms) = (self.peer, &self.headers, &config.region, self.now_ms());
+        let owner = AccountId::of(&identity.user);
+        let context = ResourceContext { global: GlobalContext { identity, peer, headers, region, now_ms }, owner };
+        let request = Request { caller: &identity.caller, action, resource, owner, context: &context };
+        may_be_allowed(config.audit.roles.as_ref(), identity, action)
+            && (action != CONNECT_DIRECT || granting(identity).iter().any(|policy| policy.allows_by_name(&request)))
+            && decide(&request, &identity.policies, &ResourcePolicies::default()) == Decision::Allowed
+    }
+
+    /// With roles, the volumes and trees of the root account are the system administrator's, not those of its keys.
+    fn is_for_system_role(&self, action: &str) -> bool {
+        let has_roles = self.parts.gateway.config.audit.roles.is_some();
+        has_roles && !self.caller.is_root && self.caller.user == ROOT_ACCOUNT && action != GET_USAGE
+    }
+
+    pub(super) fn reaches(&self, account: &str) -> bool {
+        self.caller.is_root || self.caller.user == account
+    }
+
+    /// The account of volumes that the caller names without one.
+    fn own_account(&self) -> &str {
+        if self.caller.is_root { ROOT_ACCOUNT } else { &self.caller.user }
+    }
+}
+
+/// A snapshot has the ARN of its volume, so that a statement about the volume covers it.
+pub(super) fn volume_arn(stored: &str) -> String {
+    let volume = without_snapshot(stored);
+    format!("arn:aws:bixi:::volume/{}/{}", account_of(volume), split_account(volume).1)
+}
+
+pub(super) fn bucket_arn(name: &str) -> String {
+    format!("arn:aws:s3:::{name}")
+}
+
+struct ResourceContext<'a> {
+    global: GlobalContext<'a>,
+    owner: AccountId,
+}
+
+impl Context for ResourceContext<'_> {
+    fn values(&self, key: &ConditionKey) -> Values<'_> {
+        if key.name == "aws:resourceaccount" { vec![self.owner.to_string().into()] } else { self.global.values(key) }
+    }
+}

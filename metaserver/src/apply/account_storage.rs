@@ -1,0 +1,88 @@
+//! Counts what accounts own from the rows of their buckets and volumes: when a quota is set, and for reports and checks.
+
+use std::collections::BTreeMap;
+
+use proto::bucket::{AccountStorage, Quota, Usage, UsageRow};
+use proto::keys::{self, table};
+use proto::level;
+use proto::rows::BucketKind;
+use proto::trash::TrashedVolumeRow;
+use proto::volume::VolumeRow;
+use types::names::ROOT_ACCOUNT;
+use types::volume::{account_of, in_account};
+
+use super::context::{Applied, Env};
+use super::txn::{Row, Txn};
+use super::{account_quotas, trees, usage};
+use crate::store::StoreFault;
+
+const VOLUMES_AT_ONCE: usize = 256;
+
+pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, account: &str, quota: Quota) -> Applied {
+    if quota == Quota::default() {
+        txn.delete(keys::account_usage(account));
+        return Ok(());
+    }
+    let buckets = usage::of_buckets(txn)?.into_iter();
+    let flat = buckets.filter(|entry| entry.bucket.owner == account && entry.bucket.kind() == BucketKind::Flat);
+    let usage = flat.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
+    let mut row = UsageRow { usage, quota, ..UsageRow::default() };
+    if env.level >= level::TENANTS && account != ROOT_ACCOUNT {
+        row.other_bytes = Some(count(txn, Some(account))?.get(account).map_or(0, AccountStorage::bytes));
+    }
+    txn.put(keys::account_usage(account), &row);
+    Ok(())
+}
+
+/// Makes the quotas that tenants have cover their trees and volumes, when the cluster rises to that level.
+pub(super) fn cover_all_services(txn: &mut Txn<'_>) -> Applied {
+    for (key, value) in txn.scan_prefix(&[table::ACCOUNT_USAGE], usize::MAX)? {
+        if key != keys::account_usage(ROOT_ACCOUNT) {
+            txn.put(key, &UsageRow { other_bytes: Some(0), ..UsageRow::from_bytes(&value)? });
+        }
+    }
+    for (account, storage) in count(txn, None)? {
+        account_quotas::change_other(txn, &account, 0, storage.bytes())?;
+    }
+    Ok(())
+}
+
+/// The trees and volumes of one account, or of each that has any.
+pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
+    let mut all: BTreeMap<String, AccountStorage> = BTreeMap::new();
+    let mut add = |account: &str, more: AccountStorage| {
+        let sum = all.entry(account.to_owned()).or_default();
+        *sum = AccountStorage {
+            account: account.to_owned(),
+            tree_bytes: sum.tree_bytes.saturating_add(more.tree_bytes),
+            volume_bytes: sum.volume_bytes.saturating_add(more.volume_bytes),
+            snapshot_bytes: sum.snapshot_bytes.saturating_add(more.snapshot_bytes),
+        };
+    };
+    let is_wanted = |account: &str| only.is_none_or(|only| only == account);
+    for entry in usage::of_buckets(txn)? {
+        if entry.bucket.kind() == BucketKind::Tree && is_wanted(&entry.bucket.owner) {
+            let share = trees::share(txn, entry.bucket.id)?;
+            let (tree_bytes, snapshot_bytes) = (share.files.saturating_add(entry.row.usage.bytes), share.snapshots);
+            add(&entry.bucket.owner, AccountStorage { tree_bytes, snapshot_bytes, ..AccountStorage::default() });
+        }
+    }
+    let mut add_volume = |VolumeRow { name, size, snapshot_bytes, .. }: VolumeRow| {
+        if is_wanted(account_of(&name)) {
+            add(account_of(&name), AccountStorage { volume_bytes: size, snapshot_bytes, ..AccountStorage::default() });
+        }
+    };
+    let volumes = keys::volume(&only.map(|account| in_account(account, "")).unwrap_or_default());
+    txn.for_each_value(&volumes, VOLUMES_AT_ONCE, |value| VolumeRow::from_bytes(value).map(&mut add_volume))?;
+    txn.for_each_value(&[table::TRASHED_VOLUME], VOLUMES_AT_ONCE, |value| {
+        TrashedVolumeRow::from_bytes(value).map(|row| add_volume(row.volume))
+    })?;
+    txn.for_each_value(&[table::DELETED_VOLUME], VOLUMES_AT_ONCE, |value| {
+        let row = VolumeRow::from_bytes(value)?;
+        if row.snapshot_bytes > 0 {
+            add_volume(VolumeRow { size: 0, ..row });
+        }
+        Ok(())
+    })?;
+    Ok(all)
+}
