@@ -7,7 +7,7 @@
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/internals/injected-bugs.md
@@ -192,6 +192,7 @@ sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $(SIM_SECONDS)
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --nodes
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --recovery
+	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --hosts
 
 # Disks that fail on demand, for tests as root. Outside the workspace, see its Cargo.toml.
 faultdev:
@@ -230,7 +231,7 @@ e2e: programs faultdev console venv guest
 
 # Those marked `long` too. The released programs are built for them, to be upgraded and to go back to.
 e2e-long: programs faultdev posix-suites console venv guest previous clients static
-	@export PATH="$(CLIENTS)/conda/bin:$$PATH" NODE_PATH="$(CLIENTS)/node_modules"
+	@export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"
 	[ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
@@ -263,7 +264,7 @@ venv:
 	  cp tests/requirements.txt "$(VENV)/requirements.installed"
 	fi
 
-# Clients and checkers that only long tests use; those tests skip without them. MinIO, Garage, Compose and OpenTofu come from conda-forge.
+# Clients and checkers that only long tests use; those tests skip without them. MinIO, Garage, Compose, OpenTofu, Kubernetes and Nomad come from conda-forge.
 clients: setup venv
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check -c tests/requirements.txt -r tests/requirements-long.txt
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
@@ -280,6 +281,13 @@ clients: setup venv
 	elif [ ! -x "$(CLIENTS)/tofu/bin/tofu" ]; then
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/tofu" --override-channels --channel conda-forge opentofu terraform-provider-aws
 	fi
+	if ! command -v micromamba >/dev/null; then
+	  echo "clients: without micromamba, put kube-apiserver, kube-controller-manager, kubelet, etcd, helm and nomad on the path yourself"
+	elif [ ! -x "$(CLIENTS)/orchestrators/bin/nomad" ]; then
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/orchestrators" --override-channels --channel conda-forge \
+	    'kubernetes-server=1.34' 'kubernetes-node=1.34' kubernetes-helm etcd nomad
+	fi
+	"$(PYTHON)" tests/guest/host_packages.py
 
 # 64 MB from Debian's mirror the first time, below ~/.cache/bixi-guest (or $BIXI_GUEST).
 guest:
@@ -288,7 +296,7 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts)
 
 # Compiles the engines of two revisions: some minutes, once for each.
 sim-mixed: setup rocksdb

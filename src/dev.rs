@@ -407,7 +407,9 @@ async fn serve_gateways(
         trash_keep: trash_keep(TRASH_DAYS)?,
         registries: registries.clone(),
         nbd,
+        nvme: None,
         nfs: None,
+        has_plain_names: true,
         others: Vec::new(),
         monitor: Rc::clone(&monitor),
     };

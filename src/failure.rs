@@ -21,11 +21,13 @@ pub struct Failure {
     pub exit_code: i32,
     /// What failed, why, and what to do; empty if it was printed already.
     pub message: String,
+    /// The code of the admin API's error; empty for other failures.
+    pub api_code: String,
 }
 
 impl Failure {
     fn new(exit_code: i32, message: impl Into<String>) -> Failure {
-        Failure { exit_code, message: message.into() }
+        Failure { exit_code, message: message.into(), api_code: String::new() }
     }
 
     pub fn failed(message: impl Into<String>) -> Failure {
@@ -75,6 +77,11 @@ impl Failure {
         self.exit_code == CONFLICT
     }
 
+    /// Whether the same command may succeed later.
+    pub fn is_temporary(&self) -> bool {
+        [UNREACHABLE, TIMED_OUT].contains(&self.exit_code)
+    }
+
     /// A dry run that found something to do.
     pub fn would_change() -> Failure {
         Failure::new(WOULD_CHANGE, "")
@@ -105,7 +112,10 @@ impl Failure {
             "" => format!("the server refused it ({status} {code})"),
             text => text.trim_end_matches('.').to_owned(),
         };
-        Failure::new(exit_code_of(status), format!("{text}{}", advice_for(code)))
+        Failure {
+            api_code: code.to_owned(),
+            ..Failure::new(exit_code_of(status), format!("{text}{}", advice_for(code)))
+        }
     }
 
     /// A server's refusal: HTTP status, code and text.

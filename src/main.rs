@@ -3,6 +3,7 @@
 //! - `commands`: the command line, one folder or file for each noun;
 //! - `dev`, `server`: the commands that are servers;
 //! - `config`: the configuration file;
+//! - `nvme_host`: this machine's kernel as a client of volumes;
 //! - `clients`, `input`, `output`, `flags`, `failure`: what commands share.
 
 mod commands;
@@ -11,6 +12,8 @@ mod dev;
 mod server;
 
 mod config;
+
+mod nvme_host;
 
 mod clients;
 mod input;

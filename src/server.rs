@@ -7,12 +7,14 @@
 pub mod banner;
 mod certificate;
 pub mod flags;
+mod joining;
 pub mod nfs;
 mod notify;
 mod provision;
 pub mod settings;
 pub mod state;
 
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::rc::Rc;
 use std::time::Duration;
@@ -51,14 +53,29 @@ pub fn run(args: ServerArgs) -> Result<(), Failure> {
     for why in &settings.warnings {
         tracing::warn!(why, "a setting is not valid");
     }
-    platform::run(|platform| serve(platform, settings)).map_err(Failure::from)
+    platform::run(async |platform| {
+        // One future for all waits, so that no signal falls between them.
+        let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
+        if joining::is_needed(&settings) {
+            tokio::select! {
+                biased;
+                () = &mut stop => return Ok(()),
+                joined = joining::become_node(&platform, &settings) => joined?,
+            }
+        }
+        Ok(serve(platform, settings, stop).await?)
+    })
 }
 
-async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> {
+async fn serve(
+    platform: Platform,
+    settings: Settings,
+    stop: impl Future<Output = ()> + Unpin,
+) -> Result<(), NodeError> {
     // Ports first: a port in use is the most common mistake and must leave the directories untouched.
     let listeners = Listeners::bind(&platform, &settings.args).await?;
     let (node, internal_port) = LocalNode::open(&platform, &settings.node).await?;
-    let serving = serve_node(&platform, settings, listeners, &node, internal_port);
+    let serving = serve_node(&platform, settings, listeners, &node, internal_port, stop);
     match incarnation::unless_superseded(&node.peers, &node.data_dirs, serving).await? {
         Some(()) => Ok(()),
         None => Err(start_again()),
@@ -86,6 +103,7 @@ async fn serve_node(
     listeners: Listeners,
     node: &LocalNode,
     internal_port: Option<InternalPort>,
+    mut stop: impl Future<Output = ()> + Unpin,
 ) -> Result<(), NodeError> {
     let reactors = reactors::start_others(platform, settings.args.threads.unwrap_or_default())?;
     let storage = Storage::start(platform, &settings.node, node, internal_port, &reactors).await?;
@@ -100,8 +118,6 @@ async fn serve_node(
         let registration = storage.register(&settings.node, node).await?;
         start_gateways(settings, listeners, node, &storage, registration, &reactors).await
     };
-    // One future for both waits, so that no signal falls between them.
-    let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
     let running = tokio::select! {
         biased;
         () = &mut stop => None,
@@ -126,7 +142,7 @@ struct RunningGateways {
     monitor: Rc<Monitor>,
 }
 
-/// The last stage of startup: serves S3, NBD, NFS and the admin API, and prints the banner.
+/// The last stage of startup: serves S3, volumes, NFS and the admin API, and prints the banner.
 async fn start_gateways(
     settings: Settings,
     listeners: Listeners,
@@ -172,13 +188,18 @@ async fn start_gateways(
         let served = if args.exports_only { registries.without_plain_names() } else { registries.clone() };
         gateways::spawn_nbd(platform, listener, &served, certificate.nbd.clone(), limits.nbd, &stop)
     });
+    let nvme = listeners.nvme.map(|listener| {
+        let public = args.nvme_public_addr.clone().unwrap_or_else(|| as_reached(listener.local_addr(), node));
+        gateways::spawn_nvme(listener, public, &registries, limits, &stop)
+    });
     let nfs_commands =
         listeners.nfs.as_ref().filter(|_| !args.exports_only).map(nfs::mount_commands).unwrap_or_default();
     let nfs = listeners.nfs.as_ref().map(|listener| listener.local_addr());
     if let Some(listener) = listeners.nfs {
         let access_keys = gateway.config.audit.roles.iter().flat_map(|roles| roles.system_keys()).cloned().collect();
         let plain_names = if args.exports_only { PlainNames::Off } else { PlainNames::OfOperator { access_keys } };
-        nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs, plain_names), &stop);
+        let config = args.nfs.config(limits.nfs, plain_names, &node.naming.node);
+        nfs::spawn(listener, meta, &objects, &node.cluster.1, config, &stop);
     }
     let admin_tls = certificate.admin.clone();
     let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };
@@ -199,9 +220,10 @@ async fn start_gateways(
         metadata_copies: voters,
         trash_keep,
         registries,
-        // No line that is made of these would work.
-        nbd: nbd.filter(|_| !args.exports_only),
-        nfs: nfs.filter(|_| !args.exports_only),
+        nbd,
+        nvme,
+        nfs,
+        has_plain_names: !args.exports_only,
         monitor,
         others,
     }
@@ -226,6 +248,15 @@ async fn start_gateways(
         &nfs_commands,
     );
     Ok(running)
+}
+
+/// A node that listens on all its addresses is reached at the one that other nodes use.
+fn as_reached(listening: String, node: &LocalNode) -> String {
+    let everywhere = listening.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified());
+    match (everywhere, node.file.as_ref().and_then(|file| file.internal.rsplit_once(':'))) {
+        (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
+        _ => listening,
+    }
 }
 
 /// Finishes the requests in flight, detaches the volumes and writes checkpoints.

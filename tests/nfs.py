@@ -17,21 +17,53 @@ Op = enum.IntEnum(
     start=0,
 )
 STATUSES = {
-    1: "PERM", 2: "NOENT", 5: "IO", 13: "ACCES", 17: "EXIST", 18: "XDEV", 20: "NOTDIR", 21: "ISDIR", 22: "INVAL",
-    27: "FBIG", 28: "NOSPC", 30: "ROFS", 63: "NAMETOOLONG", 66: "NOTEMPTY", 69: "DQUOT", 70: "STALE",
-    10001: "BADHANDLE", 10002: "NOT_SYNC", 10005: "TOOSMALL", 10007: "BADTYPE",
+    1: "PERM",
+    2: "NOENT",
+    5: "IO",
+    13: "ACCES",
+    17: "EXIST",
+    18: "XDEV",
+    20: "NOTDIR",
+    21: "ISDIR",
+    22: "INVAL",
+    27: "FBIG",
+    28: "NOSPC",
+    30: "ROFS",
+    63: "NAMETOOLONG",
+    66: "NOTEMPTY",
+    69: "DQUOT",
+    70: "STALE",
+    10001: "BADHANDLE",
+    10002: "NOT_SYNC",
+    10005: "TOOSMALL",
+    10007: "BADTYPE",
 }
 UNSTABLE, FILE_SYNC = 0, 2
 UNCHECKED, GUARDED, EXCLUSIVE = 0, 1, 2
 LAST_FRAGMENT = 1 << 31
 # The fields of each procedure's results after success and after failure; the letters are those of `Reader.take`.
 RESULTS = {
-    Op.GETATTR: ("a", ""), Op.SETATTR: ("BA", "BA"), Op.LOOKUP: ("oAA", "A"), Op.ACCESS: ("Ai", "A"),
-    Op.READLINK: ("Ao", "A"), Op.READ: ("Aiio", "A"), Op.WRITE: ("BAiiq", "BA"), Op.CREATE: ("OABA", "BA"),
-    Op.MKDIR: ("OABA", "BA"), Op.SYMLINK: ("OABA", "BA"), Op.MKNOD: ("OABA", "BA"), Op.REMOVE: ("BA", "BA"),
-    Op.RMDIR: ("BA", "BA"), Op.RENAME: ("BABA", "BABA"), Op.LINK: ("ABA", "ABA"),
-    Op.READDIR: (["A", "q", "*qoq", "i"], "A"), Op.READDIRPLUS: (["A", "q", "*qoqAO", "i"], "A"),
-    Op.FSSTAT: ("Aqqqqqqi", "A"), Op.FSINFO: ("Aiiiiiiiqqi", "A"), Op.PATHCONF: ("Aiiiiii", "A"), Op.COMMIT: ("BAq", "BA"),
+    Op.GETATTR: ("a", ""),
+    Op.SETATTR: ("BA", "BA"),
+    Op.LOOKUP: ("oAA", "A"),
+    Op.ACCESS: ("Ai", "A"),
+    Op.READLINK: ("Ao", "A"),
+    Op.READ: ("Aiio", "A"),
+    Op.WRITE: ("BAiiq", "BA"),
+    Op.CREATE: ("OABA", "BA"),
+    Op.MKDIR: ("OABA", "BA"),
+    Op.SYMLINK: ("OABA", "BA"),
+    Op.MKNOD: ("OABA", "BA"),
+    Op.REMOVE: ("BA", "BA"),
+    Op.RMDIR: ("BA", "BA"),
+    Op.RENAME: ("BABA", "BABA"),
+    Op.LINK: ("ABA", "ABA"),
+    Op.READDIR: (["A", "q", "*qoq", "i"], "A"),
+    Op.READDIRPLUS: (["A", "q", "*qoqAO", "i"], "A"),
+    Op.FSSTAT: ("Aqqqqqqi", "A"),
+    Op.FSINFO: ("Aiiiiiiiqqi", "A"),
+    Op.PATHCONF: ("Aiiiiii", "A"),
+    Op.COMMIT: ("BAq", "BA"),
 }
 Attributes = collections.namedtuple("Attributes", "kind mode links uid gid size used major minor fsid inode atime mtime ctime")
 xids = itertools.count(1)
@@ -106,8 +138,10 @@ class Reader(io.BytesIO):
 class Client:
     """One connection of one user."""
 
-    def __init__(self, server: NfsServer, uid: int = 1000, groups: tuple = (), source: str = "127.0.0.1", host="127.0.0.1"):
-        self.socket = socket.create_connection((host, server.nfs_port), 60, (source, 0))
+    def __init__(
+        self, server: NfsServer, uid: int = 1000, groups: tuple = (), source: str = "127.0.0.1", host="127.0.0.1", port=0
+    ):
+        self.socket = socket.create_connection((host, server.nfs_port), 60, (source, port))
         self.stream = self.socket.makefile("rb")
         self.credentials = (1, xdr(0, "test", uid, uid, len(groups), groups))
 

@@ -8,6 +8,7 @@ pub mod files;
 pub mod programs;
 pub mod s3;
 pub mod volume;
+pub mod volume_connection;
 
 pub mod lean_http;
 mod lean_nbd;

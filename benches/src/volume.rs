@@ -1,4 +1,4 @@
-//! `bixi bench volume`: loads a volume through a server's NBD export and reports throughput and latency.
+//! `bixi bench volume`: loads a volume through a server's NBD or NVMe/TCP port and reports throughput and latency.
 //!
 //! All bytes are random, so nothing can be compressed. Latencies are of whole requests; a write is answered when it is
 //! durable.
@@ -13,7 +13,7 @@ use platform::clock::Instant;
 use serde_json::{Value, json};
 use types::size::format_size;
 
-use super::lean_nbd::{LeanNbd, LeanNbdError};
+use super::volume_connection::{Connection, ConnectionError, Endpoint};
 use crate::{BenchError, limits};
 
 /// The upper bound of the latency histogram.
@@ -57,9 +57,9 @@ impl VolumeOperation {
     }
 }
 
+#[derive(Clone, Copy)]
 pub struct VolumeBench<'a> {
-    pub nbd: &'a str,
-    pub name: &'a str,
+    pub endpoint: Endpoint<'a>,
     /// Bytes of it that are used.
     pub volume_size: u64,
     /// Connections that share the requests, at most.
@@ -94,7 +94,7 @@ pub async fn fill(platform: &Platform, args: &VolumeBench<'_>) -> Result<(), Ben
     let step = Workload { op: VolumeOperation::SeqWrite, size: FILL_SIZE, depth: FILL_DEPTH };
     let mut load = Load::new(platform, step, args.volume_size, Instant(u64::MAX))?;
     load.left = args.volume_size / FILL_SIZE;
-    load.run(args).await.map_err(|error| BenchError::Caused("cannot fill the volume", error.into()))?;
+    load.run(args).await.map_err(|error| BenchError::Caused("cannot fill the volume", error))?;
     Ok(())
 }
 
@@ -106,7 +106,7 @@ pub async fn measure(platform: &Platform, args: &VolumeBench<'_>, step: Workload
     let share = Workload { depth: step.depth.div_ceil(connections), ..step };
     let loads = (0..connections).map(|_| async {
         let mut load = Load::new(platform, share, args.volume_size, end)?;
-        load.run(args).await.map_err(|error| BenchError::Caused("cannot measure", error.into()))?;
+        load.run(args).await.map_err(|error| BenchError::Caused("cannot measure", error))?;
         Ok::<Figures, BenchError>(load.figures)
     });
     let mut all: Option<Figures> = None;
@@ -196,21 +196,21 @@ impl Load {
     }
 
     /// Keeps requests in flight until the time is over.
-    async fn run(&mut self, args: &VolumeBench<'_>) -> Result<(), LeanNbdError> {
-        let mut nbd = LeanNbd::open(&self.platform, args.nbd, args.name, args.volume_size).await?;
+    async fn run(&mut self, args: &VolumeBench<'_>) -> Result<(), ConnectionError> {
+        let mut connection = Connection::open(&self.platform, args.endpoint, args.volume_size).await?;
         let (clock, len) = (self.platform.clock().clone(), self.step.size as usize);
         let mut began = vec![clock.now(); self.step.depth as usize];
         let mut under_way = 0;
         for (slot, began) in began.iter_mut().enumerate() {
             if self.left > 0 {
                 *began = clock.now();
-                self.issue(&mut nbd, slot as u64);
+                self.issue(&mut connection, slot as u64);
                 under_way += 1;
             }
         }
         let answer_len = if self.step.op.is_write() { 0 } else { len };
         while under_way > 0 {
-            let answered = nbd.answer(|_| answer_len).await?;
+            let answered = connection.answer(answer_len).await?;
             let now = clock.now();
             let Some(began) = began.get_mut(answered.cookie as usize) else { continue };
             let took = u64::try_from(now.saturating_since(*began).as_nanos()).unwrap_or(u64::MAX);
@@ -222,16 +222,16 @@ impl Load {
             }
             if now < self.end && self.left > 0 && answered.error == 0 {
                 *began = now;
-                self.issue(&mut nbd, answered.cookie);
+                self.issue(&mut connection, answered.cookie);
             } else {
                 under_way -= 1;
             }
         }
-        nbd.close().await;
+        connection.close().await;
         Ok(())
     }
 
-    fn issue(&mut self, nbd: &mut LeanNbd, slot: u64) {
+    fn issue(&mut self, connection: &mut Connection, slot: u64) {
         self.left -= 1;
         let random = self.platform.random();
         let block = match (&self.zipf, self.step.op) {
@@ -245,9 +245,9 @@ impl Load {
         let (offset, len) = (block * self.step.size, self.step.size as usize);
         if self.step.op.is_write() {
             let from = random.below(NOISE_LEN as u64) as usize;
-            nbd.write(slot, offset, &self.noise[from..from + len]);
+            connection.write(slot, offset, &self.noise[from..from + len]);
         } else {
-            nbd.read(slot, offset, len as u32);
+            connection.read(slot, offset, len);
         }
     }
 }
@@ -301,7 +301,7 @@ pub fn as_text(report: &Value) -> String {
         report["max_us"],
         report["limit"],
     );
-    for part in ["journal", "space"] {
+    for part in ["journal", "space", "server_us_per_request", "nvme"] {
         if !report[part].is_null() {
             text.push_str(&format!("\n  {part}: {}", report[part]));
         }

@@ -156,6 +156,28 @@ impl Attachment {
         self.run(async |volume: &Volume| volume.flush()).await
     }
 
+    /// Writes for a client of an export, or with 0 for another one.
+    pub(crate) async fn write_for(&self, export: u64, start: u64, data: Bytes) -> Result<(), VolumeError> {
+        self.run_for(export, async move |volume: &Volume| volume.write(start, data.clone()).await).await
+    }
+
+    pub(crate) async fn clear_for(&self, export: u64, start: u64, len: u64) -> Result<(), VolumeError> {
+        self.run_for(export, async move |volume: &Volume| punch(volume, start, len).await).await
+    }
+
+    /// Each attempt needs a pass of its own epoch, since that is the one that confirms the export's end.
+    async fn run_for(
+        &self,
+        export: u64,
+        change: impl AsyncFn(&Volume) -> Result<(), VolumeError>,
+    ) -> Result<(), VolumeError> {
+        let with_pass = async |volume: &Volume| {
+            let _pass = volume.pass(export)?;
+            change(volume).await
+        };
+        self.run(with_pass).await
+    }
+
     /// Runs `op`; if it is fenced, reattaches and retries.
     async fn run<T>(&self, op: impl AsyncFn(&Volume) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
         loop {
@@ -225,11 +247,11 @@ impl Device for Attachment {
     }
 
     fn write(&self, start: u64, data: Bytes) -> DeviceFuture<'_, ()> {
-        Box::pin(self.run(async move |volume: &Volume| volume.write(start, data.clone()).await))
+        Box::pin(self.write_for(0, start, data))
     }
 
     fn clear(&self, start: u64, len: u64) -> DeviceFuture<'_, ()> {
-        Box::pin(self.run(async move |volume: &Volume| punch(volume, start, len).await))
+        Box::pin(self.clear_for(0, start, len))
     }
 
     fn flush(&self) -> Result<(), VolumeError> {

@@ -50,6 +50,10 @@ pub trait Exports {
     fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64>;
     /// The names of a volume's snapshots, oldest first. For a snapshot: those before it.
     fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>>;
+    /// Whether its device will refuse changes.
+    fn is_read_only<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, bool> {
+        Box::pin(std::future::ready(Ok(types::volume::split_snapshot(name).is_some())))
+    }
     /// Attaches a volume, or opens a snapshot.
     fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened>;
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
+use client::volume::SnapshotId;
 
 use crate::attachment::{Attachment, SnapshotDevice};
 use crate::device::Device;
@@ -51,6 +52,14 @@ impl Lease {
         match &self.0 {
             Hold::Volume(held) => Some(held),
             Hold::Snapshot(_) => None,
+        }
+    }
+
+    /// `None` for a volume.
+    pub(crate) fn snapshot(&self) -> Option<SnapshotId> {
+        match &self.0 {
+            Hold::Volume(_) => None,
+            Hold::Snapshot(frozen) => Some(frozen.snapshot.id()),
         }
     }
 

@@ -2,18 +2,24 @@
 //!
 //! [`device`] is what a protocol needs of a volume; [`registry`] attaches a volume when the first client connects and
 //! detaches it after the last, which protocols see as [`exports`]; [`forward`] reaches a volume that another node
-//! owns; [`nbd`] speaks the Network Block Device protocol; [`image`] reads and writes disk image files. Protocols
-//! translate, and decide nothing.
+//! owns; [`nbd`] speaks the Network Block Device protocol and [`nvme`] NVMe over TCP; [`image`] reads and writes disk
+//! image files.
 
 mod attachment;
+mod catalog;
 pub mod device;
+pub mod export_fencing;
+mod exported;
 pub mod exports;
 pub mod forward;
 pub mod image;
 pub mod lease;
 mod links;
+mod listening;
 pub mod nbd;
+pub mod nvme;
 pub mod registries;
 pub mod registry;
+mod replies;
 mod succession;
 pub mod vhost;

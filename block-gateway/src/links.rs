@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use client::volume::VolumeError;
-use proto::forward::KeepAlive;
+use proto::forward::{ForwardVolume, KeepAlive};
 use tokio::sync::Notify;
 
 use crate::lease::{DrainGuard, VolumeLease};
@@ -31,6 +31,8 @@ pub(crate) struct Link {
     pub node: String,
     pub held: Rc<VolumeLease>,
     pub generation: u64,
+    /// The export that has admitted its client; 0 = none.
+    pub export: u64,
     /// The last roll call that it has answered.
     answered: Cell<u64>,
     /// How often it was checked since its last keep-alive.
@@ -74,7 +76,8 @@ impl Links {
     }
 
     /// Opens a link, or takes it to a higher generation. `None` if it has a higher one already.
-    pub(crate) fn open(&self, held: Rc<VolumeLease>, node: &str, number: u64, generation: u64) -> Option<Rc<Link>> {
+    pub(crate) fn open(&self, held: Rc<VolumeLease>, node: &str, call: &ForwardVolume) -> Option<Rc<Link>> {
+        let ForwardVolume { link: number, generation, export, .. } = *call;
         let earlier = self.get(number);
         if earlier.as_ref().is_some_and(|earlier| earlier.generation > generation) {
             return None;
@@ -85,6 +88,7 @@ impl Links {
             node: node.to_owned(),
             held,
             generation,
+            export,
             // This call may have been delayed, so it answers no roll call.
             answered: Cell::new(0),
             silent_checks: Cell::new(0),

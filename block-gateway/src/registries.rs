@@ -8,18 +8,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use client::exports::ExportClient;
 use client::meta::MetaClient;
 use client::volume::{Counts, VolumeError};
 use futures_util::future::join_all;
 use platform::reactor::remote::Remote;
 use proto::service::{Request, class, code};
 use rpc::call::{Call, Handler, Reply};
-use types::volume::{split_account, without_snapshot};
+use types::volume::without_snapshot;
 
-use crate::device::DeviceFuture;
-use crate::exports::{Export, Exports, Opened, RemoteExport};
+use crate::catalog::PlainNames;
+use crate::exports::{Export, Opened, RemoteExport};
 use crate::forward::budget::WriteBudget;
-use crate::forward::connect::connect;
 use crate::forward::serve::serve;
 use crate::registry::Registry;
 
@@ -31,33 +31,16 @@ const COUNTS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The registries of all reactors, as the first reactor sees them. Cheap to clone.
 #[derive(Clone)]
 pub struct Registries {
-    first: Registry,
+    pub(crate) first: Registry,
     all: Rc<[Remote<Registry>]>,
-    reach: Reach,
-    plain_names: PlainNames,
-}
-
-/// Which volumes a protocol's client gets by their names. Such a client has shown no key.
-#[derive(Clone, Copy, Debug)]
-enum PlainNames {
-    OfAllAccounts,
-    OfRootAccount,
-    Off,
-}
-
-impl PlainNames {
-    fn include(self, name: &str) -> bool {
-        match self {
-            PlainNames::OfAllAccounts => true,
-            PlainNames::OfRootAccount => split_account(name).0.is_none(),
-            PlainNames::Off => false,
-        }
-    }
+    pub(crate) reach: Reach,
+    pub(crate) plain_names: PlainNames,
+    exports: ExportClient,
 }
 
 /// Which volumes a process serves.
 #[derive(Clone, Copy, Debug)]
-enum Reach {
+pub(crate) enum Reach {
     /// Those that it can attach.
     Own,
     /// Also those that other nodes own.
@@ -69,18 +52,14 @@ impl Registries {
     pub fn new(first: Registry, others: Vec<Remote<Registry>>) -> Registries {
         let own = Remote::new(first.meta().platform(), first.clone());
         let all = std::iter::once(own).chain(others).collect();
-        Registries { first, all, reach: Reach::Cluster, plain_names: PlainNames::OfRootAccount }
+        let exports = ExportClient::new(first.meta());
+        Registries { first, all, reach: Reach::Cluster, plain_names: PlainNames::OfRootAccount, exports }
     }
 
     /// The same volumes for a protocol that serves none of them by its plain name.
     #[must_use]
     pub fn without_plain_names(&self) -> Registries {
         Registries { plain_names: PlainNames::Off, ..self.clone() }
-    }
-
-    /// A name that is not served gets the answer of one that does not exist.
-    fn admit(&self, name: &str) -> Result<(), VolumeError> {
-        if self.plain_names.include(name) { Ok(()) } else { Err(VolumeError::no_volume(without_snapshot(name))) }
     }
 
     /// For a host outside the cluster, which may not forward to nodes.
@@ -118,6 +97,28 @@ impl Registries {
         self.first.meta()
     }
 
+    pub fn exports(&self) -> &ExportClient {
+        &self.exports
+    }
+
+    /// Opens a device on the reactor of the volume or snapshot `name`.
+    pub(crate) async fn open<F>(
+        &self,
+        name: &str,
+        open: impl FnOnce(Registry, String) -> F + Send + 'static,
+    ) -> Result<Opened, VolumeError>
+    where
+        F: Future<Output = Result<Export, VolumeError>> + 'static,
+    {
+        if home_of(name, self.all.len()) == 0 {
+            return open(self.first.clone(), name.to_owned()).await.map(Opened::Here);
+        }
+        let elsewhere = async move |registry: Registry, name: String| {
+            Ok(RemoteExport::new(registry.meta().platform(), open(registry.clone(), name).await?))
+        };
+        self.on(name, elsewhere).await.map(Opened::Elsewhere)
+    }
+
     /// Runs `work` on the reactor of the volume or snapshot `name`, with its registry and that name. It runs to its end
     /// even if the caller stops waiting: half an attach would leave the volume owned by this process and unused.
     ///
@@ -140,6 +141,16 @@ impl Registries {
         let done = home.call(self.meta().platform(), in_own_task).await;
         let done = done.map_err(|ended| VolumeError::Unavailable(ended.to_string()))?;
         done.unwrap_or_else(|_| Err(VolumeError::Unavailable("this process is stopping".into())))
+    }
+
+    /// Makes a protocol's own state on each reactor. `None`: the process is stopping.
+    pub(crate) async fn spread<T: Clone + 'static>(&self, make: fn(Registry) -> T) -> Option<Vec<Remote<T>>> {
+        let mut made = Vec::new();
+        for registry in self.all.iter() {
+            let build = async move |registry: Registry| Remote::new(registry.meta().platform(), make(registry.clone()));
+            made.push(registry.call(self.meta().platform(), build).await.ok()?);
+        }
+        Some(made)
     }
 
     /// See [`Registry::release`].
@@ -200,55 +211,8 @@ impl Registries {
     }
 }
 
-impl Exports for Registries {
-    fn names(&self) -> DeviceFuture<'_, Vec<String>> {
-        Box::pin(async move {
-            Ok(self.first.names().await?.into_iter().filter(|name| self.plain_names.include(name)).collect())
-        })
-    }
-
-    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
-        Box::pin(async move {
-            self.admit(name)?;
-            self.first.size_of(name).await
-        })
-    }
-
-    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
-        Box::pin(async move {
-            self.admit(name)?;
-            self.first.snapshots_of(name).await
-        })
-    }
-
-    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened> {
-        Box::pin(async move {
-            self.admit(name)?;
-            let reach = self.reach;
-            if home_of(name, self.all.len()) == 0 {
-                return export(&self.first, name, reach).await.map(Opened::Here);
-            }
-            let open = async move |registry: Registry, name: String| {
-                Ok(RemoteExport::new(registry.meta().platform(), export(&registry, &name, reach).await?))
-            };
-            self.on(name, open).await.map(Opened::Elsewhere)
-        })
-    }
-}
-
-async fn export(registry: &Registry, name: &str, reach: Reach) -> Result<Export, VolumeError> {
-    if let Reach::Cluster = reach {
-        return connect(registry, name).await;
-    }
-    let lease = registry.open(name).await?;
-    if let Some(held) = lease.volume() {
-        held.settled().await;
-    }
-    Ok(Export::from(lease))
-}
-
 /// The reactor, out of `count`, of a volume and of its snapshots.
-fn home_of(name: &str, count: usize) -> usize {
+pub(crate) fn home_of(name: &str, count: usize) -> usize {
     let mut hasher = DefaultHasher::new();
     without_snapshot(name).hash(&mut hasher);
     let homes = platform::reactor::storing(count);

@@ -11,8 +11,11 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
+use client::exports::connections::Connections;
 use client::meta::MetaClient;
-use client::volume::{AttachOptions, Counts, SnapshotId, Volume, VolumeContext, VolumeError, list, named, snapshots};
+use client::volume::{
+    AttachOptions, Counts, Ownership, SnapshotId, Volume, VolumeContext, VolumeError, list, named, snapshots,
+};
 use lru::LruCache;
 use platform::clock::Instant;
 use proto::volume::{SnapshotRow, VolumeRow};
@@ -26,6 +29,8 @@ use crate::links::Links;
 const LINGER: Duration = Duration::from_secs(1);
 /// How long a volume that was handed over is left to the node that is to take it.
 const RESERVED: Duration = Duration::from_secs(2);
+/// How long the forwarded clients of the last owner need to find the next one.
+const RESUMING: Duration = Duration::from_millis(300);
 /// Snapshots whose indexes are kept.
 const RECENT_MAX: NonZeroUsize = NonZeroUsize::new(8).unwrap();
 
@@ -38,6 +43,7 @@ struct RegistryState {
     frozen: RefCell<BTreeMap<SnapshotId, Weak<SnapshotDevice>>>,
     /// The clients that other nodes forward.
     links: Links,
+    connections: Connections,
 }
 
 /// The state of a volume name that is or was recently in use.
@@ -60,6 +66,7 @@ fn stopping() -> VolumeError {
 impl Registry {
     /// `owner` names this process to others.
     pub fn new(meta: MetaClient, shards: Shards, reader: ChunkReader, owner: &str) -> Registry {
+        let connections = Connections::new(&meta, owner);
         let volumes = VolumeContext { meta, shards, reader, owner: owner.to_owned() };
         let context = Rc::new(GatewayContext { volumes, closing: Cell::new(false) });
         Registry(Rc::new(RegistryState {
@@ -68,6 +75,7 @@ impl Registry {
             recent: RefCell::new(LruCache::new(RECENT_MAX)),
             frozen: RefCell::default(),
             links: Links::default(),
+            connections,
         }))
     }
 
@@ -151,6 +159,13 @@ impl Registry {
             self.forget(name, &slot);
         }
         held.filter(|_| !self.is_closing())
+    }
+
+    /// After an attach for a new client: gives the clients of the owner in `before` the time to resume first.
+    pub(crate) fn await_clients_of(&self, before: &VolumeRow, held: &VolumeLease) {
+        if !before.owner.is_empty() && before.owner != self.owner() {
+            held.attachment.succession.admits_from.set(Some(self.meta().platform().clock().now() + RESUMING));
+        }
     }
 
     /// Lets a new client in, see [`Links::admit`]. Clients of the last owner that waited for the attach resume first.
@@ -301,6 +316,11 @@ impl Registry {
         Volume::attach(&self.0.context.volumes, name, true, None).await?.detach().await
     }
 
+    /// The same, but only from this owner.
+    pub(crate) async fn take_from(&self, name: &str, owner: Ownership) -> Result<(), VolumeError> {
+        Volume::attach(&self.0.context.volumes, name, true, Some(owner)).await?.detach().await
+    }
+
     /// IO counters of each attached volume.
     pub fn counts(&self) -> Vec<(String, Counts)> {
         let slots = self.0.slots.borrow();
@@ -333,6 +353,11 @@ impl Registry {
 
     pub(crate) fn links(&self) -> &Links {
         &self.0.links
+    }
+
+    /// The clients that have come through exports.
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.0.connections
     }
 
     pub(crate) fn is_closing(&self) -> bool {

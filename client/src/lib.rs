@@ -13,6 +13,7 @@ pub mod blob;
 pub mod chunk;
 pub mod disks;
 pub mod error;
+pub mod exports;
 pub mod file;
 pub mod kms;
 pub mod lease_keeper;

@@ -374,7 +374,7 @@ impl MetaClient {
     /// [`MetaClient::query`] with the answer as it was sent.
     #[boxed(?Send)]
     pub(crate) async fn view(&self, ask: Ask) -> Result<Box<View>, MetaError> {
-        self.send_query(Query { ask: Some(ask), generations: None }, PATIENCE).await
+        self.send_query(query_of(ask), PATIENCE).await
     }
 
     /// [`MetaClient::query`] for as long as the caller wants to wait.
@@ -383,12 +383,12 @@ impl MetaClient {
         query: Q,
         patience: Duration,
     ) -> Result<Q::Answer, MetaError> {
-        Ok(Q::answer(*self.send_query(Query { ask: Some(query.into()), generations: None }, patience).await?))
+        Ok(Q::answer(*self.send_query(query_of(query.into()), patience).await?))
     }
 
     /// [`MetaClient::view`], answered only if `generations` are current.
     pub(crate) async fn view_at(&self, ask: Ask, generations: Generations) -> Result<Box<View>, MetaError> {
-        self.send_query(Query { ask: Some(ask), generations: Some(generations) }, PATIENCE).await
+        self.send_query(Query { generations: Some(generations), ..query_of(ask) }, PATIENCE).await
     }
 
     async fn send_query(&self, query: Query, patience: Duration) -> Result<Box<View>, MetaError> {
@@ -574,4 +574,9 @@ fn outcome_of(reply: Reply) -> Result<Box<Outcome>, MetaError> {
         None => Ok(outcome),
         Some(refusal) => Err(MetaError::Refused { refusal, text: outcome.text().to_owned() }),
     }
+}
+
+fn query_of(ask: Ask) -> Query {
+    let known_level = if matches!(ask, Ask::Cluster(_)) { proto::level::CURRENT } else { 0 };
+    Query { ask: Some(ask), generations: None, known_level }
 }

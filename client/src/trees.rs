@@ -139,7 +139,13 @@ impl TreeClient {
         Ok(self.ask_as(&Caller::default(), question).await?.0)
     }
 
-    /// The same, from the cache if it has the answer. It may then lack a directory's totals, the attributes of its entries
+    /// Asks on behalf of a user.
+    #[boxed(?Send)]
+    pub async fn ask_for(&self, caller: &Caller, question: Question) -> Result<TreeView> {
+        Ok(self.ask_as(caller, question).await?.0)
+    }
+
+    /// Asks as root, from the cache if it has the answer. It may then lack a directory's totals, the attributes of its entries
     /// and a map's fingerprint.
     #[boxed(?Send)]
     pub async fn ask_cached(&self, question: Question) -> Result<TreeView> {

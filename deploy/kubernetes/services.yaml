@@ -1,3 +1,4 @@
+# Written by deploy/helm/render.sh from the chart.
 # For clients: S3 and the console of the pods that are ready.
 apiVersion: v1
 kind: Service
@@ -22,3 +23,36 @@ spec:
   selector: {app.kubernetes.io/name: bixi}
   ports:
     - {name: internal, port: 7100, targetPort: internal}
+---
+# The kernel of an NVMe host keeps the address that it was given, so each pod needs one that outlives it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi-0-nvme
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: bixi-0}
+  ports:
+    - {name: nvme, port: 4420, targetPort: nvme}
+---
+# The kernel of an NVMe host keeps the address that it was given, so each pod needs one that outlives it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi-1-nvme
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: bixi-1}
+  ports:
+    - {name: nvme, port: 4420, targetPort: nvme}
+---
+# The kernel of an NVMe host keeps the address that it was given, so each pod needs one that outlives it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi-2-nvme
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: bixi-2}
+  ports:
+    - {name: nvme, port: 4420, targetPort: nvme}

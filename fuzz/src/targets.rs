@@ -2,6 +2,8 @@
 
 pub mod coding;
 
+mod csi_calls;
+
 pub mod images;
 
 pub mod messages;
@@ -9,6 +11,8 @@ pub mod messages;
 pub mod nbd;
 
 pub mod nfs;
+
+mod nvme;
 
 mod policies;
 
@@ -54,6 +58,8 @@ pub fn all() -> Vec<FuzzTarget> {
         target("post-form", "forms of browsers and their policies, in any pieces", s3_forms::forms),
         target("aws-chunked", "signed and unsigned chunked bodies in any pieces", s3_bodies::chunked),
         target("nbd", "sessions of clients, well meant and damaged", nbd::session),
+        target("nvme", "PDUs, commands and authentication messages of NVMe/TCP hosts", nvme::messages),
+        target("csi", "requests of orchestrators", csi_calls::requests),
         target("nfs", "calls of NFS and MOUNT, and file handles", nfs::calls),
         target("journal", "records of volumes", volumes::journal),
         target("volume-index", "roots and pages of volumes' indexes", volumes::index),

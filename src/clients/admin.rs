@@ -13,7 +13,7 @@ use platform::Platform;
 use proto::members::STILL_COUNTING;
 use s3_client::client::Client;
 use s3_client::connection::{ClientError, RequestBody};
-use s3_client::signer::Unsigned;
+use s3_client::signer::{Credentials, Unsigned};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -31,7 +31,11 @@ pub struct Admin {
 impl Admin {
     /// For the server that `access` names.
     pub fn new(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
-        let credentials = credentials::read(&access.credentials)?;
+        Admin::with_credentials(platform, access, credentials::read(&access.credentials)?)
+    }
+
+    /// The same with a key that is in no file.
+    pub fn with_credentials(platform: &Platform, access: &Access, credentials: Credentials) -> Result<Admin, Failure> {
         let endpoint = super::s3_endpoint::of_admin(access)?;
         Ok(Admin { client: Client::new(platform, endpoint, credentials, REGION, Duration::from_secs(access.timeout)) })
     }

@@ -13,9 +13,11 @@ mod bench;
 mod bucket;
 mod cluster;
 mod config;
+mod csi;
 mod debug;
 mod disk;
 mod doctor;
+mod export;
 mod fs;
 mod fsck;
 mod iam;
@@ -41,10 +43,12 @@ use self::bucket::usage::QuotaCommand;
 use self::cluster::durability::DurabilityArgs;
 use self::cluster::flags::ClusterCommand;
 use self::config::ConfigCommand;
+use self::csi::CsiCommand;
 use self::debug::DebugCommand;
 use self::disk::flags::{DiskCommand, NodeArgs};
 use self::disk::safety::SafeArgs;
 use self::doctor::flags::DoctorArgs;
+use self::export::ExportCommand;
 use self::fs::flags::FsCommand;
 use self::fs::mount::MountArgs;
 use self::iam::flags::{InAccount, PolicyCommand, UserCommand};
@@ -133,6 +137,12 @@ pub enum Command {
     /// Make, list, resize and delete volumes: block devices for machines
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Let machines without a key use a volume or a directory, by NVMe/TCP, NBD or NFS
+    #[command(subcommand)]
+    Export(ExportCommand),
+    /// Run the driver that gives volumes to Kubernetes, by the Container Storage Interface
+    #[command(subcommand)]
+    Csi(CsiCommand),
     /// List and verify the audit log
     #[command(subcommand)]
     Audit(AuditCommand),
@@ -214,6 +224,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Node(_) => Err(Failure::usage("say what to do: bixi node list|drain|undrain")),
         Command::Disk(command) => with_platform(|platform| disk::run(platform, command)),
         Command::Volume(command) => with_platform(|platform| volume::run(platform, command)),
+        Command::Export(command) => with_platform(|platform| export::run(platform, command)),
+        Command::Csi(command) => with_platform(|platform| csi::run(platform, command)),
         Command::Audit(command) => with_platform(|platform| audit::run(platform, command)),
         Command::Task(command) => with_platform(|platform| task::run(platform, command)),
         Command::Plan(args) => with_platform(|platform| cluster::plan::run(platform, args)),

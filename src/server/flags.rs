@@ -18,9 +18,15 @@ pub struct ServerArgs {
     /// Where health, metrics and the admin API are served [default: 127.0.0.1:9001]
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR")]
     pub admin_addr: Option<String>,
-    /// Export the root account's volumes by name over NBD at HOST:PORT or unix:PATH; off by default
+    /// Serve exports, and the root account's volumes by name, over NBD at HOST:PORT or unix:PATH; off by default
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_NBD_ADDR")]
     pub nbd_addr: Option<String>,
+    /// Serve the exports of volumes over NVMe/TCP, usually on port 4420; off by default
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_NVME_ADDR")]
+    pub nvme_addr: Option<String>,
+    /// Where hosts reach that port, if not at --nvme-addr or at the host of --internal-addr (NAT, containers)
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_NVME_PUBLIC_ADDR", requires = "nvme_addr")]
+    pub nvme_public_addr: Option<String>,
     /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it the only
     /// internal port is one on 127.0.0.1, opened for the first mount
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]
@@ -38,6 +44,8 @@ pub struct ServerArgs {
     /// repeated
     #[arg(long, value_name = "HOST:PORT")]
     pub contact: Vec<String>,
+    #[command(flatten)]
+    pub joining: JoinArgs,
     /// copies:N or ec:K+M; by default by the number of directories
     #[arg(long, value_name = "POLICY", env = "BIXI_REDUNDANCY")]
     pub redundancy: Option<String>,
@@ -62,7 +70,7 @@ pub struct ServerArgs {
     pub nbd_client_ca: Option<PathBuf>,
     #[command(flatten)]
     pub nfs: crate::server::nfs::NfsArgs,
-    /// Serve no volume or tree by its plain name over NBD and NFS
+    /// Serve only exports over NBD and NFS, and no volume or tree by its plain name
     #[arg(long, env = "BIXI_EXPORTS_ONLY")]
     pub exports_only: bool,
     /// File with the root encryption key, which wraps the keys of volumes and objects (one line of 64 hex digits; created if this
@@ -112,6 +120,22 @@ pub struct ServerArgs {
     /// text or json, on standard error [default: text]
     #[arg(long, value_enum, env = "BIXI_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct JoinArgs {
+    /// If the directories are no node yet, join the cluster of this admin API, with the root credentials of the environment
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_JOIN", requires = "internal_addr")]
+    pub join: Option<String>,
+    /// With --join: the node's name; by default the machine's
+    #[arg(long, value_name = "NAME", requires = "join")]
+    pub name: Option<String>,
+    /// With --join: the first of these nodes founds the cluster, once they and all --peers are running and empty
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires_all = ["name", "peers"])]
+    pub founders: Vec<String>,
+    /// The internal addresses of all nodes, this one too; a name stands for all its addresses
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', requires = "founders")]
+    pub peers: Vec<String>,
 }
 
 /// Whether the admin port takes plain HTTP beside TLS.

@@ -5,19 +5,20 @@ use std::net::SocketAddr;
 use clap::Args;
 use client::meta::MetaClient;
 use client::object::Objects;
-use file_gateway::nfs::config::{Config, Network, PlainNames};
+use file_gateway::nfs::config::{Config, PlainNames};
 use file_gateway::nfs::handles::HandleKey;
 use file_gateway::nfs::server;
 use platform::net::Listener;
 use platform::stop::Stop;
+use types::network::Network;
 
 /// The flags of `bixi server` for NFS.
 #[derive(Args, Clone, Debug)]
 pub struct NfsArgs {
-    /// Export the root account's tree buckets as /BUCKET over NFSv3 at this address; off by default
+    /// Serve exports, and the root account's tree buckets as /BUCKET, over NFSv3 at this address; off by default
     #[arg(long, value_name = "IP:PORT", env = "BIXI_NFS_ADDR")]
     pub nfs_addr: Option<SocketAddr>,
-    /// Serve NFS clients of this network, and trust the user ids they send. May be repeated [default: loopback]
+    /// Serve /BUCKET to NFS clients of this network, and trust the user ids they send. May be repeated [default: loopback]
     #[arg(long, value_name = "CIDR", requires = "nfs_addr", value_delimiter = ',')]
     pub nfs_allow: Vec<Network>,
     /// Let root on NFS clients act as root, not as user 65534
@@ -27,12 +28,13 @@ pub struct NfsArgs {
 
 impl NfsArgs {
     /// The gateway's settings.
-    pub fn config(&self, connections_max: usize, plain_names: PlainNames) -> Config {
+    pub fn config(&self, connections_max: usize, plain_names: PlainNames, node: &str) -> Config {
         Config {
             allowed: self.nfs_allow.clone(),
             squashes_root: !self.nfs_no_root_squash,
             connections_max,
             plain_names,
+            node: node.to_owned(),
         }
     }
 }

@@ -48,6 +48,11 @@ impl Provision {
         Ok(Provision { root, buckets: buckets.map_err(|error| Failure::usage(format!("--bucket: {error}")))? })
     }
 
+    /// The root user's key, if the operator has given it.
+    pub fn given_root(&self) -> Option<&Credentials> {
+        self.root.as_ref()
+    }
+
     /// The root user's key. A cluster without one gets the given key, or else a random one.
     pub async fn root_key(&self, objects: &Objects) -> Result<AccessKey, NodeError> {
         let given = self.root.as_ref().map(|root| (root.access_key.as_str(), root.secret_key.expose().as_str()));

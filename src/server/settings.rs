@@ -53,6 +53,8 @@ impl Settings {
         let trash_keep = admin_server::handlers::trash::trash_keep(args.trash_days)?;
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
         args.internal_listen.iter().try_for_each(|address| check_address("--internal-listen", address))?;
+        args.nvme_addr.iter().try_for_each(|address| check_address("--nvme-addr", address))?;
+        args.nvme_public_addr.iter().try_for_each(|address| check_address("--nvme-public-addr", address))?;
         let provision = Provision::load(&args.bucket)?;
         s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
@@ -93,6 +95,7 @@ pub struct Listeners {
     pub s3: Listener,
     pub admin: Listener,
     pub nbd: Option<Listener>,
+    pub nvme: Option<Listener>,
     pub nfs: Option<Listener>,
     pub certificate: Certificate,
 }
@@ -106,18 +109,22 @@ impl Listeners {
             Some(address) => Some(listen(platform, address, "--nbd-addr").await?),
             None => None,
         };
+        let nvme = match &args.nvme_addr {
+            Some(address) => Some(listen(platform, address, "--nvme-addr").await?),
+            None => None,
+        };
         let nfs = match args.nfs.nfs_addr {
             Some(address) => Some(listen(platform, &address.to_string(), "--nfs-addr").await?),
             None => None,
         };
-        Ok(Listeners { s3, admin, nbd, nfs, certificate: Certificate::load(args)? })
+        Ok(Listeners { s3, admin, nbd, nvme, nfs, certificate: Certificate::load(args)? })
     }
 
     pub fn while_starting(&self) -> starting::Ports<'_> {
         starting::Ports {
             admin: (&self.admin, self.certificate.admin.as_ref()),
             s3: (&self.s3, self.certificate.s3.as_ref()),
-            others: self.nbd.iter().chain(&self.nfs).collect(),
+            others: self.nbd.iter().chain(&self.nvme).chain(&self.nfs).collect(),
         }
     }
 }

@@ -1,10 +1,13 @@
-"""The console for a tenant, and the operator's page of accounts."""
+"""The console for a tenant, and its pages of accounts and exports."""
+
+import re
 
 import pytest
 from playwright.sync_api import expect
 
 from browser_tab import bixi
 from identities import new_account
+from nbd import Nbd
 from tenants import Caller
 
 pytestmark = pytest.mark.long
@@ -29,3 +32,20 @@ def test_the_operator_sets_a_quota_and_the_tenant_sees_only_its_own_volumes(serv
     tab.follow("Volumes")
     expect(tab.row("mine")).to_be_visible()
     expect(tab.main).not_to_contain_text("foreign")
+
+
+def test_an_export_is_made_used_and_deleted(server, tab):
+    bixi(server, "volume", "create", "exported", "--size", "1M")
+    tab.follow("Volumes")
+    tab.follow("Exports")
+    tab.press("New export")
+    tab.fill("Volume", "exported")
+    tab.fill("Addresses", "127.0.0.1, 10.0.0.0/8")
+    tab.press("Create", tab.dialog)
+    name = re.search(r"export=([^,]+)", tab.copy("qemu-system"))[1]
+    tab.confirm("Close")
+    guest = Nbd(f"unix:{server.folder}/nbd").go(name)
+    expect(tab.row("exported")).to_contain_text("127.0.0.1 → ")
+    tab.press("Delete", tab.row("exported"))
+    tab.confirm("Delete")
+    assert guest.socket.recv(1) == b""

@@ -17,6 +17,7 @@ import harness  # noqa: E402
 import identities  # noqa: E402
 import nfs  # noqa: E402
 from nbd import Nbd  # noqa: E402
+from signs import Admin  # noqa: E402
 from tenants import Caller  # noqa: E402
 
 SIZES = [0, 1, 100, 4096, 8192, 8193, 70_000, 300_000, 1 << 20, (3 << 20) + 17]
@@ -150,8 +151,10 @@ def check_later(running):
         client = Nbd(running.nbd).go(name)
         assert client.size == VOLUME and client.read(0, VOLUME) == image(pieces), name
         client.disconnect()
-    encrypted = {row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]}
-    encrypted = {name: cipher for name, cipher in encrypted.items() if name not in ("gone", "anna/disk")}
+    encrypted = {
+        row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]
+    }
+    encrypted = {name: cipher for name, cipher in encrypted.items() if name not in ("gone", "anna/disk", "claim")}
     assert encrypted == {"copy": None, "disk": None, "secret": "aes-256-xts"}
     client = running.client()
     if "trashed" not in [bucket["Name"] for bucket in client.list_buckets()["Buckets"]]:
@@ -356,6 +359,29 @@ def check_tenant(running):
     assert "quota" in anna.refused(4, "volume", "create", "other", "--size", str(MIB))
 
 
+# Since this level there are exports.
+EXPORTS = 19
+
+
+def fill_exports(running):
+    names = [
+        json.loads(tell(running, "export", "create", *what.split(), "--from", "127.0.0.0/8", "--output", "json"))["name"]
+        for what in ("--volume disk@before --expires 36000d", "--tree tree/dir --any-port --read-only")
+    ]
+    handle = nfs.Client(running).mount(f"/{names[1]}")
+    running.client().put_object(Bucket="vault", Key="exports", Body=json.dumps([names[0], handle.hex()]))
+    Admin(running)("volumes", {"name": "claim", "size": MIB, "provisioning_request": "request"})
+    Admin(running)("volumes/format", {"name": "claim"})
+
+
+def check_exports(running):
+    name, handle = json.load(running.client().get_object(Bucket="vault", Key="exports")["Body"])
+    assert Nbd(running.nbd).go(name).read(0, VOLUME) == image(BEFORE)
+    client = nfs.Client(running)
+    assert client.stat(client.lookup(bytes.fromhex(handle), "file")).size == FILE_SIZE
+    assert Admin(running)("volumes/find", {"name": "claim"})["provisioning"] == {"request": "request", "format": "begun"}
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -376,6 +402,8 @@ if __name__ == "__main__":
             fill_linux_files(running, root / "mount")
         if running.status()["upgrade"]["level"] >= TENANTS:
             fill_tenant(running)
+        if running.status()["upgrade"]["level"] >= EXPORTS:
+            fill_exports(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -10,7 +10,9 @@ import shutil
 import pytest
 
 import harness
+from identities import new_account
 from raw import Raw
+from tenants import Caller
 
 OPENAPI = json.loads((pathlib.Path(__file__).parents[2] / "docs/openapi.json").read_text())
 
@@ -218,6 +220,25 @@ def test_each_admin_route_belongs_to_exactly_one_role_and_root_to_none(tmp_path)
         officer = admin(server, keys["security"])
         assert admitted(json.loads(officer.send("POST", "/v1/keys", body=b'{"user": "audit"}').body)) == common
         assert officer.send("DELETE", f"/v1/keys/{keys['audit']['access_key']}").status == 403
+
+
+def test_with_roles_a_tenant_keeps_its_volumes_and_only_the_system_administrator_sees_them_too(tmp_path):
+    with audited(tmp_path, "") as server:
+        anna, system, security, audit = (Caller(server, new_account(server)) for _ in range(4))
+        server.kill()
+        roles = {"system": system, "security": security, "audit": audit}
+        lines = [f'{role} = ["{holder.principal.access.access_key}"]' for role, holder in roles.items()]
+        (tmp_path / "bixi.toml").write_text("\n".join(["[audit.roles]", *lines]))
+        server.start()
+
+        anna.bixi("volume", "create", "db", "--size", "1M")
+        export = anna.bixi("export", "create", "--volume", "db", "--from", "127.0.0.1")
+        assert system.volumes() == [f"{anna.name}/db"]
+        for other in (security, audit):
+            assert other.volumes() == [] and other.send("POST /v1/exports/reveal", {"export": export["id"]}).status == 404
+        system.bixi("export", "delete", export["id"])
+        records = audit.command("audit", "list", "--changes", "--output", "json").stdout
+        assert export["id"] in records and export["name"] not in records
 
 
 def test_a_key_with_two_roles_is_refused(server, tmp_path):

@@ -36,6 +36,8 @@ ELSEWHERE = {
     "docs/start/migration.md": "tests/e2e/test_migrate.py",
     "docs/operate/monitoring.md": "tests/e2e/test_monitoring.py",
     "docs/reference/performance.md": "benches/compare.py",
+    "docs/use/nvme.md": "tests/e2e/test_nvme_guest.py",
+    "docs/use/kubernetes.md": "tests/e2e/test_kubelet.py",
     "docs/use/console.md": "tests/console",
 }
 # Blocks that are settings, JSON, output or source.
@@ -688,6 +690,17 @@ def test_serving_tenants(lab, page):
 
 
 @pytest.mark.long
+@follows("docs/use/exports.md")
+def test_exporting(lab, page):
+    a = lab.machine()
+    a.run(page("bixi server"))
+    a.sign_in()
+    a.run("bixi volume create db --size 1G", "bixi volume snapshot db@monday", "bixi bucket create home --kind tree")
+    a.run("echo note >note", "bixi object cp note s3://home/ann/note")
+    a.run(*page.all(ID=a.json(page("bixi export create --volume db --from 10.2.0.7"))["id"]))
+
+
+@pytest.mark.long
 @follows("docs/use/volumes.md")
 def test_using_volumes(lab, page):
     a = lab.machine()
@@ -704,7 +717,9 @@ def test_using_files(lab, pages):
     a, b = lab.server(), lab.machine()
     b.run(*nfs.all())
     a.run("mkdir -p /mnt/home /var/lib/bixi", files("bixi bucket create"))
-    a.run(files("bixi mount home /mnt/home --daemon -o writeback"), "umount /mnt/home", files("bixi mount home /mnt/home --daemon"))
+    a.run(
+        files("bixi mount home /mnt/home --daemon -o writeback"), "umount /mnt/home", files("bixi mount home /mnt/home --daemon")
+    )
     a.run("mkdir -p /mnt/home/ann/build", "echo note >/mnt/home/ann/notes.txt")
     a.run(snapshots("bixi fs snapshots home --take"), snapshots("cp "), snapshots("bixi fs restore"))
     a.run(snapshots("bixi bench") + " --files 20 --size 4M", *snapshots.all(), files("umount"))

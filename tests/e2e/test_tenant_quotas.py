@@ -6,6 +6,7 @@ import itertools
 import pytest
 
 import harness
+import nfs
 from buckets import refused
 from identities import Principal, new_account, unique
 from tenants import Caller
@@ -16,10 +17,8 @@ REFUSED = 4
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    server = harness.Server(tmp_path_factory.mktemp("server"), dirs=1)
-    server.start()
-    yield server
-    server.kill()
+    with nfs.NfsServer(tmp_path_factory.mktemp("server"), dirs=1) as server:
+        yield server
 
 
 @pytest.fixture(scope="module")
@@ -40,9 +39,10 @@ def check_counts(root: Caller) -> None:
     assert root.command("fsck").returncode == 0
 
 
-def test_racing_writers_of_objects_files_and_volumes_fill_a_quota_exactly(root, anna):
+def test_racing_writers_of_objects_files_and_volumes_fill_a_quota_exactly(server, root, anna):
     flat, tree, numbers = unique("flat"), anna.new_tree(), itertools.count()
     anna.principal.s3.create_bucket(Bucket=flat)
+    export = anna.bixi("export", "create", "--tree", tree, "--from", "127.0.0.1", "--any-port", "--squash", "none")
     limit(root, anna, "24M")
 
     def add(bucket: str | None):
@@ -56,10 +56,19 @@ def test_racing_writers_of_objects_files_and_volumes_fill_a_quota_exactly(root, 
                 assert b"QuotaExceeded" in answer.body, answer
                 return count
 
+    def fill_by_nfs() -> int:
+        client = nfs.Client(server, uid=0)
+        top = client.mount(f"/{export['name']}")
+        for count in itertools.count():
+            if (status := nfs.status(lambda: client.write(client.create(top, f"n{next(numbers)}"), 0, bytes(MIB)))) != "OK":
+                assert status == "DQUOT"
+                return count
+
     # One of each first, so that the sum has all three parts whoever wins.
     assert [add(bucket).status for bucket in (flat, tree, None)] == [200] * 3
-    with concurrent.futures.ThreadPoolExecutor(6) as pool:
-        assert sum(pool.map(fill, [flat, tree, None] * 2)) == 21
+    with concurrent.futures.ThreadPoolExecutor(7) as pool:
+        by_nfs = pool.submit(fill_by_nfs)
+        assert sum(pool.map(fill, [flat, tree, None] * 2)) + by_nfs.result() == 21
     usage = anna.usage()
     assert usage["bytes"] + usage["tree_bytes"] + usage["volume_bytes"] == usage["quota_used_bytes"] == 24 * MIB
     anna.write("v2", harness.noise("full", MIB))

@@ -63,11 +63,13 @@ def request(route: str, values: dict) -> tuple:
     schema = content["application/json"]["schema"]
     schema = OPENAPI["components"]["schemas"][schema["$ref"].rsplit("/", 1)[1]] if "$ref" in schema else schema
     fields = {name: schema["properties"][name].get("type") for name in schema.get("required", [])}
+    if route == "POST /v1/exports":
+        return route, {"volume": values["name"], "from": ["127.0.0.1"]}
     return route, {name: values.get(name, "text") if kind == "string" else 4096 for name, kind in fields.items()}
 
 
 def furnish(owner: Caller) -> dict:
-    """Gives an account a volume with a snapshot, one in the trash and a tree. Returns the fields that name them."""
+    """Gives an account a volume with a snapshot, one in the trash, a tree and an export. Returns the fields that name them."""
     volume, trashed, tree = unique("disk"), unique("gone"), owner.new_tree()
     for name in (volume, trashed):
         owner.bixi("volume", "create", name, "--size", "1M")
@@ -76,14 +78,15 @@ def furnish(owner: Caller) -> dict:
     owner.bixi("volume", "delete", trashed, "--yes")
     owner.principal.s3.put_object(Bucket=tree, Key="dir/file", Body=SECRET)
     owner.bixi("fs", "snapshots", tree, "--take", "one")
-    return {"name": volume, "from": volume, "volume": trashed, "bucket": tree, "snapshot": "one", "path": "dir"}
+    export = owner.bixi("export", "create", "--tree", f"{tree}/dir", "--from", "127.0.0.1")["id"]
+    return {"export": export, "name": volume, "from": volume, "volume": trashed, "bucket": tree, "snapshot": "one", "path": "dir"}
 
 
 def state(owner: Caller, names: dict) -> list:
     volume = owner.bixi("volume", "status", names["name"])
     return [
         [volume[key] for key in ("size", "qos")] + [one["name"] for one in volume["snapshots"]],
-        owner.volumes(),
+        (owner.volumes(), owner.bixi("export", "list")),
         json.loads(owner.send("GET /v1/volumes/trash").body),
         json.loads(owner.send("POST /v1/trees/status", {"bucket": names["bucket"]}).body),
         owner.bixi("fs", "usage", f"{names['bucket']}/dir"),
@@ -114,7 +117,9 @@ def test_no_route_reaches_what_another_account_owns(owner, root, anna, bob):
                 elif actions(route) and sent[1]:
                     assert answer.status == 404 or (route, answer.status) == ("POST /v1/volumes/clone", 403), (sent, answer)
                 elif answer.status == 200:
-                    assert not [word for word in (names["name"], names["volume"], names["bucket"]) if word in answer.body.decode()]
+                    assert not [
+                        word for word in (names["name"], names["volume"], names["bucket"]) if word in answer.body.decode()
+                    ]
                 assert b"canary" not in answer.body
     assert state(owner, names) == before and bob.volumes() == []
 
@@ -122,7 +127,7 @@ def test_no_route_reaches_what_another_account_owns(owner, root, anna, bob):
 def test_what_another_account_owns_gets_the_answer_of_what_does_not_exist(anna, bob):
     names = furnish(anna)
     names |= {field: f"{anna.name}/{names[field]}" for field in ("name", "from", "volume")}
-    missing = names | {field: names[field][:-1] + "x" for field in ("name", "from", "volume", "bucket")}
+    missing = names | {field: names[field][:-1] + "x" for field in ("name", "from", "volume", "bucket", "export")}
     for route in OPERATIONS.keys() - CREATING:
         if actions(route) and request(route, names)[1]:
             there, absent = (json.loads(bob.send(*request(route, values)).body)["error"] for values in (names, missing))

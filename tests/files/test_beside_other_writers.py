@@ -58,9 +58,8 @@ def other_writers(tree, released):
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_workload_passes_beside_other_writers(tmp_path, workload, options):
     with tree_of_old_store(tmp_path, level=12, kind=NfsServer) as tree:
-        # The released program mounts only at its own level.
-        released = tree.mount(binary=previous_program()).path
         tree.run("cluster", "finalize")
+        released = tree.mount(binary=previous_program()).path
         tree.options = options
         with other_writers(tree, released):
             WORKLOADS[workload](tree, tmp_path)

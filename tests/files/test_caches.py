@@ -105,16 +105,18 @@ def test_next_call_sees_every_kind_of_change_under_a_delegation(tree, reader):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [(), ("strict",), ("cache=8k",), ("writeback",)], ids=["default", "strict", "tiny", "writeback"])
+@pytest.mark.parametrize(
+    "options", [(), ("strict",), ("cache=8k",), ("writeback",)], ids=["default", "strict", "tiny", "writeback"]
+)
 def test_next_call_sees_every_change_by_a_released_mount(tmp_path, options):
-    """The released program mounts only at its own level, and stays mounted when the cluster is finalized."""
+    """One released mount is from before the cluster was finalized, and one from after."""
     with tree_of_old_store(tmp_path, level=12) as tree:
         released = tree.mount(binary=previous_program()).path
         tree.run("cluster", "finalize")
         reader = tree.mount(*options).path
         (released / "file").touch()
         wait_for("the mount caches", lambda: is_cached(tree, reader / "file"))
-        assert_sees_every_change(reader, released, uncached=released)
+        assert_sees_every_change(reader, tree.mount(binary=previous_program()).path, uncached=released)
         for name, change in CHANGES.items():
             populate(reader / "own" / name)
             change(reader / "own" / name)
@@ -158,7 +160,9 @@ def test_open_file_and_its_mapping_follow_a_change_that_keeps_size_and_time(tree
 
 
 @pytest.mark.parametrize("writer", [None, "before", "after"])
-@pytest.mark.parametrize("call", [lambda fd: os.fchmod(fd, 0o600), os.utime, lambda fd: os.ftruncate(fd, 100_000)], ids=["chmod", "utime", "truncate"])
+@pytest.mark.parametrize(
+    "call", [lambda fd: os.fchmod(fd, 0o600), os.utime, lambda fd: os.ftruncate(fd, 100_000)], ids=["chmod", "utime", "truncate"]
+)
 def test_open_file_follows_a_change_that_its_own_next_change_of_attributes_hides(tree, call, writer):
     """The reader may also write a byte itself, before or after the other mount."""
     one, other = tree.mount().path, tree.mount().path

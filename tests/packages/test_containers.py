@@ -1,12 +1,10 @@
 """The commands and environments of the container files, run as processes, and the files against their schemas."""
 
-import contextlib
 import json
 import os
 import pathlib
 import re
 import shutil
-import signal
 import subprocess
 
 import pytest
@@ -57,56 +55,54 @@ def test_the_compose_service_starts_with_keys_and_buckets_from_the_environment(t
 
 
 class Pod(Container):
-    """A container whose processes all end with the first."""
-
-    def argv(self) -> list:
-        return ["setsid", *self.command_line]
-
-    def kill(self):
-        if self.process and self.process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.process.pid, signal.SIGKILL)
-        super().kill()
-
     def assert_it_waits(self):
         """It looks for a cluster twice more, and founds none."""
 
         def rounds() -> int:
             assert not (self.dirs[0] / "node.json").exists()
-            return self.log.read_text().count("Waiting for a cluster")
+            return self.log.read_text().count("waiting for a cluster to join")
 
         before = rounds()
         wait_for("it has looked twice", lambda: rounds() >= before + 2)
 
 
 class StatefulSet:
-    """The manifest's pods and one more, each with its own loopback address. A script stands in for the DNS."""
+    """The manifest's pods and one more, each with its own loopback address. Each has its own /etc/hosts, in place of the DNS."""
 
     def __init__(self, folder: pathlib.Path):
-        spec = next(yaml.safe_load_all((DEPLOY / "kubernetes/statefulset.yaml").read_text()))["spec"]
+        spec = list(yaml.safe_load_all((DEPLOY / "kubernetes/statefulset.yaml").read_text()))[-1]["spec"]
         (described,) = spec["template"]["spec"]["containers"]
         environment = KEYS | {one["name"]: one["value"] for one in described["env"] if "value" in one}
-        script = described["command"][-1].replace(f"$POD.{spec['serviceName']}", "$POD_IP").replace("bixi:9001", "$SERVICE")
-        for port in [one["containerPort"] for one in described["ports"] if one["name"] in ("internal", "founding")]:
-            script = re.sub(rf"\b{port}\b", str(free_port()), script)
-        self.records, self.pods = folder / "records", []
-        (folder / "getent").write_text(f'#!/bin/sh\n[ "$2" != {spec["serviceName"]} ] || cat {self.records}\n')
-        (folder / "getent").chmod(0o755)
+        self.hosts, self.service_name, self.pods = folder / "hosts", spec["serviceName"], []
+        (folder / "nsswitch.conf").write_text("hosts: files\n")
+        script = f'mount --bind {self.hosts} /etc/hosts && mount --bind {folder}/nsswitch.conf /etc/nsswitch.conf && exec "$@"'
+        arguments = " ".join(described["args"]).replace(":7100", f":{free_port()}").replace("$(NAMESPACE)", "default")
         for number in range(spec["replicas"] + 1):
-            own = {"POD": f"bixi-{number}", "POD_IP": f"127.0.0.{number + 2}"}
-            self.pods.append(Pod(folder / own["POD"], [*described["command"][:-1], script], environment | own))
-            self.pods[-1].environment["PATH"] = f"{folder}:{self.pods[-1].environment['PATH']}"
+            own = arguments.replace("$(POD)", f"bixi-{number}").replace("0.0.0.0:4420", f"127.0.0.1:{free_port()}")
+            command = [
+                "unshare",
+                "--mount",
+                "--map-root-user",
+                "sh",
+                "-c",
+                script,
+                "-",
+                *json.loads(IMAGE["ENTRYPOINT"]),
+                *own.split(),
+            ]
+            self.pods.append(Pod(folder / f"bixi-{number}", command, environment | {"RESOLV_MULTI": "on"}))
 
     def publish(self, *pods: Pod):
         """These pods have an address, ready or not."""
-        self.records.write_text("".join(f"{pod.environment['POD_IP']}  STREAM\n" for pod in pods))
+        numbers, name = map(self.pods.index, pods), self.service_name
+        self.hosts.write_text("".join(f"127.0.0.{number + 2} bixi-{number}.{name} {name}\n" for number in numbers))
 
     def restart(self, *pods: Pod, service: Pod):
         """For these pods, the Service `bixi` leads to `service`."""
         for pod in pods:
             pod.kill()
         for pod in pods:
-            pod.environment["SERVICE"] = service.admin
+            pod.command_line = [re.sub("^--join=.*", f"--join={service.admin}", word) for word in pod.command_line]
             pod.launch()
 
 
@@ -181,7 +177,15 @@ def test_a_first_pod_that_lost_its_volume_founds_no_second_cluster(stateful_set)
 @pytest.mark.long
 def test_the_manifests_follow_the_schemas_of_kubernetes():
     pytest.importorskip("kubernetes_validate")
-    subprocess.run([client_path("kubernetes-validate"), "--strict", *DEPLOY.glob("kubernetes/*.yaml")], check=True)
+    subprocess.run([client_path("kubernetes-validate"), "--strict", *DEPLOY.glob("kubernetes/**/*.yaml")], check=True)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("helm"), reason="needs `make clients`")
+def test_the_manifests_are_those_of_the_chart(tmp_path):
+    subprocess.run([DEPLOY / "helm/render.sh", tmp_path], check=True)
+    subprocess.run(["diff", "-ru", DEPLOY / "kubernetes", tmp_path], check=True)
+    subprocess.run(["helm", "lint", "--strict", "--set", "csi.snapshots=true,csi.sidecarRegistry=localhost", DEPLOY / "helm/bixi"], check=True)
 
 
 @pytest.mark.long

@@ -105,6 +105,9 @@ def first_screen(call: Recorder):
 def volumes(call: Recorder):
     disk = {"name": "disk"}
     call("POST /v1/volumes", {**disk, "size": 16 * MIB, "redundancy": "copies:3", "cipher": ""})
+    if call("POST /v1/volumes/find", disk):
+        call("POST /v1/volumes", {"name": "claim", "size": MIB, "provisioning_request": "request"})
+        call("POST /v1/volumes/format", {"name": "claim", "done": True})
     call("PUT /v1/volumes/data/{name}/{start}", os.urandom(MIB), name="disk", start=0)
     call("POST /v1/volumes/zero", {**disk, "start": 0, "len": 4096})
     call("POST /v1/volumes/read", {**disk, "start": 0, "len": 4096})
@@ -126,6 +129,10 @@ def volumes(call: Recorder):
     call.with_dry_run("POST /v1/volumes/purge", {"volume": "restored"})
     call.with_dry_run("POST /v1/volumes/delete", {"name": "disk@one"}, "snapshot")
     call("POST /v1/volumes/door", {"host": "host"})
+    if made := call("POST /v1/exports", {"volume": "disk", "from": ["127.0.0.1"], "expires_seconds": 3600}):
+        call("GET /v1/exports")
+        for verb in ("status", "reveal", "delete"):
+            call(f"POST /v1/exports/{verb}", {"export": made["id"]})
 
 
 def cluster(call: Recorder, folder: pathlib.Path):

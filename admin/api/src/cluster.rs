@@ -121,6 +121,9 @@ pub struct RemovalImpact {
     pub bytes_to_repair: u64,
     /// The effect on the metadata.
     pub meta: QuorumImpact,
+    /// The NVMe hosts that would lose their last path, as `ADDRESS (volume NAME)`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts_cut_off: Vec<String>,
 }
 
 /// What a removal leaves of the metadata's replicas.

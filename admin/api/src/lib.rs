@@ -13,6 +13,7 @@ pub mod buckets;
 pub mod classes;
 pub mod cluster;
 pub mod disks;
+pub mod exports;
 pub mod history;
 pub mod keys;
 pub mod kms;

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::body::{display_as_serialized, request_without_body};
-use crate::volumes::NbdEndpoint;
+use crate::exports::NbdEndpoint;
 
 request_without_body! {
     /// Requests the overview. It is answered without a quorum too.
@@ -211,6 +211,8 @@ pub struct Addresses {
     pub s3_region: String,
     /// NBD, if served.
     pub nbd: Option<NbdEndpoint>,
+    /// HOST:PORT of NVMe/TCP, if served.
+    pub nvme: Option<String>,
     /// HOST:PORT of NFS, if served.
     pub nfs: Option<String>,
 }

@@ -8,7 +8,7 @@ use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{audit, classes, history, machines, metadata, migration, overview, rights, usage};
 use crate::{buckets, cluster, disks, keys, kms, process, status};
-use crate::{tree_paths, trees, volume_data, volume_trash, volumes};
+use crate::{exports, tree_paths, trees, volume_data, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -289,6 +289,10 @@ routes! {
     Policy["bixi:CreateVolume"] POST "/v1/volumes" volumes::CreateVolume => 200 volumes::Volume;
     /// Show a volume and its snapshots.
     Policy["bixi:GetVolume"] POST "/v1/volumes/status" volumes::GetVolume => 200 volumes::VolumeStatus;
+    /// Find a volume by its name or id.
+    Policy["bixi:GetVolume"] POST "/v1/volumes/find" volumes::FindVolume => 200 volumes::FoundVolume;
+    /// Note the first use of a provisioned volume.
+    Policy["bixi:FormatVolume"] POST "/v1/volumes/format" volumes::NoteFormat => 200 volumes::Volume;
     /// Resize a volume.
     Policy["bixi:ResizeVolume"] POST "/v1/volumes/resize" volumes::ResizeVolume => 200 volumes::Volume;
     /// Rename a volume.
@@ -319,6 +323,17 @@ routes! {
     /// Purge a volume from the trash.
     Policy[PURGE_VOLUME] POST "/v1/volumes/purge" volume_trash::PurgeVolume
         => 200 Outcome<volume_trash::TrashedVolumeUsage, volume_trash::DeletedVolume>;
+
+    /// List exports with their connections.
+    Policy["bixi:ListExports"] GET "/v1/exports" exports::ListExports => 200 exports::ExportList;
+    /// Export a volume, snapshot or directory.
+    Policy["bixi:CreateExport"] POST "/v1/exports" exports::CreateExport => 200 exports::ExportAccess;
+    /// Show an export.
+    Policy["bixi:GetExport"] POST "/v1/exports/status" exports::GetExport => 200 exports::Export;
+    /// Show the secret name of an export.
+    Policy["bixi:RevealExport"] POST "/v1/exports/reveal" exports::RevealExport => 200 exports::ExportAccess;
+    /// Delete an export, and wait until it is fenced.
+    Policy["bixi:DeleteExport"] POST "/v1/exports/delete" exports::DeleteExport => 200 exports::Export;
 
     /// Map the allocated or changed ranges of a volume.
     Policy[READ_VOLUME] POST "/v1/volumes/map" volume_data::MapVolume => 200 volume_data::VolumeMap;

@@ -8,16 +8,19 @@ use crate::outcome::Disposition;
 use crate::volumes::Volume;
 
 /// Moves a detached volume to the trash, or deletes a snapshot permanently.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteVolume {
-    /// A volume, or `VOLUME@SNAPSHOT`.
+    /// A volume, or `VOLUME@SNAPSHOT`, by the volume's name or id. An id also finds a snapshot in the trash.
     pub name: String,
     /// Retention, up to 36525; 0 deletes permanently. By default the server's `--trash-days`.
     pub keep_days: Option<f64>,
     /// Only report what would be done.
     #[serde(default)]
     pub dry_run: bool,
+    /// Keep it in the trash beyond its retention, for as long as it has snapshots.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_for_snapshots: bool,
 }
 
 /// The volume or snapshot that would be deleted.
@@ -65,6 +68,9 @@ pub struct TrashedVolume {
     pub deleted_ms: u64,
     /// The time at which it is purged.
     pub kept_until_ms: u64,
+    /// It is not purged while it has snapshots.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub kept_for_snapshots: bool,
 }
 
 /// A volume in the trash, with its space usage.

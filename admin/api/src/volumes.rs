@@ -6,7 +6,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::body::request_without_body;
+use crate::exports::{Export, NbdEndpoint};
 use crate::outcome::Disposition;
+
+/// The error code with which [`FindVolume`] says that there is no such volume.
+pub const NO_SUCH_VOLUME: &str = "NoSuchVolume";
+/// The error code for a snapshot that was to be unique.
+pub const SNAPSHOT_NAME_TAKEN: &str = "SnapshotNameTaken";
 
 request_without_body! {
     /// Requests the volumes that the caller may list.
@@ -25,6 +31,9 @@ pub struct VolumeList {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Volume {
+    /// `PARTITION:NUMBER`. It never changes, and no other volume gets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// Its name; `ACCOUNT/NAME` if it is of another account than the caller's.
     pub name: String,
     /// The account that owns it.
@@ -58,6 +67,72 @@ pub struct Volume {
     /// When the newest was taken, Unix milliseconds. Only in the list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_snapshot_ms: Option<u64>,
+    /// Only if a provisioner, such as the CSI driver, has made it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provisioning: Option<Provisioning>,
+}
+
+/// What a provisioner keeps with a volume.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Provisioning {
+    /// Its summary of the request that made the volume.
+    pub request: String,
+    /// Whether a host may make a file system on it.
+    pub format: Format,
+}
+
+/// How far a provisioned volume is from its first use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Format {
+    /// No host has used it.
+    New,
+    /// It was found empty, and a host may have written a part of a file system.
+    Begun,
+    /// It may hold data, and is never formatted.
+    #[default]
+    Done,
+}
+
+/// Notes that a host begins to format a new volume, which is refused unless that is empty; or that it is about to use it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NoteFormat {
+    /// The volume's name or id.
+    pub name: String,
+    /// From now on it may hold data.
+    #[serde(default)]
+    pub done: bool,
+}
+
+/// Requests one volume without measuring it.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FindVolume {
+    /// Its name, or its id, which also finds it in the trash.
+    pub name: String,
+    /// The request is refused unless this is the cluster's id. Then `NoSuchVolume` cannot come from a wrong address.
+    pub cluster: Option<String>,
+    /// The request is refused unless the caller can see this account's volumes. Then `NoSuchVolume` cannot come from a wrong key.
+    pub account: Option<String>,
+}
+
+/// A volume with its snapshots and holders.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FoundVolume {
+    /// The volume.
+    #[serde(flatten)]
+    pub volume: Volume,
+    /// The cluster's id, 16 hexadecimal digits.
+    pub cluster: String,
+    /// It is deleted.
+    pub in_trash: bool,
+    /// Its snapshots.
+    pub snapshots: Vec<Snapshot>,
+    /// The exports of it and of its snapshots that have a holder.
+    pub held_exports: Vec<Export>,
 }
 
 /// The rate limits of a volume.
@@ -70,16 +145,6 @@ pub struct RateLimits {
     pub bytes: u64,
     /// Seconds for which unused allowance accumulates.
     pub burst_s: u32,
-}
-
-/// An NBD listener.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct NbdEndpoint {
-    /// HOST:PORT or unix:PATH.
-    pub address: String,
-    /// It requires TLS.
-    pub tls: bool,
 }
 
 /// Requests one volume with its space usage and snapshots.
@@ -111,6 +176,9 @@ pub struct VolumeStatus {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Snapshot {
+    /// It rises with each snapshot of the volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
     /// Its name, without the volume's.
     pub name: String,
     /// The volume's size at the time, in bytes.
@@ -145,7 +213,7 @@ pub struct NamedVolume {
 }
 
 /// Creates a volume.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateVolume {
     /// Its name.
@@ -158,6 +226,9 @@ pub struct CreateVolume {
     /// Its cipher; by default it is not encrypted.
     #[serde(default)]
     pub cipher: String,
+    /// For a provisioner: a summary of its request, of at most 1,024 bytes, which the volume keeps. It marks the volume as new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisioning_request: Option<String>,
 }
 
 /// Resizes a volume.
@@ -212,6 +283,9 @@ pub struct TakeSnapshot {
     pub name: String,
     /// The new snapshot's name.
     pub snapshot: String,
+    /// Refuse it if another volume of the account has a snapshot of this name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unique: bool,
 }
 
 /// Resets a volume to one of its snapshots.
@@ -238,7 +312,7 @@ pub struct RolledBackVolume {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CloneVolume {
-    /// The source volume.
+    /// The source volume's name, or its id, which also finds it in the trash.
     pub from: String,
     /// Its snapshot.
     pub snapshot: String,
@@ -250,6 +324,9 @@ pub struct CloneVolume {
     /// `copies:N` or `ec:K+M`; by default the source's.
     #[serde(default)]
     pub redundancy: String,
+    /// For a provisioner: a summary of its request, of at most 1,024 bytes, which the volume keeps. It marks the volume as new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisioning_request: Option<String>,
 }
 
 /// Makes a clone copy the data that it still reads from its snapshot.

@@ -16,7 +16,12 @@ pub async fn connect(registry: &Registry, name: &str) -> Result<Export, VolumeEr
     if types::volume::split_snapshot(name).is_some() {
         return registry.open(name).await.map(Export::from);
     }
-    let mut caller = Caller::new(registry, name);
+    connect_through(registry, name, 0).await
+}
+
+/// The same for a volume and a client of this export.
+pub(crate) async fn connect_through(registry: &Registry, name: &str, export: u64) -> Result<Export, VolumeError> {
+    let mut caller = Caller::new(registry, name, export);
     let found = caller.open().await?;
     Ok(Route::start(caller, found, LinkKeeper::start))
 }

@@ -19,8 +19,6 @@ use crate::registry::Registry;
 /// Short, so that a stalled owner does not delay the take-over. An owner that needs longer goes on, and is asked again.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long the clients of the last owner need to find the next one.
-const RESUMING: Duration = PAUSE.saturating_mul(3);
 /// How long a new client waits for an owner that this node cannot reach, although the metadata's leader hears it.
 const OPEN_PATIENCE: Duration = Duration::from_secs(20);
 /// How long a client's requests wait for the next owner.
@@ -38,14 +36,16 @@ pub(super) enum Owner {
 pub(super) struct Caller {
     pub registry: Registry,
     pub name: Rc<str>,
+    /// The export that has admitted the client; 0 = none.
+    pub export: u64,
     link: u64,
     pub generation: u64,
 }
 
 impl Caller {
-    pub(super) fn new(registry: &Registry, name: &str) -> Caller {
+    pub(super) fn new(registry: &Registry, name: &str, export: u64) -> Caller {
         let link = registry.meta().platform().random().next_u64();
-        Caller { registry: registry.clone(), name: name.into(), link, generation: 0 }
+        Caller { registry: registry.clone(), name: name.into(), export, link, generation: 0 }
     }
 
     pub(super) async fn call(
@@ -56,7 +56,7 @@ impl Caller {
         timeout: Duration,
     ) -> Result<(Forwarded, Bytes), CallError> {
         let (name, operation) = (self.name.to_string(), Some(operation));
-        let call = ForwardVolume { name, link: self.link, generation: self.generation, operation };
+        let call = ForwardVolume { name, link: self.link, generation: self.generation, export: self.export, operation };
         let (peers, request) = (self.registry.meta().peers(), Request::ForwardVolume(Box::new(call)));
         let reply = peers.call(address, StoreId(0), peers.new_request(), request, payload, timeout).await?;
         match reply.answer {
@@ -75,11 +75,12 @@ impl Caller {
                 break held;
             }
             let row = named(registry.meta(), &name).await?;
-            let mut takes_links = !is_in_use(&row);
+            let mut takes_links = !row.is_in_use();
             let mut unreached = String::new();
             if let Some(address) = self.address_of_owner(&row).await? {
                 match self.begin(&address, Operation::Open(registry.owner().to_owned())).await {
                     Ok(answer) => return Ok(Owner::There(address, answer)),
+                    Err(error) if error.is_code(code::FENCED) => return Err(VolumeError::no_export()),
                     Err(error) if error.is_code(code::BAD_REQUEST) => unreached = "; it runs an older version".into(),
                     Err(error) => (takes_links, unreached) = (true, format!("; {error}")),
                 }
@@ -87,11 +88,9 @@ impl Caller {
             // Asking the next owner is better than waiting for it to die.
             let usual = AttachOptions::default();
             let patience = if takes_links { Duration::ZERO } else { usual.patience };
-            match registry.attach(&name, AttachOptions { patience, ..usual }).await {
+            match registry.attach(&name, AttachOptions { patience, export: self.export, ..usual }).await {
                 Ok(held) => {
-                    if !row.owner.is_empty() && row.owner != registry.owner() {
-                        held.attachment.succession.admits_from.set(Some(clock.now() + RESUMING));
-                    }
+                    registry.await_clients_of(&row, &held);
                     break held;
                 }
                 Err(VolumeError::Busy(_)) if takes_links && !row.is_held_back && clock.now() < deadline => {}
@@ -100,6 +99,7 @@ impl Caller {
             }
             clock.sleep(PAUSE).await;
         };
+        held.attachment.volume().admit_export(self.export).await?;
         registry.admit(&held).await?;
         Ok(Owner::Here(held))
     }
@@ -125,7 +125,8 @@ impl Caller {
                 Err(error) if is_superseded => return Err(error.to_string()),
                 Err(_) => {}
             }
-            let options = AttachOptions { since: Some(since), patience: Duration::ZERO, ..AttachOptions::default() };
+            let (patience, export) = (Duration::ZERO, self.export);
+            let options = AttachOptions { since: Some(since), patience, export, ..AttachOptions::default() };
             match registry.attach(&name, options).await {
                 Ok(held) if held.attachment.succession.may_resume(since) => return Ok(Owner::Here(held)),
                 Ok(_) => return Err("another client has connected meanwhile".into()),
@@ -159,7 +160,7 @@ impl Caller {
 
     /// The internal address of the volume's owner, if that is another node. A node is known by its disks.
     async fn address_of_owner(&self, row: &VolumeRow) -> Result<Option<Rc<str>>, VolumeError> {
-        if !is_in_use(row) || row.owner == self.registry.owner() {
+        if !row.is_in_use() || row.owner == self.registry.owner() {
             return Ok(None);
         }
         let disks = self.registry.meta().query(ask::Disks).await;
@@ -169,9 +170,4 @@ impl Caller {
         let newest = own.max_by_key(|entry| (entry.row.state() == DiskState::In, entry.disk));
         Ok(newest.map(|entry| entry.row.address.into()))
     }
-}
-
-/// Whether a process serves the volume to clients.
-fn is_in_use(row: &VolumeRow) -> bool {
-    row.has_owner() && !row.is_maintained && !row.is_abandoned
 }

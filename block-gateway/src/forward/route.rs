@@ -33,6 +33,8 @@ pub(super) type StartKeeper = fn(&Rc<Route>, Rc<Linked>);
 pub(super) struct Route {
     own: Weak<Route>,
     registry: Registry,
+    /// The export that has admitted the client; 0 = none.
+    export: u64,
     start_keeper: StartKeeper,
     way: RefCell<Way>,
     way_changed: Notify,
@@ -81,6 +83,7 @@ impl Route {
         let route = Rc::new_cyclic(|own| Route {
             own: own.clone(),
             registry: caller.registry.clone(),
+            export: caller.export,
             start_keeper,
             way: RefCell::new(Way::Searching),
             way_changed: Notify::new(),
@@ -183,10 +186,13 @@ impl Route {
     ) -> Result<T, VolumeError> {
         loop {
             match self.way() {
-                Way::Here(held) => match here(&held.attachment).await {
-                    Err(VolumeError::Fenced(why)) => Box::pin(self.follow(&held, why)).await?,
-                    done => return done,
-                },
+                Way::Here(held) => {
+                    held.attachment.volume().pass(self.export)?;
+                    match here(&held.attachment).await {
+                        Err(VolumeError::Fenced(why)) => Box::pin(self.follow(&held, why)).await?,
+                        done => return done,
+                    }
+                }
                 Way::Linked(linked) => {
                     if let Some(done) = Box::pin(there(&linked)).await? {
                         return Ok(done);
@@ -201,7 +207,7 @@ impl Route {
     /// This node has lost the volume. If another node has it, perhaps only because this one was stalled, the client
     /// tries to resume there.
     async fn follow(&self, held: &Rc<VolumeLease>, why: String) -> Result<(), VolumeError> {
-        let caller = Caller::new(&self.registry, &held.name);
+        let caller = Caller::new(&self.registry, &held.name, self.export);
         let owner = caller.present_owner().await;
         if !matches!(self.way(), Way::Here(own) if Rc::ptr_eq(&own, held)) {
             return Ok(());
@@ -321,7 +327,7 @@ impl Device for Route {
             };
             let range = Range { start, len: data.len() as u64 };
             let there = async |linked: &Rc<Linked>| Ok(self.send_pieces(linked, range, write).await?.map(drop));
-            self.run(async |here: &Attachment| here.write(start, data.clone()).await, there).await
+            self.run(async |here: &Attachment| here.write_for(self.export, start, data.clone()).await, there).await
         })
     }
 
@@ -329,7 +335,7 @@ impl Device for Route {
         let there = async move |linked: &Rc<Linked>| {
             Ok(self.send(linked, Operation::Clear(Range { start, len }), Bytes::new(), 0).await?.map(drop))
         };
-        Box::pin(self.run(async move |here: &Attachment| here.clear(start, len).await, there))
+        Box::pin(self.run(async move |here: &Attachment| here.clear_for(self.export, start, len).await, there))
     }
 
     fn flush(&self) -> Result<(), VolumeError> {

@@ -43,6 +43,8 @@ async fn answer(registry: &Registry, mut call: ForwardVolume, payload: Bytes) ->
             let link = current()?;
             match perform(&link, operation, payload, &mut answer).await {
                 Ok(read) => data = read,
+                // Its export is deleted. Its node learns that when it tries to resume.
+                Err(VolumeError::Disconnected(_)) if links.is_open(&link) => links.close(&link),
                 Err(error) => answer.error = Some(errors::encode(error)),
             }
             link
@@ -60,6 +62,7 @@ async fn answer(registry: &Registry, mut call: ForwardVolume, payload: Bytes) ->
 
 async fn open(registry: &Registry, call: &ForwardVolume, node: &str) -> Result<Rc<Link>, Failure> {
     let held = registry.attached(&call.name).await.ok_or_else(no_link)?;
+    admit_export(&held, call).await?;
     // An earlier attempt may have been admitted after its caller stopped waiting.
     if !has_link(registry, &held, call.link, 0) {
         registry.admit(&held).await.map_err(|_| no_link())?;
@@ -70,12 +73,21 @@ async fn open(registry: &Registry, call: &ForwardVolume, node: &str) -> Result<R
 async fn resume(registry: &Registry, call: &ForwardVolume, resume: &Resume) -> Result<Rc<Link>, Failure> {
     let since = Ownership { volume: resume.volume, epoch: resume.epoch };
     // This attaches a volume again after a restart, or after a hand-over that the other node did not complete.
-    let options = AttachOptions { since: Some(since), patience: Duration::ZERO, ..AttachOptions::default() };
+    let options =
+        AttachOptions { since: Some(since), patience: Duration::ZERO, export: call.export, ..AttachOptions::default() };
     let held = registry.attach(&call.name, options).await.map_err(|_| no_link())?;
+    admit_export(&held, call).await?;
     if !has_link(registry, &held, call.link, resume.generation) && !held.attachment.succession.may_resume(since) {
         return Err(Failure::new(class::GIVE_UP, code::FENCED, "another client has connected meanwhile"));
     }
     add_link(registry, held, call, &resume.node).await
+}
+
+async fn admit_export(held: &VolumeLease, call: &ForwardVolume) -> Result<(), Failure> {
+    held.attachment.volume().admit_export(call.export).await.map_err(|error| match error {
+        VolumeError::NotFound(text) => Failure::new(class::GIVE_UP, code::FENCED, text),
+        _ => no_link(),
+    })
 }
 
 /// Whether the link is open to this attachment, in `generation` or a later one. An earlier one stems from a delayed call.
@@ -93,7 +105,7 @@ async fn add_link(
     if registry.is_closing() {
         return Err(no_link());
     }
-    let link = registry.links().open(held, node, call.link, call.generation).ok_or_else(no_link)?;
+    let link = registry.links().open(held, node, call).ok_or_else(no_link)?;
     LinkWatch::start(registry, &link);
     link.held.settled().await;
     Ok(link)
@@ -107,16 +119,17 @@ async fn perform(
     answer: &mut Forwarded,
 ) -> Result<Bytes, VolumeError> {
     let device = &link.held.attachment;
+    device.volume().pass(link.export)?;
     let most = |scan: Scan| scan.runs_max.min(RUNS_MAX) as usize;
     match operation {
         Operation::Read(range) if range.len <= PIECE_LEN => return device.read(range.start, range.len).await,
         Operation::Write(start) => {
             let _running = link.running_change();
-            device.write(start, payload).await?;
+            device.write_for(link.export, start, payload).await?;
         }
         Operation::Clear(range) => {
             let _running = link.running_change();
-            device.clear(range.start, range.len).await?;
+            device.clear_for(link.export, range.start, range.len).await?;
         }
         Operation::Status(scan) => {
             let runs = device.status(scan.range.start, scan.range.len, most(scan)).await?;

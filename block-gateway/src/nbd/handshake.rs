@@ -342,11 +342,15 @@ where
                 return Ok(None);
             }
         };
-        let had = match option {
-            option::GO => self.exports.open(&name).await.map(|export| (export.size(), Some(export))),
-            _ => self.exports.size_of(&name).await.map(|size| (size, None)),
+        let exports = self.exports;
+        let had = async {
+            let is_read_only = exports.is_read_only(&name).await?;
+            match option {
+                option::GO => exports.open(&name).await.map(|export| (export.size(), is_read_only, Some(export))),
+                _ => exports.size_of(&name).await.map(|size| (size, is_read_only, None)),
+            }
         };
-        let (size, export) = match had {
+        let (size, is_read_only, export) = match had.await {
             Ok(had) => had,
             Err(error) => {
                 self.answer(option, refusal(&error), error.to_string().as_bytes()).await?;
@@ -360,7 +364,7 @@ where
         let sizes = [wire::BLOCK_MIN, wire::BLOCK_BEST, wire::PAYLOAD_MAX as u32].map(u32::to_be_bytes).concat();
         self.answer(option, rep::INFO, &[&info::BLOCK_SIZE.to_be_bytes()[..], &sizes].concat()).await?;
         let has_contexts = self.contexts_of.as_ref() == Some(&name) && !self.contexts.is_empty();
-        let flags = self.flags(is_read_only(&name), option == option::INFO || has_contexts);
+        let flags = self.flags(is_read_only, option == option::INFO || has_contexts);
         let export_info = [&info::EXPORT.to_be_bytes()[..], &size.to_be_bytes(), &flags.to_be_bytes()].concat();
         self.answer(option, rep::INFO, &export_info).await?;
         self.answer(option, rep::ACK, &[]).await?;
@@ -372,15 +376,17 @@ where
         let Ok(name) = std::str::from_utf8(data) else { return Ok(None) };
         let Ok(name) = self.meant(name.to_owned()).await else { return Ok(None) };
         let name = name.as_str();
-        let export = match self.exports.open(name).await {
-            Ok(export) => export,
+        let exports = self.exports;
+        let opening = async { Ok::<_, VolumeError>((exports.is_read_only(name).await?, exports.open(name).await?)) };
+        let (is_read_only, export) = match opening.await {
+            Ok(opened) => opened,
             Err(error) => {
-                tracing::info!(export = name, %error, "a client was turned away");
+                tracing::info!(export = types::export::public_part(name), %error, "a client was turned away");
                 return Ok(None);
             }
         };
         let mut reply = export.size().to_be_bytes().to_vec();
-        reply.extend_from_slice(&self.flags(is_read_only(name), false).to_be_bytes());
+        reply.extend_from_slice(&self.flags(is_read_only, false).to_be_bytes());
         if !self.greeted.no_zeroes {
             reply.extend_from_slice(&[0; 124]);
         }
@@ -395,10 +401,6 @@ fn text_of(data: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(data).replace('\0', "\u{fffd}");
     text.truncate(text.floor_char_boundary(wire::NAME_MAX));
     text
-}
-
-fn is_read_only(name: &str) -> bool {
-    types::volume::split_snapshot(name).is_some()
 }
 
 fn refusal(error: &VolumeError) -> u32 {

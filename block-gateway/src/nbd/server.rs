@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::Platform;
-use platform::connection_limiter::{ConnectionLimiter, Permit};
+use platform::connection_limiter::Permit;
 use platform::net::{Listener, Stream};
 use platform::stop::Stop;
 use platform::tls::ServerTls;
@@ -13,7 +13,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::handshake::{Agreed, Greeted};
 use super::{handshake, transmission};
+use crate::catalog::Catalog;
 use crate::exports::{Exports, Opened};
+use crate::listening::{self, UNNAMED, client_address};
 use crate::registries::Registries;
 
 const HANDSHAKE: Duration = Duration::from_secs(60);
@@ -21,7 +23,7 @@ const HANDSHAKE: Duration = Duration::from_secs(60);
 /// The most connections, if file descriptors allow. Bounded because each may fill its buffers.
 pub const CONNECTIONS_MAX: usize = 512;
 
-/// Serves every volume by its name, `connections_max` clients at once, until the process is about to end. With `tls`
+/// Serves exports, and volumes by their plain names, `connections_max` clients at once, until the process is about to end. With `tls`
 /// clients must use TLS.
 #[boxed(?Send)]
 pub async fn serve(
@@ -50,44 +52,19 @@ async fn accept(
     connections_max: usize,
     stop: Stop,
 ) {
-    let limiter = ConnectionLimiter::new(connections_max);
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            () = stop.begun() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let stream = match accepted {
-            Ok(stream) => stream,
-            Err(error) => {
-                tracing::warn!(%error, "a client could not be accepted");
-                platform.clock().sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        // At the limit, a client that is still in the handshake is evicted; one that uses a volume is not.
-        let Some(permit) = limiter.enter(platform.clock().now()) else {
-            tracing::warn!(peer = stream.peer_addr(), "a client was turned away: {connections_max} use volumes");
-            continue;
-        };
-        let (inner, exports, only, tls) = (platform.clone(), registries.clone(), only.clone(), tls.clone());
-        let (stop, working) = (stop.clone(), stop.work());
-        platform.tasks().spawn(async move {
-            let peer = stream.peer_addr();
-            let served = serve_client(&inner, stream, tls.as_ref(), &exports, only.as_deref(), (&permit, &stop)).await;
-            if let Err(error) = served {
-                tracing::debug!(peer, %error, "a connection ended");
-            }
-            drop(working);
-        });
-    }
+    let serve = |stream: Stream, permit: Permit| {
+        let exports = Catalog::new(registries.clone(), client_address(&stream), "nbd");
+        let (platform, only, tls, stop) = (platform.clone(), only.clone(), tls.clone(), stop.clone());
+        async move { serve_client(&platform, stream, tls.as_ref(), &exports, only.as_deref(), (&permit, &stop)).await }
+    };
+    listening::accept(&platform, listener, connections_max, &stop, serve).await;
 }
 
 async fn serve_client(
     platform: &Platform,
     stream: Stream,
     tls: Option<&ServerTls>,
-    exports: &dyn Exports,
+    exports: &Catalog,
     only: Option<&str>,
     (permit, stop): (&Permit, &Stop),
 ) -> io::Result<()> {
@@ -98,9 +75,16 @@ async fn serve_client(
         }
     };
     let agreeing = permit.unless_evicted(in_time(platform, agreeing));
+    let stays_unnamed = async {
+        platform.clock().sleep(UNNAMED).await;
+        while exports.has_named_any() {
+            platform.clock().sleep(UNNAMED).await;
+        }
+    };
     let agreed = tokio::select! {
         biased;
         () = stop.begun() => return Ok(()),
+        () = stays_unnamed => return Err(io::Error::new(io::ErrorKind::TimedOut, "it has named no export")),
         agreed = agreeing => agreed,
     };
     let Some(agreed) = agreed else {

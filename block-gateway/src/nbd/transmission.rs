@@ -16,13 +16,14 @@ use client::volume::VolumeError;
 use platform::Platform;
 use platform::buffer::Buffer;
 use platform::stop::Stop;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::io::AsyncReadExt;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::handshake::{CHANGED_SINCE, Terms};
 use super::wire::{self, Headers, Request, chunk, cmd, cmd_flag, errno};
 use crate::device::{Device, Fault, Run};
 use crate::exports::Export;
+use crate::replies::{PendingReply, send_replies};
 
 /// Requests of a connection in flight at once.
 const REQUESTS_MAX: usize = 256;
@@ -30,8 +31,6 @@ const REQUESTS_MAX: usize = 256;
 const BUDGET_KIB: u32 = 64 << 10;
 /// Bytes read at a time; larger payloads are read in place.
 const READ_LEN: usize = 64 << 10;
-/// Frames below this are joined to one write.
-const JOINED_MAX: usize = 64 << 10;
 /// The most runs in one block status reply.
 const RUNS_MAX: usize = 64 << 10;
 /// How long outstanding replies are still sent after the client has ended its session.
@@ -112,12 +111,6 @@ impl From<VolumeError> for Refusal {
     }
 }
 
-/// A reply on its way out, with the shares that its request holds until it is written.
-struct PendingReply {
-    frames: Vec<Bytes>,
-    _shares: (OwnedSemaphorePermit, OwnedSemaphorePermit),
-}
-
 /// Serves requests until the client ends the session or breaks the protocol, or until shutdown. At shutdown the
 /// requests already received are completed and the connection is closed. Refusing them with ESHUTDOWN would be simpler,
 /// but QEMU reports that to its guest as a disk error, whereas it reconnects after a close.
@@ -128,7 +121,7 @@ where
     let (reader, writer) = tokio::io::split(stream);
     // Requests that came together are read together.
     let mut reader = tokio::io::BufReader::with_capacity(READ_LEN, reader);
-    let (send, replies) = mpsc::unbounded_channel::<PendingReply>();
+    let (send, replies) = mpsc::unbounded_channel();
     let mut writing = platform.tasks().spawn(send_replies(writer, replies));
     let mut contexts = Vec::with_capacity(terms.contexts.len());
     for name in &terms.contexts {
@@ -168,7 +161,7 @@ where
             Ok(None) => {
                 let text = "more bytes than a request has";
                 let frames = vec![Bytes::from(wire::plain_reply(terms.headers, &request, errno::EINVAL, text))];
-                let _ = send.send(PendingReply { frames, _shares: (slot, room) });
+                let _ = send.send(PendingReply { frames, shares: (slot, room) });
                 // The next request could be found only by reading the whole payload.
                 break Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
@@ -181,7 +174,7 @@ where
             let frames = connection.reply(&request, payload).await;
             drop(underway);
             // The writer is gone when the client is.
-            let _ = send.send(PendingReply { frames, _shares: (slot, room) });
+            let _ = send.send(PendingReply { frames, shares: (slot, room) });
         });
     };
     if changes.count.get() > 0 {
@@ -221,38 +214,6 @@ fn share_kib(request: &Request) -> u32 {
         _ => request.len.min(wire::PAYLOAD_MAX),
     };
     (len >> 10).max(1) as u32
-}
-
-/// Sends replies as they come: those that wait together go out together.
-async fn send_replies<W: tokio::io::AsyncWrite + Unpin>(
-    mut writer: W,
-    mut replies: mpsc::UnboundedReceiver<PendingReply>,
-) -> io::Result<()> {
-    let (mut joined, mut shares) = (Vec::new(), Vec::new());
-    while let Some(owed) = replies.recv().await {
-        let mut next = Some(owed);
-        while let Some(PendingReply { frames, _shares }) = next {
-            shares.push(_shares);
-            for frame in frames {
-                if frame.len() >= JOINED_MAX {
-                    writer.write_all(&joined).await?;
-                    joined.clear();
-                    writer.write_all(&frame).await?;
-                } else {
-                    joined.extend_from_slice(&frame);
-                }
-            }
-            if joined.is_empty() {
-                shares.clear();
-            }
-            next = if joined.len() < JOINED_MAX { replies.try_recv().ok() } else { None };
-        }
-        writer.write_all(&joined).await?;
-        joined.clear();
-        writer.flush().await?;
-        shares.clear();
-    }
-    writer.shutdown().await
 }
 
 /// Reads a request's payload; `None` if it is too large.

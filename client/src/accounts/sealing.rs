@@ -45,6 +45,11 @@ impl Sealer {
         self.random.as_ref().unwrap_or(&self.derived).seal(nonce, context, secret)
     }
 
+    /// A key for another purpose that no host can compute; `None` while there is no random key.
+    pub fn derive(&self, purpose: &str) -> Option<Secret<[u8; 32]>> {
+        self.random.as_ref().map(|key| key.derive(purpose))
+    }
+
     fn open(&self, context: &str, sealed: &[u8]) -> Option<Unsealed> {
         let by_random = self.random.as_ref().and_then(|key| key.open(context, sealed));
         let has_old_key = by_random.is_none();

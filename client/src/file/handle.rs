@@ -337,7 +337,7 @@ impl Handle {
         let budget = self.reserve(data.len().max(WRITE_COST_MIN) as u32).await?;
         self.check_locks()?;
         self.pending_failure().map_or(Ok(()), Err)?;
-        writes.add(caller.uid, position, data, budget, self.file.locks.session());
+        writes.add(caller, position, data, budget, self.file.locks.session());
         Ok(end)
     }
 

@@ -139,10 +139,15 @@ impl Mount {
     }
 
     /// `stat`.
-    #[boxed(?Send)]
     pub async fn attributes(&self, inode: u64) -> Result<Attributes> {
+        self.attributes_for(&Caller::default(), inode).await
+    }
+
+    /// The same for a caller that may have come through an export.
+    #[boxed(?Send)]
+    pub async fn attributes_for(&self, caller: &Caller, inode: u64) -> Result<Attributes> {
         self.drain(inode).await?;
-        Ok(self.observe(self.tree().ask_cached(Question::Stat(AskInode { inode })).await?.attributes))
+        Ok(self.observe(self.tree().ask_cached_as(caller, Question::Stat(AskInode { inode })).await?.0.attributes))
     }
 
     /// Whether the mode and the ACL of an inode grant all of `wanted`.

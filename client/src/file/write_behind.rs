@@ -72,11 +72,13 @@ struct Terms {
     stalls_before: StallCount,
     /// Root only if all of the writes are root's, since any other user clears the file's set-id bits.
     uid: u32,
+    /// Through which all of the writes came; 0 = none.
+    export: u64,
 }
 
 impl Terms {
     fn caller(&self) -> Caller {
-        Caller { uid: self.uid, is_checked: self.uid != 0, ..Caller::default() }
+        Caller { uid: self.uid, is_checked: self.uid != 0, export: self.export, ..Caller::default() }
     }
 }
 
@@ -169,7 +171,7 @@ impl WriteBehind {
 
     pub fn add(
         self: &Rc<Self>,
-        uid: u32,
+        &Caller { uid, export, .. }: &Caller,
         position: Position,
         data: Bytes,
         budget: OwnedSemaphorePermit,
@@ -180,6 +182,7 @@ impl WriteBehind {
         let stalls_before = self.context.stalls.as_ref().map(Stalls::count).unwrap_or_default();
         let fits = |batch: &Gathering| {
             batch.dirty.accepts(position)
+                && batch.terms.export == export
                 && (batch.terms.lock_session, batch.terms.failures_before) == (lock_session, failures_before)
                 && (batch.terms.stalls_before, batch.terms.discards_before) == (stalls_before, discards_before)
         };
@@ -203,6 +206,7 @@ impl WriteBehind {
                     write_count: 1,
                     stalls_before,
                     uid,
+                    export,
                 },
                 timer: self.send_later(),
             },

@@ -10,7 +10,7 @@ use crate::meta::MetaError;
 /// Maps a metaserver error to what the caller of a volume operation does next.
 pub(crate) fn meta_error(error: MetaError) -> VolumeError {
     match error {
-        MetaError::Refused { refusal: Refusal::NoVolume, text } => VolumeError::NotFound(text),
+        MetaError::Refused { refusal: Refusal::NoVolume | Refusal::NoExport, text } => VolumeError::NotFound(text),
         MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::Exists, text } => VolumeError::Busy(text),
         MetaError::Refused { refusal: Refusal::VolumeFenced, text } => VolumeError::Fenced(text),
         MetaError::Refused { refusal: Refusal::Quota, text } => VolumeError::OverQuota(text),

@@ -16,6 +16,7 @@ use super::cipher::Cipher;
 use super::config::MaintenanceConfig;
 use super::counts::Counts;
 use super::error::{StopReason, VolumeError};
+use super::export_gate::ExportGate;
 use super::ids::Ownership;
 use super::index::mapped::Mapped;
 use super::index::{Index, MappedRange};
@@ -61,6 +62,7 @@ pub(crate) struct VolumeState {
     pub checkpointer: Checkpointer,
     /// The row's revision as it was seen last.
     pub revision: Cell<u64>,
+    pub export_gate: Rc<ExportGate>,
     pub compaction: CompactionPolicy,
     pub defrag_queue: DefragQueue,
     pub flattening: Flattening,
@@ -130,6 +132,7 @@ impl Volume {
             queue: WriteQueue::new(found.sequence, found.order, found.since, now),
             checkpointer,
             revision: Cell::new(0),
+            export_gate: ExportGate::new(row),
             compaction: CompactionPolicy::new(config.chunk_len, now),
             range_locks: Rc::default(),
             defrag_queue,

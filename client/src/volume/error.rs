@@ -57,6 +57,11 @@ pub enum VolumeError {
 }
 
 impl VolumeError {
+    /// The one answer for an export that is unknown, deleted, or not for this client.
+    pub fn no_export() -> VolumeError {
+        VolumeError::NotFound("there is no such export".into())
+    }
+
     /// The error for an unknown volume. The name is untrusted input and is truncated.
     pub fn no_volume(name: &str) -> VolumeError {
         VolumeError::NotFound(format!("there is no volume {}", name.chars().take(80).collect::<String>()))

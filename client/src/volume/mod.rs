@@ -24,6 +24,7 @@ mod counts;
 mod device;
 mod encrypted;
 mod error;
+mod export_gate;
 mod ids;
 pub mod index;
 mod maintenance;
@@ -34,13 +35,17 @@ mod snapshots;
 mod write_path;
 mod writes;
 
-pub use admin::trash::{discard, discarded, has_trash, purge, restore};
-pub use admin::{chunks, clone, create, delete, delete_snapshot, flatten, list, named, rename, set_qos, snapshots};
+pub use admin::numbered::{NumberedVolume, delete_snapshot_in_trash, note_format, numbered, with_snapshot};
+pub use admin::trash::{discard, discard_keeping_snapshots, discarded, has_trash, purge, restore};
+pub use admin::{
+    chunks, clone, clone_of, create, delete, delete_snapshot, flatten, list, named, rename, set_qos, snapshots,
+};
 pub use config::{CHUNK_LEN, MaintenanceConfig};
 pub use context::VolumeContext;
 pub use counts::Counts;
 pub use device::Volume;
 pub use error::VolumeError;
+pub use export_gate::ExportPass;
 pub use ids::{Ownership, SnapshotId};
 pub use index::MappedRange;
 pub use index::mapped::Change;

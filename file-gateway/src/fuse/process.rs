@@ -106,7 +106,7 @@ impl Process {
         }
         let groups = field(status, "Groups:")?.split_whitespace().filter_map(|group| group.parse().ok()).collect();
         let gid = self.gid.or_else(|| file_system_id("Gid:"))?;
-        Some(Caller { uid: if uid == 0 { NOBODY } else { uid }, gid, groups, is_checked: false })
+        Some(Caller { uid: if uid == 0 { NOBODY } else { uid }, gid, groups, ..Caller::default() })
     }
 }
 

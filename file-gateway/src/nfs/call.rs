@@ -107,7 +107,7 @@ fn credentials(reader: &mut Reader) -> Option<Caller> {
                 uid,
                 gid,
                 groups: (0..count).map(|_| body.word()).collect::<Option<_>>()?,
-                is_checked: false,
+                ..Caller::default()
             })
         }
         auth_flavor::AUTH_SHORT | auth_flavor::AUTH_DES => None,

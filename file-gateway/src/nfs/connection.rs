@@ -3,7 +3,6 @@
 //! Each call is a task that outlives the connection, so that a retransmission finds its results. A stall ends both.
 
 use std::io;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +18,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call;
+use super::peer::Peer;
 use super::request::IO_LEN_MAX;
 use super::service::Service;
 
@@ -29,13 +29,15 @@ const FRAGMENTS_MAX: usize = 1024;
 const CALLS_MAX: usize = 32;
 /// A client that does not take a reply within this time is disconnected, since it holds permits that others need.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// A client that may use no plain names is disconnected if no export has admitted it after this time.
+const UNNAMED: Duration = Duration::from_secs(10);
 
 pub(super) struct Connection {
     pub platform: Platform,
     pub service: Rc<Service>,
     /// Shared by all connections.
     pub all_calls: Arc<Semaphore>,
-    pub client: IpAddr,
+    pub peer: Rc<Peer>,
     pub permit: Permit,
     /// When it was accepted.
     pub stalls_before: StallCount,
@@ -49,17 +51,35 @@ struct Reply {
 
 impl Connection {
     pub async fn run(&self, stream: Stream) -> io::Result<()> {
+        if !self.peer.may_use_plain_names && !self.service.exports.are_any().await {
+            tracing::warn!(
+                peer = stream.peer_addr(),
+                "an NFS client was refused: --nfs-allow does not name its address"
+            );
+            return Ok(());
+        }
         let (reader, writer) = tokio::io::split(stream);
         let (replies, queue) = mpsc::channel(CALLS_MAX);
         let serving = async {
             tokio::select! {
                 biased;
                 () = self.permit.evicted() => Ok(()),
+                () = self.stays_unnamed() => Err(io::Error::other("it has named no export")),
                 result = self.send(BufWriter::new(writer), queue) => result,
                 result = self.receive(BufReader::new(reader), replies) => result,
             }
         };
         self.service.stalls.unless_stalled(self.stalls_before, serving).await.unwrap_or(Ok(()))
+    }
+
+    async fn stays_unnamed(&self) {
+        if !self.service.serves_plain_names(&self.peer) {
+            self.platform.clock().sleep(UNNAMED).await;
+            if !self.peer.has_used_export() {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     async fn receive(&self, mut reader: BufReader<ReadHalf<Stream>>, replies: Sender<Reply>) -> io::Result<()> {
@@ -68,12 +88,12 @@ impl Connection {
             let (xid, call) = call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
             self.permit.waits(self.platform.clock().now());
             let Ok(admission) = Arc::clone(&self.all_calls).acquire_owned().await else { break };
-            let (service, client, platform) = (Rc::clone(&self.service), self.client, self.platform.clone());
+            let (service, peer, platform) = (Rc::clone(&self.service), Rc::clone(&self.peer), self.platform.clone());
             let stalls_before = self.stalls_before;
             self.platform.tasks().spawn(async move {
                 let _timer = platform.meters().files.start(platform.clock());
                 let (rejection, results) = match call {
-                    Ok(call) => (None, service.serve(client, xid, call, stalls_before).await),
+                    Ok(call) => (None, service.serve(&peer, xid, call, stalls_before).await),
                     Err(rejection) => (Some(rejection), Some(Bytes::new())),
                 };
                 let Some(results) = results else { return };

@@ -1,150 +1,114 @@
-//! The tree buckets as exports. A bucket's mount core starts with the first call that names it and stops when it is idle.
+//! The exports of directories: who may mount one and use its handles.
+//!
+//! What decides admission never changes, and is cached here. Whether an export still exists, the metadata checks with every query and command.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::error::ObjectError;
-use client::file::mount::Mount;
-use client::file::stalls::Stalls;
+use client::exports::ExportClient;
+use client::exports::connections::Connections;
 use client::meta::MetaClient;
-use client::object::Objects;
-use client::object::api::BucketInfo;
-use client::trees::{FOR_EVER, Result, TreeClient};
-use platform::clock::Instant;
-use platform::worker::{Next, Worker};
-use proto::rows::BucketKind;
+use lru::LruCache;
+use nfs3_types::nfs3::nfsstat3;
+use proto::export::{DirectoryTarget, ExportRow, Selection};
+use proto::query::AskAll;
 use proto::tree::errno::Errno;
-use tokio::sync::Mutex;
-use tree::mode;
-use types::names::{BucketName, ROOT_ACCOUNT};
 
-use super::config::PlainNames;
-use super::export::Export;
-use super::handles::FileId;
+use super::errors::{Result, Status};
+use super::handles::{FileId, HandleKey};
+use super::open_trees::errno;
+use super::peer::Peer;
 
-const MOUNTED_FOR: Duration = Duration::from_secs(300);
-const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
+const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Exports {
     meta: MetaClient,
-    objects: Objects,
-    stalls: Stalls,
-    plain_names: PlainNames,
-    /// By bucket, each with the time of its last use.
-    active: RefCell<BTreeMap<u64, (Rc<Export>, Instant)>>,
-    /// Held while a mount starts or stops: a process may have only one for each bucket.
-    changing: Mutex<()>,
+    client: ExportClient,
+    connections: Connections,
+    cached: RefCell<LruCache<u64, Rc<Export>>>,
+}
+
+pub(super) struct Export {
+    pub row: ExportRow,
+    /// Its inode is out of date after a restore.
+    pub target: DirectoryTarget,
+    pub key: HandleKey,
+}
+
+impl Export {
+    fn admits(&self, peer: &Peer) -> bool {
+        self.row.admits(peer.address) && (peer.has_privileged_port || self.target.takes_any_port)
+    }
 }
 
 impl Exports {
-    pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls, plain_names: PlainNames) -> Exports {
-        Exports { meta, objects, stalls, plain_names, active: RefCell::default(), changing: Mutex::new(()) }
+    pub fn new(meta: &MetaClient, node: &str) -> Exports {
+        let (client, connections) = (ExportClient::new(meta), Connections::new(meta, node));
+        Exports { meta: meta.clone(), client, connections, cached: RefCell::new(LruCache::new(CACHED_MAX)) }
     }
 
-    /// `/BUCKET` for each tree bucket that is served.
-    pub async fn paths(&self) -> Result<Vec<String>> {
-        let buckets = self.objects.list_buckets(None).await.map_err(errno)?;
-        let owners = self.served_accounts().await?;
-        Ok(buckets
-            .iter()
-            .filter(|bucket| bucket.kind == BucketKind::Tree && owners.contains(&bucket.owner))
-            .map(|tree| format!("/{}", tree.name))
-            .collect())
+    /// Whether a client that `--nfs-allow` does not name may have any business here.
+    pub async fn are_any(&self) -> bool {
+        self.client.page(Some(Selection::AnyDirectory(AskAll {})), 0).await.is_ok_and(|page| !page.is_empty())
     }
 
-    /// The directory `/BUCKET[/DIR]`.
-    pub async fn resolve(&self, path: &[u8]) -> Result<FileId> {
-        let mut parts = path.strip_prefix(b"/").unwrap_or(path).splitn(2, |byte| *byte == b'/');
-        let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
-        let name = BucketName::new(&name).map_err(|_| Errno::NotFound)?;
-        let BucketInfo { id: bucket, owner, .. } = self.objects.bucket(&name).await.map_err(errno)?;
-        if !self.served_accounts().await?.contains(&owner) {
-            return Err(Errno::NotFound);
-        }
-        let found = self.tree(bucket).resolve(parts.next().unwrap_or_default()).await?.attributes;
-        mode::is_directory(found.mode).then_some(FileId { bucket, inode: found.inode }).ok_or(Errno::NotDirectory)
+    /// The handle of the root of the export that has this secret name.
+    pub async fn mount(&self, name: &str, peer: &Peer) -> client::trees::Result<Vec<u8>> {
+        let listed = self.client.admit(name, peer.address).await.map_err(errno)?;
+        let listed = listed.filter(|listed| listed.path.is_some() && !listed.name.is_empty()).ok_or(Errno::NotFound)?;
+        let (key, target) = (self.key(listed.row.id).await?, listed.row.directory());
+        let export = key.zip(target).map(|(key, target)| Export { row: listed.row, target, key });
+        let export = export.filter(|export| export.admits(peer)).ok_or(Errno::NotFound)?;
+        peer.note_use(export.row.id, &self.connections);
+        self.forget(export.row.id);
+        Ok(export.key.encode(FileId { bucket: export.target.bucket, inode: export.target.inode }))
     }
 
-    /// The bucket is that of a handle, and clients get handles only of trees that are served.
-    pub async fn get(&self, bucket: u64) -> Result<Rc<Export>> {
-        if matches!(self.plain_names, PlainNames::Off) {
-            return Err(Errno::Stale);
-        }
-        if let Some(export) = self.touch(bucket) {
-            return Ok(export);
-        }
-        let _changing = self.changing.lock().await;
-        if let Some(export) = self.touch(bucket) {
-            return Ok(export);
-        }
-        let mount =
-            Mount::start_with_stalls(self.tree(bucket), self.objects.blobs().clone(), self.stalls.clone()).await?;
-        let export = Rc::new(Export::new(mount));
-        self.active.borrow_mut().insert(bucket, (Rc::clone(&export), self.now()));
-        Ok(export)
-    }
-
-    /// Stops the mounts that no call has used for `idle`.
-    pub async fn stop_idle(&self, idle: Duration) {
-        let _changing = self.changing.lock().await;
-        let is_idle = |_: &u64, (export, used): &mut (Rc<Export>, Instant)| {
-            Rc::strong_count(export) == 1 && self.now().saturating_since(*used) >= idle
+    /// The export and the file of a handle that claims to be of export `id`.
+    pub async fn admit(&self, id: u64, handle: &[u8], peer: &Peer) -> Result<(Rc<Export>, FileId)> {
+        let cached = self.cached.borrow_mut().get(&id).cloned();
+        let export = match cached {
+            Some(export) => export,
+            None => self.load(id, handle).await?,
         };
-        let removed: Vec<_> = self.active.borrow_mut().extract_if(.., is_idle).collect();
-        for (bucket, (export, _)) in removed {
-            if let Err(errno) = export.mount.stop().await {
-                tracing::warn!(bucket, %errno, "an NFS export did not stop cleanly");
+        let file = export.key.decode(handle).ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
+        if !export.admits(peer) {
+            return Err(Errno::Stale.into());
+        }
+        peer.note_use(id, &self.connections);
+        Ok((export, file))
+    }
+
+    /// Its root may have been replaced by a restore, so the next call reads its row again.
+    fn forget(&self, id: u64) {
+        self.cached.borrow_mut().pop(&id);
+    }
+
+    /// A forged handle costs no query. Without a leader it waits, as the calls of a tree do.
+    async fn load(&self, id: u64, handle: &[u8]) -> Result<Rc<Export>> {
+        loop {
+            match self.try_load(id, handle).await {
+                Err(Status(nfsstat3::NFS3ERR_IO)) => self.meta.platform().clock().sleep(RETRY_PAUSE).await,
+                loaded => return loaded,
             }
         }
     }
 
-    async fn served_accounts(&self) -> Result<Vec<String>> {
-        let PlainNames::OfOperator { access_keys } = &self.plain_names else { return Ok(Vec::new()) };
-        let mut accounts = vec![ROOT_ACCOUNT.to_owned()];
-        for access_key in access_keys {
-            accounts.extend(self.objects.accounts().access_key(access_key).await.map_err(errno)?.map(|key| key.user));
-        }
-        Ok(accounts)
+    async fn try_load(&self, id: u64, handle: &[u8]) -> Result<Rc<Export>> {
+        let key = self.key(id).await?.filter(|key| key.decode(handle).is_some());
+        let key = key.ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
+        let row = self.client.get(id).await.map_err(errno)?.ok_or(Errno::Stale)?.row;
+        let export = Rc::new(Export { target: row.directory().ok_or(Errno::Stale)?, row, key });
+        self.cached.borrow_mut().put(id, Rc::clone(&export));
+        Ok(export)
     }
 
-    fn touch(&self, bucket: u64) -> Option<Rc<Export>> {
-        let mut active = self.active.borrow_mut();
-        let (export, used) = active.get_mut(&bucket)?;
-        *used = self.now();
-        Some(Rc::clone(export))
+    /// Handles from before a recovery of the metadata are not taken: their clients have cached what may be lost.
+    async fn key(&self, id: u64) -> client::trees::Result<Option<HandleKey>> {
+        let purpose = format!("export handles {}", self.meta.peers().incarnation().own());
+        Ok(self.client.key(&purpose).await.map_err(errno)?.map(|key| HandleKey::of_export(key.expose(), id)))
     }
-
-    /// Calls wait for a leader without limit: when to give up is the client's choice (`hard` or `soft`).
-    fn tree(&self, bucket: u64) -> TreeClient {
-        TreeClient::new(self.meta.clone(), bucket, FOR_EVER).with_transitions()
-    }
-
-    fn now(&self) -> Instant {
-        self.meta.platform().clock().now()
-    }
-}
-
-/// The worker that closes idle files and stops idle mounts.
-pub(super) struct Expiry(pub Rc<Exports>);
-
-impl Worker for Expiry {
-    fn name(&self) -> String {
-        "nfs-expiry".into()
-    }
-
-    fn state(&self) -> String {
-        format!("{} buckets in use", self.0.active.borrow().len())
-    }
-
-    async fn step(&mut self) -> Next {
-        self.0.active.borrow().values().for_each(|(export, _)| export.close_idle(self.0.now()));
-        self.0.stop_idle(MOUNTED_FOR).await;
-        Next::After(EXPIRY_PERIOD)
-    }
-}
-
-fn errno(error: ObjectError) -> Errno {
-    if matches!(error, ObjectError::NoSuchBucket) { Errno::NotFound } else { Errno::Io }
 }

@@ -1,11 +1,12 @@
 //! File handles. Numbers of buckets and inodes are never reused, so a handle names one file for ever, on every gateway.
 //!
-//! | bytes  | content, big-endian                          |
-//! |--------|----------------------------------------------|
-//! | 0..4   | version, 1                                   |
-//! | 4..12  | bucket                                       |
-//! | 12..20 | inode                                        |
-//! | 20..36 | HMAC-SHA256 of the bytes before, first half  |
+//! | bytes | content, big-endian                                   |
+//! |-------|-------------------------------------------------------|
+//! | 4     | version: 1 for a plain name, 2 for an export          |
+//! | 8     | in version 2 only: the export                         |
+//! | 8     | bucket                                                |
+//! | 8     | inode                                                 |
+//! | 16    | HMAC-SHA256 of the bytes before, first half           |
 //!
 //! The MAC keeps a client from guessing the handle of a file in a directory that it cannot search.
 
@@ -13,8 +14,10 @@ use bytes::Buf;
 use crypto::hash::hmac_sha256;
 use crypto::mac::FrameMac;
 
-const VERSION: u32 = 1;
-const SIGNED_LEN: usize = 20;
+const OF_PLAIN_NAME: [u8; 4] = 1_u32.to_be_bytes();
+const OF_EXPORT: [u8; 4] = 2_u32.to_be_bytes();
+/// The bytes of bucket and inode.
+const FILE_LEN: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileId {
@@ -22,31 +25,55 @@ pub struct FileId {
     pub inode: u64,
 }
 
-/// Makes and checks the handles of one cluster.
-pub struct HandleKey(FrameMac);
+/// Makes and checks the handles of one export, or those of a cluster's plain names.
+pub struct HandleKey {
+    mac: FrameMac,
+    /// What they begin with.
+    head: Vec<u8>,
+}
 
 impl HandleKey {
     pub fn new(cluster_secret: &[u8]) -> HandleKey {
-        HandleKey(FrameMac::new(&hmac_sha256(cluster_secret, &[b"bixi nfs handle"])))
+        let mac = FrameMac::new(&hmac_sha256(cluster_secret, &[b"bixi nfs handle"]));
+        HandleKey { mac, head: OF_PLAIN_NAME.to_vec() }
+    }
+
+    pub fn of_export(key: &[u8; 32], export: u64) -> HandleKey {
+        HandleKey { mac: FrameMac::new(key), head: [&OF_EXPORT[..], &export.to_be_bytes()].concat() }
     }
 
     pub fn encode(&self, file: FileId) -> Vec<u8> {
-        let mut handle = [&VERSION.to_be_bytes()[..], &file.bucket.to_be_bytes(), &file.inode.to_be_bytes()].concat();
-        handle.extend(self.0.tag(&[&handle]));
+        let mut handle = [&self.head[..], &file.bucket.to_be_bytes(), &file.inode.to_be_bytes()].concat();
+        handle.extend(self.mac.tag(&[&handle]));
         handle
     }
 
-    /// `None` unless this cluster made the handle.
+    /// `None` unless this key made the handle.
     pub fn decode(&self, handle: &[u8]) -> Option<FileId> {
-        let (mut signed, tag) = handle.split_at_checked(SIGNED_LEN)?;
-        let is_ours = self.0.verify(&[signed], tag) && signed.get_u32() == VERSION;
-        is_ours.then(|| FileId { bucket: signed.get_u64(), inode: signed.get_u64() })
+        let (signed, tag) = handle.split_at_checked(self.head.len() + FILE_LEN)?;
+        let mut file = signed.strip_prefix(&self.head[..]).filter(|_| self.mac.verify(&[signed], tag))?;
+        Some(FileId { bucket: file.get_u64(), inode: file.get_u64() })
     }
+}
+
+/// The export that a handle claims to be of.
+pub fn export_of(handle: &[u8]) -> Option<u64> {
+    handle.strip_prefix(&OF_EXPORT)?.first_chunk().map(|id| u64::from_be_bytes(*id))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FileId, HandleKey};
+    use super::{FileId, HandleKey, export_of};
+
+    #[test]
+    fn a_handle_opens_only_its_own_export() {
+        let file = FileId { bucket: 2, inode: 3 };
+        let handle = HandleKey::of_export(&[7; 32], 5).encode(file);
+        assert_eq!((export_of(&handle), HandleKey::of_export(&[7; 32], 5).decode(&handle)), (Some(5), Some(file)));
+        let moved = [&handle[..11], &[6], &handle[12..]].concat();
+        assert_eq!(HandleKey::of_export(&[7; 32], 6).decode(&moved), None);
+        assert_eq!(HandleKey::new(&[7; 32]).decode(&handle), None);
+    }
 
     #[test]
     fn handle_keeps_its_bytes() {

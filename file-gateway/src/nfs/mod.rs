@@ -1,7 +1,7 @@
 //! NFS version 3 and its MOUNT protocol (RFC 1813) on one TCP port, without a portmapper or a lock manager.
 //!
 //! ```text
-//! server -> connection -> call -> service -> procedures -> export -> mount core
+//! server -> connection -> call -> service -> procedures -> open_tree -> mount core
 //! accepts   records       decodes repeats    one each      open files
 //! ```
 //!
@@ -13,9 +13,11 @@ pub mod config;
 mod connection;
 mod convert;
 mod errors;
-mod export;
 mod exports;
 pub mod handles;
+mod open_tree;
+mod open_trees;
+mod peer;
 mod procedures;
 mod reply_cache;
 pub mod request;

@@ -17,8 +17,10 @@ use tokio::sync::Semaphore;
 
 use super::config::Config;
 use super::connection::Connection;
-use super::exports::{Expiry, Exports};
+use super::exports::Exports;
 use super::handles::HandleKey;
+use super::open_trees::{Expiry, OpenTrees};
+use super::peer::Peer;
 use super::reply_cache::ReplyCache;
 use super::service::Service;
 
@@ -32,15 +34,17 @@ const BACKLOG_MAX: usize = 4096;
 /// The queue counts as empty when no connection comes for this long.
 const BACKLOG_WAIT: Duration = Duration::from_millis(2);
 
-/// Exports the operator's tree buckets. When `stop` begins, it answers the calls in flight.
+/// Serves exports, and the operator's tree buckets by their plain names. When `stop` begins, it answers the calls in flight.
 #[boxed(?Send)]
 pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: HandleKey, config: Config, stop: Stop) {
     let (platform, _working) = (meta.platform().clone(), stop.work());
     let stalls = Stalls::new(platform.clock().clone());
     let stall_check = platform.spawn_worker(stalls.clone());
-    let exports = Rc::new(Exports::new(meta, objects, stalls.clone(), config.plain_names.clone()));
-    let expiry = platform.spawn_worker(Expiry(Rc::clone(&exports)));
-    let service = Rc::new(Service { config, key, exports, replies: ReplyCache::new(platform.clock().clone()), stalls });
+    let exports = Exports::new(&meta, &config.node);
+    let trees = Rc::new(OpenTrees::new(meta, objects, stalls.clone(), config.plain_names.clone()));
+    let expiry = platform.spawn_worker(Expiry(Rc::clone(&trees)));
+    let service =
+        Rc::new(Service { config, key, exports, trees, replies: ReplyCache::new(platform.clock().clone()), stalls });
     let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
     tokio::select! {
         biased;
@@ -50,15 +54,22 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     // The semaphore is fair: no call that arrives from now on is admitted.
     let _all_calls = calls.acquire_many(CALLS_MAX).await;
     calls.close();
-    service.exports.stop_idle(Duration::ZERO).await;
+    service.trees.stop_idle(Duration::ZERO).await;
     expiry.abort();
     stall_check.abort();
 }
 
+/// Anybody may connect to ask for an export, and must not push out the clients that `--nfs-allow` names.
+struct Limiters {
+    allowed: ConnectionLimiter,
+    others: ConnectionLimiter,
+}
+
 async fn listen(platform: &Platform, listener: Listener, service: &Rc<Service>, calls: &Arc<Semaphore>) {
-    let (limiter, stalls) = (ConnectionLimiter::new(service.config.connections_max), &service.stalls);
+    let (most, stalls) = (service.config.connections_max, &service.stalls);
+    let limiters = Limiters { allowed: ConnectionLimiter::new(most), others: ConnectionLimiter::new(most) };
     loop {
-        stalls.unless_stalled(stalls.count(), accept(platform, &listener, &limiter, service, calls)).await;
+        stalls.unless_stalled(stalls.count(), accept(platform, &listener, &limiters, service, calls)).await;
         while stalls.unless_stalled(stalls.count(), close_backlog(platform, &listener)).await.is_none() {}
     }
 }
@@ -75,7 +86,7 @@ async fn close_backlog(platform: &Platform, listener: &Listener) {
 async fn accept(
     platform: &Platform,
     listener: &Listener,
-    limiter: &ConnectionLimiter,
+    limiters: &Limiters,
     service: &Rc<Service>,
     calls: &Arc<Semaphore>,
 ) {
@@ -88,19 +99,16 @@ async fn accept(
                 continue;
             }
         };
-        let peer = stream.peer_addr();
-        let client = peer.parse::<SocketAddr>().ok().map(|address| address.ip().to_canonical());
-        let Some(client) = client.filter(|client| service.config.allows(*client)) else {
-            tracing::warn!(peer, "an NFS client was refused: --nfs-allow does not name its address");
-            continue;
-        };
+        let Ok(source) = stream.peer_addr().parse::<SocketAddr>() else { continue };
+        let peer = Rc::new(Peer::new(source, |address| service.config.allows(address)));
+        let limiter = if peer.may_use_plain_names { &limiters.allowed } else { &limiters.others };
         // At the limit, the connection that has been silent longest is closed. Its client connects again when it needs to.
         let Some(permit) = limiter.enter(platform.clock().now()) else { continue };
         let (stalls_before, service, all_calls) = (service.stalls.count(), Rc::clone(service), Arc::clone(calls));
-        let connection = Connection { platform: platform.clone(), service, all_calls, client, permit, stalls_before };
+        let connection = Connection { platform: platform.clone(), service, all_calls, peer, permit, stalls_before };
         platform.tasks().spawn(async move {
             if let Err(error) = connection.run(stream).await {
-                tracing::debug!(peer, %error, "an NFS connection ended");
+                tracing::debug!(peer = %source, %error, "an NFS connection ended");
             }
         });
     }

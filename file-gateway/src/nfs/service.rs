@@ -1,6 +1,5 @@
 //! From a call to its results: the MOUNT protocol, and what all procedures of NFS have in common.
 
-use std::net::IpAddr;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
@@ -10,13 +9,18 @@ use nfs3_types::mount::{dirpath, export_node, fhandle3, mountlist, mountres3_ok}
 use nfs3_types::nfs3::nfsstat3;
 use nfs3_types::rpc::auth_flavor;
 use nfs3_types::xdr_codec::List;
+use proto::export::Squash;
 use proto::tree::change::Caller;
+use proto::tree::errno::Errno;
+use types::export::is_wire_name;
 
 use super::call::{ANONYMOUS, Call, Procedure};
-use super::config::Config;
+use super::config::{Config, PlainNames};
 use super::errors::{self, Result, Status};
 use super::exports::Exports;
-use super::handles::HandleKey;
+use super::handles::{self, FileId, HandleKey};
+use super::open_trees::OpenTrees;
+use super::peer::Peer;
 use super::procedures::Operation;
 use super::reply_cache::{self, CallKey, ReplyCache};
 use super::request::Request;
@@ -25,29 +29,31 @@ use super::xdr;
 pub(super) struct Service {
     pub config: Config,
     pub key: HandleKey,
-    pub exports: Rc<Exports>,
+    pub exports: Exports,
+    pub trees: Rc<OpenTrees>,
     pub replies: ReplyCache,
     pub stalls: Stalls,
 }
 
 impl Service {
     /// The encoded results of a call. `None` if the gateway has stalled since `stalls_before`: the call gets no reply.
-    pub async fn serve(&self, client: IpAddr, xid: u32, call: Call, stalls_before: StallCount) -> Option<Bytes> {
+    pub async fn serve(&self, peer: &Peer, xid: u32, call: Call, stalls_before: StallCount) -> Option<Bytes> {
         Some(match call.procedure {
             Procedure::Nothing => Bytes::new(),
-            Procedure::Mount(path) => self.mount(&path).await.into(),
+            Procedure::Mount(path) => self.mount(peer, &path).await.into(),
             Procedure::ListClients => xdr::pack(&mountlist::default()).into(),
-            Procedure::ListExports => self.list_exports().await.into(),
+            Procedure::ListExports => self.list_plain_names(peer).await.into(),
             Procedure::File { number, handle, request } => {
                 let (uid, is_change) = (call.caller.uid, request.is_change());
-                let running = self.run(call.caller, handle, *request, stalls_before);
+                let running = self.run(peer, call.caller, handle, *request, stalls_before);
                 let results =
                     async { running.await.unwrap_or_else(|status| Some(status.encode(number))).map(Bytes::from) };
                 if !is_change {
                     return results.await;
                 }
                 let digest = reply_cache::digest(&call.arguments);
-                self.replies.run_once(CallKey { client, xid, procedure: number as u32, uid, digest }, results).await?
+                let key = CallKey { client: peer.address, xid, procedure: number as u32, uid, digest };
+                self.replies.run_once(key, results).await?
             }
         })
     }
@@ -55,26 +61,49 @@ impl Service {
     #[boxed(?Send)]
     async fn run(
         &self,
+        peer: &Peer,
         mut caller: Caller,
         handle: Bytes,
         request: Request,
         stalls_before: StallCount,
     ) -> Result<Option<Vec<u8>>> {
-        if self.config.squashes_root {
-            let ids = [&mut caller.uid, &mut caller.gid].into_iter().chain(&mut caller.groups);
-            ids.filter(|id| **id == 0).for_each(|id| *id = ANONYMOUS);
-        }
-        let file = self.key.decode(&handle).ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
+        let (export, file) = match handles::export_of(&handle) {
+            Some(id) => self.exports.admit(id, &handle, peer).await.map(|(export, file)| (Some(export), file))?,
+            None => (None, self.admit_plain(peer, &handle)?),
+        };
+        let of_plain_names = if self.config.squashes_root { Squash::Root } else { Squash::None };
+        squash(&mut caller, export.as_ref().map_or(of_plain_names, |export| export.target.squash()));
+        caller.export = export.as_ref().map_or(0, |export| export.row.id);
         // This part is never abandoned: a mount that is registered and then forgotten would hold up snapshots and orphans.
-        let export = self.exports.get(file.bucket).await?;
-        let operation = Operation { export: &export, key: &self.key, caller, file };
+        let tree = self.trees.get(file.bucket).await?;
+        let key = export.as_ref().map_or(&self.key, |export| &export.key);
+        let operation = Operation { tree: &tree, export: export.as_deref(), key, caller, file };
         self.stalls.unless_stalled(stalls_before, operation.run(request)).await.transpose()
     }
 
-    async fn mount(&self, path: &[u8]) -> Vec<u8> {
-        match self.exports.resolve(path).await {
-            Ok(directory) => xdr::success(&mountres3_ok {
-                fhandle: fhandle3(self.key.encode(directory).into()),
+    /// Clients get such handles only of the trees that are served by plain names.
+    fn admit_plain(&self, peer: &Peer, handle: &[u8]) -> Result<FileId> {
+        let file = self.key.decode(handle).ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
+        if self.serves_plain_names(peer) { Ok(file) } else { Err(Errno::Stale.into()) }
+    }
+
+    pub fn serves_plain_names(&self, peer: &Peer) -> bool {
+        peer.may_use_plain_names && !matches!(self.config.plain_names, PlainNames::Off)
+    }
+
+    async fn mount(&self, peer: &Peer, path: &[u8]) -> Vec<u8> {
+        let text = String::from_utf8_lossy(path);
+        let name = text.trim_matches('/');
+        let handle = if name.split('/').next().is_some_and(is_wire_name) {
+            self.exports.mount(name, peer).await
+        } else if peer.may_use_plain_names {
+            self.trees.resolve(path).await.map(|directory| self.key.encode(directory))
+        } else {
+            Err(Errno::NotFound)
+        };
+        match handle {
+            Ok(handle) => xdr::success(&mountres3_ok {
+                fhandle: fhandle3(handle.into()),
                 auth_flavors: vec![auth_flavor::AUTH_UNIX as u32],
             }),
             Err(errno) => xdr::pack(&errors::mount_status(errno)),
@@ -82,8 +111,14 @@ impl Service {
     }
 
     /// EXPORT has no status, so the list is empty while there is no leader.
-    async fn list_exports(&self) -> Vec<u8> {
+    async fn list_plain_names(&self, peer: &Peer) -> Vec<u8> {
+        let paths = if peer.may_use_plain_names { self.trees.paths().await.unwrap_or_default() } else { Vec::new() };
         let node = |path: String| export_node { ex_dir: dirpath(path.into_bytes().into()), ex_groups: List::default() };
-        xdr::pack(&List(self.exports.paths().await.unwrap_or_default().into_iter().map(node).collect()))
+        xdr::pack(&List(paths.into_iter().map(node).collect()))
     }
+}
+
+fn squash(caller: &mut Caller, whom: Squash) {
+    let ids = [&mut caller.uid, &mut caller.gid].into_iter().chain(&mut caller.groups);
+    ids.filter(|id| whom == Squash::All || whom == Squash::Root && **id == 0).for_each(|id| *id = ANONYMOUS);
 }

@@ -28,6 +28,11 @@ impl SealingKey {
         seal::open(self.0.expose(), *nonce, context.as_bytes(), sealed).ok()
     }
 
+    /// A key for another purpose, from which this one cannot be learnt.
+    pub fn derive(&self, purpose: &str) -> Secret<[u8; KEY_LEN]> {
+        Secret::new(hmac_sha256(self.0.expose(), &[purpose.as_bytes()]))
+    }
+
     /// A new key, wrapped by this one. `fill` supplies random bytes.
     pub fn wrap_new(&self, fill: impl Fn(&mut [u8])) -> Vec<u8> {
         let (mut key, mut nonce) = (Secret::new([0; KEY_LEN]), [0; NONCE_LEN]);

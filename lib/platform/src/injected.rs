@@ -167,6 +167,14 @@ mistakes! {
     StuckQueueAwaited = "stuck-queue-awaited",
     /// A mount gives its reservation of a file's locks back without the locks that it holds.
     LocksNotReturned = "locks-not-returned",
+    /// A volume's owner confirms the end of an export while writes through it are running.
+    ExportWritesNotAwaited = "export-writes-not-awaited",
+    /// A deleted export ends as soon as its volume has a new epoch, before the old owner's chunks are sealed.
+    ExportEndsWithEpoch = "export-ends-with-epoch",
+    /// An NVMe controller stays open when its node loses the volume, and serves again when the node gets it back.
+    ControllerOutlivesOwnership = "controller-outlives-ownership",
+    /// A host's new NVMe controller becomes optimized while its former one is still open.
+    FormerControllerIgnored = "former-controller-ignored",
 }
 
 /// The mistakes that are switched on.

@@ -1,17 +1,22 @@
 //! Graceful shutdown: servers are notified, and the process waits for their remaining work.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use tokio::sync::watch::Sender;
+use tokio::sync::Notify;
 
 /// The stop of one process, shared by its reactors. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Stop(Arc<StopState>);
 
+/// No `watch` channel: that wakes its waiters in an order that the seed of a simulation does not decide.
 #[derive(Default)]
 struct StopState {
-    is_begun: Sender<bool>,
-    working: Sender<usize>,
+    is_begun: AtomicBool,
+    beginning: Notify,
+    working: AtomicUsize,
+    finishing: Notify,
 }
 
 /// Something that a stop waits for, until it is dropped.
@@ -20,35 +25,48 @@ pub struct Working(Stop);
 impl Stop {
     /// Starts the shutdown and wakes all waiters.
     pub fn begin(&self) {
-        self.0.is_begun.send_replace(true);
+        self.0.is_begun.store(true, SeqCst);
+        self.0.beginning.notify_waiters();
     }
 
     /// Whether the process is about to end.
     pub fn is_begun(&self) -> bool {
-        *self.0.is_begun.borrow()
+        self.0.is_begun.load(SeqCst)
     }
 
     /// Waits until it is.
     pub async fn begun(&self) {
-        // Never an error: the sender is ours.
-        let _ = self.0.is_begun.subscribe().wait_for(|is_begun| *is_begun).await;
+        wait_until(&self.0.beginning, || self.is_begun()).await;
     }
 
     /// Delays the shutdown until the returned guard is dropped.
     pub fn work(&self) -> Working {
-        self.0.working.send_modify(|count| *count += 1);
+        self.0.working.fetch_add(1, SeqCst);
         Working(self.clone())
     }
 
     /// Waits until nothing is left to wait for.
     pub async fn finished(&self) {
-        let _ = self.0.working.subscribe().wait_for(|count| *count == 0).await;
+        wait_until(&self.0.finishing, || self.0.working.load(SeqCst) == 0).await;
+    }
+}
+
+async fn wait_until(news: &Notify, is_so: impl Fn() -> bool) {
+    loop {
+        // Made before the check, so that it misses no news from another thread.
+        let notified = news.notified();
+        if is_so() {
+            return;
+        }
+        notified.await;
     }
 }
 
 impl Drop for Working {
     fn drop(&mut self) {
-        self.0.0.working.send_modify(|count| *count -= 1);
+        if self.0.0.working.fetch_sub(1, SeqCst) == 1 {
+            self.0.0.finishing.notify_waiters();
+        }
     }
 }
 

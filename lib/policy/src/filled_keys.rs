@@ -52,6 +52,7 @@ const SESSION_CLAIMS: [&str; 2] = ["sub", "aud"];
 /// The claims that only the role's trust policy sees.
 pub const TRUST_CLAIMS: [&str; 4] = ["amr", "azp", "email", "groups"];
 /// Prefixes of keys that look like a provider's name and are not.
+const OF_EXPORTS: &str = "bixi:path bixi:readonly";
 const NO_PROVIDERS: &str = "aws iam jwt ldap s3 saml sts";
 
 impl Service {
@@ -74,7 +75,7 @@ impl Service {
             Service::S3 => key.name.starts_with("s3:") && key.is_known() && !has(OF_ACCESS_POINTS),
             Service::Iam => has(OF_ENTITIES) || has(OF_IAM),
             Service::Sts => has(OF_ENTITIES) || has(OF_STS),
-            Service::Bixi => false,
+            Service::Bixi => has(OF_EXPORTS),
         };
         is_own || has(OF_EVERY_REQUEST) || is_claim(key, is_trust_policy)
     }

@@ -9,6 +9,7 @@ use crate::account::{AccountPage, AskAccount, ConsoleSession, IamKeyRow};
 use crate::bucket::{AccountQuota, AccountStorage, BucketUsage, SettingEntry};
 use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::event::{AskEvents, EventQueueRow, EventRow};
+use crate::export::{AskExports, ExportTotals, ListedExport, NvmePort, ReportConnections};
 use crate::members::{self, AskSafety, PlanView};
 use crate::meta::ChunkEntry;
 use crate::operations::Ask;
@@ -22,7 +23,7 @@ use crate::sealing::SealingRow;
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
-use crate::volume::{AskSnapshots, AskVolumeChunks, AskWatch, SnapshotRow, VolumeChunk, VolumeRow};
+use crate::volume::{AskNumbered, AskSnapshots, AskVolumeChunks, AskWatch, SnapshotRow, VolumeChunk, VolumeRow};
 
 /// A query that knows the type of its answer.
 pub trait TypedQuery: Into<Ask> {
@@ -109,6 +110,12 @@ single_answers! {
     AccessKey(AskAccessKey) -> access_keys: Vec<ListedAccessKey>;
     AccessKeys -> access_keys: Vec<ListedAccessKey>;
     SealingKey -> sealing: Option<SealingRow>;
+    Exports(AskExports) -> exports: Vec<ListedExport>;
+    ExportConnections(ReportConnections) -> deleted_exports: Vec<u64>;
+    CountExports -> export_totals: Option<ExportTotals>;
+    NvmePorts -> nvme_ports: Vec<NvmePort>;
+    // The numbers of the volumes that have a snapshot of this name.
+    SnapshotsNamed(AskBucket) -> volume_numbers: Vec<u64>;
     Account(AskAccount) -> account: Option<AccountPage>;
     IamKey(AskAccessKey) -> iam_key: Option<IamKeyRow>;
     RevokedSession(ConsoleSession) -> is_revoked: bool;
@@ -133,6 +140,8 @@ single_answers! {
 }
 
 struct_answers! {
+    /// At most one of the lists has a row.
+    NumberedVolume(AskNumbered) -> VolumeOrTrashed { volumes: Vec<VolumeRow>, trashed_volumes: Vec<TrashedVolumeRow> }
     Bucket(AskBucket) -> BucketView { bucket: Option<BucketRow>, settings: Vec<SettingEntry> }
     /// An object, its blobs in the order of its body, and the chunks that those name, each once. A file of a tree has
     /// its first pieces in `tree` in place of `blobs`.
@@ -254,6 +263,16 @@ pub struct View {
     account_storage: Vec<AccountStorage>,
     #[prost(message, optional, tag = "64")]
     sealing: Option<SealingRow>,
+    #[prost(message, repeated, tag = "90")]
+    exports: Vec<ListedExport>,
+    #[prost(uint64, repeated, tag = "91")]
+    deleted_exports: Vec<u64>,
+    #[prost(message, optional, tag = "92")]
+    export_totals: Option<ExportTotals>,
+    #[prost(message, repeated, tag = "93")]
+    nvme_ports: Vec<NvmePort>,
+    #[prost(uint64, repeated, tag = "94")]
+    volume_numbers: Vec<u64>,
     #[prost(message, repeated, tag = "54")]
     transitions: Vec<Transition>,
     #[prost(message, repeated, tag = "70")]

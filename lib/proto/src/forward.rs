@@ -17,6 +17,9 @@ pub struct ForwardVolume {
     /// Rises with each attempt to open or resume the link. Calls of earlier generations are refused.
     #[prost(uint64, tag = "3")]
     pub generation: u64,
+    /// The export that has admitted the client; 0 = none.
+    #[prost(uint64, tag = "20")]
+    pub export: u64,
     #[prost(oneof = "Operation", tags = "4,5,6,7,8,9,10,11,12,13")]
     pub operation: Option<Operation>,
 }

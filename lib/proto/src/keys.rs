@@ -39,6 +39,8 @@
 //! | use of a KMS key | `44` `01`, name escaped, bucket u64 | empty |
 //! | revoked console session | `45` expiry u64, nonce u64 | empty |
 //! | sealing key | `46` | SealingRow |
+//! | export | `47` id u64 | ExportRow |
+//! | index of exports | `48` which u8, bucket or expiry or 0 u64, id u64 | empty |
 //! | volume | `50` name, with `ACCOUNT/` before a tenant's | VolumeRow |
 //! | volume of a number | `51` partition u16, volume u64 | name |
 //! | chunk of a volume | `52` volume u64, chunk u64 | VolumeChunkRow |
@@ -93,6 +95,8 @@ pub mod table {
     pub const KMS: u8 = 0x44;
     pub const REVOKED_SESSION: u8 = 0x45;
     pub const SEALING: u8 = 0x46;
+    pub const EXPORT: u8 = 0x47;
+    pub const EXPORT_INDEX: u8 = 0x48;
     pub const VOLUME: u8 = 0x50;
     pub const VOLUME_NUMBER: u8 = 0x51;
     pub const VOLUME_CHUNK: u8 = 0x52;
@@ -484,6 +488,38 @@ pub fn account_of_entity(key: &[u8]) -> Option<u64> {
 
 pub fn sealing() -> Vec<u8> {
     Key::table(table::SEALING).0
+}
+
+pub fn export(id: u64) -> Vec<u8> {
+    Key::table(table::EXPORT).u64(id).0
+}
+
+/// The orders in which exports are found other than by id.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum ExportIndex {
+    Bucket = 1,
+    /// By the cluster clock.
+    Expiry = 2,
+    /// Those that are being closed, all under the number 0.
+    Closing = 3,
+}
+
+pub fn export_index(index: ExportIndex) -> Vec<u8> {
+    Key::table(table::EXPORT_INDEX).bytes(&[index as u8]).0
+}
+
+pub fn exports_under(index: ExportIndex, number: u64) -> Vec<u8> {
+    Key(export_index(index)).u64(number).0
+}
+
+pub fn indexed_export(index: ExportIndex, number: u64, id: u64) -> Vec<u8> {
+    Key(exports_under(index, number)).u64(id).0
+}
+
+/// The number and the id in a key of [`indexed_export`].
+pub fn of_indexed_export(key: &[u8]) -> Option<(u64, u64)> {
+    last_u64(key.get(..10)?).zip(last_u64(key))
 }
 
 pub fn iam_key(access_key: &str) -> Vec<u8> {

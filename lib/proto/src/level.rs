@@ -24,10 +24,11 @@
 //! | 16 | mounts cache under read leases; the units of a tree count their changes |
 //! | 17 | mounts get write delegations; files have ACLs and capabilities, share bytes and can be made without a name; directories count holes |
 //! | 18 | accounts own volumes; their quotas cover trees, volumes and snapshots; secrets are sealed by a random key |
+//! | 19 | exports of volumes, snapshots and directories; volumes of provisioners, and snapshots that outlive their volume |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 18;
+pub const CURRENT: u64 = 19;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -102,3 +103,9 @@ pub const WRITE_BACK: u64 = 17;
 pub const LINUX_FILES: u64 = 17;
 /// From this level on accounts own volumes, their quotas cover all services, and hosts do not have the key that seals secrets.
 pub const TENANTS: u64 = 18;
+/// From this level on there are exports.
+pub const EXPORTS: u64 = 19;
+/// From this level on volumes keep what a provisioner has asked for, and snapshots are usable in the trash.
+pub const PROVISIONING: u64 = 19;
+/// The level of the one release whose mounts do not say which level they know.
+pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -13,6 +13,7 @@ pub mod disk;
 pub mod encryption;
 pub mod error;
 pub mod event;
+pub mod export;
 pub mod forward;
 pub mod frame;
 pub mod incarnation;

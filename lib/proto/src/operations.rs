@@ -13,7 +13,7 @@ use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, backup, class, encryption, event, lifecycle, members, meta};
-use crate::{root_key, sealing, trash, version, volume};
+use crate::{export, root_key, sealing, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -217,6 +217,12 @@ operations! {
         WantSize(volume::WantSize) = 76 => level::VOLUME_TRASH, AND_HOSTS, ALWAYS;
         FlattenVolume(volume::FlattenVolume) = 77 => level::FLATTEN, AND_HOSTS, ALWAYS;
         NoteHeldBytes(volume::NoteHeldBytes) = 78 => level::TENANTS, GATEWAY, ALWAYS;
+        NoteFormat(volume::NoteFormat) = 79 => level::PROVISIONING, GATEWAY, ALWAYS;
+        // Exports.
+        CreateExport(export::CreateExport) = 140 => level::EXPORTS, GATEWAY, ALWAYS;
+        DeleteExport(export::NamedExport) = 141 => level::EXPORTS, GATEWAY, ALWAYS;
+        CloseExports(export::CloseExports) = 142 => level::EXPORTS, AND_HOSTS, ALWAYS;
+        MoveExport(export::MoveExport) = 143 => level::EXPORTS, GATEWAY, ALWAYS;
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
             => body.change.as_ref().map_or(level::TREES, Change::level), MOUNTS, body.change.as_ref().is_some_and(Change::grows);
@@ -234,6 +240,9 @@ operations! {
         /// What the gateway has authorized it by.
         #[prost(message, optional, tag = "59")]
         pub generations: Option<account::Generations>,
+        /// Only when asking for the cluster's row: the highest feature level that the sender knows.
+        #[prost(uint64, tag = "200")]
+        pub known_level: u64,
     }
 
     pub enum Ask in ask {
@@ -277,6 +286,12 @@ operations! {
         VolumeChunks(volume::AskVolumeChunks) = 32 => FIRST, AND_HOSTS, ALWAYS;
         Snapshots(volume::AskSnapshots) = 33 => FIRST, AND_HOSTS, ALWAYS;
         WatchVolume(volume::AskWatch) = 34 => FIRST, AND_HOSTS, ALWAYS;
+        Exports(export::AskExports) = 80 => level::EXPORTS, GATEWAY, ALWAYS;
+        ExportConnections(export::ReportConnections) = 81 => level::EXPORTS, GATEWAY, ALWAYS;
+        CountExports(AskAll) = 82 => level::EXPORTS, GATEWAY, ALWAYS;
+        NvmePorts(AskAll) = 83 => level::EXPORTS, GATEWAY, ALWAYS;
+        NumberedVolume(volume::AskNumbered) = 84 => level::PROVISIONING, GATEWAY, ALWAYS;
+        SnapshotsNamed(query::AskBucket) = 85 => level::PROVISIONING, GATEWAY, ALWAYS;
         Tree(Box<AskTree>) = 40 => level::TREES, MOUNTS, ALWAYS;
     }
 }

@@ -84,6 +84,7 @@ refusals! {
     VolumeBusy = 41,
     /// Another owner has taken the volume over, or it was detached.
     VolumeFenced = 42,
+    NoExport = 43,
     /// Object lock protects the version.
     Locked = 50,
     Quota = 51,

@@ -81,6 +81,9 @@ pub struct TrashedVolumeRow {
     /// The same by the cluster clock, which decides; 0 = trashed before there was one.
     #[prost(uint64, tag = "4")]
     pub keep_until_clock_ms: u64,
+    /// Its retention does not end while it has snapshots. Since feature level 19.
+    #[prost(bool, tag = "5")]
+    pub is_kept_for_snapshots: bool,
 }
 
 /// Moves a detached volume to the trash. Its name is free at once.
@@ -91,6 +94,9 @@ pub struct TrashVolume {
     /// How long it is kept there, milliseconds.
     #[prost(uint64, tag = "2")]
     pub keep_ms: u64,
+    /// See [`TrashedVolumeRow::is_kept_for_snapshots`].
+    #[prost(bool, tag = "3")]
+    pub is_kept_for_snapshots: bool,
 }
 
 /// Takes a volume out of the trash, as it was.

@@ -4,7 +4,7 @@
 //! records (`journal`). The index maps each byte to its current location; the owner keeps it in memory and writes it
 //! into the journal as pages. The row names the last complete index and the record at which replay begins.
 
-use prost::Message;
+use prost::{Enumeration, Message};
 
 use crate::rows::{ExtentRow, RedundancyRow};
 
@@ -108,6 +108,58 @@ pub struct VolumeRow {
     /// The sum of [`Held::bytes`] over its snapshots; once it is deleted, what clones keep of it. Since feature level 18.
     #[prost(uint64, tag = "33")]
     pub snapshot_bytes: u64,
+    /// The ids of its exports and of those of its snapshots. Since feature level 19.
+    #[prost(uint64, repeated, tag = "34")]
+    pub exports: Vec<u64>,
+    /// Deleted exports through which its owner may still be writing.
+    #[prost(uint64, repeated, tag = "35")]
+    pub closing_exports: Vec<u64>,
+    /// Present if a provisioner, such as the CSI driver, has made it. Since feature level 19.
+    #[prost(message, optional, tag = "36")]
+    pub provisioning: Option<Provisioning>,
+    /// Only in answers to a watch, never stored: its owner is so silent that an attach would succeed.
+    #[prost(bool, tag = "37")]
+    pub has_silent_owner: bool,
+}
+
+/// What a provisioner keeps with a volume, so that it needs no state of its own.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Provisioning {
+    /// Its own summary of the request, by which it recognizes a repetition.
+    #[prost(string, tag = "1")]
+    pub request: String,
+    #[prost(enumeration = "Format", tag = "2")]
+    pub format: i32,
+}
+
+pub const PROVISIONING_REQUEST_LEN_MAX: usize = 1024;
+
+/// Whether a host may make a file system on a volume. It only ever moves forward.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
+#[repr(i32)]
+pub enum Format {
+    /// No host has used it.
+    New = 0,
+    /// It was found empty, and a host may have written a part of a file system.
+    Begun = 1,
+    /// It may hold data.
+    Done = 2,
+}
+
+/// Moves [`Provisioning::format`] forward.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NoteFormat {
+    #[prost(uint64, tag = "1")]
+    pub volume: u64,
+    #[prost(enumeration = "Format", tag = "2")]
+    pub format: i32,
+}
+
+/// Asks for the volume of a number, also in the trash.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskNumbered {
+    #[prost(uint64, tag = "1")]
+    pub volume: u64,
 }
 
 /// A smaller size that the owner is asked for, and what it answers.
@@ -147,6 +199,11 @@ impl VolumeRow {
     /// Whether a session has attached it and not detached. That session may have ended, or only do maintenance.
     pub fn has_owner(&self) -> bool {
         self.session != 0
+    }
+
+    /// Whether a process serves it to clients. Only for a row in an answer.
+    pub fn is_in_use(&self) -> bool {
+        self.has_owner() && !self.is_maintained && !self.is_abandoned
     }
 
     /// What it counts toward the quota of its account.
@@ -315,6 +372,8 @@ pub struct CreateVolume {
     /// How it is encrypted. The client says `suite`, the leader draws the key and wraps it.
     #[prost(message, optional, tag = "4")]
     pub encryption: Option<Encryption>,
+    #[prost(message, optional, tag = "5")]
+    pub provisioning: Option<Provisioning>,
 }
 
 /// Asks for the key of a volume, to encrypt and decrypt by.
@@ -401,6 +460,9 @@ pub struct AttachVolume {
     /// An operator has asked for it; see [`VolumeRow::is_held_back`].
     #[prost(bool, tag = "7")]
     pub is_forced: bool,
+    /// Above 0: it is attached for a client of this export, and only if that exists.
+    #[prost(uint64, tag = "8")]
+    pub export: u64,
 }
 
 /// The owner gives the volume up.
@@ -491,6 +553,9 @@ pub struct DeleteSnapshot {
     pub name: String,
     #[prost(string, tag = "2")]
     pub snapshot: String,
+    /// Above 0: the volume is the one of this number in the trash, not that of the name.
+    #[prost(uint64, tag = "3")]
+    pub trashed: u64,
 }
 
 /// Makes a volume that reads as a snapshot does.
@@ -509,6 +574,11 @@ pub struct CloneVolume {
     /// None: as the volume's.
     #[prost(message, optional, tag = "5")]
     pub redundancy: Option<RedundancyRow>,
+    /// Above 0: the source is the volume of this number in the trash, not that of the name.
+    #[prost(uint64, tag = "6")]
+    pub trashed: u64,
+    #[prost(message, optional, tag = "7")]
+    pub provisioning: Option<Provisioning>,
 }
 
 /// The owner takes a snapshot's index for its own.

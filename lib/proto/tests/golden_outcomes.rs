@@ -25,7 +25,8 @@ fn golden_numbers_of_refusals() {
         7 InvalidPart { number: 0 }, 8 PartOrder, 9 PartTooSmall { number: 0, size: 0 }, 10 Precondition, 11 NoSession, \
         12 Chunk, 13 Epoch, 14 NoAccessKey, 15 BelowFloor, 16 OtherBody, 17 TooManyOutstanding, 18 Exists, 19 Malformed, \
         20 Disk, 21 NotInitialised, 22 NoDisk, 23 NoBackup, 30 Trash, 40 NoVolume, 41 VolumeBusy, 42 VolumeFenced, \
-        50 Locked, 51 Quota, 52 BucketState, 53 Replaced, 60 OldGeneration, 70 NoKmsKey, 71 KmsKeyState, 80 NotRecalled";
+        43 NoExport, 50 Locked, 51 Quota, 52 BucketState, 53 Replaced, 60 OldGeneration, 70 NoKmsKey, 71 KmsKeyState, \
+        80 NotRecalled";
     assert_eq!(found.join(", "), pinned);
 }
 

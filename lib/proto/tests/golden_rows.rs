@@ -325,7 +325,7 @@ fn golden_bytes_of_volumes_in_the_trash() {
         TrashedVolumeRow { volume, trashed_ms: 5, keep_until_ms: 9, ..TrashedVolumeRow::default() },
         "0a070801120176220010051809",
     );
-    assert_golden(TrashVolume { name: "v".into(), keep_ms: 7 }, "0a01761007");
+    assert_golden(TrashVolume { name: "v".into(), keep_ms: 7, ..Default::default() }, "0a01761007");
     assert_golden(RestoreVolume { volume: 1, name: "w".into() }, "0801120177");
     assert_golden(GiveUpVolume { volume: 1, only_if_due: true }, "08011001");
 }

@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use platform::Platform;
 use platform::clock::{Clock, Instant};
 use platform::reactor::remote::Remote;
+use proto::roles::Roles;
 use proto::service::{Answer, Failure, Request, class, code};
 use thiserror::Error;
 use types::ids::{RequestId, StoreId};
@@ -23,6 +24,8 @@ pub struct Call {
     pub request: RequestId,
     /// When the caller stops waiting.
     pub deadline: Instant,
+    /// What the caller's certificate says that it is.
+    pub roles: Roles,
     /// What is asked.
     pub body: Request,
     /// Raw bytes beside it.

@@ -14,6 +14,7 @@ use platform::reactor::remote::Remote;
 use platform::shared::Shared;
 use platform::spans::CallSpan;
 use platform::tls::MutualTls;
+use proto::roles::Roles;
 use proto::service::{Answer, Request, RequestMessage};
 use types::ids::{ClusterId, RequestId, StoreId};
 
@@ -273,7 +274,7 @@ impl Peers {
             let deadline = self.0.platform.clock().now() + timeout;
             // Run as a task, so that a cancelled caller does not abort the handler halfway, just as with a remote call.
             let clock = self.0.platform.clock().clone();
-            let call = Call { store, request, deadline, body, payload };
+            let call = Call { store, request, deadline, roles: Roles::ALL, body, payload };
             let task = self.0.platform.tasks().spawn(async move { run(clock, SLOW, &handler, call).await });
             return task.await.map_err(|_| CallError::Unreachable {
                 address: address.to_owned(),
@@ -281,7 +282,14 @@ impl Peers {
             });
         }
         if let Some(handler) = self.0.routes.get().and_then(|routes| routes.lock().get(address).cloned()) {
-            let call = Call { store, request, deadline: self.0.platform.clock().now() + timeout, body, payload };
+            let call = Call {
+                store,
+                request,
+                deadline: self.0.platform.clock().now() + timeout,
+                roles: Roles::ALL,
+                body,
+                payload,
+            };
             let reply = Box::pin(handler.call(&self.0.platform, |handler| handler(call))).await;
             return reply
                 .map_err(|ended| CallError::Unreachable { address: address.to_owned(), why: ended.to_string() });

@@ -201,6 +201,7 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
         store: frame.header.store,
         request: frame.header.request,
         deadline: started + Duration::from_millis(deadline_ms),
+        roles: peer,
         body,
         payload: frame.payload,
     };

@@ -35,6 +35,7 @@ pub mod rows;
 pub mod security;
 pub mod snapshots;
 pub mod store;
+pub mod subtree;
 pub mod time;
 pub mod units;
 mod usage;

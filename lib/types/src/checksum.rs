@@ -76,6 +76,11 @@ fn crc64_by_library(crc: u64, bytes: &[u8]) -> u64 {
     digest.finalize()
 }
 
+/// CRC-32C of `bytes`: the digests of NVMe/TCP.
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
+}
+
 /// CRC-32 of `bytes`: the checksum of frames.
 pub fn crc32(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)

@@ -74,9 +74,22 @@ pub fn without_snapshot(name: &str) -> &str {
     split_snapshot(name).map_or(name, |(volume, _)| volume)
 }
 
+/// The number of a volume whose id is `PARTITION:NUMBER`. No name has a colon.
+pub fn parse_id(id: &str) -> Option<u64> {
+    let (partition, number) = id.split_once(':')?;
+    let (partition, number) = (partition.parse::<u16>().ok()?, number.parse::<u64>().ok()?);
+    (number >> 48 == 0).then(|| u64::from(partition) << 48 | number)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{VolumeName, account_of, in_account, split_snapshot};
+    use super::{VolumeName, account_of, in_account, parse_id, split_snapshot};
+
+    #[test]
+    fn an_id_is_a_partition_and_a_number() {
+        assert_eq!(parse_id("5:3"), Some(5 << 48 | 3));
+        assert_eq!(["db", "5:", "65536:1", "0:281474976710656", "5:3@one"].map(parse_id), [None; 5]);
+    }
 
     #[test]
     fn an_at_sign_in_an_account_names_no_snapshot() {

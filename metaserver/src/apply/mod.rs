@@ -17,6 +17,8 @@ pub(crate) mod chunks;
 pub(crate) mod context;
 pub(crate) mod disks;
 mod events;
+pub(crate) mod export_rows;
+mod exports;
 pub(crate) mod imports;
 mod kms;
 pub(crate) mod lifecycle;
@@ -30,7 +32,7 @@ pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod snapshots;
 mod trash;
-mod trashed_volumes;
+pub(crate) mod trashed_volumes;
 pub mod trees;
 pub mod txn;
 mod uploads;
@@ -295,7 +297,12 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::WantSize(body) => volumes::want_size(txn, env, body)?.into(),
         Body::FlattenVolume(body) => snapshots::flatten(txn, env, body)?.into(),
         Body::NoteHeldBytes(body) => snapshots::note_held(txn, env, body)?.into(),
+        Body::NoteFormat(body) => volumes::note_format(txn, env, body)?.into(),
         Body::SweepVolume(body) => snapshots::sweep(txn, env, body)?.into(),
+        Body::CreateExport(body) => exports::create(txn, env, body)?.into(),
+        Body::DeleteExport(body) => exports::delete(txn, env, body)?,
+        Body::CloseExports(body) => exports::close(txn, env, body)?.into(),
+        Body::MoveExport(body) => exports::move_to(txn, env, body)?.into(),
         Body::ChangeTree(body) => trees::change(txn, env, body)?.into(),
         Body::ApplyQueued(body) => trees::apply_queued(txn, env, body)?.into(),
         Body::ManageTree(body) => trees::manage(txn, env, body)?.into(),

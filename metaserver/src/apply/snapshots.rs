@@ -19,11 +19,13 @@ use proto::volume::{
 use types::ids::{ChunkId, Partition};
 use types::volume::{SIZE_MAX, VolumeName, account_of, split_account};
 
-use super::account_quotas;
 use super::chunks::chunk_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
-use super::volumes::{check_name, give_back, named, numbered, owned, save, tick};
+use super::volumes::{
+    check_name, checked_provisioning, give_back, named, named_or_trashed, numbered, owned, save, save_in_place, tick,
+};
+use super::{account_quotas, export_rows};
 use crate::store::StoreFault;
 
 /// Snapshots of a volume at most: each checkpoint looks at all of them.
@@ -191,8 +193,9 @@ fn has_to_sweep(txn: &mut Txn<'_>, partition: Partition, volume: u64) {
 }
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> Applied<(VolumeRow, SnapshotRow)> {
-    let mut row = named(txn, env, &body.name)?;
+    let mut row = named_or_trashed(txn, env, &body.name, body.trashed)?;
     let mut snapshot = of_name(txn, &row, &body.snapshot)?;
+    export_rows::require_none(txn, &row, Some(snapshot.number))?;
     let key = keys::snapshot(row.id, snapshot.number);
     if snapshot.clones > 0 {
         snapshot.hidden = true;
@@ -204,7 +207,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
         // Chunks that compaction spared for this snapshot may be compacted now.
         row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
     }
-    save(txn, env, &mut row);
+    save_in_place(txn, env, &mut row)?;
     Ok((row, snapshot))
 }
 
@@ -267,8 +270,12 @@ fn count_held(txn: &mut Txn<'_>, row: &mut VolumeRow, before: u64, after: u64) -
 }
 
 pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied<VolumeRow> {
-    let parent = named(txn, env, &body.from)?;
+    let parent = named_or_trashed(txn, env, &body.from, body.trashed)?;
     let mut snapshot = of_name(txn, &parent, &body.snapshot)?;
+    // Only an owner could store its index, and a volume in the trash has none.
+    if body.trashed != 0 && !snapshot.ready {
+        return refuse(Refusal::VolumeBusy, format!("restore volume {} to clone this snapshot", parent.name));
+    }
     check_name(env, &body.name)?;
     let size = if body.size == 0 { snapshot.size } else { body.size };
     if size < snapshot.size || size > SIZE_MAX {
@@ -298,6 +305,7 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied
         used: snapshot.used,
         base: Some(Base { volume: parent.id, snapshot: snapshot.number, name }),
         encryption: parent.encryption.clone(),
+        provisioning: checked_provisioning(env, body.provisioning.as_ref())?,
         ..VolumeRow::default()
     };
     txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());

@@ -2,25 +2,24 @@
 //!
 //! A volume in the trash has neither a row by name nor one by number, so every command of an owner, and every
 //! question for its key, is refused like one for a volume that never was. Chunks and snapshots stay under its
-//! number, clones read what they were made of, and its key stays wrapped in the row. Invariant: a volume is in at
+//! number, and its key stays wrapped in the row. Snapshots can still be cloned and deleted. Invariant: a volume is in at
 //! most one of three places: there, in the trash, or being deleted.
 
-use proto::keys;
 use proto::refusal::Refusal;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
+use proto::{keys, level};
 
-use super::account_quotas;
-use super::context::{Applied, Env, Stop, refuse};
+use super::context::{Applied, Env, refuse};
 use super::trash::KEEP_MS_MAX;
 use super::txn::Txn;
-use super::volumes::{begin_to_delete, check_name, forget, free_to_delete, save};
+use super::volumes::{begin_to_delete, check_name, forget, free_to_delete, save, trashed};
+use super::{account_quotas, snapshots};
+use crate::store::StoreFault;
 
-fn trashed(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<TrashedVolumeRow, Stop> {
-    match txn.get(&keys::trashed_volume(env.partition, volume))? {
-        Some(row) => Ok(row),
-        None => refuse(Refusal::NoVolume, "no such volume in the trash"),
-    }
+/// Whether it stays in the trash although its time may be over.
+pub(crate) fn is_kept_for_snapshots(txn: &Txn<'_>, row: &TrashedVolumeRow) -> Result<bool, StoreFault> {
+    Ok(row.is_kept_for_snapshots && snapshots::of(txn, row.volume.id)?.iter().any(|snapshot| !snapshot.hidden))
 }
 
 pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applied<TrashedVolumeRow> {
@@ -28,6 +27,10 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
         return refuse(Refusal::Malformed, "a volume is kept for a hundred years at most");
     }
     let mut volume = free_to_delete(txn, env, &body.name)?;
+    let is_kept_for_snapshots = body.is_kept_for_snapshots && env.level >= level::PROVISIONING;
+    if is_kept_for_snapshots && snapshots::of(txn, volume.id)?.iter().any(|snapshot| !snapshot.ready) {
+        return refuse(Refusal::VolumeBusy, format!("the index of a snapshot of {} is not stored yet", volume.name));
+    }
     forget(txn, env, &volume);
     // There is no owner to carry out pending requests.
     volume.wanted.clear();
@@ -37,6 +40,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
         trashed_ms: env.now_ms,
         keep_until_ms,
         keep_until_clock_ms: env.clock_after(body.keep_ms),
+        is_kept_for_snapshots,
     };
     txn.put(keys::trashed_volume(env.partition, row.volume.id), &row);
     Ok(row)
@@ -59,7 +63,7 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> App
 
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Applied<VolumeRow> {
     let row = trashed(txn, env, body.volume)?;
-    if body.only_if_due && !row.is_due(env.now_ms, env.clock_ms) {
+    if body.only_if_due && (!row.is_due(env.now_ms, env.clock_ms) || is_kept_for_snapshots(txn, &row)?) {
         return refuse(Refusal::Trash, "the volume is to be kept");
     }
     txn.delete(keys::trashed_volume(env.partition, body.volume));

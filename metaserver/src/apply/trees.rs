@@ -15,13 +15,13 @@ use proto::{keys, level};
 use tree::owner_quota::TreeBytes;
 use tree::rows::{KeyValue, OwnerQuota, Rows, TreeError};
 use tree::store::Tree;
-use tree::{operations, queued, units};
+use tree::{operations, queued, subtree, units};
 use types::ids::{BlobId, SessionId};
 
 use super::chunks::live_session;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{account_quotas, bucket_rows, references};
+use super::{account_quotas, bucket_rows, export_rows, references};
 use crate::store::{FrozenState, StoreFault};
 
 /// Rows of each kind that one command of background work handles.
@@ -89,7 +89,16 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
     let Some(change) = &body.change else { return refuse(Refusal::Malformed, "unknown operation") };
     let has_transitions = body.wants_transitions && env.level >= level::LINUX_FILES;
     let operation = if has_transitions { operations::change_with_transitions } else { operations::change };
-    run(txn, env, body.bucket, |tree| operation(tree, env.session.0, &body.caller, change))
+    let root = match body.caller.export {
+        0 => None,
+        export => Some(export_rows::root_of(txn, export, body.bucket, true)?),
+    };
+    run(txn, env, body.bucket, |tree| {
+        if let Some(root) = root {
+            subtree::check_change(tree, root?, change)?;
+        }
+        operation(tree, env.session.0, &body.caller, change)
+    })
 }
 
 pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> Applied<QueueApplied> {

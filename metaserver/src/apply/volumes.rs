@@ -4,21 +4,24 @@
 //! of a volume has one writer; a chunk of a journal stays until its owner drops it or the volume is
 //! deleted, however the owner ends; an index is replaced only by one that stands for more records.
 
+use platform::injected::InjectedBug;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::outcome::{Outcome, PageDone};
 use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow, SessionRow};
+use proto::trash::TrashedVolumeRow;
 use proto::volume::{
-    AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, PurgeVolume, RenameVolume, ResizeVolume,
-    SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
+    AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, NoteFormat, PROVISIONING_REQUEST_LEN_MAX,
+    Provisioning, PurgeVolume, RenameVolume, ResizeVolume, SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
 };
 use types::ids::{ChunkId, Partition, SessionId};
 use types::names::ROOT_ACCOUNT;
-use types::volume::{SIZE_MAX, VolumeName, split_account};
+use types::volume::{SIZE_MAX, VolumeName, account_of, split_account};
 
 use super::chunks::{chunk_row, live_session, settle};
 use super::context::{Applied, Env, Stop, refuse};
+use super::export_rows;
 use super::txn::{Row, Txn};
 use super::{account_quotas, snapshots};
 use crate::store::StoreFault;
@@ -96,10 +99,56 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
         redundancy: body.redundancy,
         created_ms: env.now_ms,
         encryption: body.encryption.clone(),
+        provisioning: checked_provisioning(env, body.provisioning.as_ref())?,
         ..VolumeRow::default()
     };
     txn.put(keys::volume(&row.name), &row);
     txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());
+    Ok(row)
+}
+
+pub(super) fn trashed(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<TrashedVolumeRow, Stop> {
+    match txn.get(&keys::trashed_volume(env.partition, volume))? {
+        Some(row) => Ok(row),
+        None => refuse(Refusal::NoVolume, "no such volume in the trash"),
+    }
+}
+
+/// The volume of a command about a snapshot: that of the name, or above 0 that of this number in the trash.
+pub(super) fn named_or_trashed(txn: &Txn<'_>, env: &Env, name: &str, number: u64) -> Applied<VolumeRow> {
+    if number == 0 || env.level < level::PROVISIONING {
+        named(txn, env, name)
+    } else {
+        Ok(trashed(txn, env, number)?.volume)
+    }
+}
+
+/// Writes a volume's row where it is: in the trash or outside.
+pub(super) fn save_in_place(txn: &mut Txn<'_>, env: &Env, volume: &mut VolumeRow) -> Applied {
+    let key = keys::trashed_volume(env.partition, volume.id);
+    match txn.get::<TrashedVolumeRow>(&key)? {
+        Some(row) => txn.put(key, &TrashedVolumeRow { volume: volume.clone(), ..row }),
+        None => save(txn, env, volume),
+    }
+    Ok(())
+}
+
+/// What a new volume stores of its provisioner's request.
+pub(super) fn checked_provisioning(env: &Env, given: Option<&Provisioning>) -> Applied<Option<Provisioning>> {
+    if given.is_some_and(|given| given.request.len() > PROVISIONING_REQUEST_LEN_MAX) {
+        let text = format!("a provisioner's request has at most {PROVISIONING_REQUEST_LEN_MAX} bytes");
+        return refuse(Refusal::Malformed, text);
+    }
+    Ok(given.filter(|_| env.level >= level::PROVISIONING).cloned())
+}
+
+pub(super) fn note_format(txn: &mut Txn<'_>, env: &Env, body: &NoteFormat) -> Applied<VolumeRow> {
+    let mut row = numbered(txn, env, body.volume)?;
+    match &mut row.provisioning {
+        Some(provisioning) if provisioning.format() <= body.format() => provisioning.set_format(body.format()),
+        _ => return refuse(Refusal::VolumeBusy, format!("volume {} is not new", row.name)),
+    }
+    save(txn, env, &mut row);
     Ok(row)
 }
 
@@ -129,6 +178,7 @@ pub(crate) fn view(txn: &Txn<'_>, mut rows: Vec<VolumeRow>) -> Result<Vec<Volume
 /// The volume of a name, if nothing stands against its deletion.
 pub(super) fn free_to_delete(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, Stop> {
     let row = named(txn, env, name)?;
+    export_rows::require_none(txn, &row, None)?;
     if is_attached(txn, &row)? {
         return refuse(Refusal::VolumeBusy, format!("volume {} is attached by {}", row.name, row.owner));
     }
@@ -154,6 +204,10 @@ pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, mut row: VolumeRow) 
     // key.
     let row = VolumeRow { deleting: true, encryption: None, ..row };
     txn.put(keys::deleted_volume(env.partition, row.id), &row);
+    if env.level >= level::PROVISIONING {
+        // A sweep that is under way has passed chunks that the volume needed then, so it begins again.
+        txn.delete(keys::sweep(env.partition, row.id));
+    }
     Ok(row)
 }
 
@@ -171,6 +225,9 @@ pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Appli
     }
     if txn.get_bytes(&keys::volume(&body.to))?.is_some() {
         return refuse(Refusal::Exists, format!("there is a volume {}", body.to));
+    }
+    if account_of(&row.name) != account_of(&body.to) {
+        export_rows::require_none(txn, &row, None)?;
     }
     account_quotas::move_volume(txn, &row, &body.to)?;
     txn.delete(keys::volume(&row.name));
@@ -247,6 +304,9 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     if env.level >= level::SAME_VOLUME && body.only_volume > 0 && row.id != body.only_volume {
         return refuse(Refusal::VolumeFenced, format!("volume {} is another one now", row.name));
     }
+    if body.export != 0 && !row.exports.contains(&body.export) {
+        return refuse(Refusal::NoExport, "there is no such export");
+    }
     let is_free = match body.for_maintenance {
         // An owner that vanished without detaching may come back and must find the volume unchanged.
         true => {
@@ -263,6 +323,9 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     }
     if env.level >= level::SNAPSHOTS && body.only_epoch > 0 && row.epoch != body.only_epoch {
         return refuse(Refusal::VolumeFenced, format!("volume {} was attached by {} since", row.name, row.owner));
+    }
+    if txn.injected(InjectedBug::ExportEndsWithEpoch) {
+        export_rows::finish_closing(txn, &mut row, |_| true)?;
     }
     row.epoch += 1;
     row.is_held_back &= !body.is_forced;
@@ -285,6 +348,10 @@ pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Appli
         if txn.get_bytes(&keys::volume_chunk(row.id, ChunkId(*chunk)))?.is_some() {
             give_back(txn, row.id, ChunkId(*chunk))?;
         }
+    }
+    // An owner that steps down with writes in flight leaves that to the next one, which seals the journal.
+    if row.sequence == body.sequence {
+        export_rows::finish_closing(txn, &mut row, |_| true)?;
     }
     row.session = 0;
     row.is_maintained = false;

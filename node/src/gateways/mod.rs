@@ -1,4 +1,4 @@
-//! Builds the client layers of a process and starts the S3 and NBD gateways on them.
+//! Builds the client layers of a process and starts the S3, NBD and NVMe/TCP gateways on them.
 
 pub mod credentials;
 pub mod reactors;
@@ -6,10 +6,11 @@ pub mod tree_restore;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::volumes::NbdEndpoint;
-use block_gateway::nbd;
+use admin_api::exports::NbdEndpoint;
+use block_gateway::export_fencing::ExportFencing;
 use block_gateway::registries::Registries;
 use block_gateway::registry::Registry;
+use block_gateway::{nbd, nvme};
 use client::background;
 use client::blob::BlobConfig;
 use client::chunk::cache::Cache;
@@ -124,7 +125,9 @@ pub async fn spawn_volumes(
         let build = async move |stack: ClientStack| Remote::new(stack.meta.platform(), start(&stack, &owner, is_last));
         registries.push(stack.call(first.meta.platform(), build).await?);
     }
-    Ok(Registries::new(start(first, owner, others.is_empty()), registries))
+    let registries = Registries::new(start(first, owner, others.is_empty()), registries);
+    first.meta.platform().spawn_worker(ExportFencing::new(&registries)).detach();
+    Ok(registries)
 }
 
 /// Derives the connection limits from memory and descriptors, and stores S3's in `config`. The admin listener
@@ -155,6 +158,21 @@ pub fn spawn_nbd(
         nbd::server::serve(platform.clone(), listener, registries.clone(), tls, connections_max, stop.clone());
     platform.tasks().spawn(serving);
     endpoint
+}
+
+/// Serves exports to NVMe/TCP hosts as a task. Returns the listener's address.
+pub fn spawn_nvme(
+    listener: Listener,
+    public_address: String,
+    registries: &Registries,
+    limits: Connections,
+    stop: &Stop,
+) -> String {
+    let (address, connections_max) =
+        (listener.local_addr(), descriptors::nvme_connections(nvme::server::CONNECTIONS_MAX, limits.nbd));
+    let serving = nvme::server::serve(listener, public_address, registries.clone(), connections_max, stop.clone());
+    registries.meta().platform().tasks().spawn(serving);
+    address
 }
 
 /// Serves S3 here and on the `others`. The returned gateway holds the metrics of all.

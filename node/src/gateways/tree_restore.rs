@@ -7,10 +7,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 
+use client::exports::ExportClient;
 use client::file::mount::Mount;
-use client::meta::MetaClient;
+use client::meta::{MetaClient, MetaError};
 use client::object::Objects;
 use client::trees::TreeClient;
+use proto::export::{ListedExport, Selection};
 use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
@@ -40,6 +42,8 @@ pub struct TreeRestorer {
 pub struct Restore {
     pub source: Attributes,
     pub to: Dentry,
+    /// Of `to`, without a slash at either end.
+    pub path: Vec<u8>,
 }
 
 /// A restore that has begun.
@@ -91,14 +95,28 @@ impl TreeRestorer {
     }
 
     /// It must run to its end, or the mount stays registered.
-    async fn restore(&self, tree: &TreeClient, replicas: usize, Restore { source, to }: Restore) -> Result<(), Errno> {
+    async fn restore(
+        &self,
+        tree: &TreeClient,
+        replicas: usize,
+        Restore { source, to, path }: Restore,
+    ) -> Result<(), Errno> {
         let turn = self.turn_of(tree.bucket());
         let _turn = turn.lock().await;
         let (meta, objects) = self.session.get_or_try_init(|| open_session(tree.meta(), replicas)).await?;
         meta.set_addresses(tree.meta().addresses());
         let tree = TreeClient::new(meta.clone(), tree.bucket(), TIMEOUT).with_hidden_snapshots();
-        let mount = Mount::start(tree, objects.blobs().clone()).await?;
-        client::file::restore::restore(&mount, source, to).await.and(mount.stop().await)
+        let exports = ExportClient::new(meta);
+        let is_replaced = |export: &ListedExport| {
+            let below = export.path.as_ref().and_then(|own| own.strip_prefix(&path[..]));
+            below.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
+        };
+        let replaced =
+            exports.list(Some(Selection::Bucket(tree.bucket())), is_replaced).await.map_err(|_| Errno::Io)?;
+        let mount = Mount::start(tree.clone(), objects.blobs().clone()).await?;
+        let restored = client::file::restore::restore(&mount, source, to).await.and(mount.stop().await);
+        // It may have failed after the swap.
+        restored.and(move_exports(&exports, &tree, replaced).await)
     }
 
     fn turn_of(&self, bucket: u64) -> Rc<Mutex<()>> {
@@ -108,6 +126,22 @@ impl TreeRestorer {
         turns.insert(bucket, Rc::downgrade(&turn));
         turn
     }
+}
+
+/// Gives each export the directory that has its path now. If there is none, it stays without one.
+async fn move_exports(exports: &ExportClient, tree: &TreeClient, replaced: Vec<ListedExport>) -> Result<(), Errno> {
+    for export in replaced {
+        let inode = match tree.resolve(&export.path.unwrap_or_default()).await {
+            Err(Errno::NotFound | Errno::NotDirectory) => continue,
+            found => found?.attributes.inode,
+        };
+        match exports.move_to(export.row.id, inode).await {
+            // It was deleted meanwhile, or that is no directory.
+            Ok(()) | Err(MetaError::Refused { .. }) => {}
+            Err(_) => return Err(Errno::Io),
+        }
+    }
+    Ok(())
 }
 
 async fn open_session(server: &MetaClient, replicas: usize) -> Result<(MetaClient, Objects), Errno> {

@@ -23,6 +23,15 @@ pub fn connections(wanted: Connections) -> Connections {
     raise_limit().map_or(wanted, |limit| share_out(wanted, limit, open_now()))
 }
 
+/// As many of `wanted` NVMe/TCP connections as fit beside `nbd` others into the share of volumes.
+pub fn nvme_connections(wanted: usize, nbd: usize) -> usize {
+    let fitting = raise_limit().map_or(wanted, |limit| (limit / 4).saturating_sub(nbd).max(limit / 32).min(wanted));
+    if fitting < wanted {
+        tracing::warn!(nvme = fitting, "few file descriptors, few NVMe connections");
+    }
+    fitting
+}
+
 /// The files that the state of a metadata replica may keep open. A lookup in any other file must open it first.
 pub fn state_files() -> usize {
     (raise_limit().unwrap_or(0) / 32).clamp(STATE_FILES_MIN, STATE_FILES_MAX)

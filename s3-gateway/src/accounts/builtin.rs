@@ -1,4 +1,4 @@
-//! The managed policies that every account can attach, under the names that AWS and MinIO give them.
+//! The managed policies that every account can attach, under the names that AWS and MinIO give them, and those of the CSI driver.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use super::entity::{Document, Entity, Kind};
 pub const ARN_PREFIX: &str = "arn:aws:iam::aws:policy/";
 
 /// Each allows its actions on every resource.
-const POLICIES: [(&str, &[&str]); 12] = [
+const POLICIES: [(&str, &[&str]); 14] = [
     ("AdministratorAccess", &["*"]),
     ("AmazonS3FullAccess", &["s3:*"]),
     ("AmazonS3ReadOnlyAccess", &["s3:Get*", "s3:List*"]),
@@ -19,9 +19,24 @@ const POLICIES: [(&str, &[&str]); 12] = [
     ("ReadOnlyAccess", &["s3:Get*", "s3:List*", "iam:Get*", "iam:List*", "iam:Simulate*"]),
     ("ViewOnlyAccess", &["s3:ListAllMyBuckets", "s3:ListBucket", "iam:List*"]),
     ("consoleAdmin", &["*"]),
+    ("csi-controller", CSI_CONTROLLER),
+    ("csi-node", &["bixi:GetVolume", "bixi:FormatVolume", "bixi:RevealExport"]),
     ("readonly", &["s3:GetBucketLocation", "s3:GetObject"]),
     ("readwrite", &["s3:*"]),
     ("writeonly", &["s3:PutObject"]),
+];
+
+const CSI_CONTROLLER: &[&str] = &[
+    "bixi:GetVolume",
+    "bixi:CreateVolume",
+    "bixi:ReadVolume",
+    "bixi:ResizeVolume",
+    "bixi:SetRateLimits",
+    "bixi:DeleteVolume",
+    "bixi:TakeSnapshot",
+    "bixi:DeleteSnapshot",
+    "bixi:CreateExport",
+    "bixi:DeleteExport",
 ];
 
 pub fn policies() -> Rc<[Rc<Entity>]> {

@@ -13,7 +13,7 @@ use crate::flags::{Access, Output};
 pub enum BenchCommand {
     /// Measure a running server through S3
     S3(BenchS3Args),
-    /// Measure a volume through a running server's NBD export
+    /// Measure a volume through a running server's NBD port, and through its NVMe/TCP port if it has one
     Volume(BenchVolumeArgs),
     /// Measure a mounted tree, beside a local file system and FUSE alone
     File(BenchFileArgs),
@@ -96,6 +96,9 @@ pub struct BenchVolumeArgs {
     /// Where NBD is served, `HOST:PORT` or `unix:PATH`
     #[arg(long, default_value = "127.0.0.1:10809", value_name = "ADDR")]
     pub nbd: String,
+    /// Where that server serves NVMe/TCP; by default where it says
+    #[arg(long, value_name = "HOST:PORT")]
+    pub nvme: Option<String>,
     /// Where the server is.
     #[command(flatten)]
     pub access: Access,

@@ -60,6 +60,7 @@ impl Network {
                 Some(server.admin_addr.as_deref().unwrap_or(setup.access.admin_host_and_port()).to_owned()),
             ),
             ("--nbd-addr", server.nbd_addr.clone().filter(|address| !address.starts_with("unix:"))),
+            ("--nvme-addr", server.nvme_addr.clone()),
             ("--nfs-addr", server.nfs.nfs_addr.map(|address| address.to_string())),
             match &server.internal_listen {
                 Some(address) => ("--internal-listen", Some(address.clone())),

@@ -280,7 +280,7 @@ fn start_daemon(args: &MountArgs) -> Result<(), Failure> {
         return Ok(());
     }
     // The child has printed the reason.
-    Err(Failure { exit_code: child.wait().map_err(failed)?.code().unwrap_or(1), message: String::new() })
+    Err(Failure { exit_code: child.wait().map_err(failed)?.code().unwrap_or(1), ..Failure::failed("") })
 }
 
 /// Leaves the caller's terminal, working directory and output streams.

@@ -37,9 +37,18 @@ pub enum UserCommand {
     Delete {
         /// The user's name
         name: String,
+        /// What becomes of the exports that the user has made; without it, the command asks
+        #[arg(long, value_enum)]
+        exports: Option<ExportFate>,
         #[command(flatten)]
         change: ChangeArgs,
     },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ExportFate {
+    Keep,
+    Delete,
 }
 
 /// `bixi policy ...`.

@@ -1,13 +1,15 @@
 //! `bixi user create|list|delete`: the common cases of IAM's users. `aws iam` does the rest.
 
+use admin_api::exports::{DeleteExport, ListExports};
 use platform::Platform;
 use serde_json::json;
 
-use super::flags::{InAccount, UserCommand};
+use super::flags::{ExportFate, InAccount, UserCommand};
+use crate::clients::admin::Admin;
 use crate::clients::iam::{Iam, field, print_done, unless_dry_run};
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
-use crate::output::{print_bytes, print_json, print_result, table};
+use crate::output::{ask_to_type, print_bytes, print_json, print_result, table};
 
 /// What keeps a user from being deleted: the action that lists it, its identifying field, and the action that removes it.
 const BELONGINGS: [(&str, &str, &str); 4] = [
@@ -24,7 +26,10 @@ pub async fn run(platform: Platform, InAccount { account, command }: InAccount<U
             create(&find(&change.access).await?, name, policy, change).await
         }
         UserCommand::List(read) => list(&find(&read.access).await?, read.output).await,
-        UserCommand::Delete { name, change } => delete(&find(&change.access).await?, name, change).await,
+        UserCommand::Delete { name, exports, change } => {
+            let admin = Admin::new(&platform, &change.access)?;
+            delete(&find(&change.access).await?, &admin, name, *exports, change).await
+        }
     }
 }
 
@@ -62,17 +67,53 @@ async fn list(iam: &Iam, output: Output) -> Result<(), Failure> {
     }
 }
 
-async fn delete(iam: &Iam, name: &str, change: &ChangeArgs) -> Result<(), Failure> {
+async fn delete(
+    iam: &Iam,
+    admin: &Admin,
+    name: &str,
+    fate: Option<ExportFate>,
+    change: &ChangeArgs,
+) -> Result<(), Failure> {
     let user = ("UserName", name);
-    iam.call("GetUser", &[user]).await?;
+    let found = iam.call("GetUser", &[user]).await?.children.pop().unwrap_or_default();
     unless_dry_run(change, "user", name, "deleted")?;
+    let exports = exports_to_delete(admin, name, field(&found, "Arn"), fate).await?;
     for (listing, id, removal) in BELONGINGS {
         for value in belongings(iam, name, listing, id).await? {
             iam.call(removal, &[user, (id, &value)]).await?;
         }
     }
     iam.call("DeleteUser", &[user]).await?;
+    for export in exports {
+        admin.call(&DeleteExport { export, dry_run: false }).await?;
+    }
     print_done(change, "user", name, "deleted")
+}
+
+/// An export outlives the user who made it, and a running machine may depend on it.
+async fn exports_to_delete(
+    admin: &Admin,
+    name: &str,
+    arn: &str,
+    fate: Option<ExportFate>,
+) -> Result<Vec<String>, Failure> {
+    let all = match (admin.call(&ListExports).await, fate) {
+        (_, Some(ExportFate::Keep)) => return Ok(Vec::new()),
+        (Ok(listed), _) => listed.body.exports,
+        (Err(failure), Some(ExportFate::Delete)) => return Err(failure),
+        // Deleting a user needs no right to exports, and no server that has them.
+        (Err(_), None) => return Ok(Vec::new()),
+    };
+    let ids = Vec::from_iter(all.into_iter().filter(|export| export.created_by == arn).map(|export| export.id));
+    if ids.is_empty() || fate.is_some() {
+        return Ok(ids);
+    }
+    let made = format!("user {name} has made the exports {}", ids.join(", "));
+    match ask_to_type(&format!("The {made}. Type keep or delete: "))?.as_deref() {
+        Some("keep") => Ok(Vec::new()),
+        Some("delete") => Ok(ids),
+        _ => Err(Failure::usage(format!("{made}; say --exports keep or --exports delete"))),
+    }
 }
 
 async fn belongings(iam: &Iam, user: &str, listing: &str, id: &str) -> Result<Vec<String>, Failure> {

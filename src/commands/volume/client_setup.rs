@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use admin_api::volumes::{NbdEndpoint, Volume};
+use admin_api::exports::NbdEndpoint;
+use admin_api::volumes::Volume;
 
 pub(super) enum NbdAddress<'a> {
     /// A socket file of this host.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use types::network::Network;
 
 use crate::commands::bucket::flags::TrashCommand;
 use crate::flags::{Access, ChangeArgs, Output, ReadArgs};
@@ -179,6 +180,10 @@ pub enum VolumeCommand {
     },
     /// Serve a volume to a virtual machine of this host, over a socket file, until stopped; prints `ready`
     Attach(AttachArgs),
+    /// Make a volume a block device of this machine, by NVMe/TCP to three nodes; prints the device. Needs root
+    Connect(ConnectArgs),
+    /// Remove the block device of `connect`, and its export
+    Disconnect(DisconnectArgs),
     /// Write a snapshot to a file, or what has changed since an earlier one
     Export(ExportArgs),
     /// Make a volume of a disk image, or apply a file of changes to one
@@ -192,6 +197,39 @@ pub enum ImageFormat {
     Raw,
     /// QEMU's copy-on-write format
     Qcow2,
+}
+
+/// `bixi volume connect`.
+#[derive(Args, Clone, Debug)]
+pub struct ConnectArgs {
+    /// The volume, or VOLUME@SNAPSHOT to read only
+    pub name: String,
+    /// The device takes no writes, and other machines may connect to read too
+    #[arg(long)]
+    pub read_only: bool,
+    /// Let other machines connect with --shared too. Only for programs and file systems that expect a shared disk
+    #[arg(long)]
+    pub shared: bool,
+    /// Authenticate by DH-HMAC-CHAP too, which the kernel must support
+    #[arg(long)]
+    pub chap: bool,
+    /// This machine's addresses as the nodes see them; by default found by connecting. May be repeated
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub from: Vec<Network>,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// `bixi volume disconnect`.
+#[derive(Args, Clone, Debug)]
+pub struct DisconnectArgs {
+    /// The volume or VOLUME@SNAPSHOT; with --force also its device, which needs no cluster
+    pub name: String,
+    /// Also while the device is in use; its users then get I/O errors
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
 }
 
 /// `bixi volume export`.

@@ -394,7 +394,15 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     if !args.onto {
         let cipher = cipher(args.encrypt.as_deref())?;
         let redundancy = args.redundancy.clone().unwrap_or_default();
-        admin.call(&CreateVolume { name: name.clone(), size, redundancy, cipher: cipher.to_owned() }).await?;
+        admin
+            .call(&CreateVolume {
+                name: name.clone(),
+                size,
+                redundancy,
+                cipher: cipher.to_owned(),
+                provisioning_request: None,
+            })
+            .await?;
     }
     let progress = Progress::start(platform);
     let copying = async {
@@ -427,7 +435,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
 /// Deletes the volume of a failed import, which stays attached until the writes already sent have ended. Errors are
 /// dropped in favour of the import's own.
 async fn delete_partial(platform: &Platform, admin: &Admin, name: String) {
-    let (clock, delete) = (platform.clock(), DeleteVolume { name, keep_days: Some(0.0), dry_run: false });
+    let (clock, delete) = (platform.clock(), DeleteVolume { name, keep_days: Some(0.0), ..DeleteVolume::default() });
     let deadline = clock.now() + CLEANUP_PATIENCE;
     while admin.apply(&delete).await.is_err_and(|failure| failure.is_conflict()) && clock.now() < deadline {
         clock.sleep(CLEANUP_PAUSE).await;

@@ -2,6 +2,7 @@
 
 pub mod attach;
 pub mod client_setup;
+pub mod connect;
 pub mod flags;
 pub mod image;
 pub mod trash;
@@ -35,7 +36,13 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
                     let cipher = cipher(encrypt.as_deref())?;
                     let encrypted = if cipher.is_empty() { String::new() } else { format!(", encrypted by {cipher}") };
                     let text = format!("volume {name} of {}{encrypted}", format_size(size));
-                    let request = CreateVolume { name: name.clone(), size, redundancy, cipher: cipher.to_owned() };
+                    let request = CreateVolume {
+                        name: name.clone(),
+                        size,
+                        redundancy,
+                        cipher: cipher.to_owned(),
+                        provisioning_request: None,
+                    };
                     print_usage(
                         change_volume(&platform, &request, &[Check::Free(&name)], "made", &text, &change).await?,
                     )
@@ -68,7 +75,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
         VolumeCommand::Purge { volume, yes, change } => trash::purge(&platform, &volume, yes, &change).await,
         VolumeCommand::Snapshot { name, change } => {
             let (volume, snapshot) = split_snapshot(&name)?;
-            let request = TakeSnapshot { name: volume.to_owned(), snapshot: snapshot.to_owned() };
+            let request = TakeSnapshot { name: volume.to_owned(), snapshot: snapshot.to_owned(), unique: false };
             let text = format!("snapshot {name}");
             change_volume(&platform, &request, &[Check::Volume(volume)], "taken", &text, &change).await.map(drop)
         }
@@ -109,6 +116,8 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
             change_volume(&platform, &request, &[Check::Volume(&name)], "detached", &text, &change).await.map(drop)
         }
         VolumeCommand::Attach(args) => attach::run(&platform, &args).await,
+        VolumeCommand::Connect(args) => connect::connect(&platform, &args).await,
+        VolumeCommand::Disconnect(args) => connect::disconnect(&platform, &args).await,
         VolumeCommand::Export(args) => image::export(&platform, &args).await,
         VolumeCommand::Import(args) => image::import(&platform, &args).await,
     }
@@ -150,6 +159,7 @@ async fn clone(
         name: name.to_owned(),
         size,
         redundancy: redundancy.to_owned(),
+        provisioning_request: None,
     };
     let checks = [Check::Snapshot(volume, snapshot), Check::Free(name)];
     print_usage(
@@ -290,6 +300,7 @@ async fn status(platform: &Platform, name: &str, args: &ReadArgs) -> Result<(), 
     }
     let volume = &found.volume;
     print_line(&format!("volume       {}", volume.name))?;
+    print_line(&format!("id           {}", or_dash(&volume.id)))?;
     print_line(&format!("size         {}, {} used", format_size(volume.size), format_size(volume.used)))?;
     let (journal, kept) = (format_size(found.journal), format_size(found.kept_for_snapshots));
     let stored = format_size(found.stored);

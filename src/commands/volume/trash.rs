@@ -28,7 +28,7 @@ pub async fn delete(
     }
     let what = if is_snapshot { "snapshot" } else { "volume" };
     let admin = Admin::new(platform, &change.access)?;
-    let request = |dry_run| DeleteVolume { name: name.to_owned(), keep_days, dry_run };
+    let request = |dry_run| DeleteVolume { name: name.to_owned(), keep_days, dry_run, keep_for_snapshots: false };
     // A dry run first, so that confirmation is requested only for something that exists.
     let found = admin.preview(&request(true)).await?;
     let days = found.keep_seconds.unwrap_or(0.0) / DAY_S;
@@ -69,7 +69,8 @@ pub async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
             format_size(one.stored),
             one.snapshots.to_string(),
             iso8601(one.volume.deleted_ms),
-            iso8601(one.volume.kept_until_ms),
+            iso8601(one.volume.kept_until_ms)
+                + if one.volume.kept_for_snapshots && one.snapshots > 0 { ", and for its snapshots" } else { "" },
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();

@@ -65,6 +65,9 @@ struct Args {
     /// Run whole nodes whose metadata loses its majority, and is recovered from a survivor or a backup.
     #[arg(long)]
     recovery: bool,
+    /// Run hosts instead, which use a volume by NVMe/TCP and NBD while its nodes fail and its exports are deleted.
+    #[arg(long)]
+    hosts: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -110,6 +113,7 @@ impl Args {
             reactors: self.reactors,
             nodes: self.nodes,
             recovery: self.recovery,
+            hosts: self.hosts,
         }
     }
 }
@@ -298,6 +302,7 @@ fn print_failure(report: &Report, args: &Args) {
         (args.reactors, " REACTORS=1"),
         (args.nodes, " NODES=1"),
         (args.recovery, " RECOVERY=1"),
+        (args.hosts, " HOSTS=1"),
     ];
     let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };

@@ -4,20 +4,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use node::membership::heartbeat::Heartbeat;
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
-use proto::ask;
-use proto::operations::Body;
 
 use crate::checkers::{Checker, Report, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
+use crate::founding::found;
 use crate::history::linear::{self, Verdict};
-use crate::nodes::client::layers;
+use crate::hosts::Story;
 use crate::shape::{CHUNKS, METAS, Node, Shape};
-use crate::workloads::layers::Layers;
-use crate::workloads::objects::bucket_name;
 use crate::workloads::{files, versions, volumes};
 use crate::{moves, settle, situations};
 
@@ -52,6 +48,8 @@ pub struct Options {
     pub nodes: bool,
     /// Run whole nodes whose metadata is lost and recovered.
     pub recovery: bool,
+    /// Run hosts that use a volume through failing nodes (`hosts`) instead.
+    pub hosts: bool,
 }
 
 impl Options {
@@ -71,6 +69,9 @@ impl Options {
 }
 
 pub fn run(seed: u64, options: &Options) -> Report {
+    if let Some(story) = options.profile.and_then(Story::of_bug).or(options.hosts.then(|| Story::of_seed(seed))) {
+        return crate::hosts::run(seed, story, &options.injected, options.trace_events);
+    }
     if options.nodes || options.has_recovery() {
         return crate::membership::run(seed, options.trace_events, options.injected.clone(), options.has_recovery());
     }
@@ -231,33 +232,6 @@ async fn moves_are_whole(cluster: Rc<Cluster>) {
         cluster.simulation.platform().clock().sleep(Duration::from_secs(1)).await;
         moves::check(&cluster);
     }
-}
-
-/// Founds the cluster: its row, all disks, the bucket.
-pub async fn found(cluster: &Rc<Cluster>) -> Option<Layers> {
-    let platform = cluster.simulation.platform();
-    let layers = layers(cluster, &platform, "driver", &cluster.row(), 0);
-    let outcome = layers.meta.bare_command(Body::InitCluster(cluster.row())).await;
-    if let Err(error) = outcome {
-        cluster.violated(Checker::Service, format!("cluster cannot be founded: {error}"));
-        return None;
-    }
-    platform.spawn_worker(Heartbeat::without_disks(layers.meta.clone()));
-    for _ in 0..100 {
-        let disks = layers.meta.query(ask::Disks).await.unwrap_or_default();
-        if disks.iter().filter(|disk| disk.alive).count() == CHUNKS {
-            return match layers.objects.create_bucket(&bucket_name(), "owner").await {
-                Ok(_) => Some(layers),
-                Err(error) => {
-                    cluster.violated(Checker::Service, format!("bucket cannot be made: {error}"));
-                    None
-                }
-            };
-        }
-        platform.clock().sleep(Duration::from_millis(100)).await;
-    }
-    cluster.violated(Checker::Service, "disks do not register");
-    None
 }
 
 /// Checks the history, key by key. Returns how many keys were too hard.

@@ -11,7 +11,7 @@ const LAYERS: [&[&str]; 10] = [
     &["lib/types", "lib/i18n"],
     &["lib/proto", "lib/erasure", "lib/crypto", "admin/api", "lib/policy"],
     &["lib/platform", "lib/tree"],
-    &["lib/rpc", "lib/s3-client"],
+    &["lib/rpc", "lib/s3-client", "lib/csi"],
     &["client", "metaserver", "chunkserver", "lib/telemetry"],
     &["s3-gateway", "block-gateway", "file-gateway", "admin/console"],
     &["node"],

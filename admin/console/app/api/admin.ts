@@ -14,6 +14,7 @@ export interface ReadRoutes {
   "GET /v1/volumes": { volumes: api.Volume[] };
   "GET /v1/volumes/trash": { volumes: api.Trashed[] };
   "GET /v1/trees": { trees: api.Tree[] };
+  "GET /v1/exports": { exports: api.Export[] };
   "GET /v1/access": { keys: api.KeyAccess[] };
   "POST /v1/volumes/status": api.VolumeStatus;
   "POST /v1/safe-to-remove": api.RemovalImpact;

@@ -61,7 +61,7 @@ export interface Overview {
     share_used: number;
     full_at_ms: number | null;
   };
-  addresses: { nbd: { address: string; tls: boolean } | null; nfs: string | null };
+  addresses: { nbd: { address: string; tls: boolean } | null; nvme?: string | null; nfs: string | null };
 }
 
 export interface History {
@@ -171,6 +171,8 @@ export interface Trashed {
 }
 
 export interface Volume {
+  /** Only if a provisioner has made it. */
+  provisioning?: object;
   name: string;
   account: string;
   size: number;
@@ -204,4 +206,31 @@ export interface KeyAccess {
   policies: string[];
   reads: string[];
   writes: string[];
+}
+
+export interface Export {
+  id: string;
+  volume: string | null;
+  bucket: string | null;
+  path: string | null;
+  from: string[];
+  read_only: boolean;
+  expires_ms: number | null;
+  closing: boolean;
+  holder: string | null;
+  connections: { client: string; node: string; optimized: boolean | null }[];
+}
+
+/** An export with its secret name, and the listener for it if the server has one. */
+export interface ExportAccess extends Export {
+  name: string;
+  nbd: { address: string; tls: boolean } | null;
+  nvme: NvmeAccess | null;
+  nfs: string | null;
+}
+
+export interface NvmeAccess {
+  nqn: string;
+  chap_secret: string | null;
+  ports: { node: string; address: string }[];
 }

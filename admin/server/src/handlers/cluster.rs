@@ -65,15 +65,22 @@ impl Handle<GetPlan> for AdminCall {
 
 impl Handle<CheckRemoval> for AdminCall {
     async fn handle(&self, CheckRemoval { disks, nodes }: CheckRemoval) -> ApiResult<RemovalImpact> {
+        let hosts_cut_off = self.hosts_cut_off(&nodes).await?;
         let safety = self.meta().query(ask::Safety(AskSafety { disks, nodes })).await.map_err(meta_error)?;
         let safety = safety.unwrap_or_default();
         if !safety.unknown.is_empty() {
             return Err(ApiError::not_found(format!("there is no {}", safety.unknown)));
         }
+        let reason = match hosts_cut_off.join(", ") {
+            hosts if hosts.is_empty() => safety.reason,
+            hosts if safety.safe => format!("these NVMe hosts would lose their last path: {hosts}"),
+            hosts => format!("{}; these NVMe hosts would lose their last path: {hosts}", safety.reason),
+        };
         Ok(RemovalImpact {
             schema: 1,
-            safe: safety.safe,
-            reason: safety.reason,
+            safe: safety.safe && hosts_cut_off.is_empty(),
+            reason,
+            hosts_cut_off,
             chunks_lost: safety.chunks_lost,
             bytes_lost: safety.bytes_lost,
             chunks_degraded: safety.chunks_degraded,

@@ -9,13 +9,16 @@ mod buckets;
 mod classes;
 mod cluster;
 mod disks;
+mod exports;
 mod keys;
 mod kms;
 mod maintenance;
 mod metadata;
 mod migration;
+mod nvme;
 mod overview;
 mod process;
+mod provisioning;
 mod rights;
 mod status;
 mod tree_paths;
@@ -35,8 +38,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
+use admin_api::exports::NbdEndpoint;
 use admin_api::routes::Route;
-use admin_api::volumes::NbdEndpoint;
 use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
@@ -85,8 +88,12 @@ pub struct AdminParts {
     pub registries: Registries,
     /// The NBD listener, if there is one.
     pub nbd: Option<NbdEndpoint>,
+    /// The address of the NVMe/TCP listener, if there is one.
+    pub nvme: Option<String>,
     /// The address of the NFS listener, if there is one.
     pub nfs: Option<String>,
+    /// NBD and NFS serve the root account's volumes and trees without an export.
+    pub has_plain_names: bool,
     pub monitor: Rc<Monitor>,
     /// The client stacks of reactors 1 and up.
     pub others: Vec<Remote<ClientStack>>,

@@ -46,8 +46,9 @@ impl Handle<GetOverview> for AdminCall {
             addresses: Addresses {
                 s3: self.parts.s3_url(),
                 s3_region: self.parts.gateway.config.region.clone(),
-                nbd: self.parts.nbd.clone(),
-                nfs: self.parts.nfs.clone(),
+                nbd: self.parts.nbd.clone().filter(|_| self.parts.has_plain_names),
+                nvme: self.parts.nvme.clone(),
+                nfs: self.parts.nfs.clone().filter(|_| self.parts.has_plain_names),
             },
             ..overview
         })

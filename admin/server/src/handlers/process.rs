@@ -6,7 +6,7 @@ use admin_api::body::Text;
 use admin_api::error::ApiResult;
 use admin_api::process::{GetLiveness, GetMetrics, GetReadiness, ListTasks, Readiness, Task, TaskList};
 use admin_api::routes::Handle;
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join_all, join3};
 use node::gateways::reactors::ClientStack;
 
 use super::AdminCall;
@@ -47,7 +47,8 @@ impl Handle<GetMetrics> for AdminCall {
     async fn handle(&self, _: GetMetrics) -> ApiResult<Text> {
         let (clock, monitor) = (self.meta().platform().clock(), &self.parts.monitor);
         let observed = clock.timeout(SCRAPE_TIMEOUT, monitor.current());
-        let (_, usage) = join(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report())).await;
+        let exports = clock.timeout(SCRAPE_TIMEOUT, self.exports().totals());
+        let (_, usage, exports) = join3(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report()), exports).await;
         let stores = self.parts.stores.statuses(self.meta().platform());
         let volumes = self.registries().counts();
         let (reactors, stores, volumes) = join3(self.reactor_reports(), stores, volumes).await;
@@ -59,6 +60,9 @@ impl Handle<GetMetrics> for AdminCall {
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
         if let Ok(Ok(usage)) = usage {
             cluster::write_usage(&mut page, usage);
+        }
+        if let Ok(Ok(totals)) = exports {
+            cluster::write_exports(&mut page, totals);
         }
         let assessor = monitor.last().await.borrow();
         cluster::write(&mut page, &assessor.overview(self.now_ms()), assessor.survey());

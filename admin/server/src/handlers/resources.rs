@@ -77,6 +77,11 @@ impl AdminCall {
     /// A bucket on which the caller may do the route's action.
     pub(super) async fn bucket(&self, name: &str) -> ApiResult<BucketInfo> {
         self.require(self.action(), &bucket_arn(name))?;
+        self.reachable_bucket(name).await
+    }
+
+    /// A bucket of the caller's account. The action has been checked.
+    pub(super) async fn reachable_bucket(&self, name: &str) -> ApiResult<BucketInfo> {
         let found = self.any_bucket(name).await?;
         if self.reaches(&found.owner) { Ok(found) } else { Err(refused(ObjectError::NoSuchBucket, name)) }
     }
@@ -102,14 +107,19 @@ impl AdminCall {
 
     /// Fails unless the caller may do an action on a resource of its own account.
     pub(super) fn require(&self, action: &str, resource: &str) -> ApiResult<()> {
+        self.require_with(action, resource, None)
+    }
+
+    /// The same for an action on an export, whose terms conditions can test.
+    pub(super) fn require_with(&self, action: &str, resource: &str, terms: Option<ExportTerms<'_>>) -> ApiResult<()> {
         if self.is_for_system_role(action) {
             return Err(denied("only the system administrator may do this"));
         }
-        self.require_policies(action, resource)
+        self.require_policies(action, resource, terms)
     }
 
     pub(super) fn may_do(&self, action: &str, resource: &str) -> bool {
-        !self.is_for_system_role(action) && self.policies_allow(action, resource)
+        !self.is_for_system_role(action) && self.policies_allow(action, resource, None)
     }
 
     /// The first action of the request's route.
@@ -118,25 +128,26 @@ impl AdminCall {
     }
 
     /// A caller that may list nothing is told so, not shown an empty list.
-    fn require_for_empty_list<T>(&self, rows: &[T], all: &str) -> ApiResult<()> {
-        if rows.is_empty() { self.require_policies(self.action(), all) } else { Ok(()) }
+    pub(super) fn require_for_empty_list<T>(&self, rows: &[T], all: &str) -> ApiResult<()> {
+        if rows.is_empty() { self.require_policies(self.action(), all, None) } else { Ok(()) }
     }
 
-    fn require_policies(&self, action: &str, resource: &str) -> ApiResult<()> {
-        if self.policies_allow(action, resource) {
+    fn require_policies(&self, action: &str, resource: &str, terms: Option<ExportTerms<'_>>) -> ApiResult<()> {
+        if self.policies_allow(action, resource, terms) {
             return Ok(());
         }
         Err(denied(format!("{} is not allowed {action} on {resource:.200}", self.caller.caller.arn())))
     }
 
-    fn policies_allow(&self, action: &str, resource: &str) -> bool {
+    fn policies_allow(&self, action: &str, resource: &str, terms: Option<ExportTerms<'_>>) -> bool {
         let (identity, config) = (&self.caller, &self.parts.gateway.config);
         if identity.is_root {
             return true;
         }
         let (peer, headers, region, now_ms) = (self.peer, &self.headers, &config.region, self.now_ms());
         let owner = AccountId::of(&identity.user);
-        let context = ResourceContext { global: GlobalContext { identity, peer, headers, region, now_ms }, owner };
+        let context =
+            ResourceContext { global: GlobalContext { identity, peer, headers, region, now_ms }, owner, terms };
         let request = Request { caller: &identity.caller, action, resource, owner, context: &context };
         may_be_allowed(config.audit.roles.as_ref(), identity, action)
             && (action != CONNECT_DIRECT || granting(identity).iter().any(|policy| policy.allows_by_name(&request)))
@@ -154,7 +165,7 @@ impl AdminCall {
     }
 
     /// The account of volumes that the caller names without one.
-    fn own_account(&self) -> &str {
+    pub(super) fn own_account(&self) -> &str {
         if self.caller.is_root { ROOT_ACCOUNT } else { &self.caller.user }
     }
 }
@@ -169,13 +180,27 @@ pub(super) fn bucket_arn(name: &str) -> String {
     format!("arn:aws:s3:::{name}")
 }
 
+/// The values of `bixi:ReadOnly` and `bixi:Path`.
+#[derive(Clone, Copy)]
+pub(super) struct ExportTerms<'a> {
+    pub is_read_only: bool,
+    /// Of a directory, without a slash at either end.
+    pub path: Option<&'a str>,
+}
+
 struct ResourceContext<'a> {
     global: GlobalContext<'a>,
     owner: AccountId,
+    terms: Option<ExportTerms<'a>>,
 }
 
 impl Context for ResourceContext<'_> {
     fn values(&self, key: &ConditionKey) -> Values<'_> {
-        if key.name == "aws:resourceaccount" { vec![self.owner.to_string().into()] } else { self.global.values(key) }
+        match key.name.as_str() {
+            "aws:resourceaccount" => vec![self.owner.to_string().into()],
+            "bixi:readonly" => Vec::from_iter(self.terms.map(|terms| terms.is_read_only.to_string().into())),
+            "bixi:path" => Vec::from_iter(self.terms.and_then(|terms| terms.path).map(Into::into)),
+            _ => self.global.values(key),
+        }
     }
 }

@@ -91,7 +91,7 @@ impl Handle<RestoreTreePath> for AdminCall {
 
 impl TreeBucket {
     /// The inode number and totals of a directory.
-    async fn directory(&self, path: &str) -> ApiResult<(u64, Directory)> {
+    pub(super) async fn directory(&self, path: &str) -> ApiResult<(u64, Directory)> {
         let view = self.client.resolve(path.as_bytes()).await;
         let found = view.and_then(|view| Ok((view.attributes.inode, view.directory.ok_or(Errno::NotDirectory)?)));
         found.map_err(tree_error(&self.subject(path)))
@@ -116,7 +116,7 @@ impl TreeBucket {
         }
         let source = self.client.resolve(format!(".snap/{snapshot}/{path}").as_bytes()).await;
         let source = source.map_err(tree_error(&format!("{} in snapshot {snapshot}", self.subject(path))))?.attributes;
-        Ok(Restore { source, to })
+        Ok(Restore { source, to, path: path.trim_matches('/').as_bytes().to_vec() })
     }
 
     /// `BUCKET[/PATH]`, for messages.

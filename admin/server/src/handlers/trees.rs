@@ -150,7 +150,11 @@ impl Handle<ConfigureTreeSnapshots> for AdminCall {
 impl AdminCall {
     /// The tree on which the caller may do the route's action.
     pub(super) async fn tree(&self, name: &str) -> ApiResult<TreeBucket> {
-        let bucket = require_tree(self.bucket(name).await?)?;
+        self.tree_of(self.bucket(name).await?)
+    }
+
+    pub(super) fn tree_of(&self, bucket: BucketInfo) -> ApiResult<TreeBucket> {
+        let bucket = require_tree(bucket)?;
         Ok(TreeBucket { client: TreeClient::new(self.meta().clone(), bucket.id, CALL_TIMEOUT), bucket })
     }
 

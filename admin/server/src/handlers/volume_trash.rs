@@ -11,8 +11,9 @@ use admin_api::volume_trash::{
     TrashedVolume, TrashedVolumeUsage, VolumeTrash,
 };
 use client::volume;
+use proto::level;
 use proto::trash::TrashedVolumeRow;
-use types::volume::{account_of, split_snapshot};
+use types::volume::{account_of, parse_id, split_snapshot};
 
 use super::AdminCall;
 use super::errors::volume_error;
@@ -27,7 +28,15 @@ impl Handle<DeleteVolume> for AdminCall {
         if split_snapshot(&request.name).is_some() {
             return self.delete_snapshot(request).await;
         }
-        let (meta, registries, name) = (self.meta(), self.registries(), self.volume(&request.name)?);
+        let (meta, registries) = (self.meta(), self.registries());
+        let name = match parse_id(&request.name) {
+            None => self.volume(&request.name)?,
+            Some(_) => {
+                let found = self.find_volume(self.action(), &request.name).await?;
+                let deleted = || ApiError::not_found(format!("volume {} is in the trash", request.name));
+                (!found.is_in_trash).then_some(found.row.name).ok_or_else(deleted)?
+            }
+        };
         let keep = match request.keep_days {
             None => self.parts.trash_keep,
             Some(days) => keep_time(days).ok_or_else(|| ApiError::invalid("a volume is kept for 0 to 36525 days"))?,
@@ -36,7 +45,7 @@ impl Handle<DeleteVolume> for AdminCall {
             self.require(PURGE_VOLUME, &volume_arn(&name))?;
         }
         let has_trash = volume::has_trash(meta).await.map_err(volume_error)?;
-        let is_kept = has_trash && !keep.is_zero();
+        let is_kept = has_trash && (!keep.is_zero() || request.keep_for_snapshots);
         if !is_kept {
             let id = volume::named(meta, &name).await.map_err(volume_error)?.id;
             if registries.is_read(id, None).await.map_err(volume_error)? {
@@ -53,11 +62,19 @@ impl Handle<DeleteVolume> for AdminCall {
                 keep_seconds: Some(keep.as_secs_f64()),
             }));
         }
+        if request.keep_for_snapshots {
+            self.require_level(level::PROVISIONING).await?;
+            self.finish_snapshots(&name).await?;
+        }
         // This process keeps a volume attached for a moment after its last client has left.
         registries.release(&name).await.map_err(volume_error)?;
         if is_kept {
             self.measure_snapshots(&name).await;
-            let row = volume::discard(meta, &name, keep).await.map_err(volume_error)?;
+            let row = match request.keep_for_snapshots {
+                true => volume::discard_keeping_snapshots(meta, &name, keep).await,
+                false => volume::discard(meta, &name, keep).await,
+            };
+            let row = row.map_err(volume_error)?;
             tracing::info!(volume = %name, id = %id(row.volume.id), "a volume went to the trash");
             return Ok(Outcome::Done(DeletedVolume::Kept(self.describe_trashed(&row))));
         }
@@ -112,10 +129,10 @@ impl Handle<PurgeVolume> for AdminCall {
 
 impl AdminCall {
     async fn delete_snapshot(&self, request: DeleteVolume) -> ApiResult<Deletion> {
-        let (meta, stored) = (self.meta(), self.volume_for(DELETE_SNAPSHOT, &request.name)?);
         let missing = || ApiError::not_found(format!("there is no snapshot {}", request.name));
-        let (name, snapshot) = split_snapshot(&stored).ok_or_else(missing)?;
-        let of = volume::named(meta, name).await.map_err(volume_error)?.id;
+        let (given, snapshot) = split_snapshot(&request.name).ok_or_else(missing)?;
+        let (meta, found) = (self.meta(), self.find_volume(DELETE_SNAPSHOT, given).await?);
+        let (name, of) = (&found.row.name, found.row.id);
         let all = volume::snapshots(meta, of).await.map_err(volume_error)?;
         let row = all.iter().find(|row| !row.hidden && row.name == snapshot).ok_or_else(missing)?;
         if self.registries().is_read(of, Some(row.number)).await.map_err(volume_error)? {
@@ -124,8 +141,12 @@ impl AdminCall {
         if request.dry_run {
             return Ok(Outcome::Preview(DeleteVolumePreview { name: request.name, ..Default::default() }));
         }
-        volume::delete_snapshot(meta, name, snapshot).await.map_err(volume_error)?;
-        self.measure_snapshots(name).await;
+        if found.is_in_trash {
+            volume::delete_snapshot_in_trash(meta, of, snapshot).await.map_err(volume_error)?;
+        } else {
+            volume::delete_snapshot(meta, name, snapshot).await.map_err(volume_error)?;
+            self.measure_snapshots(name).await;
+        }
         Ok(Outcome::Done(DeletedVolume::Deleted { name: request.name }))
     }
 
@@ -145,6 +166,7 @@ impl AdminCall {
             used: row.volume.used,
             deleted_ms: row.trashed_ms,
             kept_until_ms: row.keep_until_ms,
+            kept_for_snapshots: row.is_kept_for_snapshots,
         }
     }
 

@@ -26,6 +26,8 @@ use types::volume::account_of;
 
 use super::AdminCall;
 use super::errors::{unavailable, volume_error};
+use super::provisioning::describe_provisioning;
+use super::trash::id;
 
 const CHUNKS_AT_ONCE: usize = 256;
 /// How long a request waits for snapshots to be measured.
@@ -103,7 +105,8 @@ impl Handle<CreateVolume> for AdminCall {
             name => Some(name.parse::<Suite>().map_err(|error| ApiError::invalid(error.to_string()))?),
         };
         let partition = Partition(partition as u16);
-        let row = volume::create(meta, &name, in_sectors(request.size), policy, partition, cipher)
+        let provisioning = self.provisioning(request.provisioning_request).await?;
+        let row = volume::create(meta, &name, in_sectors(request.size), policy, partition, cipher, provisioning)
             .await
             .map_err(volume_error)?;
         Ok(self.describe_with_endpoint(&row))
@@ -112,21 +115,29 @@ impl Handle<CreateVolume> for AdminCall {
 
 impl Handle<CloneVolume> for AdminCall {
     async fn handle(&self, request: CloneVolume) -> ApiResult<Volume> {
-        let (meta, from) = (self.meta(), self.volume_for(READ_VOLUME, &request.from)?);
+        let (meta, source) = (self.meta(), self.find_volume(READ_VOLUME, &request.from).await?);
         let name = self.new_volume(&request.name).await?;
         let policy = if request.redundancy.is_empty() {
             None
         } else {
             Some(can_hold(meta, policy_of(&request.redundancy)?).await?)
         };
-        let of = volume::snapshots(meta, volume::named(meta, &from).await.map_err(volume_error)?.id).await;
+        let of = volume::snapshots(meta, source.row.id).await;
         let of = of.map_err(volume_error)?.into_iter().find(|row| !row.hidden && row.name == request.snapshot);
         if let Some(of) = of.filter(|of| request.size != 0 && request.size < of.size) {
             let text = format!("the snapshot has {} bytes, a clone cannot have {}", of.size, request.size);
             return Err(ApiError::invalid(text));
         }
-        let size = in_sectors(request.size);
-        let made = volume::clone(meta, &from, &request.snapshot, &name, size, policy).await;
+        let body = proto::volume::CloneVolume {
+            from: source.row.name,
+            snapshot: request.snapshot,
+            name,
+            size: in_sectors(request.size),
+            redundancy: policy.map(Into::into),
+            trashed: if source.is_in_trash { source.row.id } else { 0 },
+            provisioning: self.provisioning(request.provisioning_request).await?,
+        };
+        let made = volume::clone_of(meta, source.row.id, body).await;
         Ok(self.describe_with_endpoint(&made.map_err(volume_error)?))
     }
 }
@@ -167,8 +178,11 @@ impl Handle<DetachVolume> for AdminCall {
 }
 
 impl Handle<TakeSnapshot> for AdminCall {
-    async fn handle(&self, TakeSnapshot { name, snapshot }: TakeSnapshot) -> ApiResult<Snapshot> {
+    async fn handle(&self, TakeSnapshot { name, snapshot, unique }: TakeSnapshot) -> ApiResult<Snapshot> {
         let name = self.volume(&name)?;
+        if unique {
+            self.require_unique_snapshot(&name, &snapshot).await?;
+        }
         self.measure_snapshots(&name).await;
         let taken =
             self.registries().on(&name, async move |registry, name| registry.take_snapshot(&name, &snapshot).await);
@@ -216,6 +230,7 @@ impl AdminCall {
         let Qos { iops, bytes, burst_s } = row.qos.unwrap_or_default();
         let cipher = row.encryption.as_ref().map(|how| Suite::of_number(how.suite).map_or("unknown", Suite::name));
         Volume {
+            id: Some(id(row.id)),
             name: self.shown_name(&row.name),
             account: account_of(&row.name).to_owned(),
             size: row.size,
@@ -229,6 +244,7 @@ impl AdminCall {
             flattening: row.is_flattening,
             encryption: cipher.map(str::to_owned),
             qos: RateLimits { iops, bytes, burst_s },
+            provisioning: row.provisioning.as_ref().map(describe_provisioning),
             ..Volume::default()
         }
     }
@@ -239,7 +255,8 @@ impl AdminCall {
     }
 
     fn describe_with_endpoint(&self, row: &VolumeRow) -> Volume {
-        let nbd = self.parts.nbd.clone().filter(|_| account_of(&row.name) == ROOT_ACCOUNT);
+        let nbd =
+            self.parts.nbd.clone().filter(|_| self.parts.has_plain_names && account_of(&row.name) == ROOT_ACCOUNT);
         Volume { nbd, ..self.describe(row) }
     }
 
@@ -325,11 +342,12 @@ pub(super) async fn space_usage(
 
 /// The volume's owner, unless it has died or is only doing maintenance.
 fn attached_by(row: &VolumeRow) -> Option<&str> {
-    (row.session != 0 && !row.is_abandoned && !row.is_maintained).then_some(row.owner.as_str())
+    row.is_in_use().then_some(row.owner.as_str())
 }
 
-fn describe_snapshot(row: &SnapshotRow) -> Snapshot {
+pub(super) fn describe_snapshot(row: &SnapshotRow) -> Snapshot {
     Snapshot {
+        number: Some(row.number),
         name: row.name.clone(),
         size: row.size,
         used: row.used,

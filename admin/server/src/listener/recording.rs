@@ -12,9 +12,31 @@ use serde_json::Value;
 use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
-const FIELDS: [&str; 22] = [
-    "bucket", "name", "volume", "user", "account", "disk", "disks", "node", "host", "path", "snapshot", "from", "to",
-    "as", "policy", "action", "size", "bytes", "objects", "draining", "lost", "dry_run",
+const FIELDS: [&str; 24] = [
+    "bucket",
+    "name",
+    "volume",
+    "export",
+    "user",
+    "account",
+    "disk",
+    "disks",
+    "node",
+    "host",
+    "path",
+    "snapshot",
+    "from",
+    "to",
+    "as",
+    "policy",
+    "action",
+    "size",
+    "bytes",
+    "objects",
+    "draining",
+    "lost",
+    "read_only",
+    "dry_run",
 ];
 /// The names of requests that change nothing begin with one of these.
 const READING_VERBS: [&str; 6] = ["Get", "List", "Check", "Verify", "Map", "Read"];
@@ -46,6 +68,8 @@ pub fn describe_body(note: &AuditNote, body: &[u8]) {
     for name in FIELDS {
         for value in body[name].as_array().map_or(std::slice::from_ref(&body[name]), Vec::as_slice) {
             match value {
+                // A secret name may have been given in place of the id.
+                Value::String(text) if name == "export" => note.detail(name, types::export::public_part(text)),
                 Value::String(text) if !text.is_empty() => note.detail(name, text),
                 Value::Number(_) | Value::Bool(_) => note.detail(name, &value.to_string()),
                 _ => {}

@@ -2,6 +2,7 @@
 
 use admin_api::overview::{Finding, Overview, Rate};
 use admin_api::usage::{AccountUsage, Totals, UsageReport};
+use proto::export::ExportTotals;
 use proto::query::DiskEntry;
 
 use super::text::{Labels, Page};
@@ -45,6 +46,19 @@ pub fn write_usage(page: &mut Page, UsageReport { buckets, accounts, .. }: Usage
     page.family("bixi_account_snapshot_bytes", "What only snapshots hold.", each(|entry| entry.snapshot_bytes));
     let used = each(|entry| entry.quota_used_bytes.unwrap_or(entry.totals.bytes));
     page.family("bixi_account_quota_used_bytes", "What the limit of bytes is compared with.", used);
+}
+
+pub fn write_exports(page: &mut Page, totals: ExportTotals) {
+    page.one("bixi_exports", "Exports of volumes, snapshots and directories.", totals.exports);
+    page.one("bixi_exports_closing", "Deleted exports that are not fenced yet.", totals.closing);
+    page.one("bixi_export_connections", "Connections of clients through exports.", totals.connections);
+    let paths = [("optimized", totals.optimized_paths), ("inaccessible", totals.inaccessible_paths)];
+    page.family(
+        "bixi_nvme_paths",
+        "Controllers of NVMe hosts.",
+        paths.map(|(state, count)| (Labels::of("state", state), count)),
+    );
+    page.one("bixi_nvme_waiting_hosts", "Hosts whose paths to a volume are all inaccessible.", totals.waiting_hosts);
 }
 
 fn write_findings(page: &mut Page, all: &[Finding]) {

@@ -6,6 +6,7 @@ use chunkserver::store::status::StoreStatus;
 use client::chunk::reader::ChunkReader;
 use client::meta::MetaClient;
 use client::volume::Counts;
+use node::resources::processor;
 use platform::worker::WorkerStatus;
 use telemetry::trace::span::TraceSink;
 
@@ -48,6 +49,7 @@ pub fn write_work(page: &mut Page, meta: &MetaClient, reactors: &[ReactorReport]
     let (meters, none) = (meta.platform().meters(), Labels::default);
     let build = Labels::of("version", env!("CARGO_PKG_VERSION")).and("machine", meta.name());
     page.family("bixi_build_info", "The program's version.", [(build, 1)]);
+    page.one("bixi_processor_seconds_total", "Processor time of this process.", processor::time_used().as_secs_f64());
     let volumes = [("read", &meters.volume_reads), ("write", &meters.volume_writes)];
     let volumes = volumes.map(|(operation, meter)| (Labels::of("operation", operation), meter));
     page.meters("bixi_volume_request", "requests to volumes", &volumes);

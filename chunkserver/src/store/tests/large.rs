@@ -121,7 +121,14 @@ fn starting_store_is_unavailable_and_silent_without_progress() {
         let handler = service.handler(&platform, Rc::new(|_| unreachable!("a fence is for a store")));
         let fence = || {
             let body = Request::Fence(Fence { shard: target(1).name(), epoch: 2 });
-            handler(Call { store: id, request: RequestId(1), deadline: clock.now(), body, payload: Bytes::new() })
+            handler(Call {
+                store: id,
+                request: RequestId(1),
+                deadline: clock.now(),
+                roles: proto::roles::Roles::ALL,
+                body,
+                payload: Bytes::new(),
+            })
         };
         service.expect(id, clock.now());
         assert!(matches!(fence().await.answer, Answer::Failed(failure) if failure.code == code::DISK));

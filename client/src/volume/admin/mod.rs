@@ -1,5 +1,6 @@
 //! Volume operations that touch only metadata: create, list, grow, clone, rename, delete.
 
+pub(super) mod numbered;
 pub(super) mod trash;
 
 use async_recursion::async_recursion as boxed;
@@ -10,7 +11,7 @@ use proto::query::AskBucket;
 use proto::rows::RedundancyRow;
 use proto::volume::{
     AskSnapshots, AskVolumeChunks, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, Encryption, FlattenVolume,
-    Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow, WantSnapshot,
+    Provisioning, Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow, WantSnapshot,
 };
 use proto::{ask, level};
 use types::ids::Partition;
@@ -37,6 +38,7 @@ pub async fn create(
     redundancy: Redundancy,
     partition: Partition,
     cipher: Option<Suite>,
+    provisioning: Option<Provisioning>,
 ) -> Result<VolumeRow, VolumeError> {
     if cipher.is_some() {
         // A leader of an older version would make one that is not encrypted.
@@ -46,7 +48,8 @@ pub async fn create(
         }
     }
     let encryption = cipher.map(|suite| Encryption { suite: suite.number(), ..Encryption::default() });
-    let body = CreateVolume { name: name.into(), size, redundancy: RedundancyRow::from(redundancy), encryption };
+    let body =
+        CreateVolume { name: name.into(), size, redundancy: RedundancyRow::from(redundancy), encryption, provisioning };
     let outcome = meta.command(partition, Body::CreateVolume(body)).await.map_err(meta_error)?;
     outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was made, but the reply has no row".into()))
 }
@@ -101,8 +104,21 @@ pub async fn clone(
 ) -> Result<VolumeRow, VolumeError> {
     let parent = named(meta, from).await?;
     let redundancy = redundancy.map(RedundancyRow::from);
-    let body = CloneVolume { from: from.into(), snapshot: snapshot.into(), name: name.into(), size, redundancy };
-    let outcome = meta.command(partition_of(parent.id), Body::CloneVolume(body)).await.map_err(meta_error)?;
+    let body = CloneVolume {
+        from: from.into(),
+        snapshot: snapshot.into(),
+        name: name.into(),
+        size,
+        redundancy,
+        ..CloneVolume::default()
+    };
+    clone_of(meta, parent.id, body).await
+}
+
+/// The same for a source of this number, with all that the command can say.
+#[boxed(?Send)]
+pub async fn clone_of(meta: &MetaClient, source: u64, body: CloneVolume) -> Result<VolumeRow, VolumeError> {
+    let outcome = meta.command(partition_of(source), Body::CloneVolume(body)).await.map_err(meta_error)?;
     outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was cloned, but the reply has no row".into()))
 }
 
@@ -147,7 +163,7 @@ pub async fn set_qos(meta: &MetaClient, name: &str, qos: Option<Qos>) -> Result<
 #[boxed(?Send)]
 pub async fn delete_snapshot(meta: &MetaClient, name: &str, snapshot: &str) -> Result<(), VolumeError> {
     let row = named(meta, name).await?;
-    let body = Body::DeleteSnapshot(DeleteSnapshot { name: name.into(), snapshot: snapshot.into() });
+    let body = Body::DeleteSnapshot(DeleteSnapshot { name: name.into(), snapshot: snapshot.into(), trashed: 0 });
     meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
     Ok(())
 }

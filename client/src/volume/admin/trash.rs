@@ -26,10 +26,27 @@ pub async fn has_trash(meta: &MetaClient) -> Result<bool, VolumeError> {
 /// # Errors It is attached, no such volume, the cluster has no trash for volumes.
 #[boxed(?Send)]
 pub async fn discard(meta: &MetaClient, name: &str, keep: Duration) -> Result<TrashedVolumeRow, VolumeError> {
-    let row = named(meta, name).await?;
+    put_in(meta, request(name, keep)).await
+}
+
+/// The same, but it also stays for as long as it has snapshots.
+#[boxed(?Send)]
+pub async fn discard_keeping_snapshots(
+    meta: &MetaClient,
+    name: &str,
+    keep: Duration,
+) -> Result<TrashedVolumeRow, VolumeError> {
+    put_in(meta, TrashVolume { is_kept_for_snapshots: true, ..request(name, keep) }).await
+}
+
+fn request(name: &str, keep: Duration) -> TrashVolume {
     let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-    let body = Body::TrashVolume(TrashVolume { name: name.into(), keep_ms });
-    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    TrashVolume { name: name.into(), keep_ms, is_kept_for_snapshots: false }
+}
+
+async fn put_in(meta: &MetaClient, body: TrashVolume) -> Result<TrashedVolumeRow, VolumeError> {
+    let row = named(meta, &body.name).await?;
+    let outcome = meta.command(partition_of(row.id), Body::TrashVolume(body)).await.map_err(meta_error)?;
     outcome
         .trashed_volume
         .ok_or_else(|| VolumeError::Damaged("a volume is in the trash, but the reply has no row".into()))

@@ -2,8 +2,10 @@
 //!
 //! - [`recover`] takes it over: raises its epoch, seals its chunks, loads the index and replays the journal.
 //! - [`watch`] receives requests from other processes: snapshots, resizes, limits.
+//! - [`exports`] ends the requests of deleted exports.
 //! - [`idle`] attaches detached volumes for maintenance, and [`leaked`] retries failed detaches.
 
+mod exports;
 pub(super) mod idle;
 pub(super) mod leaked;
 pub(super) mod recover;

@@ -59,13 +59,15 @@ pub struct AttachOptions {
     pub for_maintenance: bool,
     /// How long a live owner is waited for, in case it has just died.
     pub patience: Duration,
+    /// Above 0: attach only while this export exists.
+    pub export: u64,
     pub config: MaintenanceConfig,
 }
 
 impl Default for AttachOptions {
     fn default() -> AttachOptions {
         let config = MaintenanceConfig::default();
-        AttachOptions { force: false, since: None, for_maintenance: false, patience: OWNER_PATIENCE, config }
+        AttachOptions { force: false, since: None, for_maintenance: false, patience: OWNER_PATIENCE, export: 0, config }
     }
 }
 
@@ -194,7 +196,7 @@ async fn become_owner(
     options: &AttachOptions,
 ) -> Result<(VolumeRow, VolumeRow, Instant, Option<Cipher>), VolumeError> {
     let (meta, owner) = (&context.meta, context.owner.as_str());
-    let AttachOptions { force, since, for_maintenance, patience, .. } = *options;
+    let AttachOptions { force, since, for_maintenance, patience, export, .. } = *options;
     let clock = meta.platform().clock();
     let (deadline, mut has_new_session) = (clock.now() + patience, false);
     loop {
@@ -225,6 +227,7 @@ async fn become_owner(
             only_volume,
             for_maintenance,
             is_forced: force,
+            export,
         };
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {

@@ -1,4 +1,4 @@
-//! The owner watches the volume's row for resizes, new limits, requested snapshots and take-overs. The leader holds the
+//! The owner watches the volume's row for resizes, new limits, requested snapshots, deleted exports and take-overs. The leader holds the
 //! query until the row changes (long polling), so changes arrive at once.
 
 use std::rc::{Rc, Weak};
@@ -45,7 +45,16 @@ impl Worker for RowWatcher {
         let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision })).await;
         let Some(volume) = self.volume.upgrade().map(Volume) else { return Next::Done };
         match seen.map(|volumes| volumes.into_iter().next()).map_err(meta_error) {
-            Ok(Some(row)) => volume.apply_row(&row).await,
+            Ok(Some(row)) => {
+                volume.apply_row(&row).await;
+                if volume.ended().is_none()
+                    && let Err(error) = volume.close_exports(&row).await
+                {
+                    tracing::debug!(volume = %self.name, %error, "the end of an export is not confirmed yet");
+                    volume.0.revision.set(revision);
+                    return Next::After(PERIOD);
+                }
+            }
             Ok(None) => volume.end(format!("there is no volume {} any more", self.name)),
             // The volume keeps serving with the last known row.
             Err(error) => {

@@ -26,7 +26,7 @@ const DIRECTORY_RIGHTS: [(u32, u32); 3] = [
 
 impl Operation<'_> {
     pub(super) async fn get_attributes(&self) -> Result<Vec<u8>> {
-        Ok(xdr::success(&convert::attributes(self.file.bucket, &self.current().await?)))
+        Ok(xdr::success(&convert::attributes(self.file_system(), &self.current().await?)))
     }
 
     pub(super) async fn set_attributes(&self, new: &sattr3, guard: sattrguard3) -> Result<Vec<u8>> {
@@ -44,11 +44,11 @@ impl Operation<'_> {
     pub(super) async fn access(&self, wanted: u32) -> Result<Vec<u8>> {
         let attributes = self.current().await?;
         let rights = if mode::is_directory(attributes.mode) { DIRECTORY_RIGHTS } else { FILE_RIGHTS };
-        let forbidden = if tree::inode::is_in_snapshot(self.file.inode) { WRITE } else { 0 };
+        let forbidden = if self.is_read_only() || tree::inode::is_in_snapshot(self.file.inode) { WRITE } else { 0 };
         let mut granted = 0;
         for (bits, needed) in rights.into_iter().filter(|(bits, needed)| bits & wanted != 0 && needed & forbidden == 0)
         {
-            if self.export.mount.permits(&self.caller, &attributes, needed).await? {
+            if self.tree.mount.permits(&self.caller, &attributes, needed).await? {
                 granted |= bits;
             }
         }
@@ -58,7 +58,8 @@ impl Operation<'_> {
     pub(super) async fn space(&self) -> Result<Vec<u8>> {
         // Clients ask about any file, but only directories have totals.
         let is_directory = self.committed().await?.directory.is_some();
-        let space = self.export.mount.space(if is_directory { self.file.inode } else { tree::inode::ROOT }).await?;
+        let root = self.export.map_or(tree::inode::ROOT, |export| export.target.inode);
+        let space = self.tree.mount.space(if is_directory { self.file.inode } else { root }).await?;
         Ok(xdr::success(&FSSTAT3resok {
             obj_attributes: Nfs3Option::None,
             tbytes: space.used_bytes + space.free_bytes,

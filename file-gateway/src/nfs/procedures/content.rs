@@ -26,7 +26,7 @@ impl Operation<'_> {
 
     pub(super) async fn read(&self, offset: u64, len: u32) -> Result<Vec<u8>> {
         // Opened first, so that the attributes invalidate what was read ahead.
-        let file = self.export.open(self.file.inode).await?;
+        let file = self.tree.open(self.file.inode).await?;
         let attributes = self.current().await?;
         // A client has to read a program in order to execute it.
         if self.check(&attributes, access::READ).await.is_err() {
@@ -39,16 +39,23 @@ impl Operation<'_> {
     }
 
     pub(super) async fn write(&self, offset: u64, data: Bytes) -> Result<Vec<u8>> {
-        let attributes = self.committed().await?.attributes;
+        const STALE_RETRIES: u32 = 3;
+        let (attributes, mut retries) = (self.committed().await?.attributes, 0);
         self.check(&attributes, access::WRITE).await?;
         if !data.is_empty() {
-            self.export.mount.clear_set_id(&self.caller, attributes).await?;
+            self.tree.mount.clear_set_id(&self.caller, attributes).await?;
         }
-        let (file, count) = (self.export.open(self.file.inode).await?, data.len() as u32);
-        let written = file.write_together(&self.caller, Position::At(offset), data).await;
-        // The next write starts with a handle that knows of no failure.
-        let transition = written.inspect_err(|_| self.export.close(self.file.inode))?;
-        let (committed, verf) = (stable_how::FILE_SYNC, self.verifier());
+        let transition = loop {
+            let file = self.tree.open(self.file.inode).await?;
+            let written = file.write_together(&self.caller, Position::At(offset), data.clone()).await;
+            // The next write starts with a handle that knows of no failure.
+            match written.inspect_err(|_| self.tree.close(self.file.inode)) {
+                // It was queued behind a write of another export, which was deleted.
+                Err(Errno::Stale) if retries < STALE_RETRIES && self.committed().await.is_ok() => retries += 1,
+                written => break written?,
+            }
+        };
+        let (count, committed, verf) = (data.len() as u32, stable_how::FILE_SYNC, self.verifier());
         Ok(xdr::success(&WRITE3resok { file_wcc: self.wcc(transition.as_ref()), count, committed, verf }))
     }
 
@@ -60,8 +67,8 @@ impl Operation<'_> {
 
     /// The owner always passes: it may have opened the file before the mode changed (RFC 1813, section 4.4).
     async fn check(&self, attributes: &Attributes, wanted: u32) -> Result<()> {
-        let permits = access::owns(&self.caller, attributes)
-            || self.export.mount.permits(&self.caller, attributes, wanted).await?;
+        let permits =
+            access::owns(&self.caller, attributes) || self.tree.mount.permits(&self.caller, attributes, wanted).await?;
         match attributes.mode & mode::KIND {
             mode::FILE if permits => Ok(()),
             mode::FILE => Err(Errno::Access.into()),
@@ -71,6 +78,6 @@ impl Operation<'_> {
     }
 
     fn verifier(&self) -> writeverf3 {
-        writeverf3(self.export.mount.write_verifier().to_be_bytes())
+        writeverf3(self.tree.mount.write_verifier().to_be_bytes())
     }
 }

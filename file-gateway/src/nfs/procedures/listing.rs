@@ -19,7 +19,7 @@ const FULL_ENTRY_LEN: u32 = ENTRY_LEN + 88 + 44;
 impl Operation<'_> {
     pub(super) async fn list(&self, after: u64, len_max: u32) -> Result<Vec<u8>> {
         let ask = AskEntries { inode: self.file.inode, after, max: len_max / ENTRY_LEN, with_attributes: false };
-        let page = self.export.mount.list(&self.caller, ask).await?;
+        let page = self.tree.mount.list(&self.caller, ask).await?;
         let dir_attributes = self.post_op(&linked(page.attributes)?);
         let (entries, eof) = fit(&page, len_max, |entry| entry3 {
             fileid: entry.inode,
@@ -32,7 +32,7 @@ impl Operation<'_> {
 
     pub(super) async fn list_with_attributes(&self, after: u64, len_max: u32) -> Result<Vec<u8>> {
         let ask = AskEntries { inode: self.file.inode, after, max: len_max / FULL_ENTRY_LEN, with_attributes: true };
-        let page = self.export.mount.list(&self.caller, ask).await?;
+        let page = self.tree.mount.list(&self.caller, ask).await?;
         let dir_attributes = self.post_op(&linked(page.attributes)?);
         let (entries, eof) = fit(&page, len_max, |entry| entryplus3 {
             fileid: entry.inode,

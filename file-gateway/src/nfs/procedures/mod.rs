@@ -15,13 +15,16 @@ use proto::tree::rows::Attributes;
 
 use super::convert;
 use super::errors::Result;
-use super::export::Export;
+use super::exports::Export;
 use super::handles::{FileId, HandleKey};
+use super::open_tree::OpenTree;
 use super::request::Request;
 
 /// One call: the caller, and the file that its first handle names.
 pub(super) struct Operation<'a> {
-    pub export: &'a Export,
+    pub tree: &'a OpenTree,
+    /// `None` for a plain name.
+    pub export: Option<&'a Export>,
     pub key: &'a HandleKey,
     pub caller: Caller,
     pub file: FileId,
@@ -29,6 +32,10 @@ pub(super) struct Operation<'a> {
 
 impl Operation<'_> {
     pub async fn run(&self, request: Request) -> Result<Vec<u8>> {
+        if request.is_change() && self.is_read_only() {
+            self.committed().await?;
+            return Err(Errno::ReadOnly.into());
+        }
         let at = |name| Dentry { parent: self.file.inode, name };
         match request {
             Request::GetAttributes => self.get_attributes().await,
@@ -58,13 +65,23 @@ impl Operation<'_> {
 
     /// The file's attributes after the writes that are under way.
     async fn current(&self) -> Result<Attributes> {
-        linked(self.export.mount.attributes(self.file.inode).await?)
+        linked(self.tree.mount.attributes_for(&self.caller, self.file.inode).await?)
     }
 
     /// The file without the writes that are under way. Its size and times must not reach the client.
     async fn committed(&self) -> Result<TreeView> {
-        let view = self.export.mount.tree().ask(Question::Stat(AskInode { inode: self.file.inode })).await?;
+        let view =
+            self.tree.mount.tree().ask_for(&self.caller, Question::Stat(AskInode { inode: self.file.inode })).await?;
         linked(view.attributes).map(|_| view)
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.export.is_some_and(|export| export.row.is_read_only)
+    }
+
+    /// Each export is a file system of its own, or a client would share what it has cached, and `ro`, between them.
+    fn file_system(&self) -> u64 {
+        self.export.map_or(self.file.bucket, |export| export.row.id)
     }
 
     fn handle(&self, inode: u64) -> nfs_fh3 {
@@ -72,7 +89,7 @@ impl Operation<'_> {
     }
 
     async fn change(&self, change: Change) -> Result<Changed> {
-        Ok(self.export.mount.change(&self.caller, change).await?)
+        Ok(self.tree.mount.change(&self.caller, change).await?)
     }
 
     /// A client keeps its cache if the attributes before a change are those that it has.
@@ -87,7 +104,7 @@ impl Operation<'_> {
     }
 
     fn post_op(&self, attributes: &Attributes) -> post_op_attr {
-        Nfs3Option::Some(convert::attributes(self.file.bucket, attributes))
+        Nfs3Option::Some(convert::attributes(self.file_system(), attributes))
     }
 }
 

@@ -12,11 +12,11 @@ use tree::mode;
 
 use super::Operation;
 use crate::nfs::errors::{Result, Status};
-use crate::nfs::{convert, xdr};
+use crate::nfs::{convert, handles, xdr};
 
 impl Operation<'_> {
     pub(super) async fn lookup(&self, at: Dentry) -> Result<Vec<u8>> {
-        let found = self.export.mount.lookup(&self.caller, at).await?;
+        let found = self.tree.mount.lookup(&self.caller, at).await?;
         let (object, obj_attributes) = (self.handle(found.inode), self.post_op(&found));
         Ok(xdr::success(&LOOKUP3resok { object, obj_attributes, dir_attributes: Nfs3Option::None }))
     }
@@ -72,6 +72,9 @@ impl Operation<'_> {
 
     /// The new name of a rename or link.
     pub(super) fn destination(&self, directory: &[u8], name: Bytes) -> Result<Dentry> {
+        if handles::export_of(directory) != self.export.map(|export| export.row.id) {
+            return Err(Errno::CrossDevice.into());
+        }
         let directory = self.key.decode(directory).ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
         if directory.bucket != self.file.bucket {
             return Err(Errno::CrossDevice.into());
@@ -86,7 +89,7 @@ impl Operation<'_> {
                 Err(Status(nfsstat3::NFS3ERR_EXIST)) => {}
                 made => return made,
             }
-            match self.export.mount.lookup(&self.caller, create.at.clone()).await {
+            match self.tree.mount.lookup(&self.caller, create.at.clone()).await {
                 Err(Errno::NotFound) => {}
                 found => break found?,
             }
@@ -120,7 +123,7 @@ impl Operation<'_> {
     /// Sets the remaining attributes, if any. The results of CREATE, MKDIR, SYMLINK and MKNOD have the same form.
     async fn finish_create(&self, mut file: Attributes, rest: SetAttributes, dir_wcc: wcc_data) -> Result<Vec<u8>> {
         if rest != (SetAttributes { inode: file.inode, ..SetAttributes::default() }) {
-            file = self.export.mount.set_attributes(&self.caller, rest).await?;
+            file = self.tree.mount.set_attributes(&self.caller, rest).await?;
         }
         let obj = Nfs3Option::Some(self.handle(file.inode));
         Ok(xdr::success(&CREATE3resok { obj, obj_attributes: self.post_op(&file), dir_wcc }))

@@ -20,6 +20,9 @@ pub struct Caller {
     /// but root clears set-id bits by a change of content.
     #[prost(bool, tag = "4")]
     pub is_checked: bool,
+    /// Above 0: the export through which it came, which must exist and bounds what it reaches.
+    #[prost(uint64, tag = "5")]
+    pub export: u64,
 }
 
 /// One operation of a mount.

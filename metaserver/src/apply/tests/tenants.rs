@@ -68,6 +68,7 @@ fn volume_of(name: &str, size: u64) -> Body {
         size,
         redundancy: Redundancy::Copies(2).into(),
         encryption: None,
+        ..Default::default()
     })
 }
 
@@ -105,7 +106,7 @@ fn the_trash_counts_until_it_is_purged() {
     world.limit(TENANT, 1000);
     world.succeed(put_of(bucket, "file", 100));
     let volume = world.succeed(volume_of("u/disk", 600)).volume.expect("a volume").id;
-    world.succeed(Body::TrashVolume(TrashVolume { name: "u/disk".into(), keep_ms: 1000 }));
+    world.succeed(Body::TrashVolume(TrashVolume { name: "u/disk".into(), keep_ms: 1000, ..Default::default() }));
     world.succeed(Body::TrashBucket(TrashBucket { name: "tree".into(), keep_ms: 1000 }));
     assert_eq!(world.charged(), 700);
     world.succeed(Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: false }));
@@ -160,7 +161,11 @@ fn snapshots_of_a_volume_can_pass_the_quota_and_then_get_no_successor() {
     world.succeed(Body::NoteHeldBytes(NoteHeldBytes { volume, snapshot: 1, held }));
     assert_eq!(world.charged(), 1300);
     assert_eq!(world.command(1, snapshot_of("u/disk", "two")).refusal(), Some(Refusal::Quota));
-    world.succeed(Body::DeleteSnapshot(DeleteSnapshot { name: "u/disk".into(), snapshot: "one".into() }));
+    world.succeed(Body::DeleteSnapshot(DeleteSnapshot {
+        name: "u/disk".into(),
+        snapshot: "one".into(),
+        ..Default::default()
+    }));
     assert_eq!(world.charged(), 1000);
     world.succeed(snapshot_of("u/disk", "two"));
 }
@@ -173,12 +178,27 @@ fn a_deleted_snapshot_counts_until_its_last_clone_is_gone() {
         let volume = world.succeed(volume_of("u/disk", 400)).volume.expect("a volume").id;
         world.succeed(snapshot_of("u/disk", "one"));
         let (from, snapshot, name) = ("u/disk".into(), "one".into(), "u/clone".into());
-        let clone = world.succeed(Body::CloneVolume(CloneVolume { from, snapshot, name, size: 0, redundancy: None }));
-        world.succeed(Body::DeleteSnapshot(DeleteSnapshot { name: "u/disk".into(), snapshot: "one".into() }));
+        let clone = world.succeed(Body::CloneVolume(CloneVolume {
+            from,
+            snapshot,
+            name,
+            size: 0,
+            redundancy: None,
+            ..Default::default()
+        }));
+        world.succeed(Body::DeleteSnapshot(DeleteSnapshot {
+            name: "u/disk".into(),
+            snapshot: "one".into(),
+            ..Default::default()
+        }));
         let held = Held { bytes: 300, successor: 1 };
         world.succeed(Body::NoteHeldBytes(NoteHeldBytes { volume, snapshot: 1, held }));
         if is_in_trash {
-            world.succeed(Body::TrashVolume(TrashVolume { name: "u/disk".into(), keep_ms: 1000 }));
+            world.succeed(Body::TrashVolume(TrashVolume {
+                name: "u/disk".into(),
+                keep_ms: 1000,
+                ..Default::default()
+            }));
         }
         assert_eq!(world.charged(), 1100);
         world.succeed(Body::DeleteVolume(DeleteVolume { name: "u/clone".into() }));

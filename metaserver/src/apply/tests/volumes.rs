@@ -11,10 +11,13 @@ use proto::volume::{
 
 use super::*;
 
+mod provisioning;
+
 impl World {
     fn volume(&mut self, name: &str) -> VolumeRow {
         let redundancy = RedundancyRow::from(Redundancy::Copies(2));
-        let body = CreateVolume { name: name.into(), size: 1 << 30, redundancy, encryption: None };
+        let body =
+            CreateVolume { name: name.into(), size: 1 << 30, redundancy, encryption: None, ..Default::default() };
         self.command(1, Body::CreateVolume(body)).volume.expect("made")
     }
 
@@ -62,7 +65,7 @@ impl World {
 fn names_sizes_and_policies_are_looked_at() {
     let mut world = World::new();
     let create = |name: &str, size, redundancy| {
-        Body::CreateVolume(CreateVolume { name: name.into(), size, redundancy, encryption: None })
+        Body::CreateVolume(CreateVolume { name: name.into(), size, redundancy, encryption: None, ..Default::default() })
     };
     let good = RedundancyRow::from(Redundancy::Copies(2));
     for body in [
@@ -154,7 +157,7 @@ fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
     assert!(!renamed.is_maintained && !renamed.has_owner());
     let body = AttachVolume { name: "w".into(), for_maintenance: true, ..AttachVolume::default() };
     assert_eq!(world.command(1, Body::AttachVolume(body)).refusal(), None);
-    let trash = TrashVolume { name: "w".into(), keep_ms: 1000 };
+    let trash = TrashVolume { name: "w".into(), keep_ms: 1000, ..Default::default() };
     let row = world.command(1, Body::TrashVolume(trash)).trashed_volume.expect("in the trash");
     assert!(!row.volume.has_owner() && !row.volume.is_maintained);
 }
@@ -233,7 +236,7 @@ impl Journal {
     }
 
     fn forget(&mut self, name: &str) -> Option<Refusal> {
-        let body = DeleteSnapshot { name: "v".into(), snapshot: name.into() };
+        let body = DeleteSnapshot { name: "v".into(), snapshot: name.into(), ..Default::default() };
         self.world.command(1, Body::DeleteSnapshot(body)).refusal()
     }
 
@@ -289,7 +292,14 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     journal.checkpoint(root, 5, &[]);
     journal.snapshot("s", 5);
     let clone = |name: &str, size| {
-        let from = CloneVolume { from: "v".into(), snapshot: "s".into(), name: name.into(), size, redundancy: None };
+        let from = CloneVolume {
+            from: "v".into(),
+            snapshot: "s".into(),
+            name: name.into(),
+            size,
+            redundancy: None,
+            ..Default::default()
+        };
         Body::CloneVolume(from)
     };
     assert_eq!(
@@ -304,7 +314,7 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     let body = TakeSnapshot { name: "c".into(), snapshot: "t".into(), epoch: 0, sequence: 0 };
     let taken = journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken");
     assert!(taken.ready && taken.root[0].chunk == root, "{taken:?}");
-    let body = DeleteSnapshot { name: "c".into(), snapshot: "t".into() };
+    let body = DeleteSnapshot { name: "c".into(), snapshot: "t".into(), ..Default::default() };
     assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal(), None);
     let other = journal.chunk();
     journal.checkpoint(other, 8, &[data, root]);
@@ -335,7 +345,14 @@ fn clone_that_was_cleared_does_not_read_as_what_it_was_made_of() {
     let root = journal.chunk();
     journal.checkpoint(root, 5, &[]);
     journal.snapshot("s", 5);
-    let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
+    let body = CloneVolume {
+        from: "v".into(),
+        snapshot: "s".into(),
+        name: "c".into(),
+        size: 0,
+        redundancy: None,
+        ..Default::default()
+    };
     let made = journal.world.command(1, Body::CloneVolume(body)).volume.expect("cloned");
     assert!(made.base_to_read().is_some());
     let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
@@ -419,14 +436,28 @@ fn key_of_a_volume_goes_with_it_and_stays_with_its_clones() {
     let mut world = World::new();
     let redundancy = RedundancyRow::from(Redundancy::Copies(2));
     let encryption = Some(Encryption { suite: 1, number: vec![1; 16], root: vec![2; 8], wrapped: vec![3; 92] });
-    let body = CreateVolume { name: "v".into(), size: 1 << 30, redundancy, encryption: encryption.clone() };
+    let body = CreateVolume {
+        name: "v".into(),
+        size: 1 << 30,
+        redundancy,
+        encryption: encryption.clone(),
+        ..Default::default()
+    };
     let made = world.command(1, Body::CreateVolume(body)).volume.expect("made");
     assert_eq!(made.encryption, encryption);
     let body = TakeSnapshot { name: "v".into(), snapshot: "s".into(), epoch: 0, sequence: 0 };
     assert_eq!(world.command(1, Body::TakeSnapshot(body)).refusal(), None);
-    let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
+    let body = CloneVolume {
+        from: "v".into(),
+        snapshot: "s".into(),
+        name: "c".into(),
+        size: 0,
+        redundancy: None,
+        ..Default::default()
+    };
     assert_eq!(world.command(1, Body::CloneVolume(body)).volume.expect("cloned").encryption, encryption);
-    let kept = world.command(1, Body::TrashVolume(TrashVolume { name: "v".into(), keep_ms: KEEP_MS }));
+    let kept =
+        world.command(1, Body::TrashVolume(TrashVolume { name: "v".into(), keep_ms: KEEP_MS, ..Default::default() }));
     let volume = kept.trashed_volume.expect("in the trash").volume;
     assert_eq!(volume.encryption, encryption, "it may come back");
     let body = GiveUpVolume { volume: volume.id, only_if_due: false };
@@ -442,8 +473,15 @@ fn encrypted_volume_that_is_asked_for_twice_is_made_once() {
     let redundancy = RedundancyRow::from(Redundancy::Copies(2));
     let drawn =
         |suite, byte| Some(Encryption { suite, number: vec![byte; 16], root: vec![2; 8], wrapped: vec![byte; 92] });
-    let asked =
-        |encryption| Body::CreateVolume(CreateVolume { name: "v".into(), size: 1 << 30, redundancy, encryption });
+    let asked = |encryption| {
+        Body::CreateVolume(CreateVolume {
+            name: "v".into(),
+            size: 1 << 30,
+            redundancy,
+            encryption,
+            ..Default::default()
+        })
+    };
     let made = world.command(1, asked(drawn(1, 1)));
     assert_eq!(made.refusal(), None);
     world.sequence -= 1;
@@ -460,7 +498,8 @@ const KEEP_MS: u64 = 1000;
 
 impl Journal {
     fn discard(&mut self, name: &str) -> Outcome {
-        self.world.command(1, Body::TrashVolume(TrashVolume { name: name.into(), keep_ms: KEEP_MS }))
+        self.world
+            .command(1, Body::TrashVolume(TrashVolume { name: name.into(), keep_ms: KEEP_MS, ..Default::default() }))
     }
 
     fn restore(&mut self, name: &str) -> Outcome {
@@ -519,7 +558,14 @@ fn volume_in_the_trash_is_given_up_when_its_time_is_over_and_its_clones_stay() {
     let (data, root) = (journal.chunk(), journal.chunk());
     journal.checkpoint(root, 5, &[]);
     journal.snapshot("s", 5);
-    let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
+    let body = CloneVolume {
+        from: "v".into(),
+        snapshot: "s".into(),
+        name: "c".into(),
+        size: 0,
+        redundancy: None,
+        ..Default::default()
+    };
     journal.world.command(1, Body::CloneVolume(body));
     let later = journal.chunk();
     journal.checkpoint(later, 9, &[data, root]);
@@ -580,7 +626,14 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
         journal.world.command(1, Body::FlattenVolume(FlattenVolume { name: name.into(), stop }))
     };
     assert_eq!(flatten(&mut journal, "v", false).refusal(), Some(Refusal::Malformed), "it is no clone");
-    let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
+    let body = CloneVolume {
+        from: "v".into(),
+        snapshot: "s".into(),
+        name: "c".into(),
+        size: 0,
+        redundancy: None,
+        ..Default::default()
+    };
     let clone = journal.world.command(1, Body::CloneVolume(body)).volume.expect("cloned");
     let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
     let own = journal.world.chunk();
@@ -605,7 +658,7 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
     assert!(snapshot(&mut journal, "after", 4).is_alone);
     let base = journal.snapshots(journal.volume.id);
     assert_eq!(base[0].clones, 1);
-    let body = DeleteSnapshot { name: "c".into(), snapshot: "before".into() };
+    let body = DeleteSnapshot { name: "c".into(), snapshot: "before".into(), ..Default::default() };
     assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal(), None);
     journal.sweep(clone.id);
     let row = journal.world.attach("c", true).volume.expect("attached");

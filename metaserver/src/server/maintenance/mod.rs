@@ -7,6 +7,7 @@ mod blob_release;
 mod bucket_purge;
 mod clock_store;
 mod disk_failure;
+mod export_expiry;
 mod inventory_check;
 mod key_rewrap;
 mod lifecycle_scan;
@@ -30,6 +31,7 @@ use self::blob_release::BlobRelease;
 use self::bucket_purge::BucketPurge;
 use self::clock_store::ClockStore;
 use self::disk_failure::DiskFailure;
+use self::export_expiry::ExportExpiry;
 use self::inventory_check::InventoryCheck;
 use self::key_rewrap::KeyRewrap;
 use self::lifecycle_scan::LifecycleScan;
@@ -72,4 +74,5 @@ pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     periodic::spawn(context, StateHashCheck::default());
     periodic::spawn(context, KeyRewrap::new(keyring));
     periodic::spawn(context, SecretResealing::default());
+    periodic::spawn(context, ExportExpiry::default());
 }

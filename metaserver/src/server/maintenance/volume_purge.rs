@@ -9,6 +9,7 @@ use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};
 use proto::{keys, level};
 
 use super::periodic::{Periodic, RunsOn};
+use crate::apply::trashed_volumes::is_kept_for_snapshots;
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -42,6 +43,9 @@ async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
     let clock_ms = context.cluster_clock_ms().await?;
     let now_ms = context.platform.clock().unix_ms();
     for row in context.trashed_volumes()?.into_iter().filter(|row| row.is_due(now_ms, clock_ms)) {
+        if is_kept_for_snapshots(&Txn::new(context.replica.store()), &row)? {
+            continue;
+        }
         let (volume, name) = (row.volume.id, row.volume.name);
         let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: true });
         let outcome = context.propose_in(volume, body).await?;

@@ -69,6 +69,11 @@ impl Liveness {
         self.starting.get(&disk).is_some_and(|at| now.saturating_since(*at) <= silent)
     }
 
+    /// When this replica began to lead.
+    pub fn leading_since(&self) -> Option<Instant> {
+        self.leading.map(|(_, at)| at)
+    }
+
     /// How long a session has been silent.
     pub fn session_silence(&self, session: u64, now: Instant) -> Option<Duration> {
         let since = self.sessions.get(&session).copied().or(self.leading.map(|(_, at)| at))?;

@@ -85,8 +85,8 @@ impl Commands {
             // proposal: an executor that asks during it would rebuild the queue from the old state.
             scheduler.retry_all();
         }
-        if outcome.volume.is_some() || outcome.trashed_volume.is_some() {
-            self.volume_watch.notify();
+        if let Some(volume) = outcome.volume.as_ref().or(outcome.trashed_volume.as_ref().map(|row| &row.volume)) {
+            self.volume_watch.notify(&volume.name);
         }
         if registers_disk && outcome.refusal().is_none() {
             inventory.note_restart(outcome.read::<Registered>().id);

@@ -5,6 +5,7 @@ mod checks;
 mod commands;
 mod drained;
 mod events;
+mod exports;
 mod grants;
 mod health;
 pub(super) mod heartbeat;
@@ -29,7 +30,9 @@ mod volumes;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use proto::operations::Ask;
 use proto::plans::{ChunkList, LogEnd, LogEndRequest};
+use proto::roles::Roles;
 use proto::service::{Answer, Done, Failure, Request};
 use rpc::call::{Call, Reply};
 
@@ -77,6 +80,11 @@ impl Requests {
         let reply = match call.body {
             Request::Propose(command) => {
                 self.commands.propose(command).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
+            }
+            Request::Query(query) if call.roles == Roles::MOUNT && matches!(query.ask, Some(Ask::Cluster(_))) => {
+                Box::pin(self.queries.cluster_for_mount(query))
+                    .await
+                    .map(|view| Reply::of(Answer::View(Box::new(view))))
             }
             Request::Query(query) => {
                 self.queries.query(query).await.map(|view| Reply::of(Answer::View(Box::new(view))))

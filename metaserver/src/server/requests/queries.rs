@@ -9,8 +9,10 @@ use platform::injected::InjectedBug;
 use proto::account::Generations;
 use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
+use proto::level;
 use proto::operations::{Ask, Query};
 use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
+use proto::rows::ClusterRow;
 use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
 use proto::tree::delegation::AskDelegation;
@@ -20,6 +22,7 @@ use proto::tree::query::{AskTree, Question, TreeView};
 use super::checks::Checks;
 use super::drained::unless_backup_lacks_drain;
 use super::events::EventLeases;
+use super::exports::ExportQueries;
 use super::health::{self, HealthBoard};
 use super::kms::Kms;
 use super::removal::safety;
@@ -28,7 +31,7 @@ use super::status::{disk_entries, status};
 use super::trash::list_trash;
 use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
-use super::volumes::VolumeWatch;
+use super::volumes::{VolumeWatch, numbered, with_snapshot};
 use super::{lookups, trees, usage};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
@@ -45,6 +48,7 @@ pub(crate) struct Queries {
     pub removal_count: Rc<RemovalCount>,
     checks: Checks,
     event_leases: EventLeases,
+    exports: ExportQueries,
     health: RefCell<HealthBoard>,
 }
 
@@ -62,6 +66,7 @@ impl Queries {
             removal_count: Rc::clone(removal_count),
             checks: Checks::default(),
             event_leases: EventLeases::default(),
+            exports: ExportQueries::default(),
             health: RefCell::default(),
         }
     }
@@ -89,9 +94,17 @@ impl Queries {
         }
     }
 
+    /// The cluster's row with a feature level that the mount knows. It refuses a higher one, although only servers store what
+    /// that brings.
+    pub(crate) async fn cluster_for_mount(&self, query: Query) -> Result<View, MetaServerError> {
+        let known = query.known_level.max(level::OF_FIRST_MOUNTS);
+        let row = ask::Cluster::answer(self.query(query).await?);
+        Ok(ask::Cluster::view(row.map(|row| ClusterRow { feature_level: row.feature_level.min(known), ..row })))
+    }
+
     async fn dispatch(&self, txn: &Txn<'_>, query: Query) -> Result<View, MetaServerError> {
         let Parts { context, scheduler, inventory, backups, .. } = &*self.parts;
-        let Query { ask: Some(ask), generations } = query else {
+        let Query { ask: Some(ask), generations, .. } = query else {
             return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
         };
         Ok(match ask {
@@ -100,7 +113,7 @@ impl Queries {
             Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
                 if is_tree(txn, bucket)? =>
             {
-                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations })).await?
+                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations, known_level: 0 })).await?
             }
             Ask::Object(_)
             | Ask::Objects(_)
@@ -109,7 +122,8 @@ impl Queries {
             | Ask::Parts(_)
             | Ask::Blob(_)
             | Ask::Chunks(_) => {
-                let (query, injected) = (Query { ask: Some(ask), generations }, context.platform.injected_bugs());
+                let (query, injected) =
+                    (Query { ask: Some(ask), generations, known_level: 0 }, context.platform.injected_bugs());
                 let answer = move |state: &dyn FrozenState| lookups::answer(state, &query, injected);
                 context.replica.store().look_up(&context.platform, answer).await?
             }
@@ -158,6 +172,14 @@ impl Queries {
             Ask::WatchVolume(ask) => ask::WatchVolume::view(self.volume_watch.wait(context, &ask).await?),
             Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume, ask.after)?),
             Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume, ask.after)?),
+            Ask::Exports(ask) => ask::Exports::view(Box::pin(self.exports.list(context, ask)).await?),
+            Ask::ExportConnections(report) => {
+                ask::ExportConnections::view(Box::pin(self.exports.receive(context, report)).await?)
+            }
+            Ask::NvmePorts(_) => ask::NvmePorts::view(Box::pin(self.exports.nvme_ports(context)).await),
+            Ask::NumberedVolume(ask) => ask::NumberedVolume::view(numbered(txn, ask.volume)?),
+            Ask::SnapshotsNamed(ask) => ask::SnapshotsNamed::view(Box::pin(with_snapshot(context, ask.name)).await?),
+            Ask::CountExports(_) => ask::CountExports::view(Some(Box::pin(self.exports.count(context)).await?)),
             Ask::Tree(ask) => Box::pin(self.answer_mount(ask, generations)).await?,
         })
     }
@@ -192,7 +214,11 @@ impl Queries {
                 leases.revoke_all(bucket, ask.session).await?;
                 TreeView::default()
             }
-            _ => return self.look_up_in_tree(bucket, Query { ask: Some(Ask::Tree(ask)), generations }).await,
+            _ => {
+                return self
+                    .look_up_in_tree(bucket, Query { ask: Some(Ask::Tree(ask)), generations, known_level: 0 })
+                    .await;
+            }
         };
         Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
     }

@@ -8,10 +8,11 @@ use proto::query::AskObject;
 use proto::tree::errno::Errno;
 use proto::tree::lease::UnitFacts;
 use proto::tree::query::{AskMap, AskTree, Question, TreeView};
-use tree::operations;
 use tree::rows::{Result, TreeError};
+use tree::{operations, subtree};
 
 use super::lookups;
+use crate::apply::export_rows;
 use crate::apply::trees::{inspect, inspect_in};
 use crate::apply::txn::Txn;
 use crate::store::FrozenState;
@@ -51,11 +52,19 @@ fn facts(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<Vec<Unit
 }
 
 fn of_mount(txn: &mut Txn<'_>, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer> {
+    let root = match ask.caller.export {
+        0 => None,
+        export => Some(export_rows::root_of(txn, export, ask.bucket, false)?),
+    };
     let answer = inspect_in(txn, ask.bucket, now_ms, |tree| {
         if ask.sees_hidden_snapshots {
             tree.reveal_snapshots();
         }
-        operations::answer(tree, &ask.caller, ask.question.as_ref().ok_or(Errno::Unsupported)?)
+        let question = ask.question.as_ref().ok_or(Errno::Unsupported)?;
+        match root {
+            Some(root) => subtree::answer(tree, root?, &ask.caller, question),
+            None => operations::answer(tree, &ask.caller, question),
+        }
     });
     let answer = match answer {
         Err(TreeError::Errno(errno)) => TreeView::failed(errno),

@@ -1,54 +1,103 @@
-//! The leader's part in requests about volumes: takeover from a silent owner, and long polls for changes.
+//! The leader's part in requests about volumes: takeover from a silent owner, long polls for changes, and lookups.
 
 use std::time::Duration;
 
-use proto::keys;
-use proto::volume::{AskWatch, AttachVolume, VolumeRow};
+use proto::ask::VolumeOrTrashed;
+use proto::keys::{self, table};
+use proto::volume::{AskWatch, AttachVolume, SnapshotRow, VolumeRow};
 use tokio::sync::Notify;
+use types::checksum::crc32;
 
-use crate::apply::txn::Txn;
+use crate::apply::txn::{Row, Txn};
+use crate::apply::volumes::view;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::store::{FrozenState, StoreFault};
 
 /// After this much silence of its owner, a volume can be taken over without force.
 const SILENT: Duration = Duration::from_secs(3);
 /// The longest time a poll is held; below the threshold for slow requests.
 const WATCH: Duration = Duration::from_millis(800);
+/// A change wakes only the polls whose volumes' names fall into the same group.
+const WATCH_GROUPS: usize = 256;
 
 /// An owner that is silent does not keep others from attaching its volume.
 pub(super) fn allow_takeover_if_silent(context: &Context, body: &mut AttachVolume) -> Result<(), MetaServerError> {
     let now = context.platform.clock().now();
     let row: Option<VolumeRow> = Txn::new(context.replica.store()).get(&keys::volume(&body.name))?;
     if let Some(row) = row.filter(VolumeRow::has_owner) {
-        let silence = context.liveness.borrow().session_silence(row.session, now);
+        let silence = context.liveness_of_term().session_silence(row.session, now);
         body.take_over |= silence.is_some_and(|silence| silence > SILENT);
     }
     Ok(())
 }
 
+pub(super) fn numbered(txn: &Txn<'_>, volume: u64) -> Result<VolumeOrTrashed, StoreFault> {
+    let partition = keys::partition_of(volume);
+    let row = match txn.get_bytes(&keys::volume_number(partition, volume))? {
+        Some(name) => txn.get(&keys::volume(&String::from_utf8_lossy(&name)))?,
+        None => None,
+    };
+    let trashed_volumes = Vec::from_iter(txn.get(&keys::trashed_volume(partition, volume))?);
+    Ok(VolumeOrTrashed { volumes: view(txn, Vec::from_iter(row))?, trashed_volumes })
+}
+
+/// The volumes that have a snapshot of this name. It reads the rows of all snapshots, off the reactor.
+pub(super) async fn with_snapshot(context: &Context, name: String) -> Result<Vec<u64>, StoreFault> {
+    let search = move |state: &dyn FrozenState| {
+        let mut volumes = Vec::new();
+        state.scan(&[table::SNAPSHOT], Some(&[table::SNAPSHOT + 1]), &mut |key, value| {
+            if SnapshotRow::from_bytes(value).is_ok_and(|row| !row.hidden && row.name == name) {
+                volumes.extend(key[1..].first_chunk().copied().map(u64::from_be_bytes));
+            }
+            true
+        })?;
+        Ok(volumes)
+    };
+    context.replica.store().read_page(&context.platform, search).await
+}
+
 /// Wakes the long polls when a command has changed a volume's row.
-#[derive(Default)]
 pub(super) struct VolumeWatch {
-    changed: Notify,
+    groups: Vec<Notify>,
+}
+
+impl Default for VolumeWatch {
+    fn default() -> VolumeWatch {
+        VolumeWatch { groups: (0..WATCH_GROUPS).map(|_| Notify::new()).collect() }
+    }
 }
 
 impl VolumeWatch {
-    pub(super) fn notify(&self) {
-        self.changed.notify_waiters();
+    pub(super) fn notify(&self, name: &str) {
+        self.group(name).notify_waiters();
     }
 
-    /// Returns a volume's row as soon as its revision differs from the one given, or after `WATCH`.
+    fn group(&self, name: &str) -> &Notify {
+        &self.groups[crc32(name.as_bytes()) as usize % WATCH_GROUPS]
+    }
+
+    /// Returns a volume's row as soon as its revision differs from the one given or its owner falls silent, or after `WATCH`.
     pub(super) async fn wait(&self, context: &Context, ask: &AskWatch) -> Result<Vec<VolumeRow>, MetaServerError> {
         let clock = context.platform.clock();
-        let deadline = clock.now() + WATCH;
+        let mut deadline = clock.now() + WATCH;
         loop {
-            let changed = self.changed.notified();
+            let changed = self.group(&ask.name).notified();
             let row: Option<VolumeRow> = Txn::new(context.replica.store()).get(&keys::volume(&ask.name))?;
-            let left = deadline.saturating_since(clock.now());
+            let now = clock.now();
+            let owner = row.as_ref().filter(|row| row.has_owner());
+            let silence = owner.and_then(|row| context.liveness_of_term().session_silence(row.session, now));
+            let silence = silence.unwrap_or_default();
+            if silence <= SILENT {
+                deadline = deadline.min(now + (SILENT - silence) + Duration::from_millis(1));
+            }
+            let left = deadline.saturating_since(now);
             if left.is_zero() || row.as_ref().is_none_or(|row| row.revision != ask.revision) {
+                let row = row.map(|row| VolumeRow { has_silent_owner: silence > SILENT, ..row });
+                let rows = view(&Txn::new(context.replica.store()), Vec::from_iter(row))?;
                 // A leader that was deposed meanwhile must not answer.
                 context.replica.read_barrier().await?;
-                return Ok(row.into_iter().collect());
+                return Ok(rows);
             }
             // Read the row again after either a change or the timeout.
             let _ = clock.timeout(left, changed).await;

@@ -19,7 +19,13 @@ fn root(byte: u8) -> RootKey {
 
 fn create(name: &str, encryption: Encryption) -> Body {
     let redundancy = Redundancy::Copies(2).into();
-    Body::CreateVolume(CreateVolume { name: name.into(), size: 1 << 20, redundancy, encryption: Some(encryption) })
+    Body::CreateVolume(CreateVolume {
+        name: name.into(),
+        size: 1 << 20,
+        redundancy,
+        encryption: Some(encryption),
+        ..Default::default()
+    })
 }
 
 impl World {

@@ -17,7 +17,7 @@ impl World {
     }
 
     async fn view(&self, ask: Ask) -> View {
-        self.server.requests.queries.query(Query { ask: Some(ask), generations: None }).await.expect("query")
+        self.server.requests.queries.query(Query { ask: Some(ask), ..Query::default() }).await.expect("query")
     }
 
     pub(super) fn rows(&self, table: u8) -> usize {

@@ -68,7 +68,7 @@ pub(crate) async fn mount(cluster: &Rc<Cluster>) -> Mount {
 
 async fn new_tree(cluster: &Rc<Cluster>) -> (TreeClient, Objects) {
     (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
-    let layers = simulator::seed::found(cluster).await.expect("a cluster");
+    let layers = simulator::founding::found(cluster).await.expect("a cluster");
     let name = BucketName::new("tree").expect("a valid name");
     let bucket = layers.objects.create_bucket_of_kind(&name, "owner", BucketKind::Tree).await.expect("a bucket");
     (TreeClient::new(layers.meta, bucket.id, FOR_EVER), layers.objects)

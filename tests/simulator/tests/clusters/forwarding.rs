@@ -1,33 +1,16 @@
-//! One volume, served by NBD through three nodes that forward to its owner. The storage below them meets no faults.
+//! One volume, served through three nodes: by NBD, which they forward to its owner, and by NVMe/TCP. The storage below them meets no faults.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use block_gateway::nbd;
-use block_gateway::registries::Registries;
-use block_gateway::registry::Registry;
-use client::meta::MetaClient;
 use client::volume;
-use node::membership::heartbeat::Heartbeat;
-use platform::Platform;
-use platform::net::Stream;
-use platform::stop::Stop;
-use proto::operations::Body;
-use proto::rows::DiskRow;
-use simulator::cluster::Cluster;
-use simulator::draw::Draw;
-use simulator::nodes::client::layers;
-use simulator::shape::{CHUNKS, METAS, Node, Shape};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use types::ids::Partition;
-use types::redundancy::Redundancy;
+use simulator::hosts::multipath::Host;
+use simulator::hosts::nbd_guest::{Guest, WRITE};
+use simulator::hosts::site::{NODES, Site, VOLUME, registry};
+use simulator::shape::Shape;
 
-const NODES: [&str; 3] = ["a", "b", "c"];
-const VOLUME: &str = "vm";
-const BLOCK: u64 = 4096;
 const ESHUTDOWN: &str = "error 108";
 const SEEDS: u64 = 30;
 
@@ -37,12 +20,12 @@ fn a_volume_follows_its_guest_to_another_node() {
         let (mut source, mut target) = (site.connect("a").await, site.connect("b").await);
         source.write(0, 1).await.expect("a write at the owner");
         assert_eq!(target.read(0).await.expect("a forwarded read"), 1);
-        site.write_for(&mut target, 10).await;
+        write_for(&site, &mut target, 10).await;
         assert_eq!(site.owner().await, "a", "its own client keeps it");
 
         drop(source);
 
-        site.write_for(&mut target, 10).await;
+        write_for(&site, &mut target, 10).await;
         assert_eq!(site.owner().await, "b");
     });
 }
@@ -108,8 +91,7 @@ fn a_forwarded_guest_goes_on_while_the_guest_of_a_stopped_owner_reconnects_elsew
     for seed in 0..8 {
         with_nodes(seed, async move |site| {
             let (_first, mut guest) = (site.connect("a").await, site.connect("b").await);
-            let stop = site.stops.borrow()["a"].clone();
-            stop.begin();
+            site.begin_to_stop("a");
             site.sleep(Duration::from_millis(40 + 15 * seed)).await;
             let _moved = site.connect("c").await;
             guest.write(0, 1).await.expect("a write");
@@ -180,6 +162,44 @@ fn guests_that_move_between_failing_nodes_read_what_they_last_wrote() {
     }
 }
 
+#[test]
+fn the_guests_of_other_exports_go_on_when_a_stalled_owner_is_fenced() {
+    with_nodes(7, async |site| {
+        let ((deleted, name), (_, other_name)) = (site.export().await, site.export().await);
+        let mut guest = Guest::open(&site.driver, "a", &name).await.expect("its export");
+        let mut other = Guest::open(&site.driver, "b", &other_name).await.expect("its export");
+        guest.write(0, 1).await.expect("a write");
+        site.cluster.simulation.pause("a");
+        guest.send(WRITE, 0, 2).await.expect("the socket takes it");
+
+        site.delete(deleted).await;
+
+        site.cluster.simulation.resume("a");
+        assert!(guest.reply().await.is_err());
+        assert_eq!(other.read(0).await.expect("a read"), 1);
+    });
+}
+
+#[test]
+fn an_nvme_host_goes_on_at_another_node_within_seconds() {
+    for (seed, (how, seconds)) in (0..).zip([("stops", 2), ("dies", 6), ("is paused", 10)]) {
+        with_nodes(seed, async move |site| {
+            let host = Host::connect(&site).await;
+            host.write(0, 1).await;
+            site.sleep(Duration::from_secs(3)).await;
+            let (owner, began) = (site.owner().await, site.driver.clock().now());
+            match how {
+                "stops" => site.stop(&owner).await,
+                "dies" => site.cluster.simulation.kill(&owner),
+                _ => site.cluster.simulation.pause(&owner),
+            }
+            assert_eq!(host.read(0).await, 1);
+            let took = site.driver.clock().now().saturating_since(began);
+            assert!(took < Duration::from_secs(seconds) && site.owner().await != owner, "{how}: {took:?}");
+        });
+    }
+}
+
 /// A guest that counts up in one block. Without an answer it goes to any node and repeats its request, as behind a load
 /// balancer. Returns how far it has counted.
 async fn roam(site: Rc<Site>, block: u64, is_over: Rc<Cell<bool>>) -> Result<u64, String> {
@@ -189,7 +209,7 @@ async fn roam(site: Rc<Site>, block: u64, is_over: Rc<Cell<bool>>) -> Result<u64
         let step = async {
             let guest = match &mut connection {
                 Some(guest) => guest,
-                None => connection.insert(Guest::connect(&site.driver, site.draw.pick::<&str>(&NODES)).await?),
+                None => connection.insert(Guest::open(&site.driver, site.draw.pick::<&str>(&NODES), VOLUME).await?),
             };
             if must_write {
                 guest.write(block, written + 1).await?;
@@ -207,156 +227,18 @@ async fn roam(site: Rc<Site>, block: u64, is_over: Rc<Cell<bool>>) -> Result<u64
     Ok(written)
 }
 
-struct Site {
-    cluster: Rc<Cluster>,
-    driver: Platform,
-    meta: MetaClient,
-    draw: Draw,
-    stops: RefCell<BTreeMap<&'static str, Stop>>,
+async fn write_for(site: &Site, guest: &mut Guest, seconds: u64) {
+    for count in 0..seconds * 20 {
+        guest.write(1, count).await.expect("a write");
+        assert_eq!(guest.read(1).await.expect("a read"), count);
+        site.sleep(Duration::from_millis(50)).await;
+    }
 }
 
 fn with_nodes(seed: u64, story: impl AsyncFnOnce(Rc<Site>) + 'static) {
     let mut shape = Shape::draw(0, &[], None, 0);
     (shape.level, shape.older) = (proto::level::CURRENT, Vec::new());
     crate::story::run(seed, shape, Duration::from_secs(900), async move |cluster| {
-        (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
-        let meta = simulator::seed::found(&cluster).await.expect("a cluster").meta;
-        volume::create(&meta, VOLUME, 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
-        let driver = meta.platform().clone();
-        let site = Rc::new(Site { cluster, driver, meta, draw: Draw::new(seed), stops: RefCell::default() });
-        for (store, name) in (1..).zip(NODES) {
-            // Nodes find each other by their disks.
-            let (node, address) = (name.to_owned(), format!("{name}:7000"));
-            let disk =
-                DiskRow { store, domain: node.clone(), node, address, is_metadata_only: true, ..DiskRow::default() };
-            site.meta.bare_command(Body::RegisterDisk(disk)).await.expect("a disk");
-            site.start(name).await;
-        }
-        story(site).await;
+        story(Site::found(cluster, seed).await).await
     });
-}
-
-fn registry(cluster: &Cluster, platform: &Platform, name: &str) -> Registry {
-    let own = layers(cluster, platform, name, &cluster.row(), 0);
-    platform.spawn_worker(Heartbeat::without_disks(own.meta.clone()));
-    Registry::new(own.meta, own.shards, own.reader, name)
-}
-
-impl Site {
-    async fn start(&self, name: &'static str) {
-        let (platform, stop) = (self.cluster.simulation.node(name), Stop::default());
-        self.stops.borrow_mut().insert(name, stop.clone());
-        let (cluster, tasks) = (self.cluster.clone(), platform.tasks().clone());
-        tasks.clone().spawn(async move {
-            let registries = Registries::new(registry(&cluster, &platform, name), Vec::new());
-            let listen = async |port: u16| platform.net().listen(&format!("{name}:{port}")).await.expect("a free port");
-            let config = node::port::internal(registries.meta().peers(), 16 << 20);
-            tasks.spawn(rpc::server::serve(
-                platform.clone(),
-                listen(7000).await,
-                config,
-                registries.forwarded_calls(4 << 20),
-            ));
-            nbd::server::serve(platform.clone(), listen(10809).await, registries.clone(), None, 100, stop.clone())
-                .await;
-            let _working = stop.work();
-            platform.clock().sleep(Duration::from_millis(50)).await;
-            registries.close(Duration::from_secs(8)).await;
-        });
-        self.sleep(Duration::from_millis(10)).await;
-    }
-
-    async fn stop(&self, name: &str) {
-        let stop = self.stops.borrow()[name].clone();
-        stop.begin();
-        self.sleep(Duration::from_millis(10)).await;
-        let _ = self.driver.clock().timeout(Duration::from_secs(25), stop.finished()).await;
-        self.cluster.simulation.kill(name);
-    }
-
-    /// One fault of a node, to its end.
-    async fn suffer_fault(&self) {
-        let (simulation, name) = (&self.cluster.simulation, *self.draw.pick(&NODES));
-        let lasts = self.draw.millis(100, *self.draw.pick(&[3000, 15_000]));
-        let kind = self.draw.below(6);
-        match kind {
-            0 => self.stop(name).await,
-            1 => simulation.kill(name),
-            2 | 3 => simulation.pause(name),
-            _ => {
-                let storage = self.cluster.nodes().into_iter().filter(|_| kind == 5).map(|node| node.name());
-                let others = NODES.into_iter().filter(|other| *other != name).map(str::to_owned).chain(storage);
-                others.for_each(|other| simulation.partition(name, &other, self.draw.chance(0.7)));
-            }
-        }
-        self.sleep(lasts).await;
-        match kind {
-            0 | 1 => self.start(name).await,
-            2 | 3 => simulation.resume(name),
-            _ => simulation.heal_all(),
-        }
-    }
-
-    async fn connect(&self, node: &str) -> Guest {
-        Guest::connect(&self.driver, node).await.expect("every node serves the volume")
-    }
-
-    async fn write_for(&self, guest: &mut Guest, seconds: u64) {
-        for count in 0..seconds * 20 {
-            guest.write(1, count).await.expect("a write");
-            assert_eq!(guest.read(1).await.expect("a read"), count);
-            self.sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    async fn owner(&self) -> String {
-        volume::named(&self.meta, VOLUME).await.expect("its row").owner
-    }
-
-    async fn sleep(&self, time: Duration) {
-        self.driver.clock().sleep(time).await;
-    }
-}
-
-const READ: u32 = 0;
-const WRITE: u32 = 1;
-
-/// An NBD client with one request at a time. It keeps a number at the start of each block.
-struct Guest(Stream);
-
-impl Guest {
-    async fn connect(platform: &Platform, node: &str) -> io::Result<Guest> {
-        let mut stream = platform.net().connect(&format!("{node}:10809")).await.map_err(io::Error::other)?;
-        stream.read_exact(&mut [0; 18]).await?;
-        let (flags, export_name, len) = (3u32.to_be_bytes(), 1u32.to_be_bytes(), (VOLUME.len() as u32).to_be_bytes());
-        stream.write_all(&[&flags[..], b"IHAVEOPT", &export_name, &len, VOLUME.as_bytes()].concat()).await?;
-        stream.read_exact(&mut [0; 10]).await?;
-        Ok(Guest(stream))
-    }
-
-    async fn send(&mut self, command: u32, block: u64, number: u64) -> io::Result<()> {
-        let mut request = [0x2560_9513, command].map(u32::to_be_bytes).concat();
-        request.extend([0, block * BLOCK].map(u64::to_be_bytes).concat());
-        request.extend(8u32.to_be_bytes());
-        if command == WRITE {
-            request.extend(number.to_be_bytes());
-        }
-        self.0.write_all(&request).await
-    }
-
-    async fn reply(&mut self) -> io::Result<()> {
-        let (_magic, error, _cookie) = (self.0.read_u32().await?, self.0.read_u32().await?, self.0.read_u64().await?);
-        if error == 0 { Ok(()) } else { Err(io::Error::other(format!("error {error}"))) }
-    }
-
-    async fn write(&mut self, block: u64, number: u64) -> io::Result<()> {
-        self.send(WRITE, block, number).await?;
-        self.reply().await
-    }
-
-    async fn read(&mut self, block: u64) -> io::Result<u64> {
-        self.send(READ, block, 0).await?;
-        self.reply().await?;
-        self.0.read_u64().await
-    }
 }

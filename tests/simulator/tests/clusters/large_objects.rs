@@ -30,7 +30,7 @@ async fn read(objects: &Objects, object: &ObjectInfo, range: Range<u64>) -> Resu
 fn any_range_of_a_large_object_is_read_with_a_lookup_of_its_own_blobs_only() {
     crate::story::run(1, Shape::draw(1, &[], None, 0), Duration::from_secs(600), async |cluster| {
         (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
-        let layers = simulator::seed::found(&cluster).await.expect("founded");
+        let layers = simulator::founding::found(&cluster).await.expect("founded");
         let config = BlobConfig { blobs_up_to_size: PART, inline_max: 100, ..layers.objects.blobs().config() };
         let objects = Objects::new(layers.meta.clone(), layers.writer, layers.reader, &cluster.row(), config);
         let (bucket, key) =

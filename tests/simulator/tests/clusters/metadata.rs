@@ -16,7 +16,7 @@ use simulator::nodes::meta::{DIR, VOTE_STATE};
 use simulator::shape::{CHUNKS, METAS, Node, Rates, Shape};
 use simulator::workloads::layers::Layers;
 use simulator::workloads::objects::{Actor, bucket_name};
-use simulator::{seed, settle};
+use simulator::{founding, settle};
 
 /// Those of `PLACES` that only a leader reaches.
 const LEADER_PLACES: [&str; 2] = ["log segment archived", "old log entries are read"];
@@ -59,7 +59,7 @@ fn happens_in<F: Future<Output = ()> + 'static>(
         for node in (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)) {
             inside.boot(node);
         }
-        let Layers { objects, .. } = seed::found(&inside).await.expect("founded");
+        let Layers { objects, .. } = founding::found(&inside).await.expect("founded");
         let platform = inside.simulation.platform();
         let actor = Actor { cluster: inside.clone(), platform, objects, worker: 0 };
         story(Rc::new(Scene { cluster: inside, actor })).await;

@@ -60,6 +60,26 @@ fn nodes_found_and_join_one_cluster_and_spread_its_voters_while_they_crash() {
 }
 
 #[test]
+fn hosts_read_what_they_wrote_and_deleted_exports_are_fenced() {
+    let options = Options { hosts: true, ..Options::default() };
+    let reports: Vec<Report> = (0..6).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().all(|report| report.operations > 100 && report.faults > 0));
+    assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
+}
+
+#[test]
+fn injected_bugs_of_nvme_controllers_are_found() {
+    is_found(InjectedBug::ControllerOutlivesOwnership, 40);
+    is_found(InjectedBug::FormerControllerIgnored, 20);
+}
+
+#[test]
+fn injected_bugs_of_exports_are_found() {
+    is_found(InjectedBug::ExportWritesNotAwaited, 20);
+    is_found(InjectedBug::ExportEndsWithEpoch, 40);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());

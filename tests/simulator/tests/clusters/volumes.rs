@@ -16,7 +16,7 @@ fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'st
     (shape.level, shape.older) = (proto::level::CURRENT, Vec::new());
     crate::story::run(0, shape, Duration::from_secs(600), async move |cluster| {
         (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
-        let meta = simulator::seed::found(&cluster).await.expect("a cluster").meta;
+        let meta = simulator::founding::found(&cluster).await.expect("a cluster").meta;
         // The reactors of a server have one name and a session each.
         let [one, other] = [0, 1].map(|_| {
             let own = layers(&cluster, meta.platform(), "server", &cluster.row(), 0);
@@ -31,7 +31,9 @@ fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'st
 fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late() {
     with_two_reactors(async |one, other| {
         let meta = &one.meta;
-        volume::create(meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
+        volume::create(meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), None, None)
+            .await
+            .expect("a volume");
         let config = MaintenanceConfig { period: Duration::from_secs(20), ..MaintenanceConfig::default() };
         let options = AttachOptions { config, ..AttachOptions::default() };
         let parent = Volume::attach_as(&one, "parent", options).await.expect("it is free");
@@ -50,7 +52,9 @@ fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late()
 fn a_snapshot_is_taken_at_any_moment_of_a_detach() {
     with_two_reactors(async |one, other| {
         let (platform, clock) = (one.meta.platform(), one.meta.platform().clock());
-        volume::create(&one.meta, "v", 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
+        volume::create(&one.meta, "v", 1 << 20, Redundancy::Copies(2), Partition(0), None, None)
+            .await
+            .expect("a volume");
         // The first round measures a detach, and the others spread their snapshots over that time.
         let mut detach_time = Duration::ZERO;
         for round in 0..40u8 {

@@ -9,21 +9,28 @@ import { Filter, matches } from "../../components/Fields";
 import { Heading, Section } from "../../components/Heading";
 import { Name, Prose } from "../../components/Text";
 import { announce } from "../../components/Toast";
-import { may, overview, reachable } from "../../state/connection";
+import { may, overview } from "../../state/connection";
 import { useAdmin } from "../../state/query";
 import { href } from "../../state/route";
 import { nextSnapshotName } from "../../text/names";
 import { t } from "../../text/sentences";
 import { sh } from "../../text/shell";
+import { EXPORTS, ExportsLink, ExportsPage } from "../exports/ExportsPage";
 import { NewTree, RestoreFiles, SetLimit } from "./dialogs";
+import { NfsLine } from "./NfsLine";
 
-export function FilesPage() {
+export function FilesPage({ path: [view] }: { path: string[] }) {
+  return view === EXPORTS ? <ExportsPage page="files" /> : <TreeList />;
+}
+
+function TreeList() {
   const filter = useSignal("");
   const query = useAdmin("GET /v1/trees");
   return (
     <>
       <Heading title={t("page.files")}>
         <Filter model={filter} />
+        <ExportsLink page="files" />
         <DialogButton writes look="primary" label={t("files.new")}>
           <NewTree />
         </DialogButton>
@@ -87,17 +94,11 @@ function SharedFolder({ tree }: { tree: Tree }) {
 function MountLines({ bucket, account }: Tree) {
   const place = `mnt/${bucket}`;
   const address = overview.value?.addresses.nfs;
-  const nfs = account === "root" && address && reachable(address);
   const label = may("POST /v1/trees/credentials") ? t("files.mount") : t("on_trusted_host");
   return (
     <>
       <Command label={label} line={sh`mkdir -p ${place} && bixi mount ${bucket} ${place} --daemon`} />
-      {nfs && (
-        <Command
-          label={t("files.mount_nfs")}
-          line={sh`mkdir -p ${place} && sudo mount -t nfs -o vers=3,tcp,port=${nfs.port},mountport=${nfs.port},nolock,noacl ${nfs.host}:/${bucket} ${place}`}
-        />
-      )}
+      {account === "root" && address && <NfsLine address={address} name={bucket} place={place} />}
     </>
   );
 }

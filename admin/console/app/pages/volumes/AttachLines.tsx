@@ -27,8 +27,12 @@ export function AttachLines({ name, account }: Volume) {
         <Prose of={t("volumes.no_nbd")} />
       </p>
     );
-  const server = serverArguments(nbd.address);
-  const tls = nbd.tls ? WITH_TLS : { linux: "", qemu: "" };
+  return <NbdLines name={name} {...nbd} />;
+}
+
+export function NbdLines({ name, address, tls: hasTls }: { name: string; address: string; tls: boolean }) {
+  const server = serverArguments(address);
+  const tls = hasTls ? WITH_TLS : { linux: "", qemu: "" };
   const drive = `driver=nbd,${server.qemu},export=${name},reconnect-delay=60,discard=unmap,if=virtio`;
   return (
     <>

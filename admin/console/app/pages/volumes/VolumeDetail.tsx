@@ -8,6 +8,7 @@ import { Heading, Section } from "../../components/Heading";
 import { Table } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { announce } from "../../components/Toast";
+import { overview } from "../../state/connection";
 import { useAdmin } from "../../state/query";
 import { href } from "../../state/route";
 import { bytes, past } from "../../text/format";
@@ -49,7 +50,11 @@ export function VolumeDetail({ name }: { name: string }) {
               {t("volumes.usage", { ...volume })}{" "}
               {volume.attached_by ? t("volumes.attached", { ...volume }) : t("volumes.detached")}
             </p>
+            {volume.provisioning && <p>{t("volumes.provisioned")}</p>}
             <Section title={t("volumes.attach")}>
+              {overview.value?.addresses.nvme && (
+                <Command label={t("volumes.connect")} line={sh`sudo bixi volume connect ${name}`} />
+              )}
               <AttachLines {...volume} />
             </Section>
             <Snapshots {...volume} />

@@ -11,10 +11,12 @@ import { useAdmin } from "../../state/query";
 import { href } from "../../state/route";
 import { bytes, count, past } from "../../text/format";
 import { t } from "../../text/sentences";
+import { EXPORTS, ExportsLink, ExportsPage } from "../exports/ExportsPage";
 import { NewVolume } from "./dialogs";
 import { VolumeDetail } from "./VolumeDetail";
 
 export function VolumesPage({ path: [name] }: { path: string[] }) {
+  if (name === EXPORTS) return <ExportsPage page="volumes" />;
   return name ? <VolumeDetail name={name} /> : <VolumeList />;
 }
 
@@ -45,6 +47,7 @@ function VolumeList() {
     <>
       <Heading title={t("page.volumes")}>
         <Filter model={filter} />
+        <ExportsLink page="volumes" />
         <DialogButton writes look="primary" label={t("volumes.new")}>
           <NewVolume />
         </DialogButton>

@@ -15,15 +15,15 @@ const OPEN_FILES_MAX: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 /// Short, because a deleted file keeps its space while it is open.
 const OPEN_FOR: Duration = Duration::from_secs(3);
 
-pub(super) struct Export {
+pub(super) struct OpenTree {
     pub mount: Mount,
     /// By inode, each with the time of its last use.
     files: RefCell<LruCache<u64, (Rc<Handle>, Instant)>>,
 }
 
-impl Export {
-    pub fn new(mount: Mount) -> Export {
-        Export { mount, files: RefCell::new(LruCache::new(OPEN_FILES_MAX)) }
+impl OpenTree {
+    pub fn new(mount: Mount) -> OpenTree {
+        OpenTree { mount, files: RefCell::new(LruCache::new(OPEN_FILES_MAX)) }
     }
 
     pub async fn open(&self, inode: u64) -> Result<Rc<Handle>> {

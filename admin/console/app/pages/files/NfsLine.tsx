@@ -1,0 +1,15 @@
+import { Command } from "../../components/Command";
+import { reachable } from "../../state/connection";
+import { t } from "../../text/sentences";
+import { sh } from "../../text/shell";
+
+/** How Linux mounts `/name` from the NFS listener at `address`. */
+export function NfsLine({ address, name, place }: { address: string; name: string; place: string }) {
+  const { host, port } = reachable(address);
+  return (
+    <Command
+      label={t("files.mount_nfs")}
+      line={sh`mkdir -p ${place} && sudo mount -t nfs -o vers=3,tcp,port=${port},mountport=${port},nolock,noacl ${host}:/${name} ${place}`}
+    />
+  );
+}

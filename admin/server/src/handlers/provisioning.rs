@@ -1,0 +1,137 @@
+//! Handlers for provisioners, such as the CSI driver. They name volumes by id, and keep no state of their own.
+
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::routes::Handle;
+use admin_api::volumes::{self as api, FindVolume, FoundVolume, NoteFormat, Volume};
+use block_gateway::forward::connect::connect;
+use client::volume::{self, NumberedVolume, VolumeError};
+use proto::level;
+use proto::volume::{Format, Provisioning, VolumeRow};
+use types::volume::{account_of, parse_id};
+
+use super::AdminCall;
+use super::errors::{object_error, volume_error};
+use super::resources::volume_arn;
+use super::volumes::describe_snapshot;
+
+impl Handle<FindVolume> for AdminCall {
+    async fn handle(&self, FindVolume { name, cluster: expected, account }: FindVolume) -> ApiResult<FoundVolume> {
+        let cluster = format!("{:016x}", self.meta().peers().cluster().0);
+        if expected.is_some_and(|expected| expected != cluster)
+            || account.is_some_and(|account| !self.reaches(&account))
+        {
+            return Err(ApiError::conflict(format!(
+                "volume {name:.100} is of another cluster, or of another account than this key"
+            )));
+        }
+        // A provisioner takes this code for proof that the volume is gone, which a proxy's 404 is not.
+        let with_code =
+            |error: ApiError| if error.status == 404 { ApiError { code: api::NO_SUCH_VOLUME, ..error } } else { error };
+        let NumberedVolume { row, is_in_trash } = self.find_volume(self.action(), &name).await.map_err(with_code)?;
+        let snapshots = volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?;
+        let mut held_exports = Vec::new();
+        for id in row.exports.iter().chain(&row.closing_exports) {
+            let export = self.exports().get(*id).await.map_err(object_error)?;
+            held_exports.extend(
+                export.filter(|export| !export.row.holder.is_empty()).map(|export| self.describe_export(&export)),
+            );
+        }
+        Ok(FoundVolume {
+            volume: self.describe(&row),
+            cluster,
+            in_trash: is_in_trash,
+            snapshots: snapshots.iter().filter(|snapshot| !snapshot.hidden).map(describe_snapshot).collect(),
+            held_exports,
+        })
+    }
+}
+
+impl Handle<NoteFormat> for AdminCall {
+    async fn handle(&self, NoteFormat { name, done }: NoteFormat) -> ApiResult<Volume> {
+        let row = self.find_volume(self.action(), &name).await?.row;
+        self.require_level(level::PROVISIONING).await?;
+        let is_new = row.provisioning.as_ref().is_some_and(|provisioning| provisioning.format() == Format::New);
+        if is_new && !done && self.has_data(&row).await? {
+            return Err(ApiError::conflict(format!(
+                "volume {} holds data, so it is not formatted",
+                self.shown_name(&row.name)
+            )));
+        }
+        let format = if done { Format::Done } else { Format::Begun };
+        Ok(self.describe(&volume::note_format(self.meta(), row.id, format).await.map_err(volume_error)?))
+    }
+}
+
+impl AdminCall {
+    /// The volume of a name or id, if the caller may do the action on it. An id also finds it in the trash.
+    pub(super) async fn find_volume(&self, action: &str, given: &str) -> ApiResult<NumberedVolume> {
+        let Some(number) = parse_id(given) else {
+            let row = volume::named(self.meta(), &self.volume_for(action, given)?).await.map_err(volume_error)?;
+            return Ok(NumberedVolume { row, is_in_trash: false });
+        };
+        self.require_level(level::PROVISIONING).await?;
+        let found = volume::numbered(self.meta(), number).await.map_err(volume_error)?;
+        let found = found.filter(|found| self.reaches(account_of(&found.row.name)));
+        let found = found.ok_or_else(|| volume_error(VolumeError::no_volume(given)))?;
+        self.require(action, &volume_arn(&found.row.name)).map(|()| found)
+    }
+
+    /// What a new volume keeps of a provisioner's request.
+    pub(super) async fn provisioning(&self, request: Option<String>) -> ApiResult<Option<Provisioning>> {
+        let Some(request) = request else { return Ok(None) };
+        self.require_level(level::PROVISIONING).await?;
+        Ok(Some(Provisioning { request, format: Format::New.into() }))
+    }
+
+    /// Refuses a snapshot's name that another volume of the same account has given one.
+    pub(super) async fn require_unique_snapshot(&self, volume: &str, snapshot: &str) -> ApiResult<()> {
+        self.require_level(level::PROVISIONING).await?;
+        for number in volume::with_snapshot(self.meta(), snapshot).await.map_err(volume_error)? {
+            let Some(other) = volume::numbered(self.meta(), number).await.map_err(volume_error)? else { continue };
+            if account_of(&other.row.name) == account_of(volume) && (other.is_in_trash || other.row.name != volume) {
+                return Err(ApiError::new(
+                    409,
+                    api::SNAPSHOT_NAME_TAKEN,
+                    format!("another volume has a snapshot {snapshot}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the indexes of a volume's snapshots, which nothing can do in the trash. An owner does so before it detaches.
+    pub(super) async fn finish_snapshots(&self, name: &str) -> ApiResult<()> {
+        let row = volume::named(self.meta(), name).await.map_err(volume_error)?;
+        if !row.is_in_use()
+            && volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?.iter().any(|one| !one.ready)
+        {
+            let attached = self.registries().on(name, async |registry, name| registry.open(&name).await.map(drop));
+            attached.await.map_err(volume_error)?;
+        }
+        Ok(())
+    }
+
+    /// Asks the volume's owner, since a row shows only what the last checkpoint has.
+    async fn has_data(&self, row: &VolumeRow) -> ApiResult<bool> {
+        let looking = self.registries().on(&row.name, async |registry, name| {
+            let (export, mut start) = (connect(&registry, &name).await?, 0);
+            while start < export.device.size() {
+                match export.device.status(start, export.device.size() - start, 1).await?.first() {
+                    Some(run) if run.is_hole => start += run.len,
+                    _ => return Ok(true),
+                }
+            }
+            Ok(false)
+        });
+        looking.await.map_err(volume_error)
+    }
+}
+
+pub(super) fn describe_provisioning(provisioning: &Provisioning) -> api::Provisioning {
+    let format = match provisioning.format() {
+        Format::New => api::Format::New,
+        Format::Begun => api::Format::Begun,
+        Format::Done => api::Format::Done,
+    };
+    api::Provisioning { request: provisioning.request.clone(), format }
+}

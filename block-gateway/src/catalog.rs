@@ -1,0 +1,115 @@
+//! What one client of a protocol can open: exports by their secret names, and the operator's volumes by their plain ones.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+
+use client::volume::VolumeError;
+use proto::export::ListedExport;
+use types::export::is_wire_name;
+use types::volume::{split_account, split_snapshot, without_snapshot};
+
+use crate::device::DeviceFuture;
+use crate::exported::{self, Admission};
+use crate::exports::{Export, Exports, Opened};
+use crate::forward::connect::connect;
+use crate::registries::{Reach, Registries};
+use crate::registry::Registry;
+
+/// Which volumes a protocol's client gets by their names. Such a client has shown no key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PlainNames {
+    OfAllAccounts,
+    OfRootAccount,
+    Off,
+}
+
+impl PlainNames {
+    fn include(self, name: &str) -> bool {
+        match self {
+            PlainNames::OfAllAccounts => true,
+            PlainNames::OfRootAccount => split_account(name).0.is_none(),
+            PlainNames::Off => false,
+        }
+    }
+}
+
+pub(crate) struct Catalog {
+    registries: Registries,
+    client: IpAddr,
+    protocol: &'static str,
+    has_named_any: Cell<bool>,
+}
+
+impl Catalog {
+    pub(crate) fn new(registries: Registries, client: IpAddr, protocol: &'static str) -> Catalog {
+        Catalog { registries, client, protocol, has_named_any: Cell::new(false) }
+    }
+
+    /// Whether the client has named something that it may open, or is waiting to hear that.
+    pub(crate) fn has_named_any(&self) -> bool {
+        self.has_named_any.get()
+    }
+
+    /// The volume or snapshot that a name stands for, and the export if it is one's. A name that is not served gets the answer
+    /// of one that does not exist.
+    async fn resolve(&self, name: &str) -> Result<(String, Option<ListedExport>), VolumeError> {
+        let had_named_any = self.has_named_any.replace(true);
+        let found = if is_wire_name(name) && matches!(self.registries.reach, Reach::Cluster) {
+            let admitted = self.registries.exports().admit(name, self.client).await;
+            let admitted = admitted.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
+            let of_volume = admitted.filter(|export| export.row.volume().is_some() && !export.row.requires_chap);
+            of_volume.map(|export| (export.name.clone(), Some(export))).ok_or_else(VolumeError::no_export)
+        } else if self.registries.plain_names.include(name) {
+            Ok((name.to_owned(), None))
+        } else {
+            Err(VolumeError::no_volume(without_snapshot(name)))
+        };
+        self.has_named_any.set(had_named_any || found.is_ok());
+        found
+    }
+}
+
+impl Exports for Catalog {
+    fn names(&self) -> DeviceFuture<'_, Vec<String>> {
+        let Registries { first, plain_names, .. } = &self.registries;
+        Box::pin(async move { Ok(first.names().await?.into_iter().filter(|name| plain_names.include(name)).collect()) })
+    }
+
+    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
+        Box::pin(async move { self.registries.first.size_of(&self.resolve(name).await?.0).await })
+    }
+
+    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
+        Box::pin(async move { self.registries.first.snapshots_of(&self.resolve(name).await?.0).await })
+    }
+
+    fn is_read_only<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, bool> {
+        Box::pin(async move {
+            let (volume, export) = self.resolve(name).await?;
+            Ok(split_snapshot(&volume).is_some() || export.is_some_and(|export| export.row.is_read_only))
+        })
+    }
+
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened> {
+        Box::pin(async move {
+            let ((volume, export), reach) = (self.resolve(name).await?, self.registries.reach);
+            let admission = export.map(|export| Admission { export, client: self.client, protocol: self.protocol });
+            let open = async move |registry: Registry, volume: String| match admission {
+                Some(admission) => exported::open(&registry, admission).await,
+                None => open_plain(&registry, &volume, reach).await,
+            };
+            self.registries.open(&volume, open).await
+        })
+    }
+}
+
+async fn open_plain(registry: &Registry, name: &str, reach: Reach) -> Result<Export, VolumeError> {
+    if let Reach::Cluster = reach {
+        return connect(registry, name).await;
+    }
+    let lease = registry.open(name).await?;
+    if let Some(held) = lease.volume() {
+        held.settled().await;
+    }
+    Ok(Export::from(lease))
+}

@@ -1,0 +1,85 @@
+//! Ends deleted exports whose end no owner of their volume confirms.
+//!
+//! Every node looks for them. It attaches the volume as a client would, which succeeds if the owner is silent and seals the journal.
+//! The new owner then confirms. An owner that answers the leader and still does not confirm loses the volume by force.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::volume::{AttachOptions, Ownership, VolumeError, named};
+use futures_util::future::join_all;
+use platform::clock::Instant;
+use platform::worker::{Next, Worker};
+use proto::export::{ListedExport, Selection};
+use proto::query::AskAll;
+
+use crate::registries::Registries;
+use crate::registry::Registry;
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// How long an owner that is alive has to finish its writes, or to replay its journal.
+const FORCE_AFTER: Duration = Duration::from_secs(30);
+
+pub struct ExportFencing {
+    registries: Registries,
+    /// By export: who had the volume when this node first saw it closing, and when that was.
+    waiting: BTreeMap<u64, (Ownership, Instant)>,
+}
+
+impl ExportFencing {
+    pub fn new(registries: &Registries) -> ExportFencing {
+        ExportFencing { registries: registries.clone(), waiting: BTreeMap::new() }
+    }
+
+    /// Returns what to remember of the export.
+    async fn fence(&self, export: &ListedExport) -> Result<(Ownership, Instant), VolumeError> {
+        let meta = self.registries.meta();
+        let (row, now) = (named(meta, &export.name).await?, meta.platform().clock().now());
+        let owner = Ownership { volume: row.id, epoch: row.epoch };
+        let Some((_, since)) = self.waiting.get(&export.row.id).filter(|(known, _)| *known == owner) else {
+            return Ok((owner, now));
+        };
+        if row.clean || row.is_held_back {
+            // There is nobody to wait for, and deleting it again notices that.
+            let deleted = self.registries.exports().delete(export.row.id).await;
+            deleted.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
+        } else if row.closing_exports.contains(&export.row.id) {
+            let force = now.saturating_since(*since) >= FORCE_AFTER;
+            let take = async move |registry: Registry, name: String| {
+                if force {
+                    tracing::warn!(
+                        volume = name,
+                        "a volume is taken from its owner, which has not ended a deleted export"
+                    );
+                    return registry.take_from(&name, owner).await;
+                }
+                // With `since`, only one of the nodes that try this gets the volume.
+                let options =
+                    AttachOptions { since: Some(owner), patience: Duration::ZERO, ..AttachOptions::default() };
+                registry.attach(&name, options).await.map(drop)
+            };
+            if let Err(error) = self.registries.on(&export.name, take).await {
+                tracing::debug!(volume = export.name, %error, "a deleted export is not fenced yet");
+            }
+        }
+        Ok((owner, *since))
+    }
+}
+
+impl Worker for ExportFencing {
+    fn name(&self) -> String {
+        "export-fencing".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} exports are closing", self.waiting.len())
+    }
+
+    async fn step(&mut self) -> Next {
+        if let Ok(closing) = self.registries.exports().page(Some(Selection::Closing(AskAll {})), 0).await {
+            let fenced = closing.iter().map(async |export| Some((export.row.id, self.fence(export).await.ok()?)));
+            self.waiting = join_all(fenced).await.into_iter().flatten().collect();
+        }
+        Next::After(PERIOD)
+    }
+}

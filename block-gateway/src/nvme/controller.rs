@@ -1,0 +1,237 @@
+//! One path of one host to a subsystem: whether it may use the volume, and what it has running there.
+//!
+//! ```text
+//! inaccessible -> optimized -> closed -> drained
+//! ```
+//!
+//! It never goes back. Commands that the host has given up on may still wait in its sockets, so a controller that loses the volume is closed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::exports::connections::Connection;
+use platform::Platform;
+use platform::clock::Instant;
+use platform::injected::InjectedBug;
+use platform::stop::Stop;
+use proto::export::{ExportRow, NvmePath, VolumeTarget};
+use tokio::sync::Notify;
+use types::ids::ClusterId;
+
+use super::command::Connect;
+use super::events::{Events, Notice};
+use crate::lease::{DrainGuard, Lease};
+
+/// For a host that asks for no keep-alive. Otherwise a dead one would keep the volume from moving.
+const KEEP_ALIVE_DEFAULT: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_CHECK: Duration = Duration::from_millis(500);
+
+/// An export, as a node has found it for a host.
+#[derive(Clone)]
+pub(super) struct Subsystem {
+    pub cluster: ClusterId,
+    pub export: ExportRow,
+    pub target: VolumeTarget,
+    /// Of the volume or snapshot.
+    pub name: String,
+}
+
+pub(super) struct Controller {
+    pub platform: Platform,
+    pub id: u16,
+    pub subsystem: Subsystem,
+    /// What its admin queue began with.
+    pub connect: Connect,
+    pub events: Events,
+    /// The property that the host sets to enable it and to shut it down.
+    pub configuration: Cell<u32>,
+    pub keep_alive: Cell<Duration>,
+    /// A command has arrived since the last check.
+    pub is_heard: Cell<bool>,
+    /// Begins once the node has tried to get the volume for it.
+    pub judged: Stop,
+    size: Cell<u64>,
+    /// Present from when it is optimized until it is drained.
+    lease: RefCell<Option<Lease>>,
+    closed: Stop,
+    /// The I/O queues that are connected or have commands running.
+    queues: RefCell<BTreeSet<u16>>,
+    running: Cell<usize>,
+    /// When its commands were first seen running since the last one ended.
+    waiting_since: Cell<Option<Instant>>,
+    drain_guard: RefCell<Option<DrainGuard>>,
+    report: RefCell<Option<Rc<Connection>>>,
+    /// Wakes the arbiter.
+    news: Rc<Notify>,
+}
+
+/// Held by a command while it may use the volume.
+pub(super) struct RunningCommand<'a>(&'a Controller);
+
+/// Keeps the number of an I/O queue from being used again.
+pub(super) struct QueueNumber(Rc<Controller>, u16);
+
+impl Controller {
+    pub(super) fn new(
+        platform: &Platform,
+        id: u16,
+        subsystem: Subsystem,
+        connect: Connect,
+        news: Rc<Notify>,
+    ) -> Controller {
+        Controller {
+            platform: platform.clone(),
+            id,
+            subsystem,
+            keep_alive: Cell::new(connect.keep_alive),
+            connect,
+            events: Events::default(),
+            configuration: Cell::new(0),
+            is_heard: Cell::new(false),
+            judged: Stop::default(),
+            size: Cell::new(0),
+            lease: RefCell::default(),
+            closed: Stop::default(),
+            queues: RefCell::default(),
+            running: Cell::new(0),
+            waiting_since: Cell::new(None),
+            drain_guard: RefCell::default(),
+            report: RefCell::default(),
+            news,
+        }
+    }
+
+    /// Whether the host fails over between the two.
+    pub(super) fn is_path_beside(&self, other: &Controller) -> bool {
+        self.subsystem.export.id == other.subsystem.export.id && self.connect.host == other.connect.host
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.configuration.get() & 1 == 1
+    }
+
+    /// It is reported through this until it is closed.
+    pub(super) fn report_to(&self, connection: Rc<Connection>) {
+        self.report.replace(Some(connection));
+        self.report_state();
+    }
+
+    fn report_state(&self) {
+        if let Some(report) = &*self.report.borrow() {
+            report.set_path(NvmePath { host: self.connect.host.clone(), is_optimized: self.has_volume() });
+        }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.size.get()
+    }
+
+    /// Tells the host if that is a change. Inaccessible controllers do so too: Linux uses no path of another size than the rest.
+    pub(super) fn set_size(&self, size: u64) {
+        if ![0, size].contains(&self.size.replace(size)) {
+            self.events.raise(Notice::SizeChanged);
+        }
+    }
+
+    /// Whether it is optimized, or closed and not yet drained.
+    pub(super) fn has_volume(&self) -> bool {
+        self.lease.borrow().is_some()
+    }
+
+    /// `None` unless it is optimized.
+    pub(super) fn lease(&self) -> Option<Lease> {
+        self.lease.borrow().clone().filter(|_| !self.is_closed())
+    }
+
+    pub(super) fn optimize(&self, lease: Lease) {
+        self.set_size(lease.device().size());
+        self.lease.replace(Some(lease));
+        self.report_state();
+        self.events.raise(Notice::PathChanged);
+    }
+
+    /// Its node does not have the volume any more, or may not.
+    pub(super) fn lose_volume(&self) {
+        if self.platform.injected(InjectedBug::ControllerOutlivesOwnership) {
+            self.lease.take();
+        } else {
+            self.close("this node cannot serve its volume");
+        }
+    }
+
+    /// Ends all its connections. Commands that use the volume run to their end, and no other begins.
+    pub(super) fn close(&self, why: &str) {
+        if self.is_closed() {
+            return;
+        }
+        tracing::info!(volume = self.subsystem.name, controller = self.id, why, "an NVMe controller is closed");
+        let guard = self.lease().and_then(|lease| Some(lease.volume()?.leave()));
+        self.drain_guard.replace(guard);
+        self.closed.begin();
+        self.report.take();
+        self.events.drop_requests();
+        self.release_if_drained();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.is_begun()
+    }
+
+    pub(super) async fn closed(&self) {
+        self.closed.begun().await;
+    }
+
+    fn release_if_drained(&self) {
+        if self.running.get() == 0 && self.is_closed() {
+            self.drain_guard.take();
+            self.lease.take();
+            self.news.notify_one();
+        }
+    }
+
+    pub(super) fn begin_command(&self) -> RunningCommand<'_> {
+        self.running.set(self.running.get() + 1);
+        RunningCommand(self)
+    }
+
+    /// For how long callers have seen commands running and none ending.
+    pub(super) fn stalled_for(&self, now: Instant) -> Duration {
+        let since = self.waiting_since.get().or((self.running.get() > 0).then_some(now));
+        self.waiting_since.set(since);
+        since.map_or(Duration::ZERO, |since| now.saturating_since(since))
+    }
+
+    /// `None` while an earlier queue of that number could still write.
+    pub(super) fn take_queue_number(self: &Rc<Controller>, queue: u16) -> Option<QueueNumber> {
+        let is_free = self.queues.borrow_mut().insert(queue);
+        is_free.then(|| QueueNumber(Rc::clone(self), queue))
+    }
+
+    /// Returns when the host has sent nothing for its keep-alive timeout. It counts checks, so a stall of this process is no silence.
+    pub(super) async fn silent(&self) {
+        let mut silence = Duration::ZERO;
+        loop {
+            self.platform.clock().sleep(KEEP_ALIVE_CHECK).await;
+            silence = if self.is_heard.take() { Duration::ZERO } else { silence + KEEP_ALIVE_CHECK };
+            if silence >= Some(self.keep_alive.get()).filter(|asked| !asked.is_zero()).unwrap_or(KEEP_ALIVE_DEFAULT) {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for RunningCommand<'_> {
+    fn drop(&mut self) {
+        self.0.running.set(self.0.running.get() - 1);
+        self.0.waiting_since.set(None);
+        self.0.release_if_drained();
+    }
+}
+
+impl Drop for QueueNumber {
+    fn drop(&mut self) {
+        self.0.queues.borrow_mut().remove(&self.1);
+    }
+}

@@ -1,0 +1,219 @@
+//! A connected queue: its commands run concurrently, and their completions go out as they are ready.
+//!
+//! Reading never waits for memory, since the data that would free some comes on the same connection. Instead the number of commands
+//! is bounded, and with it the data inside them. Other data is asked for, and a read begins, only when the budget has room.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use platform::buffer::Buffer;
+use platform::net::Stream;
+use tokio::io::{BufReader, ReadHalf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use super::admin;
+use super::block::{self, BlockRequest};
+use super::command::{Command, Completion, QUEUE_SIZE_MAX, Responder, Status, opcode};
+use super::controller::{Controller, QueueNumber};
+use super::pdu::{Header, IN_CAPSULE_MAX, Transfer, kind, violation};
+use crate::replies::{PendingReply, send_replies};
+
+const BUDGET_BYTES: usize = 8 << 20;
+/// A host may reuse an entry before the write of the batch that has its completion has returned.
+const COMMANDS_MAX: usize = 2 * QUEUE_SIZE_MAX as usize;
+/// Bytes read at a time; larger data is read in place.
+const IO_READ_LEN: usize = 64 << 10;
+const ADMIN_READ_LEN: usize = 512;
+
+type Reader = BufReader<ReadHalf<Stream>>;
+
+/// What a command holds until its completion is written.
+struct Shares {
+    _entry: Rc<()>,
+    budget: Option<OwnedSemaphorePermit>,
+}
+
+struct Queue {
+    controller: Rc<Controller>,
+    /// `None` for the admin queue.
+    number: Option<QueueNumber>,
+    responder: Cell<Responder>,
+    replies: mpsc::UnboundedSender<PendingReply<Option<Shares>>>,
+    /// Each command has a reference.
+    entries: Rc<()>,
+    budget: Arc<Semaphore>,
+    /// The data that was asked for, by tag.
+    awaited: RefCell<BTreeMap<u16, AwaitedData>>,
+    last_tag: Cell<u16>,
+}
+
+struct AwaitedData {
+    command_id: u16,
+    buffer: Buffer,
+    received: usize,
+    is_intact: bool,
+    done: oneshot::Sender<Result<Bytes, Status>>,
+}
+
+/// Serves a queue until its connection ends or its controller is closed.
+///
+/// # Errors
+/// The connection is broken; `InvalidData` if the host has violated the protocol.
+pub(super) async fn run(
+    controller: &Rc<Controller>,
+    number: Option<QueueNumber>,
+    stream: Stream,
+    responder: Responder,
+) -> io::Result<()> {
+    let (reader, writer) = tokio::io::split(stream);
+    let reader = BufReader::with_capacity(if number.is_some() { IO_READ_LEN } else { ADMIN_READ_LEN }, reader);
+    let (replies, to_send) = mpsc::unbounded_channel();
+    let writing = controller.platform.tasks().spawn(send_replies(writer, to_send));
+    let queue = Rc::new(Queue {
+        controller: Rc::clone(controller),
+        number,
+        responder: Cell::new(responder),
+        replies,
+        entries: Rc::default(),
+        budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
+        awaited: RefCell::default(),
+        last_tag: Cell::new(0),
+    });
+    let ended = tokio::select! {
+        biased;
+        () = controller.closed() => Ok(()),
+        ended = queue.receive(reader) => ended,
+    };
+    // Commands that have not reached the volume end here.
+    queue.budget.close();
+    queue.awaited.take();
+    writing.abort();
+    ended.or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error) })
+}
+
+impl Queue {
+    async fn receive(self: &Rc<Queue>, mut reader: Reader) -> io::Result<()> {
+        let framing = self.responder.get().framing;
+        loop {
+            let header = framing.read_header(&mut reader).await?;
+            self.controller.is_heard.set(true);
+            match header.kind {
+                kind::COMMAND if header.data_len > IN_CAPSULE_MAX => return Err(violation("a command is too long")),
+                kind::COMMAND if Rc::strong_count(&self.entries) > COMMANDS_MAX => {
+                    return Err(violation("a queue has overflowed"));
+                }
+                kind::COMMAND if header.data_len == 0 => self.begin(Command(header.fields), Ok(Bytes::new())),
+                kind::COMMAND => {
+                    let mut data = Buffer::stale(header.data_len);
+                    let is_intact = framing.read_data(&mut reader, &mut data).await?;
+                    self.begin(Command(header.fields), intact(data, is_intact));
+                }
+                kind::DATA_FROM_HOST => self.receive_data(&header, &mut reader).await?,
+                _ => return Err(violation("a host has sent a controller's PDU")),
+            }
+        }
+    }
+
+    async fn receive_data(&self, header: &Header, reader: &mut Reader) -> io::Result<()> {
+        let Transfer { command_id, tag, offset, len } = Transfer::of(header);
+        let is_next_part = |awaited: &AwaitedData| {
+            (awaited.command_id, awaited.received, header.data_len) == (command_id, offset as usize, len as usize)
+                && (1..=awaited.buffer.len() - awaited.received).contains(&header.data_len)
+        };
+        let awaited = self.awaited.borrow_mut().remove(&tag);
+        let mut awaited = awaited.filter(is_next_part).ok_or_else(|| violation("data was not asked for"))?;
+        let part = &mut awaited.buffer[awaited.received..][..header.data_len];
+        awaited.is_intact &= self.responder.get().framing.read_data(reader, part).await?;
+        awaited.received += header.data_len;
+        if awaited.received < awaited.buffer.len() {
+            self.awaited.borrow_mut().insert(tag, awaited);
+        } else {
+            let _ = awaited.done.send(intact(awaited.buffer, awaited.is_intact));
+        }
+        Ok(())
+    }
+
+    /// `data` is what came inside the command.
+    fn begin(self: &Rc<Queue>, command: Command, data: Result<Bytes, Status>) {
+        self.responder.set(self.responder.get().after_command());
+        let mut shares = Shares { _entry: Rc::clone(&self.entries), budget: None };
+        if self.number.is_none() {
+            return self.begin_admin(&command, shares);
+        }
+        match data.and_then(|data| Ok((block::check(&self.controller, &command)?, data))) {
+            Err(status) => self.complete(command.id(), status.into(), Some(shares)),
+            Ok((request, data)) => {
+                let queue = Rc::clone(self);
+                self.controller.platform.tasks().spawn(async move {
+                    let completion = queue.perform(&command, &request, data, &mut shares).await;
+                    queue.complete(command.id(), completion.unwrap_or_else(Completion::from), Some(shares));
+                });
+            }
+        }
+    }
+
+    fn begin_admin(self: &Rc<Queue>, command: &Command, shares: Shares) {
+        let command_id = command.id();
+        if command.opcode() != opcode::EVENT_REQUEST {
+            let completion = admin::answer(&self.controller, command).unwrap_or_else(Completion::from);
+            return self.complete(command_id, completion, Some(shares));
+        }
+        let queue = Rc::clone(self);
+        let complete = move |result| queue.complete(command_id, Completion::with_result(result), None);
+        if !self.controller.events.request(Box::new(complete)) {
+            self.complete(command_id, Status::TOO_MANY_EVENT_REQUESTS.into(), Some(shares));
+        }
+    }
+
+    async fn perform(
+        &self,
+        command: &Command,
+        request: &BlockRequest,
+        mut data: Bytes,
+        shares: &mut Shares,
+    ) -> Result<Completion, Status> {
+        let (len, must_ask) = (command.data_len(), request.needs_data() && data.is_empty());
+        if must_ask || matches!(request, BlockRequest::Read(_)) {
+            let share = Arc::clone(&self.budget).acquire_many_owned(len as u32).await;
+            shares.budget = Some(share.map_err(|_| Status::PATH_ERROR)?);
+        }
+        if must_ask {
+            data = self.ask_for_data(command.id(), len).await.unwrap_or(Err(Status::PATH_ERROR))?;
+        }
+        if request.needs_data() && data.len() != len {
+            return Err(Status::INVALID_DATA_LEN);
+        }
+        block::perform(&self.controller, request, data).await
+    }
+
+    fn ask_for_data(&self, command_id: u16, len: usize) -> oneshot::Receiver<Result<Bytes, Status>> {
+        let (mut awaited, (done, arrival)) = (self.awaited.borrow_mut(), oneshot::channel());
+        let mut tag = self.last_tag.get().wrapping_add(1);
+        while awaited.contains_key(&tag) {
+            tag = tag.wrapping_add(1);
+        }
+        self.last_tag.set(tag);
+        awaited.insert(tag, AwaitedData { command_id, buffer: Buffer::stale(len), received: 0, is_intact: true, done });
+        let (mut frames, transfer) = (Vec::new(), Transfer { command_id, tag, offset: 0, len: len as u32 });
+        self.responder.get().framing.encode(&mut frames, kind::READY_TO_TRANSFER, &transfer.fields(), Bytes::new());
+        self.send(frames, None);
+        arrival
+    }
+
+    fn complete(&self, command_id: u16, completion: Completion, shares: Option<Shares>) {
+        self.send(self.responder.get().frames(command_id, completion), shares);
+    }
+
+    fn send(&self, frames: Vec<Bytes>, shares: Option<Shares>) {
+        // The writer is gone when the connection is.
+        let _ = self.replies.send(PendingReply { frames, shares });
+    }
+}
+
+fn intact(data: Buffer, is_intact: bool) -> Result<Bytes, Status> {
+    if is_intact { Ok(data.freeze()) } else { Err(Status::DAMAGED_IN_TRANSPORT) }
+}

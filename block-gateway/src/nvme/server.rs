@@ -1,0 +1,120 @@
+//! Accepts connections, finds the export that each one names, and moves it to the volume's reactor.
+
+use std::io;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use async_recursion::async_recursion as boxed;
+use platform::Platform;
+use platform::connection_limiter::Permit;
+use platform::net::{Listener, Stream};
+use platform::reactor::remote::Remote;
+use platform::stop::Stop;
+use proto::ask;
+use tokio::sync::OnceCell;
+
+use super::arbiter::{Arbiters, IDS_OF_NODE};
+use super::command::{Completion, Connect, SUBSYSTEM_OFFSET};
+use super::controller::Subsystem;
+use super::names;
+use super::session::{self, Admitted, Handshake};
+use crate::listening::{self, UNNAMED, client_address};
+use crate::registries::{Registries, home_of};
+
+/// The most connections, if file descriptors allow. A controller has up to five.
+pub const CONNECTIONS_MAX: usize = 16_384;
+/// Controller ids from 0xfff0 on are reserved.
+const ID_RANGES: u64 = 0xfff0 / IDS_OF_NODE as u64 - 1;
+
+struct Server {
+    registries: Registries,
+    arbiters: Vec<Remote<Arbiters>>,
+    first_id: OnceCell<u16>,
+    stop: Stop,
+}
+
+/// Serves the exports of volumes until the process is about to end. Hosts are told to come to `public_address`.
+#[boxed(?Send)]
+pub async fn serve(
+    listener: Listener,
+    public_address: String,
+    registries: Registries,
+    connections_max: usize,
+    stop: Stop,
+) {
+    let Some(arbiters) = registries.spread(Arbiters::new).await else { return };
+    let server = Rc::new(Server { registries, arbiters, first_id: OnceCell::new(), stop });
+    let connections = server.registries.first.connections();
+    connections.announce(Some(public_address));
+    let serve = |stream, permit| Rc::clone(&server).serve_connection(stream, permit);
+    listening::accept(server.platform(), listener, connections_max, &server.stop, serve).await;
+    connections.announce(None);
+}
+
+impl Server {
+    fn platform(&self) -> &Platform {
+        self.registries.meta().platform()
+    }
+
+    async fn serve_connection(self: Rc<Server>, stream: Stream, permit: Permit) -> io::Result<()> {
+        let admitted = tokio::select! {
+            biased;
+            () = self.stop.begun() => None,
+            () = permit.evicted() => None,
+            admitted = self.platform().clock().timeout(UNNAMED, self.handshake(stream)) => admitted.unwrap_or(Ok(None))?,
+        };
+        let Some((handshake, admitted)) = admitted else { return Ok(()) };
+        permit.works();
+        let home = &self.arbiters[home_of(&admitted.subsystem.name, self.arbiters.len())];
+        if let Some(arbiters) = home.local(self.platform()) {
+            return session::serve(&arbiters, handshake, admitted, &self.stop).await;
+        }
+        let (stream, responder, stop) = (handshake.stream.detach()?, handshake.responder, self.stop.clone());
+        let serve = async move |arbiters: Arbiters| {
+            session::serve(&arbiters, Handshake { stream: stream.attach()?, responder }, admitted, &stop).await
+        };
+        home.call(self.platform(), serve).await.map_err(io::Error::other)?
+    }
+
+    /// `None` if the host was refused. Without a leader the connection is only closed, since a host gives up after a refusal.
+    async fn handshake(&self, stream: Stream) -> io::Result<Option<(Handshake, Admitted)>> {
+        let client = client_address(&stream);
+        let mut handshake = Handshake::greet(stream).await?;
+        let (command, data) = handshake.command().await?;
+        let refusal = match Connect::parse(&command, &data) {
+            Err(refusal) => refusal,
+            Ok(connect) => {
+                (handshake.responder.queue, handshake.responder.size) = (connect.queue, connect.queue_size);
+                match self.admit(command.id(), connect, client).await? {
+                    Some(admitted) => return Ok(Some((handshake, admitted))),
+                    None => Completion::invalid_connect_data(SUBSYSTEM_OFFSET),
+                }
+            }
+        };
+        handshake.complete(command.id(), refusal).await.map(|()| None)
+    }
+
+    async fn admit(&self, command_id: u16, connect: Connect, client: IpAddr) -> io::Result<Option<Admitted>> {
+        let exports = self.registries.exports();
+        let Some(wire_name) = names::wire_name(&connect.subsystem) else { return Ok(None) };
+        let Some(found) = exports.admit(wire_name, client).await.map_err(io::Error::other)? else { return Ok(None) };
+        let Some(target) = found.row.volume() else { return Ok(None) };
+        let mut chap_key = None;
+        if found.row.requires_chap {
+            let key = exports.chap_key(found.row.id).await.map_err(io::Error::other)?;
+            chap_key = Some(key.ok_or_else(|| io::Error::other("the cluster has no sealing key"))?);
+        }
+        let size = self.registries.first.size_of(&found.name).await.map_err(io::Error::other)?;
+        let first_id = *self.first_id.get_or_try_init(|| self.find_first_id()).await?;
+        let cluster = self.registries.meta().peers().cluster();
+        let subsystem = Subsystem { cluster, export: found.row, target, name: found.name };
+        Ok(Some(Admitted { command_id, connect, subsystem, size, client, chap_key, first_id }))
+    }
+
+    /// A host refuses two controllers of one id, so each node has its own range, by the number of its first disk.
+    async fn find_first_id(&self) -> io::Result<u16> {
+        let disks = self.registries.meta().query(ask::Disks).await.map_err(io::Error::other)?;
+        let own = disks.iter().filter(|entry| entry.row.node == self.registries.first.owner()).map(|entry| entry.disk);
+        Ok(1 + (own.min().unwrap_or(0) % ID_RANGES) as u16 * IDS_OF_NODE)
+    }
+}

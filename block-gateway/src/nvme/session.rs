@@ -1,0 +1,198 @@
+//! One connection from its first byte: the greeting, the Connect command and authentication, then its queue.
+//!
+//! Until it is authenticated it has no controller and has attached nothing.
+
+use std::io;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use crypto::secret::Secret;
+use platform::Platform;
+use platform::net::Stream;
+use platform::stop::Stop;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::arbiter::Arbiters;
+use super::chap::{Authentication, Verdict};
+use super::command::{CONTROLLER_OFFSET, Command, Completion, Connect, QUEUE_SIZE_MAX, Responder, Status, fabrics};
+use super::controller::{Controller, Subsystem};
+use super::pdu::{Framing, GREETING_LEN, kind, violation};
+use super::queue;
+use crate::listening::UNNAMED;
+
+/// The most data inside a Fabrics command.
+const DATA_MAX: usize = 8 << 10;
+/// How long a new controller waits for the attach, so that a host with one path finds it optimized.
+const ATTACH_PATIENCE: Duration = Duration::from_secs(4);
+/// In the result of a Connect command.
+const MUST_AUTHENTICATE: u32 = 1 << 17;
+
+/// A connection that takes one command at a time. It reads no further than that, so it can move to another reactor.
+pub(super) struct Handshake {
+    pub stream: Stream,
+    pub responder: Responder,
+}
+
+/// A Connect command that an export has admitted, and that is not answered yet.
+pub(super) struct Admitted {
+    pub command_id: u16,
+    pub connect: Connect,
+    pub subsystem: Subsystem,
+    pub size: u64,
+    pub client: IpAddr,
+    pub chap_key: Option<Secret<[u8; 32]>>,
+    /// The lowest controller id of this node.
+    pub first_id: u16,
+}
+
+impl Handshake {
+    pub(super) async fn greet(mut stream: Stream) -> io::Result<Handshake> {
+        let mut greeting = [0; GREETING_LEN];
+        stream.read_exact(&mut greeting).await?;
+        let framing = Framing::parse(&greeting, kind::INITIALIZE)?;
+        stream.write_all(&framing.greeting(kind::INITIALIZED)).await?;
+        Ok(Handshake { stream, responder: Responder { framing, queue: 0, size: QUEUE_SIZE_MAX, head: 0 } })
+    }
+
+    pub(super) async fn command(&mut self) -> io::Result<(Command, Vec<u8>)> {
+        let framing = self.responder.framing;
+        let header = framing.read_header(&mut self.stream).await?;
+        if header.kind != kind::COMMAND || header.data_len > DATA_MAX {
+            return Err(violation("a queue does not begin with a Fabrics command"));
+        }
+        let mut data = vec![0; header.data_len];
+        if !framing.read_data(&mut self.stream, &mut data).await? {
+            return Err(violation("the digest of a Fabrics command is wrong"));
+        }
+        self.responder = self.responder.after_command();
+        Ok((Command(header.fields), data))
+    }
+
+    pub(super) async fn complete(&mut self, command_id: u16, completion: Completion) -> io::Result<()> {
+        self.stream.write_all(&self.responder.frames(command_id, completion).concat()).await
+    }
+
+    /// Returns the answer to the last command, which lets the host go on.
+    async fn authenticate(&mut self, mut exchange: Authentication, connect: &Connect) -> io::Result<(u16, Completion)> {
+        let mut verdict = None;
+        loop {
+            let (command, data) = self.command().await?;
+            let fill = |mut message: Vec<u8>| {
+                message.resize(command.data_len().min(DATA_MAX), 0);
+                Completion::with_data(message)
+            };
+            let completion = match (command.fabrics_type(), verdict.take()) {
+                (Some(fabrics::AUTHENTICATION_SEND), None) => {
+                    verdict = Some(exchange.answer(connect, &data));
+                    Completion::DONE
+                }
+                (Some(fabrics::AUTHENTICATION_RECEIVE), Some(Verdict::Continue(message))) => fill(message),
+                (Some(fabrics::AUTHENTICATION_RECEIVE), Some(Verdict::Accept(message))) => {
+                    return Ok((command.id(), fill(message)));
+                }
+                (Some(fabrics::AUTHENTICATION_RECEIVE), Some(Verdict::Refuse(message))) => {
+                    self.complete(command.id(), fill(message)).await?;
+                    return Err(violation("a host has not proved the export's secret"));
+                }
+                (_, unchanged) => {
+                    verdict = unchanged;
+                    Status::AUTHENTICATION_REQUIRED.into()
+                }
+            };
+            self.complete(command.id(), completion).await?;
+        }
+    }
+
+    /// Goes through all that comes before the queue, but for the last answer, which it returns.
+    async fn accept(&mut self, platform: &Platform, admitted: &Admitted, id: u16) -> io::Result<(u16, Completion)> {
+        let Some(key) = admitted.chap_key.clone() else {
+            return Ok((admitted.command_id, Completion::with_result(id)));
+        };
+        self.complete(admitted.command_id, Completion::with_result(u32::from(id) | MUST_AUTHENTICATE)).await?;
+        let mut challenge = [0; 32];
+        platform.random().fill(&mut challenge);
+        let exchange = Authentication::new(key, challenge, platform.random().next_u64() as u32);
+        let authenticated = platform.clock().timeout(UNNAMED, self.authenticate(exchange, &admitted.connect)).await;
+        authenticated.unwrap_or_else(|_| Err(violation("a host has not authenticated in time")))
+    }
+}
+
+/// Call it on the volume's reactor, and let it run to its end.
+pub(super) async fn serve(
+    arbiters: &Arbiters,
+    handshake: Handshake,
+    admitted: Admitted,
+    stop: &Stop,
+) -> io::Result<()> {
+    if admitted.connect.queue == 0 {
+        serve_admin_queue(arbiters, handshake, admitted, stop).await
+    } else {
+        serve_io_queue(arbiters, handshake, admitted).await
+    }
+}
+
+/// The controller lasts as long as this queue.
+async fn serve_admin_queue(
+    arbiters: &Arbiters,
+    mut handshake: Handshake,
+    admitted: Admitted,
+    stop: &Stop,
+) -> io::Result<()> {
+    let platform = arbiters.registry.meta().platform();
+    let Some(id) = arbiters.free_id(&admitted.subsystem, &admitted.connect.host, admitted.first_id) else {
+        return handshake.complete(admitted.command_id, Status::CONTROLLER_BUSY.into()).await;
+    };
+    let (command_id, accepted) = handshake.accept(platform, &admitted, id).await?;
+    let report = arbiters.registry.connections().add(admitted.subsystem.export.id, admitted.client, "nvme");
+    let controller = arbiters.add(id, admitted.subsystem, admitted.connect);
+    controller.set_size(admitted.size);
+    controller.report_to(Rc::clone(&report));
+    let waited = async || _ = platform.clock().timeout(ATTACH_PATIENCE, controller.judged.begun()).await;
+    let serving = async {
+        waited().await;
+        handshake.complete(command_id, accepted).await?;
+        queue::run(&controller, None, handshake.stream, handshake.responder).await
+    };
+    let closing = async {
+        let why = tokio::select! {
+            biased;
+            () = stop.begun() => "this node stops",
+            () = report.revoked() => "its export is deleted",
+            () = async { waited().await; controller.silent().await } => "its host is silent",
+        };
+        controller.close(why);
+        std::future::pending().await
+    };
+    let served = tokio::select! {
+        biased;
+        never = closing => never,
+        served = serving => served,
+    };
+    controller.close("its host has left");
+    served
+}
+
+async fn serve_io_queue(arbiters: &Arbiters, mut handshake: Handshake, admitted: Admitted) -> io::Result<()> {
+    let Admitted { subsystem, connect, command_id, .. } = &admitted;
+    let Some(controller) = arbiters.find(subsystem, &connect.host, connect.controller) else {
+        // It may just have been closed, and then the host must not give the path up.
+        let refusal = Completion::invalid_connect_data(CONTROLLER_OFFSET);
+        return handshake.complete(*command_id, Completion { status: refusal.status.retryable(), ..refusal }).await;
+    };
+    let (command_id, accepted) = handshake.accept(&controller.platform, &admitted, controller.id).await?;
+    let Some(number) = controller.take_queue_number(connect.queue) else {
+        return handshake.complete(command_id, Status::OUT_OF_SEQUENCE.retryable().into()).await;
+    };
+    handshake.complete(command_id, accepted).await?;
+    let served = queue::run(&controller, Some(number), handshake.stream, handshake.responder).await;
+    close_after_violation(&controller, &served);
+    served
+}
+
+/// A queue that merely ends leaves the controller open: Linux closes the I/O queues first, and then shuts the controller down.
+fn close_after_violation(controller: &Controller, served: &io::Result<()>) {
+    if let Some(error) = served.as_ref().err().filter(|error| error.kind() == io::ErrorKind::InvalidData) {
+        controller.close(&error.to_string());
+    }
+}

@@ -1,0 +1,115 @@
+//! The connections that use exports. They are reported to the leader each second, and learn from it that their export is deleted.
+//! That only closes them: writes are fenced where they are carried out.
+
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use platform::stop::Stop;
+use platform::worker::{Next, Worker};
+use proto::ask;
+use proto::export::{ExportConnection, NvmePath, NvmePort, ReportConnections};
+
+use crate::meta::MetaClient;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Those of one reactor. Cheap to clone.
+#[derive(Clone)]
+pub struct Connections(Rc<ConnectionsState>);
+
+struct ConnectionsState {
+    meta: MetaClient,
+    node: String,
+    open: RefCell<Vec<Weak<Connection>>>,
+    nvme_port: RefCell<Option<NvmePort>>,
+    is_reporting: Cell<bool>,
+}
+
+/// It is reported until it is dropped.
+pub struct Connection {
+    export: u64,
+    report: RefCell<ExportConnection>,
+    deleted: Stop,
+}
+
+impl Connection {
+    /// Returns when its export is deleted.
+    pub async fn revoked(&self) {
+        self.deleted.begun().await;
+    }
+
+    pub fn set_path(&self, path: NvmePath) {
+        self.report.borrow_mut().path = Some(path);
+    }
+}
+
+impl Connections {
+    pub fn new(meta: &MetaClient, node: &str) -> Connections {
+        let (meta, node) = (meta.clone(), node.to_owned());
+        Connections(Rc::new(ConnectionsState {
+            meta,
+            node,
+            open: RefCell::default(),
+            nvme_port: RefCell::default(),
+            is_reporting: Cell::new(false),
+        }))
+    }
+
+    pub fn add(&self, export: u64, client: IpAddr, protocol: &str) -> Rc<Connection> {
+        let (client, node, protocol) = (client.to_string(), self.0.node.clone(), protocol.to_owned());
+        let report = RefCell::new(ExportConnection { export, client, node, protocol, path: None });
+        let connection = Rc::new(Connection { export, report, deleted: Stop::default() });
+        self.0.open.borrow_mut().push(Rc::downgrade(&connection));
+        self.start_reporting();
+        connection
+    }
+
+    /// Reports where this node serves NVMe/TCP, or with `None` that it has stopped.
+    pub fn announce(&self, address: Option<String>) {
+        self.0.nvme_port.replace(address.map(|address| NvmePort { node: self.0.node.clone(), address }));
+        self.start_reporting();
+    }
+
+    fn start_reporting(&self) {
+        if !self.0.is_reporting.replace(true) {
+            let platform = self.0.meta.platform();
+            platform.spawn_worker(Reporter { state: Rc::clone(&self.0), id: platform.random().next_u64() }).detach();
+        }
+    }
+}
+
+/// Runs for as long as there is something to report.
+struct Reporter {
+    state: Rc<ConnectionsState>,
+    id: u64,
+}
+
+impl Reporter {
+    fn open(&self) -> Vec<Rc<Connection>> {
+        self.state.open.borrow().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl Worker for Reporter {
+    fn name(&self) -> String {
+        "export-connections".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} connections", self.open().len())
+    }
+
+    async fn step(&mut self) -> Next {
+        self.state.open.borrow_mut().retain(|connection| connection.strong_count() > 0);
+        let connections = self.open().iter().map(|connection| connection.report.borrow().clone()).collect();
+        let nvme_port = self.state.nvme_port.borrow().clone();
+        let report = ask::ExportConnections(ReportConnections { reporter: self.id, connections, nvme_port });
+        let deleted = self.state.meta.query(report).await.unwrap_or_default();
+        self.open().iter().filter(|one| deleted.contains(&one.export)).for_each(|one| one.deleted.begin());
+        let has_any = !self.state.open.borrow().is_empty() || self.state.nvme_port.borrow().is_some();
+        self.state.is_reporting.set(has_any);
+        if has_any { Next::After(PERIOD) } else { Next::Done }
+    }
+}

@@ -1,0 +1,138 @@
+//! Exports: their rows, their secret names, and who uses them.
+//!
+//! The secret in a name is a MAC of the id under the sealing key. Nothing secret is stored, and a wrong name costs no query.
+
+pub mod connections;
+
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use async_recursion::async_recursion as boxed;
+use crypto::hash::{constant_time_eq, hex_encode, hmac_sha256};
+use crypto::secret::Secret;
+use proto::export::{
+    AskExports, CreateExport, ExportTotals, ListedExport, MoveExport, NamedExport, NvmePort, PAGE, Selection,
+};
+use proto::keys::partition_of;
+use proto::operations::Body;
+use proto::{ask, level};
+use types::export::{parse_id, public_part, wire_name};
+
+use crate::accounts::Accounts;
+use crate::error::ObjectError;
+use crate::level::KnownLevel;
+use crate::lookups::ChangeCount;
+use crate::meta::{MetaClient, MetaError};
+
+const SECRET_LEN: usize = 16;
+
+/// The exports of the cluster, for one reactor of a gateway. Cheap to clone.
+#[derive(Clone)]
+pub struct ExportClient {
+    meta: MetaClient,
+    level: Rc<KnownLevel>,
+    accounts: Accounts,
+}
+
+impl ExportClient {
+    pub fn new(meta: &MetaClient) -> ExportClient {
+        let level = Rc::new(KnownLevel::new(meta, 0));
+        ExportClient { meta: meta.clone(), accounts: Accounts::new(meta, &level, &ChangeCount::default()), level }
+    }
+
+    /// A key that only gateways have; `None` below the feature level of exports.
+    #[boxed(?Send)]
+    pub async fn key(&self, purpose: &str) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
+        if !self.level.has(level::EXPORTS).await? {
+            return Ok(None);
+        }
+        Ok(self.accounts.sealer().await?.derive(purpose))
+    }
+
+    /// The name by which a client asks for an export. It is secret.
+    #[boxed(?Send)]
+    pub async fn wire_name(&self, id: u64) -> Result<Option<String>, ObjectError> {
+        let key = self.key("export names").await?;
+        let mac = key.map(|key| hmac_sha256(key.expose(), &[&id.to_be_bytes()]));
+        Ok(mac.map(|mac| wire_name(id, &hex_encode(&mac[..SECRET_LEN]))))
+    }
+
+    /// The key of an export that requires DH-HMAC-CHAP.
+    #[boxed(?Send)]
+    pub async fn chap_key(&self, id: u64) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {
+        let key = self.key("export chap keys").await?;
+        Ok(key.map(|key| Secret::new(hmac_sha256(key.expose(), &[&id.to_be_bytes()]))))
+    }
+
+    /// Those of the nodes that are running.
+    #[boxed(?Send)]
+    pub async fn nvme_ports(&self) -> Result<Vec<NvmePort>, ObjectError> {
+        Ok(self.meta.query(ask::NvmePorts).await?)
+    }
+
+    /// The export that a client has named. `None` says nothing about why it is refused.
+    #[boxed(?Send)]
+    pub async fn admit(&self, name: &str, client: IpAddr) -> Result<Option<ListedExport>, ObjectError> {
+        let Some(id) = parse_id(public_part(name)) else { return Ok(None) };
+        if !self.wire_name(id).await?.is_some_and(|right| constant_time_eq(right.as_bytes(), name.as_bytes())) {
+            return Ok(None);
+        }
+        Ok(self.get(id).await?.filter(|listed| listed.row.admits(client)))
+    }
+
+    pub async fn get(&self, id: u64) -> Result<Option<ListedExport>, ObjectError> {
+        Ok(self.page(Some(Selection::Id(id)), 0).await?.pop())
+    }
+
+    /// Those of a selection that `is_wanted` accepts.
+    pub async fn list(
+        &self,
+        selection: Option<Selection>,
+        is_wanted: impl Fn(&ListedExport) -> bool,
+    ) -> Result<Vec<ListedExport>, ObjectError> {
+        let (mut all, mut after) = (Vec::new(), 0);
+        loop {
+            let page = self.page(selection, after).await?;
+            let last = page.get(PAGE - 1).map(|listed| listed.row.id);
+            all.extend(page.into_iter().filter(&is_wanted));
+            let Some(last) = last else { return Ok(all) };
+            after = last;
+        }
+    }
+
+    #[boxed(?Send)]
+    pub async fn page(&self, selection: Option<Selection>, after: u64) -> Result<Vec<ListedExport>, ObjectError> {
+        if !self.level.has(level::EXPORTS).await? {
+            return Ok(Vec::new());
+        }
+        Ok(self.meta.query(ask::Exports(AskExports { after, selection })).await?)
+    }
+
+    #[boxed(?Send)]
+    pub async fn totals(&self) -> Result<ExportTotals, ObjectError> {
+        if !self.level.has(level::EXPORTS).await? {
+            return Ok(ExportTotals::default());
+        }
+        Ok(self.meta.query(ask::CountExports).await?.unwrap_or_default())
+    }
+
+    /// Draws its id, in the partition of the volume or bucket that has the number `target`.
+    #[boxed(?Send)]
+    pub async fn create(&self, target: u64, mut create: CreateExport) -> Result<u64, MetaError> {
+        let partition = partition_of(target);
+        let id = u64::from(partition.0) << 48 | (self.meta.platform().random().next_u64() >> 16).max(1);
+        create.row.id = id;
+        self.meta.command(partition, Body::CreateExport(create)).await.map(|_| id)
+    }
+
+    /// It is fenced only when its row is gone.
+    #[boxed(?Send)]
+    pub async fn delete(&self, id: u64) -> Result<(), MetaError> {
+        self.meta.command(partition_of(id), Body::DeleteExport(NamedExport { id })).await.map(drop)
+    }
+
+    #[boxed(?Send)]
+    pub async fn move_to(&self, id: u64, inode: u64) -> Result<(), MetaError> {
+        self.meta.command(partition_of(id), Body::MoveExport(MoveExport { id, inode })).await.map(drop)
+    }
+}

@@ -1,0 +1,69 @@
+//! Which exports a volume's owner serves, and which of them have requests running.
+//!
+//! A request holds an [`ExportPass`] while it runs. When the row says that an export is deleted, the owner gives out no more passes
+//! for it, and waits for those that are out.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use proto::volume::VolumeRow;
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(crate) struct ExportGate {
+    /// Of the newest row that was seen. An older one may still list a deleted export.
+    revision: Cell<u64>,
+    served: RefCell<Vec<u64>>,
+    /// The passes that are out, by export.
+    passes: RefCell<BTreeMap<u64, usize>>,
+    returned: Notify,
+}
+
+/// Held by a request that came through an export.
+pub struct ExportPass {
+    gate: Rc<ExportGate>,
+    export: u64,
+}
+
+impl ExportGate {
+    pub(crate) fn new(row: &VolumeRow) -> Rc<ExportGate> {
+        let gate = ExportGate::default();
+        gate.follow(row);
+        Rc::new(gate)
+    }
+
+    pub(crate) fn follow(&self, row: &VolumeRow) {
+        if row.revision >= self.revision.get() {
+            self.revision.set(row.revision);
+            self.served.borrow_mut().clone_from(&row.exports);
+        }
+    }
+
+    /// `None` if the export is not served.
+    pub(crate) fn pass(self: &Rc<ExportGate>, export: u64) -> Option<ExportPass> {
+        self.served.borrow().contains(&export).then(|| {
+            *self.passes.borrow_mut().entry(export).or_default() += 1;
+            ExportPass { gate: Rc::clone(self), export }
+        })
+    }
+
+    /// Returns when no pass of these exports is out.
+    pub(crate) async fn drained(&self, exports: &[u64]) {
+        while exports.iter().any(|export| self.passes.borrow().contains_key(export)) {
+            self.returned.notified().await;
+        }
+    }
+}
+
+impl Drop for ExportPass {
+    fn drop(&mut self) {
+        let mut passes = self.gate.passes.borrow_mut();
+        let count = passes.entry(self.export).or_insert(1);
+        *count -= 1;
+        if *count == 0 {
+            passes.remove(&self.export);
+            self.gate.returned.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,39 @@
+{{- if .Values.cluster.enabled }}
+# For clients: S3 and the console of the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi
+spec:
+  selector: {app.kubernetes.io/name: bixi}
+  # A session of the console stays with one pod.
+  sessionAffinity: ClientIP
+  ports:
+    - {name: s3, port: 9000, targetPort: s3}
+    - {name: admin, port: 9001, targetPort: admin}
+---
+# A stable name for each pod. Pods need each other to become ready, so the names exist before that.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi-nodes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: bixi}
+  ports:
+    - {name: internal, port: 7100, targetPort: internal}
+{{- range until (int .Values.cluster.replicas) }}
+---
+# The kernel of an NVMe host keeps the address that it was given, so each pod needs one that outlives it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi-{{ . }}-nvme
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: bixi-{{ . }}}
+  ports:
+    - {name: nvme, port: 4420, targetPort: nvme}
+{{- end }}
+{{- end }}

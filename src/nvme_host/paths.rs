@@ -1,0 +1,157 @@
+//! Connects the kernel to the nodes of an export, and replaces paths to nodes that are gone.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use admin_api::exports::{ExportAccess, NvmeAccess};
+use crypto::hash::{hex_encode, sha256};
+use futures_util::future::join_all;
+use platform::Platform;
+
+use super::on_own_thread;
+use super::sysfs::{self, Controller};
+use crate::failure::Failure;
+use crate::flags::Access;
+
+/// As many as the cluster names.
+pub const PATHS: usize = 3;
+/// With the kernel's defaults, a file system fails after ten minutes without a path, and a path returns only after ten seconds.
+const RECONNECT_OPTIONS: &str = "ctrl_loss_tmo=-1,reconnect_delay=2";
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Long enough to take a volume over from a dead node.
+const DEVICE_PATIENCE: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(50);
+
+/// A node's port that takes connections from this machine.
+pub struct ReachedPort {
+    pub address: SocketAddr,
+    /// This machine's address on the way there.
+    pub source: IpAddr,
+}
+
+pub fn nvme_of(export: &ExportAccess) -> Result<&NvmeAccess, Failure> {
+    export
+        .nvme
+        .as_ref()
+        .ok_or_else(|| Failure::conflict("no running node serves NVMe/TCP: start the servers with --nvme-addr"))
+}
+
+/// `HOST:PORT` of a port. One on all addresses or on the loopback of its machine is reached as the admin API was.
+pub fn as_reached(address: &str, access: &Access) -> String {
+    let admin_host =
+        access.admin_host_and_port().rsplit_once(':').map_or(access.admin_host_and_port(), |(host, _)| host);
+    let is_remote = admin_host != "localhost"
+        && !admin_host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    match address.parse::<SocketAddr>() {
+        Ok(own) if own.ip().is_unspecified() || own.ip().is_loopback() && is_remote => {
+            format!("{admin_host}:{}", own.port())
+        }
+        _ => address.to_owned(),
+    }
+}
+
+/// The ports that answer. It warns of the others, unless none does.
+pub async fn probe(platform: &Platform, nvme: &NvmeAccess, access: &Access) -> Result<Vec<ReachedPort>, Failure> {
+    let probes = nvme.ports.iter().map(async |port| {
+        let address = as_reached(&port.address, access);
+        let stream =
+            platform.clock().timeout(PROBE_TIMEOUT, platform.net().connect(&address)).await.ok().and_then(Result::ok);
+        let ends = stream.and_then(|stream| {
+            Some((stream.peer_addr().parse().ok()?, stream.local_addr().parse::<SocketAddr>().ok()?))
+        });
+        ends.map(|(address, own)| ReachedPort { address, source: own.ip() })
+            .ok_or_else(|| format!("{} at {address}", port.node))
+    });
+    let (mut reached, mut unreached) = (Vec::new(), Vec::new());
+    for probe in join_all(probes).await {
+        probe.map_or_else(|port| unreached.push(port), |port| reached.push(port));
+    }
+    let text = format!(
+        "the NVMe/TCP port does not answer of {}; see the firewall and --nvme-public-addr",
+        unreached.join(", ")
+    );
+    if reached.is_empty() {
+        return Err(Failure::unavailable(text));
+    }
+    if !unreached.is_empty() {
+        tracing::warn!("{text}");
+    }
+    Ok(reached)
+}
+
+/// Adds the paths that are lacking, and removes dead ones that they replace. Without `host_nqn` the kernel names the host.
+pub async fn connect(
+    platform: &Platform,
+    export: &ExportAccess,
+    ports: &[ReachedPort],
+    host_nqn: Option<String>,
+) -> Result<(), Failure> {
+    let (id, nvme) = (export.export.id.clone(), nvme_of(export)?.clone());
+    let addresses = Vec::from_iter(ports.iter().map(|port| port.address));
+    on_own_thread(platform, move || complete_paths(&id, &nvme, &addresses, host_nqn.as_deref())).await
+}
+
+fn complete_paths(
+    export: &str,
+    nvme: &NvmeAccess,
+    addresses: &[SocketAddr],
+    host_nqn: Option<&str>,
+) -> Result<(), Failure> {
+    let controllers = || sysfs::of_export(export).map(|subsystem| subsystem.controllers).unwrap_or_default();
+    let mut last_failure = None;
+    for address in addresses {
+        let present = controllers();
+        let is_enough =
+            present.iter().filter(|one| one.is_live).count() >= PATHS && present.iter().any(|one| one.is_optimized);
+        if !is_enough && present.iter().all(|one| one.address != Some(*address)) {
+            let added = add_path(*address, nvme, host_nqn);
+            last_failure = added.inspect_err(|failure| tracing::warn!("{}", failure.message)).err().or(last_failure);
+        }
+    }
+    let present = controllers();
+    let is_gone = |one: &&Controller| !one.is_live && one.address.is_none_or(|address| !addresses.contains(&address));
+    present.iter().filter(is_gone).take(present.len().saturating_sub(PATHS)).try_for_each(Controller::delete)?;
+    last_failure.filter(|_| present.is_empty()).map_or(Ok(()), Err)
+}
+
+fn add_path(address: SocketAddr, nvme: &NvmeAccess, host_nqn: Option<&str>) -> Result<(), Failure> {
+    let mut options = format!(
+        "transport=tcp,traddr={},trsvcid={},nqn={},{RECONNECT_OPTIONS}",
+        address.ip(),
+        address.port(),
+        nvme.nqn
+    );
+    options.extend(nvme.chap_secret.as_ref().map(|secret| format!(",dhchap_secret={secret}")));
+    if let Some(nqn) = host_nqn {
+        // The kernel refuses one id for two names.
+        let id = hex_encode(&sha256(nqn.as_bytes())[..16]);
+        options +=
+            &format!(",hostnqn={nqn},hostid={}", [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-"));
+    }
+    let device = OpenOptions::new().read(true).write(true).open("/dev/nvme-fabrics");
+    device.and_then(|mut device| device.write_all(options.as_bytes())).map_err(|error| {
+        // The kernel's error number is the same for both.
+        let of_chap = if nvme.chap_secret.is_some() { "this kernel may lack DH-HMAC-CHAP, or " } else { "" };
+        let advice = format!("{of_chap}the export may not admit this machine's address; see dmesg");
+        Failure::failed(format!("the kernel cannot connect to {address}: {error}; {advice}"))
+    })
+}
+
+/// Waits until the export has an optimized path, and returns its block device.
+pub async fn device(platform: &Platform, export: &str) -> Result<PathBuf, Failure> {
+    let deadline = platform.clock().now() + DEVICE_PATIENCE;
+    while platform.clock().now() < deadline {
+        let served = sysfs::of_export(export).filter(|subsystem| subsystem.is_served());
+        if let Some(device) = served.and_then(|subsystem| subsystem.device).filter(|device| device.exists()) {
+            return Ok(device);
+        }
+        platform.clock().sleep(POLL).await;
+    }
+    Err(Failure::unavailable(format!(
+        "none of this machine's paths has got the volume in {} s; bixi volume status shows who has it",
+        DEVICE_PATIENCE.as_secs()
+    )))
+}

@@ -1,0 +1,62 @@
+"""What the guest of host.py needs beside that of prepare.py: Debian's tools of a container host, and the kernel of its backports, which
+has DH-HMAC-CHAP. `make clients` runs it; the second time it does nothing."""
+
+import fcntl
+import lzma
+import pathlib
+import re
+import shutil
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
+
+from guest import prepare
+
+PACKAGES = ["containerd", "runc", "socat", "nvme-cli", "mount", "util-linux", "e2fsprogs", "xfsprogs"]
+
+
+def tools() -> pathlib.Path:
+    return prepare.HOME / f"host-{prepare.key(PACKAGES)}"
+
+
+def newer_kernel() -> pathlib.Path:
+    return prepare.HOME / "kernel-backports"
+
+
+def fill_tools(root: pathlib.Path) -> None:
+    apt, options = prepare.own_apt("bookworm")
+    prepare.tell("apt-get", *options, "-q", "-y", "--download-only", "install", *PACKAGES)
+    prepare.unpack(apt, root)
+
+
+def fill_kernel(root: pathlib.Path) -> None:
+    apt, options = prepare.own_apt("bookworm", "bookworm-backports")
+    described = prepare.tell("apt-cache", *options, "show", f"{prepare.KERNEL}/bookworm-backports")
+    prepare.tell(
+        "apt-get", *options, "-q", "download", re.search(r"Depends: (linux-image-[0-9]\S*)", described)[1], cwd=apt / "archives"
+    )
+    prepare.unpack(apt, root)
+    if not (root / "lib").exists():
+        (root / "lib").symlink_to("usr/lib")
+    # Busybox loads only plain modules.
+    for module in list(root.rglob("*.ko.xz")):
+        module.with_suffix("").write_bytes(lzma.decompress(module.read_bytes()))
+        module.unlink()
+
+
+def make() -> None:
+    with open(prepare.HOME / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        for target, fill in ((tools(), fill_tools), (newer_kernel(), fill_kernel)):
+            if not target.exists():
+                print(f"guest: making {target}", flush=True)
+                part = prepare.HOME / "part"
+                shutil.rmtree(part, ignore_errors=True)
+                part.mkdir()
+                fill(part)
+                part.rename(target)
+
+
+if __name__ == "__main__" and prepare.is_possible():
+    prepare.HOME.mkdir(parents=True, exist_ok=True)
+    make()

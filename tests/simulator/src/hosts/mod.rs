@@ -1,0 +1,84 @@
+//! Seeds of hosts that use one volume through three failing nodes. A seed tells one of two stories: [`multipath`] or [`fencing`].
+
+pub mod fencing;
+pub mod multipath;
+pub mod nbd_guest;
+pub mod site;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::injected::InjectedBug;
+use platform::sim::Simulation;
+
+use self::site::Site;
+use crate::checkers::{Checker, Report};
+use crate::cluster::Cluster;
+use crate::shape::Shape;
+
+/// Virtual time after which a seed is given up.
+const LIMIT: Duration = Duration::from_secs(900);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Story {
+    Multipath,
+    Fencing,
+}
+
+impl Story {
+    /// The one that exposes a bug, if either does.
+    pub fn of_bug(bug: InjectedBug) -> Option<Story> {
+        match bug {
+            InjectedBug::ControllerOutlivesOwnership | InjectedBug::FormerControllerIgnored => Some(Story::Multipath),
+            InjectedBug::ExportWritesNotAwaited | InjectedBug::ExportEndsWithEpoch => Some(Story::Fencing),
+            _ => None,
+        }
+    }
+
+    pub fn of_seed(seed: u64) -> Story {
+        if seed.is_multiple_of(3) { Story::Fencing } else { Story::Multipath }
+    }
+}
+
+pub fn run(seed: u64, story: Story, injected: &[InjectedBug], trace_events: usize) -> Report {
+    // Only the speeds of network and disks differ between seeds.
+    let machine = Shape::draw(seed, injected, None, trace_events).machine;
+    let shape = Shape {
+        machine,
+        level: proto::level::CURRENT,
+        older: Vec::new(),
+        ..Shape::draw(0, injected, None, trace_events)
+    };
+    let simulation = Simulation::new(seed, shape.machine.clone());
+    simulation.set_faults(false);
+    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), crate::nodes::start));
+    crate::clock::show(&simulation);
+    let own = Rc::clone(&cluster);
+    let telling = async move {
+        let site = Site::found(own, seed).await;
+        match story {
+            Story::Multipath => multipath::tell(site).await,
+            Story::Fencing => fencing::tell(site).await,
+        }
+    };
+    if let Err(error) = simulation.run(telling, LIMIT) {
+        cluster.violated(Checker::Machine, error.to_string());
+    }
+    let report = Report {
+        seed,
+        summary: format!("{story:?}"),
+        violations: cluster.violations(),
+        virtual_seconds: simulation.now().0 as f64 / 1e9,
+        operations: cluster.counts.operations.get(),
+        faults: cluster.counts.faults.get(),
+        undecided: 0,
+        trace_hash: simulation.trace_hash(),
+        trace: simulation.trace(),
+        story: cluster.story(),
+        reached: BTreeMap::new(),
+    };
+    crate::clock::hide();
+    cluster.close();
+    report
+}

@@ -1,0 +1,187 @@
+//! Three nodes that serve one volume by NBD and NVMe/TCP, and their faults. The storage below them meets none.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use block_gateway::export_fencing::ExportFencing;
+use block_gateway::registries::Registries;
+use block_gateway::registry::Registry;
+use block_gateway::{nbd, nvme};
+use client::exports::ExportClient;
+use client::meta::MetaClient;
+use client::volume;
+use node::membership::heartbeat::Heartbeat;
+use platform::Platform;
+use platform::stop::Stop;
+use proto::export::{CreateExport, ExportRow, Target, VolumeTarget};
+use proto::operations::Body;
+use proto::rows::DiskRow;
+use types::ids::Partition;
+use types::redundancy::Redundancy;
+
+use super::nbd_guest::Guest;
+use crate::cluster::Cluster;
+use crate::draw::Draw;
+use crate::nodes::client::layers;
+use crate::shape::{CHUNKS, METAS, Node};
+
+pub const NODES: [&str; 3] = ["a", "b", "c"];
+pub const VOLUME: &str = "vm";
+pub const NVME_PORT: u16 = 4420;
+
+pub struct Site {
+    pub cluster: Rc<Cluster>,
+    /// The machine of the hosts and of the operator.
+    pub driver: Platform,
+    pub meta: MetaClient,
+    pub draw: Draw,
+    stops: RefCell<BTreeMap<&'static str, Stop>>,
+}
+
+/// The volumes of one more process.
+pub fn registry(cluster: &Cluster, platform: &Platform, name: &str) -> Registry {
+    let own = layers(cluster, platform, name, &cluster.row(), 0);
+    platform.spawn_worker(Heartbeat::without_disks(own.meta.clone()));
+    Registry::new(own.meta, own.shards, own.reader, name)
+}
+
+impl Site {
+    /// Boots the cluster, and makes the volume.
+    pub async fn found(cluster: Rc<Cluster>, seed: u64) -> Rc<Site> {
+        (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
+        let meta = crate::founding::found(&cluster).await.expect("a cluster").meta;
+        volume::create(&meta, VOLUME, 1 << 20, Redundancy::Copies(2), Partition(0), None, None)
+            .await
+            .expect("a volume");
+        let driver = meta.platform().clone();
+        let site = Rc::new(Site { cluster, driver, meta, draw: Draw::new(seed), stops: RefCell::default() });
+        for (store, name) in (1..).zip(NODES) {
+            // Nodes find each other by their disks.
+            let (node, address) = (name.to_owned(), format!("{name}:7000"));
+            let disk =
+                DiskRow { store, domain: node.clone(), node, address, is_metadata_only: true, ..DiskRow::default() };
+            site.meta.bare_command(Body::RegisterDisk(disk)).await.expect("a disk");
+            site.start(name).await;
+        }
+        site
+    }
+
+    pub async fn start(&self, name: &'static str) {
+        let (platform, stop) = (self.cluster.simulation.node(name), Stop::default());
+        self.stops.borrow_mut().insert(name, stop.clone());
+        let (cluster, tasks) = (self.cluster.clone(), platform.tasks().clone());
+        tasks.clone().spawn(async move {
+            let registries = Registries::new(registry(&cluster, &platform, name), Vec::new());
+            platform.spawn_worker(ExportFencing::new(&registries));
+            let listen = async |port: u16| platform.net().listen(&format!("{name}:{port}")).await.expect("a free port");
+            let config = node::port::internal(registries.meta().peers(), 16 << 20);
+            tasks.spawn(rpc::server::serve(
+                platform.clone(),
+                listen(7000).await,
+                config,
+                registries.forwarded_calls(4 << 20),
+            ));
+            let address = format!("{name}:{NVME_PORT}");
+            tasks.spawn(nvme::server::serve(listen(NVME_PORT).await, address, registries.clone(), 1000, stop.clone()));
+            nbd::server::serve(platform.clone(), listen(10809).await, registries.clone(), None, 100, stop.clone())
+                .await;
+            let _working = stop.work();
+            platform.clock().sleep(Duration::from_millis(50)).await;
+            registries.close(Duration::from_secs(8)).await;
+        });
+        self.sleep(Duration::from_millis(10)).await;
+    }
+
+    pub fn begin_to_stop(&self, name: &str) -> Stop {
+        let stop = self.stops.borrow()[name].clone();
+        stop.begin();
+        stop
+    }
+
+    pub async fn stop(&self, name: &str) {
+        let stop = self.begin_to_stop(name);
+        self.sleep(Duration::from_millis(10)).await;
+        let _ = self.driver.clock().timeout(Duration::from_secs(25), stop.finished()).await;
+        self.cluster.simulation.kill(name);
+    }
+
+    /// One fault of any node, to its end.
+    pub async fn suffer_fault(&self) {
+        self.suffer_fault_of(self.draw.pick::<&str>(&NODES)).await;
+    }
+
+    /// The same, but most likely of the volume's owner.
+    pub async fn suffer_aimed_fault(&self) {
+        let owner = self.owner().await;
+        match NODES.into_iter().find(|name| *name == owner) {
+            Some(name) if self.draw.chance(0.7) => self.suffer_fault_of(name).await,
+            _ => self.suffer_fault().await,
+        }
+    }
+
+    async fn suffer_fault_of(&self, name: &'static str) {
+        use Fault::{CutFromAll, CutFromMetadata, CutFromNodes, Kill, Pause, Stop};
+        let (simulation, lasts) = (&self.cluster.simulation, self.draw.millis(100, *self.draw.pick(&[3000, 15_000])));
+        let fault = *self.draw.pick(&[Stop, Kill, Pause, Pause, CutFromNodes, CutFromMetadata, CutFromAll]);
+        self.cluster.fault("fault of a gateway", &format!("{fault:?} of {name} for {lasts:?}"));
+        let nodes = NODES.into_iter().filter(|other| *other != name).map(str::to_owned);
+        let cut = |other: String| simulation.partition(name, &other, self.draw.chance(0.7));
+        match fault {
+            Stop => self.stop(name).await,
+            Kill => simulation.kill(name),
+            Pause => simulation.pause(name),
+            CutFromNodes => nodes.for_each(cut),
+            CutFromMetadata => (0..METAS).map(|index| Node::Meta(index).name()).for_each(cut),
+            CutFromAll => nodes.chain(self.cluster.nodes().into_iter().map(Node::name)).for_each(cut),
+        }
+        self.sleep(lasts).await;
+        match fault {
+            Stop | Kill => self.start(name).await,
+            Pause => simulation.resume(name),
+            CutFromNodes | CutFromMetadata | CutFromAll => simulation.heal_all(),
+        }
+    }
+
+    pub async fn connect(&self, node: &str) -> Guest {
+        Guest::open(&self.driver, node, VOLUME).await.expect("every node serves the volume")
+    }
+
+    /// Its id and its secret name.
+    pub async fn export(&self) -> (u64, String) {
+        let (exports, volume) =
+            (ExportClient::new(&self.meta), volume::named(&self.meta, VOLUME).await.expect("its row").id);
+        let (account, networks) = ("root".into(), vec!["0.0.0.0/0".into()]);
+        let target = Some(Target::Volume(VolumeTarget { volume, snapshot: 0 }));
+        let row = ExportRow { account, networks, target, ..ExportRow::default() };
+        let id = exports.create(volume, CreateExport { row, lifetime_ms: 0 }).await.expect("an export");
+        (id, exports.wire_name(id).await.expect("a leader").expect("the feature level"))
+    }
+
+    pub async fn delete(&self, export: u64) {
+        let exports = ExportClient::new(&self.meta);
+        exports.delete(export).await.expect("it is deleted");
+        while exports.get(export).await.expect("a leader").is_some() {
+            self.sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    pub async fn owner(&self) -> String {
+        volume::named(&self.meta, VOLUME).await.expect("its row").owner
+    }
+
+    pub async fn sleep(&self, time: Duration) {
+        self.driver.clock().sleep(time).await;
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Stop,
+    Kill,
+    Pause,
+    CutFromNodes,
+    CutFromMetadata,
+    CutFromAll,
+}
