@@ -15,10 +15,20 @@ const licenses = {
   },
 };
 
+/** Writes the catalog of sentences without those that only the command line says. */
+const sentences = {
+  name: "sentences",
+  generateBundle() {
+    const catalog = Object.entries(JSON.parse(readFileSync("../../lib/i18n/sentences.json", "utf8")));
+    const shown = catalog.filter(([code]) => !/^(cli|doctor)\./.test(code));
+    this.emitFile({ type: "asset", fileName: "sentences.json", source: JSON.stringify(Object.fromEntries(shown)) });
+  },
+};
+
 // The files have fixed names, because src/lib.rs embeds them by name.
 export default defineConfig({
   base: "/console/",
-  plugins: [licenses],
+  plugins: [licenses, sentences],
   build: {
     target: "es2022",
     modulePreload: false,
