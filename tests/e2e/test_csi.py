@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import pathlib
 import random
 import shutil
@@ -240,17 +241,22 @@ def nomad_agent(folder):
             [shutil.which("nomad"), *argv], env=environment, input=text, capture_output=True, text=True, check=False
         )
 
+    # As root, Nomad mounts a tmpfs for each task, and may exit before it has unmounted that.
+    own_mounts = ["unshare", "--mount"] if os.geteuid() == 0 else []
     with open(folder / "nomad.log", "wb") as log:
-        agent = subprocess.Popen(
-            ["nomad", "agent", "-dev", "-config", folder / "agent.json", "-data-dir", folder / "d"], stdout=log, stderr=log
-        )
+        argv = [*own_mounts, "nomad", "agent", "-dev", "-config", folder / "agent.json", "-data-dir", folder / "d"]
+        agent = subprocess.Popen(argv, stdout=log, stderr=log)
     try:
         wait_for("Nomad is ready", lambda: "ready" in nomad("node", "status").stdout, pause=0.5)
         yield nomad
     finally:
-        nomad("job", "stop", "-purge", "bixi")
-        agent.send_signal(signal.SIGINT)
-        agent.wait()
+        try:
+            nomad("job", "stop", "bixi")
+            # The task and its logger would outlive the agent.
+            wait_for("the task has ended", lambda: "running" not in nomad("job", "allocs", "bixi").stdout, pause=0.5)
+        finally:
+            agent.send_signal(signal.SIGINT)
+            agent.wait()
 
 
 @pytest.mark.long
