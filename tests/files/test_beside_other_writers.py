@@ -24,10 +24,27 @@ WORKLOADS = {
 }
 
 
+class HardMount(Client):
+    """Connects and sends a call again, as the kernel's client does, when a gateway that has stalled closes its connections."""
+
+    def __init__(self, server):
+        super().__init__(server)
+        self.server, self.reconnects = server, 0
+
+    def exchange(self, record: bytes) -> bytes:
+        while True:
+            with contextlib.suppress(ConnectionError):
+                if reply := super().exchange(record):
+                    return reply
+            self.reconnects += 1
+            assert self.reconnects <= self.server.log.read_text().count("the NFS gateway has stalled"), "closed without a stall"
+            super().__init__(self.server)
+
+
 @contextlib.contextmanager
 def other_writers(tree, released):
     """They write files in the top directory, which a mount that caches must show at once. S3 also lists what the workload makes."""
-    s3, nfs, reader, is_done = tree.server.client(), Client(tree.server), tree.mount().path, threading.Event()
+    s3, nfs, reader, is_done = tree.server.client(), HardMount(tree.server), tree.mount().path, threading.Event()
     by_nfs = nfs.create(nfs.mount(f"/{tree.name}"), "by-nfs")
     writers = {
         "by-s3": lambda data: s3.put_object(Bucket=tree.name, Key="by-s3", Body=data),
