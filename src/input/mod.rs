@@ -5,5 +5,6 @@
 
 pub mod credentials;
 pub mod package;
+pub mod schedule;
 pub mod spelling;
 pub mod tilde;

@@ -382,6 +382,39 @@ def check_exports(running):
     assert Admin(running)("volumes/find", {"name": "claim"})["provisioning"] == {"request": "request", "format": "begun"}
 
 
+# Since this level flat buckets have snapshots, and buckets have clones.
+BUCKET_SNAPSHOTS = 20
+
+
+def fill_bucket_snapshots(running):
+    client = running.client()
+    client.create_bucket(Bucket="album")
+    client.put_bucket_versioning(Bucket="album", VersioningConfiguration={"Status": "Enabled"})
+    first = client.put_object(Bucket="album", Key="photo", Body=harness.noise("photo", 70_000), ServerSideEncryption="AES256")
+    tell(running, "bucket", "snapshot", "album@one")
+    client.delete_object(Bucket="album", Key="photo", VersionId=first["VersionId"])
+    client.put_object(Bucket="album", Key="id", Body=first["VersionId"])
+    tell(running, "bucket", "clone", "album@one", "album-clone")
+    # The clone's internal snapshot sets the number of the next one apart from its tick.
+    tell(running, "bucket", "create", "branch", "--kind", "tree")
+    client.put_object(Bucket="branch", Key="file", Body=harness.noise("branch", 70_000))
+    tell(running, "bucket", "clone", "branch", "branch-clone")
+    tell(running, "bucket", "snapshot", "branch@one")
+    client.delete_object(Bucket="branch", Key="file")
+
+
+def check_bucket_snapshots(running):
+    client = running.client()
+    rows = json.loads(tell(running, "bucket", "diff", "album@one", "--output", "json"))["changes"]
+    assert sorted((row["change"], row["name"]) for row in rows) == [("added", "id"), ("removed", "photo")]
+    version = client.get_object(Bucket="album", Key="id")["Body"].read().decode()
+    tell(running, "bucket", "clone", "album@one", fresh := identities.unique("album"))
+    for clone in ("album-clone", fresh):
+        assert client.get_object(Bucket=clone, Key="photo", VersionId=version)["Body"].read() == harness.noise("photo", 70_000)
+    for bucket, key in (("branch", ".snap/one/file"), ("branch-clone", "file")):
+        assert client.get_object(Bucket=bucket, Key=key)["Body"].read() == harness.noise("branch", 70_000)
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -404,6 +437,8 @@ if __name__ == "__main__":
             fill_tenant(running)
         if running.status()["upgrade"]["level"] >= EXPORTS:
             fill_exports(running)
+        if running.status()["upgrade"]["level"] >= BUCKET_SNAPSHOTS:
+            fill_bucket_snapshots(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -156,6 +156,15 @@ class Trash(Feature):
         story.bixi("bucket", "restore", old, "--as", story.name)
 
 
+class Clone(Feature):
+    def move(self, story):
+        source, story.name = story.name, unique("clone")
+        story.bixi("bucket", "snapshot", f"{source}@whole")
+        story.root.s3.delete_object(Bucket=source, Key=SECRET)
+        story.bixi("bucket", "clone", f"{source}@whole", story.name)
+        story.has_snapshot = False
+
+
 class Migration(Feature):
     def move(self, story):
         source = story.server.access
@@ -204,6 +213,7 @@ FEATURES = {
     "versions": Versions(),
     "lock": Lock(),
     "encryption": Encryption(),
+    "clone": Clone(),
     "trash": Trash(),
     "migration": Migration(),
     "recovery": Recovery(),

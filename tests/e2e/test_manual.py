@@ -726,6 +726,15 @@ def test_using_files(lab, pages):
 
 
 @pytest.mark.long
+@follows("docs/use/bucket-snapshots.md")
+def test_using_snapshots_of_buckets(lab, pages):
+    page, a = pages["bucket-snapshots"], lab.server()
+    a.run("bixi bucket create photos", page("bixi bucket snapshot photos@monday"), "bixi bucket snapshot photos@tuesday")
+    delete = page("bixi bucket delete")
+    a.run(*page.all(), delete)
+
+
+@pytest.mark.long
 @follows("docs/reference/admin-api.md", "docs/reference/configuration.md")
 def test_reference_pages(lab, pages):
     api, configuration = pages["admin-api"], pages["configuration"]

@@ -93,6 +93,22 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/remove", {"bucket": "tree", "path": "file", "dry_run": True})
 
 
+def bucket_snapshots(call: Recorder, s3):
+    s3.create_bucket(Bucket="source")
+    source = {"bucket": "source"}
+    if not call("POST /v1/buckets/snapshots/take", {**source, "name": "one"}):
+        return
+    s3.put_object(Bucket="source", Key="key", Body=b"content")
+    call("POST /v1/buckets/snapshots", source)
+    call("POST /v1/buckets/diff", {**source, "from": "one"})
+    call("POST /v1/buckets/snapshots/schedule", {**source, "every_ms": 0, "keep": 1})
+    clone = {**source, "name": "clone"}
+    begun = call("POST /v1/buckets/clone", {**clone, "snapshot": "one"})
+    harness.wait_for("the clone", lambda: call("POST /v1/buckets/clone/status", {**clone, "id": begun["id"]})["done"])
+    call("POST /v1/buckets/clone/cancel", clone, "error of a clone that is complete")
+    call("POST /v1/buckets/snapshots/delete", {**source, "name": "one"})
+
+
 def first_screen(call: Recorder):
     for path in ("overview", "machines", "history"):
         call.outline(f"GET /v1/{path}")
@@ -185,6 +201,7 @@ def shapes(folder: pathlib.Path) -> dict:
         keys_and_buckets(call, server.client())
         volumes(call)
         first_screen(call)
+        bucket_snapshots(call, server.client())
         cluster(call, folder)
     finally:
         server.kill()

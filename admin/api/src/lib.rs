@@ -9,6 +9,7 @@
 pub mod routes;
 
 pub mod audit;
+pub mod bucket_snapshots;
 pub mod buckets;
 pub mod classes;
 pub mod cluster;

@@ -7,7 +7,7 @@ use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{audit, classes, history, machines, metadata, migration, overview, rights, usage};
-use crate::{buckets, cluster, disks, keys, kms, process, status};
+use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, status};
 use crate::{exports, tree_paths, trees, volume_data, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
@@ -250,6 +250,29 @@ routes! {
     /// Purge a bucket from the trash.
     Root POST "/v1/trash/purge" buckets::PurgeBucket
         => 200 Outcome<buckets::TrashedBucketUsage, buckets::TrashedBucket>;
+
+    /// List the snapshots of a bucket, and the clones that are being filled from it.
+    Policy["bixi:GetTree", "bixi:ListBucketSnapshots"] POST "/v1/buckets/snapshots" bucket_snapshots::ListBucketSnapshots
+        => 200 bucket_snapshots::BucketSnapshots;
+    /// Take a snapshot of a bucket.
+    Policy["bixi:TakeTreeSnapshot", "bixi:TakeBucketSnapshot"] POST "/v1/buckets/snapshots/take"
+        bucket_snapshots::TakeBucketSnapshot => 200 bucket_snapshots::BucketSnapshots;
+    /// Delete a snapshot of a bucket.
+    Policy["bixi:DeleteTreeSnapshot", "bixi:DeleteBucketSnapshot"] POST "/v1/buckets/snapshots/delete"
+        bucket_snapshots::DeleteBucketSnapshot => 200 bucket_snapshots::BucketSnapshots;
+    /// Schedule the snapshots of a bucket.
+    Policy["bixi:ConfigureTreeSnapshots", "bixi:ConfigureBucketSnapshots"] POST "/v1/buckets/snapshots/schedule"
+        bucket_snapshots::ScheduleBucketSnapshots => 200 bucket_snapshots::BucketSnapshots;
+    /// List a page of what has changed in a bucket since a snapshot.
+    Policy["bixi:DiffBucket"] POST "/v1/buckets/diff" bucket_snapshots::DiffBucket => 200 bucket_snapshots::BucketDiff;
+    /// Begin a clone of a bucket or of its snapshot.
+    Policy["bixi:CloneBucket"] POST "/v1/buckets/clone" bucket_snapshots::CloneBucket => 200 bucket_snapshots::BucketClone;
+    /// Show how far a clone is.
+    Policy["bixi:CloneBucket"] POST "/v1/buckets/clone/status" bucket_snapshots::GetBucketClone
+        => 200 bucket_snapshots::BucketClone;
+    /// Give up a clone that is being filled.
+    Policy["bixi:CloneBucket"] POST "/v1/buckets/clone/cancel" bucket_snapshots::CancelBucketClone
+        => 200 bucket_snapshots::BucketClone;
 
     /// List tree buckets with their mounts and orphans.
     Policy["bixi:ListTrees"] GET "/v1/trees" trees::ListTrees => 200 trees::TreeList;

@@ -20,6 +20,8 @@ pub struct BucketInfo {
     pub owner: String,
     /// Milliseconds since 1970.
     pub created_ms: u64,
+    /// What its version ids and data keys are bound to.
+    pub origin: proto::rows::BucketOrigin,
     /// Rises with every change of its settings.
     pub generation: u64,
     pub versioning: Versioning,

@@ -57,6 +57,7 @@ pub(super) fn bucket(row: BucketRow) -> BucketInfo {
     BucketInfo {
         kind: row.kind(),
         versioning: row.versioning(),
+        origin: row.origin(),
         name: row.name,
         id: row.id,
         owner: row.owner,

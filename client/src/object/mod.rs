@@ -10,6 +10,7 @@ mod convert;
 mod generations;
 mod multipart;
 pub mod settings;
+mod snapshots;
 mod trash;
 pub mod version_id;
 pub mod versions;

@@ -1,7 +1,7 @@
 //! Version ids: a version's number and a check of it, in 32 hex digits.
 //!
 //! They are opaque, alike on all gateways and need no table. The check makes a mistyped id, or one of another bucket,
-//! name no version at all. It is no secret: access never depends on knowing an id.
+//! name no version at all. It is no secret: access never depends on knowing an id. A clone has the ids of its source.
 
 use crypto::hash::sha256;
 use proto::version::NULL;
@@ -28,18 +28,21 @@ pub fn parse(bucket: &BucketInfo, id: &str) -> Option<u64> {
 
 /// A position in a listing. Unlike `null`, it still means the same place after the null version was replaced.
 pub(super) fn of_number(bucket: &BucketInfo, number: u64) -> String {
-    let hash = sha256([bucket.id, bucket.created_ms, number].map(u64::to_be_bytes).as_flattened());
+    let hash = sha256([bucket.origin.id, bucket.origin.created_ms, number].map(u64::to_be_bytes).as_flattened());
     let check = u64::from_be_bytes(std::array::from_fn(|at| hash[at]));
     format!("{check:016x}{:016x}", check ^ number)
 }
 
 #[cfg(test)]
 mod tests {
+    use proto::rows::BucketOrigin;
+
     use super::{BucketInfo, format, parse};
 
     #[test]
     fn an_id_is_stable_and_names_a_version_only_in_its_bucket() {
-        let [own, other] = [1, 2].map(|id| BucketInfo { id, ..BucketInfo::default() });
+        let [own, other] =
+            [1, 2].map(|id| BucketInfo { origin: BucketOrigin { id, created_ms: 0 }, ..BucketInfo::default() });
         let id = format(&own, 7);
         assert_eq!(id, "30d6bab3496c8f3530d6bab3496c8f32");
         assert_eq!((parse(&own, &id), parse(&other, &id), parse(&own, &id[1..])), (Some(7), None, None));

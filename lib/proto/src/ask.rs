@@ -7,6 +7,7 @@ use prost::Message;
 
 use crate::account::{AccountPage, AskAccount, ConsoleSession, IamKeyRow};
 use crate::bucket::{AccountQuota, AccountStorage, BucketUsage, SettingEntry};
+use crate::bucket_snapshot::{AskBucketSnapshots, AskDiff, CloneRow, DiffPage, SnapshotList};
 use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::event::{AskEvents, EventQueueRow, EventRow};
 use crate::export::{AskExports, ExportTotals, ListedExport, NvmePort, ReportConnections};
@@ -128,6 +129,9 @@ single_answers! {
     Plan -> plan: Option<PlanView>;
     Trash -> trash: Vec<TrashEntry>;
     TrashedSettings(AskTrashedSettings) -> settings: Vec<SettingEntry>;
+    BucketSnapshots(AskBucketSnapshots) -> bucket_snapshots: Option<Box<SnapshotList>>;
+    Diff(Box<AskDiff>) -> diff: Option<Box<DiffPage>>;
+    Clones -> clones: Vec<CloneRow>;
     TrashedVolumes -> trashed_volumes: Vec<TrashedVolumeRow>;
     KmsKeys -> kms_keys: Vec<KmsKeyRow>;
     WrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
@@ -273,6 +277,12 @@ pub struct View {
     nvme_ports: Vec<NvmePort>,
     #[prost(uint64, repeated, tag = "94")]
     volume_numbers: Vec<u64>,
+    #[prost(message, optional, boxed, tag = "100")]
+    bucket_snapshots: Option<Box<SnapshotList>>,
+    #[prost(message, optional, boxed, tag = "101")]
+    diff: Option<Box<DiffPage>>,
+    #[prost(message, repeated, tag = "102")]
+    clones: Vec<CloneRow>,
     #[prost(message, repeated, tag = "54")]
     transitions: Vec<Transition>,
     #[prost(message, repeated, tag = "70")]

@@ -126,7 +126,7 @@ pub struct AccountStorage {
     /// The sizes of volumes.
     #[prost(uint64, tag = "3")]
     pub volume_bytes: u64,
-    /// What only snapshots of those hold.
+    /// What only snapshots hold: of those, and of flat buckets.
     #[prost(uint64, tag = "4")]
     pub snapshot_bytes: u64,
 }

@@ -23,6 +23,7 @@
 //! | account with a quota | `16` name | UsageRow |
 //! | event queue | `17` target | EventQueueRow |
 //! | event | `18` target escaped, sequence u64 | EventRow |
+//! | clone that is being filled | `19` name | CloneRow |
 //! | object | `20` partition u16, bucket u64, key bytes | ObjectRow |
 //! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
@@ -49,7 +50,8 @@
 //! | volume to sweep | `55` partition u16, volume u64 | SweepRow |
 //! | volume in the trash | `56` partition u16, volume u64 | TrashedVolumeRow |
 //! | tree that is not in the trash | `60` bucket u64 | empty |
-//! | row of a tree | `61` bucket u64, see `tree::keys` | see there |
+//! | row of a tree, or of a flat bucket's snapshots | `61` bucket u64, see `tree::keys` | see there |
+//! | flat bucket that has had snapshots, not in the trash | `62` bucket u64 | empty |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
@@ -80,6 +82,7 @@ pub mod table {
     pub const ACCOUNT_USAGE: u8 = 0x16;
     pub const EVENT_QUEUE: u8 = 0x17;
     pub const EVENT: u8 = 0x18;
+    pub const CLONE: u8 = 0x19;
     pub const OBJECT: u8 = 0x20;
     pub const OLD_VERSION: u8 = 0x21;
     pub const UPLOAD: u8 = 0x22;
@@ -106,6 +109,7 @@ pub mod table {
     pub const TRASHED_VOLUME: u8 = 0x56;
     pub const TREE_BUCKET: u8 = 0x60;
     pub const TREE_ROW: u8 = 0x61;
+    pub const FLAT_WITH_HISTORY: u8 = 0x62;
     pub const APPLIED: u8 = 0xf0;
 }
 
@@ -274,6 +278,10 @@ pub fn deletes(disk: DiskId) -> Vec<u8> {
 
 pub fn bucket(name: &str) -> Vec<u8> {
     Key::table(table::BUCKET).bytes(name.as_bytes()).0
+}
+
+pub fn clone(name: &str) -> Vec<u8> {
+    Key::table(table::CLONE).bytes(name.as_bytes()).0
 }
 
 pub fn bucket_number(partition: Partition, bucket: u64) -> Vec<u8> {
@@ -455,6 +463,10 @@ pub fn references(chunk: ChunkId) -> Vec<u8> {
 
 pub fn tree_bucket(bucket: u64) -> Vec<u8> {
     Key::table(table::TREE_BUCKET).u64(bucket).0
+}
+
+pub fn flat_with_history(bucket: u64) -> Vec<u8> {
+    Key::table(table::FLAT_WITH_HISTORY).u64(bucket).0
 }
 
 /// Bytes that [`tree_row`] puts in front of a tree's own key.

@@ -25,10 +25,11 @@
 //! | 17 | mounts get write delegations; files have ACLs and capabilities, share bytes and can be made without a name; directories count holes |
 //! | 18 | accounts own volumes; their quotas cover trees, volumes and snapshots; secrets are sealed by a random key |
 //! | 19 | exports of volumes, snapshots and directories; volumes of provisioners, and snapshots that outlive their volume |
+//! | 20 | flat buckets have snapshots; rows are indexed for diffs; buckets are cloned |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 19;
+pub const CURRENT: u64 = 20;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -107,5 +108,7 @@ pub const TENANTS: u64 = 18;
 pub const EXPORTS: u64 = 19;
 /// From this level on volumes keep what a provisioner has asked for, and snapshots are usable in the trash.
 pub const PROVISIONING: u64 = 19;
+/// From this level on flat buckets have snapshots, and buckets of both kinds have diffs and clones.
+pub const BUCKET_SNAPSHOTS: u64 = 20;
 /// The level of the one release whose mounts do not say which level they know.
 pub const OF_FIRST_MOUNTS: u64 = 12;

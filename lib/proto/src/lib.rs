@@ -7,6 +7,7 @@ pub mod account;
 pub mod ask;
 pub mod backup;
 pub mod bucket;
+pub mod bucket_snapshot;
 pub mod chunk;
 pub mod class;
 pub mod disk;

@@ -12,7 +12,7 @@ use crate::tree::change::{self, Action, Change};
 use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
-use crate::{account, backup, class, encryption, event, lifecycle, members, meta};
+use crate::{account, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{export, root_key, sealing, trash, version, volume};
 
 /// What holds for a command or a query.
@@ -184,6 +184,11 @@ operations! {
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS;
         RunLifecycle(lifecycle::RunLifecycle) = 95 => level::S3_SETTINGS, LEADER, ALWAYS;
         StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS;
+        // Snapshots of flat buckets, and clones of both kinds. A tree's snapshots are changed by `ManageTree`.
+        ManageFlatSnapshots(change::ManageTree) = 150 => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS;
+        CloneBucket(bucket_snapshot::CloneBucket) = 151 => level::BUCKET_SNAPSHOTS, GATEWAY, GROWS;
+        FillClone(bucket_snapshot::FillClone) = 152 => level::BUCKET_SNAPSHOTS, LEADER, GROWS;
+        CancelClone(bucket_snapshot::CancelClone) = 153 => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS;
         // The trash.
         TrashBucket(trash::TrashBucket) = 50 => level::TRANSCODE, MEMBERS, ALWAYS;
         RestoreBucket(trash::RestoreBucket) = 51 as body
@@ -259,6 +264,9 @@ operations! {
         Events(event::AskEvents) = 49 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         Transitions(AskAll) = 52 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         CheckObjects(AskCheck) = 53 => level::S3_SETTINGS, MEMBERS, ALWAYS;
+        BucketSnapshots(bucket_snapshot::AskBucketSnapshots) = 90 => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS;
+        Diff(Box<bucket_snapshot::AskDiff>) = 91 => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS;
+        Clones(AskAll) = 92 => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS;
         // The answers hold sealed secrets.
         AccessKey(query::AskAccessKey) = 7 => FIRST, GATEWAY, ALWAYS;
         Account(account::AskAccount) = 55 => level::S3_SETTINGS, GATEWAY, ALWAYS;

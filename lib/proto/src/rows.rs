@@ -326,6 +326,28 @@ pub struct BucketRow {
     /// Object lock is enabled, for good.
     #[prost(bool, tag = "8")]
     pub has_lock: bool,
+    /// A flat bucket that has had a snapshot or a schedule, so its rows record when they were written. Since feature level 20.
+    #[prost(bool, tag = "9")]
+    pub has_history: bool,
+    /// Of a clone; see [`BucketRow::origin`].
+    #[prost(message, optional, tag = "10")]
+    pub inherited_origin: Option<BucketOrigin>,
+}
+
+impl BucketRow {
+    /// What its version ids and wrapped data keys are bound to. A clone has that of its source, so both hold there.
+    pub fn origin(&self) -> BucketOrigin {
+        self.inherited_origin.unwrap_or(BucketOrigin { id: self.id, created_ms: self.created_ms })
+    }
+}
+
+/// The bucket in which a line of clones began.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct BucketOrigin {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub created_ms: u64,
 }
 
 /// A bucket in the trash. Objects and uploads stay under its number.
@@ -349,6 +371,9 @@ pub struct TrashRow {
     /// The same by the cluster clock, which decides; 0 = trashed before there was one.
     #[prost(uint64, tag = "6")]
     pub keep_until_clock_ms: u64,
+    /// A clone that was never complete: its versions go despite their locks. Since feature level 20.
+    #[prost(bool, tag = "7")]
+    pub ignores_locks: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -445,6 +470,7 @@ pub struct PartBound {
     pub checksum: String,
 }
 
+/// A version of an object. Here and in the rows of uploads and parts, field 15 is taken: see `tree::s3_rows`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ObjectRow {
     #[prost(uint64, tag = "1")]

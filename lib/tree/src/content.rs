@@ -8,7 +8,7 @@
 //! ```
 //!
 //! So every stored byte has one holder, and is freed exactly when neither the file nor a snapshot can read it. The exception is
-//! a blob that a copy shares: it stays whole until its last piece goes.
+//! a blob that a copy or a clone shares: it stays whole until its last piece goes.
 
 use std::ops::Range;
 
@@ -244,7 +244,7 @@ fn split(tree: &mut Tree<'_>, file: &Inode, piece: &Version<Piece>, offset: u64)
     }
     Ok([left, right].map(|row| {
         let key = key_of(file, &row);
-        tree.rows.put(&key, store::encode(piece.since, &row));
+        tree.put_as_of(piece.since, &key, &proto::encode(&row));
         Version { key, since: piece.since, row }
     }))
 }

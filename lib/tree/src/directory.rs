@@ -47,7 +47,7 @@ pub(crate) fn child(tree: &Tree<'_>, directory: &Inode, name: &[u8]) -> Result<O
     let (at, number) = inode::split(directory.number());
     if at == SNAP_DIRECTORY {
         let Some(snapshot) = snapshots::find(tree, name)? else { return Ok(None) };
-        return Inode::try_load(tree, inode::join(snapshot.tick, number));
+        return Inode::try_load(tree, inode::join(snapshot.number(), number));
     }
     if at == LIVE && name == snapshots::DIRECTORY {
         return Ok((!tree.hides_snapshots()).then(|| directory.snap_directory(tree)));
@@ -103,9 +103,9 @@ pub(crate) fn list(tree: &Tree<'_>, caller: &Caller, ask: &AskEntries) -> Result
 pub(crate) fn snapshots_of(tree: &Tree<'_>, directory: u64) -> Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for snapshot in snapshots::all(tree)? {
-        let inode = inode::join(snapshot.tick, directory);
+        let inode = inode::join(snapshot.number(), directory);
         if Inode::try_load(tree, inode)?.is_some() {
-            entries.push(subdirectory(&snapshot.name, inode, keys::FIRST_COOKIE + u64::from(snapshot.tick)));
+            entries.push(subdirectory(&snapshot.name, inode, keys::FIRST_COOKIE + u64::from(snapshot.number())));
         }
     }
     Ok(entries)

@@ -1,7 +1,7 @@
 //! Inodes: their numbers, and loading and saving them wherever their attributes are stored.
 //!
-//! The low 40 bits of a number name the inode. The bits above are 0 in the live tree, a snapshot's tick inside that snapshot, and
-//! all ones for a directory's `.snap`. So files in snapshots have numbers of their own, which `cp` insists on.
+//! The low 40 bits of a number name the inode. The bits above are 0 in the live tree, a snapshot's number inside that snapshot,
+//! and all ones for a directory's `.snap`. So files in snapshots have numbers of their own, which `cp` insists on.
 
 use bytes::Bytes;
 use proto::tree::errno::Errno;
@@ -15,7 +15,7 @@ use crate::{keys, mode, time};
 pub const ROOT: u64 = 1;
 const NUMBER_BITS: u32 = 40;
 pub(crate) const NUMBER_MAX: u64 = (1 << NUMBER_BITS) - 1;
-/// In place of a tick: the directory `.snap`.
+/// In place of a snapshot's number: the directory `.snap`.
 pub(crate) const SNAP_DIRECTORY: u32 = (1 << 23) - 1;
 
 /// Whether the inode is a `.snap` directory or inside a snapshot, and so read-only.
@@ -23,7 +23,7 @@ pub fn is_in_snapshot(inode: u64) -> bool {
     inode > NUMBER_MAX
 }
 
-/// The tick and the number in the live tree.
+/// The snapshot's number, and the inode's in the live tree.
 pub(crate) fn split(inode: u64) -> (u32, u64) {
     ((inode >> NUMBER_BITS) as u32, inode & NUMBER_MAX)
 }
@@ -152,7 +152,7 @@ impl Inode {
         }
     }
 
-    /// The tick of the snapshot that it is in.
+    /// The number of the snapshot that it is in.
     pub fn at(&self) -> u32 {
         split(self.number()).0
     }

@@ -14,13 +14,18 @@
 //! | mount | `12` session u64 | MountRow |
 //! | orphan | `13` number u64 | OrphanRow |
 //! | removal | `14` directory u64 | empty; a removed directory that is being emptied |
-//! | snapshot | `15` tick u64 | SnapshotRow |
-//! | sweep | `16` tick u64 | SweepRow |
+//! | snapshot | `15` number u64 | SnapshotRow |
+//! | sweep | `16` tick u64, and `01` after an internal snapshot | SweepRow |
+//! | internal snapshot | `17` tick u64, holder u64 | SnapshotRow |
+//! | trim of table `22` | `18` | SweepRow |
 //! | old row | `20` its key escaped, tick at which it was replaced u64 | its value |
 //! | old row by tick | `21` tick at which it was replaced u64, its key | OldRow |
+//! | row by tick | `22` tick at which it was written u64, its key | empty |
+//! | object, old version, upload, part, tombstone | `30` to `34`; stored elsewhere, see [`crate::s3_rows`] | their rows |
+//! | copy of a setting | `35` kind u8 (`ff`: versioning) | its bytes |
 //!
-//! Every value begins with the tick (u32) at which it was written. Snapshots see tables `01` to `06`. "Escaped" writes `00` as
-//! `00 ff` and ends with `00 01`, which keeps the order.
+//! Every value begins with the tick (u32) at which it was written. Snapshots see tables `01` to `06`, and since feature level 20
+//! also `10`, `13`, `14` and `30` to `35`. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which keeps the order.
 
 pub const HEAD: u8 = 0x00;
 pub const INODE: u8 = 0x01;
@@ -36,8 +41,20 @@ pub const ORPHAN: u8 = 0x13;
 pub const REMOVAL: u8 = 0x14;
 pub const SNAPSHOT: u8 = 0x15;
 pub const SWEEP: u8 = 0x16;
+pub const INTERNAL_SNAPSHOT: u8 = 0x17;
+pub const TRIM: u8 = 0x18;
 pub const OLD: u8 = 0x20;
 pub const OLD_BY_TICK: u8 = 0x21;
+pub const WRITTEN_BY_TICK: u8 = 0x22;
+pub const OBJECT: u8 = 0x30;
+pub const OLD_VERSION: u8 = 0x31;
+pub const UPLOAD: u8 = 0x32;
+pub const UPLOAD_PART: u8 = 0x33;
+pub const TOMBSTONE: u8 = 0x34;
+pub const SETTING: u8 = 0x35;
+
+/// The tables that every snapshot of a tree sees, in key order.
+pub(crate) const FILE_TABLES: [u8; 6] = [INODE, DENTRY, COOKIE, PIECE, XATTR, PARTS];
 
 /// Cookies of `.` and `..` are below this one.
 pub const FIRST_COOKIE: u64 = 3;
@@ -89,8 +106,29 @@ pub(crate) fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-pub(crate) fn is_seen_by_snapshots(key: &[u8]) -> bool {
-    matches!(key.first(), Some(INODE..=PARTS))
+pub(crate) fn table(key: &[u8]) -> u8 {
+    key.first().copied().unwrap_or(HEAD)
+}
+
+/// Whether snapshots of feature level 20 and later see the table.
+pub fn is_seen_by_snapshots(table: u8) -> bool {
+    matches!(table, INODE..=PARTS | LINK | ORPHAN | REMOVAL | OBJECT..=SETTING)
+}
+
+/// Whether only internal snapshots see the table. Nobody could read an unfinished upload in a user's, and its parts would stay for
+/// as long as that.
+pub fn is_of_uploads(table: u8) -> bool {
+    matches!(table, UPLOAD | UPLOAD_PART)
+}
+
+/// A row's entry in one of the two indexes by tick.
+pub(crate) fn by_tick(index: u8, tick: u32, key: &[u8]) -> Vec<u8> {
+    named(index, &[tick.into()], key)
+}
+
+/// The reverse of [`by_tick`].
+pub(crate) fn parse_by_tick(entry: &[u8]) -> (u32, &[u8]) {
+    (u32::try_from(number(entry, 0)).unwrap_or(u32::MAX), name(entry, 1))
 }
 
 /// The prefix of the old rows of all keys that begin with `prefix`.

@@ -11,15 +11,20 @@ use crate::inode::{Inode, ROOT};
 use crate::rows::{Result, Rows};
 use crate::store::{self, Tree};
 use crate::{
-    attributes, content, copy, directory, keys, locks, mode, mounts, names, orphans, security, snapshots, time, usage,
-    xattrs,
+    attributes, content, copy, directory, keys, locks, mode, mounts, names, orphans, security, snapshots, sweep, time,
+    usage, xattrs,
 };
 
 /// Makes an empty tree. Any user may write to its root until an operator changes the mode.
 pub fn format(rows: &mut dyn Rows, now_ms: u64) -> Result<()> {
+    begin_history(rows, now_ms);
+    Tree::run(rows, now_ms, |tree| names::allocate(tree, &Caller::default(), mode::DIRECTORY | 0o777)?.save(tree))
+}
+
+/// Writes the head, which is all that a flat bucket needs to have snapshots.
+pub fn begin_history(rows: &mut dyn Rows, now_ms: u64) {
     let head = TreeRow { tick: 1, snapshots_changed: time::of_ms(now_ms), ..TreeRow::default() };
     rows.put(&[keys::HEAD], store::encode(head.tick, &head));
-    Tree::run(rows, now_ms, |tree| names::allocate(tree, &Caller::default(), mode::DIRECTORY | 0o777)?.save(tree))
 }
 
 /// Carries out an operation of the mount that has `session`. Permissions for content, locks and extended attributes are the
@@ -107,7 +112,8 @@ pub fn maintain(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     Ok(mounts::forget_dead(tree)?
         | snapshots::take_requested(tree)?
         | snapshots::follow_schedule(tree)?
-        | snapshots::sweep(tree, budget)?
+        | sweep::drop_old_rows(tree, budget)?
+        | sweep::trim_index(tree, budget)?
         | names::empty_removed(tree, budget)?
         | orphans::purge(tree, budget)?)
 }
@@ -168,7 +174,7 @@ pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
         schedule: tree.head.schedule,
         orphans: orphans::poll(tree, 0)?.orphans.len() as u64,
         open_orphans: open.len() as u64,
-        is_freeing: has_rows(keys::REMOVAL)? || has_rows(keys::SWEEP)?,
+        is_freeing: has_rows(keys::REMOVAL)? || snapshots::is_freeing(tree)?,
         hides_snapshots: tree.head.hides_snapshots,
         mounts: mounts.keys().copied().collect(),
     })

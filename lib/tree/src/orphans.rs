@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use proto::tree::query::Poll;
-use proto::tree::rows::{InodeRow, OrphanRow, Piece};
+use proto::tree::rows::{OrphanRow, Piece};
 
 use crate::inode::Inode;
 use crate::rows::Result;
@@ -32,7 +32,7 @@ pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
 
 fn is_in_snapshot(tree: &Tree<'_>, inode: &Inode) -> Result<bool> {
     let newest = tree.head.newest_snapshot;
-    Ok(newest != LIVE && tree.get::<InodeRow>(newest, &inode.key(keys::INODE))?.is_some())
+    Ok(newest != 0 && tree.value_at_tick(newest, &inode.key(keys::INODE))?.is_some())
 }
 
 /// The reverse of [`add`], for an inode that gets its first name. The caller saves it.

@@ -18,10 +18,10 @@ pub struct TreeBytes {
 
 /// The share of a stored tree whose rows `get` reads. It is nothing once a purge has removed the head.
 pub fn share(get: impl Fn(&[u8]) -> Result<Option<Vec<u8>>>) -> Result<TreeBytes> {
-    let (Some(head), Some(root)) = (get(&[keys::HEAD])?, get(&keys::of(keys::INODE, &[ROOT]))?) else {
-        return Ok(TreeBytes::default());
-    };
-    let directory = decode::<InodeRow>(&root)?.node.and_then(|node| node.directory).unwrap_or_default();
+    let Some(head) = get(&[keys::HEAD])? else { return Ok(TreeBytes::default()) };
+    // A flat bucket has no root.
+    let root = get(&keys::of(keys::INODE, &[ROOT]))?.map(|root| decode::<InodeRow>(&root)).transpose()?;
+    let directory = root.and_then(|root| root.node?.directory).unwrap_or_default();
     Ok(TreeBytes { files: directory.usage.bytes as u64, snapshots: decode::<TreeRow>(&head)?.snapshot_bytes })
 }
 

@@ -1,9 +1,11 @@
 //! What a tree needs of the place that keeps it.
 
+use proto::bucket::SettingEntry;
 use proto::meta::NewBody;
 use proto::refusal::Refusal;
-use proto::rows::ExtentRow;
+use proto::rows::{ExtentRow, Versioning};
 use proto::tree::errno::Errno;
+use proto::tree::rows::Totals;
 
 /// Why an operation did not happen.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -42,6 +44,15 @@ impl OwnerQuota {
     }
 }
 
+/// What a snapshot records about its bucket beside the rows.
+#[derive(Default)]
+pub struct BucketState {
+    pub settings: Vec<SettingEntry>,
+    pub versioning: Versioning,
+    /// Only of a flat bucket.
+    pub totals: Option<Totals>,
+}
+
 /// The rows of one tree, and the blobs and sessions they refer to. Reads see earlier writes.
 pub trait Rows {
     /// The value of a key.
@@ -66,6 +77,14 @@ pub trait Rows {
     /// Counts one more holder.
     fn share_blob(&mut self, blob: u64) -> Result<()>;
     fn release_blob(&mut self, blob: u64) -> Result<()>;
+    /// The same for a blob of an object, which may have thousands: the release may be put off.
+    fn release_blob_of_object(&mut self, blob: u64) -> Result<()> {
+        self.release_blob(blob)
+    }
+
+    fn bucket_state(&self) -> Result<BucketState> {
+        Ok(BucketState::default())
+    }
 
     /// Present if the quota of the tree's account covers it.
     fn owner_quota(&self) -> Result<Option<OwnerQuota>> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::level;
 use proto::meta::NewBody;
 use proto::rows::{ExtentRow, PartBound};
 use proto::tree::change::{
@@ -13,7 +14,7 @@ use crate::check::{FrozenRows, VisitRow};
 use crate::inode::ROOT;
 use crate::rows::{KeyValue, Result, Rows};
 use crate::store::Tree;
-use crate::{keys, mode, operations};
+use crate::{internal_snapshots, keys, mode, operations};
 
 /// `/d`, which has a quota.
 pub const DIRECTORY: u64 = 2;
@@ -29,11 +30,16 @@ pub struct Sample {
     /// Of its only blob.
     pub extents: Vec<ExtentRow>,
     pub has_session_ended: bool,
+    pub feature_level: u64,
 }
 
 impl Sample {
     pub fn build() -> Sample {
-        let mut sample = Sample::default();
+        Sample::of_level(level::CURRENT)
+    }
+
+    fn of_level(feature_level: u64) -> Sample {
+        let mut sample = Sample { feature_level, ..Sample::default() };
         operations::format(&mut sample, NOW_MS).expect("format");
         let inodes = [
             (ROOT, "d", mode::DIRECTORY),
@@ -58,6 +64,9 @@ impl Sample {
         sample.manage(Action::SetQuota(SetQuota { inode: DIRECTORY, quota: Quota { bytes: 1000, inodes: 10 } }));
         sample.manage(Action::RemoveAll(Dentry::new(ROOT, "removed")));
         sample.manage(Action::SetSchedule(Schedule { every_ms: 3_600_000, keep: 24 }));
+        if feature_level >= level::BUCKET_SNAPSHOTS {
+            sample.run(|tree| internal_snapshots::take(tree, SESSION));
+        }
         sample.manage(Action::TakeSnapshot(SnapshotName { name: "kept".into() }));
         sample.manage(Action::TakeSnapshot(SnapshotName { name: "gone".into() }));
         sample.manage(Action::DeleteSnapshot(SnapshotName { name: "gone".into() }));
@@ -121,7 +130,7 @@ impl Rows for Sample {
     }
 
     fn feature_level(&self) -> u64 {
-        proto::level::CURRENT
+        self.feature_level
     }
 
     fn is_session_alive(&self, _: u64) -> Result<bool> {
@@ -173,11 +182,14 @@ impl FrozenRows for Sample {
 #[allow(clippy::disallowed_methods, reason = "the golden bytes are a file, which UPDATE=1 writes")]
 fn golden_bytes_of_tree_rows() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let found: String =
-        Sample::build().rows.iter().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
-    let path = "src/sample.hex";
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(path, &found).expect("write");
+    for (feature_level, path) in
+        [(level::EXPORTS, "src/sample.hex"), (level::BUCKET_SNAPSHOTS, "src/sample-indexed.hex")]
+    {
+        let rows = Sample::of_level(feature_level).rows;
+        let found: String = rows.iter().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(path, &found).expect("write");
+        }
+        assert_eq!(found, std::fs::read_to_string(path).expect("read"));
     }
-    assert_eq!(found, std::fs::read_to_string(path).expect("read"));
 }

@@ -1,14 +1,16 @@
-//! Snapshots of a whole tree: requesting, taking and deleting them, by hand or by a schedule.
+//! Snapshots of a whole bucket: requesting, taking and deleting them, by hand or by a schedule.
 //!
 //! A requested snapshot is taken once every live mount has flushed what it had buffered. Taking it only raises the tick.
 
+use proto::bucket_snapshot::SnapshotList;
+use proto::level;
 use proto::tree::errno::Errno;
-use proto::tree::rows::{OldRow, Schedule, SnapshotRow, SweepRow};
+use proto::tree::rows::{InodeRow, Schedule, SnapshotRow, SweepRow, Totals};
 
-use crate::inode::SNAP_DIRECTORY;
+use crate::inode::{ROOT, SNAP_DIRECTORY};
 use crate::rows::{Result, require};
-use crate::store::{LIVE, Tree};
-use crate::{content, keys, mounts, owner_quota, time};
+use crate::store::{self, LIVE, Tree};
+use crate::{keys, mounts, owner_quota, setting_copies, time};
 
 /// The hidden directory through which each directory shows its snapshots.
 pub const DIRECTORY: &[u8] = b".snap";
@@ -19,7 +21,40 @@ pub const EVERY_MS_MIN: u64 = 1000;
 /// A mount that has not flushed by then is left out: the snapshot has what its crash would have left.
 const FLUSH_TIMEOUT_MS: u64 = 5000;
 
+/// What an operator is shown.
+pub fn list(tree: &Tree<'_>) -> Result<SnapshotList> {
+    let mut snapshots = all(tree)?;
+    for snapshot in &mut snapshots {
+        snapshot.totals = Some(totals(tree, snapshot)?);
+    }
+    let (schedule, held_bytes) = (tree.head.schedule, tree.head.snapshot_bytes);
+    Ok(SnapshotList { snapshots, schedule, held_bytes, is_freeing: is_freeing(tree)? })
+}
+
+/// Whether the bucket has a user's snapshot.
+pub fn has_any(tree: &Tree<'_>) -> bool {
+    tree.head.newest_snapshot != 0
+}
+
+pub fn totals(tree: &Tree<'_>, snapshot: &SnapshotRow) -> Result<Totals> {
+    if let Some(totals) = snapshot.totals {
+        return Ok(totals);
+    }
+    let root = tree.value_at_tick(snapshot.tick, &keys::of(keys::INODE, &[ROOT]))?.ok_or(Errno::Io)?;
+    let usage = store::decode::<InodeRow>(&root)?.node.and_then(|node| node.directory).unwrap_or_default().usage;
+    Ok(Totals { bytes: usage.bytes as u64, objects: (usage.files + usage.directories) as u64 })
+}
+
+pub(crate) fn is_freeing(tree: &Tree<'_>) -> Result<bool> {
+    Ok(!tree.first::<()>(&[keys::SWEEP], 1)?.is_empty() || tree.rows.get(&[keys::TRIM])?.is_some())
+}
+
 /// Oldest first.
+pub(crate) fn all_internal(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
+    Ok(tree.first(&[keys::INTERNAL_SNAPSHOT], usize::MAX)?.into_iter().map(|found| found.row).collect())
+}
+
+/// The users' snapshots, oldest first.
 pub(crate) fn all(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
     Ok(tree.first(&[keys::SNAPSHOT], SNAPSHOTS_MAX)?.into_iter().map(|found| found.row).collect())
 }
@@ -44,7 +79,8 @@ fn obstacle(tree: &Tree<'_>, name: &str) -> Result<Option<Errno>> {
     if known.iter().any(|snapshot| snapshot.name == name) {
         return Ok(Some(Errno::Exists));
     }
-    let is_full = known.len() >= SNAPSHOTS_MAX || tree.head.tick + tree.head.requested.len() as u32 >= SNAP_DIRECTORY;
+    let number = tree.head.tick - tree.head.internal_ticks + tree.head.requested.len() as u32;
+    let is_full = known.len() >= SNAPSHOTS_MAX || number >= SNAP_DIRECTORY;
     Ok(is_full.then_some(Errno::TooMany))
 }
 
@@ -63,8 +99,9 @@ pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
         if !is_overdue && mounts::live(tree)?.values().any(|mount| mount.flushed_request < request) {
             break;
         }
-        let snapshot = SnapshotRow { tick: tree.head.tick, created_ms: tree.now_ms, ..tree.head.requested.remove(0) };
-        tree.put(&keys::of(keys::SNAPSHOT, &[snapshot.tick.into()]), &snapshot)?;
+        let requested = tree.head.requested.remove(0);
+        let snapshot = SnapshotRow { name: requested.name, is_automatic: requested.is_automatic, ..of_now(tree)? };
+        tree.put(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]), &snapshot)?;
         tree.head.tick += 1;
         note_change(tree)?;
         if snapshot.is_automatic {
@@ -74,16 +111,45 @@ pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
     Ok(tree.head.tick != before)
 }
 
+/// The row of a snapshot of this instant. The caller stores it and raises the tick.
+pub(crate) fn of_now(tree: &mut Tree<'_>) -> Result<SnapshotRow> {
+    let snapshot = SnapshotRow { tick: tree.head.tick, created_ms: tree.now_ms, ..SnapshotRow::default() };
+    if tree.rows.feature_level() < level::BUCKET_SNAPSHOTS {
+        return Ok(snapshot);
+    }
+    let bucket = tree.rows.bucket_state()?;
+    setting_copies::update(tree, &bucket)?;
+    Ok(SnapshotRow { internal_ticks: tree.head.internal_ticks, is_indexed: true, totals: bucket.totals, ..snapshot })
+}
+
 pub(crate) fn delete(tree: &mut Tree<'_>, name: &str) -> Result<()> {
-    let tick = u64::from(find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?.tick);
-    tree.delete(&keys::of(keys::SNAPSHOT, &[tick]))?;
-    tree.put(&keys::of(keys::SWEEP, &[tick]), &SweepRow { next: keys::of(keys::OLD_BY_TICK, &[tick + 1]).into() })?;
+    let snapshot = find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?;
+    tree.delete(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]))?;
+    tree.put(&keys::of(keys::SWEEP, &[snapshot.tick.into()]), &first_page_of_sweep(snapshot.tick))?;
     note_change(tree)
 }
 
+pub(crate) fn first_page_of_sweep(tick: u32) -> SweepRow {
+    SweepRow { next: keys::by_tick(keys::OLD_BY_TICK, tick + 1, &[]).into() }
+}
+
 fn note_change(tree: &mut Tree<'_>) -> Result<()> {
-    tree.head.newest_snapshot = all(tree)?.last().map_or(0, |snapshot| snapshot.tick);
     tree.head.snapshots_changed = time::after(tree.head.snapshots_changed, tree.now_ms);
+    update_head(tree)
+}
+
+/// Follows a change of either table of snapshots.
+pub(crate) fn update_head(tree: &mut Tree<'_>) -> Result<()> {
+    let (named, internal) = (all(tree)?, all_internal(tree)?);
+    tree.head.newest_snapshot = named.last().map_or(0, |snapshot| snapshot.tick);
+    tree.head.newest_internal_snapshot = internal.last().map_or(0, |snapshot| snapshot.tick);
+    let indexed = named.iter().chain(&internal).filter(|snapshot| snapshot.is_indexed);
+    let oldest = indexed.map(|snapshot| snapshot.tick).min().unwrap_or(0);
+    let before = std::mem::replace(&mut tree.head.oldest_indexed_snapshot, oldest);
+    if before != 0 && before != oldest && tree.get::<SweepRow>(LIVE, &[keys::TRIM])?.is_none() {
+        let next = keys::by_tick(keys::WRITTEN_BY_TICK, before, &[]).into();
+        tree.put(&[keys::TRIM], &SweepRow { next })?;
+    }
     Ok(())
 }
 
@@ -119,30 +185,4 @@ fn expire(tree: &mut Tree<'_>) -> Result<()> {
     let Schedule { every_ms: 1.., keep } = tree.head.schedule else { return Ok(()) };
     let newest_first = all(tree)?.into_iter().rev().filter(|snapshot| snapshot.is_automatic);
     newest_first.skip(keep as usize).try_for_each(|snapshot| delete(tree, &snapshot.name))
-}
-
-/// Looks at up to `budget` old rows of a deleted snapshot. Only rows that were replaced between it and the next snapshot can have
-/// become invisible, and of these the ones written after the previous snapshot. Returns whether there was such a snapshot.
-pub(crate) fn sweep(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
-    let Some(sweep) = tree.first::<SweepRow>(&[keys::SWEEP], 1)?.pop() else { return Ok(false) };
-    let deleted = keys::number(&sweep.key, 0);
-    let ticks: Vec<u64> = all(tree)?.iter().map(|snapshot| snapshot.tick.into()).collect();
-    let previous = ticks.iter().copied().rfind(|tick| *tick < deleted).unwrap_or(0);
-    let next = ticks.iter().copied().find(|tick| *tick > deleted).unwrap_or(u64::MAX);
-    let mut page = tree.scan::<OldRow>(LIVE, &[keys::OLD_BY_TICK], &sweep.row.next, budget)?;
-    page.retain(|old| keys::number(&old.key, 0) <= next);
-    for old in page.iter().filter(|old| u64::from(old.since) > previous) {
-        let key = keys::old(keys::name(&old.key, 1), keys::number(&old.key, 0));
-        if let Some(piece) = content::blob_holder(&key, &tree.rows.get(&key)?.ok_or(Errno::Io)?)? {
-            tree.rows.release_blob(piece.blob)?;
-        }
-        tree.release_bytes(old.row.snapshot_bytes);
-        tree.delete(&key)?;
-        tree.delete(&old.key)?;
-    }
-    match page.last().filter(|_| page.len() == budget) {
-        Some(last) => tree.put(&sweep.key, &SweepRow { next: keys::after(&last.key).into() })?,
-        None => tree.delete(&sweep.key)?,
-    }
-    Ok(true)
 }

@@ -1,18 +1,20 @@
-//! A tree's rows in versions: replacing a row that a snapshot sees keeps the old one aside.
+//! A bucket's rows in versions: replacing a row that a snapshot sees keeps the old one aside.
 //!
-//! A row written at tick `since` and replaced at `until` is seen by the snapshots `s` with `since <= s < until`.
+//! A row written at tick `since` and replaced at `until` is seen by the snapshots `s` with `since <= s < until`. Old rows are
+//! indexed by `until`. Rows that are younger than a snapshot are indexed by `since`, and stay so when they move aside.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proto::tree::errno::Errno;
-use proto::tree::rows::{OldRow, Piece, TreeRow, Usage};
+use proto::tree::rows::{OldRow, Piece, SnapshotRow, TreeRow, Usage};
 use proto::{Encodable, level};
 
 use crate::keys;
 use crate::rows::{Result, Rows, TreeError};
 
-/// In place of a snapshot's tick: the tree as it is now.
+/// In place of a snapshot's number: the tree as it is now.
 pub(crate) const LIVE: u32 = 0;
 
 /// A tree for the duration of one operation.
@@ -32,6 +34,8 @@ pub struct Tree<'a> {
     /// The last inode number from before this operation.
     last_old_inode: u64,
     sees_hidden_snapshots: bool,
+    /// The number and the tick of the snapshot that was read last.
+    last_read_snapshot: Cell<(u32, u32)>,
 }
 
 /// What a mount has decided for an operation.
@@ -46,6 +50,22 @@ pub(crate) struct Queued {
 pub(crate) struct Touched {
     pub names: BTreeSet<Bytes>,
     pub inodes: BTreeSet<u64>,
+}
+
+/// What has become of a row that was replaced or deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// It is gone, or never was.
+    Dropped,
+    /// It lies aside for a snapshot, with its references to blobs.
+    Kept,
+}
+
+/// A row that lies aside.
+pub(crate) struct OldValue {
+    /// The tick at which it was replaced.
+    pub until: u32,
+    pub value: Vec<u8>,
 }
 
 /// A row from a scan.
@@ -70,6 +90,7 @@ impl Tree<'_> {
             queued: None,
             last_old_inode: before.last_inode,
             sees_hidden_snapshots: false,
+            last_read_snapshot: Cell::new((LIVE, 0)),
         };
         let result = operation(&mut tree)?;
         if tree.head != before {
@@ -102,15 +123,33 @@ impl Tree<'_> {
         self.head.hides_snapshots && !self.sees_hidden_snapshots
     }
 
-    /// A row as the snapshot `at` sees it.
+    /// A row as the snapshot of the number `at` sees it.
     pub(crate) fn get<M: Encodable>(&self, at: u32, key: &[u8]) -> Result<Option<M>> {
-        let mut value = self.rows.get(key)?.filter(|value| at == LIVE || since(value) <= at);
-        if value.is_none() && at != LIVE {
-            let from = keys::old(key, u64::from(at) + 1);
-            let old = self.rows.scan(&from[..from.len() - 8], &from, 1)?.pop();
-            value = old.map(|(_, value)| value).filter(|value| since(value) <= at);
-        }
+        let value = if at == LIVE { self.rows.get(key)? } else { self.value_at_tick(self.tick_of(at)?, key)? };
         value.map(|value| decode(&value)).transpose()
+    }
+
+    /// A stored value as the snapshot of a tick sees it. The head's tick gives the present one.
+    pub(crate) fn value_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        match self.rows.get(key)?.filter(|value| since(value) <= tick) {
+            None if tick < self.head.tick => Ok(self.old_at_tick(tick, key)?.map(|old| old.value)),
+            current => Ok(current),
+        }
+    }
+
+    /// The same, if the row has been replaced since.
+    pub(crate) fn old_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<OldValue>> {
+        let from = keys::old(key, u64::from(tick) + 1);
+        let old = self.rows.scan(&from[..from.len() - 8], &from, 1)?.pop().filter(|(_, value)| since(value) <= tick);
+        Ok(old.map(|(key, value)| OldValue { until: keys::parse_old(&key).1 as u32, value }))
+    }
+
+    fn tick_of(&self, number: u32) -> Result<u32> {
+        if self.last_read_snapshot.get().0 != number {
+            let snapshot = self.get::<SnapshotRow>(LIVE, &keys::of(keys::SNAPSHOT, &[number.into()]))?;
+            self.last_read_snapshot.set((number, snapshot.ok_or(Errno::Stale)?.tick));
+        }
+        Ok(self.last_read_snapshot.get().1)
     }
 
     /// The first `max` current rows with a prefix.
@@ -131,11 +170,11 @@ impl Tree<'_> {
         if at == LIVE {
             return self.rows.scan(prefix, from, max)?.into_iter().map(version).collect();
         }
-        self.merge_old(at, prefix, from, max)?.into_iter().take(max).map(version).collect()
+        self.merge_old(self.tick_of(at)?, prefix, from, max)?.into_iter().take(max).map(version).collect()
     }
 
     /// Reads current and old rows in step, so that neither scan runs far ahead over rows that the snapshot does not see.
-    fn merge_old(&self, at: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    fn merge_old(&self, tick: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         let page = max.clamp(16, 1024);
         let mut seen = BTreeMap::new();
         // Where each scan goes on; `None` once it has ended.
@@ -149,13 +188,13 @@ impl Tree<'_> {
             if current.as_ref() == Some(&behind) {
                 let rows = self.rows.scan(prefix, &behind, page)?;
                 current = rows.get(page - 1).map(|(key, _)| keys::after(key));
-                seen.extend(rows.into_iter().filter(|(_, value)| since(value) <= at));
+                seen.extend(rows.into_iter().filter(|(_, value)| since(value) <= tick));
             } else if let Some(from) = old.take() {
                 let mut rows = self.rows.scan(&keys::old_prefix(prefix), &from, page + 1)?;
                 old = rows.split_off(page.min(rows.len())).pop().map(|(key, _)| key);
                 for (key, value) in rows {
                     let (key, until) = keys::parse_old(&key);
-                    if since(&value) <= at && u64::from(at) < until {
+                    if since(&value) <= tick && u64::from(tick) < until {
                         seen.insert(key, value);
                     }
                 }
@@ -164,20 +203,54 @@ impl Tree<'_> {
     }
 
     pub(crate) fn put<M: Encodable>(&mut self, key: &[u8], row: &M) -> Result<()> {
-        self.keep_for_snapshots(key)?;
-        self.rows.put(key, encode(self.head.tick, row));
-        Ok(())
+        self.put_bytes(key, &proto::encode(row)).map(drop)
     }
 
     pub(crate) fn delete(&mut self, key: &[u8]) -> Result<()> {
-        self.keep_for_snapshots(key)?;
+        self.take_out(key).map(drop)
+    }
+
+    /// Writes an encoded row.
+    pub fn put_bytes(&mut self, key: &[u8], row: &[u8]) -> Result<Fate> {
+        let fate = self.retire(key)?;
+        self.put_as_of(self.head.tick, key, row);
+        Ok(fate)
+    }
+
+    /// Deletes a row.
+    pub fn take_out(&mut self, key: &[u8]) -> Result<Fate> {
+        let fate = self.retire(key)?;
         self.rows.delete(key);
-        Ok(())
+        Ok(fate)
+    }
+
+    /// Writes a row as if that had happened at a tick, and keeps nothing aside.
+    pub(crate) fn put_as_of(&mut self, since: u32, key: &[u8], row: &[u8]) {
+        if self.is_indexed(since) && keys::is_seen_by_snapshots(keys::table(key)) {
+            self.rows.put(&keys::by_tick(keys::WRITTEN_BY_TICK, since, key), encode(since, &()));
+        }
+        self.rows.put(key, stamp(since, row));
+    }
+
+    /// Takes a row that goes for good out of the index by the tick of writing.
+    pub(crate) fn unindex(&mut self, since: u32, key: &[u8]) {
+        if self.is_indexed(since) {
+            self.rows.delete(&keys::by_tick(keys::WRITTEN_BY_TICK, since, key));
+        }
+    }
+
+    /// Entries of older rows may be left too, until they are trimmed.
+    fn is_indexed(&self, since: u32) -> bool {
+        (1..since).contains(&self.head.oldest_indexed_snapshot)
     }
 
     /// Whether a snapshot sees a current row that was written at this tick.
     pub(crate) fn is_in_snapshot(&self, since: u32) -> bool {
-        since <= self.head.newest_snapshot
+        sees(self.newest_of_any_kind(), since)
+    }
+
+    fn newest_of_any_kind(&self) -> u32 {
+        self.head.newest_snapshot.max(self.head.newest_internal_snapshot)
     }
 
     /// Counts bytes that stay only for snapshots. Returns what the caller stores and later passes to [`Tree::release_bytes`].
@@ -193,24 +266,47 @@ impl Tree<'_> {
         self.grown_bytes = self.grown_bytes.saturating_sub_unsigned(bytes);
     }
 
-    fn keep_for_snapshots(&mut self, key: &[u8]) -> Result<()> {
-        if self.head.newest_snapshot != 0
-            && keys::is_seen_by_snapshots(key)
-            && let Some(value) = self.rows.get(key)?
-            && self.is_in_snapshot(since(&value))
-        {
-            let until = u64::from(self.head.tick);
-            let len = if key.first() == Some(&keys::PIECE) { decode::<Piece>(&value)?.len } else { 0 };
-            let old = OldRow { snapshot_bytes: self.hold_bytes(len) };
-            self.rows.put(&keys::named(keys::OLD_BY_TICK, &[until], key), encode(since(&value), &old));
-            self.rows.put(&keys::old(key, until), value);
+    /// Prepares the replacement of a row.
+    fn retire(&mut self, key: &[u8]) -> Result<Fate> {
+        let table = keys::table(key);
+        let is_seen = match self.head.oldest_indexed_snapshot {
+            0 => self.newest_of_any_kind() != 0 && keys::FILE_TABLES.contains(&table),
+            _ => keys::is_seen_by_snapshots(table),
+        };
+        let Some(value) = (if is_seen { self.rows.get(key)? } else { None }) else { return Ok(Fate::Dropped) };
+        let (since, until) = (since(&value), self.head.tick);
+        let newest =
+            if keys::is_of_uploads(table) { self.head.newest_internal_snapshot } else { self.newest_of_any_kind() };
+        if !sees(newest, since) {
+            self.unindex(since, key);
+            return Ok(Fate::Dropped);
         }
-        Ok(())
+        // What only internal snapshots hold counts against no quota. Objects are counted when their last row goes.
+        let is_counted = table == keys::PIECE && sees(self.head.newest_snapshot, since);
+        let len = if is_counted { decode::<Piece>(&value)?.len } else { 0 };
+        let old = OldRow { snapshot_bytes: self.hold_bytes(len) };
+        self.rows.put(&keys::by_tick(keys::OLD_BY_TICK, until, key), encode(since, &old));
+        self.rows.put(&keys::old(key, until.into()), value);
+        Ok(Fate::Kept)
     }
 }
 
+/// Whether there is a snapshot, and it sees a current row. Rows from before a flat bucket's first snapshot have tick 0.
+fn sees(snapshot: u32, since: u32) -> bool {
+    snapshot != 0 && since <= snapshot
+}
+
 pub(crate) fn encode<M: Encodable>(since: u32, row: &M) -> Vec<u8> {
-    [&since.to_be_bytes()[..], &proto::encode(row)].concat()
+    stamp(since, &proto::encode(row))
+}
+
+pub(crate) fn stamp(since: u32, row: &[u8]) -> Vec<u8> {
+    [&since.to_be_bytes()[..], row].concat()
+}
+
+/// A stored value without its tick.
+pub(crate) fn unstamped(value: &[u8]) -> &[u8] {
+    value.get(4..).unwrap_or_default()
 }
 
 /// The row in a stored value.
@@ -219,6 +315,6 @@ pub fn decode<M: Encodable>(value: &[u8]) -> Result<M> {
     proto::decode(row).map_err(|error| TreeError::Damaged(error.to_string()))
 }
 
-fn since(value: &[u8]) -> u32 {
+pub(crate) fn since(value: &[u8]) -> u32 {
     value.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }

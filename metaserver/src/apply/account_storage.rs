@@ -47,7 +47,7 @@ pub(super) fn cover_all_services(txn: &mut Txn<'_>) -> Applied {
     Ok(())
 }
 
-/// The trees and volumes of one account, or of each that has any.
+/// The trees, volumes and snapshots of one account, or of each that has any.
 pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
     let mut all: BTreeMap<String, AccountStorage> = BTreeMap::new();
     let mut add = |account: &str, more: AccountStorage| {
@@ -61,9 +61,11 @@ pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String
     };
     let is_wanted = |account: &str| only.is_none_or(|only| only == account);
     for entry in usage::of_buckets(txn)? {
-        if entry.bucket.kind() == BucketKind::Tree && is_wanted(&entry.bucket.owner) {
+        let is_tree = entry.bucket.kind() == BucketKind::Tree;
+        if (is_tree || entry.bucket.has_history) && is_wanted(&entry.bucket.owner) {
             let share = trees::share(txn, entry.bucket.id)?;
-            let (tree_bytes, snapshot_bytes) = (share.files.saturating_add(entry.row.usage.bytes), share.snapshots);
+            let upload_bytes = if is_tree { entry.row.usage.bytes } else { 0 };
+            let (tree_bytes, snapshot_bytes) = (share.files.saturating_add(upload_bytes), share.snapshots);
             add(&entry.bucket.owner, AccountStorage { tree_bytes, snapshot_bytes, ..AccountStorage::default() });
         }
     }

@@ -31,7 +31,7 @@ impl Releases {
         self.rows >= RELEASED_ROWS_MAX
     }
 
-    fn release_or_queue(&mut self, txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<usize, Stop> {
+    pub fn release_or_queue(&mut self, txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<usize, Stop> {
         if self.is_spent() && env.level >= level::BOUNDED_DELETES {
             let key = keys::queued_blob(env.partition, blob);
             let queued: QueuedBlobRow = txn.get(&key)?.unwrap_or_default();

@@ -1,21 +1,26 @@
 //! The only way to add or remove the object rows and parts of a bucket.
 //!
-//! Invariants: [`BucketRows::destroy`] alone gives up a version's bytes, and it asks the lock. Usage changes in the same
-//! batch as the rows, and quotas are judged on the net change of a command.
+//! Invariants: only [`BucketRows::destroy`] gives up the bytes of a version that a request could reach, and it asks the lock.
+//! Usage changes in the same batch as the rows, and quotas are judged on the net change of a command. A row that is kept for a
+//! snapshot has references of its own.
 
 use platform::injected::InjectedBug;
 use proto::bucket::{Usage, UsageRow};
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
 use proto::{keys, level};
+use tree::rows::OwnerQuota;
+use tree::store::Fate;
 
 use super::account_quotas::{self, Fit};
 use super::blob_queue::Releases;
-use super::context::{Env, Stop, refuse};
+use super::context::{Applied, Env, Stop, refuse};
+use super::history::History;
+use super::references;
 use super::txn::Txn;
-use crate::store::StoreFault;
 
 /// A version and the key of its row.
+#[derive(Clone)]
 pub(crate) struct StoredVersion {
     pub place: Vec<u8>,
     pub row: ObjectRow,
@@ -38,14 +43,6 @@ impl StoredVersion {
     }
 }
 
-/// The bucket of a number, unless it is in the trash.
-pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>, StoreFault> {
-    match txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))? {
-        Some(name) => txn.get(&keys::bucket(&String::from_utf8_lossy(&name))),
-        None => Ok(None),
-    }
-}
-
 pub(crate) fn has_usage_row(bucket: &BucketRow, feature_level: u64) -> bool {
     feature_level >= if bucket.kind() == BucketKind::Flat { level::S3_SETTINGS } else { level::TENANTS }
 }
@@ -59,29 +56,68 @@ pub(super) struct BucketRows<'a, 'store> {
     /// As it is stored; `None` if the bucket has no usage row at this feature level.
     settled: Option<UsageRow>,
     releases: Releases,
+    pub history: History,
+    enforces_quotas: bool,
+    /// Bytes that have left the bucket and now count for its snapshots.
+    held_bytes: u64,
 }
 
-impl BucketRows<'_, '_> {
+impl<'a, 'store> BucketRows<'a, 'store> {
     /// Runs `step`, then checks the quotas and stores the usage. Of a tree only the unfinished uploads count here.
     pub fn change<T>(
-        txn: &mut Txn<'_>,
-        env: &Env,
-        bucket: &BucketRow,
+        txn: &'a mut Txn<'store>,
+        env: &'a Env,
+        bucket: &'a BucketRow,
         step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
+        let history = History::of(bucket, env);
+        BucketRows { history, enforces_quotas: true, ..BucketRows::load(txn, env, bucket)? }.run(step)
+    }
+
+    /// The same for a bucket that no request reaches: a clone that is being filled, or one that is being purged. No quota
+    /// refuses that, and nothing is kept for snapshots.
+    pub fn change_unreachable<T>(
+        txn: &'a mut Txn<'store>,
+        env: &'a Env,
+        bucket: &'a BucketRow,
+        step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>,
+    ) -> Result<T, Stop> {
+        BucketRows::load(txn, env, bucket)?.run(step)
+    }
+
+    fn load(txn: &'a mut Txn<'store>, env: &'a Env, bucket: &'a BucketRow) -> Result<Self, Stop> {
         let settled: Option<UsageRow> = match has_usage_row(bucket, env.level) {
             true => Some(txn.get(&keys::usage(bucket.id))?.unwrap_or_default()),
             false => None,
         };
-        let totals = settled.clone().unwrap_or_default();
-        let mut rows = BucketRows { txn, env, bucket, totals, settled, releases: Releases::default() };
-        let result = step(&mut rows)?;
-        rows.settle()?;
+        Ok(BucketRows {
+            txn,
+            env,
+            bucket,
+            totals: settled.clone().unwrap_or_default(),
+            settled,
+            releases: Releases::default(),
+            history: History::Off,
+            enforces_quotas: false,
+            held_bytes: 0,
+        })
+    }
+
+    fn run<T>(mut self, step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>) -> Result<T, Stop> {
+        let bytes_before = self.totals.usage.bytes;
+        let result = step(&mut self)?;
+        self.settle()?;
+        // An overwrite leaves the bucket's usage as it was, but takes room if a snapshot keeps the old bytes.
+        if self.held_bytes > bytes_before.saturating_sub(self.totals.usage.bytes)
+            && account_quotas::of_owner(self.txn, &self.bucket.owner)?.is_some_and(OwnerQuota::is_exceeded)
+        {
+            return refuse(Refusal::Quota, "the account that owns the bucket, with what its snapshots keep");
+        }
         Ok(result)
     }
 
     /// Adds a row at a free place.
-    pub fn insert(&mut self, version: &StoredVersion) {
+    pub fn insert(&mut self, version: &StoredVersion) -> Applied {
         if self.is_counted(&version.place) {
             self.totals.usage = self.totals.usage.plus(version.usage());
         }
@@ -89,14 +125,16 @@ impl BucketRows<'_, '_> {
             self.totals.holds += u64::from(lock.is_held());
             self.totals.locked_until_clock_ms = self.totals.locked_until_clock_ms.max(lock.retention.until_clock_ms);
         }
-        self.txn.put(version.place.clone(), &version.row);
+        self.history.put(self.txn, self.env, version.place.clone(), proto::encode(&version.row))
     }
 
     /// Changes a version's row or its place. It keeps its blobs.
-    pub fn rewrite(&mut self, mut version: StoredVersion, change: impl FnOnce(&mut StoredVersion)) {
-        self.take_out(&version);
+    pub fn rewrite(&mut self, mut version: StoredVersion, change: impl FnOnce(&mut StoredVersion)) -> Applied {
+        if self.take_out(&version)? == Fate::Kept {
+            references::share(self.txn, self.env, &version.row.body)?;
+        }
         change(&mut version);
-        self.insert(&version);
+        self.insert(&version)
     }
 
     /// Removes a version for good, unless it is locked. Returns the work done, in rows.
@@ -105,29 +143,38 @@ impl BucketRows<'_, '_> {
         if lock.is_some_and(|lock| lock.protects(self.env.clock_ms, bypass_governance)) {
             return refuse(Refusal::Locked, "the version is locked");
         }
-        self.take_out(version);
-        self.releases.release(self.txn, self.env, &version.row.body)
+        self.discard(version)
+    }
+
+    /// The same whatever its lock says, for a clone that was never complete.
+    pub fn discard(&mut self, version: &StoredVersion) -> Result<usize, Stop> {
+        let fate = self.take_out(version)?;
+        self.held_bytes += self.history.count_removed(self.txn, self.env, &version.place, &version.row)?;
+        if fate == Fate::Kept { Ok(0) } else { self.releases.release(self.txn, self.env, &version.row.body) }
     }
 
     /// Adds a part at a free place; `upload` is the key of its upload's row.
-    pub fn insert_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) {
+    pub fn insert_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Applied {
         if self.is_counted(upload) {
             self.totals.usage.bytes += part.size;
         }
-        self.txn.put(place, part);
+        self.history.put(self.txn, self.env, place, proto::encode(part))
     }
 
     /// Removes a part's row. Its blobs pass to the caller.
-    pub fn take_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) {
+    pub fn take_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Applied {
         if self.is_counted(upload) {
             self.totals.usage.bytes = self.totals.usage.bytes.saturating_sub(part.size);
         }
-        self.txn.delete(place);
+        if self.history.delete(self.txn, self.env, place)? == Fate::Kept {
+            references::share(self.txn, self.env, &part.body)?;
+        }
+        Ok(())
     }
 
     /// Removes a part with its bytes. Returns the work done, in rows.
     pub fn destroy_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Result<usize, Stop> {
-        self.take_part(upload, place, part);
+        self.take_part(upload, place, part)?;
         self.releases.release(self.txn, self.env, &part.body)
     }
 
@@ -147,26 +194,26 @@ impl BucketRows<'_, '_> {
         self.totals.is_counted || place < &self.totals.counted_upto[..]
     }
 
-    fn take_out(&mut self, version: &StoredVersion) {
+    fn take_out(&mut self, version: &StoredVersion) -> Applied<Fate> {
         if self.is_counted(&version.place) {
             self.totals.usage = self.totals.usage.minus(version.usage());
         }
         self.totals.holds -= u64::from(version.row.meta.lock.is_some_and(|lock| lock.is_held()));
-        self.txn.delete(version.place.clone());
+        self.history.delete(self.txn, self.env, version.place.clone())
     }
 
     /// Checks the quotas and stores the usage, for the changes so far.
     pub fn settle(&mut self) -> Result<(), Stop> {
         let Some(before) = self.settled.clone().filter(|settled| *settled != self.totals) else { return Ok(()) };
         let (owner, after) = (&self.bucket.owner, self.totals.usage);
-        if before.is_counted && !before.quota.allows(before.usage, after) {
+        if self.enforces_quotas && before.is_counted && !before.quota.allows(before.usage, after) {
             return refuse(Refusal::Quota, "the bucket");
         }
         let fit = match self.bucket.kind() {
             BucketKind::Flat => account_quotas::change_flat(self.txn, owner, before.usage, after)?,
             BucketKind::Tree => account_quotas::change_other(self.txn, owner, before.usage.bytes, after.bytes)?,
         };
-        if before.is_counted && fit == Fit::Beyond {
+        if self.enforces_quotas && before.is_counted && fit == Fit::Beyond {
             return refuse(Refusal::Quota, "the account that owns the bucket");
         }
         if self.totals.is_counted && self.totals.usage.versions() == 0 {

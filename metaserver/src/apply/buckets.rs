@@ -1,18 +1,23 @@
 //! Buckets and access keys.
 
 use proto::bucket::{ConfigureBucket, SettingKind, UsageRow};
+use proto::bucket_snapshot::CloneRow;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, PutAccessKey};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
+use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::Units;
 
-use super::bucket_rows::{by_number, has_usage_row};
+use super::bucket_lookup::by_number;
+use super::bucket_rows::has_usage_row;
 use super::context::{Applied, Env, Stop, refuse};
+use super::tree_rows::TreeRows;
 use super::txn::{Row, Txn};
 use super::{settings, trash, trees};
+use crate::store::StoreFault;
 
 /// The bucket of a number, which must be in the command's partition.
 pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
@@ -33,8 +38,10 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
         outcome.bucket = Some(row);
         return Ok(outcome);
     }
-    // A bucket's number holds its partition in the top bits, as a chunk's does.
-    let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?;
+    if is_name_taken(txn, &body.name)? {
+        return refuse(Refusal::BucketExists, "a clone of this name is being filled");
+    }
+    let id = next_number(txn, env)?;
     let mut row = BucketRow {
         id,
         name: body.name.clone(),
@@ -56,6 +63,47 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
         txn.put(keys::usage(id), &UsageRow { is_counted: true, ..UsageRow::default() });
     }
     Ok(row.into())
+}
+
+/// A bucket's number holds its partition in the top bits, as a chunk's does.
+pub(super) fn next_number(txn: &mut Txn<'_>, env: &Env) -> Result<u64, StoreFault> {
+    Ok((u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?)
+}
+
+/// By a bucket, or by a clone that is being filled.
+pub(super) fn is_name_taken(txn: &Txn<'_>, name: &str) -> Result<bool, StoreFault> {
+    Ok(txn.get_bytes(&keys::bucket(name))?.is_some() || txn.get_bytes(&keys::clone(name))?.is_some())
+}
+
+/// Refuses while a clone is being filled from the bucket.
+pub(super) fn require_no_clone_of(txn: &Txn<'_>, bucket: &BucketRow) -> Applied {
+    let clones = txn.table::<CloneRow>(keys::table::CLONE)?;
+    let Some(clone) = clones.iter().find(|clone| clone.source == bucket.id) else { return Ok(()) };
+    let cancel = format!("bixi bucket clone {} {} --cancel", bucket.name, clone.bucket.name);
+    refuse(Refusal::BucketState, format!("The bucket is being cloned. Wait, or run: {cancel}"))
+}
+
+/// Takes, deletes or schedules the snapshots of a flat bucket.
+pub(super) fn manage_snapshots(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
+    let mut row = bucket_row(txn, env, body.bucket)?;
+    match (row.kind(), &body.action) {
+        (
+            BucketKind::Flat,
+            Some(action @ (Action::TakeSnapshot(_) | Action::DeleteSnapshot(_) | Action::SetSchedule(_))),
+        ) => {
+            begin_history(txn, env, &mut row);
+            Ok(TreeRows::new(txn, env, row.id).run(|tree| tree::operations::manage(tree, action))?)
+        }
+        _ => refuse(Refusal::Malformed, "no operation on the snapshots of a flat bucket"),
+    }
+}
+
+/// Lets a flat bucket have snapshots. A tree can from its start.
+pub(super) fn begin_history(txn: &mut Txn<'_>, env: &Env, row: &mut BucketRow) {
+    if row.kind() == BucketKind::Flat && !std::mem::replace(&mut row.has_history, true) {
+        tree::operations::begin_history(&mut TreeRows::new(txn, env, row.id), env.now_ms);
+        remember(txn, env, row);
+    }
 }
 
 pub(super) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) -> Applied {
@@ -83,6 +131,9 @@ pub(super) fn remember(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     if row.kind() == BucketKind::Tree {
         txn.put_bytes(keys::tree_bucket(row.id), Vec::new());
     }
+    if row.has_history {
+        txn.put_bytes(keys::flat_with_history(row.id), Vec::new());
+    }
 }
 
 /// Deletes the rows that find the bucket.
@@ -90,6 +141,9 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.delete(keys::bucket(&row.name));
     txn.delete(keys::bucket_number(env.partition, row.id));
     txn.delete(keys::tree_bucket(row.id));
+    if row.has_history {
+        txn.delete(keys::flat_with_history(row.id));
+    }
     if row.kind() == BucketKind::Tree && env.level >= level::READ_LEASES {
         txn.changed_units.extend(&Units::whole_tree(row.id));
     }
@@ -98,6 +152,7 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
 /// Deletes a bucket without objects. Unfinished uploads go with it, as in S3.
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Applied {
     let row = named(txn, env, &body.name)?;
+    require_no_clone_of(txn, &row)?;
     if row.kind() == BucketKind::Tree {
         let status = trees::run(txn, env, row.id, |tree| tree::operations::status(tree))?;
         if status.usage.files + status.usage.directories > 0 || !status.snapshots.is_empty() {
@@ -108,6 +163,15 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         return Ok(());
     }
     require_no_versions(txn, env, row.id)?;
+    if row.has_history {
+        if TreeRows::new(txn, env, row.id).run(|tree| Ok(tree::snapshots::has_any(tree)))? {
+            let why = format!("The bucket has snapshots. List them with: bixi bucket snapshots {}", row.name);
+            return refuse(Refusal::BucketState, why);
+        }
+        // Rows of deleted snapshots may be left.
+        trash::give_up(txn, env, row);
+        return Ok(());
+    }
     let uploads = keys::uploads(env.partition, row.id);
     let tombstones = keys::content(keys::table::TOMBSTONE, row.id, "");
     if !txn.scan_prefix(&uploads, 1)?.is_empty() || !txn.scan_prefix(&tombstones, 1)?.is_empty() {

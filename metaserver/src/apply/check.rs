@@ -7,9 +7,12 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
 use proto::bucket::{AccountStorage, Usage, UsageRow};
+use proto::bucket_snapshot::CloneRow;
 use proto::keys::{self, table};
 use proto::rows::{BlobRow, BodyRow, BucketKind, BucketRow, ObjectRow, PartRow, QueuedBlobRow, TrashRow};
 use proto::tree::query::CheckReport;
+use proto::tree::rows::{OldRow, TreeRow};
+use tree::rows::TreeError;
 use types::ids::BlobId;
 
 use super::account_storage;
@@ -49,6 +52,7 @@ impl Recount<'_> {
     fn all(&mut self) -> Checked {
         self.scan(&[table::BUCKET], |this, _, value| this.bucket(&BucketRow::from_bytes(value)?))?;
         self.scan(&[table::TRASH], |this, _, value| this.bucket(&TrashRow::from_bytes(value)?.bucket))?;
+        self.scan(&[table::CLONE], |this, _, value| this.bucket(&CloneRow::from_bytes(value)?.bucket))?;
         self.scan(&[table::BLOB], |this, key, value| {
             let references = BlobRow::from_bytes(value)?.shares.wrapping_add(1);
             this.balance = this.balance.wrapping_sub(hash(key).wrapping_mul(references));
@@ -98,8 +102,9 @@ impl Recount<'_> {
         if found != stored {
             self.problem(format!("bucket {} counts {stored:?}, but holds {found:?}", bucket.name));
         }
+        self.pieces_and_kept_rows(bucket)?;
         if bucket.kind() == BucketKind::Tree {
-            return self.tree(bucket);
+            return Ok(());
         }
         let account = self.accounts.entry(bucket.owner.clone()).or_default();
         *account = account.plus(found.usage);
@@ -134,14 +139,37 @@ impl Recount<'_> {
         Ok(usage)
     }
 
-    fn tree(&mut self, bucket: &BucketRow) -> Checked {
+    fn pieces_and_kept_rows(&mut self, bucket: &BucketRow) -> Checked {
+        let damaged = |error: TreeError| StoreFault(error.to_string());
+        let (mut stored_bytes, mut counted_bytes) = (None, 0_u64);
         self.scan(&keys::tree_row(bucket.id, &[]), |this, key, value| {
-            let holder = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], value);
-            if let Some(piece) = holder.map_err(|error| StoreFault(error.to_string()))? {
+            let key = &key[keys::TREE_PREFIX_LEN..];
+            if let Some(piece) = tree::content::blob_holder(key, value).map_err(damaged)? {
                 this.add_reference(bucket, piece.blob);
             }
+            for part in tree::s3_rows::kept_body(key, value).map_err(damaged)?.blobs {
+                this.add_reference(bucket, part.blob);
+            }
+            match key {
+                [tree::keys::HEAD] => {
+                    stored_bytes = Some(tree::store::decode::<TreeRow>(value).map_err(damaged)?.snapshot_bytes)
+                }
+                [tree::keys::OLD_BY_TICK, ..] => {
+                    let old: OldRow = tree::store::decode(value).map_err(damaged)?;
+                    counted_bytes = counted_bytes.saturating_add(old.snapshot_bytes);
+                }
+                _ => {}
+            }
             Ok(())
-        })
+        })?;
+        // A tree's own check counts its orphans too.
+        if let Some(stored) = stored_bytes.filter(|stored| bucket.has_history && *stored != counted_bytes) {
+            self.problem(format!(
+                "bucket {} counts {stored} bytes in snapshots, but they hold {counted_bytes}",
+                bucket.name
+            ));
+        }
+        Ok(())
     }
 
     fn body(&mut self, bucket: &BucketRow, place: &[u8], body: &BodyRow) -> Checked {

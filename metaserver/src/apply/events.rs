@@ -11,7 +11,7 @@ use proto::{keys, level};
 
 use super::context::{Applied, Env};
 use super::txn::Txn;
-use super::{bucket_rows, versions};
+use super::{bucket_lookup, versions};
 use crate::store::StoreFault;
 
 /// Events that may wait for one target. Further ones are dropped: a receiver that is down must not stop writes.
@@ -69,7 +69,7 @@ impl ObjectEvent<'_> {
         };
         let mut row = EventRow {
             kind: self.kind.into(),
-            bucket: bucket_rows::by_number(txn, self.bucket)?.unwrap_or_default(),
+            bucket: bucket_lookup::by_number(txn, self.bucket)?.unwrap_or_default(),
             key: self.key.to_owned(),
             version: self.version,
             size: object.size,

@@ -19,7 +19,7 @@ use types::volume::account_of;
 use super::context::{Applied, Env, refuse};
 use super::export_rows::{erase, finish_closing, numbered, store};
 use super::txn::Txn;
-use super::{bucket_rows, trees, volumes};
+use super::{bucket_lookup, trees, volumes};
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Applied {
     let mut row = ExportRow { created_ms: env.now_ms, is_closing: false, ..body.row.clone() };
@@ -44,7 +44,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Appli
             add_to_volume(txn, env, &row, target)?;
         }
         Some(Target::Directory(target)) => {
-            if bucket_rows::by_number(txn, target.bucket)?.is_none_or(|bucket| bucket.owner != row.account) {
+            if bucket_lookup::by_number(txn, target.bucket)?.is_none_or(|bucket| bucket.owner != row.account) {
                 return refuse(Refusal::NoBucket, "no such tree bucket");
             }
             require_directory(txn, env, target.bucket, target.inode)?;

@@ -11,7 +11,8 @@ use proto::version::NULL;
 use proto::{keys, level};
 
 use super::bucket_rows::{BucketRows, StoredVersion};
-use super::context::{Env, Stop, refuse};
+use super::context::{Applied, Env, Stop, refuse};
+use super::history::History;
 use super::txn::Txn;
 use super::versions;
 use crate::store::StoreFault;
@@ -53,11 +54,11 @@ pub(super) fn insert(
         current => current,
     };
     if latest.as_ref().is_none_or(|latest| latest.row.version < number) {
-        return Ok(versions::supersede(rows, key, row, latest));
+        return versions::supersede(rows, key, row, latest);
     }
     row.replaced_clock_ms = env.clock_ms.max(1);
     let old = StoredVersion { place: keys::old_version(bucket.id, key, row.id()), row };
-    rows.insert(&old);
+    rows.insert(&old)?;
     Ok(old.row)
 }
 
@@ -68,16 +69,17 @@ pub(super) fn note_delete(
     bucket: &BucketRow,
     key: &str,
     version: Option<u64>,
-) -> Result<(), StoreFault> {
+) -> Applied {
     if (version.is_some() || bucket.versioning() == Versioning::Unversioned) && is_following(txn, bucket.id)? {
         let unnamed = if env.level >= level::SAFE_IMPORTS { WHOLE_KEY } else { NULL };
-        txn.put_bytes(keys::tombstone(bucket.id, key, version.unwrap_or(unnamed)), Vec::new());
+        let place = keys::tombstone(bucket.id, key, version.unwrap_or(unnamed));
+        History::of(bucket, env).put(txn, env, place, Vec::new())?;
     }
     Ok(())
 }
 
 /// The same for a version that a lifecycle rule removes. Nothing older may take the place of a latest one.
-pub(super) fn note_expiry(rows: &mut BucketRows<'_, '_>, key: &str, version: &StoredVersion) -> Result<(), StoreFault> {
+pub(super) fn note_expiry(rows: &mut BucketRows<'_, '_>, key: &str, version: &StoredVersion) -> Applied {
     if rows.env.level < level::SAFE_IMPORTS {
         return Ok(());
     }
@@ -96,7 +98,7 @@ pub(crate) fn is_deleted(txn: &Txn<'_>, bucket: u64, key: &str) -> Result<bool, 
 }
 
 /// Numbers an object that was written without versioning above all imports. It stays the null version, in its row.
-fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Result<(), StoreFault> {
+fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
     let bucket = rows.bucket.id;
     let Some(null) = versions::find(rows.txn, bucket, key, NULL)?.filter(|null| null.row.version == 0) else {
         return Ok(());
@@ -104,7 +106,7 @@ fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Result<(), Sto
     // Below level 13 imports were put above it. Clients have seen that order, so it stays.
     let older = versions::older(rows.txn, bucket, key, IMPORTED_BELOW, 1)?.pop();
     if !versions::current(rows.txn, bucket, key)?.iter().chain(&older).any(|other| is_imported(other.row.version)) {
-        rows.rewrite(null, |null| (null.row.version, null.row.is_suspended) = (IMPORTED_BELOW, true));
+        rows.rewrite(null, |null| (null.row.version, null.row.is_suspended) = (IMPORTED_BELOW, true))?;
     }
     Ok(())
 }

@@ -81,11 +81,13 @@ pub(super) fn transition(txn: &mut Txn<'_>, env: &Env, body: &Transition) -> App
         part.blob = references::relocate(txn, env, part, copy)?.0;
     }
     BucketRows::change(txn, env, &bucket, |rows| {
+        // Blobs that a snapshot shares were copied, and stay behind with it.
+        let left_behind = (moved != version.row.body).then(|| version.clone());
         rows.rewrite(version, |version| {
             version.row.body = moved;
             version.row.meta.storage_class = class::NAMES[body.class as usize].into();
-        });
-        Ok(())
+        })?;
+        left_behind.map_or(Ok(()), |old| rows.history.count_removed(rows.txn, env, &old.place, &old.row).map(drop))
     })
 }
 
@@ -122,7 +124,7 @@ fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Resu
         Some(Due::Expiry) => versions::remove(rows, &key, &version, false)?,
         Some(Due::Transition(to)) if !rules.moves_bytes(&version.row, to) => {
             event.kind = EventKind::Transition;
-            rows.rewrite(version, |version| version.row.meta.storage_class = class::NAMES[to as usize].into());
+            rows.rewrite(version, |version| version.row.meta.storage_class = class::NAMES[to as usize].into())?;
         }
         _ => return Ok(false),
     }

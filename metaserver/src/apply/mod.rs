@@ -9,16 +9,19 @@ mod account_quotas;
 pub(crate) mod account_storage;
 pub(crate) mod accounts;
 mod blob_queue;
+pub(crate) mod bucket_lookup;
 pub(crate) mod bucket_rows;
 mod buckets;
 mod changed_units;
 pub mod check;
 pub(crate) mod chunks;
+mod clones;
 pub(crate) mod context;
 pub(crate) mod disks;
 mod events;
 pub(crate) mod export_rows;
 mod exports;
+mod history;
 pub(crate) mod imports;
 mod kms;
 pub(crate) mod lifecycle;
@@ -33,6 +36,7 @@ pub(crate) mod settings;
 pub(crate) mod snapshots;
 mod trash;
 pub(crate) mod trashed_volumes;
+mod tree_rows;
 pub mod trees;
 pub mod txn;
 mod uploads;
@@ -271,6 +275,10 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::Transition(body) => lifecycle::transition(txn, env, body)?.into(),
         Body::AcknowledgeEvents(body) => events::acknowledge(txn, body)?.into(),
         Body::StoreClock(_) => Outcome::default(),
+        Body::ManageFlatSnapshots(body) => buckets::manage_snapshots(txn, env, body)?.into(),
+        Body::CloneBucket(body) => clones::begin(txn, env, body)?.into(),
+        Body::FillClone(body) => clones::fill(txn, env, body)?.into(),
+        Body::CancelClone(body) => clones::cancel(txn, env, body)?.into(),
         Body::TrashBucket(body) => trash::put_in(txn, env, body)?.into(),
         Body::RestoreBucket(body) => trash::restore(txn, env, body)?.into(),
         Body::PurgeBucket(body) => trash::purge(txn, env, body)?.into(),

@@ -131,10 +131,7 @@ pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Appli
     }
     let version = unchanged(txn, target)?;
     let meta = updated(env, &bucket, version.row.meta.clone(), update)?;
-    BucketRows::change(txn, env, &bucket, |rows| {
-        rows.rewrite(version, |version| version.row.meta = meta);
-        Ok(())
-    })
+    BucketRows::change(txn, env, &bucket, |rows| rows.rewrite(version, |version| version.row.meta = meta))
 }
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied<ObjectDeleted> {

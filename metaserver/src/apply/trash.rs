@@ -14,6 +14,7 @@ use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use types::ids::BlobId;
 use types::names::BucketName;
 
+use super::blob_queue::Releases;
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
@@ -39,6 +40,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
         return refuse(Refusal::Malformed, "a bucket is kept for a hundred years at most");
     }
     locks::require_none(txn, env, bucket.id)?;
+    buckets::require_no_clone_of(txn, &bucket)?;
     buckets::forget(txn, env, &bucket);
     let row = TrashRow {
         trashed_ms: env.now_ms,
@@ -46,6 +48,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
         keep_until_clock_ms: env.clock_after(body.keep_ms),
         purging: false,
         purged_upto: Bytes::new(),
+        ignores_locks: false,
         bucket,
     };
     txn.put(keys::trash(env.partition, row.bucket.id), &row);
@@ -55,10 +58,12 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
 /// Moves a bucket to the trash for immediate purging: it cannot be restored.
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, bucket: BucketRow) {
     buckets::forget(txn, env, &bucket);
-    let key = keys::trash(env.partition, bucket.id);
-    let now_ms = env.now_ms;
-    let row = TrashRow { trashed_ms: now_ms, keep_until_ms: now_ms, purging: true, bucket, ..TrashRow::default() };
-    txn.put(key, &row);
+    txn.put(keys::trash(env.partition, bucket.id), &given_up(env, bucket));
+}
+
+/// The row of a bucket whose purge begins now.
+pub(super) fn given_up(env: &Env, bucket: BucketRow) -> TrashRow {
+    TrashRow { trashed_ms: env.now_ms, keep_until_ms: env.now_ms, purging: true, bucket, ..TrashRow::default() }
 }
 
 pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> Applied<BucketRow> {
@@ -70,7 +75,7 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
     if let Err(error) = BucketName::new(&name) {
         return refuse(Refusal::Malformed, error.to_string());
     }
-    if txn.get::<BucketRow>(&keys::bucket(&name))?.is_some() {
+    if buckets::is_name_taken(txn, &name)? {
         return refuse(Refusal::BucketExists, format!("there is a bucket {name}"));
     }
     let mut bucket = BucketRow { name, ..row.bucket };
@@ -94,8 +99,8 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
         return refuse(Refusal::Trash, "the bucket is to be kept");
     }
     row.purging = true;
-    let mut page = Page { work: 0, upto: std::mem::take(&mut row.purged_upto) };
-    let is_gone = BucketRows::change(txn, env, &row.bucket, |rows| {
+    let mut page = Page { work: 0, upto: std::mem::take(&mut row.purged_upto), ignores_locks: row.ignores_locks };
+    let is_gone = BucketRows::change_unreachable(txn, env, &row.bucket, |rows| {
         Ok(page.versions(rows, keys::table::OBJECT)?
             && page.versions(rows, keys::table::OLD_VERSION)?
             && page.uploads(rows)?
@@ -118,6 +123,7 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
 struct Page {
     work: usize,
     upto: Bytes,
+    ignores_locks: bool,
 }
 
 impl Page {
@@ -130,7 +136,8 @@ impl Page {
                 return Ok(false);
             }
             self.upto = keys::after(&place).into();
-            self.work += 1 + rows.destroy(&StoredVersion { place, row: ObjectRow::from_bytes(&value)? }, false)?;
+            let version = StoredVersion { place, row: ObjectRow::from_bytes(&value)? };
+            self.work += 1 + if self.ignores_locks { rows.discard(&version)? } else { rows.destroy(&version, false)? };
         }
         Ok(is_last)
     }
@@ -165,8 +172,9 @@ impl Page {
         Ok(is_last)
     }
 
-    /// Removes the rows of a tree; returns whether none is left.
+    /// Removes the rows of a tree, and all that snapshots keep; returns whether none is left.
     fn tree(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Result<bool, Stop> {
+        let mut releases = Releases::default();
         for (key, value) in txn.scan_prefix_from(&keys::tree_row(bucket.id, &[]), &self.upto, PAGE_WORK + 1)? {
             if self.work >= PAGE_WORK {
                 return Ok(false);
@@ -179,7 +187,8 @@ impl Page {
             if let Some(piece) = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], &value)? {
                 self.work += references::release_blob(txn, env, BlobId(piece.blob))?;
             }
-            self.work += 1;
+            let body = tree::s3_rows::kept_body(&key[keys::TREE_PREFIX_LEN..], &value)?;
+            self.work += 1 + body.blobs.len() + releases.release(txn, env, &body)?;
             self.remove(txn, key);
         }
         Ok(true)

@@ -3,25 +3,23 @@
 use std::collections::BTreeSet;
 
 use platform::injected::InjectedBug;
-use proto::meta::NewBody;
 use proto::outcome::{Progress, QueueApplied};
 use proto::refusal::Refusal;
-use proto::rows::{BlobRow, BodyRow, ExtentRow};
+use proto::rows::{BlobRow, BodyRow};
 use proto::tree::change::{ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::delegation::ApplyQueued;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Piece;
 use proto::{keys, level};
 use tree::owner_quota::TreeBytes;
-use tree::rows::{KeyValue, OwnerQuota, Rows, TreeError};
 use tree::store::Tree;
 use tree::{operations, queued, subtree, units};
 use types::ids::{BlobId, SessionId};
 
-use super::chunks::live_session;
 use super::context::{Applied, Env, Stop, refuse};
+use super::tree_rows::TreeRows;
 use super::txn::Txn;
-use super::{account_quotas, bucket_rows, export_rows, references};
+use super::{export_rows, references};
 use crate::store::{FrozenState, StoreFault};
 
 /// Rows of each kind that one command of background work handles.
@@ -45,7 +43,7 @@ pub(crate) fn inspect_in<T>(
     read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> tree::rows::Result<T> {
     let env = Env { partition: keys::partition_of(bucket), now_ms, clock_ms: 0, session: SessionId(0), level: 0 };
-    Tree::run(&mut TreeRows { txn, env: &env, bucket }, now_ms, read)
+    TreeRows::new(txn, &env, bucket).run(read)
 }
 
 /// Whether the bucket is a tree and not in the trash.
@@ -53,14 +51,14 @@ pub(crate) fn exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::tree_bucket(bucket))?.is_some())
 }
 
-/// What a tree, in or out of the trash, counts toward its account's quota.
+/// What a tree or the snapshots of a flat bucket, in or out of the trash, count toward its account's quota.
 pub(super) fn share(txn: &Txn<'_>, bucket: u64) -> Result<TreeBytes, StoreFault> {
     let get = |key: &[u8]| Ok(txn.get_bytes(&keys::tree_row(bucket, key))?);
     tree::owner_quota::share(get).map_err(|error| StoreFault(error.to_string()))
 }
 
 pub(super) fn format(txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
-    Ok(operations::format(&mut TreeRows { txn, env, bucket }, env.now_ms)?)
+    Ok(operations::format(&mut TreeRows::new(txn, env, bucket), env.now_ms)?)
 }
 
 pub(super) fn run<T>(
@@ -73,7 +71,7 @@ pub(super) fn run<T>(
         return refuse(Refusal::NoBucket, "no such tree bucket");
     }
     let wants_updates = txn.changed_units.wants_updates;
-    let (result, changed) = Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, |tree| {
+    let (result, changed) = TreeRows::new(txn, env, bucket).run(|tree| {
         let result = operation(tree)?;
         let mut changed = if env.level >= level::READ_LEASES { units::count_changes(tree)? } else { Vec::new() };
         if wants_updates {
@@ -130,9 +128,14 @@ pub(super) fn manage(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied
     run(txn, env, body.bucket, |tree| operations::manage(tree, action))
 }
 
-/// Does a page of work. There may be more for as long as there was any.
+/// Does a page of work in a tree, or on the snapshots of a flat bucket. There may be more for as long as there was any.
 pub(super) fn maintain(txn: &mut Txn<'_>, env: &Env, body: &MaintainTree) -> Applied<Progress> {
-    let has_more = run(txn, env, body.bucket, |tree| operations::maintain(tree, MAINTENANCE_PAGE))?;
+    let page = |tree: &mut Tree<'_>| operations::maintain(tree, MAINTENANCE_PAGE);
+    let is_flat = txn.get_bytes(&keys::flat_with_history(body.bucket))?.is_some();
+    let has_more = match is_flat && keys::partition_of(body.bucket) == env.partition {
+        true => TreeRows::new(txn, env, body.bucket).run(page)?,
+        false => run(txn, env, body.bucket, page)?,
+    };
     Ok(Progress { has_more })
 }
 
@@ -142,17 +145,16 @@ pub(super) fn skip_inodes(txn: &mut Txn<'_>, env: &Env, bucket: u64, raised: imp
         tree.skip_inodes(raised);
         Ok(())
     };
-    Ok(Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, skip)?)
+    Ok(TreeRows::new(txn, env, bucket).run(skip)?)
 }
 
 /// Turns an object's body into the pieces of a file. Inline bytes move from their blob into the piece.
 pub(super) fn into_pieces(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<Vec<Piece>, Stop> {
     let (mut pieces, mut start) = (Vec::new(), 0);
     for part in &body.blobs {
-        let key = keys::blob(env.partition, BlobId(part.blob));
-        let inline = txn.get::<BlobRow>(&key)?.unwrap_or_default().inline;
+        let inline = txn.get::<BlobRow>(&keys::blob(env.partition, BlobId(part.blob)))?.unwrap_or_default().inline;
         if !inline.is_empty() {
-            txn.delete(key);
+            references::release_blob(txn, env, BlobId(part.blob))?;
         }
         pieces.push(Piece {
             start,
@@ -164,107 +166,4 @@ pub(super) fn into_pieces(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Resul
         start += part.len;
     }
     Ok(pieces)
-}
-
-struct TreeRows<'a, 'store> {
-    txn: &'a mut Txn<'store>,
-    env: &'a Env,
-    bucket: u64,
-}
-
-impl Rows for TreeRows<'_, '_> {
-    fn get(&self, key: &[u8]) -> tree::rows::Result<Option<Vec<u8>>> {
-        Ok(self.txn.get_bytes(&keys::tree_row(self.bucket, key))?)
-    }
-
-    fn scan(&self, prefix: &[u8], from: &[u8], max: usize) -> tree::rows::Result<Vec<KeyValue>> {
-        let [prefix, from] = [prefix, from].map(|key| keys::tree_row(self.bucket, key));
-        let mut rows = self.txn.scan_prefix_from(&prefix, &from, max)?;
-        rows.iter_mut().for_each(|(key, _)| drop(key.drain(..keys::TREE_PREFIX_LEN)));
-        Ok(rows)
-    }
-
-    fn put(&mut self, key: &[u8], value: Vec<u8>) {
-        self.txn.put_bytes(keys::tree_row(self.bucket, key), value);
-    }
-
-    fn delete(&mut self, key: &[u8]) {
-        self.txn.delete(keys::tree_row(self.bucket, key));
-    }
-
-    fn feature_level(&self) -> u64 {
-        self.env.level
-    }
-
-    fn is_session_alive(&self, session: u64) -> tree::rows::Result<bool> {
-        match live_session(self.txn, SessionId(session)) {
-            Err(Stop::Fault(fault)) => Err(fault.into()),
-            checked => Ok(checked.is_ok()),
-        }
-    }
-
-    fn create_blob(&mut self, body: &NewBody) -> tree::rows::Result<u64> {
-        Ok(references::create_blob(self.txn, self.env, body)?.0)
-    }
-
-    fn extents(&self, blob: u64) -> tree::rows::Result<Vec<ExtentRow>> {
-        Ok(self.txn.get::<BlobRow>(&keys::blob(self.env.partition, BlobId(blob)))?.unwrap_or_default().extents)
-    }
-
-    fn split_blob(&mut self, blob: u64, offset: u64) -> tree::rows::Result<(u64, u64)> {
-        let [left, right] = references::split_blob(self.txn, self.env, BlobId(blob), offset)?;
-        Ok((left.0, right.0))
-    }
-
-    fn share_blob(&mut self, blob: u64) -> tree::rows::Result<()> {
-        Ok(references::share_blob(self.txn, self.env, BlobId(blob))?)
-    }
-
-    fn owner_quota(&self) -> tree::rows::Result<Option<OwnerQuota>> {
-        let Some(bucket) = bucket_rows::by_number(self.txn, self.bucket)? else { return Ok(None) };
-        Ok(account_quotas::of_owner(self.txn, &bucket.owner)?)
-    }
-
-    fn charge_owner(&mut self, bytes: i64) -> tree::rows::Result<()> {
-        if let Some(bucket) = bucket_rows::by_number(self.txn, self.bucket)? {
-            let (before, after) = if bytes < 0 { (bytes.unsigned_abs(), 0) } else { (0, bytes.unsigned_abs()) };
-            // The tree has refused what must not pass the quota.
-            account_quotas::change_other(self.txn, &bucket.owner, before, after)?;
-        }
-        Ok(())
-    }
-
-    fn note_read(&self, unit: u64) {
-        self.txn.note_read(unit);
-    }
-
-    fn release_blob(&mut self, blob: u64) -> tree::rows::Result<()> {
-        Ok(references::release_blob(self.txn, self.env, BlobId(blob)).map(drop)?)
-    }
-}
-
-impl From<StoreFault> for TreeError {
-    fn from(fault: StoreFault) -> TreeError {
-        TreeError::Damaged(fault.0)
-    }
-}
-
-impl From<Stop> for TreeError {
-    fn from(stop: Stop) -> TreeError {
-        match stop {
-            Stop::Refused { refusal, text } => TreeError::Refused { refusal, text },
-            Stop::Fault(fault) => fault.into(),
-        }
-    }
-}
-
-impl From<TreeError> for Stop {
-    fn from(error: TreeError) -> Stop {
-        match error {
-            // Outcomes are part of the replicated state, so the wording of errors stays out of them.
-            TreeError::Errno(errno) => Refusal::Tree(errno).into(),
-            TreeError::Refused { refusal, text } => Stop::Refused { refusal, text },
-            TreeError::Damaged(text) => Stop::Fault(StoreFault(text)),
-        }
-    }
 }

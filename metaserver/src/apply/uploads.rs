@@ -13,6 +13,7 @@ use types::names::KEY_LEN_MAX;
 use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
+use super::history::History;
 use super::objects::{brief_outcome, check, current, replace};
 use super::txn::{Row, Txn};
 use super::{locks, references, trees};
@@ -45,7 +46,8 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
         meta: locks::started(env, &bucket, &body.meta)?,
         checksum_kind: body.checksum_kind.clone(),
     };
-    txn.put(keys::upload(env.partition, body.bucket, &body.key, upload), &row);
+    let place = keys::upload(env.partition, body.bucket, &body.key, upload);
+    History::of(&bucket, env).put(txn, env, place, proto::encode(&row))?;
     Ok(UploadCreated { id: upload, row: Some(row) })
 }
 
@@ -67,8 +69,7 @@ pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied<
         if let Some(old) = rows.txn.get(&key)? {
             rows.destroy_part(&upload_key, key.clone(), &old)?;
         }
-        rows.insert_part(&upload_key, key, &row);
-        Ok(())
+        rows.insert_part(&upload_key, key, &row)
     })?;
     Ok(PartRow { body: BodyRow::default(), ..row })
 }
@@ -88,7 +89,7 @@ pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> A
     let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
     BucketRows::change(txn, env, &bucket, |rows| {
         for (key, part) in body.parts.iter().filter_map(|named| stored.remove(&named.number)) {
-            rows.take_part(&upload_key, key, &part);
+            rows.take_part(&upload_key, key, &part)?;
             row.body.blobs.extend(part.body.blobs);
         }
         destroy(rows, &upload_key)?;
@@ -146,8 +147,7 @@ pub(super) fn destroy(rows: &mut BucketRows<'_, '_>, upload_key: &[u8]) -> Resul
     for (key, value) in rows.txn.scan_prefix(&parts, usize::MAX)? {
         rows.destroy_part(upload_key, key, &PartRow::from_bytes(&value)?)?;
     }
-    rows.txn.delete(upload_key.to_vec());
-    Ok(())
+    rows.history.delete(rows.txn, rows.env, upload_key.to_vec()).map(drop)
 }
 
 /// [`abort`] for an upload that has been idle since `before_ms`.

@@ -1,6 +1,7 @@
 //! The quotas of buckets, and the first count of buckets that are older than the usage table.
 
 use proto::bucket::{BucketUsage, CountUsage, SetQuota, Usage, UsageRow};
+use proto::bucket_snapshot::CloneRow;
 use proto::keys::{self, table};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
@@ -16,14 +17,14 @@ use crate::store::StoreFault;
 /// Rows that one command counts. The parts of an upload are counted together.
 const PAGE_ROWS: usize = 1000;
 
-/// Every bucket with its usage row. Buckets in the trash count until they are purged.
+/// Every bucket with its usage row. Clones count from their first page, and buckets in the trash until they are purged.
 pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> {
+    let named = txn.table::<BucketRow>(table::BUCKET)?.into_iter();
+    let clones = txn.table::<CloneRow>(table::CLONE)?.into_iter().map(|row| row.bucket);
+    let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| (row.bucket, true));
     let mut all = Vec::new();
-    for (table, is_trashed) in [(table::BUCKET, false), (table::TRASH, true)] {
-        for (_, value) in txn.scan_prefix(&[table], usize::MAX)? {
-            let bucket = if is_trashed { TrashRow::from_bytes(&value)?.bucket } else { BucketRow::from_bytes(&value)? };
-            all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id))?.unwrap_or_default(), bucket, is_trashed });
-        }
+    for (bucket, is_trashed) in named.chain(clones).map(|bucket| (bucket, false)).chain(trashed) {
+        all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id))?.unwrap_or_default(), bucket, is_trashed });
     }
     Ok(all)
 }

@@ -84,7 +84,7 @@ pub(super) fn push(
     {
         rows.destroy(&null, false)?;
     }
-    Ok(supersede(rows, key, row, latest))
+    supersede(rows, key, row, latest)
 }
 
 /// Puts a numbered row above the `latest` version, which becomes noncurrent.
@@ -93,13 +93,13 @@ pub(super) fn supersede(
     key: &str,
     row: ObjectRow,
     latest: Option<StoredVersion>,
-) -> ObjectRow {
+) -> Result<ObjectRow, Stop> {
     let (bucket, clock_ms) = (rows.bucket.id, rows.env.clock_ms);
     if let Some(latest) = latest {
         rows.rewrite(latest, |old| {
             old.place = keys::old_version(bucket, key, old.row.id());
             old.row.replaced_clock_ms = clock_ms.max(1);
-        });
+        })?;
     }
     let place = if row.delete_marker {
         keys::old_version(bucket, key, row.id())
@@ -107,8 +107,8 @@ pub(super) fn supersede(
         keys::object(rows.env.partition, bucket, key)
     };
     let new = StoredVersion { place, row };
-    rows.insert(&new);
-    new.row
+    rows.insert(&new)?;
+    Ok(new.row)
 }
 
 /// Deletes a key as a DELETE without a version does. Returns the delete marker, if the bucket has versions.
@@ -149,7 +149,7 @@ pub(super) fn remove(
             if !latest.row.delete_marker {
                 latest.place = current_place;
             }
-        });
+        })?;
     }
     Ok(())
 }

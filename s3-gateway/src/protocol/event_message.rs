@@ -19,7 +19,7 @@ pub fn render(event: &EventRow, region: &str, format: NotifyFormat) -> String {
         (object["size"], object["eTag"]) = (json!(event.size), json!(event.etag));
     }
     if bucket.versioning() != Versioning::Unversioned {
-        let bucket = BucketInfo { id: bucket.id, created_ms: bucket.created_ms, ..BucketInfo::default() };
+        let bucket = BucketInfo { origin: bucket.origin(), ..BucketInfo::default() };
         object["versionId"] = json!(version_id::format(&bucket, event.version));
     }
     let origin = event.origin.as_ref();

@@ -31,13 +31,27 @@ pub enum BucketCommand {
     List(ReadArgs),
     /// Delete a bucket: an empty one permanently, or one with all it holds into the trash
     Delete {
-        /// Its name, also as s3://NAME
+        /// Its name, also as s3://NAME; BUCKET@SNAPSHOT deletes only that snapshot
         name: String,
         #[command(flatten)]
         trash: TrashArgs,
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Take a snapshot of a bucket without pausing its writers
+    Snapshot {
+        /// The bucket and the new snapshot's name
+        #[arg(value_name = "BUCKET@SNAPSHOT")]
+        name: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// List the snapshots of a bucket, or schedule them
+    Snapshots(SnapshotsArgs),
+    /// List what has changed since a snapshot
+    Diff(DiffArgs),
+    /// Make a writable bucket from a snapshot or from a bucket as it is; no bytes are copied
+    Clone(CloneArgs),
     /// Stop reading missing keys from the store that `bixi migrate --follow` named; what is not copied is no longer served
     Unfollow {
         /// Its name, also as s3://NAME
@@ -75,6 +89,59 @@ pub enum BucketCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+}
+
+/// `bixi bucket snapshots`.
+#[derive(Args)]
+pub struct SnapshotsArgs {
+    /// The bucket
+    pub bucket: String,
+    /// Take one automatically in each period, such as 30s, 15m, 1h or 7d; off ends that
+    #[arg(long, value_name = "PERIOD")]
+    pub every: Option<String>,
+    /// How many automatic snapshots stay [default: as before, at first 24]
+    #[arg(long, value_name = "N", requires = "every")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..tree::snapshots::SNAPSHOTS_MAX as i64))]
+    pub keep: Option<u32>,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// `bixi bucket diff`.
+#[derive(Args)]
+pub struct DiffArgs {
+    /// The older snapshot
+    #[arg(value_name = "BUCKET@SNAPSHOT")]
+    pub from: String,
+    /// The newer one; without it, the bucket as it is now
+    #[arg(value_name = "[BUCKET]@NEWER")]
+    pub to: Option<String>,
+    /// Compare all versions and delete markers, not only the current objects
+    #[arg(long)]
+    pub versions: bool,
+    #[command(flatten)]
+    pub read: ReadArgs,
+}
+
+/// `bixi bucket clone`.
+#[derive(Args)]
+pub struct CloneArgs {
+    /// The source
+    #[arg(value_name = "BUCKET[@SNAPSHOT]")]
+    pub source: String,
+    /// The new bucket
+    pub name: String,
+    /// Leave object lock, retention and legal holds out, so that the clone can be deleted at any time
+    #[arg(long)]
+    pub without_locks: bool,
+    /// Return once the clone has begun
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Give up this clone while it is still being filled
+    #[arg(long, conflicts_with_all = ["without_locks", "no_wait"])]
+    pub cancel: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
 }
 
 /// How a bucket with objects is deleted.

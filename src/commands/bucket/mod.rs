@@ -1,7 +1,8 @@
-//! `bixi bucket create|list|delete`. The trash commands are in `trash.rs`.
+//! `bixi bucket create|list|delete`. The trash commands are in `trash.rs`, those of snapshots in `snapshots.rs`.
 
 pub mod class;
 pub mod flags;
+mod snapshots;
 pub mod trash;
 pub mod usage;
 
@@ -34,11 +35,19 @@ pub async fn run(platform: Platform, command: BucketCommand) -> Result<(), Failu
             print_done(change.output, &request.bucket, "created")
         }
         BucketCommand::Create { name, change, .. } => alter(&platform, &name, &change, "PUT", "created").await,
+        BucketCommand::Delete { name, trash: how, change } if name.contains('@') => match how.with_objects {
+            true => Err(Failure::usage("a snapshot has no trash; leave --with-objects out to delete it")),
+            false => snapshots::delete(&platform, &name, &change).await,
+        },
         BucketCommand::Delete { name, trash: how, change } if how.with_objects => {
             trash::delete(&platform, bare(&name), &how, &change).await
         }
         BucketCommand::Delete { name, change, .. } => alter(&platform, &name, &change, "DELETE", "deleted").await,
         BucketCommand::List(args) => list(&platform, args).await,
+        BucketCommand::Snapshot { name, change } => snapshots::take(&platform, &name, &change).await,
+        BucketCommand::Snapshots(args) => snapshots::list(&platform, &args).await,
+        BucketCommand::Diff(args) => snapshots::diff(&platform, &args).await,
+        BucketCommand::Clone(args) => snapshots::clone(&platform, &args).await,
         BucketCommand::Unfollow { name, change } => following::end(&platform, bare(&name), &change).await,
         BucketCommand::Trash { read, .. } => trash::list(&platform, &read).await,
         BucketCommand::Restore { bucket, new_name, change } => {

@@ -8,9 +8,7 @@ use admin_api::routes::NO_ROUTE;
 use admin_api::tree_paths::{
     DirectoryUsage, GetDirectory, RemoveTreePath, RestoreTreePath, SetDirectoryQuota, is_inside,
 };
-use admin_api::trees::{
-    ConfigureTreeSnapshots, DeleteTreeSnapshot, GetTreeStatus, SnapshotSchedule, TakeTreeSnapshot, TreeTotals,
-};
+use admin_api::trees::{ConfigureTreeSnapshots, DeleteTreeSnapshot, GetTreeStatus, TakeTreeSnapshot, TreeTotals};
 use platform::Platform;
 use proto::tree::errno::Errno;
 use s3_client::dates::iso8601;
@@ -22,11 +20,8 @@ use self::tree::split;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
+use crate::input::schedule::{describe, parse_period_ms, with_period};
 use crate::output::{end_dry_run, print_bytes, print_json, print_line, print_result, table};
-
-const KEEP: u32 = 24;
-/// The units of `--every`, in milliseconds.
-const UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
 
 pub async fn run(platform: Platform, command: FsCommand) -> Result<(), Failure> {
     // A script would take "not found" for a file that is gone already.
@@ -86,10 +81,9 @@ async fn snapshots(admin: &Admin, args: &SnapshotsArgs) -> Result<(), Failure> {
         admin.call(&DeleteTreeSnapshot { bucket, name }).await?
     } else if let Some(period) = &args.every {
         let (every_ms, before) = (parse_period_ms(period)?, admin.call(&status).await?.snapshot_keep);
-        let keep = args.keep.unwrap_or(if before == 0 { KEEP } else { before });
-        stop_if_dry_run(change, &format!("set automatic snapshots: {}", describe(every_ms, keep)))?;
-        let schedule = Some(SnapshotSchedule { every_ms, keep });
-        admin.call(&ConfigureTreeSnapshots { bucket, schedule, hidden: None }).await?
+        let schedule = with_period(every_ms, args.keep, before);
+        stop_if_dry_run(change, &format!("set automatic snapshots: {}", describe(every_ms, schedule.keep)))?;
+        admin.call(&ConfigureTreeSnapshots { bucket, schedule: Some(schedule), hidden: None }).await?
     } else {
         let found = admin.call(&status).await?;
         match args.snapdir.map(|wanted| wanted == SnapDirectory::Off) {
@@ -142,19 +136,6 @@ fn inside(source: &str) -> Result<(String, String), Failure> {
         (bucket, path) if is_inside(path) => Ok((bucket.to_owned(), path.to_owned())),
         _ => Err(Failure::usage(format!("{source}: give a path inside the bucket, without `.`, `..` or `.snap`"))),
     }
-}
-
-fn parse_period_ms(text: &str) -> Result<u64, Failure> {
-    if text == "off" || text == "0" {
-        return Ok(0);
-    }
-    let parsed = UNITS.iter().find_map(|(unit, ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*ms));
-    parsed.ok_or_else(|| Failure::usage(format!("--every {text}: give a period such as 30s, 15m, 1h or 7d, or off")))
-}
-
-fn describe(every_ms: u64, keep: u32) -> String {
-    let (unit, ms) = UNITS.into_iter().find(|(_, ms)| every_ms.is_multiple_of(*ms)).unwrap_or(("ms", 1));
-    if every_ms == 0 { "off".to_owned() } else { format!("every {}{unit}, keeping {keep}", every_ms / ms) }
 }
 
 fn describe_snap_directory(is_hidden: bool) -> &'static str {

@@ -4,7 +4,9 @@
 //! route; `resources` checks the volume or tree that a request names.
 
 mod audit;
+mod bucket_clones;
 mod bucket_restore;
+mod bucket_snapshots;
 mod buckets;
 mod classes;
 mod cluster;

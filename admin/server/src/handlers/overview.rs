@@ -14,13 +14,14 @@ const EVENTS_DEFAULT: usize = 50;
 const EVENTS_MAX: usize = 1000;
 
 /// The changes that make an event: the path of the POST, the field that names its subject, and the sentence.
-const CHANGES: [(&str, &str, &str); 16] = [
+const CHANGES: [(&str, &str, &str); 17] = [
     ("/v1/keys", "user", "event.key_created"),
     ("/v1/cluster/redundancy", "policy", "event.redundancy_set"),
     ("/v1/nodes/maintenance", "node", "event.maintenance"),
     ("/v1/trash", "bucket", "event.bucket_trashed"),
     ("/v1/trash/restore", "bucket", "event.bucket_restored"),
     ("/v1/trash/purge", "bucket", "event.bucket_purged"),
+    ("/v1/buckets/snapshots/take", "bucket", "event.snapshot_taken"),
     ("/v1/trees", "bucket", "event.tree_created"),
     ("/v1/trees/quota", "bucket", "event.tree_limited"),
     ("/v1/trees/snapshot", "bucket", "event.snapshot_taken"),

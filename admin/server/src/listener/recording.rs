@@ -12,7 +12,7 @@ use serde_json::Value;
 use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
-const FIELDS: [&str; 24] = [
+const FIELDS: [&str; 25] = [
     "bucket",
     "name",
     "volume",
@@ -36,10 +36,11 @@ const FIELDS: [&str; 24] = [
     "draining",
     "lost",
     "read_only",
+    "without_locks",
     "dry_run",
 ];
 /// The names of requests that change nothing begin with one of these.
-const READING_VERBS: [&str; 6] = ["Get", "List", "Check", "Verify", "Map", "Read"];
+const READING_VERBS: [&str; 7] = ["Get", "List", "Check", "Verify", "Map", "Diff", "Read"];
 /// An open console repeats its reads every second. Each is recorded once in this period.
 const POLL_PERIOD: Duration = Duration::from_secs(300);
 const POLLS_MAX: NonZeroUsize = NonZeroUsize::new(1_024).unwrap();

@@ -5,7 +5,7 @@ use prost::{Enumeration, Message};
 
 use crate::rows::{MetaRow, PartBound};
 
-/// Counters and settings of a tree.
+/// Counters and settings of a tree, or of the snapshots of a flat bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TreeRow {
     /// Inode numbers are never reused.
@@ -14,7 +14,7 @@ pub struct TreeRow {
     /// Rises with each snapshot. Every row records the tick at which it was written.
     #[prost(uint32, tag = "2")]
     pub tick: u32,
-    /// Tick of the newest snapshot that is not deleted; 0 = none.
+    /// Tick of the newest of the users' snapshots; 0 = none.
     #[prost(uint32, tag = "3")]
     pub newest_snapshot: u32,
     /// The mtime of `.snap`.
@@ -46,6 +46,15 @@ pub struct TreeRow {
     /// The bytes of files that only snapshots hold: the sum over [`OldRow`] and [`OrphanRow`]. Since feature level 18.
     #[prost(uint64, tag = "13")]
     pub snapshot_bytes: u64,
+    /// Tick of the newest internal snapshot; 0 = none. This and the rest since feature level 20.
+    #[prost(uint32, tag = "14")]
+    pub newest_internal_snapshot: u32,
+    /// Tick of the oldest snapshot with [`SnapshotRow::is_indexed`]; 0 = none.
+    #[prost(uint32, tag = "15")]
+    pub oldest_indexed_snapshot: u32,
+    /// How many ticks internal snapshots have used.
+    #[prost(uint32, tag = "16")]
+    pub internal_ticks: u32,
 }
 
 /// Automatic snapshots.
@@ -249,7 +258,7 @@ pub struct OrphanRow {
 /// Lists a replaced row that a snapshot sees.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct OldRow {
-    /// The length of a piece; 0 for other rows, and for those replaced below feature level 18.
+    /// What it adds to [`TreeRow::snapshot_bytes`]; 0 for rows replaced below feature level 18.
     #[prost(uint64, tag = "1")]
     pub snapshot_bytes: u64,
 }
@@ -345,7 +354,7 @@ pub struct MountRow {
     pub writes_back: bool,
 }
 
-/// A snapshot of the whole tree.
+/// A snapshot of a whole bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SnapshotRow {
     #[prost(string, tag = "1")]
@@ -357,9 +366,35 @@ pub struct SnapshotRow {
     pub created_ms: u64,
     #[prost(bool, tag = "4")]
     pub is_automatic: bool,
+    /// [`TreeRow::internal_ticks`] when it was taken. This and the rest since feature level 20.
+    #[prost(uint32, tag = "5")]
+    pub internal_ticks: u32,
+    /// Every row that was written after it is in the index by tick.
+    #[prost(bool, tag = "6")]
+    pub is_indexed: bool,
+    /// Stored only for a flat bucket. A tree's are in its root directory.
+    #[prost(message, optional, tag = "7")]
+    pub totals: Option<Totals>,
 }
 
-/// A deleted snapshot whose old rows are being dropped.
+impl SnapshotRow {
+    /// What names a user's snapshot in inode numbers. Internal snapshots use up none of those 23 bits.
+    pub fn number(&self) -> u32 {
+        self.tick.saturating_sub(self.internal_ticks)
+    }
+}
+
+/// What a snapshot holds.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Totals {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// Current and old versions, or files and directories.
+    #[prost(uint64, tag = "2")]
+    pub objects: u64,
+}
+
+/// How far the rows that a deleted snapshot has left are dropped.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SweepRow {
     /// The key at which the next page begins.

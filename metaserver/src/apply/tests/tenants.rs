@@ -19,46 +19,46 @@ use types::checksum::crc64;
 use super::*;
 
 /// The owner of [`World::bucket`].
-const TENANT: &str = "u";
+pub(super) const TENANT: &str = "u";
 
 impl World {
-    fn limit(&mut self, account: &str, bytes: u64) {
+    pub(super) fn limit(&mut self, account: &str, bytes: u64) {
         let quota = Quota { bytes, objects: 0 };
         self.succeed(Body::SetQuota(SetQuota { bucket: 0, account: account.into(), quota }));
     }
 
     /// What the tenant's quota is compared with. A recount must agree.
-    fn charged(&self) -> u64 {
+    pub(super) fn charged(&self) -> u64 {
         assert_eq!(crate::apply::check::run(&self.store).problems, Vec::<String>::new());
         self.stored::<UsageRow>(&keys::account_usage(TENANT)).limited_usage().bytes
     }
 
-    fn stored<R: crate::apply::txn::Row>(&self, key: &[u8]) -> R {
+    pub(super) fn stored<R: crate::apply::txn::Row>(&self, key: &[u8]) -> R {
         Txn::new(&self.store).get(key).expect("store is sound").expect("a row")
     }
 
-    fn succeed(&mut self, body: Body) -> Outcome {
+    pub(super) fn succeed(&mut self, body: Body) -> Outcome {
         let outcome = self.command(1, body);
         assert_eq!(outcome.refusal(), None, "{}", outcome.text());
         outcome
     }
 
-    fn tree_of(&mut self, owner: &str) -> u64 {
+    pub(super) fn tree_of(&mut self, owner: &str) -> u64 {
         let kind = BucketKind::Tree.into();
         let create = CreateBucket { name: "tree".into(), owner: owner.into(), kind, ..CreateBucket::default() };
         self.succeed(Body::CreateBucket(create)).bucket.expect("a bucket").id
     }
 
-    fn tidy_tree(&mut self, bucket: u64) {
+    pub(super) fn tidy_tree(&mut self, bucket: u64) {
         while self.succeed(Body::MaintainTree(MaintainTree { bucket })).read::<Progress>().has_more {}
     }
 }
 
-fn inline(len: usize) -> NewBody {
+pub(super) fn inline(len: usize) -> NewBody {
     NewBody { inline: vec![1; len].into(), size: len as u64, ..NewBody::default() }
 }
 
-fn put_of(bucket: u64, key: &str, len: usize) -> Body {
+pub(super) fn put_of(bucket: u64, key: &str, len: usize) -> Body {
     Body::PutObject(put(bucket, key, inline(len)))
 }
 

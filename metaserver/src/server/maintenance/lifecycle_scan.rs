@@ -15,7 +15,7 @@ use proto::rows::{ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
-use crate::apply::bucket_rows;
+use crate::apply::bucket_lookup;
 use crate::apply::lifecycle::ActiveRules;
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
@@ -65,7 +65,7 @@ impl LifecycleScan {
     async fn page(&mut self, context: &Context, bucket: u64, clock_ms: u64) -> Result<bool, MetaServerError> {
         let (txn, began, day_ms) = (Txn::new(context.replica.store()), context.platform.clock().now(), day_ms(context));
         let scan = txn.get::<LifecycleScanRow>(&keys::lifecycle_scan(bucket))?;
-        let Some((mut scan, row)) = scan.zip(bucket_rows::by_number(&txn, bucket)?) else { return Ok(false) };
+        let Some((mut scan, row)) = scan.zip(bucket_lookup::by_number(&txn, bucket)?) else { return Ok(false) };
         if scan.position.is_empty() {
             let began_ms = context.platform.clock().unix_ms();
             scan =

@@ -6,6 +6,7 @@
 mod blob_release;
 mod bucket_purge;
 mod clock_store;
+mod clone_filling;
 mod disk_failure;
 mod export_expiry;
 mod inventory_check;
@@ -30,6 +31,7 @@ use platform::disk::Disk;
 use self::blob_release::BlobRelease;
 use self::bucket_purge::BucketPurge;
 use self::clock_store::ClockStore;
+use self::clone_filling::CloneFilling;
 use self::disk_failure::DiskFailure;
 use self::export_expiry::ExportExpiry;
 use self::inventory_check::InventoryCheck;
@@ -67,6 +69,7 @@ pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     periodic::spawn(context, BlobRelease::default());
     periodic::spawn(context, VolumePurge::default());
     periodic::spawn(context, TreeMaintenance::default());
+    periodic::spawn(context, CloneFilling::new(is_full));
     periodic::spawn(context, UploadExpiry::default());
     periodic::spawn(context, ClockStore::default());
     periodic::spawn(context, UsageCount::default());

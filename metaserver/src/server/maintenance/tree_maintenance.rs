@@ -1,4 +1,4 @@
-//! Background work in tree buckets: orphans, removed subtrees, and snapshots that are due or deleted.
+//! Background work in tree buckets: orphans and removed subtrees. In buckets of both kinds: snapshots that are due or deleted.
 //!
 //! A dry run shows whether a tree has work, so idle trees put nothing into the log. `apply` decides again.
 
@@ -32,8 +32,11 @@ impl Periodic for TreeMaintenance {
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         context.tree_leases.forget_expired();
-        let trees = Txn::new(context.replica.store()).scan_prefix(&[keys::table::TREE_BUCKET], usize::MAX)?;
-        let mut busy: Vec<u64> = trees.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
+        let mut busy: Vec<u64> = Vec::new();
+        for table in [keys::table::TREE_BUCKET, keys::table::FLAT_WITH_HISTORY] {
+            let rows = Txn::new(context.replica.store()).scan_prefix(&[table], usize::MAX)?;
+            busy.extend(rows.iter().filter_map(|(key, _)| keys::last_u64(key)));
+        }
         let end = context.platform.clock().now() + ROUND;
         while !busy.is_empty() && context.platform.clock().now() < end {
             for bucket in std::mem::take(&mut busy) {

@@ -13,7 +13,7 @@ use proto::volume::SnapshotRow;
 use tree::rows::TreeError;
 
 use crate::apply::txn::Txn;
-use crate::apply::{bucket_rows, trees};
+use crate::apply::{bucket_lookup, trees};
 use crate::server::context::Context;
 use crate::store::{FrozenState, StoreFault};
 
@@ -139,7 +139,7 @@ fn with_names(state: &dyn FrozenState, row: ExportRow) -> Result<ListedExport, S
             }
         }
         Some(Target::Directory(target)) => {
-            listed.name = bucket_rows::by_number(&txn, target.bucket)?.unwrap_or_default().name;
+            listed.name = bucket_lookup::by_number(&txn, target.bucket)?.unwrap_or_default().name;
             listed.path =
                 match trees::inspect(state, target.bucket, 0, |tree| tree::subtree::path_of(tree, target.inode)) {
                     // Its purge has begun.

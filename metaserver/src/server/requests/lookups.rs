@@ -66,6 +66,8 @@ fn bucket_of(ask: &Ask) -> Option<u64> {
         Ask::Uploads(ask) => Some(ask.bucket),
         Ask::Parts(ask) => Some(ask.bucket),
         Ask::Tree(ask) => Some(ask.bucket),
+        Ask::BucketSnapshots(ask) => Some(ask.bucket),
+        Ask::Diff(ask) => Some(ask.bucket),
         _ => None,
     }
 }

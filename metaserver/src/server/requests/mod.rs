@@ -1,6 +1,7 @@
 //! Requests to a metaserver: this file dispatches them, and each kind has a file of its own.
 
 mod attempts;
+mod bucket_snapshots;
 mod checks;
 mod commands;
 mod drained;

@@ -32,7 +32,7 @@ use super::trash::list_trash;
 use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::{VolumeWatch, numbered, with_snapshot};
-use super::{lookups, trees, usage};
+use super::{bucket_snapshots, lookups, trees, usage};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{accounts, settings, snapshots, volumes};
@@ -161,6 +161,19 @@ impl Queries {
                 let settings = row.map(|row| settings::all(txn, &row.bucket)).transpose()?;
                 ask::TrashedSettings::view(settings.unwrap_or_default())
             }
+            Ask::BucketSnapshots(ask) => {
+                let now_ms = context.platform.clock().unix_ms();
+                let list = move |state: &dyn FrozenState| Ok(bucket_snapshots::list(state, ask.bucket, now_ms));
+                let list = Box::pin(context.replica.store().read_page(&context.platform, list)).await??;
+                ask::BucketSnapshots::view(Some(Box::new(list)))
+            }
+            Ask::Diff(ask) => {
+                let now_ms = context.platform.clock().unix_ms();
+                let page = move |state: &dyn FrozenState| Ok(bucket_snapshots::diff(state, &ask, now_ms));
+                let page = Box::pin(context.replica.store().read_page(&context.platform, page)).await??;
+                ask::Diff::view(Some(Box::new(page)))
+            }
+            Ask::Clones(_) => ask::Clones::view(txn.table(table::CLONE)?),
             Ask::TrashedVolumes(_) => ask::TrashedVolumes::view(context.trashed_volumes()?),
             Ask::KmsKeys(_) => ask::KmsKeys::view(self.kms.list(usize::MAX)?),
             Ask::WrapKey(ask) => ask::WrapKey::view(Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?))),

@@ -7,7 +7,7 @@ use proto::rows::{ObjectRow, Versioning};
 use proto::version::NULL;
 
 use crate::apply::txn::Txn;
-use crate::apply::{bucket_rows, imports, versions};
+use crate::apply::{bucket_lookup, imports, versions};
 use crate::store::StoreFault;
 
 /// The most rows of one page.
@@ -21,7 +21,7 @@ pub(super) fn lookup(txn: &Txn<'_>, ask: &AskObject) -> Result<Option<ObjectRow>
     };
     if found.is_none()
         && ask.version.is_none()
-        && bucket_rows::by_number(txn, ask.bucket)?.is_some_and(|row| row.versioning() != Versioning::Unversioned)
+        && bucket_lookup::by_number(txn, ask.bucket)?.is_some_and(|row| row.versioning() != Versioning::Unversioned)
     {
         found = versions::marker(txn, ask.bucket, &ask.key)?;
     }

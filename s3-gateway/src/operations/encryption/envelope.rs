@@ -33,15 +33,15 @@ pub fn stored(meta: &ObjectMeta) -> S3Result<Option<ObjectEncryption>> {
 /// An object whose data key a request wraps or unwraps.
 pub struct Envelope<'a> {
     pub(super) call: &'a Call,
-    pub(super) bucket: u64,
+    pub(super) bucket: &'a BucketInfo,
     pub(super) key: &'a str,
     /// Where the request has the customer's key for this object.
     pub(super) headers: &'static CustomerHeaders,
 }
 
 impl<'a> Envelope<'a> {
-    pub fn of_target(call: &'a Call, bucket: &BucketInfo) -> Envelope<'a> {
-        Envelope { call, bucket: bucket.id, key: call.target.key.as_deref().unwrap_or(""), headers: &OWN }
+    pub fn of_target(call: &'a Call, bucket: &'a BucketInfo) -> Envelope<'a> {
+        Envelope { call, bucket, key: call.target.key.as_deref().unwrap_or(""), headers: &OWN }
     }
 
     /// Wraps `key` as `method` says. Returns the `encryption` of the object's metadata.
@@ -53,7 +53,7 @@ impl<'a> Envelope<'a> {
         let wrapped = match self.customer_key(method.kind() == SseKind::Customer)? {
             Some(customers) => key.wrap(&customers, &context, |salt| gateway.platform.random().fill(salt)),
             None => {
-                let by = KeyUse { name: key_id::name(&method.key_id), bucket: self.bucket, context: &context };
+                let by = KeyUse { name: key_id::name(&method.key_id), bucket: self.bucket.id, context: &context };
                 self.wrap_by_service(&by, key).await.map_err(|error| kms_error(error, by.name))?
             }
         };
@@ -70,7 +70,7 @@ impl<'a> Envelope<'a> {
             let key = DataKey::unwrap(suite, &customers, &context, &wrapped);
             return key.map(Some).map_err(|_| S3Error::new(Code::AccessDenied, KEY_WRONG));
         }
-        let by = KeyUse { name: key_id::name(&method.key_id), bucket: self.bucket, context: &context };
+        let by = KeyUse { name: key_id::name(&method.key_id), bucket: self.bucket.id, context: &context };
         let key = self.call.gateway.key_service.unwrap(&by, suite, &wrapped).await;
         key.map(Some).map_err(|error| kms_error(error, by.name))
     }
@@ -104,7 +104,7 @@ impl<'a> Envelope<'a> {
 
     fn context(&self, method: &SseMethod) -> Vec<u8> {
         let key_len = (self.key.len() as u64).to_be_bytes();
-        [&self.bucket.to_be_bytes()[..], &key_len, self.key.as_bytes(), method.context.as_bytes()].concat()
+        [&self.bucket.origin.id.to_be_bytes()[..], &key_len, self.key.as_bytes(), method.context.as_bytes()].concat()
     }
 }
 

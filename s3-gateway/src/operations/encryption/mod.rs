@@ -122,7 +122,7 @@ pub async fn unlock(
     object: &mut ObjectInfo,
     headers: &'static CustomerHeaders,
 ) -> S3Result<()> {
-    object.data_key = Envelope { call, bucket: bucket.id, key: &object.key, headers }.unwrap(&object.meta).await?;
+    object.data_key = Envelope { call, bucket, key: &object.key, headers }.unwrap(&object.meta).await?;
     Ok(())
 }
 

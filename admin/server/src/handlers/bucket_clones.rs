@@ -1,0 +1,196 @@
+//! Handlers for clones of buckets. The leader of the metadata fills a clone; these begin it, watch it and cancel it.
+
+use admin_api::bucket_snapshots::{BucketClone, CancelBucketClone, CloneBucket, GetBucketClone};
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::routes::Handle;
+use client::error::ObjectError;
+use client::meta::MetaError;
+use client::object::api::BucketInfo;
+use proto::bucket::{SettingEntry, SettingKind};
+use proto::bucket_snapshot::{self, CancelClone, CloneRow};
+use proto::level;
+use proto::refusal::Refusal;
+use proto::rows::BucketKind;
+use proto::tree::errno::Errno;
+use s3_gateway::operations::bucket::rename::Rename;
+
+use super::AdminCall;
+use super::buckets::{bucket_name, refused};
+use super::errors::{meta_error, object_error};
+use super::resources::bucket_arn;
+use super::trash::id;
+use super::trees::tree_error;
+
+/// What a clone takes from its source. Lifecycle rules would expire what the clone is meant to bring back, and it sends no events
+/// and writes no access log.
+const INHERITED: [SettingKind; 9] = [
+    SettingKind::ObjectLock,
+    SettingKind::Policy,
+    SettingKind::PolicyBindings,
+    SettingKind::Acl,
+    SettingKind::Ownership,
+    SettingKind::PublicAccessBlock,
+    SettingKind::Tagging,
+    SettingKind::Cors,
+    SettingKind::Encryption,
+];
+/// A file has an inode, a dentry, a place in its directory's order, and at least one piece.
+const ROWS_OF_FILE: u64 = 4;
+
+impl Handle<CloneBucket> for AdminCall {
+    async fn handle(&self, request: CloneBucket) -> ApiResult<BucketClone> {
+        let (source, name) = (self.clone_source(&request.bucket).await?, bucket_name(&request.name)?);
+        self.require(self.action(), &bucket_arn(name.as_str()))?;
+        let has_lock = source.has_lock && !request.without_locks;
+        match self.clone_named(&request.name).await? {
+            Some(row)
+                if (row.source, &row.snapshot, row.bucket.has_lock) == (source.id, &request.snapshot, has_lock) =>
+            {
+                return Ok(progress(&row));
+            }
+            Some(_) => return Err(name_taken(&request.name)),
+            None if request.dry_run => return self.preview_clone(&source, request).await,
+            None => {}
+        }
+        if request.snapshot.is_none() {
+            self.flush_mounts_of(&source).await?;
+        }
+        let clone = bucket_snapshot::CloneBucket {
+            source: source.id,
+            generation: source.generation,
+            snapshot: request.snapshot.clone(),
+            name: request.name.clone(),
+            settings: inherited_settings(&source, &request),
+        };
+        let number = self.objects().begin_clone(clone).await.map_err(|error| refusal_of_clone(error, &request))?;
+        self.clone_progress(&request.name, &id(number)).await
+    }
+}
+
+impl Handle<GetBucketClone> for AdminCall {
+    async fn handle(&self, request: GetBucketClone) -> ApiResult<BucketClone> {
+        for name in [&request.bucket, &request.name] {
+            self.require(self.action(), &bucket_arn(name))?;
+        }
+        self.require_level(level::BUCKET_SNAPSHOTS).await?;
+        self.clone_progress(&request.name, &request.id).await
+    }
+}
+
+impl Handle<CancelBucketClone> for AdminCall {
+    async fn handle(&self, CancelBucketClone { bucket, name, dry_run }: CancelBucketClone) -> ApiResult<BucketClone> {
+        let source = self.clone_source(&bucket).await?;
+        self.require(self.action(), &bucket_arn(&name))?;
+        let missing = || ApiError::not_found(format!("no clone {name:.100} is being filled from {bucket}"));
+        let row = self.clone_named(&name).await?.filter(|row| row.source == source.id).ok_or_else(missing)?;
+        if dry_run {
+            return Ok(progress(&row));
+        }
+        match self.objects().cancel_clone(CancelClone { name: name.clone(), bucket: row.bucket.id }).await {
+            Ok(()) => Ok(progress(&row)),
+            Err(MetaError::Refused { refusal: Refusal::NoBucket, .. }) => Err(missing()),
+            Err(error) => Err(meta_error(error)),
+        }
+    }
+}
+
+impl AdminCall {
+    /// Has the mounts of a tree commit what they have completed.
+    pub(super) async fn flush_mounts_of(&self, bucket: &BucketInfo) -> ApiResult<()> {
+        if bucket.kind == BucketKind::Flat {
+            return Ok(());
+        }
+        self.tree_of(bucket.clone())?.client.flush_mounts().await.map_err(tree_error(&bucket.name))
+    }
+
+    async fn clone_source(&self, name: &str) -> ApiResult<BucketInfo> {
+        let source = self.bucket(name).await?;
+        self.require_level(level::BUCKET_SNAPSHOTS).await.map(|()| source)
+    }
+
+    async fn clone_named(&self, name: &str) -> ApiResult<Option<CloneRow>> {
+        Ok(self.objects().clones().await.map_err(meta_error)?.into_iter().find(|row| row.bucket.name == name))
+    }
+
+    async fn clone_progress(&self, name: &str, wanted: &str) -> ApiResult<BucketClone> {
+        let is_wanted = |number: u64, owner: &str| id(number) == wanted && self.reaches(owner);
+        if let Some(row) = self.clone_named(name).await?.filter(|row| is_wanted(row.bucket.id, &row.bucket.owner)) {
+            return Ok(progress(&row));
+        }
+        match self.bucket_if_any(name).await? {
+            Some(bucket) if is_wanted(bucket.id, &bucket.owner) => {
+                Ok(BucketClone { name: bucket.name, id: id(bucket.id), done: true, bytes: 0, share: 1.0 })
+            }
+            _ => Err(ApiError::not_found(format!("the clone {name:.100} was cancelled or deleted"))),
+        }
+    }
+
+    async fn preview_clone(&self, source: &BucketInfo, request: CloneBucket) -> ApiResult<BucketClone> {
+        if self.bucket_if_any(&request.name).await?.is_some() {
+            return Err(name_taken(&request.name));
+        }
+        let known = self.objects().snapshots(source.id).await.map_err(meta_error)?.snapshots;
+        match request.snapshot.filter(|name| known.iter().all(|snapshot| snapshot.name != *name)) {
+            Some(missing) => Err(no_snapshot(&source.name, &missing)),
+            None => Ok(BucketClone { name: request.name, ..BucketClone::default() }),
+        }
+    }
+
+    async fn bucket_if_any(&self, name: &str) -> ApiResult<Option<BucketInfo>> {
+        let Ok(valid) = bucket_name(name) else { return Ok(None) };
+        self.objects().forget_bucket(name);
+        match self.objects().bucket(&valid).await {
+            Err(ObjectError::NoSuchBucket) => Ok(None),
+            found => found.map(Some).map_err(object_error),
+        }
+    }
+}
+
+pub(super) fn progress(row: &CloneRow) -> BucketClone {
+    let rows_of_each = if row.bucket.kind() == BucketKind::Tree { ROWS_OF_FILE } else { 1 };
+    let share = row.copied_rows as f64 / row.totals.objects.saturating_mul(rows_of_each).max(1) as f64;
+    BucketClone {
+        name: row.bucket.name.clone(),
+        id: id(row.bucket.id),
+        done: false,
+        bytes: row.totals.bytes,
+        share: share.min(0.99),
+    }
+}
+
+pub(super) fn no_snapshot(bucket: &str, name: &str) -> ApiError {
+    ApiError::not_found(format!(
+        "there is no snapshot {bucket}@{name:.300}; list them with: bixi bucket snapshots {bucket}"
+    ))
+}
+
+/// The source's present settings, so that an old snapshot brings back no right that was taken away.
+fn inherited_settings(source: &BucketInfo, request: &CloneBucket) -> Vec<SettingEntry> {
+    let renamed = Rename { old: &source.name, new: &request.name }.settings(&source.settings);
+    let setting = |kind: SettingKind| {
+        let renamed = renamed.iter().find(|entry| entry.kind() == kind).cloned();
+        renamed.or_else(|| Some(SettingEntry::new(kind, source.settings.get(kind)?.clone())))
+    };
+    let is_wanted = |kind: &SettingKind| *kind != SettingKind::ObjectLock || !request.without_locks;
+    INHERITED.into_iter().filter(is_wanted).filter_map(setting).collect()
+}
+
+fn refusal_of_clone(error: MetaError, request: &CloneBucket) -> ApiError {
+    match (&error, &request.snapshot) {
+        (MetaError::Refused { refusal: Refusal::BucketExists, .. }, _) => name_taken(&request.name),
+        (MetaError::Refused { refusal: Refusal::Tree(Errno::NotFound), .. }, Some(name)) => {
+            no_snapshot(&request.bucket, name)
+        }
+        (MetaError::Refused { refusal: Refusal::Replaced, .. }, _) => {
+            ApiError::unavailable(format!("the settings of {} have just changed; try again", request.bucket))
+        }
+        (MetaError::Refused { refusal: Refusal::Quota, .. }, _) => {
+            ApiError::new(409, "QuotaExceeded", "the account's quota has no room for the clone, which counts in full")
+        }
+        _ => refused(error.into(), &request.bucket),
+    }
+}
+
+fn name_taken(name: &str) -> ApiError {
+    ApiError::conflict(format!("the name {name} is taken; give the clone another one"))
+}

@@ -1,0 +1,55 @@
+//! Snapshots, diffs and clones of buckets. They need feature level 20.
+
+use async_recursion::async_recursion as boxed;
+use proto::ask;
+use proto::bucket_snapshot::{AskBucketSnapshots, AskDiff, CancelClone, CloneBucket, CloneRow, DiffPage, SnapshotList};
+use proto::keys::partition_of;
+use proto::operations::Body;
+use proto::refusal::Refusal;
+use proto::tree::change::{Action, ManageTree};
+
+use super::Objects;
+use crate::meta::MetaError;
+
+/// Errors are those of the metadata, whose refusals name the snapshot's or the clone's obstacle exactly.
+impl Objects {
+    #[boxed(?Send)]
+    pub async fn snapshots(&self, bucket: u64) -> Result<SnapshotList, MetaError> {
+        of_bucket(self.0.meta.query(ask::BucketSnapshots(AskBucketSnapshots { bucket })).await?)
+    }
+
+    /// Takes, deletes or schedules snapshots of a flat bucket. A tree has [`crate::trees::TreeClient`] for that.
+    #[boxed(?Send)]
+    pub async fn manage_flat_snapshots(&self, bucket: u64, action: Action) -> Result<(), MetaError> {
+        let body = Body::ManageFlatSnapshots(ManageTree { bucket, action: Some(action) });
+        self.0.meta.command(partition_of(bucket), body).await.map(drop)
+    }
+
+    #[boxed(?Send)]
+    pub async fn diff(&self, ask: AskDiff) -> Result<DiffPage, MetaError> {
+        of_bucket(self.0.meta.query(ask::Diff(Box::new(ask))).await?)
+    }
+
+    /// Begins a clone and returns its number. The leader fills it.
+    #[boxed(?Send)]
+    pub async fn begin_clone(&self, clone: CloneBucket) -> Result<u64, MetaError> {
+        let outcome = self.0.meta.command(partition_of(clone.source), Body::CloneBucket(clone)).await?;
+        Ok(outcome.bucket.unwrap_or_default().id)
+    }
+
+    /// The clones that are being filled.
+    #[boxed(?Send)]
+    pub async fn clones(&self) -> Result<Vec<CloneRow>, MetaError> {
+        self.0.meta.query(ask::Clones).await
+    }
+
+    #[boxed(?Send)]
+    pub async fn cancel_clone(&self, clone: CancelClone) -> Result<(), MetaError> {
+        self.0.meta.command(partition_of(clone.bucket), Body::CancelClone(clone)).await.map(drop)
+    }
+}
+
+/// The leader gives no answer about a bucket that is gone.
+fn of_bucket<T>(answer: Option<Box<T>>) -> Result<T, MetaError> {
+    answer.map(|answer| *answer).ok_or(MetaError::Refused { refusal: Refusal::NoBucket, text: "no such bucket".into() })
+}

@@ -1,0 +1,113 @@
+//! A diff as people read it: the keys, versions, paths and settings that differ. It words the changes of `row_diff`.
+
+use std::ops::ControlFlow;
+
+use proto::bucket_snapshot::{AskDiff, DiffPage, Difference, DifferenceKind, Subject};
+use proto::rows::ObjectRow;
+use proto::tree::errno::Errno;
+
+use crate::path_diff::PathDiff;
+use crate::row_diff::{RowChange, RowDiff};
+use crate::rows::{Result, require};
+use crate::store::{self, LIVE, Tree};
+use crate::{keys, s3_rows, setting_copies, snapshots};
+
+/// A page ends early once its names have this many bytes.
+const NAME_BYTES_MAX: usize = 1 << 20;
+
+/// Answers from up to `budget` entries of each index. The caller discards what it writes.
+///
+/// # Errors
+/// `NotFound` if a snapshot is missing, `Stale` if the cursor is not of these two, `Invalid` if they are in the wrong order.
+pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
+    let find = |name: &String| -> Result<_> { Ok(snapshots::find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?) };
+    let (older, newer) = (find(&ask.from)?, ask.to.as_ref().map(find).transpose()?);
+    let newer_tick = newer.as_ref().map_or(tree.head.tick, |newer| newer.tick);
+    require(older.tick <= newer_tick, Errno::Invalid)?;
+    let (from, to) = (older.number(), newer.map_or(LIVE, |newer| newer.number()));
+    // A snapshot may be deleted between two pages, and another one get its name.
+    let pair = [from.to_be_bytes(), to.to_be_bytes()].concat();
+    let cursor = if ask.cursor.is_empty() { &[] } else { ask.cursor.strip_prefix(&pair[..]).ok_or(Errno::Stale)? };
+    if to == LIVE && older.is_indexed {
+        let bucket = tree.rows.bucket_state()?;
+        setting_copies::update(tree, &bucket)?;
+    }
+    tree.reveal_snapshots();
+
+    let mut tables = vec![keys::INODE, keys::DENTRY, keys::OBJECT];
+    tables.extend(ask.by_version.then_some(keys::OLD_VERSION));
+    tables.extend(older.is_indexed.then_some(keys::SETTING));
+    let rows = RowDiff { tree, older: &older, newer_tick, tables: &tables };
+    let (mut paths, mut differences, mut name_bytes) = (PathDiff::new(tree, from, to), Vec::new(), 0);
+    let next = rows.page(cursor, budget, &mut |change| {
+        let found = match keys::table(&change.key) {
+            keys::INODE | keys::DENTRY => paths.describe(&change)?,
+            keys::SETTING => vec![of_setting(&change)],
+            _ if ask.by_version => of_versions(&rows, &change)?,
+            _ => Vec::from_iter(of_object(&change.key, decoded(&change.before)?, decoded(&change.after)?)?),
+        };
+        name_bytes += found.iter().map(|one| one.name.len() + one.old_name.len()).sum::<usize>();
+        differences.extend(found);
+        Ok(if name_bytes < NAME_BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(DiffPage { errno: None, differences, next: next.map(|next| [pair, next].concat().into()) })
+}
+
+fn of_setting(change: &RowChange) -> Difference {
+    let kind = match (&change.before, &change.after) {
+        (None, _) => DifferenceKind::Added,
+        (_, None) => DifferenceKind::Removed,
+        _ => DifferenceKind::Modified,
+    };
+    let setting = change.key.get(1).filter(|kind| **kind != setting_copies::VERSIONING).map(|kind| i32::from(*kind));
+    Difference { kind: kind.into(), subject: Subject::Setting.into(), setting, ..Difference::default() }
+}
+
+fn of_object(key: &[u8], before: Option<ObjectRow>, after: Option<ObjectRow>) -> Result<Option<Difference>> {
+    let content = |row: &ObjectRow| (row.id(), row.modified_ms, row.size, row.delete_marker, row.meta.etag.clone());
+    let (kind, row) = match (before, after) {
+        (Some(before), Some(after)) if content(&before) != content(&after) => (DifferenceKind::Modified, after),
+        (Some(before), Some(after)) if before.meta != after.meta => (DifferenceKind::Metadata, after),
+        (None, Some(after)) => (DifferenceKind::Added, after),
+        (Some(before), None) => (DifferenceKind::Removed, before),
+        _ => return Ok(None),
+    };
+    Ok(Some(Difference {
+        kind: kind.into(),
+        subject: if row.delete_marker { Subject::DeleteMarker } else { Subject::Object }.into(),
+        name: s3_rows::object_key(key)?.into(),
+        size: row.size,
+        ..Difference::default()
+    }))
+}
+
+/// A version that only moves between the current object and the old versions makes no difference.
+fn of_versions(rows: &RowDiff<'_, '_>, change: &RowChange) -> Result<Vec<Difference>> {
+    let (key, mut found) = (&change.key, Vec::new());
+    let same_version = |tick: u32, version: &ObjectRow| -> Result<Option<ObjectRow>> {
+        for place in s3_rows::places_of_version(key, version)? {
+            if let Some(row) = decoded(&rows.tree.value_at_tick(tick, &place)?)?.filter(|row| row.id() == version.id())
+            {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    };
+    let mut add = |id: u64, before, after| -> Result<()> {
+        found.extend(of_object(key, before, after)?.map(|one| Difference { version: Some(id), ..one }));
+        Ok(())
+    };
+    if let Some(before) = decoded(&change.before)?
+        && same_version(rows.newer_tick, &before)?.is_none()
+    {
+        add(before.id(), Some(before), None)?;
+    }
+    if let Some(after) = decoded(&change.after)? {
+        add(after.id(), same_version(rows.older.tick, &after)?, Some(after))?;
+    }
+    Ok(found)
+}
+
+fn decoded(value: &Option<Vec<u8>>) -> Result<Option<ObjectRow>> {
+    value.as_deref().map(store::decode).transpose()
+}

@@ -1,0 +1,148 @@
+//! Clones of buckets: rows are copied page by page from an internal snapshot of the source, and blobs are shared.
+//!
+//! Invariants: no request reaches a clone before its last page. Until then it reserves its name, and its source cannot be
+//! deleted. The account's quota is asked once, at the start. So only an operator ends a clone early.
+
+use proto::bucket::{Usage, UsageRow};
+use proto::bucket_snapshot::{CancelClone, CloneBucket, CloneRow, FillClone};
+use proto::encryption::KmsKeyRow;
+use proto::keys;
+use proto::outcome::Progress;
+use proto::refusal::Refusal;
+use proto::rows::{BucketKind, BucketRow, TrashRow};
+use tree::clone::{self, ClonePage};
+use tree::{internal_snapshots, s3_rows, snapshots};
+use types::ids::BlobId;
+use types::names::BucketName;
+
+use super::bucket_rows::{BucketRows, StoredVersion};
+use super::context::{Applied, Env, refuse};
+use super::tree_rows::TreeRows;
+use super::txn::{Row, Txn};
+use super::{account_quotas, buckets, references, settings, trash, trees};
+
+/// Current and old rows of the source that one page reads.
+const PAGE_ROWS: usize = 256;
+
+pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, body: &CloneBucket) -> Applied<BucketRow> {
+    let mut source = buckets::bucket_row(txn, env, body.source)?;
+    if let Err(error) = BucketName::new(&body.name) {
+        return refuse(Refusal::Malformed, error.to_string());
+    }
+    if buckets::is_name_taken(txn, &body.name)? {
+        return refuse(Refusal::BucketExists, format!("there is a bucket {}", body.name));
+    }
+    if source.generation != body.generation {
+        return refuse(Refusal::Replaced, "the settings have changed");
+    }
+    let mut bucket = BucketRow {
+        id: buckets::next_number(txn, env)?,
+        name: body.name.clone(),
+        owner: source.owner.clone(),
+        created_ms: env.now_ms,
+        kind: source.kind,
+        inherited_origin: Some(source.origin()),
+        ..BucketRow::default()
+    };
+    settings::change(txn, &mut bucket, source.versioning(), &body.settings)?;
+    txn.put(keys::usage(bucket.id), &UsageRow { is_counted: true, ..UsageRow::default() });
+    inherit_key_uses(txn, source.id, bucket.id)?;
+
+    buckets::begin_history(txn, env, &mut source);
+    let (tick, totals) = TreeRows::new(txn, env, source.id).run(|tree| {
+        let snapshot = match &body.snapshot {
+            Some(name) => internal_snapshots::pin(tree, bucket.id, name)?,
+            None => internal_snapshots::take(tree, bucket.id)?,
+        };
+        Ok((snapshot.tick, snapshots::totals(tree, &snapshot)?))
+    })?;
+    let snapshot = body.snapshot.clone();
+    let row = CloneRow { bucket, source: source.id, snapshot, tick, totals, ..CloneRow::default() };
+    txn.put(keys::clone(&body.name), &row);
+    require_room(txn, &row.bucket)?;
+    Ok(row.bucket)
+}
+
+pub(super) fn fill(txn: &mut Txn<'_>, env: &Env, body: &FillClone) -> Applied<Progress> {
+    let row = clone_row(txn, env, &body.name)?;
+    let read_page = if row.bucket.kind() == BucketKind::Tree { clone::page_of_files } else { clone::page_of_objects };
+    let ClonePage { rows, versions, blobs, next } =
+        TreeRows::new(txn, env, row.source).run(|source| read_page(source, row.tick, &row.next, PAGE_ROWS))?;
+    let copied_rows = row.copied_rows + (rows.len() + versions.len()) as u64;
+    blobs.into_iter().try_for_each(|blob| references::share_blob(txn, env, BlobId(blob)))?;
+    rows.into_iter().for_each(|(key, value)| txn.put_bytes(keys::tree_row(row.bucket.id, &key), value));
+    BucketRows::change_unreachable(txn, env, &row.bucket, |rows| {
+        versions.into_iter().try_for_each(|(key, mut version)| {
+            version.meta.lock = version.meta.lock.filter(|_| row.bucket.has_lock);
+            let place = s3_rows::place_of(row.bucket.id, &key).expect("the key of a version");
+            rows.insert(&StoredVersion { place, row: version })
+        })
+    })?;
+    let has_more = next.is_some();
+    match next {
+        Some(next) => txn.put(keys::clone(&body.name), &CloneRow { copied_rows, next: next.into(), ..row }),
+        None => {
+            let file_bytes = trees::share(txn, row.bucket.id)?.files;
+            account_quotas::change_other(txn, &row.bucket.owner, 0, file_bytes)?;
+            buckets::remember(txn, env, &row.bucket);
+            end(txn, env, &row)?;
+        }
+    }
+    Ok(Progress { has_more })
+}
+
+pub(super) fn cancel(txn: &mut Txn<'_>, env: &Env, body: &CancelClone) -> Applied {
+    let row = clone_row(txn, env, &body.name)?;
+    if row.bucket.id != body.bucket {
+        return refuse(Refusal::NoBucket, "another clone has this name now");
+    }
+    end(txn, env, &row)?;
+    txn.put(
+        keys::trash(env.partition, body.bucket),
+        &TrashRow { ignores_locks: true, ..trash::given_up(env, row.bucket) },
+    );
+    Ok(())
+}
+
+fn clone_row(txn: &Txn<'_>, env: &Env, name: &str) -> Applied<CloneRow> {
+    match txn.get::<CloneRow>(&keys::clone(name))? {
+        Some(row) if keys::partition_of(row.bucket.id) == env.partition => Ok(row),
+        _ => refuse(Refusal::NoBucket, "no clone of this name is being filled"),
+    }
+}
+
+/// Lets go of the name and of the source.
+fn end(txn: &mut Txn<'_>, env: &Env, row: &CloneRow) -> Applied {
+    txn.delete(keys::clone(&row.bucket.name));
+    Ok(TreeRows::new(txn, env, row.source).run(|source| internal_snapshots::delete(source, row.bucket.id, row.tick))?)
+}
+
+/// Refuses unless the account's quota has room for what all its clones have yet to copy.
+fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
+    let Some(account) = txn.get::<UsageRow>(&keys::account_usage(&new.owner))? else { return Ok(()) };
+    let is_covered = |bucket: &BucketRow| bucket.kind() == BucketKind::Flat || account.other_bytes.is_some();
+    let mut wanted = account.limited_usage();
+    for CloneRow { bucket, totals, .. } in txn.table(keys::table::CLONE)? {
+        if bucket.owner == new.owner && is_covered(&bucket) {
+            let copied = txn.get::<UsageRow>(&keys::usage(bucket.id))?.unwrap_or_default().usage;
+            let objects = if bucket.kind() == BucketKind::Flat { totals.objects } else { 0 };
+            let left = Usage { objects: objects.saturating_sub(copied.versions()), ..Usage::default() };
+            wanted = wanted.plus(Usage { bytes: totals.bytes.saturating_sub(copied.bytes), ..left });
+        }
+    }
+    if is_covered(new) && !account.quota.allows(account.limited_usage(), wanted) {
+        return refuse(Refusal::Quota, "the account that owns the bucket, in which a clone counts in full");
+    }
+    Ok(())
+}
+
+/// A KMS key stays for as long as a bucket with object lock has used it.
+fn inherit_key_uses(txn: &mut Txn<'_>, source: u64, clone: u64) -> Applied {
+    for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
+        let name = KmsKeyRow::from_bytes(&value)?.name;
+        if txn.get_bytes(&keys::kms_use(&name, source))?.is_some() {
+            txn.put_bytes(keys::kms_use(&name, clone), Vec::new());
+        }
+    }
+    Ok(())
+}
