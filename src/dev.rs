@@ -9,48 +9,28 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::rc::Rc;
 use std::time::Duration;
 
-use admin_server::handlers::AdminParts;
-use admin_server::handlers::trash::{TRASH_DAYS, trash_keep};
-use admin_server::monitor::Monitor;
-use admin_server::monitor::reporter::{Reporter, ServerParts};
 use bytes::Bytes;
-use chunkserver::service::ChunkService;
-use clap::Parser;
-use client::meta::MetaClient;
 use http::StatusCode;
-use node::directories::identity::{self, Members};
-use node::directories::{bootstrap, root_key};
-use node::gateways::credentials::CredentialsFiles;
-use node::gateways::reactors::ClientStack;
-use node::gateways::{self, ChunkLayer};
-use node::membership::heartbeat::Heartbeat;
-use node::membership::hosts::MountIssuer;
-use node::resources::memory;
-use node::startup::role::RoleProcess;
-use node::stores::{SCRUB_DAYS, StoreSettings};
-use node::{NodeError, certificates as tls};
+use node::NodeError;
+use node::directories::{identity, root_key};
 use platform::Platform;
 use platform::disk::Disk;
-use platform::stop::Stop;
-use proto::{ask, level};
-use rpc::peers::Peers;
+use proto::level;
 use s3_client::connection::Connection;
 use serde::{Deserialize, Serialize};
-use types::ids::ClusterId;
-use types::redundancy::Redundancy;
 
 use self::flags::DevArgs;
 use crate::failure::Failure;
 use crate::input::credentials;
 use crate::output;
-use crate::server::flags::LifecycleArgs;
 
 pub mod certificates;
 pub mod flags;
 mod founding;
+pub mod process;
+mod second_site;
 
 use founding::{check_same, found};
 
@@ -76,6 +56,9 @@ pub struct ProcessConfig {
     /// S3: where volumes are exported by NBD; empty in what an earlier version wrote.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub nbd: String,
+    /// S3: where the other site reaches it; empty without one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub site: String,
     /// Raft id (hex) to address of the founding metaserver replicas.
     pub metas: BTreeMap<String, String>,
     pub redundancy: String,
@@ -115,48 +98,89 @@ pub fn run(args: DevArgs) -> Result<(), Failure> {
 }
 
 async fn supervise(platform: Platform, args: DevArgs) -> Result<(), NodeError> {
-    std::fs::create_dir_all(&args.data).map_err(io(&args.data))?;
-    let data = std::fs::canonicalize(&args.data).map_err(io(&args.data))?;
-    let root = platform.open_disk(&data).map_err(|error| NodeError::new(error.to_string()))?;
-    root.try_lock().map_err(|error| NodeError::conflict(format!("{error}; is `bixi dev` running there already?")))?;
-    let config_path = data.join("dev.json");
-    let config = if config_path.exists() {
-        let (_, config) = read_config(&data)?;
-        check_same(&config, &args)?;
-        config
-    } else {
-        let config = found(&platform, &data, &args).await?;
-        let text = serde_json::to_vec_pretty(&config).map_err(|error| NodeError::new(error.to_string()))?;
-        root.write_file("dev.json", &text).await.map_err(|error| NodeError::new(error.to_string()))?;
-        config
-    };
-    certificates::ensure(&platform, &root, &config).await?;
-    keep_root_key(&platform, &config).await?;
-    let _ = std::fs::remove_file(data.join("cluster.json"));
-    let mut children = Children(Vec::new());
-    for process in &config.processes {
-        children.0.push(spawn(&data, process)?);
+    let mut held_ports = Vec::new();
+    let mut clusters = vec![DevCluster::open(&platform, &args, &mut held_ports).await?];
+    if !clusters[0].config.gateway()?.site.is_empty() {
+        let args = second_site::args_of_standby(&args, &clusters[0].config);
+        clusters.push(DevCluster::open(&platform, &args, &mut held_ports).await?);
     }
-    let gateway = config.gateway()?;
-    let ready = wait_ready(&platform, gateway, &mut children);
+    drop(held_ports);
+    for DevCluster { data, config, children, .. } in &mut clusters {
+        for process in &config.processes {
+            children.0.push(spawn(data, process)?);
+        }
+    }
     // One future for the whole run: a signal that arrives between two waits would be lost.
     let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
     let up = tokio::select! {
         biased;
         () = &mut stop => None,
-        up = ready => Some(up),
+        up = announce(&platform, &mut clusters) => Some(up),
     };
-    if let Some(up) = up {
-        if let Err(error) = up {
-            children.stop(&platform).await;
-            return Err(error);
-        }
-        let text = describe(&data, &config, &children)?;
-        root.write_file("cluster.json", text.as_bytes()).await.map_err(|error| NodeError::new(error.to_string()))?;
-        print_banner(&data, gateway);
+    if let Some(Ok(())) = up {
         stop.await;
     }
-    children.stop(&platform).await;
+    for cluster in &mut clusters {
+        cluster.children.stop(&platform).await;
+    }
+    up.unwrap_or(Ok(()))
+}
+
+/// A cluster whose directory this process has locked.
+struct DevCluster {
+    data: PathBuf,
+    root: Disk,
+    config: DevConfig,
+    children: Children,
+}
+
+impl DevCluster {
+    /// Founds it, unless it exists.
+    async fn open(
+        platform: &Platform,
+        args: &DevArgs,
+        held_ports: &mut Vec<platform::net::Listener>,
+    ) -> Result<DevCluster, NodeError> {
+        std::fs::create_dir_all(&args.data).map_err(io(&args.data))?;
+        let data = std::fs::canonicalize(&args.data).map_err(io(&args.data))?;
+        let root = platform.open_disk(&data).map_err(|error| NodeError::new(error.to_string()))?;
+        root.try_lock()
+            .map_err(|error| NodeError::conflict(format!("{error}; is `bixi dev` running there already?")))?;
+        let config = if data.join("dev.json").exists() {
+            let (_, config) = read_config(&data)?;
+            check_same(&config, args)?;
+            config
+        } else {
+            let config = found(platform, &data, args, held_ports).await?;
+            let text = serde_json::to_vec_pretty(&config).map_err(|error| NodeError::new(error.to_string()))?;
+            root.write_file("dev.json", &text).await.map_err(|error| NodeError::new(error.to_string()))?;
+            config
+        };
+        certificates::ensure(platform, &root, &config).await?;
+        keep_root_key(platform, &config).await?;
+        let _ = std::fs::remove_file(data.join("cluster.json"));
+        Ok(DevCluster { data, root, config, children: Children(Vec::new()) })
+    }
+}
+
+/// Waits until the clusters are ready and paired, and says where they are. The first one's `cluster.json` is written last.
+async fn announce(platform: &Platform, clusters: &mut [DevCluster]) -> Result<(), NodeError> {
+    for cluster in clusters.iter_mut() {
+        wait_ready(platform, cluster.config.gateway()?, &mut cluster.children).await?;
+    }
+    if let [east, west] = &*clusters {
+        second_site::pair(platform, east.config.gateway()?, west.config.gateway()?)
+            .await
+            .map_err(|failure| NodeError::new(failure.message))?;
+    }
+    for DevCluster { data, root, config, children } in clusters.iter().rev() {
+        let text = describe(data, config, children)?;
+        root.write_file("cluster.json", text.as_bytes()).await.map_err(|error| NodeError::new(error.to_string()))?;
+    }
+    print_banner(&clusters[0].data, clusters[0].config.gateway()?);
+    if let Some(west) = clusters.get(1) {
+        second_site::print_banner(west.config.gateway()?);
+    }
     Ok(())
 }
 
@@ -301,137 +325,4 @@ fn print_banner(data: &Path, gateway: &ProcessConfig) {
     );
     // A closed standard output is no reason to stop serving.
     let _ = output::print_bytes(text.as_bytes());
-}
-
-/// Runs one process until SIGINT or SIGTERM.
-pub fn run_node(spec: &Path) -> Result<(), Failure> {
-    platform::run(|platform| process(platform, spec)).map_err(Failure::from)
-}
-
-async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
-    let text = std::fs::read(spec).map_err(io(spec))?;
-    let config: ProcessConfig = serde_json::from_slice(&text)
-        .map_err(|error| NodeError { text: format!("{}: {error}", spec.display()), exit: 2 })?;
-    let data_dir = identity::open(&platform, &config.dir).await?;
-    let Some(own) = data_dir.identity.clone() else {
-        return Err(NodeError::new(format!("{}: no identity; the directory was emptied", config.dir.display())));
-    };
-    let security = tls::load(&platform, &data_dir.disk, own.cluster).await?;
-    let peers = Peers::secured(platform.clone(), own.cluster, own.cluster_secret.to_vec(), Some(security));
-    let founders = Members { version: 1, founders: config.metas.clone() }.founders();
-    let addresses: Vec<String> = founders.values().cloned().collect();
-    let meta = MetaClient::new(peers, &config.name, addresses);
-    let (address, call_bytes) = (config.listen.clone(), memory::shares().calls);
-    let process = RoleProcess { meta: meta.clone(), data_dir: data_dir.clone(), address, call_bytes };
-    match config.role {
-        Role::Meta => {
-            let keyring = root_key::load(&platform, std::slice::from_ref(&data_dir), None, false).await?;
-            // The processes of `bixi dev` inherit this setting through the environment.
-            let lifecycle =
-                LifecycleArgs::try_parse_from(["bixi"]).map_err(|error| NodeError::new(error.to_string()))?;
-            let settings = crate::server::state::replica_settings(lifecycle.lifecycle_day_seconds);
-            let replica = process.start_replica(founders, keyring, settings).await?;
-            let parts = ServerParts { address: config.listen.clone(), ..ServerParts::default() };
-            platform.spawn_worker(Reporter::of_server(&meta, parts));
-            platform::signal::wait_for_stop().await;
-            replica.server().replica().settle().await;
-        }
-        Role::Chunk => {
-            let domain = match config.zone.as_str() {
-                "" => config.name.clone(),
-                zone => format!("{zone}/{}", config.name),
-            };
-            let stores = process.start_store(domain, StoreSettings::new(SCRUB_DAYS)?).await?;
-            let parts = ServerParts { stores: stores.clone(), ..ServerParts::default() };
-            platform.spawn_worker(Reporter::of_server(&meta, parts));
-            platform::signal::wait_for_stop().await;
-            stores.checkpoint(&platform).await;
-        }
-        Role::S3 => serve_gateways(&platform, &config, &data_dir, &meta, own.cluster, founders.len()).await?,
-    }
-    Ok(())
-}
-
-async fn listen(platform: &Platform, address: &str) -> Result<platform::net::Listener, NodeError> {
-    platform.net().listen(address).await.map_err(|error| NodeError::new(format!("cannot listen on {address}: {error}")))
-}
-
-async fn serve_gateways(
-    platform: &Platform,
-    config: &ProcessConfig,
-    data_dir: &identity::DataDir,
-    meta: &MetaClient,
-    cluster: ClusterId,
-    replicas: usize,
-) -> Result<(), NodeError> {
-    let s3_listener = listen(platform, &config.listen).await?;
-    let admin_listener = listen(platform, &config.admin).await?;
-    let nbd_listener = if config.nbd.is_empty() { None } else { Some(listen(platform, &config.nbd).await?) };
-    let policy: Redundancy = config
-        .redundancy
-        .parse()
-        .map_err(|error: types::redundancy::BadRedundancy| NodeError::new(error.to_string()))?;
-    let init = bootstrap::init_command(cluster, policy);
-    meta.bare_command(init).await.map_err(|error| NodeError::new(error.to_string()))?;
-    let (row, stored) = gateways::cluster(meta).await?;
-    platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
-    let layer = ChunkLayer::new(meta, config.cache_bytes);
-    let objects = gateways::objects(meta, &layer, &row, stored, replicas);
-    let root = objects.accounts().root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
-    let directory = data_dir.disk.clone();
-    let directories = move || vec![directory.clone()];
-    let credentials = CredentialsFiles::new(objects.accounts(), directories.clone());
-    credentials.write(&root).await?;
-    let stack = ClientStack { meta: meta.clone(), chunks: layer, objects: objects.clone() };
-    let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
-    let mut gateway = s3_gateway::config::Config::default();
-    let held = gateways::connections(&mut gateway, admin_server::listener::CONNECTIONS_MAX);
-    let stop = Stop::default();
-    let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registries, None, held.nbd, &stop));
-    let gateway = gateways::spawn_s3(platform, s3_listener, &objects, &[], gateway, &stop).await?;
-    let ready = gateway.is_ready.clone();
-    ready.set(false);
-    let monitor = Monitor::start(meta, directories);
-    let parts = AdminParts {
-        s3: config.listen.clone(),
-        gateway,
-        stores: ChunkService::default(),
-        node_service: None,
-        root_keys: None,
-        credentials,
-        mounts: MountIssuer::Dev {
-            cluster: certificates::directory(platform, &config.dir.join(".."))?,
-            own: data_dir.disk.clone(),
-        },
-        metadata_copies: replicas,
-        trash_keep: trash_keep(TRASH_DAYS)?,
-        registries: registries.clone(),
-        nbd,
-        nvme: None,
-        nfs: None,
-        has_plain_names: true,
-        others: Vec::new(),
-        monitor: Rc::clone(&monitor),
-    };
-    parts.spawn(admin_listener, None, held.admin);
-    // Ready once enough disks for new chunks are alive.
-    let (meta, clock) = (meta.clone(), platform.clock().clone());
-    platform.tasks().spawn(async move {
-        loop {
-            let heard = meta.query(ask::Disks).await;
-            let alive = heard.map_or(0, |disks| disks.iter().filter(|disk| disk.alive).count());
-            if alive >= stored.shards().min(stored.needed() + stored.parity()) {
-                ready.set(true);
-                return;
-            }
-            clock.sleep(Duration::from_millis(50)).await;
-        }
-    });
-    platform::signal::wait_for_stop().await;
-    gateways::finish(platform, &stop).await;
-    monitor.save().await;
-    if !registries.close(Duration::from_secs(10)).await {
-        tracing::warn!("volumes were not detached in time; the next owner takes them over");
-    }
-    Ok(())
 }

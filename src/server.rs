@@ -27,7 +27,9 @@ use file_gateway::nfs::config::PlainNames;
 use node::NodeError;
 use node::certificates::identity_files;
 use node::gateways::credentials::CredentialsFiles;
+use node::gateways::drill_port::DrillPort;
 use node::gateways::reactors::{self, ClientStack};
+use node::gateways::second_site::{self, SitePort};
 use node::gateways::{self, ChunkLayer};
 use node::membership::incarnation;
 use node::resources::memory;
@@ -38,6 +40,7 @@ use platform::Platform;
 use platform::reactor::Reactor;
 use platform::stop::Stop;
 use s3_gateway::gateway::Gateway;
+use sites::context::SiteContext;
 use telemetry::audit_log;
 
 use self::banner::{RootCredentials, print_banner};
@@ -145,7 +148,7 @@ struct RunningGateways {
 /// The last stage of startup: serves S3, volumes, NFS and the admin API, and prints the banner.
 async fn start_gateways(
     settings: Settings,
-    listeners: Listeners,
+    mut listeners: Listeners,
     node: &LocalNode,
     storage: &Storage,
     registration: Registration,
@@ -167,6 +170,7 @@ async fn start_gateways(
         Some(last) => last.send(|stack| stack.chunks.spawn_executor(&stack.meta)),
         None => layer.spawn_executor(meta),
     }
+    let site = start_site(&settings.args, &mut listeners, node, &first).await?;
 
     let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
     let (s3, admin, certificate) = (listeners.s3.local_addr(), listeners.admin.local_addr(), listeners.certificate);
@@ -208,7 +212,7 @@ async fn start_gateways(
     let running =
         RunningGateways { gateway: gateway.clone(), registries: registries.clone(), monitor: monitor.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
-    let mounts = storage.mount_issuer();
+    let (mounts, drill_port) = (storage.mount_issuer(), DrillPort::spawn(&site, &layer, &gateway));
     AdminParts {
         s3,
         gateway,
@@ -225,6 +229,8 @@ async fn start_gateways(
         nfs,
         has_plain_names: !args.exports_only,
         monitor,
+        site,
+        drill_port,
         others,
     }
     .spawn(listeners.admin, admin_tls, limits.admin);
@@ -248,6 +254,34 @@ async fn start_gateways(
         &nfs_commands,
     );
     Ok(running)
+}
+
+/// Clients are asked to wait while a site that starts cold asks whether it is still the primary.
+async fn start_site(
+    args: &ServerArgs,
+    listeners: &mut Listeners,
+    node: &LocalNode,
+    stack: &ClientStack,
+) -> Result<Rc<SiteContext>, NodeError> {
+    let port = listeners.site.take().map(|listener| {
+        let address = args.site_public_addr.clone().unwrap_or_else(|| as_reached(listener.local_addr(), node));
+        SitePort { listener, address }
+    });
+    if port
+        .as_ref()
+        .is_some_and(|port| port.address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()))
+    {
+        return Err(NodeError {
+            text: "the other site needs an address to call: name one in --site-addr, or add --site-public-addr".into(),
+            exit: 2,
+        });
+    }
+    let awaited = || "waiting up to 30 s for the other site, which may have become the primary".to_owned();
+    tokio::select! {
+        biased;
+        site = second_site::start(stack, &node.naming.node, port) => Ok(site),
+        never = starting::serve(stack.meta.platform(), listeners.while_starting(), &awaited) => match never {},
+    }
 }
 
 /// A node that listens on all its addresses is reached at the one that other nodes use.

@@ -31,7 +31,7 @@ impl From<&VolumeError> for Fault {
         match error {
             VolumeError::OutOfRange { .. } | VolumeError::Stored { .. } => Fault::Invalid,
             VolumeError::NoSpace(_) | VolumeError::OverQuota(_) => Fault::NoSpace,
-            VolumeError::ReadOnly => Fault::ReadOnly,
+            VolumeError::ReadOnly | VolumeError::NotPrimary(_) => Fault::ReadOnly,
             VolumeError::Fenced(_) | VolumeError::NotFound(_) | VolumeError::Busy(_) => Fault::Shutdown,
             VolumeError::Unavailable(_) | VolumeError::Damaged(_) | VolumeError::Refused(_) => Fault::Io,
             VolumeError::Disconnected(_) => Fault::Shutdown,

@@ -86,6 +86,9 @@ pub enum ObjectError {
     /// The bucket's kind, versioning or object lock does not allow it.
     #[error("{0}")]
     BucketState(String),
+    /// The bucket or the accounts are mirrored, and this site is not their primary.
+    #[error("{0}")]
+    NotPrimary(String),
     /// The object has changed since it was read: read it again.
     #[error("the object has changed")]
     Replaced,
@@ -127,6 +130,7 @@ fn refused(refusal: Refusal, text: String) -> ObjectError {
         Refusal::Locked => ObjectError::Locked,
         Refusal::Quota => ObjectError::QuotaExceeded(text),
         Refusal::BucketState => ObjectError::BucketState(text),
+        Refusal::NotPrimary => ObjectError::NotPrimary(text),
         Refusal::Replaced => ObjectError::Replaced,
         Refusal::Trash => ObjectError::Trash(text),
         Refusal::NoAccessKey => ObjectError::NoSuchAccessKey,

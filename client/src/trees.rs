@@ -472,6 +472,7 @@ pub(crate) fn classify(error: MetaError) -> SendError {
     match error {
         MetaError::Refused { refusal: Refusal::Tree(errno), .. } => SendError::Refused(errno),
         MetaError::Refused { refusal: Refusal::NoBucket, .. } => SendError::Refused(Errno::Stale),
+        MetaError::Refused { refusal: Refusal::NotPrimary, .. } => SendError::Refused(Errno::ReadOnly),
         MetaError::SessionEnded | MetaError::Refused { refusal: Refusal::Chunk, .. } => SendError::NotApplied,
         MetaError::Failed(failure) if failure.code == code::FULL => SendError::Refused(Errno::NoSpace),
         error => {

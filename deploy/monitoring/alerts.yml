@@ -93,6 +93,33 @@ groups:
           summary: The backup of the metadata is behind.
           runbook: docs/runbooks/backup-behind.md
 
+      - alert: BixiSiteBehind
+        expr: max without (instance, level) (bixi_finding{code="site_behind"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The standby site is behind.
+          runbook: docs/runbooks/site-behind.md
+
+      - alert: BixiSiteNotWritable
+        expr: max without (instance, level) (bixi_finding{code="site_not_writable"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: This site has stopped taking writes.
+          runbook: docs/runbooks/site-not-writable.md
+
+      - alert: BixiSiteDiffers
+        expr: max without (instance, level) (bixi_finding{code="site_differs"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The sites hold different data.
+          runbook: docs/runbooks/site-differs.md
+
       - alert: BixiClockDrift
         expr: max without (instance, level) (bixi_finding{code="clock_drift"}) > 0
         for: 5m

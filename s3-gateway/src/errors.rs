@@ -218,6 +218,7 @@ impl From<ObjectError> for S3Error {
                 .field("MinSizeAllowed", (5u64 << 20).to_string())
                 .field("PartNumber", number.to_string()),
             ObjectError::PreconditionFailed => simple(Code::PreconditionFailed),
+            ObjectError::NotPrimary(why) => S3Error::new(Code::AccessDenied, why),
             ObjectError::Denied => simple(Code::AccessDenied),
             ObjectError::NoSuchAccessKey => simple(Code::InvalidAccessKeyId),
             ObjectError::SlowDown(why) => {

@@ -25,6 +25,7 @@ mod kms;
 mod meta;
 mod migrate;
 mod object;
+mod site;
 mod status;
 mod task;
 mod volume;
@@ -57,6 +58,7 @@ use self::kms::KmsCommand;
 use self::meta::flags::MetaCommand;
 use self::migrate::flags::MigrateArgs;
 use self::object::flags::ObjectCommand;
+use self::site::flags::SiteCommand;
 use self::status::StatusArgs;
 use self::status::top::TopArgs;
 use self::task::TaskCommand;
@@ -156,6 +158,9 @@ pub enum Command {
     SafeToRemove(SafeArgs),
     /// Estimate how likely the cluster as it stands loses data within a year
     Durability(DurabilityArgs),
+    /// Mirror everything to a second site, and change which of the two is the primary
+    #[command(subcommand)]
+    Site(SiteCommand),
     /// Create, join and manage a cluster of several nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -217,7 +222,7 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Server(args) => server::run(*args),
         Command::Dev(args) => dev::run(args),
-        Command::Node(NodeArgs { spec: Some(spec), .. }) => dev::run_node(&spec),
+        Command::Node(NodeArgs { spec: Some(spec), .. }) => dev::process::run_node(&spec),
         Command::Node(NodeArgs { command: Some(command), .. }) => {
             with_platform(|platform| disk::node::run(platform, command))
         }
@@ -248,6 +253,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Kms(command) => with_platform(|platform| kms::run(platform, command)),
         Command::Key(command) => with_platform(|platform| iam::key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
+        Command::Site(command) => with_platform(|platform| site::run(platform, command)),
         Command::Meta(command) => with_platform(|platform| meta::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),
         Command::Bench(command) => bench::run(command),

@@ -50,6 +50,9 @@ pub struct DevArgs {
     /// Where volumes are exported by NBD; a free port by default
     #[arg(long, value_name = "HOST:PORT")]
     pub nbd_addr: Option<String>,
+    /// Also run a second cluster, "west", in DIR/west, as the standby of this one, "east"
+    #[arg(long)]
+    pub second_site: bool,
     /// The range from which a new cluster takes its ports
     #[arg(long, value_name = "FIRST-LAST", env = "BIXI_DEV_PORTS", default_value = DEV_PORTS, value_parser = port_range)]
     pub ports: RangeInclusive<u16>,

@@ -32,6 +32,9 @@ pub fn check_same(config: &DevConfig, args: &DevArgs) -> Result<(), NodeError> {
         }
     }
     let gateway = config.processes.iter().find(|process| process.role == Role::S3);
+    if args.second_site && gateway.is_some_and(|gateway| gateway.site.is_empty()) {
+        return Err(NodeError::conflict("this cluster was made without --second-site"));
+    }
     for (flag, asked, known) in [
         ("--s3-addr", &args.s3_addr, gateway.map(|gateway| &gateway.listen)),
         ("--admin-addr", &args.admin_addr, gateway.map(|gateway| &gateway.admin)),
@@ -51,11 +54,16 @@ pub fn check_same(config: &DevConfig, args: &DevArgs) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Creates a cluster.
+/// Creates a cluster. The listeners on its ports are added to `held`, so that no two are the same.
 ///
 /// # Errors
 /// Invalid flags, a disk error, or another cluster in the directory.
-pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<DevConfig, NodeError> {
+pub async fn found(
+    platform: &Platform,
+    data: &Path,
+    args: &DevArgs,
+    held: &mut Vec<platform::net::Listener>,
+) -> Result<DevConfig, NodeError> {
     let usage = |text: String| NodeError { text, exit: 2 };
     let (metas, chunks) = (args.meta.unwrap_or(3), args.chunk.unwrap_or(6));
     if !matches!(metas, 1 | 3) || chunks == 0 || chunks > 64 {
@@ -76,8 +84,6 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
         .map(|at| (format!("meta-{at}"), Role::Meta, zone(at)))
         .chain((1..=chunks).map(|at| (format!("chunk-{at}"), Role::Chunk, zone(at))))
         .chain([("s3".to_owned(), Role::S3, String::new())]);
-    // All ports are taken at once, so that no two are the same, and given back together.
-    let mut held = Vec::new();
     for (name, role, zone) in names {
         let dir = data.join(&name);
         let data_dir = identity::open(platform, &dir).await?;
@@ -89,18 +95,20 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
         }
         let listen = match (&role, &args.s3_addr) {
             (Role::S3, Some(address)) => address.clone(),
-            _ => free_port(platform, &args.ports, &mut held).await?,
+            _ => free_port(platform, &args.ports, held).await?,
         };
         let admin = match (&role, &args.admin_addr) {
             (Role::S3, Some(address)) => address.clone(),
-            (Role::S3, None) => free_port(platform, &args.ports, &mut held).await?,
+            (Role::S3, None) => free_port(platform, &args.ports, held).await?,
             _ => String::new(),
         };
         let nbd = match (&role, &args.nbd_addr) {
             (Role::S3, Some(address)) => address.clone(),
-            (Role::S3, None) => free_port(platform, &args.ports, &mut held).await?,
+            (Role::S3, None) => free_port(platform, &args.ports, held).await?,
             _ => String::new(),
         };
+        let has_site_port = role == Role::S3 && args.second_site;
+        let site = if has_site_port { free_port(platform, &args.ports, held).await? } else { String::new() };
         data_dirs.push(data_dir);
         processes.push(ProcessConfig {
             name,
@@ -109,6 +117,7 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
             listen,
             admin,
             nbd,
+            site,
             metas: BTreeMap::new(),
             redundancy: policy.to_string(),
             cache_bytes: 64 << 20,

@@ -27,6 +27,12 @@ pub struct ServerArgs {
     /// Where hosts reach that port, if not at --nvme-addr or at the host of --internal-addr (NAT, containers)
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_NVME_PUBLIC_ADDR", requires = "nvme_addr")]
     pub nvme_public_addr: Option<String>,
+    /// Listen for a second site at HOST:PORT, over mutual TLS; off by default
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_SITE_ADDR")]
+    pub site_addr: Option<String>,
+    /// Where the other site reaches that port, if not at --site-addr or at the host of --internal-addr (NAT, containers)
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_SITE_PUBLIC_ADDR", requires = "site_addr")]
+    pub site_public_addr: Option<String>,
     /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it the only
     /// internal port is one on 127.0.0.1, opened for the first mount
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]

@@ -55,6 +55,8 @@ impl Settings {
         args.internal_listen.iter().try_for_each(|address| check_address("--internal-listen", address))?;
         args.nvme_addr.iter().try_for_each(|address| check_address("--nvme-addr", address))?;
         args.nvme_public_addr.iter().try_for_each(|address| check_address("--nvme-public-addr", address))?;
+        args.site_addr.iter().try_for_each(|address| check_address("--site-addr", address))?;
+        args.site_public_addr.iter().try_for_each(|address| check_address("--site-public-addr", address))?;
         let provision = Provision::load(&args.bucket)?;
         s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
@@ -97,6 +99,7 @@ pub struct Listeners {
     pub nbd: Option<Listener>,
     pub nvme: Option<Listener>,
     pub nfs: Option<Listener>,
+    pub site: Option<Listener>,
     pub certificate: Certificate,
 }
 
@@ -117,14 +120,18 @@ impl Listeners {
             Some(address) => Some(listen(platform, &address.to_string(), "--nfs-addr").await?),
             None => None,
         };
-        Ok(Listeners { s3, admin, nbd, nvme, nfs, certificate: Certificate::load(args)? })
+        let site = match &args.site_addr {
+            Some(address) => Some(listen(platform, address, "--site-addr").await?),
+            None => None,
+        };
+        Ok(Listeners { s3, admin, nbd, nvme, nfs, site, certificate: Certificate::load(args)? })
     }
 
     pub fn while_starting(&self) -> starting::Ports<'_> {
         starting::Ports {
             admin: (&self.admin, self.certificate.admin.as_ref()),
             s3: (&self.s3, self.certificate.s3.as_ref()),
-            others: self.nbd.iter().chain(&self.nvme).chain(&self.nfs).collect(),
+            others: self.nbd.iter().chain(&self.nvme).chain(&self.nfs).chain(&self.site).collect(),
         }
     }
 }

@@ -7,6 +7,7 @@ it (tests/e2e/test_corpus.py).
 import json
 import pathlib
 import random
+import signal
 import subprocess
 import sys
 import tempfile
@@ -16,6 +17,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 import harness  # noqa: E402
 import identities  # noqa: E402
 import nfs  # noqa: E402
+import sites  # noqa: E402
 from nbd import Nbd  # noqa: E402
 from signs import Admin  # noqa: E402
 from tenants import Caller  # noqa: E402
@@ -154,7 +156,7 @@ def check_later(running):
     encrypted = {
         row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]
     }
-    encrypted = {name: cipher for name, cipher in encrypted.items() if name not in ("gone", "anna/disk", "claim")}
+    encrypted = {name: cipher for name, cipher in encrypted.items() if name not in ("gone", "anna/disk", "claim", "member")}
     assert encrypted == {"copy": None, "disk": None, "secret": "aes-256-xts"}
     client = running.client()
     if "trashed" not in [bucket["Name"] for bucket in client.list_buckets()["Buckets"]]:
@@ -415,6 +417,54 @@ def check_bucket_snapshots(running):
         assert client.get_object(Bucket=bucket, Key=key)["Body"].read() == harness.noise("branch", 70_000)
 
 
+# Since this level there can be a second site.
+SITES = 21
+
+
+def fill_sites(running, folder):
+    """The other site takes a bucket and a group over while it lacks a write, and is gone afterwards."""
+    running.stop()
+    running.extra += ["--site-addr", f"127.0.0.1:{harness.free_port()}"]
+    running.start()
+    client, mirrored = running.client(), ("mirrored", "member")
+    client.create_bucket(Bucket="mirrored")
+    client.put_object(Bucket="mirrored", Key="old", Body=pattern("old", 70_000))
+    tell(running, "volume", "create", "member", "--size", str(MIB))
+    tell(running, "volume", "group", "create", "group", "member")
+    west = sites.start_site(folder, "west")
+    try:
+        west.bixi("site", "pair", tell(running, "site", "token", "--name", "east"), "--name", "west", "--history", "36000d")
+        west.catch_up("accounts", *mirrored)
+        west.bixi("site", "status", "--wait")
+        west.bixi("site", "verify")
+        west.server.kill()
+        client.put_object(Bucket="mirrored", Key="missed", Body=pattern("missed", 70_000))
+        running.signal(signal.SIGSTOP)
+        west.server.start()
+        west.bixi("site", "failover", "--yes", *mirrored)
+        running.signal(signal.SIGCONT)
+        west.s3.put_object(Bucket="mirrored", Key="new", Body=pattern("new", 70_000))
+        west.write("member", pattern("member", 4096))
+        west.bixi("volume", "group", "snapshot", "group@one")
+        tell(running, "site", "rejoin")
+        harness.wait_for("the object", lambda: "new" in sites.contents(client, "mirrored"))
+        harness.wait_for("the snapshot", lambda: '"one"' in tell(running, "volume", "status", "member", "--output", "json"))
+        harness.wait_for("its commit", lambda: running.command("site", "verify", *mirrored).returncode == 0)
+        # Otherwise each start would wait for the other site.
+        tell(running, "site", "unpair")
+    finally:
+        west.server.kill()
+
+
+def check_sites(running):
+    client, rows = running.client(), json.loads(tell(running, "site", "status", "mirrored", "group", "--output", "json"))["datasets"]
+    assert [(row["name"], row["role"], len(row["diverged"])) for row in rows] == [("member", "standby", 0), ("mirrored", "standby", 1)]
+    assert sites.contents(client, "mirrored") == {key: pattern(key, 70_000) for key in ("old", "new")}
+    assert Nbd(running.nbd).go("member@one").read(0, 4096) == pattern("member", 4096)
+    tell(running, "site", "diverged", "mirrored", "--clone", saved := identities.unique("saved"))
+    assert sites.contents(client, saved) == {key: pattern(key, 70_000) for key in ("old", "missed")}
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -439,6 +489,8 @@ if __name__ == "__main__":
             fill_exports(running)
         if running.status()["upgrade"]["level"] >= BUCKET_SNAPSHOTS:
             fill_bucket_snapshots(running)
+        if running.status()["upgrade"]["level"] >= SITES:
+            fill_sites(running, root)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

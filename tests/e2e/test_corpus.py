@@ -42,5 +42,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_exports(server)
             if int(version[1:].split(".")[0]) >= make_store.BUCKET_SNAPSHOTS:
                 make_store.check_bucket_snapshots(server)
+            if int(version[1:].split(".")[0]) >= make_store.SITES:
+                make_store.check_sites(server)
         finally:
             assert server.stop() == 0

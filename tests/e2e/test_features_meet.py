@@ -15,6 +15,7 @@ import pytest
 from backups import Backup, lose_replicas, recovered
 from buckets import refused
 from identities import Principal, policy, serve, statement, unique
+from sites import two_sites
 
 OPEN, SECRET = "news", "hr/pay"
 OLD, NEW = b"the old text", b"the new text"
@@ -192,6 +193,21 @@ class Recovery(Feature):
         story.move_to(story.server)
 
 
+class SecondSite(Feature):
+    """The bucket is written at east, and ends at west after a switchover."""
+
+    def __init__(self, east, west):
+        self.east, self.west = east, west
+
+    def prepare(self, story):
+        story.move_to(self.east.server)
+
+    def move(self, story):
+        self.west.catch_up(story.name)
+        self.west.bixi("site", "switchover", story.name)
+        story.server, story.root = self.west.server, story.root.at(self.west.server)
+
+
 class Audit(Feature):
     def check(self, story):
         def actions(server, resource: str) -> list:
@@ -236,8 +252,8 @@ def largest_groups() -> list:
     return [group for group in groups if not any(set(group) < set(other) for other in groups)]
 
 
-def tell(story: Story, names: tuple) -> None:
-    features = [FEATURES[name] for name in names]
+def tell(story: Story, names: tuple, *more: Feature) -> None:
+    features = [*more, *(FEATURES[name] for name in names)]
 
     def stage(name: str) -> None:
         for feature in features:
@@ -261,6 +277,18 @@ def tell(story: Story, names: tuple) -> None:
 @pytest.mark.parametrize("names", [pair for pair in PAIRS if pair not in REFUSED] + largest_groups(), ids="+".join)
 def test_features_keep_their_promises_beside_each_other(home, elsewhere, names):
     tell(Story(home, elsewhere), names)
+
+
+@pytest.fixture(scope="module")
+def second_site(tmp_path_factory):
+    with two_sites(tmp_path_factory.mktemp("sites")) as (east, west):
+        west.follow(east)
+        yield SecondSite(east, west)
+
+
+@pytest.mark.parametrize("names", [("snapshots", "policy"), ("policy", "versions", "lock", "encryption")], ids="+".join)
+def test_features_keep_their_promises_at_a_second_site(home, elsewhere, second_site, names):
+    tell(Story(home, elsewhere), names, second_site)
 
 
 @pytest.mark.parametrize("names", REFUSED, ids="+".join)

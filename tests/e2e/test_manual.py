@@ -509,7 +509,7 @@ def test_maintenance(lab, page):
 
 
 @pytest.mark.long
-@follows(*(str(path.relative_to(ROOT)) for path in DOCS.glob("runbooks/*.md")))
+@follows(*(str(path.relative_to(ROOT)) for path in DOCS.glob("runbooks/*.md") if not path.name.startswith("site-")))
 def test_runbooks(lab, pages):
     """The commands are run on a cluster. Provoking each alert is left to test_findings.py."""
     a, b, c, d = lab.cluster(4, redundancy="")
@@ -546,6 +546,27 @@ def test_runbooks(lab, pages):
     a.run(pages["data-unreadable"]("bixi fsck"))
     b.run("bixi object cat s3://kept/kept >/dev/null")
     a.check_stored()
+
+
+@pytest.mark.long
+@follows("docs/operate/sites.md", *(str(path.relative_to(ROOT)) for path in DOCS.glob("runbooks/site-*.md")))
+def test_a_second_site(lab, pages):
+    page, (east, west) = pages["sites"], (lab.server(f"--site-addr 10.0.0.{number}:7200") for number in (1, 2))
+    east.store()
+    east.run("bixi volume create vm1 --size 64M", "bixi volume create vm2 --size 64M", *page.under("Groups of volumes"))
+    west.run(page("bixi site pair", TOKEN=east.run(page("bixi site token")).strip()), page("bixi site status"))
+    west.run(page("bixi site verify"), *page.under("Run a drill"), *pages["site-behind"].all(), *pages["site-differs"].all())
+    west.run(page("bixi site switchover"))
+    east.until("bixi site status | grep -q 'east is the standby'")
+    west.run("systemctl stop bixi")
+    east.run(page("bixi site failover"))
+    west.run("systemctl start bixi")
+    west.wait_ready()
+    west.run(*page.under("Fail back"))
+    stopped = pages["site-not-writable"]
+    stopped("bixi site failover")  # As above.
+    west.run(*stopped.all())
+    east.check_stored()
 
 
 @pytest.mark.long

@@ -63,6 +63,8 @@ def request(route: str, values: dict) -> tuple:
     schema = content["application/json"]["schema"]
     schema = OPENAPI["components"]["schemas"][schema["$ref"].rsplit("/", 1)[1]] if "$ref" in schema else schema
     fields = {name: schema["properties"][name].get("type") for name in schema.get("required", [])}
+    if route == "POST /v1/volumes/groups":
+        return route, {"name": values["name"], "volumes": [values["name"]]}
     if route == "POST /v1/exports":
         return route, {"volume": values["name"], "from": ["127.0.0.1"]}
     return route, {name: values.get(name, "text") if kind == "string" else 4096 for name, kind in fields.items()}

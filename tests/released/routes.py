@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import signal
 
 import harness
 from raw import Raw
@@ -109,6 +110,50 @@ def bucket_snapshots(call: Recorder, s3):
     call("POST /v1/buckets/snapshots/delete", {**source, "name": "one"})
 
 
+def volume_groups(call: Recorder):
+    call("POST /v1/volumes", {"name": "member", "size": MIB})
+    if call("POST /v1/volumes/groups", {"name": "group", "volumes": ["member"]}):
+        call("GET /v1/volumes/groups")
+        call("POST /v1/volumes/groups/snapshot", {"name": "group", "snapshot": "one"})
+        call("POST /v1/volumes/groups/delete", {"name": "group"})
+
+
+def sites(folder: pathlib.Path) -> dict:
+    servers = [harness.Server(folder / name, dirs=1, extra=("--site-addr", address())) for name in ("east", "west")]
+    try:
+        for server in servers:
+            server.start()
+        east, west = map(Recorder, servers)
+
+        def wait(site: Recorder, what: str, is_so) -> None:
+            harness.wait_for(what, lambda: (rows := site("GET /v1/site")["datasets"]) and all(map(is_so, rows)))
+
+        servers[0].client().create_bucket(Bucket="mirrored")
+        west("POST /v1/site/pair", {"token": east("POST /v1/site/token", {"name": "east"})["token"], "name": "west"})
+        west("POST /v1/site/settings", {"settings": {"every_ms": 200, "exclude": ["tmp-*"]}})
+        harness.wait_for("both copies", lambda: sum(row["lag_ms"] is not None for row in west("GET /v1/site")["datasets"]) == 2)
+        west("POST /v1/site/verify", {})
+        west("POST /v1/site/drill/start", {})
+        west("POST /v1/site/drill/stop", {})
+        west("POST /v1/site/switchover", {"dry_run": True})
+        servers[1].kill()
+        servers[0].client().put_object(Bucket="mirrored", Key="missed", Body=b"content")
+        servers[0].signal(signal.SIGSTOP)
+        servers[1].start()
+        west("POST /v1/site/failover", {})
+        servers[0].signal(signal.SIGCONT)
+        east("POST /v1/site/rejoin", {})
+        wait(east, "the rejoin", lambda row: row["role"] == "standby" and not row["changing"])
+        east("POST /v1/site/diverged", {"name": "mirrored"})
+        east("POST /v1/site/diverged/discard", {"name": "mirrored"})
+        east("POST /v1/site/unpair", {})
+        west.outline("GET /v1/site")
+        return east.shapes | west.shapes
+    finally:
+        for server in servers:
+            server.kill()
+
+
 def first_screen(call: Recorder):
     for path in ("overview", "machines", "history"):
         call.outline(f"GET /v1/{path}")
@@ -202,7 +247,9 @@ def shapes(folder: pathlib.Path) -> dict:
         volumes(call)
         first_screen(call)
         bucket_snapshots(call, server.client())
+        volume_groups(call)
         cluster(call, folder)
+        has_sites = call("GET /v1/site")
     finally:
         server.kill()
-    return call.shapes
+    return call.shapes | (sites(folder) if has_sites else {})

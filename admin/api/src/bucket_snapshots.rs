@@ -160,6 +160,8 @@ pub enum ChangedThing {
     Directory,
     /// A setting of the bucket.
     Setting,
+    /// A user, policy or key, among the diverged writes of the dataset `accounts`.
+    Account,
     /// Something that a newer server knows.
     #[default]
     #[serde(other)]

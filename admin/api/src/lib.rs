@@ -24,11 +24,13 @@ pub mod migration;
 pub mod overview;
 pub mod process;
 pub mod rights;
+pub mod sites;
 pub mod status;
 pub mod tree_paths;
 pub mod trees;
 pub mod usage;
 pub mod volume_data;
+pub mod volume_groups;
 pub mod volume_trash;
 pub mod volumes;
 

@@ -36,6 +36,9 @@ pub struct Overview {
     pub fast: Verdict,
     /// Is it full?
     pub full: Verdict,
+    /// How far behind is the standby? Only with a second site, and for the root user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<Verdict>,
     /// What needs attention, the worst first.
     pub findings: Vec<Finding>,
     /// Rebuilds and drains under way.

@@ -7,8 +7,8 @@ use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{audit, classes, history, machines, metadata, migration, overview, rights, usage};
-use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, status};
-use crate::{exports, tree_paths, trees, volume_data, volume_trash, volumes};
+use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, status};
+use crate::{exports, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -193,6 +193,33 @@ routes! {
     /// Check the hash chain of this server's audit log.
     Root POST "/v1/audit/verify" audit::VerifyAudit => 200 audit::AuditCheck;
 
+    /// Show the pair of sites, and the role and lag of each dataset.
+    Root GET "/v1/site" sites::GetSite => 200 sites::SiteStatus;
+    /// Issue a token with which another site becomes this one's standby.
+    Root POST "/v1/site/token" sites::IssueSiteToken => 200 sites::SiteToken;
+    /// Become the standby of another site.
+    Root POST "/v1/site/pair" sites::PairSite => 200 sites::PeerSite;
+    /// End the link to the other site.
+    Root POST "/v1/site/unpair" sites::UnpairSite => 200 sites::PeerSite;
+    /// Change how this site mirrors.
+    Root POST "/v1/site/settings" sites::ConfigureSite => 200 sites::SiteSettings;
+    /// Begin to compare this site's copies with the primary.
+    Root POST "/v1/site/verify" sites::BeginVerification => 200 sites::DatasetOutcomes;
+    /// Begin a planned change of roles, which loses nothing.
+    Root POST "/v1/site/switchover" sites::SwitchOver => 200 sites::DatasetOutcomes;
+    /// Make this site the primary without the other.
+    Root POST "/v1/site/failover" sites::FailOver => 200 sites::DatasetOutcomes;
+    /// Make a former primary the standby.
+    Root POST "/v1/site/rejoin" sites::RejoinSite => 200 sites::DatasetOutcomes;
+    /// List a page of the writes that never reached the other site.
+    Root POST "/v1/site/diverged" sites::ListDiverged => 200 sites::DivergedPage;
+    /// Delete the writes that never reached the other site.
+    Root POST "/v1/site/diverged/discard" sites::DiscardDiverged => 200 sites::DivergedState;
+    /// Start a drill on writable clones.
+    Root POST "/v1/site/drill/start" sites::StartDrill => 200 sites::DatasetOutcomes;
+    /// End the drill and delete its clones.
+    Root POST "/v1/site/drill/stop" sites::StopDrill => 204 NoContent;
+
     /// List KMS keys.
     Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;
     /// Create, disable, enable, rotate or delete a KMS key.
@@ -334,6 +361,17 @@ routes! {
     Policy["bixi:SetRateLimits"] POST "/v1/volumes/qos" volumes::SetRateLimits => 200 volumes::Volume;
     /// Issue credentials with which a host attaches volumes directly.
     Policy[CONNECT_DIRECT] POST "/v1/volumes/door" volumes::IssueHostCredentials => 200 volumes::HostCredentials;
+
+    /// List the groups of volumes.
+    Policy["bixi:ListVolumes"] GET "/v1/volumes/groups" volume_groups::ListVolumeGroups => 200 volume_groups::VolumeGroups;
+    /// Make a group of volumes.
+    Policy["bixi:GroupVolumes"] POST "/v1/volumes/groups" volume_groups::CreateVolumeGroup => 200 volume_groups::VolumeGroup;
+    /// End a group of volumes.
+    Policy["bixi:GroupVolumes"] POST "/v1/volumes/groups/delete" volume_groups::DeleteVolumeGroup
+        => 200 volume_groups::VolumeGroup;
+    /// Take a snapshot of each volume of a group, all of one instant.
+    Policy["bixi:TakeSnapshot"] POST "/v1/volumes/groups/snapshot" volume_groups::TakeGroupSnapshot
+        => 200 volume_groups::VolumeGroup;
 
     /// Delete a volume or snapshot.
     Policy["bixi:DeleteVolume", DELETE_SNAPSHOT] POST "/v1/volumes/delete" volume_trash::DeleteVolume

@@ -169,7 +169,8 @@ impl Arbiter {
         if let Some(held) = registry.attached(&self.name).await {
             return self.admit(held, export).await;
         }
-        let watching = registry.meta().query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision }));
+        let watching =
+            registry.meta().query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision, progress: None }));
         let rows = tokio::select! {
             biased;
             () = self.controllers.news.notified() => return Ok(Attempt::Interrupted),

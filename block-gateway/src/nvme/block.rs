@@ -115,7 +115,7 @@ pub(super) async fn perform(
                 }
                 Err(VolumeError::OutOfRange { .. } | VolumeError::Unavailable(_)) => {}
                 Err(VolumeError::NoSpace(_) | VolumeError::OverQuota(_)) => return Err(Status::CAPACITY_EXCEEDED),
-                Err(VolumeError::ReadOnly) => return Err(Status::WRITE_PROTECTED),
+                Err(VolumeError::ReadOnly | VolumeError::NotPrimary(_)) => return Err(Status::WRITE_PROTECTED),
                 Err(VolumeError::Fenced(_) | VolumeError::NotFound(_) | VolumeError::Busy(_)) => {
                     controller.lose_volume()
                 }

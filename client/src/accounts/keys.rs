@@ -26,6 +26,8 @@ pub struct AccessKey {
     pub user: String,
     /// The root user may do everything.
     pub is_root: bool,
+    /// It is a root key of the other site. That makes it root in S3, and nothing in the admin API.
+    pub is_peers_root: bool,
     /// Milliseconds since 1970.
     pub created_ms: u64,
 }
@@ -38,6 +40,7 @@ impl Accounts {
             secret_key: self.open_secret(access_key, &row.sealed_secret).await?.ok_or_else(damaged)?.text,
             user: row.user.clone(),
             is_root: row.is_root,
+            is_peers_root: row.root_of != 0,
             created_ms: row.created_ms,
         })
     }
@@ -120,8 +123,12 @@ impl Accounts {
             None => (make_access_key(&id), make_secret_key(&secret)),
         };
         let sealed_secret = self.sealer().await?.seal(&access_key, secret_key.as_bytes());
-        let row =
-            AccessKeyRow { user: user.to_owned(), sealed_secret: Bytes::from(sealed_secret), is_root, created_ms: 0 };
+        let row = AccessKeyRow {
+            user: user.to_owned(),
+            sealed_secret: Bytes::from(sealed_secret),
+            is_root,
+            ..AccessKeyRow::default()
+        };
         let body = CommandBody::PutAccessKey(PutAccessKey { access_key: access_key.clone(), row, only_first_root });
         match self.0.meta.command(Partition(0), body).await {
             Ok(_) => {}
@@ -135,6 +142,7 @@ impl Accounts {
             secret_key: Secret::new(secret_key),
             user: user.to_owned(),
             is_root,
+            is_peers_root: false,
             created_ms: self.0.meta.platform().clock().unix_ms(),
         })
     }

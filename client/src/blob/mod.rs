@@ -11,14 +11,16 @@ pub mod writer;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use proto::meta::NewBody;
+use proto::tree::query::FileMap;
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
 use self::writer::BlobWriter;
 use crate::chunk::packer::Packer;
-use crate::chunk::reader::ChunkReader;
+use crate::chunk::reader::{ChunkReader, ReadError};
 use crate::chunk::writer::{ChunkWriter, Pin};
 use crate::error::ObjectError;
 use crate::meta::MetaClient;
@@ -85,6 +87,12 @@ impl Blobs {
 
     pub fn reader(&self) -> &ChunkReader {
         &self.0.reader
+    }
+
+    /// The bytes of a map that begins at `start`; holes read as zeroes.
+    #[boxed(?Send)]
+    pub async fn read_map(&self, start: u64, map: &FileMap) -> Result<Bytes, ReadError> {
+        file_content::fetch(&self.0.reader, start, map).await
     }
 
     /// Stores bytes that will be at `offset` of a file. Only the beginning of a file may travel inside its command.

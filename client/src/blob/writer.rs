@@ -105,6 +105,11 @@ impl BlobWriter {
         Ok(())
     }
 
+    /// Stores even a tiny body in a chunk.
+    pub fn forbid_inline(&mut self) {
+        self.inline_max = 0;
+    }
+
     pub fn written(&self) -> u64 {
         self.written
     }
@@ -168,7 +173,8 @@ impl BlobWriter {
 
     /// Everything is stored when this returns: a body for the command, and the pins that must
     /// live until it is applied.
-    pub(crate) async fn finish(mut self) -> Result<(NewBody, Vec<Pin>), ObjectError> {
+    #[boxed(?Send)]
+    pub async fn finish(mut self) -> Result<(NewBody, Vec<Pin>), ObjectError> {
         let (last_segment, encryption) = self.encryptor.take().and_then(|encryptor| encryptor.finish()).unzip();
         if let Some(segment) = last_segment {
             self.write(segment).await?;

@@ -40,7 +40,8 @@ impl Objects {
         self.0.meta.platform().spawn_worker(TransitionWorker { objects: self.clone(), moved: 0 }).detach();
     }
 
-    fn writer_in(&self, partition: Partition, cluster: &ClusterRow, name: &str) -> BlobWriter {
+    /// Starts a blob in the storage class of this name.
+    pub fn writer_in(&self, partition: Partition, cluster: &ClusterRow, name: &str) -> BlobWriter {
         let mut writer = BlobWriter::new(self.blobs(), partition);
         if let Some((class, redundancy)) = class::redundancy(cluster, name) {
             // Inline bytes are only as safe as the cluster's own redundancy.

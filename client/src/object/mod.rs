@@ -28,7 +28,8 @@ use proto::meta::{CreateBucket, DeleteBucket, PutObject};
 use proto::operations::Body as CommandBody;
 use proto::outcome::Outcome;
 use proto::query::{AskBucket, AskObject};
-use proto::rows::{BucketKind, ClusterRow, ObjectRow, Versioning};
+use proto::rows::{BucketKind, BucketRow, ClusterRow, ObjectRow, Versioning};
+use proto::site::rows::DRILL_SUFFIX;
 use proto::version::VersionRef;
 use types::checksum::crc32;
 use types::ids::Partition;
@@ -61,6 +62,8 @@ struct ObjectContext {
     level: Rc<KnownLevel>,
     buckets: LookupCache<BucketInfo>,
     changes: ChangeCount,
+    /// Ends the stored name of each bucket that this layer reaches. Its callers see the names without it.
+    name_suffix: &'static str,
 }
 
 /// The object layer of one reactor. Cheap to clone, not `Send`.
@@ -98,7 +101,18 @@ impl Objects {
         cluster: &ClusterRow,
         config: BlobConfig,
     ) -> Objects {
-        Objects::build(meta, writer, reader, cluster, config, ChangeCount::default())
+        Objects::build(meta, writer, reader, cluster, config, ChangeCount::default(), "")
+    }
+
+    /// The same over the clones of a drill, which it shows under their real names.
+    pub fn of_drill(
+        meta: MetaClient,
+        writer: ChunkWriter,
+        reader: ChunkReader,
+        cluster: &ClusterRow,
+        config: BlobConfig,
+    ) -> Objects {
+        Objects::build(meta, writer, reader, cluster, config, ChangeCount::default(), DRILL_SUFFIX)
     }
 
     /// Makes the object layer of another reactor of this process, from that reactor's chunk layer.
@@ -106,7 +120,7 @@ impl Objects {
         let (partitions, feature_level) = (self.0.partitions, self.0.level.seen());
         let cluster = ClusterRow { partitions, feature_level, ..ClusterRow::default() };
         let (config, changes) = (self.0.blobs.config(), self.0.changes.clone());
-        move |meta, writer, reader| Objects::build(meta, writer, reader, &cluster, config, changes)
+        move |meta, writer, reader| Objects::build(meta, writer, reader, &cluster, config, changes, "")
     }
 
     fn build(
@@ -116,6 +130,7 @@ impl Objects {
         cluster: &ClusterRow,
         config: BlobConfig,
         changes: ChangeCount,
+        name_suffix: &'static str,
     ) -> Objects {
         let level = Rc::new(KnownLevel::new(&meta, cluster.feature_level));
         Objects(Rc::new(ObjectContext {
@@ -126,7 +141,18 @@ impl Objects {
             meta,
             level,
             changes,
+            name_suffix,
         }))
+    }
+
+    fn stored_name(&self, name: &str) -> String {
+        format!("{name}{}", self.0.name_suffix)
+    }
+
+    /// `None` if this layer does not reach the bucket.
+    fn bucket_info(&self, row: BucketRow) -> Option<BucketInfo> {
+        let name = row.name.strip_suffix(self.0.name_suffix)?.to_owned();
+        Some(convert::bucket(BucketRow { name, ..row }))
     }
 
     /// The layer beneath, which mounts share.
@@ -184,7 +210,7 @@ impl Objects {
         }
         let partition = Partition((crc32(name.as_str().as_bytes()) % self.0.partitions) as u16);
         let body = CommandBody::CreateBucket(CreateBucket {
-            name: name.as_str().to_owned(),
+            name: self.stored_name(name.as_str()),
             owner: owner.to_owned(),
             kind: kind.into(),
             settings,
@@ -192,7 +218,10 @@ impl Objects {
         self.needs_level(body.rule().level, "bucket settings").await?;
         let outcome = self.0.meta.command(partition, body).await;
         self.bucket_changed(name.as_str());
-        outcome?.bucket.map(convert::bucket).ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
+        outcome?
+            .bucket
+            .and_then(|row| self.bucket_info(row))
+            .ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
     }
 
     /// Stores or removes settings of a bucket, all or none.
@@ -235,7 +264,7 @@ impl Objects {
     pub async fn delete_bucket(&self, name: &BucketName) -> Result<(), ObjectError> {
         self.forget_bucket(name.as_str());
         let bucket = self.bucket(name).await?;
-        let body = CommandBody::DeleteBucket(DeleteBucket { name: name.as_str().to_owned() });
+        let body = CommandBody::DeleteBucket(DeleteBucket { name: self.stored_name(name.as_str()) });
         let outcome = self.0.meta.command(partition_of(bucket.id), body).await;
         self.bucket_changed(name.as_str());
         outcome?;
@@ -252,12 +281,12 @@ impl Objects {
             return Ok(bucket);
         }
         let stamp = self.0.buckets.stamp();
-        let view = self.0.meta.query(ask::Bucket(AskBucket { name: name.as_str().to_owned() })).await?;
-        let Some(row) = view.bucket else {
+        let view = self.0.meta.query(ask::Bucket(AskBucket { name: self.stored_name(name.as_str()) })).await?;
+        let Some(bucket) = view.bucket.and_then(|row| self.bucket_info(row)) else {
             self.forget_bucket(name.as_str());
             return Err(ObjectError::NoSuchBucket);
         };
-        let bucket = BucketInfo { settings: BucketSettings::new(view.settings), ..convert::bucket(row) };
+        let bucket = BucketInfo { settings: BucketSettings::new(view.settings), ..bucket };
         self.0.buckets.put(&bucket.name, stamp, &bucket);
         Ok(bucket)
     }
@@ -307,8 +336,8 @@ impl Objects {
     #[boxed(?Send)]
     pub async fn list_buckets(&self, owner: Option<&str>) -> Result<Vec<BucketInfo>, ObjectError> {
         let buckets = self.0.meta.query(ask::Buckets).await?;
-        let wanted = |row: &proto::rows::BucketRow| owner.is_none_or(|owner| row.owner == owner);
-        Ok(buckets.into_iter().filter(wanted).map(convert::bucket).collect())
+        let wanted = |row: &BucketRow| owner.is_none_or(|owner| row.owner == owner);
+        Ok(buckets.into_iter().filter(wanted).filter_map(|row| self.bucket_info(row)).collect())
     }
 
     /// Space used by unfinished uploads, for each bucket that has some; optionally only one owner's buckets.

@@ -14,6 +14,7 @@ pub(crate) fn meta_error(error: MetaError) -> VolumeError {
         MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::Exists, text } => VolumeError::Busy(text),
         MetaError::Refused { refusal: Refusal::VolumeFenced, text } => VolumeError::Fenced(text),
         MetaError::Refused { refusal: Refusal::Quota, text } => VolumeError::OverQuota(text),
+        MetaError::Refused { refusal: Refusal::NotPrimary, text } => VolumeError::NotPrimary(text),
         MetaError::Refused { text, .. } => VolumeError::Refused(text),
         MetaError::Failed(failure) => VolumeError::Refused(failure.text),
         error => VolumeError::Unavailable(error.to_string()),

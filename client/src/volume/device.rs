@@ -62,6 +62,10 @@ pub(crate) struct VolumeState {
     pub checkpointer: Checkpointer,
     /// The row's revision as it was seen last.
     pub revision: Cell<u64>,
+    /// The snapshot request that was served last.
+    pub last_request: Cell<u64>,
+    /// The request of a group for which completed records wait.
+    pub hold: Cell<Option<u64>>,
     pub export_gate: Rc<ExportGate>,
     pub compaction: CompactionPolicy,
     pub defrag_queue: DefragQueue,
@@ -86,6 +90,8 @@ pub(crate) struct RecoveredState {
     pub order: u64,
     /// The previous owner did not detach.
     pub was_interrupted: bool,
+    /// It receives a mirror's diffs.
+    pub is_for_mirror: bool,
     /// `None` if the volume is not encrypted.
     pub cipher: Option<Cipher>,
 }
@@ -123,7 +129,7 @@ impl Volume {
             name: row.name.clone(),
             id: row.id,
             epoch: row.epoch,
-            for_maintenance: row.is_maintained,
+            for_maintenance: row.is_maintained && !found.is_for_mirror,
             size_guard: SizeGuard::new(row),
             limiter: RefCell::new(Limiter::of(row.qos.unwrap_or_default())),
             limits_changed: tokio::sync::Notify::new(),
@@ -132,6 +138,8 @@ impl Volume {
             queue: WriteQueue::new(found.sequence, found.order, found.since, now),
             checkpointer,
             revision: Cell::new(0),
+            last_request: Cell::new(0),
+            hold: Cell::new(None),
             export_gate: ExportGate::new(row),
             compaction: CompactionPolicy::new(config.chunk_len, now),
             range_locks: Rc::default(),

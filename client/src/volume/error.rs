@@ -39,6 +39,9 @@ pub enum VolumeError {
     /// A snapshot is read, not written.
     #[error("a snapshot can only be read")]
     ReadOnly,
+    /// The volume is mirrored, and this site is not its primary.
+    #[error("{0}")]
+    NotPrimary(String),
     /// The pool is full.
     #[error("no space: {0}")]
     NoSpace(String),

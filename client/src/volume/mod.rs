@@ -8,7 +8,7 @@
 //!
 //! - [`device`] takes client requests; [`writes`] and [`encrypted`] carry changes through the parts in [`write_path`].
 //! - [`index`] maps bytes to chunks and reads through that map.
-//! - [`snapshots`] freezes the index at a moment and reads it later.
+//! - [`snapshots`] freezes the index at a moment and reads it later; [`stored`] gives a mirror the bytes as they are stored.
 //! - [`maintenance`] writes checkpoints, compacts, defragments and flattens, when [`planning`] finds that due.
 //! - [`ownership`] attaches and detaches; [`admin`] and [`resize`] are an operator's commands.
 //!
@@ -32,6 +32,7 @@ mod ownership;
 mod planning;
 mod resize;
 mod snapshots;
+mod stored;
 mod write_path;
 mod writes;
 
@@ -54,5 +55,7 @@ pub use ownership::leaked::start_detach_retries;
 pub use ownership::recover::AttachOptions;
 pub use resize::resize;
 pub use snapshots::meter::{measure_snapshots, start_snapshot_meter};
+pub use snapshots::requests::{request_snapshots, set_group, snapshot_group};
 pub use snapshots::unique::unique;
 pub use snapshots::{Snapshot, roll_back, take_snapshot};
+pub use stored::StoredBytes;

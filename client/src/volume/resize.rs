@@ -241,7 +241,7 @@ async fn ask_owner(
                 (stored, _) => Err(VolumeError::Stored { stored, size }),
             };
         }
-        let ask = AskWatch { name: row.name.clone(), revision: seen.revision };
+        let ask = AskWatch { name: row.name.clone(), revision: seen.revision, progress: None };
         let volumes = meta.query(ask::WatchVolume(ask)).await.map_err(meta_error)?;
         seen = volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
     }

@@ -115,7 +115,10 @@ impl Volume {
     }
 
     /// Applies completed records to the index, in order, and answers their clients.
-    fn settle(&self) {
+    pub(crate) fn settle(&self) {
+        if self.0.hold.get().is_some() && !self.0.platform.injected(InjectedBug::GroupNotHeld) {
+            return;
+        }
         while let Some(record) = self.0.queue.next_completed() {
             match record.result {
                 Ok((chunk, offset)) => self.apply(&record, chunk, offset),

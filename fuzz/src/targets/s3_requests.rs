@@ -179,6 +179,7 @@ fn is_taken(parts: &Parts, now_ms: u64) -> bool {
             user: "fuzz".to_owned(),
             is_root: false,
             created_ms: 0,
+            is_peers_root: false,
         }))
     };
     let future = pin!(verifier.authenticate(parts, now_ms, lookup));

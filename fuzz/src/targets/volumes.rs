@@ -7,7 +7,7 @@ use client::volume::index::{Index, Moment, PAGE_SPAN};
 use proto::disk::journal::{
     ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, decode_head, encode_head, peek_head, record_kind,
 };
-use proto::volume::{IndexPage, IndexRoot, LiveRow, PageRow};
+use proto::volume_index::{IndexPage, IndexRoot, LiveRow, PageRow};
 use types::checksum::crc64;
 
 use crate::input::Input;

@@ -175,6 +175,26 @@ mistakes! {
     ControllerOutlivesOwnership = "controller-outlives-ownership",
     /// A host's new NVMe controller becomes optimized while its former one is still open.
     FormerControllerIgnored = "former-controller-ignored",
+    /// A row that moves aside for a snapshot leaves the index by the tick of its writing.
+    KeptRowUnindexed = "kept-row-unindexed",
+    /// A volume of a group completes writes between its snapshot and the release.
+    GroupNotHeld = "group-not-held",
+    /// A standby applies a page without comparing its step.
+    StepNotChecked = "step-not-checked",
+    /// A primary drops the common snapshot as soon as it has offered a later one.
+    BaseReleasedEarly = "base-released-early",
+    /// Both sites promote to the next epoch, odd or even.
+    EpochsWithoutParity = "epochs-without-parity",
+    /// A standby takes over from a demoted site without its final snapshot.
+    TakeOverBeforeFinal = "take-over-before-final",
+    /// A failover keeps a half-received diff.
+    FailoverWithoutUndo = "failover-without-undo",
+    /// A primary that hears a higher epoch takes it, and stays primary.
+    HigherEpochIgnored = "higher-epoch-ignored",
+    /// A rejoin returns to the common snapshot without keeping the present state.
+    RejoinKeepsNothing = "rejoin-keeps-nothing",
+    /// The history of a snapshot begins when it arrives, not when it is replaced.
+    HistoryFromArrival = "history-from-arrival",
 }
 
 /// The mistakes that are switched on.

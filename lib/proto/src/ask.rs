@@ -21,6 +21,7 @@ use crate::query::{
 };
 use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
 use crate::sealing::SealingRow;
+use crate::site::query::{AskSite, SiteView};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
@@ -132,6 +133,7 @@ single_answers! {
     BucketSnapshots(AskBucketSnapshots) -> bucket_snapshots: Option<Box<SnapshotList>>;
     Diff(Box<AskDiff>) -> diff: Option<Box<DiffPage>>;
     Clones -> clones: Vec<CloneRow>;
+    Site(Box<AskSite>) -> site: Option<Box<SiteView>>;
     TrashedVolumes -> trashed_volumes: Vec<TrashedVolumeRow>;
     KmsKeys -> kms_keys: Vec<KmsKeyRow>;
     WrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
@@ -283,6 +285,8 @@ pub struct View {
     diff: Option<Box<DiffPage>>,
     #[prost(message, repeated, tag = "102")]
     clones: Vec<CloneRow>,
+    #[prost(message, optional, boxed, tag = "110")]
+    site: Option<Box<SiteView>>,
     #[prost(message, repeated, tag = "54")]
     transitions: Vec<Transition>,
     #[prost(message, repeated, tag = "70")]

@@ -164,4 +164,6 @@ pub enum Subject {
     File = 2,
     Directory = 3,
     Setting = 4,
+    /// A user, policy, key or quota, in what has diverged of the accounts.
+    Account = 5,
 }

@@ -97,6 +97,12 @@ pub struct KmsKeyRow {
     /// `seeds`, and are empty in answers too.
     #[prost(bytes = "vec", repeated, tag = "6")]
     pub wrapped_versions: Vec<Vec<u8>>,
+    /// The accounts of the other site have had it. This and the next since feature level 21.
+    #[prost(bool, tag = "7")]
+    pub is_mirrored: bool,
+    /// When a standby learnt of its deletion, by the cluster clock. It then serves only to go back in the history.
+    #[prost(uint64, optional, tag = "8")]
+    pub retired_clock_ms: Option<u64>,
 }
 
 impl KmsKeyRow {

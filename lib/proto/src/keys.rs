@@ -52,12 +52,20 @@
 //! | tree that is not in the trash | `60` bucket u64 | empty |
 //! | row of a tree, or of a flat bucket's snapshots | `61` bucket u64, see `tree::keys` | see there |
 //! | flat bucket that has had snapshots, not in the trash | `62` bucket u64 | empty |
+//! | site | `70` | SiteRow |
+//! | dataset | `71` id u64 | DatasetRow |
+//! | dataset of a bucket or volume | `72` `00` or `01`, its number u64 | id u64 |
+//! | snapshot of a dataset | `73` id u64, local number u64 | MirrorSnapshotRow |
+//! | blob from another site | `74` partition u16, its cluster u64, partition u32, blob u64, end u64, start u64 | blob u64 |
+//! | blob held for a page | `75` dataset u64, partition u16, blob u64 | empty |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
 //! keeps the order and lets something follow.
 
 use types::ids::{BlobId, ChunkId, DiskId, Partition, PlacementId, SessionId};
+
+use crate::blob_name::{BlobName, BlobRange};
 
 /// First byte of a key.
 pub mod table {
@@ -110,6 +118,12 @@ pub mod table {
     pub const TREE_BUCKET: u8 = 0x60;
     pub const TREE_ROW: u8 = 0x61;
     pub const FLAT_WITH_HISTORY: u8 = 0x62;
+    pub const SITE: u8 = 0x70;
+    pub const DATASET: u8 = 0x71;
+    pub const DATASET_OF: u8 = 0x72;
+    pub const MIRROR_SNAPSHOT: u8 = 0x73;
+    pub const RECEIVED_BLOB: u8 = 0x74;
+    pub const HELD_BLOB: u8 = 0x75;
     pub const APPLIED: u8 = 0xf0;
 }
 
@@ -532,6 +546,52 @@ pub fn indexed_export(index: ExportIndex, number: u64, id: u64) -> Vec<u8> {
 /// The number and the id in a key of [`indexed_export`].
 pub fn of_indexed_export(key: &[u8]) -> Option<(u64, u64)> {
     last_u64(key.get(..10)?).zip(last_u64(key))
+}
+
+pub fn site() -> Vec<u8> {
+    Key::table(table::SITE).0
+}
+
+pub fn dataset(id: u64) -> Vec<u8> {
+    Key::table(table::DATASET).u64(id).0
+}
+
+pub fn dataset_of_bucket(bucket: u64) -> Vec<u8> {
+    Key::table(table::DATASET_OF).bytes(&[0]).u64(bucket).0
+}
+
+pub fn dataset_of_volume(volume: u64) -> Vec<u8> {
+    Key::table(table::DATASET_OF).bytes(&[1]).u64(volume).0
+}
+
+pub fn mirror_snapshots(dataset: u64) -> Vec<u8> {
+    Key::table(table::MIRROR_SNAPSHOT).u64(dataset).0
+}
+
+pub fn mirror_snapshot(dataset: u64, local: u64) -> Vec<u8> {
+    Key(mirror_snapshots(dataset)).u64(local).0
+}
+
+/// The prefix of the blobs here that hold ranges of a blob of another site.
+pub fn received_blobs(partition: Partition, name: BlobName) -> Vec<u8> {
+    Key::table(table::RECEIVED_BLOB).u16(partition.0).u64(name.cluster).u32(name.partition).u64(name.blob).0
+}
+
+pub fn received_blob(partition: Partition, range: BlobRange) -> Vec<u8> {
+    Key(received_blobs(partition, range.name)).u64(range.start.saturating_add(range.len)).u64(range.start).0
+}
+
+pub fn held_blobs(dataset: u64) -> Vec<u8> {
+    Key::table(table::HELD_BLOB).u64(dataset).0
+}
+
+pub fn held_blob(dataset: u64, partition: Partition, blob: BlobId) -> Vec<u8> {
+    Key(held_blobs(dataset)).u16(partition.0).u64(blob.0).0
+}
+
+/// The reverse of [`held_blob`].
+pub fn held_blob_of(key: &[u8]) -> Option<(Partition, BlobId)> {
+    Some((Partition(u16::from_be_bytes(*key.get(9..)?.first_chunk()?)), BlobId(last_u64(key)?)))
 }
 
 pub fn iam_key(access_key: &str) -> Vec<u8> {

@@ -6,6 +6,7 @@
 pub mod account;
 pub mod ask;
 pub mod backup;
+pub mod blob_name;
 pub mod bucket;
 pub mod bucket_snapshot;
 pub mod chunk;
@@ -37,10 +38,13 @@ pub mod root_key;
 pub mod rows;
 pub mod sealing;
 pub mod service;
+pub mod site;
+pub mod snapshot_request;
 pub mod trash;
 pub mod tree;
 pub mod version;
 pub mod volume;
+pub mod volume_index;
 
 /// The largest message part of a frame, bytes; protects a receiver before it allocates.
 pub const MESSAGE_LEN_MAX: usize = 16 << 20;

@@ -13,7 +13,7 @@ use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
-use crate::{export, root_key, sealing, trash, version, volume};
+use crate::{export, root_key, sealing, site, snapshot_request, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -223,6 +223,12 @@ operations! {
         FlattenVolume(volume::FlattenVolume) = 77 => level::FLATTEN, AND_HOSTS, ALWAYS;
         NoteHeldBytes(volume::NoteHeldBytes) = 78 => level::TENANTS, GATEWAY, ALWAYS;
         NoteFormat(volume::NoteFormat) = 79 => level::PROVISIONING, GATEWAY, ALWAYS;
+        RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => level::SITES,
+            if matches!(body.step, Some(snapshot_request::RequestStep::Confirm(_))) { AND_HOSTS } else { GATEWAY }, ALWAYS;
+        SetVolumeGroup(snapshot_request::SetVolumeGroup) = 161 => level::SITES, GATEWAY, ALWAYS;
+        // The second site.
+        ChangeSite(Box<site::change::ChangeSite>) = 170 as body
+            => level::SITES, GATEWAY, body.change.as_ref().is_some_and(site::change::SiteChange::grows);
         // Exports.
         CreateExport(export::CreateExport) = 140 => level::EXPORTS, GATEWAY, ALWAYS;
         DeleteExport(export::NamedExport) = 141 => level::EXPORTS, GATEWAY, ALWAYS;
@@ -300,6 +306,8 @@ operations! {
         NvmePorts(AskAll) = 83 => level::EXPORTS, GATEWAY, ALWAYS;
         NumberedVolume(volume::AskNumbered) = 84 => level::PROVISIONING, GATEWAY, ALWAYS;
         SnapshotsNamed(query::AskBucket) = 85 => level::PROVISIONING, GATEWAY, ALWAYS;
+        // Some answers hold keys in the open.
+        Site(Box<site::query::AskSite>) = 100 => level::SITES, GATEWAY, ALWAYS;
         Tree(Box<AskTree>) = 40 => level::TREES, MOUNTS, ALWAYS;
     }
 }

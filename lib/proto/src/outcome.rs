@@ -9,6 +9,7 @@ use prost::Message;
 use crate::meta::ChunkEntry;
 use crate::refusal::Refusal;
 use crate::rows::{BucketRow, ObjectRow, PartRow, TrashRow, UploadRow};
+use crate::site::rows::DatasetRow;
 use crate::trash::TrashedVolumeRow;
 use crate::tree::change::Changed;
 use crate::tree::lease::{UnitFacts, Units};
@@ -52,6 +53,8 @@ pub struct Outcome {
     /// For a sender with a lease: what has changed in each unit.
     #[prost(message, repeated, tag = "42")]
     pub updates: Vec<UnitFacts>,
+    #[prost(message, optional, boxed, tag = "50")]
+    pub dataset: Option<Box<DatasetRow>>,
 }
 
 impl Outcome {
@@ -141,4 +144,5 @@ rows! {
     (volume, snapshot): (VolumeRow, SnapshotRow)
         => { number: snapshot.number, volume: Some(volume), snapshot: Some(snapshot) }
     changed: Changed => { changed: Some(changed) }
+    row: DatasetRow => { dataset: Some(Box::new(row)) }
 }

@@ -99,4 +99,9 @@ refusals! {
     KmsKeyState = 71,
     /// A mount may cache what the command would change. The leader recalls it and proposes again; no client sees this.
     NotRecalled = 80,
+    /// The bucket, the volume or the accounts are mirrored, and this site is not their primary.
+    NotPrimary = 90,
+    /// The pair or the dataset is not in a state for it.
+    SiteState = 91,
+    NoDataset = 92,
 }

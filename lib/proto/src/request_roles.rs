@@ -3,6 +3,7 @@
 
 use crate::roles::Roles;
 use crate::service::Request;
+use crate::site::link::PeerQuestion;
 
 /// The roles that read and write chunks.
 const READERS_AND_WRITERS: Roles = Roles::CHUNK.and(Roles::GATEWAY).and(Roles::VOLUME).and(Roles::MOUNT);
@@ -39,6 +40,9 @@ impl Request {
             // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
             Request::ForwardVolume(_) => Roles::GATEWAY,
+            // The holder of a token can ask for nothing else.
+            Request::Site(request) if matches!(request.question, Some(PeerQuestion::Pair(_))) => Roles::JOIN,
+            Request::Site(_) => Roles::SITE,
         }
     }
 
@@ -73,6 +77,7 @@ impl Request {
             | Request::AddRootKey(_)
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
+            Request::Site(_) => Roles::SITE,
             Request::ForwardVolume(_) => Roles::GATEWAY,
         }
     }

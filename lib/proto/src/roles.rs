@@ -9,7 +9,7 @@ use types::ids::ClusterId;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Roles(u8);
 
-const NAMES: [(Roles, &str); 7] = [
+const NAMES: [(Roles, &str); 8] = [
     (Roles::META, "meta"),
     (Roles::CHUNK, "chunk"),
     (Roles::GATEWAY, "gateway"),
@@ -17,6 +17,7 @@ const NAMES: [(Roles, &str); 7] = [
     (Roles::VOLUME, "volume"),
     (Roles::MOUNT, "mount"),
     (Roles::BACKUP, "backup"),
+    (Roles::SITE, "site"),
 ];
 
 impl Roles {
@@ -36,6 +37,8 @@ impl Roles {
     pub const MOUNT: Roles = Roles(32);
     /// A host that keeps a backup of the metadata. It reads all of that, and no chunk.
     pub const BACKUP: Roles = Roles(64);
+    /// Either end of the link between two sites. No authority of a cluster issues it.
+    pub const SITE: Roles = Roles(128);
     /// Every role of a member: the parts of one process among themselves.
     pub const ALL: Roles = Roles(7);
 

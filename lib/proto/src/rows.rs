@@ -7,6 +7,7 @@ use types::extent::Extent;
 use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
+use crate::blob_name::BlobRange;
 use crate::encryption::BlobEncryption;
 use crate::lock::LockRow;
 
@@ -332,6 +333,13 @@ pub struct BucketRow {
     /// Of a clone; see [`BucketRow::origin`].
     #[prost(message, optional, tag = "10")]
     pub inherited_origin: Option<BucketOrigin>,
+    /// Its version numbers begin with it, so that two sites never give out the same. 0 = it was never mirrored. This and the
+    /// next since feature level 21.
+    #[prost(uint64, tag = "11")]
+    pub epoch: u64,
+    /// A drill has made it, and deletes it despite its locks.
+    #[prost(bool, tag = "12")]
+    pub is_of_drill: bool,
 }
 
 impl BucketRow {
@@ -455,6 +463,9 @@ pub struct BlobRow {
     /// How many rows name it besides the first: copies of an object.
     #[prost(uint64, tag = "3")]
     pub shares: u64,
+    /// Present if it came from another site: what its bytes from logical offset 0 on are there. Since feature level 21.
+    #[prost(message, optional, tag = "4")]
+    pub origin: Option<BlobRange>,
 }
 
 /// A part that an object was completed from.
@@ -552,6 +563,9 @@ pub struct AccessKeyRow {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "4")]
     pub created_ms: u64,
+    /// It was mirrored, and is a root key of this other cluster; 0 = no. Since feature level 21.
+    #[prost(fixed64, tag = "5")]
+    pub root_of: u64,
 }
 
 /// A placement whose shard is to be deleted from its disk.
@@ -613,6 +627,9 @@ pub struct ClusterRow {
     /// Present while keys may be wrapped by an earlier root key. It rises whenever another such key may have come.
     #[prost(uint64, optional, tag = "14")]
     pub rewrap_round: Option<u64>,
+    /// It has been paired, so commands ask for the role of what they change. Since feature level 21.
+    #[prost(bool, tag = "15")]
+    pub has_datasets: bool,
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

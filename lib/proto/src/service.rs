@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, backup, chunk, forward, members, operations, plans, root_key, volume};
+use crate::{ask, backup, chunk, forward, members, operations, plans, root_key, site, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -91,6 +91,9 @@ pub enum Request {
     /// To the node that owns a volume: a request of another node's client.
     #[prost(message, tag = "43")]
     ForwardVolume(Box<forward::ForwardVolume>),
+    /// To the other site, on a port of its own.
+    #[prost(message, tag = "44")]
+    Site(Box<site::link::SiteRequest>),
 }
 
 impl Request {
@@ -126,6 +129,7 @@ impl Request {
             Request::BeginBackup(_) => "begin-backup",
             Request::FollowLog(_) => "follow-log",
             Request::ForwardVolume(_) => "forward-volume",
+            Request::Site(_) => "site",
         }
     }
 
@@ -182,6 +186,8 @@ pub enum Answer {
     LogBatch(backup::LogBatch),
     #[prost(message, tag = "43")]
     Forwarded(Box<forward::Forwarded>),
+    #[prost(message, tag = "44")]
+    Site(Box<site::link::SiteAnswer>),
 }
 
 /// An acknowledgement without data.
@@ -239,6 +245,8 @@ pub mod code {
     pub const SUPERSEDED: u32 = 17;
     /// The volume is not attached here, or the link to it is closed.
     pub const NO_LINK: u32 = 18;
+    /// The other site no longer has the snapshot.
+    pub const NO_SNAPSHOT: u32 = 19;
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -269,7 +277,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43"
+        tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
@@ -280,7 +288,7 @@ pub struct RequestMessage {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40,41,42,43")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44")]
     pub body: Option<Answer>,
     /// The incarnation in which the answering process has started.
     #[prost(uint64, tag = "100")]

@@ -7,6 +7,7 @@
 use prost::{Enumeration, Message};
 
 use crate::rows::{ExtentRow, RedundancyRow};
+use crate::snapshot_request::{OwnerProgress, SnapshotRequest};
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VolumeRow {
@@ -120,6 +121,21 @@ pub struct VolumeRow {
     /// Only in answers to a watch, never stored: its owner is so silent that an attach would succeed.
     #[prost(bool, tag = "37")]
     pub has_silent_owner: bool,
+    /// This and the rest since feature level 21.
+    #[prost(message, optional, tag = "38")]
+    pub request: Option<SnapshotRequest>,
+    /// Its snapshots for a mirror are of one instant with those of the others in this group. Empty: it is in none.
+    #[prost(string, tag = "39")]
+    pub group: String,
+    /// The last tick at which a chunk may have been kept for a snapshot.
+    #[prost(uint64, tag = "40")]
+    pub last_drop_tick: u64,
+    /// The epoch of an owner that vanished, if only maintenance owners have followed it. It may go on as if they had not.
+    #[prost(uint64, optional, tag = "41")]
+    pub resumable_epoch: Option<u64>,
+    /// A drill has made it, and deletes it.
+    #[prost(bool, tag = "42")]
+    pub is_of_drill: bool,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.
@@ -206,6 +222,16 @@ impl VolumeRow {
         self.has_owner() && !self.is_maintained && !self.is_abandoned
     }
 
+    /// Whether its stored index has every record, and no owner can add one.
+    pub fn is_closed(&self) -> bool {
+        !self.has_owner() && (self.clean || self.epoch == 0)
+    }
+
+    /// Whether the owner of this epoch would find the volume as it has left it.
+    pub fn can_resume(&self, epoch: u64) -> bool {
+        self.epoch == epoch || self.resumable_epoch == Some(epoch)
+    }
+
     /// What it counts toward the quota of its account.
     pub fn charged_bytes(&self) -> u64 {
         self.size.saturating_add(self.snapshot_bytes)
@@ -288,6 +314,20 @@ pub struct SnapshotRow {
     /// Absent until it is measured, which happens for tenants' volumes only. Since feature level 18.
     #[prost(message, optional, tag = "15")]
     pub held: Option<Held>,
+    /// Keeps it although it is hidden. Since feature level 21.
+    #[prost(enumeration = "Pin", tag = "16")]
+    pub pin: i32,
+}
+
+/// What a mirror needs a snapshot for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+#[repr(i32)]
+pub enum Pin {
+    Unpinned = 0,
+    /// It will go in seconds, so compaction and defragmentation do not spare its chunks.
+    Sending = 1,
+    /// A standby keeps it.
+    History = 2,
 }
 
 /// What a snapshot has and its successor lacks. That is the next snapshot, or else the volume.
@@ -312,6 +352,16 @@ pub struct NoteHeldBytes {
 }
 
 impl SnapshotRow {
+    /// It has never had a name, and counts against no limit or quota.
+    pub fn is_internal(&self) -> bool {
+        self.name.is_empty()
+    }
+
+    /// Whether something keeps it after its deletion.
+    pub fn is_needed(&self) -> bool {
+        self.clones > 0 || self.pin() != Pin::Unpinned
+    }
+
     /// Whether it may need a chunk, going by when that was taken and dropped.
     pub fn needs(&self, chunk: &VolumeChunkRow) -> bool {
         let was_taken = !self.ready || chunk.born < self.ready_tick;
@@ -325,6 +375,9 @@ pub struct SweepRow {
     /// Chunks up to this one were looked at.
     #[prost(uint64, tag = "1")]
     pub after: u64,
+    /// Another snapshot has gone meanwhile, so a further pass follows. Since feature level 21.
+    #[prost(bool, tag = "2")]
+    pub repeats: bool,
 }
 
 /// A chunk of a volume's journal.
@@ -463,6 +516,13 @@ pub struct AttachVolume {
     /// Above 0: it is attached for a client of this export, and only if that exists.
     #[prost(uint64, tag = "8")]
     pub export: u64,
+    /// Attach as a maintenance owner that receives a mirror's diffs. It takes over from any other. This and the next since
+    /// feature level 21.
+    #[prost(bool, tag = "9")]
+    pub for_mirror: bool,
+    /// With `for_maintenance`: also if the owner has vanished; see [`VolumeRow::resumable_epoch`].
+    #[prost(bool, tag = "10")]
+    pub follows_vanished: bool,
 }
 
 /// The owner gives the volume up.
@@ -544,6 +604,9 @@ pub struct TakeSnapshot {
     pub epoch: u64,
     #[prost(uint64, tag = "4")]
     pub sequence: u64,
+    /// Above 0: it has no name, and is for the [`SnapshotRequest`] of this id. Since feature level 21.
+    #[prost(fixed64, tag = "5")]
+    pub request: u64,
 }
 
 /// Deletes a snapshot. One that clones need only loses its name.
@@ -638,6 +701,9 @@ pub struct AskWatch {
     pub name: String,
     #[prost(uint64, tag = "2")]
     pub revision: u64,
+    /// Present if the owner asks.
+    #[prost(message, optional, tag = "3")]
+    pub progress: Option<OwnerProgress>,
 }
 
 /// A page of a volume's snapshots.
@@ -658,58 +724,4 @@ pub struct AskVolumeChunks {
     /// Chunk numbers above this one.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-}
-
-/// A page of a volume's index: where the bytes of 4 MiB lie. Extents in order, none overlapping; the lists are
-/// equally long, but that the last two may be empty.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct IndexPage {
-    /// First bytes, counted from the page's first.
-    #[prost(uint32, repeated, tag = "1")]
-    pub starts: Vec<u32>,
-    #[prost(uint32, repeated, tag = "2")]
-    pub lens: Vec<u32>,
-    #[prost(uint64, repeated, tag = "3")]
-    pub chunks: Vec<u64>,
-    /// Logical bytes of the chunk.
-    #[prost(uint32, repeated, tag = "4")]
-    pub offsets: Vec<u32>,
-    /// Where bytes were first written, if they were moved since; chunk 0: not moved, or unknown.
-    #[prost(uint64, repeated, tag = "5")]
-    pub origin_chunks: Vec<u64>,
-    #[prost(uint32, repeated, tag = "6")]
-    pub origin_offsets: Vec<u32>,
-}
-
-/// Where a page lies.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct PageRow {
-    /// The page's number: its first byte / 4 MiB.
-    #[prost(uint64, tag = "1")]
-    pub page: u64,
-    #[prost(uint64, tag = "2")]
-    pub chunk: u64,
-    #[prost(uint32, tag = "3")]
-    pub offset: u32,
-    /// Bytes of the encoded page.
-    #[prost(uint32, tag = "4")]
-    pub len: u32,
-}
-
-/// What of a chunk is alive.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct LiveRow {
-    #[prost(uint64, tag = "1")]
-    pub chunk: u64,
-    /// Bytes that extents name.
-    #[prost(uint64, tag = "2")]
-    pub bytes: u64,
-}
-
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct IndexRoot {
-    #[prost(message, repeated, tag = "1")]
-    pub pages: Vec<PageRow>,
-    #[prost(message, repeated, tag = "2")]
-    pub live: Vec<LiveRow>,
 }

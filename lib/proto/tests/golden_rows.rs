@@ -200,6 +200,7 @@ fn golden_bytes_of_the_other_rows() {
         sealed_secret: (0..12).collect::<Vec<u8>>().into(),
         is_root: true,
         created_ms: NOON_MS,
+        root_of: 0,
     };
     assert_golden(key, "0a04616e6e61120c000102030405060708090a0b18012080d095ffbc31");
 }
@@ -293,10 +294,11 @@ fn golden_bytes_of_snapshot_rows() {
         upto_order: 4,
         is_alone: false,
         held: None,
+        pin: 0,
     };
     assert_golden(SnapshotRow { is_alone: true, ..SnapshotRow::default() }, "7001");
     assert_golden(snapshot, "080112017318f403208080808004286330013a0b080a10820218802020882740802048065007580160026804");
-    assert_golden(SweepRow { after: 9 }, "0809");
+    assert_golden(SweepRow { after: 9, repeats: false }, "0809");
     let volume = VolumeRow {
         ticks: 5,
         revision: 6,

@@ -98,7 +98,8 @@ pub async fn serve_spread(
     }
 }
 
-fn spawn_connection(platform: &Platform, stream: Stream, config: ServerConfig, handler: Handler) {
+/// Serves one connection in a task, for a listener whose settings change.
+pub fn spawn_connection(platform: &Platform, stream: Stream, config: ServerConfig, handler: Handler) {
     let inner = platform.clone();
     platform.tasks().spawn(async move {
         let peer = stream.peer_addr();

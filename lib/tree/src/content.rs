@@ -28,7 +28,7 @@ use crate::{access, keys, mode, security, usage};
 pub const FILE_SIZE_MAX: u64 = 1 << 50;
 /// Runs of one write, pieces of one map, and pieces that one command truncates.
 pub const PIECES_MAX: usize = 1024;
-const INLINE_LEN_MAX: usize = 64 << 10;
+pub(crate) const INLINE_LEN_MAX: usize = 64 << 10;
 /// A map ends early once it has about this many bytes.
 const MAP_BYTES_MAX: usize = 1 << 20;
 
@@ -105,14 +105,21 @@ pub(crate) fn truncate(tree: &mut Tree<'_>, caller: &Caller, file: &mut Inode, m
 
 pub(crate) fn map(tree: &Tree<'_>, file: &Inode, range: Range<u64>) -> Result<FileMap> {
     check_file(file)?;
-    let mut map = FileMap { end: range.end.min(file.node.attributes.size).max(range.start), ..FileMap::default() };
+    let end = range.end.min(file.node.attributes.size).max(range.start);
+    let found = pieces(tree, file, range.start..end, PIECES_MAX + 1)?;
+    map_of(tree, found.into_iter().map(|piece| piece.row), range.start..end)
+}
+
+/// The map of a range from the pieces that overlap it. It ends early if they are many.
+pub(crate) fn map_of(tree: &Tree<'_>, pieces: impl Iterator<Item = Piece>, range: Range<u64>) -> Result<FileMap> {
+    let mut map = FileMap { end: range.end, ..FileMap::default() };
     let (mut encoded, mut extent_count) = (Vec::new(), 0);
-    for found in pieces(tree, file, range.start..map.end, PIECES_MAX + 1)? {
+    for found in pieces {
         if map.spans.len() == PIECES_MAX || encoded.len() + extent_count * 32 > MAP_BYTES_MAX {
-            map.end = found.row.start;
+            map.end = found.start;
             break;
         }
-        let piece = clip(&found.row, range.clone());
+        let piece = clip(&found, range.clone());
         let mut extents = Vec::new();
         if piece.blob != 0 {
             let all = tree.rows.extents(piece.blob)?;
@@ -158,7 +165,7 @@ pub(crate) fn new_piece(tree: &mut Tree<'_>, start: u64, body: &NewBody) -> Resu
 /// Adds a piece where the file has none.
 pub(crate) fn insert(tree: &mut Tree<'_>, file: &mut Inode, piece: &Piece) -> Result<()> {
     file.node.attributes.stored_bytes += piece.len;
-    tree.put(&key_of(file, piece), piece)
+    tree.put(&key_of(file.number(), piece), piece)
 }
 
 /// Deletes a piece. Its blob stays if the row is kept for a snapshot.
@@ -223,27 +230,34 @@ pub(crate) fn set_new_content(tree: &mut Tree<'_>, file: &mut Inode, size: u64) 
 pub(crate) fn punch(tree: &mut Tree<'_>, file: &mut Inode, range: Range<u64>, max: usize) -> Result<usize> {
     let found = pieces(tree, file, range.clone(), max)?;
     let count = found.len();
-    for mut piece in found {
-        if piece.row.start < range.start {
-            [_, piece] = split(tree, file, &piece, range.start)?;
-        }
-        if piece.row.start + piece.row.len > range.end {
-            [piece, _] = split(tree, file, &piece, range.end)?;
-        }
-        file.node.attributes.stored_bytes -= piece.row.len;
-        discard(tree, &piece)?;
-    }
+    file.node.attributes.stored_bytes -= cut_out(tree, file.number(), found, range)?;
     Ok(count)
 }
 
+/// Discards what lies inside a range of these pieces of a file, and returns how many bytes that was.
+pub(crate) fn cut_out(tree: &mut Tree<'_>, inode: u64, pieces: Vec<Version<Piece>>, range: Range<u64>) -> Result<u64> {
+    let mut bytes = 0;
+    for mut piece in pieces {
+        if piece.row.start < range.start {
+            [_, piece] = split(tree, inode, &piece, range.start)?;
+        }
+        if piece.row.start + piece.row.len > range.end {
+            [piece, _] = split(tree, inode, &piece, range.end)?;
+        }
+        bytes += piece.row.len;
+        discard(tree, &piece)?;
+    }
+    Ok(bytes)
+}
+
 /// Divides a piece at an offset inside it. Snapshots see both halves in its place, so nothing is kept aside.
-fn split(tree: &mut Tree<'_>, file: &Inode, piece: &Version<Piece>, offset: u64) -> Result<[Version<Piece>; 2]> {
+fn split(tree: &mut Tree<'_>, inode: u64, piece: &Version<Piece>, offset: u64) -> Result<[Version<Piece>; 2]> {
     let (mut left, mut right) = (clip(&piece.row, 0..offset), clip(&piece.row, offset..u64::MAX));
     if piece.row.blob != 0 {
         (left.blob, right.blob) = tree.rows.split_blob(piece.row.blob, right.blob_offset)?;
     }
     Ok([left, right].map(|row| {
-        let key = key_of(file, &row);
+        let key = key_of(inode, &row);
         tree.put_as_of(piece.since, &key, &proto::encode(&row));
         Version { key, since: piece.since, row }
     }))
@@ -264,18 +278,23 @@ pub(crate) fn clip(piece: &Piece, range: Range<u64>) -> Piece {
     Piece { start, len, blob: piece.blob, blob_offset: piece.blob_offset + skipped, ..Piece::default() }
 }
 
-fn key_of(file: &Inode, piece: &Piece) -> Vec<u8> {
-    keys::of(keys::PIECE, &[file.number(), piece.start + piece.len])
+pub(crate) fn key_of(inode: u64, piece: &Piece) -> Vec<u8> {
+    keys::of(keys::PIECE, &[inode, piece.start + piece.len])
 }
 
 /// The first `max` pieces that overlap a range. Pages grow, since most ranges have one piece.
-pub(crate) fn pieces(tree: &Tree<'_>, file: &Inode, mut range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
-    let (at, number) = inode::split(file.number());
+pub(crate) fn pieces(tree: &Tree<'_>, file: &Inode, range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
+    pieces_of(tree, file.number(), range, max)
+}
+
+/// The same by the file's number.
+pub(crate) fn pieces_of(tree: &Tree<'_>, file: u64, mut range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
+    let (at, number) = inode::split(file);
+    let prefix = keys::of(keys::PIECE, &[number]);
     let mut found: Vec<Version<Piece>> = Vec::new();
     while !range.is_empty() && found.len() < max {
         let (before, page) = (found.len(), (3 * found.len() + 1).min(max - found.len()));
-        let rows =
-            tree.scan::<Piece>(at, &file.key(keys::PIECE), &keys::of(keys::PIECE, &[number, range.start + 1]), page)?;
+        let rows = tree.scan::<Piece>(at, &prefix, &keys::of(keys::PIECE, &[number, range.start + 1]), page)?;
         found.extend(rows.into_iter().take_while(|piece| piece.row.start < range.end));
         let Some(last) = found.get(before + page - 1) else { break };
         range.start = last.row.start + last.row.len;

@@ -5,7 +5,10 @@ use std::ops::ControlFlow;
 use proto::bucket_snapshot::{AskDiff, DiffPage, Difference, DifferenceKind, Subject};
 use proto::rows::ObjectRow;
 use proto::tree::errno::Errno;
+use proto::tree::rows::SnapshotRow;
 
+use crate::inode::SNAP_DIRECTORY;
+use crate::internal_snapshots;
 use crate::path_diff::PathDiff;
 use crate::row_diff::{RowChange, RowDiff};
 use crate::rows::{Result, require};
@@ -22,9 +25,28 @@ const NAME_BYTES_MAX: usize = 1 << 20;
 pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
     let find = |name: &String| -> Result<_> { Ok(snapshots::find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?) };
     let (older, newer) = (find(&ask.from)?, ask.to.as_ref().map(find).transpose()?);
-    let newer_tick = newer.as_ref().map_or(tree.head.tick, |newer| newer.tick);
+    between(tree, (older.number(), older), newer.map(|newer| (newer.number(), newer)), ask, budget)
+}
+
+/// The same from an internal snapshot to the user's snapshot `ask.to`.
+pub fn page_from_internal(tree: &mut Tree<'_>, tick: u32, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
+    let older = internal_snapshots::at(tree, tick)?;
+    let newer = snapshots::find(tree, ask.to().as_bytes())?.ok_or(Errno::NotFound)?;
+    // Paths are read through a snapshot's number, so it gets one that no other has.
+    let number = SNAP_DIRECTORY - 1;
+    tree.put(&keys::of(keys::SNAPSHOT, &[number.into()]), &older)?;
+    between(tree, (number, older), Some((newer.number(), newer)), ask, budget)
+}
+
+fn between(
+    tree: &mut Tree<'_>,
+    (from, older): (u32, SnapshotRow),
+    newer: Option<(u32, SnapshotRow)>,
+    ask: &AskDiff,
+    budget: usize,
+) -> Result<DiffPage> {
+    let (to, newer_tick) = newer.map_or((LIVE, tree.head.tick), |(number, newer)| (number, newer.tick));
     require(older.tick <= newer_tick, Errno::Invalid)?;
-    let (from, to) = (older.number(), newer.map_or(LIVE, |newer| newer.number()));
     // A snapshot may be deleted between two pages, and another one get its name.
     let pair = [from.to_be_bytes(), to.to_be_bytes()].concat();
     let cursor = if ask.cursor.is_empty() { &[] } else { ask.cursor.strip_prefix(&pair[..]).ok_or(Errno::Stale)? };
@@ -34,7 +56,7 @@ pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPag
     }
     tree.reveal_snapshots();
 
-    let mut tables = vec![keys::INODE, keys::DENTRY, keys::OBJECT];
+    let mut tables = vec![keys::INODE, keys::DENTRY, keys::OBJECT, keys::ACCOUNT_ROW];
     tables.extend(ask.by_version.then_some(keys::OLD_VERSION));
     tables.extend(older.is_indexed.then_some(keys::SETTING));
     let rows = RowDiff { tree, older: &older, newer_tick, tables: &tables };
@@ -43,6 +65,7 @@ pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPag
         let found = match keys::table(&change.key) {
             keys::INODE | keys::DENTRY => paths.describe(&change)?,
             keys::SETTING => vec![of_setting(&change)],
+            keys::ACCOUNT_ROW => Vec::from_iter(of_account_row(&change)),
             _ if ask.by_version => of_versions(&rows, &change)?,
             _ => Vec::from_iter(of_object(&change.key, decoded(&change.before)?, decoded(&change.after)?)?),
         };
@@ -53,12 +76,21 @@ pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPag
     Ok(DiffPage { errno: None, differences, next: next.map(|next| [pair, next].concat().into()) })
 }
 
-fn of_setting(change: &RowChange) -> Difference {
-    let kind = match (&change.before, &change.after) {
+fn kind_of(change: &RowChange) -> DifferenceKind {
+    match (&change.before, &change.after) {
         (None, _) => DifferenceKind::Added,
         (_, None) => DifferenceKind::Removed,
         _ => DifferenceKind::Modified,
-    };
+    }
+}
+
+fn of_account_row(change: &RowChange) -> Option<Difference> {
+    let name = crate::mirror::describe_account_row(&change.key)?.into();
+    Some(Difference { kind: kind_of(change).into(), subject: Subject::Account.into(), name, ..Difference::default() })
+}
+
+fn of_setting(change: &RowChange) -> Difference {
+    let kind = kind_of(change);
     let setting = change.key.get(1).filter(|kind| **kind != setting_copies::VERSIONING).map(|kind| i32::from(*kind));
     Difference { kind: kind.into(), subject: Subject::Setting.into(), setting, ..Difference::default() }
 }

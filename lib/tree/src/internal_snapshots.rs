@@ -24,6 +24,17 @@ pub fn pin(tree: &mut Tree<'_>, holder: u64, name: &str) -> Result<SnapshotRow> 
     store(tree, holder, SnapshotRow { name: String::new(), is_automatic: false, ..named })
 }
 
+/// Takes one that sees what another internal snapshot sees.
+pub fn share(tree: &mut Tree<'_>, holder: u64, tick: u32) -> Result<SnapshotRow> {
+    let found = at(tree, tick)?;
+    store(tree, holder, found)
+}
+
+/// The one of this tick, whoever holds it.
+pub fn at(tree: &Tree<'_>, tick: u32) -> Result<SnapshotRow> {
+    Ok(tree.first(&keys::of(keys::INTERNAL_SNAPSHOT, &[tick.into()]), 1)?.pop().ok_or(Errno::NotFound)?.row)
+}
+
 pub fn delete(tree: &mut Tree<'_>, holder: u64, tick: u32) -> Result<()> {
     tree.delete(&key_of(tick, holder))?;
     tree.put(&keys::named(keys::SWEEP, &[tick.into()], &[1]), &snapshots::first_page_of_sweep(tick))?;

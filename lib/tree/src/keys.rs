@@ -23,9 +23,10 @@
 //! | row by tick | `22` tick at which it was written u64, its key | empty |
 //! | object, old version, upload, part, tombstone | `30` to `34`; stored elsewhere, see [`crate::s3_rows`] | their rows |
 //! | copy of a setting | `35` kind u8 (`ff`: versioning) | its bytes |
+//! | copy of a row of the accounts | `36` its key in the metadata | its bytes |
 //!
 //! Every value begins with the tick (u32) at which it was written. Snapshots see tables `01` to `06`, and since feature level 20
-//! also `10`, `13`, `14` and `30` to `35`. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which keeps the order.
+//! also `10`, `13`, `14` and `30` to `36`. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which keeps the order.
 
 pub const HEAD: u8 = 0x00;
 pub const INODE: u8 = 0x01;
@@ -52,6 +53,7 @@ pub const UPLOAD: u8 = 0x32;
 pub const UPLOAD_PART: u8 = 0x33;
 pub const TOMBSTONE: u8 = 0x34;
 pub const SETTING: u8 = 0x35;
+pub const ACCOUNT_ROW: u8 = 0x36;
 
 /// The tables that every snapshot of a tree sees, in key order.
 pub(crate) const FILE_TABLES: [u8; 6] = [INODE, DENTRY, COOKIE, PIECE, XATTR, PARTS];
@@ -112,7 +114,7 @@ pub(crate) fn table(key: &[u8]) -> u8 {
 
 /// Whether snapshots of feature level 20 and later see the table.
 pub fn is_seen_by_snapshots(table: u8) -> bool {
-    matches!(table, INODE..=PARTS | LINK | ORPHAN | REMOVAL | OBJECT..=SETTING)
+    matches!(table, INODE..=PARTS | LINK | ORPHAN | REMOVAL | OBJECT..=ACCOUNT_ROW)
 }
 
 /// Whether only internal snapshots see the table. Nobody could read an unfinished upload in a user's, and its parts would stay for

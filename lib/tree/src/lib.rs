@@ -29,6 +29,8 @@ pub mod keys;
 pub mod listing;
 pub mod local;
 pub mod locks;
+pub mod mirror;
+pub mod mirror_pages;
 pub mod mode;
 pub mod mounts;
 mod names;

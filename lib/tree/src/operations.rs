@@ -109,6 +109,10 @@ pub fn manage(tree: &mut Tree<'_>, action: &Action) -> Result<()> {
 
 /// Does background work, up to `budget` rows of each kind. Returns whether there was any.
 pub fn maintain(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
+    // At a standby the primary's own work arrives with the diffs.
+    if tree.head.is_read_only {
+        return Ok(mounts::forget_dead(tree)? | sweep::drop_old_rows(tree, budget)? | sweep::trim_index(tree, budget)?);
+    }
     Ok(mounts::forget_dead(tree)?
         | snapshots::take_requested(tree)?
         | snapshots::follow_schedule(tree)?
@@ -170,7 +174,7 @@ pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
     Ok(TreeStatus {
         usage: Inode::load_for_totals(tree, ROOT)?.node.directory.unwrap_or_default().usage,
         snapshots: snapshots::all(tree)?,
-        requested: tree.head.requested.clone(),
+        requested: tree.head.requested.iter().filter(|one| !one.name.is_empty()).cloned().collect(),
         schedule: tree.head.schedule,
         orphans: orphans::poll(tree, 0)?.orphans.len() as u64,
         open_orphans: open.len() as u64,

@@ -53,6 +53,9 @@ pub fn apply(tree: &mut Tree<'_>, session: u64, queue: u64, queued: &QueuedChang
 /// What the holder of a directory's delegation is told, if rows allow one.
 pub fn delegation(tree: &Tree<'_>, unit: u64) -> Result<Option<Delegation>> {
     let head = Inode::load(tree, unit)?;
+    if tree.head.is_read_only {
+        return Ok(None);
+    }
     if !head.is_directory() || head.unit().is_none() || !tree.head.requested.is_empty() || is_near_quota(tree, unit)? {
         return Ok(None);
     }

@@ -95,6 +95,11 @@ pub trait Rows {
         Ok(())
     }
 
+    /// An injected bug: a row that moves aside leaves the index by the tick of its writing.
+    fn unindexes_kept_rows(&self) -> bool {
+        false
+    }
+
     /// The result of the operation depends on this unit.
     fn note_read(&self, _unit: u64) {}
 }

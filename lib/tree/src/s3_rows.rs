@@ -102,7 +102,7 @@ pub(crate) fn places_of_version(key: &[u8], version: &ObjectRow) -> Result<[Vec<
 }
 
 /// The S3 key in the key of a version's row.
-pub(crate) fn object_key(key: &[u8]) -> Result<String> {
+pub fn object_key(key: &[u8]) -> Result<String> {
     Ok(place_of(0, key).and_then(|place| metadata::object_key_of(&place)).ok_or(Errno::Io)?)
 }
 

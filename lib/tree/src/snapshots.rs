@@ -55,8 +55,8 @@ pub(crate) fn all_internal(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
 }
 
 /// The users' snapshots, oldest first.
-pub(crate) fn all(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
-    Ok(tree.first(&[keys::SNAPSHOT], SNAPSHOTS_MAX)?.into_iter().map(|found| found.row).collect())
+pub fn all(tree: &Tree<'_>) -> Result<Vec<SnapshotRow>> {
+    Ok(tree.first(&[keys::SNAPSHOT], usize::MAX)?.into_iter().map(|found| found.row).collect())
 }
 
 pub(crate) fn find(tree: &Tree<'_>, name: &[u8]) -> Result<Option<SnapshotRow>> {
@@ -74,7 +74,7 @@ pub(crate) fn request(tree: &mut Tree<'_>, name: &str) -> Result<()> {
 }
 
 /// Why there cannot be another snapshot of this name.
-fn obstacle(tree: &Tree<'_>, name: &str) -> Result<Option<Errno>> {
+pub(crate) fn obstacle(tree: &Tree<'_>, name: &str) -> Result<Option<Errno>> {
     let known = [all(tree)?, tree.head.requested.clone()].concat();
     if known.iter().any(|snapshot| snapshot.name == name) {
         return Ok(Some(Errno::Exists));
@@ -92,7 +92,7 @@ fn enqueue(tree: &mut Tree<'_>, snapshot: SnapshotRow) -> Result<()> {
 
 /// Takes the requested snapshots for which the mounts have flushed. Returns whether there were any.
 pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
-    let before = tree.head.tick;
+    let before = tree.head.requested.len();
     while let Some(oldest) = tree.head.requested.first() {
         let request = tree.head.last_request + 1 - tree.head.requested.len() as u64;
         let is_overdue = tree.now_ms.abs_diff(oldest.created_ms) >= FLUSH_TIMEOUT_MS;
@@ -100,15 +100,28 @@ pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
             break;
         }
         let requested = tree.head.requested.remove(0);
-        let snapshot = SnapshotRow { name: requested.name, is_automatic: requested.is_automatic, ..of_now(tree)? };
-        tree.put(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]), &snapshot)?;
-        tree.head.tick += 1;
-        note_change(tree)?;
-        if snapshot.is_automatic {
+        // One without a name has only made the mounts flush.
+        if !requested.name.is_empty() {
+            take(tree, requested.name, requested.is_automatic, tree.now_ms)?;
+        }
+        if requested.is_automatic {
             expire(tree)?;
         }
     }
-    Ok(tree.head.tick != before)
+    Ok(tree.head.requested.len() != before)
+}
+
+/// Takes a user's snapshot of this instant, and returns its tick.
+pub(crate) fn take(tree: &mut Tree<'_>, name: String, is_automatic: bool, created_ms: u64) -> Result<u32> {
+    let snapshot = SnapshotRow { name, is_automatic, created_ms, ..of_now(tree)? };
+    tree.put(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]), &snapshot)?;
+    tree.head.tick += 1;
+    note_change(tree).map(|()| snapshot.tick)
+}
+
+/// Has the mounts flush as they do for a snapshot.
+pub fn request_flush(tree: &mut Tree<'_>) -> Result<()> {
+    enqueue(tree, SnapshotRow::default())
 }
 
 /// The row of a snapshot of this instant. The caller stores it and raises the tick.
@@ -122,7 +135,7 @@ pub(crate) fn of_now(tree: &mut Tree<'_>) -> Result<SnapshotRow> {
     Ok(SnapshotRow { internal_ticks: tree.head.internal_ticks, is_indexed: true, totals: bucket.totals, ..snapshot })
 }
 
-pub(crate) fn delete(tree: &mut Tree<'_>, name: &str) -> Result<()> {
+pub fn delete(tree: &mut Tree<'_>, name: &str) -> Result<()> {
     let snapshot = find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?;
     tree.delete(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]))?;
     tree.put(&keys::of(keys::SWEEP, &[snapshot.tick.into()]), &first_page_of_sweep(snapshot.tick))?;

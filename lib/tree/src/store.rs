@@ -12,7 +12,7 @@ use proto::tree::rows::{OldRow, Piece, SnapshotRow, TreeRow, Usage};
 use proto::{Encodable, level};
 
 use crate::keys;
-use crate::rows::{Result, Rows, TreeError};
+use crate::rows::{KeyValue, Result, Rows, TreeError};
 
 /// In place of a snapshot's number: the tree as it is now.
 pub(crate) const LIVE: u32 = 0;
@@ -102,6 +102,10 @@ impl Tree<'_> {
         Ok(result)
     }
 
+    pub fn head(&self) -> &TreeRow {
+        &self.head
+    }
+
     /// Lets this operation reach snapshots even if `.snap` is switched off.
     pub fn reveal_snapshots(&mut self) {
         self.sees_hidden_snapshots = true;
@@ -130,7 +134,7 @@ impl Tree<'_> {
     }
 
     /// A stored value as the snapshot of a tick sees it. The head's tick gives the present one.
-    pub(crate) fn value_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<Vec<u8>>> {
+    pub fn value_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<Vec<u8>>> {
         match self.rows.get(key)?.filter(|value| since(value) <= tick) {
             None if tick < self.head.tick => Ok(self.old_at_tick(tick, key)?.map(|old| old.value)),
             current => Ok(current),
@@ -171,6 +175,11 @@ impl Tree<'_> {
             return self.rows.scan(prefix, from, max)?.into_iter().map(version).collect();
         }
         self.merge_old(self.tick_of(at)?, prefix, from, max)?.into_iter().take(max).map(version).collect()
+    }
+
+    /// The same for stored values, as the snapshot of a tick sees them.
+    pub fn values_at_tick(&self, tick: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>> {
+        Ok(self.merge_old(tick, prefix, from, max)?.into_iter().take(max).collect())
     }
 
     /// Reads current and old rows in step, so that neither scan runs far ahead over rows that the snapshot does not see.
@@ -281,6 +290,9 @@ impl Tree<'_> {
             self.unindex(since, key);
             return Ok(Fate::Dropped);
         }
+        if self.rows.unindexes_kept_rows() {
+            self.unindex(since, key);
+        }
         // What only internal snapshots hold counts against no quota. Objects are counted when their last row goes.
         let is_counted = table == keys::PIECE && sees(self.head.newest_snapshot, since);
         let len = if is_counted { decode::<Piece>(&value)?.len } else { 0 };
@@ -305,7 +317,7 @@ pub(crate) fn stamp(since: u32, row: &[u8]) -> Vec<u8> {
 }
 
 /// A stored value without its tick.
-pub(crate) fn unstamped(value: &[u8]) -> &[u8] {
+pub fn unstamped(value: &[u8]) -> &[u8] {
     value.get(4..).unwrap_or_default()
 }
 
@@ -315,6 +327,7 @@ pub fn decode<M: Encodable>(value: &[u8]) -> Result<M> {
     proto::decode(row).map_err(|error| TreeError::Damaged(error.to_string()))
 }
 
-pub(crate) fn since(value: &[u8]) -> u32 {
+/// The tick at which a stored value was written.
+pub fn since(value: &[u8]) -> u32 {
     value.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }

@@ -85,6 +85,16 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         BucketRows::load(txn, env, bucket)?.run(step)
     }
 
+    /// The same for rows that a standby takes over from the primary, or from its own history. No quota refuses that.
+    pub fn change_mirrored<T>(
+        txn: &'a mut Txn<'store>,
+        env: &'a Env,
+        bucket: &'a BucketRow,
+        step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>,
+    ) -> Result<T, Stop> {
+        BucketRows { history: History::Of(bucket.id), ..BucketRows::load(txn, env, bucket)? }.run(step)
+    }
+
     fn load(txn: &'a mut Txn<'store>, env: &'a Env, bucket: &'a BucketRow) -> Result<Self, Stop> {
         let settled: Option<UsageRow> = match has_usage_row(bucket, env.level) {
             true => Some(txn.get(&keys::usage(bucket.id))?.unwrap_or_default()),
@@ -108,7 +118,8 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         let result = step(&mut self)?;
         self.settle()?;
         // An overwrite leaves the bucket's usage as it was, but takes room if a snapshot keeps the old bytes.
-        if self.held_bytes > bytes_before.saturating_sub(self.totals.usage.bytes)
+        if self.enforces_quotas
+            && self.held_bytes > bytes_before.saturating_sub(self.totals.usage.bytes)
             && account_quotas::of_owner(self.txn, &self.bucket.owner)?.is_some_and(OwnerQuota::is_exceeded)
         {
             return refuse(Refusal::Quota, "the account that owns the bucket, with what its snapshots keep");
@@ -151,6 +162,14 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         let fate = self.take_out(version)?;
         self.held_bytes += self.history.count_removed(self.txn, self.env, &version.place, &version.row)?;
         if fate == Fate::Kept { Ok(0) } else { self.releases.release(self.txn, self.env, &version.row.body) }
+    }
+
+    /// Removes the row of a version whose bytes stay in the bucket, under another row.
+    pub fn discard_moved(&mut self, version: &StoredVersion) -> Applied {
+        if self.take_out(version)? == Fate::Dropped {
+            self.releases.release(self.txn, self.env, &version.row.body)?;
+        }
+        Ok(())
     }
 
     /// Adds a part at a free place; `upload` is the key of its upload's row.

@@ -15,9 +15,9 @@ use proto::tree::rows::{OldRow, TreeRow};
 use tree::rows::TreeError;
 use types::ids::BlobId;
 
-use super::account_storage;
 use super::bucket_rows::StoredVersion;
 use super::txn::{Row, Txn};
+use super::{account_storage, trees};
 use crate::store::{FrozenState, StoreFault};
 
 const PROBLEMS_MAX: usize = 100;
@@ -28,7 +28,7 @@ type Checked = Result<(), StoreFault>;
 pub fn run(state: &dyn FrozenState) -> CheckReport {
     let pass = |looks_up_blobs| {
         let (accounts, report) = Default::default();
-        let mut recount = Recount { state, looks_up_blobs, balance: 0, accounts, report };
+        let mut recount = Recount { state, looks_up_blobs, balance: 0, has_half_received: false, accounts, report };
         if let Err(error) = recount.all() {
             recount.problem(format!("the metadata cannot be read: {error}"));
         }
@@ -44,6 +44,8 @@ struct Recount<'a> {
     looks_up_blobs: bool,
     /// The sum of hashes; 0 in the end.
     balance: u64,
+    /// A standby has a diff half applied, in which parts may lack their upload.
+    has_half_received: bool,
     accounts: BTreeMap<String, Usage>,
     report: CheckReport,
 }
@@ -65,7 +67,12 @@ impl Recount<'_> {
             this.balance = this.balance.wrapping_add(hash(&blob).wrapping_mul(references));
             Ok(())
         })?;
-        if self.balance != 0 {
+        self.scan(&[table::HELD_BLOB], |this, key, _| {
+            let blob = keys::held_blob_of(key).map(|(partition, blob)| keys::blob(partition, blob)).unwrap_or_default();
+            this.balance = this.balance.wrapping_add(hash(&blob));
+            Ok(())
+        })?;
+        if self.balance != 0 && !self.has_half_received {
             self.problem("the reference counts of blobs differ from the rows that name them".into());
         }
         let storage = account_storage::count(&Txn::new(self.state), None)?;
@@ -98,6 +105,9 @@ impl Recount<'_> {
                 }
                 Ok(())
             })?;
+        }
+        if found.usage.bytes < stored.usage.bytes && trees::reader_tick(self.state, bucket.id)?.is_some() {
+            (self.has_half_received, found.usage.bytes) = (true, stored.usage.bytes);
         }
         if found != stored {
             self.problem(format!("bucket {} counts {stored:?}, but holds {found:?}", bucket.name));

@@ -26,6 +26,20 @@ const PAGE_ROWS: usize = 256;
 
 pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, body: &CloneBucket) -> Applied<BucketRow> {
     let mut source = buckets::bucket_row(txn, env, body.source)?;
+    buckets::begin_history(txn, env, &mut source);
+    let bucket = begin_from(txn, env, &source, body, None)?;
+    require_room(txn, &bucket)?;
+    Ok(bucket)
+}
+
+/// With `drill_tick` it is a drill's clone, of that internal snapshot.
+pub(super) fn begin_from(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    source: &BucketRow,
+    body: &CloneBucket,
+    drill_tick: Option<u32>,
+) -> Applied<BucketRow> {
     if let Err(error) = BucketName::new(&body.name) {
         return refuse(Refusal::Malformed, error.to_string());
     }
@@ -42,24 +56,26 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, body: &CloneBucket) -> Applied
         created_ms: env.now_ms,
         kind: source.kind,
         inherited_origin: Some(source.origin()),
+        // The source may have versions that the other site has numbered.
+        epoch: if source.epoch == 0 { 0 } else { source.epoch + 1 },
+        is_of_drill: drill_tick.is_some(),
         ..BucketRow::default()
     };
     settings::change(txn, &mut bucket, source.versioning(), &body.settings)?;
     txn.put(keys::usage(bucket.id), &UsageRow { is_counted: true, ..UsageRow::default() });
     inherit_key_uses(txn, source.id, bucket.id)?;
 
-    buckets::begin_history(txn, env, &mut source);
     let (tick, totals) = TreeRows::new(txn, env, source.id).run(|tree| {
-        let snapshot = match &body.snapshot {
-            Some(name) => internal_snapshots::pin(tree, bucket.id, name)?,
-            None => internal_snapshots::take(tree, bucket.id)?,
+        let snapshot = match (&body.snapshot, drill_tick.or(tree.head().reader_tick)) {
+            (Some(name), _) => internal_snapshots::pin(tree, bucket.id, name)?,
+            (None, Some(tick)) => internal_snapshots::share(tree, bucket.id, tick)?,
+            (None, None) => internal_snapshots::take(tree, bucket.id)?,
         };
         Ok((snapshot.tick, snapshots::totals(tree, &snapshot)?))
     })?;
     let snapshot = body.snapshot.clone();
     let row = CloneRow { bucket, source: source.id, snapshot, tick, totals, ..CloneRow::default() };
     txn.put(keys::clone(&body.name), &row);
-    require_room(txn, &row.bucket)?;
     Ok(row.bucket)
 }
 

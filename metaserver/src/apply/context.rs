@@ -43,6 +43,11 @@ pub(crate) struct Env {
 }
 
 impl Env {
+    /// The same for the partition of a bucket or volume.
+    pub fn in_partition_of(&self, number: u64) -> Env {
+        Env { partition: proto::keys::partition_of(number), ..*self }
+    }
+
     /// The cluster clock at the end of a period that begins now; 0 while the cluster has none.
     pub fn clock_after(&self, period_ms: u64) -> u64 {
         if self.clock_ms == 0 { 0 } else { self.clock_ms.saturating_add(period_ms) }

@@ -20,16 +20,22 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeKmsKey) -> Appli
     if !is_key_name(name) {
         return refuse(Refusal::Malformed, "a key's name has 1 to 128 letters, digits or -_.");
     }
-    let mut row = match (txn.get(&keys::kms_key(name))?, action) {
+    let mut row = match (txn.get::<KmsKeyRow>(&keys::kms_key(name))?, action) {
         (_, KmsAction::Disable | KmsAction::Delete) if name == DEFAULT_KEY => {
             return refuse(Refusal::KmsKeyState, "the default key can be neither disabled nor deleted");
         }
-        (Some(_), KmsAction::Create) => return refuse(Refusal::Exists, format!("key {name} exists already")),
-        (Some(row), _) => row,
+        (Some(row), KmsAction::Create) if row.retired_clock_ms.is_none() => {
+            return refuse(Refusal::Exists, format!("key {name} exists already"));
+        }
+        // Another site has deleted it, and the history here still needs its versions.
+        (Some(retired), KmsAction::Create) => {
+            KmsKeyRow { retired_clock_ms: None, is_disabled: false, created_ms: env.now_ms, ..retired }
+        }
+        (Some(row), _) if row.retired_clock_ms.is_none() => row,
         (None, KmsAction::Create) => {
             KmsKeyRow { name: name.to_owned(), created_ms: env.now_ms, root: body.root.clone(), ..KmsKeyRow::default() }
         }
-        (None, _) => return refuse(Refusal::NoKmsKey, format!("there is no key {name}")),
+        _ => return refuse(Refusal::NoKmsKey, format!("there is no key {name}")),
     };
     match action {
         KmsAction::Create | KmsAction::Rotate => add_version(&mut row, &body.seed)?,
@@ -54,16 +60,24 @@ fn add_version(row: &mut KmsKeyRow, seed: &[u8]) -> Result<(), Stop> {
 }
 
 fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
-    for (key, _) in txn.scan_prefix(&keys::kms_uses(name), usize::MAX)? {
-        let bucket = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
-        if let Some(bucket) = locked_bucket(txn, bucket)? {
-            let why = format!("key {name} encrypts bucket {bucket}, which has object lock; it can only be disabled");
-            return refuse(Refusal::KmsKeyState, why);
-        }
-        txn.delete(key);
+    if let Some(bucket) = locked_bucket_using(txn, name)? {
+        let why = format!("key {name} encrypts bucket {bucket}, which has object lock; it can only be disabled");
+        return refuse(Refusal::KmsKeyState, why);
+    }
+    for bucket in buckets_using(txn, name)? {
+        txn.delete(keys::kms_use(name, bucket));
     }
     txn.delete(keys::kms_key(name));
     Ok(())
+}
+
+pub(super) fn buckets_using(txn: &Txn<'_>, name: &str) -> Applied<Vec<u64>> {
+    Ok(txn.scan_prefix(&keys::kms_uses(name), usize::MAX)?.iter().filter_map(|(key, _)| keys::last_u64(key)).collect())
+}
+
+/// The name of a bucket with object lock that has used the key.
+pub(super) fn locked_bucket_using(txn: &Txn<'_>, name: &str) -> Applied<Option<String>> {
+    buckets_using(txn, name)?.into_iter().find_map(|bucket| locked_bucket(txn, bucket).transpose()).transpose()
 }
 
 /// The bucket's name, if it exists and has object lock. A bucket in the trash holds no locked version.

@@ -33,6 +33,8 @@ mod root_key;
 mod sealing;
 pub(crate) mod sessions;
 pub(crate) mod settings;
+pub(crate) mod sites;
+mod snapshot_requests;
 pub(crate) mod snapshots;
 mod trash;
 pub(crate) mod trashed_volumes;
@@ -207,7 +209,14 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
         return refuse(Refusal::OldGeneration, "the bucket's settings or the account have changed");
     }
     root_key::note_new_key(txn, &cluster, body);
+    let has_datasets = cluster.has_datasets;
+    if has_datasets {
+        sites::gate::admit(txn, body)?;
+    }
     let outcome = dispatch(txn, env, cluster, body)?;
+    if has_datasets {
+        sites::registration::follow(txn, env, body, &outcome)?;
+    }
     events::record(txn, env, command, &outcome)?;
     Ok(outcome)
 }
@@ -294,8 +303,12 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::AttachVolume(body) => volumes::attach(txn, env, body)?,
         Body::DetachVolume(body) => volumes::detach(txn, env, body)?.into(),
         Body::TakeChunks(body) => volumes::take_chunks(txn, env, body)?.into(),
-        Body::Checkpoint(body) => volumes::checkpoint(txn, env, body)?.into(),
+        Body::Checkpoint(body) => {
+            let volume = volumes::checkpoint(txn, env, body)?;
+            snapshot_requests::expire(txn, env, volume)?.into()
+        }
         Body::WantSnapshot(body) => snapshots::want(txn, env, body)?.into(),
+        Body::TakeSnapshot(body) if body.request != 0 => snapshot_requests::take(txn, env, body)?.into(),
         Body::TakeSnapshot(body) => snapshots::take(txn, env, body)?.into(),
         Body::DeleteSnapshot(body) => snapshots::delete(txn, env, body)?.into(),
         Body::CloneVolume(body) => snapshots::clone(txn, env, body)?.into(),
@@ -307,6 +320,9 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::NoteHeldBytes(body) => snapshots::note_held(txn, env, body)?.into(),
         Body::NoteFormat(body) => volumes::note_format(txn, env, body)?.into(),
         Body::SweepVolume(body) => snapshots::sweep(txn, env, body)?.into(),
+        Body::RequestSnapshots(body) => snapshot_requests::apply(txn, env, body)?.into(),
+        Body::SetVolumeGroup(body) => snapshot_requests::set_group(txn, env, body)?.into(),
+        Body::ChangeSite(body) => sites::change(txn, env, cluster, body)?,
         Body::CreateExport(body) => exports::create(txn, env, body)?.into(),
         Body::DeleteExport(body) => exports::delete(txn, env, body)?,
         Body::CloseExports(body) => exports::close(txn, env, body)?.into(),

@@ -179,6 +179,11 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
         return Ok(0);
     }
     txn.delete(key);
+    if let Some(entry) = row.origin.map(|origin| keys::received_blob(env.partition, origin))
+        && txn.get_bytes(&entry)?.is_some_and(|named| named == blob.0.to_be_bytes())
+    {
+        txn.delete(entry);
+    }
     for extent in &row.extents {
         unrefer(txn, blob, extent)?;
     }
@@ -188,7 +193,7 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
 /// Divides a blob at a logical offset. The half with more extents keeps the number, so fewer references are rewritten.
 /// A shared blob stays whole, and stands for both halves.
 pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64) -> Result<[BlobId; 2], Stop> {
-    let BlobRow { extents, shares, .. } = txn.get(&keys::blob(env.partition, blob))?.unwrap_or_default();
+    let BlobRow { extents, shares, origin, .. } = txn.get(&keys::blob(env.partition, blob))?.unwrap_or_default();
     if shares > 0 {
         return share_blob(txn, env, blob).map(|()| [blob, blob]);
     }
@@ -205,8 +210,9 @@ pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64
     if let Some(first) = right.first() {
         txn.put_bytes(reference(first, blobs[1]), Vec::new());
     }
-    for (blob, extents) in blobs.into_iter().zip([left, right]) {
-        txn.put(keys::blob(env.partition, blob), &BlobRow { extents, ..BlobRow::default() });
+    for (half, extents) in blobs.into_iter().zip([left, right]) {
+        let origin = origin.filter(|_| half == blob);
+        txn.put(keys::blob(env.partition, half), &BlobRow { extents, origin, ..BlobRow::default() });
     }
     Ok(blobs)
 }

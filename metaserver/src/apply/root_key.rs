@@ -6,6 +6,7 @@ use proto::operations::Body;
 use proto::refusal::Refusal;
 use proto::root_key::{RewrapKeys, RewrappedVolume, UseRootKey};
 use proto::rows::ClusterRow;
+use proto::site::change::SiteChange;
 use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
 use types::checksum::crc64;
@@ -26,6 +27,11 @@ pub(super) fn note_new_key(txn: &mut Txn<'_>, cluster: &ClusterRow, body: &Body)
     let root = match body {
         Body::CreateVolume(body) => body.encryption.as_ref().map(|encryption| &encryption.root),
         Body::ChangeKmsKey(body) if body.action() == KmsAction::Create => Some(&body.root),
+        Body::ChangeSite(body) => match &body.change {
+            Some(SiteChange::CreateCopy(copy)) => copy.encryption.as_ref().map(|encryption| &encryption.root),
+            Some(SiteChange::StoreKeys(stored)) => stored.keys.first().map(|key| &key.row.root),
+            _ => None,
+        },
         _ => None,
     };
     if !cluster.root_key.is_empty() && root.is_some_and(|root| *root != cluster.root_key) {

@@ -13,10 +13,10 @@ use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow};
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{
-    Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, Held, NoteHeldBytes, RollBack, SnapshotRow, SweepRow,
-    SweepVolume, TakeSnapshot, VolumeChunkRow, VolumeRow, WantSnapshot,
+    Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, Held, NoteHeldBytes, Pin, RollBack, SnapshotRow,
+    SweepRow, SweepVolume, TakeSnapshot, VolumeChunkRow, VolumeRow, WantSnapshot,
 };
-use types::ids::{ChunkId, Partition};
+use types::ids::ChunkId;
 use types::volume::{SIZE_MAX, VolumeName, account_of, split_account};
 
 use super::chunks::chunk_row;
@@ -56,7 +56,7 @@ fn of_name(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<SnapshotRow, St
 }
 
 /// Whether a volume can have one more snapshot, of this name.
-fn check_new(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<Vec<SnapshotRow>, Stop> {
+pub(super) fn check_new(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<Vec<SnapshotRow>, Stop> {
     if let Err(error) = VolumeName::new(name) {
         return refuse(Refusal::Malformed, error.to_string().replacen("volume name", "snapshot name", 1));
     }
@@ -64,7 +64,7 @@ fn check_new(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<Vec<SnapshotR
     if all.iter().any(|snapshot| !snapshot.hidden && snapshot.name == name) {
         return refuse(Refusal::Exists, format!("there is a snapshot {}@{name}", row.name));
     }
-    if all.len() >= SNAPSHOTS_MAX {
+    if all.iter().filter(|snapshot| !snapshot.is_internal()).count() >= SNAPSHOTS_MAX {
         return refuse(Refusal::Malformed, format!("a volume has at most {SNAPSHOTS_MAX} snapshots"));
     }
     Ok(all)
@@ -100,15 +100,28 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
     if !row.wanted.contains(&body.snapshot) {
         account_quotas::admit_snapshot(txn, &row.name)?;
     }
-    row.snapshots_made += 1;
     row.wanted.retain(|name| *name != body.snapshot);
-    let now = tick(env, &mut row);
-    let kept = if sequence == row.sequence { index_of(txn, &row)? } else { None };
+    let snapshot = freeze(txn, env, &mut row, sequence, &body.snapshot)?;
+    save(txn, env, &mut row);
+    Ok((row, snapshot))
+}
+
+/// Writes the row of a snapshot after the record `sequence`; without a name, of an internal one. The caller saves the volume's row.
+pub(super) fn freeze(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    row: &mut VolumeRow,
+    sequence: u64,
+    name: &str,
+) -> Applied<SnapshotRow> {
+    row.snapshots_made += 1;
+    let now = tick(env, row);
+    let kept = if sequence == row.sequence { index_of(txn, row)? } else { None };
     let ready = kept.is_some();
     let (root, used) = kept.unwrap_or_default();
     let snapshot = SnapshotRow {
         number: row.snapshots_made,
-        name: body.snapshot.clone(),
+        name: name.to_owned(),
         sequence,
         size: row.size,
         created_ms: env.now_ms,
@@ -117,15 +130,36 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
         used,
         frozen_tick: now,
         ready_tick: if ready { now } else { 0 },
-        hidden: false,
+        hidden: name.is_empty(),
         clones: 0,
         upto_order: row.next_order,
         is_alone: ready && row.is_alone,
         held: None,
+        pin: if name.is_empty() { Pin::Sending } else { Pin::Unpinned }.into(),
     };
     txn.put(keys::snapshot(row.id, snapshot.number), &snapshot);
-    save(txn, env, &mut row);
-    Ok((row, snapshot))
+    Ok(snapshot)
+}
+
+/// Says what a mirror needs a snapshot for. A hidden one goes when nothing needs it. The volume may be in the trash, or deleted.
+pub(super) fn set_pin(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, pin: Pin) -> Applied {
+    let key = keys::snapshot(volume, number);
+    let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else { return Ok(()) };
+    snapshot.set_pin(pin);
+    if snapshot.is_needed() || !snapshot.hidden {
+        txn.put(key, &snapshot);
+        return Ok(());
+    }
+    txn.delete(key);
+    // A sweep reads the rows of all the volume's chunks, which is too much for every snapshot of a mirror.
+    let frees_nothing = |row: &VolumeRow| row.last_drop_tick < snapshot.frozen_tick && !row.is_alone;
+    if !snapshot.is_internal() || !numbered(txn, env, volume).is_ok_and(|row| frees_nothing(&row)) {
+        has_to_sweep(txn, env, volume)?;
+    }
+    if snapshot.held.is_some() {
+        release_base(txn, env, volume, &snapshot)?;
+    }
+    Ok(())
 }
 
 /// A volume's stored index and the bytes it maps; for a clone without an index yet, those of its base.
@@ -188,8 +222,12 @@ pub(super) fn drop_chunk(
     }
 }
 
-fn has_to_sweep(txn: &mut Txn<'_>, partition: Partition, volume: u64) {
-    txn.put(keys::sweep(partition, volume), &SweepRow { after: 0 });
+/// A pass that is under way goes on to its end: snapshots may go more often than one ends.
+fn has_to_sweep(txn: &mut Txn<'_>, env: &Env, volume: u64) -> Applied {
+    let key = keys::sweep(keys::partition_of(volume), volume);
+    let running = txn.get::<SweepRow>(&key)?.filter(|row| row.after > 0 && env.level >= level::SITES);
+    txn.put(key, &running.map_or_else(SweepRow::default, |row| SweepRow { repeats: true, ..row }));
+    Ok(())
 }
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> Applied<(VolumeRow, SnapshotRow)> {
@@ -197,13 +235,13 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
     let mut snapshot = of_name(txn, &row, &body.snapshot)?;
     export_rows::require_none(txn, &row, Some(snapshot.number))?;
     let key = keys::snapshot(row.id, snapshot.number);
-    if snapshot.clones > 0 {
+    if snapshot.is_needed() {
         snapshot.hidden = true;
         txn.put(key, &snapshot);
     } else {
         txn.delete(key);
         pass_held_back(txn, &mut row, &snapshot)?;
-        has_to_sweep(txn, env.partition, row.id);
+        has_to_sweep(txn, env, row.id)?;
         // Chunks that compaction spared for this snapshot may be compacted now.
         row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
     }
@@ -215,7 +253,8 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
 fn pass_held_back(txn: &mut Txn<'_>, row: &mut VolumeRow, deleted: &SnapshotRow) -> Applied {
     let Some(Held { bytes, .. }) = deleted.held else { return Ok(()) };
     count_held(txn, row, bytes, 0)?;
-    let Some(mut earlier) = of(txn, row.id)?.into_iter().rfind(|one| one.number < deleted.number) else {
+    let Some(mut earlier) = of(txn, row.id)?.into_iter().rfind(|one| one.number < deleted.number && !one.is_internal())
+    else {
         return Ok(());
     };
     let before = earlier.held.unwrap_or_default().bytes;
@@ -271,7 +310,7 @@ fn count_held(txn: &mut Txn<'_>, row: &mut VolumeRow, before: u64, after: u64) -
 
 pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied<VolumeRow> {
     let parent = named_or_trashed(txn, env, &body.from, body.trashed)?;
-    let mut snapshot = of_name(txn, &parent, &body.snapshot)?;
+    let snapshot = of_name(txn, &parent, &body.snapshot)?;
     // Only an owner could store its index, and a volume in the trash has none.
     if body.trashed != 0 && !snapshot.ready {
         return refuse(Refusal::VolumeBusy, format!("restore volume {} to clone this snapshot", parent.name));
@@ -292,21 +331,30 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied
         return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
     account_quotas::charge_volume(txn, &body.name, 0, size)?;
+    let provisioning = checked_provisioning(env, body.provisioning.as_ref())?;
+    let row = VolumeRow { name: body.name.clone(), size, redundancy, provisioning, ..VolumeRow::default() };
+    make_clone(txn, env, &parent, snapshot, row)
+}
+
+/// Stores `row` as a clone of a snapshot. The caller has checked its name and charged its account.
+pub(super) fn make_clone(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    parent: &VolumeRow,
+    mut snapshot: SnapshotRow,
+    row: VolumeRow,
+) -> Applied<VolumeRow> {
     snapshot.clones += 1;
     txn.put(keys::snapshot(parent.id, snapshot.number), &snapshot);
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
-    let name = format!("{}@{}", parent.name, snapshot.name);
+    let name = if snapshot.is_internal() { parent.name.clone() } else { format!("{}@{}", parent.name, snapshot.name) };
     let mut row = VolumeRow {
         id,
-        name: body.name.clone(),
-        size,
-        redundancy,
         created_ms: env.now_ms,
         used: snapshot.used,
         base: Some(Base { volume: parent.id, snapshot: snapshot.number, name }),
         encryption: parent.encryption.clone(),
-        provisioning: checked_provisioning(env, body.provisioning.as_ref())?,
-        ..VolumeRow::default()
+        ..row
     };
     txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());
     save(txn, env, &mut row);
@@ -342,9 +390,9 @@ pub(super) fn let_go(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow) -> Resul
     let key = keys::snapshot(base.volume, base.snapshot);
     let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else { return Ok(()) };
     snapshot.clones = snapshot.clones.saturating_sub(1);
-    if snapshot.hidden && snapshot.clones == 0 {
+    if snapshot.hidden && !snapshot.is_needed() {
         txn.delete(key);
-        has_to_sweep(txn, keys::partition_of(base.volume), base.volume);
+        has_to_sweep(txn, env, base.volume)?;
         if snapshot.held.is_some() {
             release_base(txn, env, base.volume, &snapshot)?;
         }
@@ -363,6 +411,14 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
     if body.from_order < row.from_order {
         return refuse(Refusal::Malformed, "an older place in the journal");
     }
+    account_quotas::charge_volume(txn, &row.name, row.size, snapshot.size)?;
+    (row.sequence, row.from_order) = (body.sequence, body.from_order);
+    return_to(txn, env, &mut row, &snapshot)?;
+    Ok((row, snapshot))
+}
+
+/// Gives a volume the index and the size of a snapshot, and saves its row. The caller says where its journal goes on.
+pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snapshot: &SnapshotRow) -> Applied {
     // What the snapshot needs, the volume needs again.
     for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id), usize::MAX)? {
         let taken = VolumeChunkRow::from_bytes(&value)?;
@@ -370,16 +426,14 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
             txn.put(key, &VolumeChunkRow { dropped: 0, ..taken });
         }
     }
-    tick(env, &mut row);
+    tick(env, row);
+    row.resumable_epoch = None;
     row.root = snapshot.root.clone();
     row.used = snapshot.used;
     row.is_alone = snapshot.is_alone;
-    account_quotas::charge_volume(txn, &row.name, row.size, snapshot.size)?;
     row.size = snapshot.size;
-    row.sequence = body.sequence;
-    row.from_order = body.from_order;
-    save(txn, env, &mut row);
-    Ok((row, snapshot))
+    save(txn, env, row);
+    Ok(())
 }
 
 /// Frees a page of the chunks that neither the volume nor a snapshot needs.
@@ -388,7 +442,7 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     let deleted: Option<VolumeRow> = txn.get(&keys::deleted_volume(env.partition, body.volume))?;
     let cursor = match txn.get::<SweepRow>(&key)? {
         Some(cursor) => cursor,
-        None if deleted.as_ref().is_some_and(|row| !row.parked) => SweepRow { after: 0 },
+        None if deleted.as_ref().is_some_and(|row| !row.parked) => SweepRow::default(),
         None => return refuse(Refusal::NoVolume, "that volume is not swept"),
     };
     let mut snapshots = of(txn, body.volume)?;
@@ -408,8 +462,8 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
             give_back(txn, body.volume, ChunkId(after))?;
         }
     }
-    if rows.len() == PAGE {
-        txn.put(key, &SweepRow { after });
+    if rows.len() == PAGE || cursor.repeats {
+        txn.put(key, &if rows.len() == PAGE { SweepRow { after, ..cursor } } else { SweepRow::default() });
         return Ok(PageDone { id: body.volume, has_more: true });
     }
     txn.delete(key);
@@ -433,11 +487,12 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
 /// Deletes a page of a deleted volume's snapshots; those that clones need only lose their names. Returns whether there
 /// were any.
 fn drop_snapshots(txn: &mut Txn<'_>, volume: u64, snapshots: &[SnapshotRow]) -> bool {
-    let named: Vec<&SnapshotRow> = snapshots.iter().filter(|snapshot| !snapshot.hidden).take(PAGE).collect();
+    let named: Vec<&SnapshotRow> =
+        snapshots.iter().filter(|snapshot| !snapshot.hidden || snapshot.pin() != Pin::Unpinned).take(PAGE).collect();
     for snapshot in &named {
         let key = keys::snapshot(volume, snapshot.number);
         if snapshot.clones > 0 {
-            txn.put(key, &SnapshotRow { hidden: true, ..(*snapshot).clone() });
+            txn.put(key, &SnapshotRow { hidden: true, pin: Pin::Unpinned.into(), ..(*snapshot).clone() });
         } else {
             txn.delete(key);
         }

@@ -39,7 +39,9 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
     if body.keep_ms > KEEP_MS_MAX {
         return refuse(Refusal::Malformed, "a bucket is kept for a hundred years at most");
     }
-    locks::require_none(txn, env, bucket.id)?;
+    if !bucket.is_of_drill {
+        locks::require_none(txn, env, bucket.id)?;
+    }
     buckets::require_no_clone_of(txn, &bucket)?;
     buckets::forget(txn, env, &bucket);
     let row = TrashRow {
@@ -48,7 +50,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
         keep_until_clock_ms: env.clock_after(body.keep_ms),
         purging: false,
         purged_upto: Bytes::new(),
-        ignores_locks: false,
+        ignores_locks: bucket.is_of_drill,
         bucket,
     };
     txn.put(keys::trash(env.partition, row.bucket.id), &row);
@@ -78,7 +80,8 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
     if buckets::is_name_taken(txn, &name)? {
         return refuse(Refusal::BucketExists, format!("there is a bucket {name}"));
     }
-    let mut bucket = BucketRow { name, ..row.bucket };
+    let is_of_drill = row.bucket.is_of_drill && name == row.bucket.name;
+    let mut bucket = BucketRow { name, is_of_drill, ..row.bucket };
     if !body.settings.is_empty() {
         settings::change(txn, &mut bucket, Versioning::Unversioned, &body.settings)?;
     }

@@ -1,5 +1,6 @@
 //! What the crate `tree` sees of a transaction: the rows of one bucket, by keys relative to it.
 
+use platform::injected::InjectedBug;
 use proto::bucket::UsageRow;
 use proto::meta::NewBody;
 use proto::refusal::Refusal;
@@ -108,6 +109,10 @@ impl Rows for TreeRows<'_, '_> {
             account_quotas::change_other(self.txn, &bucket.owner, before, after)?;
         }
         Ok(())
+    }
+
+    fn unindexes_kept_rows(&self) -> bool {
+        self.txn.injected(InjectedBug::KeptRowUnindexed)
     }
 
     fn note_read(&self, unit: u64) {

@@ -9,7 +9,7 @@ use proto::rows::{BlobRow, BodyRow};
 use proto::tree::change::{ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::delegation::ApplyQueued;
 use proto::tree::errno::Errno;
-use proto::tree::rows::Piece;
+use proto::tree::rows::{Piece, TreeRow};
 use proto::{keys, level};
 use tree::owner_quota::TreeBytes;
 use tree::store::Tree;
@@ -51,8 +51,19 @@ pub(crate) fn exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::tree_bucket(bucket))?.is_some())
 }
 
+/// See [`TreeRow::reader_tick`].
+pub(crate) fn reader_tick(state: &dyn FrozenState, bucket: u64) -> Result<Option<u32>, StoreFault> {
+    Ok(head(state, bucket)?.and_then(|head| head.reader_tick))
+}
+
+/// `None` for a flat bucket that has never had a snapshot.
+pub(crate) fn head(state: &dyn FrozenState, bucket: u64) -> Result<Option<TreeRow>, StoreFault> {
+    let head = state.get(&keys::tree_row(bucket, &[tree::keys::HEAD]))?;
+    head.map(|head| tree::store::decode(&head)).transpose().map_err(|error| StoreFault(error.to_string()))
+}
+
 /// What a tree or the snapshots of a flat bucket, in or out of the trash, count toward its account's quota.
-pub(super) fn share(txn: &Txn<'_>, bucket: u64) -> Result<TreeBytes, StoreFault> {
+pub(crate) fn share(txn: &Txn<'_>, bucket: u64) -> Result<TreeBytes, StoreFault> {
     let get = |key: &[u8]| Ok(txn.get_bytes(&keys::tree_row(bucket, key))?);
     tree::owner_quota::share(get).map_err(|error| StoreFault(error.to_string()))
 }

@@ -7,7 +7,9 @@ use proto::level;
 use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, ExpireUpload, PutPart};
 use proto::outcome::UploadCreated;
 use proto::refusal::Refusal;
-use proto::rows::{BodyRow, BucketRow, MetaRow, ObjectRow, PartBound, PartRow, UploadRow};
+use proto::rows::{BodyRow, BucketRow, ClusterRow, MetaRow, ObjectRow, PartBound, PartRow, UploadRow};
+use proto::site::rows::MIRRORED_UPLOADS_FROM;
+use types::checksum::crc64;
 use types::names::KEY_LEN_MAX;
 
 use super::bucket_rows::BucketRows;
@@ -30,6 +32,20 @@ fn upload_row(txn: &Txn<'_>, env: &Env, bucket: u64, key: &str, upload: u64) -> 
     }
 }
 
+/// Parts are keyed by their upload alone, so those of a mirrored bucket need a number that the other site does not give out: the
+/// time, and below it a count that begins elsewhere in each cluster and partition.
+fn next_number(txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Applied<u64> {
+    const COUNT_BITS: u32 = 20;
+    let count = txn.next(env.partition, Counter::Upload)?;
+    if bucket.epoch == 0 {
+        return Ok(count);
+    }
+    let cluster = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().cluster;
+    let first = crc64([cluster, env.partition.0.into()].map(u64::to_be_bytes).as_flattened());
+    let time = (env.clock_ms << COUNT_BITS).max(MIRRORED_UPLOADS_FROM);
+    Ok(time | (first.wrapping_add(count) % (1 << COUNT_BITS)))
+}
+
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Applied<UploadCreated> {
     let bucket = bucket_row(txn, env, body.bucket)?;
     if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
@@ -38,7 +54,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
     if trees::exists(txn, body.bucket)? {
         tree::objects::check_key(&body.key)?;
     }
-    let upload = txn.next(env.partition, Counter::Upload)?;
+    let upload = next_number(txn, env, &bucket)?;
     let row = UploadRow {
         key: body.key.clone(),
         created_ms: env.now_ms,

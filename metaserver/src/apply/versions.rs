@@ -14,6 +14,9 @@ use super::context::Stop;
 use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
+/// Version numbers have the epoch of a mirrored bucket above this bit.
+const EPOCH_SHIFT: u32 = 48;
+
 type Lookup = Result<Option<StoredVersion>, StoreFault>;
 
 pub(crate) fn at(txn: &Txn<'_>, place: Vec<u8>) -> Lookup {
@@ -71,7 +74,8 @@ pub(super) fn push(
     let current_place = keys::object(rows.env.partition, bucket, key);
     let mut latest = current.map(|row| StoredVersion { place: current_place, row });
     if versioning != Versioning::Unversioned {
-        row.version = IMPORTED_BELOW + rows.txn.next(rows.env.partition, Counter::Version)?;
+        let number = rows.txn.next(rows.env.partition, Counter::Version)?;
+        row.version = IMPORTED_BELOW.saturating_add(rows.bucket.epoch << EPOCH_SHIFT) + number;
         row.is_suspended = versioning == Versioning::Suspended;
         if latest.is_none() {
             latest = marker(rows.txn, bucket, key)?;

@@ -152,19 +152,27 @@ pub(super) fn note_format(txn: &mut Txn<'_>, env: &Env, body: &NoteFormat) -> Ap
     Ok(row)
 }
 
-fn is_held(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
+pub(crate) fn is_held(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
     let session = txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(row.session)))?;
     Ok(row.has_owner() && session.is_some_and(|session| !session.ended))
 }
 
 /// Whether a live session serves the volume.
-pub(super) fn is_attached(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
+pub(crate) fn is_attached(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
     Ok(!row.is_maintained && is_held(txn, row)?)
 }
 
 /// Takes the volume from a maintenance owner.
 fn without_maintainer(row: VolumeRow) -> VolumeRow {
     if row.is_maintained { VolumeRow { session: 0, is_maintained: false, clean: false, ..row } } else { row }
+}
+
+/// Takes the volume from any owner, which learns it by its watch. The next one seals the journal.
+pub(super) fn take_from_owner(row: &mut VolumeRow) {
+    if row.has_owner() {
+        (row.session, row.is_maintained, row.clean) = (0, false, false);
+    }
+    (row.wanted, row.wanted_size) = (Vec::new(), None);
 }
 
 /// Rows of volumes as queries return them.
@@ -308,10 +316,11 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
         return refuse(Refusal::NoExport, "there is no such export");
     }
     let is_free = match body.for_maintenance {
+        _ if body.for_mirror => true,
         // An owner that vanished without detaching may come back and must find the volume unchanged.
         true => {
             let is_left = row.session == env.session.0 || !is_held(txn, &row)?;
-            !row.has_owner() || row.is_maintained && is_left
+            !row.has_owner() || row.is_maintained && is_left || body.follows_vanished && !is_held(txn, &row)?
         }
         false => body.take_over || row.session == env.session.0 || !is_attached(txn, &row)?,
     };
@@ -321,12 +330,17 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
         outcome.volume = Some(row);
         return Ok(outcome);
     }
-    if env.level >= level::SNAPSHOTS && body.only_epoch > 0 && row.epoch != body.only_epoch {
+    if env.level >= level::SNAPSHOTS && body.only_epoch > 0 && !row.can_resume(body.only_epoch) {
         return refuse(Refusal::VolumeFenced, format!("volume {} was attached by {} since", row.name, row.owner));
     }
     if txn.injected(InjectedBug::ExportEndsWithEpoch) {
         export_rows::finish_closing(txn, &mut row, |_| true)?;
     }
+    row.resumable_epoch = match body.for_maintenance && !body.for_mirror {
+        true if body.follows_vanished && row.has_owner() && !row.is_maintained => Some(row.epoch),
+        true => row.resumable_epoch,
+        false => None,
+    };
     row.epoch += 1;
     row.is_held_back &= !body.is_forced;
     row.session = env.session.0;
@@ -425,6 +439,9 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
     let kept = snapshots::checkpointed(txn, env, &row, body, now)?;
     for chunk in &body.drop {
         snapshots::drop_chunk(txn, env, row.id, ChunkId(*chunk), &kept, now)?;
+    }
+    if env.level >= level::SITES && !body.drop.is_empty() {
+        row.last_drop_tick = now;
     }
     row.root = body.root.clone();
     row.sequence = body.sequence;

@@ -48,7 +48,7 @@ pub(crate) fn version_id(seed: &[u8]) -> Vec<u8> {
 }
 
 /// The ids of all versions of a KMS key, oldest first.
-pub(crate) fn version_ids(row: &KmsKeyRow) -> impl Iterator<Item = Vec<u8>> {
+pub(crate) fn version_ids(row: &KmsKeyRow) -> impl DoubleEndedIterator<Item = Vec<u8>> {
     let wrapped = row.wrapped_versions.iter().map(|version| version.iter().take(VERSION_ID_LEN).copied().collect());
     wrapped.chain(row.seeds.iter().map(|seed| version_id(seed)))
 }

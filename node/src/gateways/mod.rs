@@ -1,7 +1,9 @@
 //! Builds the client layers of a process and starts the S3, NBD and NVMe/TCP gateways on them.
 
 pub mod credentials;
+pub mod drill_port;
 pub mod reactors;
+pub mod second_site;
 pub mod tree_restore;
 use std::rc::Rc;
 use std::time::Duration;

@@ -18,6 +18,8 @@ pub struct Identity {
     pub access_key: String,
     /// It is the cluster's root, which operates all accounts.
     pub is_root: bool,
+    /// It is a root key of the other site, or a session of one.
+    pub is_peers_root: bool,
     /// How policies name it.
     pub caller: Caller,
     pub policies: CallerPolicies,
@@ -55,10 +57,17 @@ impl Identity {
 }
 
 impl From<AccessKey> for Credential {
-    fn from(AccessKey { access_key, secret_key, user, is_root, .. }: AccessKey) -> Credential {
+    fn from(AccessKey { access_key, secret_key, user, is_root, is_peers_root, .. }: AccessKey) -> Credential {
         let caller = Caller::Root(AccountId::of(&user));
         Credential {
-            identity: Identity { user, access_key, is_root, caller, ..Identity::default() },
+            identity: Identity {
+                user,
+                access_key,
+                is_root: is_root || is_peers_root,
+                is_peers_root,
+                caller,
+                ..Identity::default()
+            },
             secret: secret_key,
         }
     }

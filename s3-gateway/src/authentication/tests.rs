@@ -28,6 +28,7 @@ fn known_key() -> AccessKey {
         user: "alice".to_owned(),
         is_root: false,
         created_ms: 0,
+        is_peers_root: false,
     }
 }
 

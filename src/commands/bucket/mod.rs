@@ -2,7 +2,7 @@
 
 pub mod class;
 pub mod flags;
-mod snapshots;
+pub mod snapshots;
 pub mod trash;
 pub mod usage;
 

@@ -190,7 +190,7 @@ fn describe_snapshots(found: &BucketSnapshots) -> String {
     lines.join("\n")
 }
 
-fn describe_change(change: &BucketChange) -> String {
+pub fn describe_change(change: &BucketChange) -> String {
     let word = match change.change {
         ChangeKind::Added => "added",
         ChangeKind::Removed => "removed",

@@ -24,6 +24,7 @@ pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String
     let mut out = answer(screen, "cli.safe", &overview.safe, &work);
     out += &answer(screen, "cli.fast", &overview.fast, &rates(overview));
     out += &answer(screen, "cli.full", &overview.full, &[]);
+    out.extend(overview.site.as_ref().map(|site| answer(screen, "cli.site", site, &[])));
     let left = lines_max.saturating_sub(out.lines().count()).max(1);
     let findings = &overview.findings;
     let (shown, rest) = findings.split_at(if findings.len() > left { left - 1 } else { findings.len() });

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use types::network::Network;
 
+use super::group::GroupCommand;
 use crate::commands::bucket::flags::TrashCommand;
 use crate::flags::{Access, ChangeArgs, Output, ReadArgs};
 
@@ -34,6 +35,9 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Group volumes whose snapshots must be of one instant, like a database's data and log
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// List volumes
     #[command(visible_alias = "ls")]
     List(ReadArgs),

@@ -4,6 +4,7 @@ pub mod attach;
 pub mod client_setup;
 pub mod connect;
 pub mod flags;
+mod group;
 pub mod image;
 pub mod trash;
 
@@ -49,6 +50,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
                 }
             }
         }
+        VolumeCommand::Group(command) => group::run(&platform, command).await,
         VolumeCommand::List(args) => list(&platform, &args).await,
         VolumeCommand::Status { name, read } => status(&platform, &name, &read).await,
         VolumeCommand::Resize { name, size, force, change } => {

@@ -21,6 +21,8 @@ pub enum Checker {
     Files,
     /// A version stays until a delete or a lifecycle rule may remove it, and while it is locked (`versions`).
     Versions,
+    /// A standby holds a state that a primary had, and every acknowledged write is live or diverged (`sites`).
+    Sites,
     /// Every error is one that an injected fault can explain.
     Answers,
     /// No term has two leaders.
@@ -52,13 +54,14 @@ pub enum Checker {
 }
 
 impl Checker {
-    pub const ALL: [Checker; 20] = [
+    pub const ALL: [Checker; 21] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
         Checker::Volumes,
         Checker::Files,
         Checker::Versions,
+        Checker::Sites,
         Checker::Answers,
         Checker::Leaders,
         Checker::Replicas,

@@ -33,6 +33,7 @@ pub mod scale;
 pub mod seed;
 pub mod settle;
 pub mod shape;
+pub mod sites;
 pub mod situations;
 pub mod uncover;
 pub mod volume_work;

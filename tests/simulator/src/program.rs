@@ -68,6 +68,9 @@ struct Args {
     /// Run hosts instead, which use a volume by NVMe/TCP and NBD while its nodes fail and its exports are deleted.
     #[arg(long)]
     hosts: bool,
+    /// Run two paired sites instead, whose operators switch over, fail over and rejoin.
+    #[arg(long)]
+    sites: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -114,6 +117,7 @@ impl Args {
             nodes: self.nodes,
             recovery: self.recovery,
             hosts: self.hosts,
+            sites: self.sites,
         }
     }
 }
@@ -303,6 +307,7 @@ fn print_failure(report: &Report, args: &Args) {
         (args.nodes, " NODES=1"),
         (args.recovery, " RECOVERY=1"),
         (args.hosts, " HOSTS=1"),
+        (args.sites, " SITES=1"),
     ];
     let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };

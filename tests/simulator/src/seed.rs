@@ -50,6 +50,8 @@ pub struct Options {
     pub recovery: bool,
     /// Run hosts that use a volume through failing nodes (`hosts`) instead.
     pub hosts: bool,
+    /// Run two paired sites (`sites`) instead.
+    pub sites: bool,
 }
 
 impl Options {
@@ -71,6 +73,9 @@ impl Options {
 pub fn run(seed: u64, options: &Options) -> Report {
     if let Some(story) = options.profile.and_then(Story::of_bug).or(options.hosts.then(|| Story::of_seed(seed))) {
         return crate::hosts::run(seed, story, &options.injected, options.trace_events);
+    }
+    if options.sites || options.profile.is_some_and(crate::sites::expose) {
+        return crate::sites::run(seed, options.trace_events, options.injected.clone());
     }
     if options.nodes || options.has_recovery() {
         return crate::membership::run(seed, options.trace_events, options.injected.clone(), options.has_recovery());

@@ -13,7 +13,7 @@ const LAYERS: [&[&str]; 10] = [
     &["lib/platform", "lib/tree"],
     &["lib/rpc", "lib/s3-client", "lib/csi"],
     &["client", "metaserver", "chunkserver", "lib/telemetry"],
-    &["s3-gateway", "block-gateway", "file-gateway", "admin/console"],
+    &["s3-gateway", "block-gateway", "file-gateway", "sites", "admin/console"],
     &["node"],
     &["admin/server", "benches"],
     &[

@@ -50,6 +50,7 @@ export interface Overview {
   safe: Answer;
   fast: Answer;
   full: Answer;
+  site?: Answer;
   findings: Finding[];
   work: { sentence: Sentence; bytes_left: number; share_done: number; until_ms: number | null }[];
   safety: { disks: number; machines: number };

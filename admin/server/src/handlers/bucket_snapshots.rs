@@ -173,7 +173,7 @@ fn bucket_error(error: MetaError, bucket: &BucketInfo) -> ApiError {
     refused(error.into(), &bucket.name)
 }
 
-fn describe(bucket: &BucketInfo, difference: &Difference) -> BucketChange {
+pub(super) fn describe(bucket: &BucketInfo, difference: &Difference) -> BucketChange {
     let change = match difference.kind() {
         DifferenceKind::Added => ChangeKind::Added,
         DifferenceKind::Removed => ChangeKind::Removed,
@@ -187,6 +187,7 @@ fn describe(bucket: &BucketInfo, difference: &Difference) -> BucketChange {
         Subject::File => ChangedThing::File,
         Subject::Directory => ChangedThing::Directory,
         Subject::Setting => ChangedThing::Setting,
+        Subject::Account => ChangedThing::Account,
     };
     let name = match kind {
         ChangedThing::Setting => difference.setting.map_or("versioning", |_| name_of(difference.setting())).to_owned(),

@@ -1,6 +1,6 @@
 //! The handlers of the admin API: one `impl Handle<Request> for AdminCall` for each row of [`admin_api::routes`].
 //!
-//! Each file serves the module of `admin_api` with the same name. The listener has checked that the caller may use the
+//! Each file serves the module of `admin_api` whose name it begins with. The listener has checked that the caller may use the
 //! route; `resources` checks the volume or tree that a request names.
 
 mod audit;
@@ -22,11 +22,15 @@ mod overview;
 mod process;
 mod provisioning;
 mod rights;
+mod site_pairing;
+mod site_roles;
+mod site_status;
 mod status;
 mod tree_paths;
 mod trees;
 mod usage;
 mod volume_data;
+mod volume_groups;
 mod volume_trash;
 mod volumes;
 
@@ -48,6 +52,7 @@ use client::meta::MetaClient;
 use client::object::Objects;
 use http::HeaderMap;
 use node::gateways::credentials::CredentialsFiles;
+use node::gateways::drill_port::DrillPort;
 use node::gateways::reactors::ClientStack;
 use node::gateways::tree_restore::TreeRestorer;
 use node::membership::hosts::MountIssuer;
@@ -60,6 +65,7 @@ use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::migration::job::MigrationJobs;
+use sites::context::SiteContext;
 use telemetry::audit_log::readers::LogReaders;
 
 use super::metrics::process::ReactorReport;
@@ -97,6 +103,8 @@ pub struct AdminParts {
     /// NBD and NFS serve the root account's volumes and trees without an export.
     pub has_plain_names: bool,
     pub monitor: Rc<Monitor>,
+    pub site: Rc<SiteContext>,
+    pub drill_port: DrillPort,
     /// The client stacks of reactors 1 and up.
     pub others: Vec<Remote<ClientStack>>,
 }

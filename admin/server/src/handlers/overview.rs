@@ -38,6 +38,7 @@ impl Handle<GetOverview> for AdminCall {
     async fn handle(&self, _: GetOverview) -> ApiResult<Overview> {
         let mut overview = self.parts.monitor.current().await.borrow().overview(self.now_ms());
         if !self.caller.is_root {
+            overview.site = None;
             (overview.findings, overview.work, overview.slowest_disk, overview.fast.details) = Default::default();
         }
         Ok(Overview {

@@ -20,7 +20,7 @@ use types::volume::{account_of, in_account, split_account, without_snapshot};
 
 use super::AdminCall;
 use super::buckets::{bucket_name, refused};
-use super::errors::{object_error, volume_error};
+use super::errors::{object_error, site_error, volume_error};
 use crate::listener::permissions::{denied, granting, may_be_allowed};
 
 impl AdminCall {
@@ -101,8 +101,18 @@ impl AdminCall {
     /// Checks that the caller may have the credentials of a host.
     pub(super) async fn require_direct(&self) -> ApiResult<()> {
         self.require(CONNECT_DIRECT, "*")?;
+        if self.caller.is_root {
+            return Ok(());
+        }
         // Below this level they hold the key that seals session tokens.
-        if self.caller.is_root { Ok(()) } else { self.require_level(level::TENANTS).await }
+        self.require_level(level::TENANTS).await?;
+        // A host can delete what the history keeps, so the other site must not be able to grant that.
+        if sites::operator::status::has_mirrored_accounts(&self.parts.site).await.map_err(site_error)? {
+            return Err(denied(
+                "this key is mirrored from the other site; a direct host needs this site's own root key",
+            ));
+        }
+        Ok(())
     }
 
     /// Fails unless the caller may do an action on a resource of its own account.

@@ -14,16 +14,22 @@ use telemetry::audit::config::{Role, Roles};
 use types::names::ROOT_ACCOUNT;
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
-const OWNERS: [(&str, Role); 5] = [
+const OWNERS: [(&str, Role); 7] = [
     ("/v1/audit", Role::Audit),
     ("/v1/keys", Role::Security),
     ("/v1/access", Role::Security),
     ("/v1/kms", Role::Security),
     ("/v1/cluster/authority", Role::Security),
+    // A pairing hands all keys and data to another cluster.
+    ("/v1/site/token", Role::Security),
+    ("/v1/site/pair", Role::Security),
 ];
 
 /// The sender as the route's handler sees it. With roles, an administrator counts as root on the routes of that role.
 pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parameters: &str) -> ApiResult<Identity> {
+    if sender.is_peers_root {
+        return Err(denied("this is a root key of the other site; the admin API takes this site's own"));
+    }
     let is_account_key = sender.entity.is_none() && sender.token.is_none();
     let owner = OWNERS.iter().find(|(prefix, _)| route.path.starts_with(prefix)).map_or(Role::System, |row| row.1);
     let is_root = is_account_key && roles.map_or(sender.is_root, |roles| roles.of(&sender.access_key) == Some(owner));

@@ -12,10 +12,12 @@ use serde_json::Value;
 use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
-const FIELDS: [&str; 25] = [
+const FIELDS: [&str; 32] = [
     "bucket",
     "name",
     "volume",
+    "volumes",
+    "datasets",
     "export",
     "user",
     "account",
@@ -37,6 +39,11 @@ const FIELDS: [&str; 25] = [
     "lost",
     "read_only",
     "without_locks",
+    "number",
+    "at_ms",
+    "force",
+    "detach",
+    "repair",
     "dry_run",
 ];
 /// The names of requests that change nothing begin with one of these.

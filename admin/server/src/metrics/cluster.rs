@@ -1,9 +1,13 @@
 //! Metrics of the whole cluster. Every server reports the same, so queries take the maximum over instances.
 
+use std::collections::BTreeMap;
+
 use admin_api::overview::{Finding, Overview, Rate};
 use admin_api::usage::{AccountUsage, Totals, UsageReport};
 use proto::export::ExportTotals;
 use proto::query::DiskEntry;
+use proto::site::query::Progress;
+use proto::site::rows::Role;
 
 use super::text::{Labels, Page};
 use crate::monitor::findings;
@@ -18,6 +22,7 @@ pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
         write_raft(page, survey);
         write_machines(page, survey);
         write_disks(page, survey);
+        write_site(page, survey);
     }
 }
 
@@ -131,6 +136,29 @@ fn write_raft(page: &mut Page, survey: &Survey) {
     let (entries, age) = (each(|one| one.progress.entries_behind as f64), each(|one| one.progress.lag_ms as f64 / 1e3));
     page.family("bixi_raft_replica_lag_entries", "Committed entries that a voter lacks.", entries);
     page.family("bixi_raft_replica_lag_seconds", "The age of the oldest entry that a voter lacks.", age);
+}
+
+fn write_site(page: &mut Page, survey: &Survey) {
+    let site = survey.health.site.as_ref().filter(|site| !site.peer.is_empty());
+    let is_up =
+        site.map(|site| (Labels::of("peer", &site.peer), u8::from(site.has_workers && site.problem.is_empty())));
+    page.family("bixi_site_link_up", "1 if the other site answers.", is_up);
+    // A standby may wait for a name that an older dataset still has, and a series must not repeat.
+    let by_name: BTreeMap<&str, &Progress> =
+        site.iter().flat_map(|site| &site.progress).map(|progress| (&progress.name[..], progress)).collect();
+    let each = |value: fn(&Progress) -> Option<f64>| {
+        by_name.iter().filter_map(move |(name, progress)| Some((Labels::of("dataset", name), value(progress)?)))
+    };
+    let lag = each(|progress| Some(progress.lag_ms? as f64 / 1e3));
+    page.family(
+        "bixi_site_lag_seconds",
+        "The standby has everything that is older; absent until the first copy is complete.",
+        lag,
+    );
+    let is_primary = each(|progress| Some(u8::from(progress.role() == Role::Primary).into()));
+    page.family("bixi_site_primary", "1 if this site takes the writes of a dataset.", is_primary);
+    let left = each(|progress| Some(progress.total_bytes.saturating_sub(progress.copied_bytes) as f64));
+    page.family("bixi_site_first_copy_remaining_bytes", "What a first copy still has to move.", left);
 }
 
 fn write_machines(page: &mut Page, survey: &Survey) {

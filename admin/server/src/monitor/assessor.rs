@@ -16,10 +16,10 @@ use super::findings::{self, Evidence};
 use super::inventory::Inventory;
 use super::machines::MachineFacts;
 use super::progress::Progress;
-use super::safety;
 use super::speed::{self, RequestHistory};
 use super::survey::Survey;
 use super::units::MINUTE_MS;
+use super::{safety, second_site};
 
 /// The most keys whose last use is remembered.
 const KEYS_MAX: usize = 10_000;
@@ -126,7 +126,7 @@ impl Assessor {
             None if self.survey.is_known() => return judged,
             None => (unknown.clone(), None),
         };
-        Overview { safe, read_only, fast: unknown.clone(), full: unknown, ..judged }
+        Overview { safe, read_only, fast: unknown.clone(), full: unknown, site: None, ..judged }
     }
 
     /// The machines, by name.
@@ -169,6 +169,7 @@ impl Assessor {
             safe: safety::answer(survey, &safety, rebuild.as_ref()),
             fast: requests.answer(now_ms, survey).with(slowest),
             full,
+            site: survey.health.site.as_ref().filter(|site| !site.peer.is_empty()).map(second_site::answer),
             findings: self.findings.clone(),
             work: rebuild.into_iter().chain(progress.drain(now_ms, survey)).collect(),
             safety,

@@ -12,12 +12,12 @@ use proto::rows::DiskState;
 
 use super::capacity::{self, CapacityHistory};
 use super::inventory::Inventory;
-use super::safety;
 use super::speed::median;
 use super::survey::Survey;
 use super::units::DAY_MS;
+use super::{safety, second_site};
 
-pub const CODES: [&str; 14] = [
+pub const CODES: [&str; 17] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -29,6 +29,9 @@ pub const CODES: [&str; 14] = [
     "disk_slow",
     "replica_lagging",
     "backup_behind",
+    "site_behind",
+    "site_not_writable",
+    "site_differs",
     "clock_drift",
     "certificate_expiring",
     "mixed_versions",
@@ -71,6 +74,14 @@ impl Evidence<'_> {
         all.extend(self.replicas_without_room());
         all.extend(self.lagging_replicas());
         all.extend(self.backup_behind());
+        all.extend(
+            self.survey
+                .health
+                .site
+                .iter()
+                .flat_map(second_site::causes)
+                .map(|(code, cause)| finding(code, Level::Care, cause)),
+        );
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
         all.extend(self.mixed_versions());

@@ -19,6 +19,7 @@ mod inventory;
 pub mod machines;
 mod progress;
 mod safety;
+pub mod second_site;
 mod speed;
 mod units;
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crypto::suite::BLOCK;
 use futures_util::future::try_join_all;
 use platform::buffer::Buffer;
-use proto::volume::{IndexPage, PageRow};
+use proto::volume_index::{IndexPage, PageRow};
 use types::ids::ChunkId;
 
 use super::read_plan::{ChunkRead, StoredRange, plan};

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use std::cell::Cell;
 
-use proto::volume::{IndexPage, IndexRoot, LiveRow, PageRow};
+use proto::volume_index::{IndexPage, IndexRoot, LiveRow, PageRow};
 use thiserror::Error;
 
 /// Bytes of the volume that a page maps.

@@ -9,7 +9,8 @@ use proto::disk::journal::record_kind;
 use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
-use proto::volume::{Checkpoint, DetachVolume, PageRow};
+use proto::volume::{Checkpoint, DetachVolume};
+use proto::volume_index::PageRow;
 
 use crate::volume::admin::chunks;
 use crate::volume::config::DROP_MAX;

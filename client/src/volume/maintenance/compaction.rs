@@ -14,6 +14,7 @@
 //! volume with a rolling nightly snapshot would keep every chunk that has one live byte.
 
 use proto::disk::journal::{EntryKind, record_kind};
+use proto::volume::Pin;
 use types::ids::ChunkId;
 
 use super::moves::MovePipeline;
@@ -154,7 +155,9 @@ impl Volume {
             return Ok(below);
         }
         let all = snapshots(&self.0.meta, self.0.id).await?;
-        let below = all.iter().map(|snapshot| snapshot.upto_order).max().unwrap_or(0);
+        let lasting =
+            all.iter().filter(|snapshot| !snapshot.hidden || snapshot.clones > 0 || snapshot.pin() != Pin::Sending);
+        let below = lasting.map(|snapshot| snapshot.upto_order).max().unwrap_or(0);
         self.0.compaction.note_kept_below(revision, below);
         Ok(below)
     }

@@ -20,7 +20,8 @@ use proto::operations::Body;
 use proto::query::AskChunks;
 use proto::refusal::Refusal;
 use proto::rows::ChunkState;
-use proto::volume::{AttachVolume, PageRow, SnapshotRow, VolumeRow};
+use proto::volume::{AttachVolume, SnapshotRow, VolumeRow};
+use proto::volume_index::PageRow;
 use types::ids::ChunkId;
 
 use super::watch::RowWatcher;
@@ -57,6 +58,10 @@ pub struct AttachOptions {
     pub since: Option<Ownership>,
     /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
     pub for_maintenance: bool,
+    /// With `for_maintenance`: take it from any owner, to receive a mirror's diffs. Its bytes are neither encrypted nor decrypted.
+    pub for_mirror: bool,
+    /// With `for_maintenance`: also if its owner has vanished.
+    pub follows_vanished: bool,
     /// How long a live owner is waited for, in case it has just died.
     pub patience: Duration,
     /// Above 0: attach only while this export exists.
@@ -67,7 +72,16 @@ pub struct AttachOptions {
 impl Default for AttachOptions {
     fn default() -> AttachOptions {
         let config = MaintenanceConfig::default();
-        AttachOptions { force: false, since: None, for_maintenance: false, patience: OWNER_PATIENCE, export: 0, config }
+        AttachOptions {
+            force: false,
+            since: None,
+            for_maintenance: false,
+            for_mirror: false,
+            follows_vanished: false,
+            patience: OWNER_PATIENCE,
+            export: 0,
+            config,
+        }
     }
 }
 
@@ -95,6 +109,36 @@ impl Volume {
             return Err(VolumeError::Busy(format!("volume {name} is attached here")));
         }
         Volume::attach(context, name, false, None).await
+    }
+
+    /// Seals a volume's journal, stores its index and leaves it detached. An owner that has vanished can go on afterwards.
+    ///
+    /// # Errors
+    /// `Busy` if it has a live owner.
+    #[boxed(?Send)]
+    pub(crate) async fn close_for_maintenance(context: &VolumeContext, name: &str) -> Result<(), VolumeError> {
+        let options = AttachOptions {
+            for_maintenance: true,
+            follows_vanished: true,
+            patience: Duration::ZERO,
+            ..AttachOptions::default()
+        };
+        Volume::attach_as(context, name, options).await?.detach().await
+    }
+
+    /// The same at a site that is not its primary, whoever owns it.
+    ///
+    /// # Errors
+    /// The metadata or the journal cannot be reached.
+    #[boxed(?Send)]
+    pub async fn close_for_mirror(context: &VolumeContext, name: &str) -> Result<(), VolumeError> {
+        let options = AttachOptions {
+            for_maintenance: true,
+            for_mirror: true,
+            patience: Duration::ZERO,
+            ..AttachOptions::default()
+        };
+        Volume::attach_as(context, name, options).await?.detach().await
     }
 
     /// Takes a volume over, see [`Volume::attach`].
@@ -170,7 +214,9 @@ async fn recover(
     // name too, which may have died before waiting out its own predecessor, and for one that attached between our
     // lookup and our attach. No wait is needed where the caller continues its own ownership with `since`, or for a
     // maintenance owner, which serves no reads and only takes detached volumes.
-    let was_read = before.has_owner() && !before.is_maintained || row.epoch != before.epoch + 1;
+    let was_read = before.has_owner() && !before.is_maintained
+        || row.epoch != before.epoch + 1
+        || before.resumable_epoch.is_some();
     let continues_own = options.since.is_some() && before.owner == context.owner;
     let was_other = was_read && !continues_own && !options.for_maintenance;
     let waited = clock.now().saturating_since(sealed_at);
@@ -178,10 +224,18 @@ async fn recover(
         clock.sleep(LEASE_OVER - waited).await;
     }
     let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
-    let found = RecoveredState { since, index, sequence, order, was_interrupted: before.has_owner(), cipher };
+    let found = RecoveredState {
+        since,
+        index,
+        sequence,
+        order,
+        was_interrupted: before.has_owner(),
+        is_for_mirror: options.for_mirror,
+        cipher,
+    };
     let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, stop_reason, found, config);
     tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
-    if !options.for_maintenance {
+    if !options.for_maintenance || options.for_mirror {
         meta.platform().spawn_worker(Maintenance::new(&volume, if has_gap { highest } else { 0 })).detach();
     }
     meta.platform().spawn_worker(RowWatcher::new(&volume)).detach();
@@ -196,13 +250,13 @@ async fn become_owner(
     options: &AttachOptions,
 ) -> Result<(VolumeRow, VolumeRow, Instant, Option<Cipher>), VolumeError> {
     let (meta, owner) = (&context.meta, context.owner.as_str());
-    let AttachOptions { force, since, for_maintenance, patience, export, .. } = *options;
+    let AttachOptions { force, since, for_maintenance, for_mirror, follows_vanished, patience, export, .. } = *options;
     let clock = meta.platform().clock();
     let (deadline, mut has_new_session) = (clock.now() + patience, false);
     loop {
         let before = named(meta, name).await?;
         if let Some(since) = since
-            && since != (Ownership { volume: before.id, epoch: before.epoch })
+            && !(since.volume == before.id && before.can_resume(since.epoch))
         {
             let is_same = before.id == since.volume;
             let by =
@@ -215,7 +269,7 @@ async fn become_owner(
                  `bixi volume detach {name}`"
             )));
         }
-        let cipher = cipher_of(meta, &before).await?;
+        let cipher = if for_mirror { None } else { cipher_of(meta, &before).await? };
         let take_over = force || before.owner == owner;
         let asked = clock.now();
         let (only_epoch, only_volume) = since.map_or((0, 0), |since| (since.epoch, since.volume));
@@ -228,6 +282,8 @@ async fn become_owner(
             for_maintenance,
             is_forced: force,
             export,
+            for_mirror,
+            follows_vanished,
         };
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {
@@ -235,7 +291,7 @@ async fn become_owner(
                 // The name may refer to another volume by now.
                 let key_number = |row: &VolumeRow| row.encryption.as_ref().map(|encryption| encryption.number.clone());
                 let is_same = key_number(&row) == key_number(&before);
-                let cipher = if is_same { cipher } else { cipher_of(meta, &row).await? };
+                let cipher = if is_same || for_mirror { cipher } else { cipher_of(meta, &row).await? };
                 return Ok((row, before, asked, cipher));
             }
             // Its owner may be dead: the leader knows after some seconds.

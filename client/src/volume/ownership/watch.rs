@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use platform::worker::{Next, Worker};
 use proto::ask;
+use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, VolumeRow};
 
 use crate::volume::admin::want_snapshot;
@@ -40,9 +41,10 @@ impl Worker for RowWatcher {
     async fn step(&mut self) -> Next {
         let Some(volume) = Volume::if_owned(&self.volume) else { return Next::Done };
         let (meta, revision) = (volume.0.meta.clone(), volume.0.revision.get());
+        let progress = Some(OwnerProgress { epoch: volume.0.epoch, sequence: volume.0.queue.applied() });
         // The long poll must not keep the volume alive.
         drop(volume);
-        let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision })).await;
+        let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision, progress })).await;
         let Some(volume) = self.volume.upgrade().map(Volume) else { return Next::Done };
         match seen.map(|volumes| volumes.into_iter().next()).map_err(meta_error) {
             Ok(Some(row)) => {
@@ -79,6 +81,9 @@ impl Volume {
         self.0.flattening.is_wanted.set(row.is_flattening);
         if let Some(wanted) = row.wanted_size.filter(|wanted| !wanted.is_begun) {
             self.serve_shrink_request(wanted).await;
+        }
+        if let Err(error) = self.serve_request(row).await {
+            tracing::debug!(volume = %self.0.name, %error, "a requested snapshot is not taken");
         }
         for name in &row.wanted {
             match self.take_snapshot(name).await {

@@ -47,7 +47,7 @@ pub async fn measure_snapshots(meta: &MetaClient, reader: &ChunkReader, row: &Vo
         return Ok(());
     }
     let mut all = snapshots(meta, row.id).await?;
-    all.retain(|snapshot| snapshot.ready);
+    all.retain(|snapshot| snapshot.ready && !snapshot.is_internal());
     for (index, snapshot) in all.iter().enumerate() {
         let next_root = match all.get(index + 1) {
             Some(next) => &next.root,

@@ -4,6 +4,7 @@
 //! frozen index. After a crash in between, the next owner freezes the index at the same moment during replay.
 
 pub(super) mod meter;
+pub(super) mod requests;
 pub(super) mod unique;
 
 use std::rc::Rc;
@@ -16,7 +17,8 @@ use proto::ask;
 use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
-use proto::volume::{AskWatch, IndexRoot, RollBack, SnapshotRow, TakeSnapshot, VolumeRow};
+use proto::volume::{AskWatch, RollBack, SnapshotRow, TakeSnapshot, VolumeRow};
+use proto::volume_index::IndexRoot;
 use types::ids::ChunkId;
 
 use super::admin::{named, snapshot_named, snapshot_numbered, want_snapshot};
@@ -48,9 +50,19 @@ impl Volume {
     /// There is one of that name, too many, or no leader in time: then it may be there or not.
     #[boxed(?Send)]
     pub async fn take_snapshot(&self, name: &str) -> Result<SnapshotRow, VolumeError> {
+        self.freeze_and_commit(TakeSnapshot { snapshot: name.to_owned(), ..TakeSnapshot::default() }, || ()).await
+    }
+
+    /// Completes `body` with the moment, and sends it. `at_moment` runs in that moment.
+    async fn freeze_and_commit(
+        &self,
+        body: TakeSnapshot,
+        at_moment: impl FnOnce(),
+    ) -> Result<SnapshotRow, VolumeError> {
         self.flush()?;
         let _one = self.0.checkpointer.lock_commits().await;
         self.checkpoint_past_failures().await?;
+        at_moment();
         let moment = self.moment();
         {
             let mut index = self.0.map.index.borrow_mut();
@@ -61,12 +73,7 @@ impl Volume {
         }
         // Later moments are not stored before the metaservers know of this one.
         self.0.checkpointer.begin_snapshot(moment.sequence);
-        let body = TakeSnapshot {
-            name: self.0.name.clone(),
-            snapshot: name.to_owned(),
-            epoch: self.0.epoch,
-            sequence: moment.sequence,
-        };
+        let body = TakeSnapshot { name: self.0.name.clone(), epoch: self.0.epoch, sequence: moment.sequence, ..body };
         let taken = self.0.meta.command(partition_of(self.0.id), Body::TakeSnapshot(body)).await;
         self.0.checkpointer.end_snapshot(moment.sequence);
         let outcome = taken.map_err(meta_error)?;
@@ -138,7 +145,7 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
         row = named(meta, name).await?;
     }
     if !row.has_owner() && (row.clean || row.epoch == 0) {
-        let body = TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 };
+        let body = TakeSnapshot { name: name.into(), snapshot: snapshot.into(), ..TakeSnapshot::default() };
         match meta.command(partition_of(row.id), Body::TakeSnapshot(body)).await.map_err(meta_error) {
             Ok(outcome) => {
                 return outcome
@@ -178,7 +185,7 @@ async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result
             asked_epoch = seen.epoch;
             continue;
         }
-        let ask = AskWatch { name: row.name.clone(), revision: seen.revision };
+        let ask = AskWatch { name: row.name.clone(), revision: seen.revision, progress: None };
         let volumes = meta.query(ask::WatchVolume(ask)).await.map_err(meta_error)?;
         seen = volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
     }
@@ -331,14 +338,18 @@ pub(crate) async fn ready(
         {
             // Another reactor may be serving the parent, and an owner of the same name would be taken over at once.
             let context = VolumeContext { owner: format!("{} (storing a snapshot)", context.owner), ..context.clone() };
-            let attached = Box::pin(Volume::attach_idle(&context, &parent.name)).await;
-            let stored = match attached {
-                Ok(parent) => parent.detach().await,
-                Err(error) => Err(error),
+            let stored = if row.is_internal() {
+                // A mirror must not take the volume from an owner that is only slow.
+                Volume::close_for_maintenance(&context, &parent.name).await
+            } else {
+                match Box::pin(Volume::attach_idle(&context, &parent.name)).await {
+                    Ok(parent) => parent.detach().await,
+                    Err(error) => Err(error),
+                }
             };
             match stored {
                 // Stored, or another owner is alive and will store it.
-                Ok(()) | Err(VolumeError::Busy(_) | VolumeError::Fenced(_)) => {}
+                Ok(()) | Err(VolumeError::Busy(_) | VolumeError::Fenced(_) | VolumeError::NotPrimary(_)) => {}
                 Err(error) => return Err(error),
             }
         }

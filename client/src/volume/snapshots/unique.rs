@@ -30,6 +30,7 @@ const PAGES_AT_ONCE: u64 = 1024;
 pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Result<BTreeMap<u64, u64>, VolumeError> {
     let row = named(meta, name).await?;
     let mut all: Vec<SnapshotRow> = snapshots(meta, row.id).await?;
+    all.retain(|snapshot| !snapshot.is_internal());
     all.sort_by_key(|snapshot| snapshot.number);
     let mut found = BTreeMap::new();
     if all.is_empty() || all.len() > INDEXES_MAX || all.iter().any(|snapshot| !snapshot.ready) {

@@ -136,6 +136,9 @@ pub struct HealthView {
     /// Voters and learners that refuse the snapshot which they need.
     #[prost(message, repeated, tag = "20")]
     pub replicas_without_room: Vec<ReplicaWithoutRoom>,
+    /// Present if the cluster has been paired.
+    #[prost(message, optional, tag = "21")]
+    pub site: Option<crate::site::query::SiteHealth>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

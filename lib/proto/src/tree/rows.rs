@@ -55,6 +55,12 @@ pub struct TreeRow {
     /// How many ticks internal snapshots have used.
     #[prost(uint32, tag = "16")]
     pub internal_ticks: u32,
+    /// It is mirrored, and this site is not its primary. This and the next since feature level 21.
+    #[prost(bool, tag = "17")]
+    pub is_read_only: bool,
+    /// Present while a diff is half applied: the tick of the snapshot that readers see; 0 = there is none yet.
+    #[prost(uint32, optional, tag = "18")]
+    pub reader_tick: Option<u32>,
 }
 
 /// Automatic snapshots.

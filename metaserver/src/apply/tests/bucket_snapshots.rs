@@ -201,7 +201,7 @@ fn a_diff_by_version_passes_over_a_version_that_only_became_noncurrent() {
 
 #[test]
 fn a_diff_of_a_tree_names_paths_and_follows_renames() {
-    for level in [proto::level::EXPORTS, proto::level::CURRENT] {
+    for level in [proto::level::EXPORTS, proto::level::BUCKET_SNAPSHOTS] {
         let mut world = World::of_level(level);
         let bucket = world.tree_of(TENANT);
         let [docs, old, _] =
@@ -211,7 +211,7 @@ fn a_diff_of_a_tree_names_paths_and_follows_renames() {
             ["written", "linked", "tagged", "moved", "gone", "replaced", "mover", "victim"]
                 .map(|name| world.edit(bucket, create(docs, name, mode::FILE)));
         world.take_snapshot_of(bucket, "one");
-        world.succeed(Body::RaiseLevel(RaiseLevel { level: proto::level::CURRENT }));
+        world.succeed(Body::RaiseLevel(RaiseLevel { level: proto::level::BUCKET_SNAPSHOTS }));
 
         let xattr = SetXattr { inode: tagged, name: "user.a".into(), value: Some("1".into()), must_exist: None };
         for change in [

@@ -73,7 +73,7 @@ fn volume_of(name: &str, size: u64) -> Body {
 }
 
 fn snapshot_of(name: &str, snapshot: &str) -> Body {
-    Body::TakeSnapshot(TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 })
+    Body::TakeSnapshot(TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0, request: 0 })
 }
 
 fn manage(bucket: u64, action: fn(SnapshotName) -> Action, name: &str) -> Body {

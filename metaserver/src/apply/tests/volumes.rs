@@ -231,7 +231,7 @@ impl Journal {
     }
 
     fn snapshot(&mut self, name: &str, sequence: u64) -> Outcome {
-        let body = TakeSnapshot { name: "v".into(), snapshot: name.into(), epoch: self.epoch, sequence };
+        let body = TakeSnapshot { name: "v".into(), snapshot: name.into(), epoch: self.epoch, sequence, request: 0 };
         self.world.command(1, Body::TakeSnapshot(body))
     }
 
@@ -311,7 +311,7 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     let made = journal.world.command(1, clone("c", 0)).volume.expect("cloned");
     assert_eq!((made.size, made.base.as_ref().map(|base| base.name.as_str())), (1 << 30, Some("v@s")));
     // A snapshot of an unwritten clone reads as the clone's base.
-    let body = TakeSnapshot { name: "c".into(), snapshot: "t".into(), epoch: 0, sequence: 0 };
+    let body = TakeSnapshot { name: "c".into(), snapshot: "t".into(), epoch: 0, sequence: 0, request: 0 };
     let taken = journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken");
     assert!(taken.ready && taken.root[0].chunk == root, "{taken:?}");
     let body = DeleteSnapshot { name: "c".into(), snapshot: "t".into(), ..Default::default() };
@@ -357,7 +357,7 @@ fn clone_that_was_cleared_does_not_read_as_what_it_was_made_of() {
     assert!(made.base_to_read().is_some());
     let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
     let taken = |name: &str, sequence| {
-        Body::TakeSnapshot(TakeSnapshot { name: "c".into(), snapshot: name.into(), epoch, sequence })
+        Body::TakeSnapshot(TakeSnapshot { name: "c".into(), snapshot: name.into(), epoch, sequence, request: 0 })
     };
     // A snapshot keeps the base, and the index of a volume that was cleared has a root of no bytes.
     journal.world.command(1, taken("before", 0));
@@ -397,7 +397,7 @@ fn snapshots_without_an_owner_and_wishes_to_one() {
     let root = journal.chunk();
     journal.checkpoint(root, 5, &[]);
     let take = |journal: &mut Journal, snapshot: &str| {
-        let body = TakeSnapshot { name: "v".into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 };
+        let body = TakeSnapshot { name: "v".into(), snapshot: snapshot.into(), epoch: 0, sequence: 0, request: 0 };
         journal.world.command(1, Body::TakeSnapshot(body))
     };
     assert_eq!(take(&mut journal, "s").refusal(), Some(Refusal::VolumeBusy), "its owner knows more");
@@ -445,7 +445,7 @@ fn key_of_a_volume_goes_with_it_and_stays_with_its_clones() {
     };
     let made = world.command(1, Body::CreateVolume(body)).volume.expect("made");
     assert_eq!(made.encryption, encryption);
-    let body = TakeSnapshot { name: "v".into(), snapshot: "s".into(), epoch: 0, sequence: 0 };
+    let body = TakeSnapshot { name: "v".into(), snapshot: "s".into(), epoch: 0, sequence: 0, request: 0 };
     assert_eq!(world.command(1, Body::TakeSnapshot(body)).refusal(), None);
     let body = CloneVolume {
         from: "v".into(),
@@ -639,7 +639,7 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
     let own = journal.world.chunk();
     journal.world.take(&clone, epoch, own);
     let snapshot = |journal: &mut Journal, name: &str, sequence| {
-        let body = TakeSnapshot { name: "c".into(), snapshot: name.into(), epoch, sequence };
+        let body = TakeSnapshot { name: "c".into(), snapshot: name.into(), epoch, sequence, request: 0 };
         journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken")
     };
     let checkpoint = |journal: &mut Journal, sequence, is_alone, borrowed| {

@@ -15,9 +15,9 @@ use proto::rows::{ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
-use crate::apply::bucket_lookup;
 use crate::apply::lifecycle::ActiveRules;
 use crate::apply::txn::{Row, Txn};
+use crate::apply::{bucket_lookup, trees};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::transition_queue::TransitionQueue;
@@ -66,6 +66,10 @@ impl LifecycleScan {
         let (txn, began, day_ms) = (Txn::new(context.replica.store()), context.platform.clock().now(), day_ms(context));
         let scan = txn.get::<LifecycleScanRow>(&keys::lifecycle_scan(bucket))?;
         let Some((mut scan, row)) = scan.zip(bucket_lookup::by_number(&txn, bucket)?) else { return Ok(false) };
+        // A standby gets what the primary's rules do.
+        if row.epoch != 0 && trees::head(context.replica.store(), bucket)?.is_some_and(|head| head.is_read_only) {
+            return Ok(false);
+        }
         if scan.position.is_empty() {
             let began_ms = context.platform.clock().unix_ms();
             scan =

@@ -19,6 +19,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tree::check::{FrozenRows, VisitRow};
 use types::ids::{BlobId, Partition, SessionId};
 
+use crate::apply::trees::reader_tick;
 use crate::apply::txn::Row;
 use crate::server::context::Context;
 use crate::store::{FrozenState, StoreFault, Visit};
@@ -79,6 +80,11 @@ impl Running {
         let job = move |state: &dyn FrozenState| {
             let state = &Stoppable { state, is_stopped: &is_stopped };
             let report = match id.0 {
+                // The caller asks again, and so finds a moment between two diffs.
+                Some(bucket) if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some_and(|tick| tick > 0)) => {
+                    return;
+                }
+                Some(bucket) if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some()) => CheckReport::default(),
                 Some(bucket) => FrozenTree { state, bucket }.check(),
                 None => crate::apply::check::run(state),
             };

@@ -10,6 +10,7 @@ use proto::operations::{Body, Command};
 use proto::outcome::{Outcome, Registered};
 use proto::rows::DeviceClass;
 use proto::service::{class, code};
+use proto::site::change::SiteChange;
 use proto::{keys, level};
 use tokio::sync::{Mutex, MutexGuard};
 use types::ids::{Partition, SessionId};
@@ -79,7 +80,20 @@ impl Commands {
         );
         let _turn = self.wait_for_turn(&command).await?;
         self.prepare(&mut command).await?;
+        let asked_volumes =
+            if let Some(Body::RequestSnapshots(body)) = &command.body { body.volumes.clone() } else { Vec::new() };
+        let detaches_volumes = matches!(
+            &command.body,
+            Some(Body::ChangeSite(body)) if matches!(body.change, Some(SiteChange::Demote(_) | SiteChange::Hear(_) | SiteChange::Promote(_)))
+        );
         let outcome = context.propose(command).await?;
+        if detaches_volumes {
+            self.volume_watch.notify_all();
+        }
+        for volume in asked_volumes {
+            let name = context.replica.store().get(&keys::volume_number(keys::partition_of(volume), volume))?;
+            name.inspect(|name| self.volume_watch.notify(&String::from_utf8_lossy(name)));
+        }
         if changes_disks {
             // Other chunks need repair now, and blocked repairs may find a source or target. This must follow the
             // proposal: an executor that asks during it would rebuild the queue from the old state.
@@ -179,6 +193,9 @@ impl Commands {
                 if context.level() < level::SAME_VOLUME {
                     // Older replicas do not know this field and would store a different hash of the command.
                     body.only_volume = 0;
+                }
+                if body.for_mirror || body.follows_vanished {
+                    context.needs_level(level::SITES).await?;
                 }
                 if body.for_maintenance {
                     context.needs_level(level::IDLE_MAINTENANCE).await?;

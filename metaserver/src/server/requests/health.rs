@@ -101,6 +101,7 @@ impl HealthBoard {
             is_settling: disks.iter().any(|entry| is_awaited(context, entry, now)),
             lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
+            site: None,
         };
         Ok(ClusterView { status: None, disks, cluster: Some(cluster), health: Some(Box::new(health)) })
     }

@@ -45,6 +45,9 @@ impl Kms {
         let mut rows = Vec::new();
         for (_, value) in self.state().scan_prefix(&keys::kms_key(""), max)? {
             let mut row = KmsKeyRow::from_bytes(&value)?;
+            if row.retired_clock_ms.is_some() {
+                continue;
+            }
             row.seeds.iter_mut().chain(&mut row.wrapped_versions).for_each(Vec::clear);
             rows.push(row);
         }
@@ -55,10 +58,11 @@ impl Kms {
     pub(super) async fn wrap(&self, ask: &AskDataKey) -> Result<DataKeyView, MetaServerError> {
         self.note_use(ask).await?;
         self.with_key(ask, |root, row, suite| {
-            let seed = row.seeds.last().ok_or(KmsStatus::NotFound)?;
+            let version = keyring::version_ids(row).next_back().ok_or(KmsStatus::NotFound)?;
+            let by = keyring::version(&root, row, &version)?;
             let key = DataKey { suite, secret: Secret::new(ask.key.clone()) };
-            let wrapped = key.wrap(&root.kms_key(seed), &ask.context, |salt| self.context.platform.random().fill(salt));
-            Ok([keyring::version_id(seed), wrapped].concat())
+            let wrapped = key.wrap(&by, &ask.context, |salt| self.context.platform.random().fill(salt));
+            Ok([version, wrapped].concat())
         })
     }
 
@@ -73,8 +77,13 @@ impl Kms {
 
     /// Records a bucket's first use of a key before anything is wrapped, so that a deletion of the key sees it.
     async fn note_use(&self, AskDataKey { name, bucket, .. }: &AskDataKey) -> Result<(), MetaServerError> {
-        let exists = |key: Vec<u8>| self.state().get_bytes(&key).map(|row| row.is_some());
-        while name != DEFAULT_KEY && !exists(keys::kms_use(name, *bucket))? && exists(keys::kms_key(name))? {
+        let is_used = || self.state().get_bytes(&keys::kms_use(name, *bucket)).map(|row| row.is_some());
+        let exists = || {
+            self.state()
+                .get::<KmsKeyRow>(&keys::kms_key(name))
+                .map(|row| row.is_some_and(|row| row.retired_clock_ms.is_none()))
+        };
+        while name != DEFAULT_KEY && !is_used()? && exists()? {
             let action = KmsAction::Use.into();
             let change = ChangeKmsKey { name: name.clone(), action, bucket: *bucket, ..ChangeKmsKey::default() };
             self.context.propose_own(Body::ChangeKmsKey(change)).await?;
@@ -88,7 +97,9 @@ impl Kms {
         ask: &AskDataKey,
         operation: impl FnOnce(RootKey, &KmsKeyRow, GcmSuite) -> Result<Vec<u8>, KmsStatus>,
     ) -> Result<DataKeyView, MetaServerError> {
-        let result = match (self.state().get::<KmsKeyRow>(&keys::kms_key(&ask.name))?, GcmSuite::of_number(ask.suite)) {
+        let row =
+            self.state().get::<KmsKeyRow>(&keys::kms_key(&ask.name))?.filter(|row| row.retired_clock_ms.is_none());
+        let result = match (row, GcmSuite::of_number(ask.suite)) {
             (None, _) => Err(KmsStatus::NotFound),
             (Some(row), _) if row.is_disabled => Err(KmsStatus::Disabled),
             (Some(_), None) => Err(KmsStatus::Damaged),

@@ -58,7 +58,7 @@ pub(super) fn answer(state: &dyn FrozenState, query: &Query, injected: InjectedB
 
 /// The bucket that is asked about by its number. It may have gone to the trash since the number was
 /// looked up.
-fn bucket_of(ask: &Ask) -> Option<u64> {
+pub(super) fn bucket_of(ask: &Ask) -> Option<u64> {
     match ask {
         Ask::Object(ask) => Some(ask.bucket),
         Ask::Objects(ask) => Some(ask.bucket),

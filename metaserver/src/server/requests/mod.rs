@@ -1,5 +1,6 @@
 //! Requests to a metaserver: this file dispatches them, and each kind has a file of its own.
 
+mod as_of;
 mod attempts;
 mod bucket_snapshots;
 mod checks;
@@ -19,6 +20,7 @@ mod queries;
 pub(super) mod removal;
 mod removal_count;
 mod removal_impact;
+mod sites;
 pub(super) mod status;
 mod trash;
 mod trees;
@@ -63,13 +65,13 @@ impl Requests {
     pub(super) fn new(parts: &Rc<Parts>, keyring: Keyring) -> Requests {
         let membership = Rc::new(Membership::new(&parts.context));
         let kms = Rc::new(Kms::new(&parts.context, keyring.clone()));
-        let volume_keys = Rc::new(VolumeKeys::new(&parts.context, keyring));
+        let volume_keys = Rc::new(VolumeKeys::new(&parts.context, keyring.clone()));
         let volume_watch = Rc::new(VolumeWatch::default());
         let removal_count = Rc::new(RemovalCount::new(&parts.context));
         Requests {
             parts: Rc::clone(parts),
             commands: Commands::new(parts, &membership, &volume_keys, &volume_watch, &kms, &removal_count),
-            queries: Queries::new(parts, &volume_watch, &kms, &removal_count),
+            queries: Queries::new(parts, &volume_watch, &kms, &removal_count, keyring),
             membership,
             volume_keys,
         }

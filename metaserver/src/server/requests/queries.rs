@@ -27,17 +27,19 @@ use super::health::{self, HealthBoard};
 use super::kms::Kms;
 use super::removal::safety;
 use super::removal_count::RemovalCount;
+use super::sites::SiteQueries;
 use super::status::{disk_entries, status};
 use super::trash::list_trash;
 use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::{VolumeWatch, numbered, with_snapshot};
-use super::{bucket_snapshots, lookups, trees, usage};
+use super::{as_of, bucket_snapshots, lookups, trees, usage};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{accounts, settings, snapshots, volumes};
 use crate::server::context::{REVOCATION_ROUNDS_MAX, files_keep_changing};
 use crate::server::error::MetaServerError;
+use crate::server::keyring::Keyring;
 use crate::server::parts::Parts;
 use crate::store::{FrozenState, StoreFault};
 
@@ -49,6 +51,7 @@ pub(crate) struct Queries {
     checks: Checks,
     event_leases: EventLeases,
     exports: ExportQueries,
+    sites: SiteQueries,
     health: RefCell<HealthBoard>,
 }
 
@@ -58,6 +61,7 @@ impl Queries {
         volume_watch: &Rc<VolumeWatch>,
         kms: &Rc<Kms>,
         removal_count: &Rc<RemovalCount>,
+        keyring: Keyring,
     ) -> Queries {
         Queries {
             parts: Rc::clone(parts),
@@ -67,6 +71,7 @@ impl Queries {
             checks: Checks::default(),
             event_leases: EventLeases::default(),
             exports: ExportQueries::default(),
+            sites: SiteQueries::new(&parts.context, volume_watch, keyring),
             health: RefCell::default(),
         }
     }
@@ -122,10 +127,13 @@ impl Queries {
             | Ask::Parts(_)
             | Ask::Blob(_)
             | Ask::Chunks(_) => {
+                let mirrored = self.if_paired(lookups::bucket_of(&ask));
                 let (query, injected) =
                     (Query { ask: Some(ask), generations, known_level: 0 }, context.platform.injected_bugs());
-                let answer = move |state: &dyn FrozenState| lookups::answer(state, &query, injected);
-                context.replica.store().look_up(&context.platform, answer).await?
+                let answer = move |state: &dyn FrozenState| {
+                    as_of::read(state, mirrored, |state| lookups::answer(state, &query, injected))
+                };
+                context.replica.store().look_up(&context.platform, answer).await?.ok_or_else(as_of::lacks_first_copy)?
             }
             Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(unfinished_uploads(context).await?),
             Ask::Usage(_) => ask::Usage::view(Box::pin(usage::all(context)).await?),
@@ -148,7 +156,12 @@ impl Queries {
             Ask::Disks(_) => ask::Disks::view(disk_entries(context, inventory)?),
             Ask::Cluster(_) => ask::Cluster::view(txn.get(&keys::cluster())?),
             Ask::Status(_) => ask::Status::view(Some(Box::pin(status(&self.parts, Duration::ZERO)).await?)),
-            Ask::Health(ask) => ask::Health::view(Box::pin(health::answer(&self.health, &self.parts, &ask)).await?),
+            Ask::Health(ask) => {
+                let mut view = Box::pin(health::answer(&self.health, &self.parts, &ask)).await?;
+                view.health.get_or_insert_default().site = self.sites.health()?;
+                ask::Health::view(view)
+            }
+            Ask::Site(ask) => ask::Site::view(Some(Box::new(Box::pin(self.sites.answer(*ask)).await?))),
             Ask::Report(report) => ask::Report::view(Some(self.health.borrow_mut().receive(context, *report))),
             Ask::Safety(ask) => {
                 let judged = Box::pin(safety(context, inventory, &self.removal_count, ask.clone())).await?;
@@ -195,6 +208,11 @@ impl Queries {
             Ask::CountExports(_) => ask::CountExports::view(Some(Box::pin(self.exports.count(context)).await?)),
             Ask::Tree(ask) => Box::pin(self.answer_mount(ask, generations)).await?,
         })
+    }
+
+    /// The bucket, if the cluster can have standbys.
+    fn if_paired(&self, bucket: Option<u64>) -> Option<u64> {
+        bucket.filter(|_| self.parts.context.cluster().is_ok_and(|cluster| cluster.has_datasets))
     }
 
     async fn answer_mount(&self, ask: Box<AskTree>, generations: Option<Generations>) -> Result<View, MetaServerError> {
@@ -261,8 +279,12 @@ impl Queries {
             let (start, cached) =
                 (leases.start_read(bucket), facts.map(|facts| leases.begin_read(bucket, facts.lease)));
             let (query, now_ms) = (Arc::clone(&query), context.platform.clock().unix_ms());
-            let answer = move |state: &dyn FrozenState| Ok(trees::answer(state, &query, now_ms));
-            let TreeRead { mut view, units } = context.replica.store().look_up(&context.platform, answer).await??;
+            let mirrored = self.if_paired(Some(bucket));
+            let answer = move |state: &dyn FrozenState| {
+                as_of::read(state, mirrored, |state| Ok(trees::answer(state, &query, now_ms)))
+            };
+            let found = context.replica.store().look_up(&context.platform, answer).await?;
+            let TreeRead { mut view, units } = found.ok_or_else(as_of::lacks_first_copy)??;
             if context.platform.injected(InjectedBug::ReadPassesDelegation)
                 || leases.confirm_read(bucket, session, &units, start).await?
             {

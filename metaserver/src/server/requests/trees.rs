@@ -45,7 +45,12 @@ pub(super) fn answer(state: &dyn FrozenState, query: &Query, now_ms: u64) -> Res
 
 fn facts(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<Vec<UnitFacts>> {
     let Some((wanted, question)) = ask.facts.zip(ask.question.as_ref()) else { return Ok(Vec::new()) };
-    match inspect(state, ask.bucket, now_ms, |tree| tree::units::read(tree, question, wanted.page_after)) {
+    // A standby's rows change without a recall, so its mounts cache nothing.
+    let read = |tree: &mut tree::store::Tree<'_>| match tree.head().is_read_only {
+        true => Ok(Vec::new()),
+        false => tree::units::read(tree, question, wanted.page_after),
+    };
+    match inspect(state, ask.bucket, now_ms, read) {
         Err(TreeError::Errno(_)) => Ok(Vec::new()),
         facts => facts,
     }

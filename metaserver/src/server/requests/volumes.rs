@@ -1,9 +1,13 @@
 //! The leader's part in requests about volumes: takeover from a silent owner, long polls for changes, and lookups.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use platform::clock::Instant;
 use proto::ask::VolumeOrTrashed;
 use proto::keys::{self, table};
+use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, AttachVolume, SnapshotRow, VolumeRow};
 use tokio::sync::Notify;
 use types::checksum::crc32;
@@ -60,17 +64,39 @@ pub(super) async fn with_snapshot(context: &Context, name: String) -> Result<Vec
 /// Wakes the long polls when a command has changed a volume's row.
 pub(super) struct VolumeWatch {
     groups: Vec<Notify>,
+    /// By the volume's name: what its owner has last reported, and when.
+    owners: RefCell<BTreeMap<String, (Instant, OwnerProgress)>>,
+}
+
+pub(super) struct OwnerReport {
+    pub progress: OwnerProgress,
+    pub age_ms: u64,
 }
 
 impl Default for VolumeWatch {
     fn default() -> VolumeWatch {
-        VolumeWatch { groups: (0..WATCH_GROUPS).map(|_| Notify::new()).collect() }
+        VolumeWatch { groups: (0..WATCH_GROUPS).map(|_| Notify::new()).collect(), owners: RefCell::default() }
     }
 }
 
 impl VolumeWatch {
     pub(super) fn notify(&self, name: &str) {
         self.group(name).notify_waiters();
+    }
+
+    pub(super) fn notify_all(&self) {
+        self.groups.iter().for_each(Notify::notify_waiters);
+    }
+
+    /// The recent reports. Older ones are forgotten.
+    pub(super) fn owners(&self, now: Instant) -> BTreeMap<String, OwnerReport> {
+        let mut owners = self.owners.borrow_mut();
+        owners.retain(|_, (at, _)| now < *at + SILENT);
+        let report = |&(at, progress): &(Instant, OwnerProgress)| OwnerReport {
+            progress,
+            age_ms: now.saturating_since(at).as_millis() as u64,
+        };
+        owners.iter().map(|(name, heard)| (name.clone(), report(heard))).collect()
     }
 
     fn group(&self, name: &str) -> &Notify {
@@ -81,6 +107,9 @@ impl VolumeWatch {
     pub(super) async fn wait(&self, context: &Context, ask: &AskWatch) -> Result<Vec<VolumeRow>, MetaServerError> {
         let clock = context.platform.clock();
         let mut deadline = clock.now() + WATCH;
+        if let Some(progress) = ask.progress.filter(|_| context.cluster().is_ok_and(|cluster| cluster.has_datasets)) {
+            self.owners.borrow_mut().insert(ask.name.clone(), (clock.now(), progress));
+        }
         loop {
             let changed = self.group(&ask.name).notified();
             let row: Option<VolumeRow> = Txn::new(context.replica.store()).get(&keys::volume(&ask.name))?;

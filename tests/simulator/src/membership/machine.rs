@@ -163,7 +163,7 @@ async fn work(
 }
 
 /// Small sizes, so that a seed fills logs and takes snapshots.
-fn config(machine: &Rc<Machine>) -> NodeConfig {
+pub fn config(machine: &Rc<Machine>) -> NodeConfig {
     let store =
         StoreConfig { slot_size: 256 << 10, prewritten_slots: 2, reserve_bytes: 1 << 20, ..StoreConfig::default() };
     let replicas = ReplicaSettings::new(machine.clone(), machine.times.get());

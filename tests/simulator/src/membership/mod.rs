@@ -6,10 +6,10 @@
 //! and spread over the zones, and every node must read every acknowledged object. `recovery` has a story of its own.
 
 mod disaster;
-mod machine;
+pub(crate) mod machine;
 mod recovery;
 pub mod scripts;
-mod site;
+pub(crate) mod site;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -40,7 +40,7 @@ pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, has_recov
     }
 }
 
-fn play(site: &Site, seed: u64, story: impl Future<Output = ()> + 'static) -> Report {
+pub(crate) fn play(site: &Site, seed: u64, story: impl Future<Output = ()> + 'static) -> Report {
     crate::clock::show(&site.simulation);
     if let Err(error) = site.simulation.run(story, LIMIT) {
         site.violated(Checker::Machine, error.to_string());

@@ -52,6 +52,14 @@ pub struct Machine {
     states: RefCell<BTreeMap<Vec<u8>, MemoryStore>>,
 }
 
+impl Machine {
+    /// One that is a cluster by itself.
+    pub fn alone(name: &str, dir_count: u64) -> Machine {
+        let dirs = (0..dir_count).map(|dir| format!("/disk{dir}").into()).collect();
+        Machine { name: name.to_owned(), dirs, reactors: 1, ..Machine::default() }
+    }
+}
+
 impl StateEngine for Machine {
     fn open<'a>(
         &'a self,
@@ -106,20 +114,23 @@ impl Site {
         let (draw, has_zones) = (Draw::new(seed), seed % 10 == 3 && disaster.is_none());
         let count = if has_zones { 3 * ZONES } else { draw.between(3, 5) };
         let drained = (count > 3 && disaster.is_none() && draw.chance(0.5)).then(|| draw.below(count));
-        let machines = (0..count).map(|index| {
-            Rc::new(Machine {
-                name: format!("n{}", index + 1),
-                zone: if has_zones { format!("z{}", index / 3) } else { String::new() },
-                dirs: (0..draw.between(1, 3)).map(|dir| format!("/disk{dir}").into()).collect(),
-                reactors: draw.between(1, 2) as usize,
-                is_founder: index == 0,
-                is_drained: drained == Some(index),
-                ..Machine::default()
-            })
+        let machines = (0..count).map(|index| Machine {
+            name: format!("n{}", index + 1),
+            zone: if has_zones { format!("z{}", index / 3) } else { String::new() },
+            dirs: (0..draw.between(1, 3)).map(|dir| format!("/disk{dir}").into()).collect(),
+            reactors: draw.between(1, 2) as usize,
+            is_founder: index == 0,
+            is_drained: drained == Some(index),
+            ..Machine::default()
         });
+        let machines = machines.collect();
+        Site::of(simulation, draw, machines, disaster)
+    }
+
+    pub fn of(simulation: Simulation, draw: Draw, machines: Vec<Machine>, disaster: Option<Disaster>) -> Site {
         Site {
             simulation,
-            machines: machines.collect(),
+            machines: machines.into_iter().map(Rc::new).collect(),
             draw,
             cluster: Cell::default(),
             tokens: RefCell::default(),

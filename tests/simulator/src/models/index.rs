@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use client::volume::index::{Index, MappedRange, Moment, PAGE_SPAN};
-use proto::volume::{IndexPage, IndexRoot, PageRow};
+use proto::volume_index::{IndexPage, IndexRoot, PageRow};
 
 use crate::draw::Draw;
 

@@ -80,6 +80,16 @@ fn injected_bugs_of_exports_are_found() {
 }
 
 #[test]
+fn a_standby_holds_what_its_primary_had_and_no_write_is_lost_when_roles_change() {
+    let options = Options { sites: true, ..Options::default() };
+    let reports: Vec<Report> = (0..6).map(|seed| passes(seed, &options)).collect();
+    for mark in ["site commits a transfer", "site takes over"] {
+        assert!(reports.iter().any(|report| report.reached.contains_key(mark)), "{mark}");
+    }
+    assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());
@@ -102,6 +112,7 @@ fn seeds_that_found_bugs_pass() {
                 reactors: has("--reactors"),
                 nodes: has("--nodes"),
                 recovery: has("--recovery"),
+                sites: has("--sites"),
                 ..Options::default()
             },
         );

@@ -46,6 +46,7 @@ export function OverviewPage() {
         answer={now?.full}
         figure={now?.used && history && <RoomChart history={history} now={now} />}
       />
+      {now?.site && <Question text={t("overview.site")} answer={now.site} />}
       {now && <Findings findings={now.findings} machines={machines ?? []} />}
       {events.length > 0 && (
         <Section title={t("overview.recent")} tools={<a href={href("activity")}>{t("overview.all_activity")}</a>}>

@@ -140,8 +140,8 @@ impl<'a> Trial<'a> {
     }
 
     fn step(&mut self, step: usize) {
-        if step == STEPS / 3 {
-            self.world.succeed(Body::RaiseLevel(RaiseLevel { level: proto::level::CURRENT }));
+        if step == STEPS / 3 && self.level() < proto::level::BUCKET_SNAPSHOTS {
+            self.world.succeed(Body::RaiseLevel(RaiseLevel { level: proto::level::BUCKET_SNAPSHOTS }));
         }
         match self.below(40) {
             0..=2 => self.take_snapshot(),
@@ -291,7 +291,7 @@ impl<'a> Trial<'a> {
 
     fn take_snapshot(&mut self) {
         let name = format!("s{}", self.counter);
-        if self.below(2) == 0 && self.level() == proto::level::CURRENT && !self.copies.is_empty() {
+        if self.below(2) == 0 && self.level() >= proto::level::BUCKET_SNAPSHOTS && !self.copies.is_empty() {
             let snapshot = self.run(|tree| internal_snapshots::take(tree, HOLDER)).expect("a head");
             self.internal.push(SnapshotRow { name: name.clone(), ..snapshot });
         } else {

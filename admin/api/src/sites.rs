@@ -1,0 +1,422 @@
+//! A second site: pairing, the state of the mirror, changes of roles, and drills.
+
+use i18n::Sentence;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::{display_as_serialized, request_without_body};
+use crate::bucket_snapshots::BucketChange;
+
+/// The code of the error with which a switchover is refused until the standby has caught up.
+pub const STANDBY_BEHIND: &str = "StandbyBehind";
+
+request_without_body! {
+    /// Requests the state of the pair and of each dataset.
+    GetSite
+}
+
+/// This cluster as one of two sites.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SiteStatus {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// The server's time, Unix milliseconds.
+    pub now_ms: u64,
+    /// This site; empty if it has never had a token or a peer.
+    pub name: String,
+    /// The other site; null unless they are paired.
+    pub peer: Option<String>,
+    /// Who is the standby, and how far behind.
+    pub summary: Vec<Sentence>,
+    /// The longest lag of a dataset; null while a first copy is not complete.
+    pub lag_ms: Option<u64>,
+    /// Why the other site cannot be reached.
+    pub link_problem: Option<String>,
+    /// This site's settings.
+    pub settings: SiteSettings,
+    /// The drill that is going on.
+    pub drill: Option<Drill>,
+    /// By name.
+    pub datasets: Vec<Dataset>,
+}
+
+/// How a site mirrors.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SiteSettings {
+    /// How often a standby asks for a snapshot.
+    pub every_ms: u64,
+    /// For how long a standby keeps what the primary has replaced or deleted.
+    pub history_ms: u64,
+    /// A longer lag is a finding.
+    pub max_lag_ms: u64,
+    /// Bytes a second that this site pulls; 0 = no limit.
+    pub bandwidth: u64,
+    /// Patterns of names that do not become datasets; `*` stands for any text.
+    pub exclude: Vec<String>,
+}
+
+/// New values of settings. One that is absent stays as it is, or gets its default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SettingsChange {
+    /// At least 100; by default 2 s.
+    pub every_ms: Option<u64>,
+    /// By default 14 days.
+    pub history_ms: Option<u64>,
+    /// By default 1 minute, or three intervals if that is longer.
+    pub max_lag_ms: Option<u64>,
+    /// Bytes a second; by default 0, which is no limit.
+    pub bandwidth: Option<u64>,
+    /// Replaces all patterns.
+    pub exclude: Option<Vec<String>>,
+}
+
+/// A drill.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Drill {
+    /// Unix milliseconds.
+    pub began_ms: u64,
+    /// Where its buckets are served under their real names.
+    pub s3_address: Option<String>,
+}
+
+/// A bucket, tree or volume that is mirrored, or the accounts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Dataset {
+    /// 16 hex digits, the same at both sites.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Null while this site has no copy of it.
+    pub kind: Option<DatasetKind>,
+    /// The group of a volume.
+    pub group: Option<String>,
+    /// What this site is for it.
+    pub role: DatasetRole,
+    /// It is on its way to another role, and takes no writes.
+    pub changing: bool,
+    /// Rises with each change of the primary.
+    pub epoch: u64,
+    /// The primary has deleted it, and its history remains here.
+    pub deleted: bool,
+    /// The standby has everything that is older; null until the first copy is complete.
+    pub lag_ms: Option<u64>,
+    /// Why it does not advance.
+    pub problem: Option<String>,
+    /// The standby has another bucket or volume of this name.
+    pub name_taken: bool,
+    /// Present while all of it is being copied.
+    pub first_copy: Option<FirstCopy>,
+    /// The last comparison with the primary.
+    pub verification: Verification,
+    /// Oldest first.
+    pub diverged: Vec<DivergedState>,
+}
+
+/// What a dataset is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DatasetKind {
+    /// A volume.
+    Volume,
+    /// A flat bucket.
+    Bucket,
+    /// A tree bucket.
+    Tree,
+    /// All users, policies, access keys and KMS keys.
+    Accounts,
+    /// Something that a newer server knows.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+display_as_serialized!(DatasetKind);
+
+/// What a site is for one dataset.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DatasetRole {
+    /// It takes the writes.
+    Primary,
+    /// It receives the primary's snapshots.
+    Standby,
+    /// It has stopped writes for a switchover.
+    Demoted,
+    /// It was the primary until the other site took over. A rejoin makes it the standby.
+    Fenced,
+    /// Something that a newer server knows.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+display_as_serialized!(DatasetRole);
+
+/// The progress of a first copy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FirstCopy {
+    /// Done.
+    pub copied_bytes: u64,
+    /// An estimate.
+    pub total_bytes: u64,
+    /// The mean rate.
+    pub bytes_per_second: u64,
+}
+
+/// The comparison of a standby's copy with the primary.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Verification {
+    /// One is due or going on, or its repair is.
+    pub running: bool,
+    /// When the last one ended; null if none has.
+    pub ended_ms: Option<u64>,
+    /// What it has read at each site.
+    pub compared_bytes: u64,
+    /// Rows or blocks that differ.
+    pub difference_count: u64,
+}
+
+/// Writes that a rejoin, or a failover to an earlier time, has set aside.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DivergedState {
+    /// Counts from 1 in each dataset.
+    pub number: u32,
+    /// The snapshot that keeps them.
+    pub snapshot: String,
+    /// Unix milliseconds.
+    pub created_ms: u64,
+    /// Versions, files or entries of accounts; 0 in a volume.
+    pub objects: u64,
+    /// Null until it is measured.
+    pub bytes: Option<u64>,
+}
+
+/// Makes a token with which one other site can pair with this one. It ends any earlier token.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct IssueSiteToken {
+    /// What this site is called; by default its last name, or its address.
+    pub name: Option<String>,
+    /// By default a day.
+    pub lifetime_ms: Option<u64>,
+}
+
+/// A token. Whoever pairs with it can read everything.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SiteToken {
+    /// For `bixi site pair`.
+    pub token: String,
+    /// Unix milliseconds.
+    pub expires_ms: u64,
+}
+
+/// Makes this site the standby of the site that has issued the token.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PairSite {
+    /// The token.
+    pub token: String,
+    /// What this site is called; by default its last name, or its address.
+    pub name: Option<String>,
+    /// Both sites begin with these.
+    #[serde(default)]
+    pub settings: SettingsChange,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The other site.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PeerSite {
+    /// Its name.
+    pub peer: String,
+}
+
+/// Changes this site's settings.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigureSite {
+    /// What changes.
+    pub settings: SettingsChange,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Ends the link, without a word to the other site. Datasets keep their roles and their history.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UnpairSite {
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Has a standby compare its copies with the primary. The result appears in the site's status.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BeginVerification {
+    /// Names of datasets or of groups of volumes; all if empty.
+    #[serde(default)]
+    pub datasets: Vec<String>,
+    /// Fetch anew what differs.
+    #[serde(default)]
+    pub repair: bool,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Has the primary stop writes. This site takes over when it has all of them.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SwitchOver {
+    /// Names of datasets or of groups of volumes; all if empty.
+    #[serde(default)]
+    pub datasets: Vec<String>,
+    /// Detach volumes that are attached at the primary.
+    #[serde(default)]
+    pub detach: bool,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Makes this site the primary without the other's consent.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FailOver {
+    /// Names of datasets or of groups of volumes; all if empty.
+    #[serde(default)]
+    pub datasets: Vec<String>,
+    /// Go back to this time, in Unix milliseconds.
+    pub at_ms: Option<u64>,
+    /// Also if the primary answers.
+    #[serde(default)]
+    pub force: bool,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Makes fenced datasets standbys. Each keeps the writes that the other site never got.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RejoinSite {
+    /// Names of datasets or of groups of volumes; all if empty.
+    #[serde(default)]
+    pub datasets: Vec<String>,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Makes writable clones `NAME.drill` of a standby's copies.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartDrill {
+    /// Names of datasets or of groups of volumes; all if empty.
+    #[serde(default)]
+    pub datasets: Vec<String>,
+    /// Clone the state of this time, in Unix milliseconds.
+    pub at_ms: Option<u64>,
+    /// HOST:PORT of this server at which the clones are served under their real names.
+    pub s3_address: Option<String>,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Deletes a drill's clones.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StopDrill {
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The datasets that a request has begun to change. The site's status shows when they are done.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DatasetOutcomes {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// One for each that was meant.
+    pub datasets: Vec<DatasetOutcome>,
+}
+
+/// What becomes of one dataset.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DatasetOutcome {
+    /// The dataset's id.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Why it is left as it was.
+    pub obstacle: Option<String>,
+    /// After a failover or in a drill: it has everything that was written before this time.
+    pub complete_before_ms: Option<u64>,
+}
+
+/// Requests a page of the writes that were set aside.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListDiverged {
+    /// The dataset.
+    pub name: String,
+    /// Which of its diverged states; by default the newest.
+    pub number: Option<u32>,
+    /// `next` of the page before.
+    pub cursor: Option<String>,
+}
+
+/// A page of the writes that were set aside.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DivergedPage {
+    /// The diverged state.
+    pub number: u32,
+    /// Of a bucket, a tree or the accounts.
+    pub changes: Vec<BucketChange>,
+    /// Of a volume.
+    pub ranges: Vec<DivergedRange>,
+    /// The cursor of the next page; null on the last.
+    pub next: Option<String>,
+}
+
+/// Bytes of a volume that were written or trimmed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DivergedRange {
+    /// The first byte.
+    pub start: u64,
+    /// How many.
+    pub length: u64,
+    /// They read as zeroes.
+    pub trimmed: bool,
+}
+
+/// Deletes writes that were set aside, for good.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiscardDiverged {
+    /// The dataset.
+    pub name: String,
+    /// Which of its diverged states; by default the newest.
+    pub number: Option<u32>,
+    /// Check, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}

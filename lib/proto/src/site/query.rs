@@ -1,0 +1,300 @@
+//! What a site's workers and operators ask the leader, and its answers.
+
+use prost::bytes::Bytes;
+use prost::{Message, Oneof};
+
+use super::change::{Named, Nothing};
+use super::content::{Description, OpenKmsKey, RowPage, Source};
+use super::rows::{DatasetRow, MirrorSnapshotRow, Role, SiteRow};
+use crate::blob_name::BlobRange;
+use crate::bucket_snapshot::DiffPage;
+use crate::meta::ChunkEntry;
+use crate::tree::query::FileMap;
+use crate::volume::{Encryption, VolumeKey};
+
+#[derive(Clone, PartialEq, Message)]
+pub struct AskSite {
+    /// `None` if it is of a newer release.
+    #[prost(oneof = "SiteQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11")]
+    pub question: Option<SiteQuestion>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+pub enum SiteQuestion {
+    /// Answers `site`.
+    #[prost(message, tag = "1")]
+    Site(Nothing),
+    /// Answers `site`, `workers` and `progress`.
+    #[prost(message, tag = "2")]
+    Board(AskBoard),
+    /// Answers `datasets` and `has_more`.
+    #[prost(message, tag = "3")]
+    Datasets(AskDatasets),
+    /// Answers `datasets`, `snapshots`, `description`, `total_bytes` and `keys_hash`; none of them if there is no such dataset.
+    #[prost(message, tag = "4")]
+    Dataset(Named),
+    /// Answers `rows`.
+    #[prost(message, tag = "5")]
+    Rows(AskRows),
+    /// Answers `maps` and `chunks`.
+    #[prost(message, tag = "6")]
+    Maps(AskMaps),
+    /// Answers `is_present`.
+    #[prost(message, tag = "7")]
+    Blobs(AskBlobs),
+    /// Answers `diff`.
+    #[prost(message, tag = "8")]
+    Diverged(AskDiverged),
+    /// Answers `kms_keys` and `keys_hash`.
+    #[prost(message, tag = "9")]
+    ExportKeys(Nothing),
+    /// Adds the versions that this cluster lacks.
+    #[prost(message, tag = "10")]
+    ImportKeys(ImportKeys),
+    /// Answers `encryption`.
+    #[prost(message, tag = "11")]
+    WrapVolumeKey(VolumeKey),
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskBoard {
+    /// A worker's own; it is then sent no `progress`.
+    #[prost(message, optional, tag = "1")]
+    pub report: Option<WorkerReport>,
+}
+
+/// What a worker tells the leader each second. The leader keeps it in memory.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct WorkerReport {
+    #[prost(message, required, tag = "1")]
+    pub worker: WorkerState,
+    #[prost(message, repeated, tag = "2")]
+    pub progress: Vec<Progress>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct WorkerState {
+    /// Drawn when its process starts.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// Where the peer reaches it.
+    #[prost(string, tag = "2")]
+    pub address: String,
+    /// It is pulling bytes, and takes a share of the bandwidth.
+    #[prost(bool, tag = "3")]
+    pub is_busy: bool,
+    /// For how long the peer has not answered it; absent if it never has.
+    #[prost(uint64, optional, tag = "4")]
+    pub silence_ms: Option<u64>,
+    /// Why not; empty while it does.
+    #[prost(string, tag = "5")]
+    pub problem: String,
+}
+
+/// How far the standby of a dataset is, whichever site that is.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Progress {
+    #[prost(fixed64, tag = "1")]
+    pub dataset: u64,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Of this site.
+    #[prost(enumeration = "Role", tag = "3")]
+    pub role: i32,
+    /// Absent until the first copy is complete.
+    #[prost(uint64, optional, tag = "4")]
+    pub lag_ms: Option<u64>,
+    /// Why it does not advance; empty if it does.
+    #[prost(string, tag = "5")]
+    pub problem: String,
+    /// Of a first copy.
+    #[prost(uint64, tag = "6")]
+    pub copied_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    pub total_bytes: u64,
+    #[prost(uint64, tag = "8")]
+    pub bytes_per_second: u64,
+    /// What the last verification has found.
+    #[prost(uint64, tag = "9")]
+    pub difference_count: u64,
+    /// The standby has a bucket or volume of this name that is not this dataset.
+    #[prost(bool, tag = "10")]
+    pub is_name_taken: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskDatasets {
+    /// Ids above this one.
+    #[prost(fixed64, tag = "1")]
+    pub after: u64,
+}
+
+/// A dataset with what the leader knows about its bucket or volume.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DatasetView {
+    #[prost(message, required, tag = "1")]
+    pub row: DatasetRow,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The volume's group.
+    #[prost(string, tag = "3")]
+    pub group: String,
+    /// It is in the trash or gone.
+    #[prost(bool, tag = "4")]
+    pub is_deleted: bool,
+    #[prost(bool, tag = "5")]
+    pub is_gone: bool,
+    #[prost(message, optional, tag = "6")]
+    pub newest: Option<MirrorSnapshotRow>,
+    /// Present if it still equals the newest snapshot, or did so many milliseconds ago.
+    #[prost(uint64, optional, tag = "7")]
+    pub unchanged_ms: Option<u64>,
+    /// Differs after its description has changed.
+    #[prost(fixed64, tag = "8")]
+    pub revision: u64,
+    /// The host that has the volume attached.
+    #[prost(string, tag = "9")]
+    pub attached_by: String,
+    /// The volume's journal may have records that its index lacks.
+    #[prost(bool, tag = "10")]
+    pub is_open: bool,
+    /// Mounts of the tree have yet to flush.
+    #[prost(bool, tag = "11")]
+    pub is_flushing: bool,
+    /// A process owns the volume, if only for maintenance or a mirror.
+    #[prost(bool, tag = "12")]
+    pub has_live_owner: bool,
+}
+
+/// Asks for a page of a leg. Snapshots are named by their local numbers.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskRows {
+    #[prost(fixed64, tag = "1")]
+    pub dataset: u64,
+    /// Where the leg begins; 0 = at nothing.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    /// Where its transfer began; 0 = at nothing.
+    #[prost(uint64, tag = "3")]
+    pub base: u64,
+    /// 0 = the rows as they are now.
+    #[prost(uint64, tag = "4")]
+    pub to: u64,
+    /// The leg ends at a user's snapshot.
+    #[prost(bool, tag = "5")]
+    pub is_to_user_snapshot: bool,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub cursor: Bytes,
+}
+
+/// Asks where bytes of a bucket's snapshot lie. A map may end before its source does.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskMaps {
+    #[prost(fixed64, tag = "1")]
+    pub dataset: u64,
+    #[prost(uint64, tag = "2")]
+    pub snapshot: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub sources: Vec<Source>,
+}
+
+/// Asks which of these bytes this site has.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskBlobs {
+    #[prost(fixed64, tag = "1")]
+    pub dataset: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub wanted: Vec<WantedBlob>,
+}
+
+#[derive(PartialOrd, Ord, Clone, Copy, PartialEq, Eq, Message)]
+pub struct WantedBlob {
+    #[prost(message, required, tag = "1")]
+    pub range: BlobRange,
+    /// A piece can name a part of a blob, but no inline bytes. An object or a part names a whole one.
+    #[prost(bool, tag = "2")]
+    pub is_for_piece: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskDiverged {
+    #[prost(fixed64, tag = "1")]
+    pub dataset: u64,
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub cursor: Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportKeys {
+    #[prost(message, repeated, tag = "1")]
+    pub keys: Vec<OpenKmsKey>,
+}
+
+/// The answer to any [`SiteQuestion`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SiteView {
+    #[prost(message, optional, tag = "1")]
+    pub site: Option<SiteRow>,
+    /// Those that have reported in the last seconds.
+    #[prost(message, repeated, tag = "2")]
+    pub workers: Vec<WorkerState>,
+    #[prost(message, repeated, tag = "3")]
+    pub progress: Vec<Progress>,
+    #[prost(message, repeated, tag = "4")]
+    pub datasets: Vec<DatasetView>,
+    #[prost(bool, tag = "5")]
+    pub has_more: bool,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "6")]
+    pub snapshots: Vec<MirrorSnapshotRow>,
+    #[prost(message, optional, tag = "7")]
+    pub description: Option<Description>,
+    #[prost(uint64, tag = "8")]
+    pub total_bytes: u64,
+    /// Differs after a KMS key has got a version.
+    #[prost(fixed64, tag = "9")]
+    pub keys_hash: u64,
+    /// Absent if a snapshot is gone.
+    #[prost(message, optional, tag = "10")]
+    pub rows: Option<RowPage>,
+    /// One for each of the first sources; none if the snapshot is gone.
+    #[prost(message, repeated, tag = "11")]
+    pub maps: Vec<FileMap>,
+    #[prost(message, repeated, tag = "12")]
+    pub chunks: Vec<ChunkEntry>,
+    #[prost(bool, repeated, tag = "13")]
+    pub is_present: Vec<bool>,
+    #[prost(message, optional, tag = "14")]
+    pub diff: Option<DiffPage>,
+    #[prost(message, repeated, tag = "15")]
+    pub kms_keys: Vec<OpenKmsKey>,
+    #[prost(message, optional, tag = "16")]
+    pub encryption: Option<Encryption>,
+    /// The cluster clock.
+    #[prost(uint64, tag = "17")]
+    pub clock_ms: u64,
+}
+
+/// What the monitor judges of a pair.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SiteHealth {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Empty after an unpairing.
+    #[prost(string, tag = "2")]
+    pub peer: String,
+    #[prost(uint64, tag = "3")]
+    pub max_lag_ms: u64,
+    /// For how long no worker has had an answer from the peer, or there has been no worker.
+    #[prost(uint64, tag = "4")]
+    pub silence_ms: u64,
+    #[prost(bool, tag = "5")]
+    pub has_workers: bool,
+    /// Why the link is down.
+    #[prost(string, tag = "6")]
+    pub problem: String,
+    #[prost(message, repeated, tag = "7")]
+    pub progress: Vec<Progress>,
+}

@@ -1,0 +1,467 @@
+//! The stored state of a pair of sites.
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
+
+/// The id of the dataset `accounts`, which every pair has.
+pub const ACCOUNTS: u64 = 1;
+pub const ACCOUNTS_NAME: &str = "accounts";
+/// Ends the name of a drill's clone. Nothing of such a name is mirrored.
+pub const DRILL_SUFFIX: &str = ".drill";
+/// A peer's epoch is not taken beyond this, because version numbers have 16 bits for it.
+pub const EPOCH_MAX: u64 = 1 << 15;
+/// Uploads with lower numbers were begun before their bucket was mirrored. They stay at their site.
+pub const MIRRORED_UPLOADS_FROM: u64 = 1 << 48;
+
+/// This cluster as a site. It stays after an unpairing, as the datasets do.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SiteRow {
+    /// Stands for the cluster in the frames and certificates of the link; 0 = there is neither a peer nor a token.
+    #[prost(fixed64, tag = "1")]
+    pub link: u64,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// [`LinkCredentials`], sealed like the secret of an access key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sealed_credentials: Bytes,
+    /// When the token ends, by the cluster clock.
+    #[prost(uint64, tag = "4")]
+    pub token_ends_clock_ms: u64,
+    #[prost(message, optional, tag = "5")]
+    pub peer: Option<PeerRow>,
+    #[prost(message, required, tag = "6")]
+    pub settings: SiteSettings,
+    /// Buckets and volumes may exist that should be datasets and are none yet.
+    #[prost(bool, tag = "7")]
+    pub needs_registration: bool,
+    #[prost(message, optional, tag = "8")]
+    pub drill: Option<DrillRow>,
+}
+
+/// The other site.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PeerRow {
+    #[prost(fixed64, tag = "1")]
+    pub cluster: u64,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// HOST:PORT of its nodes.
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: Vec<String>,
+    /// The authority of its certificate, in PEM.
+    #[prost(string, tag = "4")]
+    pub authority: String,
+}
+
+/// What a site shows and proves on the link. The texts are PEM.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub struct LinkCredentials {
+    #[prost(string, tag = "1")]
+    pub authority: String,
+    #[prost(string, tag = "2")]
+    pub certificate: String,
+    #[prost(string, tag = "3")]
+    pub key: String,
+    /// Both ends hold it.
+    #[prost(bytes = "vec", tag = "4")]
+    pub secret: Vec<u8>,
+}
+
+impl std::fmt::Debug for LinkCredentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LinkCredentials(..)")
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SiteSettings {
+    /// How often a standby asks for a snapshot.
+    #[prost(uint64, tag = "1")]
+    pub every_ms: u64,
+    /// For how long a standby keeps what the primary has replaced or deleted.
+    #[prost(uint64, tag = "2")]
+    pub history_ms: u64,
+    /// A longer lag is a finding.
+    #[prost(uint64, tag = "3")]
+    pub max_lag_ms: u64,
+    /// Bytes a second that this site pulls; 0 = no limit.
+    #[prost(uint64, tag = "4")]
+    pub bandwidth: u64,
+    /// Patterns of names that do not become datasets. `*` stands for any text.
+    #[prost(string, repeated, tag = "5")]
+    pub excluded: Vec<String>,
+}
+
+impl SiteSettings {
+    pub fn excludes(&self, name: &str) -> bool {
+        name.ends_with(DRILL_SUFFIX) || self.excluded.iter().any(|pattern| matches_pattern(pattern, name))
+    }
+}
+
+fn matches_pattern(pattern: &str, name: &str) -> bool {
+    let Some((head, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, tail) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let between = name.strip_prefix(head).and_then(|name| name.strip_suffix(tail));
+    between.and_then(|text| middle.split('*').try_fold(text, |text, part| Some(text.split_once(part)?.1))).is_some()
+}
+
+/// A drill that is going on.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DrillRow {
+    #[prost(uint64, tag = "1")]
+    pub began_ms: u64,
+    /// Where the clones are served under their real names; empty if nowhere.
+    #[prost(string, tag = "2")]
+    pub s3_address: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
+pub enum DatasetKind {
+    Volume = 0,
+    Bucket = 1,
+    Tree = 2,
+    /// Its rows are copies of those of accounts and keys, under the number of a bucket that has no name.
+    Accounts = 3,
+}
+
+/// What a site is for one dataset. Only a primary takes writes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
+pub enum Role {
+    Standby = 0,
+    Primary = 1,
+    /// It has stopped writes for a switchover, and never resumes by itself.
+    Demoted = 2,
+    /// It has heard of a higher epoch, and may hold writes that the new primary lacks.
+    Fenced = 3,
+}
+
+/// A bucket, tree or volume that is mirrored, or the accounts.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DatasetRow {
+    /// The same at both sites.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(enumeration = "DatasetKind", tag = "2")]
+    pub kind: i32,
+    /// The number of its bucket or volume here.
+    #[prost(uint64, tag = "3")]
+    pub local: u64,
+    #[prost(enumeration = "Role", tag = "4")]
+    pub role: i32,
+    /// Rises with each promotion. The site with the lower cluster id takes the odd ones.
+    #[prost(uint64, tag = "5")]
+    pub epoch: u64,
+    /// The cluster with which it was last mirrored.
+    #[prost(fixed64, tag = "6")]
+    pub peer: u64,
+    /// Counts the commands that have changed it at a standby. Each names the count that it expects, so none applies late or twice.
+    #[prost(uint64, tag = "7")]
+    pub step: u64,
+    /// [`MirrorSnapshotRow::local`] of its newest complete snapshot; 0 = none.
+    #[prost(uint64, tag = "8")]
+    pub newest: u64,
+    #[prost(message, optional, tag = "9")]
+    pub transfer: Option<Transfer>,
+    #[prost(message, optional, tag = "10")]
+    pub role_change: Option<RoleChange>,
+    /// The newest snapshot that this site had when it became primary.
+    #[prost(message, optional, tag = "11")]
+    pub began_with: Option<SnapshotName>,
+    #[prost(message, repeated, tag = "12")]
+    pub diverged: Vec<Diverged>,
+    /// The number of the last of those.
+    #[prost(uint32, tag = "13")]
+    pub diverged_made: u32,
+    /// The primary has deleted it. The copy lies in the trash until the history ends.
+    #[prost(message, optional, tag = "14")]
+    pub retired: Option<Moment>,
+    /// CRC-64 of the description that was applied last.
+    #[prost(fixed64, tag = "15")]
+    pub description_hash: u64,
+    #[prost(message, required, tag = "16")]
+    pub verification: Verification,
+}
+
+impl DatasetRow {
+    /// Whether the peer may ask for its snapshots.
+    pub fn is_sending(&self) -> bool {
+        matches!(self.role(), Role::Primary | Role::Demoted)
+    }
+
+    /// Whether a diff may be applied to it.
+    pub fn is_receiving(&self) -> bool {
+        self.role() == Role::Standby && self.role_change.is_none() && self.retired.is_none()
+    }
+}
+
+/// An instant by both clocks of a site.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Moment {
+    #[prost(uint64, tag = "1")]
+    pub unix_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub clock_ms: u64,
+}
+
+/// Names a state of a dataset at both sites.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SnapshotName {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Of the cluster that took it, since a recovery of the metadata repeats numbers.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    /// Its [`MirrorSnapshotRow::local`] there.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+}
+
+/// An internal snapshot of a dataset. It goes when it is neither offered nor history.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MirrorSnapshotRow {
+    #[prost(message, required, tag = "1")]
+    pub name: SnapshotName,
+    /// The tick of a bucket's snapshot, or the number of a volume's.
+    #[prost(uint64, tag = "2")]
+    pub local: u64,
+    /// The peer may read it, or need it as the base of a diff.
+    #[prost(bool, tag = "3")]
+    pub is_offered: bool,
+    /// It holds a user's snapshot while that is sent.
+    #[prost(bool, tag = "4")]
+    pub is_of_user: bool,
+    /// It was taken after the primary had stopped writes.
+    #[prost(bool, tag = "5")]
+    pub is_final: bool,
+    /// Shared by the snapshots of one instant of a group's members.
+    #[prost(fixed64, tag = "6")]
+    pub instant: u64,
+    /// The generation of the bucket's settings in it.
+    #[prost(uint64, tag = "7")]
+    pub generation: u64,
+    /// It has everything that was written before this time. This and the next are by this site's wall clock.
+    #[prost(uint64, tag = "8")]
+    pub asked_ms: u64,
+    /// It has nothing that was written after this time.
+    #[prost(uint64, tag = "9")]
+    pub taken_ms: u64,
+    #[prost(message, optional, tag = "10")]
+    pub history: Option<HistoryPeriod>,
+}
+
+/// When a snapshot was a standby's newest, by the cluster clock.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct HistoryPeriod {
+    #[prost(uint64, tag = "1")]
+    pub arrived_clock_ms: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub replaced_clock_ms: Option<u64>,
+}
+
+/// The way of a standby from its newest snapshot to the next: a leg for each user's snapshot between, and a last one.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Transfer {
+    #[prost(message, required, tag = "1")]
+    pub goal: Goal,
+    /// The snapshot at which the last leg has ended, or the first one begins. Absent: there is none in common.
+    #[prost(message, optional, tag = "2")]
+    pub reached: Option<SnapshotName>,
+    /// The same before the first leg.
+    #[prost(message, optional, tag = "3")]
+    pub base: Option<SnapshotName>,
+    #[prost(message, optional, tag = "4")]
+    pub leg: Option<Leg>,
+    /// The last leg has ended. For a volume this is the number of the snapshot that waits for the commit.
+    #[prost(uint64, optional, tag = "5")]
+    pub received: Option<u64>,
+    #[prost(uint64, tag = "6")]
+    pub copied_bytes: u64,
+}
+
+/// The snapshot at which a transfer ends.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Goal {
+    #[prost(message, required, tag = "1")]
+    pub name: SnapshotName,
+    #[prost(bool, tag = "2")]
+    pub is_final: bool,
+    #[prost(fixed64, tag = "3")]
+    pub instant: u64,
+    /// See [`MirrorSnapshotRow`].
+    #[prost(uint64, tag = "4")]
+    pub asked_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub taken_ms: u64,
+    /// What a first copy has to move, about.
+    #[prost(uint64, tag = "6")]
+    pub total_bytes: u64,
+}
+
+/// One diff of a transfer.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Leg {
+    #[prost(message, required, tag = "1")]
+    pub target: SnapshotName,
+    /// Present if the target is a user's snapshot.
+    #[prost(message, optional, tag = "2")]
+    pub user_snapshot: Option<UserSnapshot>,
+    /// Of a volume.
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
+    /// The diff of a new clone of a volume begins at its base snapshot.
+    #[prost(bool, tag = "4")]
+    pub is_from_clone_base: bool,
+    /// A volume has data but no common snapshot, so hashes are compared.
+    #[prost(bool, tag = "5")]
+    pub compares: bool,
+    /// Where the next page begins.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub cursor: Bytes,
+    /// The last page is applied.
+    #[prost(bool, tag = "7")]
+    pub is_sent: bool,
+}
+
+/// A snapshot that a user or a schedule has taken. Name and time identify it at both sites.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UserSnapshot {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(uint64, tag = "2")]
+    pub created_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub is_automatic: bool,
+    /// Its tick or number at the site that lists it.
+    #[prost(uint64, tag = "4")]
+    pub local: u64,
+    /// Of a volume.
+    #[prost(uint64, tag = "5")]
+    pub size: u64,
+}
+
+impl UserSnapshot {
+    pub fn is_same(&self, other: &UserSnapshot) -> bool {
+        (&self.name, self.created_ms) == (&other.name, other.created_ms)
+    }
+}
+
+/// The steps that a dataset goes through before it has another role. It takes neither writes nor diffs meanwhile.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RoleChange {
+    #[prost(enumeration = "Role", tag = "1")]
+    pub role: i32,
+    /// The present state is kept as a diverged snapshot, after a half-received diff is undone.
+    #[prost(bool, tag = "2")]
+    pub keeps_present: bool,
+    /// The snapshot to return to after that; 0 = none.
+    #[prost(uint64, tag = "3")]
+    pub back_to: u64,
+    /// Where the return of a bucket goes on.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub cursor: Bytes,
+}
+
+/// A state that a rejoin or a failover to an earlier time has left. Only an operator discards it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Diverged {
+    /// Its snapshot is called `diverged-NUMBER`.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// The tick or number of that snapshot.
+    #[prost(uint64, tag = "2")]
+    pub local: u64,
+    /// The snapshot from which it differs; 0 = there was none in common.
+    #[prost(uint64, tag = "3")]
+    pub base: u64,
+    #[prost(uint64, tag = "4")]
+    pub created_ms: u64,
+    /// Absent until a volume's difference is measured.
+    #[prost(uint64, optional, tag = "5")]
+    pub bytes: Option<u64>,
+    /// Versions, files or entries of accounts that it has and its base lacks.
+    #[prost(uint64, tag = "6")]
+    pub objects: u64,
+    /// Rows of any kind that differ.
+    #[prost(uint64, tag = "7")]
+    pub rows: u64,
+    /// No retention of those versions ends later, by the cluster clock.
+    #[prost(uint64, tag = "8")]
+    pub locked_until_clock_ms: u64,
+}
+
+impl Diverged {
+    pub fn snapshot_name(&self) -> String {
+        format!("diverged-{}", self.number)
+    }
+
+    /// Whether a user's snapshot was taken after the base, so that the peer never had it.
+    pub fn covers(&self, local: u64) -> bool {
+        self.base < local && local <= self.local
+    }
+}
+
+/// The comparison of a standby's contents with the primary's.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Verification {
+    /// When one was last asked for; it is due while that is later than `ended_ms`.
+    #[prost(uint64, tag = "1")]
+    pub asked_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub wants_repair: bool,
+    /// The snapshot that is being compared; 0 = none.
+    #[prost(uint64, tag = "3")]
+    pub snapshot: u64,
+    /// Where the comparison goes on.
+    #[prost(message, required, tag = "4")]
+    pub position: Position,
+    #[prost(uint64, tag = "5")]
+    pub ended_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub compared_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    pub difference_count: u64,
+    /// The first of them.
+    #[prost(message, repeated, tag = "8")]
+    pub differences: Vec<Position>,
+    /// The next transfer has no base, and fetches the bytes of those anew.
+    #[prost(bool, tag = "9")]
+    pub is_repairing: bool,
+    /// How many have ended. Before the first, `ended_ms` is when the copy was made.
+    #[prost(uint32, tag = "10")]
+    pub ended_count: u32,
+}
+
+impl Verification {
+    pub fn is_due(&self) -> bool {
+        self.asked_ms > self.ended_ms
+    }
+}
+
+/// A place in the contents of a dataset.
+#[derive(PartialOrd, Ord, Clone, PartialEq, Eq, Message)]
+pub struct Position {
+    /// A row of a bucket; empty in a volume.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// A byte of the volume, or in what the row holds.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::matches_pattern;
+
+    #[test]
+    fn a_star_stands_for_any_text() {
+        for (pattern, name) in
+            [("tmp-*", "tmp-"), ("*", "a"), ("a*b*c", "a-c-b-c"), ("*/scratch", "acme/scratch"), ("a", "a")]
+        {
+            assert!(matches_pattern(pattern, name), "{pattern} {name}");
+        }
+        for (pattern, name) in [("tmp-*", "my-tmp-1"), ("a*a", "a"), ("a*b*c", "a-c"), ("a", "ab")] {
+            assert!(!matches_pattern(pattern, name), "{pattern} {name}");
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! The dataset `accounts`: users, policies, access keys, quotas, and which KMS keys there are.
+//!
+//! Those rows carry no tick. So the primary keeps a copy of each under the number of a bucket without a name, where snapshots,
+//! diffs and the history work as for any bucket. A standby receives the copies and makes its own rows equal to them in one command.
+//! A copy reads the same at both sites, but for its sealed secrets. The versions of KMS keys travel apart, and are only ever added.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::Encodable;
+use proto::account::{AccountRow, IamKeyRow};
+use proto::bucket::{Quota, UsageRow};
+use proto::encryption::KmsKeyRow;
+use proto::keys::{self, table};
+use proto::operations::Body;
+use proto::refusal::Refusal;
+use proto::rows::AccessKeyRow;
+use proto::site::change::StoreKeys;
+use proto::site::rows::{ACCOUNTS, DatasetKind, DatasetRow, Role, Verification};
+use tree::keys::ACCOUNT_ROW;
+use types::checksum::crc64;
+use types::ids::Partition;
+use types::names::ROOT_ACCOUNT;
+
+use super::datasets;
+use crate::apply::context::{Applied, Env, refuse};
+use crate::apply::kms;
+use crate::apply::tree_rows::TreeRows;
+use crate::apply::txn::{Row, Txn};
+use crate::apply::{account_storage, buckets};
+
+/// The prefixes of the rows that are copied.
+const PREFIXES: [&[u8]; 6] = [
+    &[table::ACCOUNT_USAGE],
+    &[table::ACCESS_KEY],
+    &[table::ACCOUNT],
+    &[table::ENTITY],
+    &[table::IAM_KEY],
+    &[table::KMS, 0],
+];
+
+/// Copies by their keys in the metadata.
+type Copies = BTreeMap<Vec<u8>, Vec<u8>>;
+
+pub(super) fn create(txn: &mut Txn<'_>, env: &Env, peer: u64, role: Role) -> Applied {
+    let env = &Env { partition: Partition(0), ..*env };
+    let local = buckets::next_number(txn, env)?;
+    tree::operations::begin_history(&mut TreeRows::new(txn, env, local), env.now_ms);
+    txn.put_bytes(keys::flat_with_history(local), Vec::new());
+    let dataset = DatasetRow {
+        id: ACCOUNTS,
+        kind: DatasetKind::Accounts.into(),
+        local,
+        role: role.into(),
+        epoch: if role == Role::Primary { datasets::next_epoch(txn, peer, 0)? } else { 0 },
+        peer,
+        verification: Verification { ended_ms: env.now_ms, ..Verification::default() },
+        ..DatasetRow::default()
+    };
+    datasets::insert(txn, &dataset);
+    if role == Role::Primary { copy_all(txn, env, &dataset) } else { Ok(()) }
+}
+
+/// At the primary: copies the rows that a command has changed.
+pub(super) fn follow(txn: &mut Txn<'_>, env: &Env, body: &Body) -> Applied {
+    let changed = match body {
+        Body::ChangeAccount(body) => {
+            let entities = body.entities.iter().map(|entity| keys::entity(body.account, &entity.name));
+            let access_keys = body.added_keys.iter().chain(&body.removed_keys).map(|id| keys::iam_key(id));
+            entities.chain(access_keys).chain([keys::account(body.account)]).collect()
+        }
+        Body::PutAccessKey(body) => vec![keys::access_key(&body.access_key)],
+        Body::DeleteAccessKey(body) => vec![keys::access_key(&body.access_key)],
+        Body::ChangeKmsKey(body) => vec![keys::kms_key(&body.name)],
+        Body::SetQuota(body) if body.bucket == 0 => vec![keys::account_usage(&body.account)],
+        _ => return Ok(()),
+    };
+    let dataset = datasets::row(txn, ACCOUNTS)?;
+    if dataset.role() == Role::Primary { copy(txn, env, &dataset, changed) } else { Ok(()) }
+}
+
+/// Makes all copies equal to the rows, when this site becomes the primary.
+pub(super) fn copy_all(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied {
+    let all = copies(txn, env, dataset)?.into_keys().chain(own_rows(txn)?.into_keys()).collect::<BTreeSet<_>>();
+    copy(txn, env, dataset, all.into_iter().collect())
+}
+
+/// Makes the rows equal to the copies. With `retires` a KMS key that they lack ends after the history; else it stays.
+pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retires: bool) -> Applied {
+    let (wanted, present, own) = (copies(txn, env, dataset)?, own_rows(txn)?, datasets::cluster(txn)?.cluster);
+    let mut changed_accounts = BTreeSet::new();
+    for key in wanted.keys().chain(present.keys().filter(|key| !wanted.contains_key(*key))) {
+        let (wanted, present) = (wanted.get(key).map(Vec::as_slice), present.get(key).map(Vec::as_slice));
+        match key.first().copied().filter(|_| PREFIXES.iter().any(|prefix| key.starts_with(prefix))) {
+            None => return refuse(Refusal::Malformed, "no row of the accounts"),
+            Some(table::KMS) => install_kms_key(txn, env, key, wanted.map(decode).transpose()?, retires)?,
+            Some(_) if wanted == present => {}
+            Some(table::ACCOUNT_USAGE) => {
+                let quota: Quota = wanted.map(decode).transpose()?.unwrap_or_default();
+                account_storage::set_quota(txn, env, &String::from_utf8_lossy(&key[1..]), quota)?;
+            }
+            Some(table::ACCESS_KEY) => {
+                let [wanted, present] = [wanted, present].map(|row| row.map(decode::<AccessKeyRow>).transpose());
+                let (wanted, present) = (wanted?, present?);
+                if wanted.iter().chain(&present).all(|row| row.root_of != own) {
+                    install_access_key(txn, key, wanted)?;
+                }
+            }
+            Some(table::IAM_KEY) => {
+                set(txn, key, wanted.map(decode::<IamKeyRow>).transpose()?.map(|row| proto::encode(&row)))
+            }
+            Some(table::ENTITY) => {
+                changed_accounts.extend(keys::account_of_entity(key));
+                set(txn, key, wanted.map(<[u8]>::to_vec));
+            }
+            Some(_) if txn.get_bytes(key)?.is_none() => changed_accounts.extend(keys::last_u64(key)),
+            Some(_) => {}
+        }
+    }
+    // Gateways know an account by its generation, and policies are bound to it, so it only ever rises.
+    for key in changed_accounts.into_iter().map(keys::account) {
+        let here: AccountRow = txn.get(&key)?.unwrap_or_default();
+        let row = wanted.get(&key).map(|row| decode::<AccountRow>(row)).transpose()?.unwrap_or_else(|| here.clone());
+        txn.put(key, &AccountRow { generation: row.generation.max(here.generation.saturating_add(1)), ..row });
+    }
+    Ok(())
+}
+
+pub(super) fn store_keys(txn: &mut Txn<'_>, body: &StoreKeys) -> Applied {
+    for merged in &body.keys {
+        let key = keys::kms_key(&merged.row.name);
+        if crc64(&txn.get_bytes(&key)?.unwrap_or_default()) != merged.replaces {
+            return refuse(Refusal::Replaced, "a KMS key has changed");
+        }
+        txn.put(key, &merged.row);
+    }
+    Ok(())
+}
+
+/// Deletes the KMS keys that the primary deleted before the history began.
+pub(super) fn purge_retired_keys(txn: &mut Txn<'_>, env: &Env) -> Applied {
+    let history_ms = datasets::site(txn)?.settings.history_ms;
+    for (key, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
+        let row = KmsKeyRow::from_bytes(&value)?;
+        let is_due = row.retired_clock_ms.is_some_and(|at| at.saturating_add(history_ms) <= env.clock_ms);
+        if is_due && !encrypts_diverged_state(txn, &row.name)? {
+            txn.delete(key);
+        }
+    }
+    Ok(())
+}
+
+fn encrypts_diverged_state(txn: &Txn<'_>, name: &str) -> Applied<bool> {
+    for bucket in kms::buckets_using(txn, name)? {
+        if datasets::by_index(txn, &keys::dataset_of_bucket(bucket))?
+            .is_some_and(|dataset| !dataset.diverged.is_empty())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn install_access_key(txn: &mut Txn<'_>, key: &[u8], wanted: Option<AccessKeyRow>) -> Applied {
+    if wanted.as_ref().is_some_and(|row| row.is_root || (row.user == ROOT_ACCOUNT) != (row.root_of != 0)) {
+        return refuse(Refusal::Malformed, "a mirrored key is no root key of this site");
+    }
+    set(txn, key, wanted.map(|row| proto::encode(&row)));
+    Ok(())
+}
+
+/// Its versions have come before. One that is newer than the copies stays as it is.
+fn install_kms_key(txn: &mut Txn<'_>, env: &Env, key: &[u8], wanted: Option<KmsKeyRow>, retires: bool) -> Applied {
+    let Some(row) = txn.get::<KmsKeyRow>(key)? else { return Ok(()) };
+    let new = match wanted {
+        Some(KmsKeyRow { is_disabled, .. }) => {
+            KmsKeyRow { is_disabled, is_mirrored: true, retired_clock_ms: None, ..row.clone() }
+        }
+        // The primary knows nothing of this site's own locked buckets.
+        None if kms::locked_bucket_using(txn, &row.name)?.is_some() => return Ok(()),
+        None if retires && row.is_mirrored && row.name != proto::encryption::DEFAULT_KEY => {
+            KmsKeyRow { retired_clock_ms: Some(env.clock_ms), ..row.clone() }
+        }
+        None => return Ok(()),
+    };
+    if new != row {
+        txn.put(key.to_vec(), &new);
+    }
+    Ok(())
+}
+
+fn set(txn: &mut Txn<'_>, key: &[u8], value: Option<Vec<u8>>) {
+    match value {
+        Some(value) => txn.put_bytes(key.to_vec(), value),
+        None => txn.delete(key.to_vec()),
+    }
+}
+
+/// A copy may have come from the peer, so its damage is not the store's.
+fn decode<M: Encodable>(copy: &[u8]) -> Applied<M> {
+    proto::decode(copy).or_else(|_| refuse(Refusal::Malformed, "a row of the accounts is malformed"))
+}
+
+fn copies(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied<Copies> {
+    let rows = datasets::in_tree(txn, env, dataset, |tree| {
+        tree.values_at_tick(tree.head().tick, &[ACCOUNT_ROW], &[ACCOUNT_ROW], usize::MAX)
+    })?;
+    Ok(rows.into_iter().map(|(key, value)| (key[1..].to_vec(), tree::store::unstamped(&value).to_vec())).collect())
+}
+
+/// This site's rows, as their copies would be.
+fn own_rows(txn: &Txn<'_>) -> Applied<Copies> {
+    let mut rows = Copies::new();
+    for prefix in PREFIXES {
+        for (key, value) in txn.scan_prefix(prefix, usize::MAX)? {
+            rows.extend(as_copy(txn, &key, value)?.map(|copy| (key, copy)));
+        }
+    }
+    Ok(rows)
+}
+
+fn copy(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, changed: Vec<Vec<u8>>) -> Applied {
+    for key in changed {
+        let wanted = txn.get_bytes(&key)?.map(|value| as_copy(txn, &key, value)).transpose()?.flatten();
+        if key[0] == table::KMS
+            && let Some(row) = txn.get::<KmsKeyRow>(&key)?.filter(|row| !row.is_mirrored)
+        {
+            txn.put(key.clone(), &KmsKeyRow { is_mirrored: true, ..row });
+        }
+        let key = [&[ACCOUNT_ROW], &key[..]].concat();
+        datasets::in_tree(txn, env, dataset, |tree| {
+            let present = tree.value_at_tick(tree.head().tick, &key)?;
+            if present.as_deref().map(tree::store::unstamped) == wanted.as_deref() {
+                return Ok(());
+            }
+            tree::mirror::write_row(tree, &key, wanted.as_deref())
+        })?;
+    }
+    Ok(())
+}
+
+/// Leaves out what each site counts or wraps for itself.
+fn as_copy(txn: &Txn<'_>, key: &[u8], value: Vec<u8>) -> Applied<Option<Vec<u8>>> {
+    Ok(match key[0] {
+        table::ACCOUNT_USAGE => Some(proto::encode(&UsageRow::from_bytes(&value)?.quota)),
+        table::IAM_KEY => {
+            Some(proto::encode(&IamKeyRow { account: IamKeyRow::from_bytes(&value)?.account, ..IamKeyRow::default() }))
+        }
+        table::ACCESS_KEY => {
+            let row = AccessKeyRow::from_bytes(&value)?;
+            let root_of = if row.is_root { datasets::cluster(txn)?.cluster } else { row.root_of };
+            Some(proto::encode(&AccessKeyRow { is_root: false, root_of, ..row }))
+        }
+        table::KMS => {
+            let KmsKeyRow { name, is_disabled, retired_clock_ms, .. } = KmsKeyRow::from_bytes(&value)?;
+            retired_clock_ms.is_none().then(|| proto::encode(&KmsKeyRow { name, is_disabled, ..KmsKeyRow::default() }))
+        }
+        _ => Some(value),
+    })
+}

@@ -1,0 +1,102 @@
+//! Drills: writable clones of a standby's snapshots, named `NAME.drill`. They are not mirrored, and go despite their locks.
+
+use proto::bucket::SettingKind;
+use proto::bucket_snapshot::{CancelClone, CloneBucket, CloneRow};
+use proto::keys::{self, table};
+use proto::outcome::Progress;
+use proto::refusal::Refusal;
+use proto::rows::{BucketRow, TrashRow};
+use proto::site::change::CloneForDrill;
+use proto::site::rows::{DRILL_SUFFIX, DatasetKind, DrillRow, SiteRow};
+use proto::volume::{DeleteVolume, SnapshotRow, VolumeRow};
+
+use super::{copies, datasets, mirror_snapshots};
+use crate::apply::context::{Applied, Env, refuse};
+use crate::apply::txn::Txn;
+use crate::apply::{buckets, clones, settings, snapshots, trash, volumes};
+
+/// A clone runs no lifecycle rule, sends no event, writes no access log and reads through to no other store.
+const LEFT_OUT: [SettingKind; 4] =
+    [SettingKind::Lifecycle, SettingKind::Notification, SettingKind::Logging, SettingKind::Source];
+
+/// A drill that is going on only gets the address.
+pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, drill: &DrillRow) -> Applied {
+    let site = datasets::site(txn)?;
+    let began_ms = site.drill.as_ref().map_or(env.now_ms, |running| running.began_ms);
+    txn.put(
+        keys::site(),
+        &SiteRow { drill: Some(DrillRow { began_ms, s3_address: drill.s3_address.clone() }), ..site },
+    );
+    Ok(())
+}
+
+/// A clone that the drill has already stays as it is.
+pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneForDrill) -> Applied {
+    let dataset = datasets::row(txn, body.dataset)?;
+    let env = &env.in_partition_of(dataset.local);
+    let is_complete = mirror_snapshots::at(txn, dataset.id, body.snapshot)?.is_some_and(|row| row.history.is_some());
+    let found = datasets::locate(txn, &dataset)?.filter(|_| is_complete && dataset.kind() != DatasetKind::Accounts);
+    let (Some(found), Some(_)) = (found, datasets::site(txn)?.drill) else {
+        return refuse(Refusal::SiteState, "there is no drill, or no such snapshot");
+    };
+    let name = format!("{}{DRILL_SUFFIX}", found.row);
+    if dataset.kind() == DatasetKind::Volume {
+        return clone_volume(txn, env, dataset.local, body.snapshot, name);
+    }
+    let filling = txn.get::<CloneRow>(&keys::clone(&name))?.map(|row| row.bucket);
+    let present = txn.get::<BucketRow>(&keys::bucket(&name))?.or(filling);
+    let source = datasets::find_bucket(txn, &dataset)?.filter(|_| !present.is_some_and(|row| row.is_of_drill));
+    let Some(source) = source.map(|found| found.row) else { return Ok(()) };
+    let mut settings = settings::all(txn, &source)?;
+    settings.retain(|entry| !LEFT_OUT.contains(&entry.kind()));
+    let clone = CloneBucket { source: source.id, generation: source.generation, snapshot: None, name, settings };
+    clones::begin_from(txn, env, &source, &clone, Some(body.snapshot as u32)).map(drop)
+}
+
+/// Deletes one clone, since a command recalls the leases of one tree.
+pub(super) fn end_page(txn: &mut Txn<'_>, env: &Env) -> Applied<Progress> {
+    let site = datasets::site(txn)?;
+    if let Some(row) = txn.table::<CloneRow>(table::CLONE)?.into_iter().find(|row| row.bucket.is_of_drill) {
+        clones::cancel(
+            txn,
+            &env.in_partition_of(row.bucket.id),
+            &CancelClone { name: row.bucket.name, bucket: row.bucket.id },
+        )?;
+    } else if let Some(bucket) = txn.table::<BucketRow>(table::BUCKET)?.into_iter().find(|row| row.is_of_drill) {
+        let env = &env.in_partition_of(bucket.id);
+        buckets::require_no_clone_of(txn, &bucket)?;
+        buckets::forget(txn, env, &bucket);
+        txn.put(
+            keys::trash(env.partition, bucket.id),
+            &TrashRow { ignores_locks: true, ..trash::given_up(env, bucket) },
+        );
+    } else if let Some(mut volume) = txn
+        .table::<VolumeRow>(table::VOLUME)?
+        .into_iter()
+        .find(|row| row.is_of_drill && row.name.ends_with(DRILL_SUFFIX))
+    {
+        volumes::take_from_owner(&mut volume);
+        volumes::save(txn, env, &mut volume);
+        volumes::delete(txn, &env.in_partition_of(volume.id), &DeleteVolume { name: volume.name })?;
+    } else {
+        txn.put(keys::site(), &SiteRow { drill: None, ..site });
+        return Ok(Progress { has_more: false });
+    }
+    Ok(Progress { has_more: true })
+}
+
+fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, name: String) -> Applied {
+    volumes::check_name(env, &name)?;
+    match txn.get::<VolumeRow>(&keys::volume(&name))? {
+        Some(present) if present.is_of_drill => return Ok(()),
+        Some(_) => return refuse(Refusal::Exists, format!("there is a volume {name}")),
+        None => {}
+    }
+    let parent = datasets::find_volume(txn, volume)?;
+    let Some((parent, snapshot)) = parent.zip(txn.get::<SnapshotRow>(&keys::snapshot(volume, number))?) else {
+        return refuse(Refusal::NoVolume, "there is no such snapshot");
+    };
+    let mut row = VolumeRow { name, redundancy: parent.row.redundancy, is_of_drill: true, ..VolumeRow::default() };
+    copies::set_size(txn, &mut row, snapshot.size)?;
+    snapshots::make_clone(txn, env, &parent.row, snapshot, row).map(drop)
+}

@@ -1,0 +1,91 @@
+//! What the leader remembers of the site's workers: who is there, and how far their datasets are. They share the datasets and the
+//! bandwidth by this list. It is soft state, so two may work on one dataset for a while; apply lets only one of them advance it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::site::query::{AskBoard, Progress, SiteHealth, SiteView, WorkerReport, WorkerState};
+use proto::site::rows::SiteRow;
+
+/// A worker that has not reported for this long is left out.
+const REPORT_LIFE: Duration = Duration::from_secs(5);
+/// A new leader lists no worker before all have had the time to report.
+const GATHERING: Duration = Duration::from_millis(1500);
+
+#[derive(Default)]
+pub(super) struct Board {
+    /// The term, and when this board was first used in it.
+    since: Option<(u64, Instant)>,
+    /// When a worker last reported.
+    reported: Option<Instant>,
+    reports: BTreeMap<u64, (Instant, WorkerReport)>,
+}
+
+impl Board {
+    pub(super) fn answer(&mut self, term: u64, now: Instant, ask: AskBoard) -> SiteView {
+        let began = self.advance(term, now);
+        let Some(report) = ask.report else {
+            return SiteView { workers: self.workers(now), progress: self.progress(now), ..SiteView::default() };
+        };
+        self.reports.insert(report.worker.id, (now, report));
+        self.reported = Some(now);
+        SiteView {
+            workers: if now < began + GATHERING { Vec::new() } else { self.workers(now) },
+            ..SiteView::default()
+        }
+    }
+
+    pub(super) fn health(&mut self, term: u64, now: Instant, site: SiteRow) -> SiteHealth {
+        let began = self.advance(term, now);
+        let workers = self.workers(now);
+        let since = if workers.is_empty() { self.reported.unwrap_or(began) } else { began };
+        let heard_ms = workers.iter().filter_map(|worker| worker.silence_ms).min();
+        let is_link_down = workers.iter().all(|worker| !worker.problem.is_empty());
+        SiteHealth {
+            name: site.name,
+            peer: site.peer.map(|peer| peer.name).unwrap_or_default(),
+            max_lag_ms: site.settings.max_lag_ms,
+            silence_ms: heard_ms.unwrap_or_else(|| age_ms(now, since)),
+            has_workers: !workers.is_empty(),
+            problem: workers.into_iter().find(|_| is_link_down).map(|worker| worker.problem).unwrap_or_default(),
+            progress: self.progress(now),
+        }
+    }
+
+    /// Returns when the board began.
+    fn advance(&mut self, term: u64, now: Instant) -> Instant {
+        if self.since.is_none_or(|(known, _)| known != term) {
+            *self = Board { since: Some((term, now)), ..Board::default() };
+        }
+        self.reports.retain(|_, (at, _)| now < *at + REPORT_LIFE);
+        self.since.map_or(now, |(_, began)| began)
+    }
+
+    fn workers(&self, now: Instant) -> Vec<WorkerState> {
+        let aged = |(at, report): &(Instant, WorkerReport)| WorkerState {
+            silence_ms: report.worker.silence_ms.map(|ms| ms.saturating_add(age_ms(now, *at))),
+            ..report.worker.clone()
+        };
+        self.reports.values().map(aged).collect()
+    }
+
+    /// Of each dataset the newest report. A lag goes on rising while its worker is silent.
+    fn progress(&self, now: Instant) -> Vec<Progress> {
+        let mut reports: Vec<&(Instant, WorkerReport)> = self.reports.values().collect();
+        reports.sort_by_key(|(at, _)| *at);
+        let mut all = BTreeMap::new();
+        for (at, report) in reports {
+            let aged = |one: &Progress| Progress {
+                lag_ms: one.lag_ms.map(|ms| ms.saturating_add(age_ms(now, *at))),
+                ..one.clone()
+            };
+            all.extend(report.progress.iter().map(|one| (one.dataset, aged(one))));
+        }
+        all.into_values().collect()
+    }
+}
+
+fn age_ms(now: Instant, then: Instant) -> u64 {
+    now.saturating_since(then).as_millis() as u64
+}

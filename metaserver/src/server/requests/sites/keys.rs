@@ -1,0 +1,159 @@
+//! Opens keys for the other site, and wraps those that come from it. The root keys never leave their clusters.
+
+use std::rc::Rc;
+
+use crypto::envelope::{NUMBER_LEN, RootKey};
+use crypto::seal::NONCE_LEN;
+use crypto::secret::Secret;
+use crypto::suite::Suite;
+use proto::encryption::{DEFAULT_KEY, KmsKeyRow, is_key_name};
+use proto::keys;
+use proto::operations::Body;
+use proto::root_key::RewrappedKmsKey;
+use proto::service::{class, code};
+use proto::site::change::{ChangeSite, SiteChange, StoreKeys};
+use proto::site::content::OpenKmsKey;
+use proto::site::query::SiteView;
+use proto::site::rows::{ACCOUNTS, DatasetRow, Role};
+use proto::volume::{Encryption, VolumeKey};
+use types::checksum::crc64;
+
+use crate::apply::txn::{Row, Txn};
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
+use crate::store::StoreFault;
+
+/// Both sites may have rotated a key to its limit.
+const VERSIONS_MAX: usize = 2000;
+
+pub(super) struct MirroredKeys {
+    context: Rc<Context>,
+    keyring: Keyring,
+}
+
+/// Differs after a key has got a version.
+pub(super) fn hash_of_keys(txn: &Txn<'_>) -> Result<u64, StoreFault> {
+    let ids = rows(txn)?.into_iter().flat_map(|row| keyring::version_ids(&row).flatten().collect::<Vec<u8>>());
+    Ok(crc64(&ids.collect::<Vec<u8>>()))
+}
+
+fn rows(txn: &Txn<'_>) -> Result<Vec<KmsKeyRow>, StoreFault> {
+    let all =
+        txn.scan_prefix(&keys::kms_key(""), usize::MAX)?.into_iter().map(|(_, value)| KmsKeyRow::from_bytes(&value));
+    all.filter(|row| !row.as_ref().is_ok_and(|row| row.retired_clock_ms.is_some())).collect()
+}
+
+impl MirroredKeys {
+    pub(super) fn new(context: &Rc<Context>, keyring: Keyring) -> MirroredKeys {
+        MirroredKeys { context: Rc::clone(context), keyring }
+    }
+
+    pub(super) fn export(&self) -> Result<SiteView, MetaServerError> {
+        let txn = Txn::new(self.context.replica.store());
+        let open = |row: KmsKeyRow| {
+            let versions = self.open_versions(&row)?;
+            Ok(OpenKmsKey { name: row.name, created_ms: row.created_ms, is_disabled: row.is_disabled, versions })
+        };
+        let kms_keys = rows(&txn)?.into_iter().map(open).collect::<Result<_, MetaServerError>>()?;
+        Ok(SiteView { kms_keys, keys_hash: hash_of_keys(&txn)?, ..SiteView::default() })
+    }
+
+    /// The primary of the accounts takes no key that it lacks, since it may have deleted it.
+    pub(super) async fn import(&self, open: &[OpenKmsKey]) -> Result<(), MetaServerError> {
+        for key in open.iter().filter(|key| is_key_name(&key.name)) {
+            let txn = Txn::new(self.context.replica.store());
+            let is_primary = txn
+                .get::<DatasetRow>(&keys::dataset(ACCOUNTS))?
+                .is_some_and(|accounts| accounts.role() == Role::Primary);
+            let stored = txn.get_bytes(&keys::kms_key(&key.name))?;
+            let present = stored.as_deref().map(KmsKeyRow::from_bytes).transpose()?;
+            if present.is_none() && is_primary && key.name != DEFAULT_KEY {
+                continue;
+            }
+            let Some(row) = self.merged(present, key)? else { continue };
+            let keys = vec![RewrappedKmsKey { row, replaces: crc64(&stored.unwrap_or_default()) }];
+            let change = ChangeSite { change: Some(SiteChange::StoreKeys(StoreKeys { keys })) };
+            if self.context.propose_own(Body::ChangeSite(Box::new(change))).await?.refusal().is_some() {
+                return Err(MetaServerError::new(class::RETRY, code::OTHER, "a KMS key has changed meanwhile"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn wrap_volume_key(
+        &self,
+        VolumeKey { suite, number, key }: VolumeKey,
+    ) -> Result<Encryption, MetaServerError> {
+        let (key, root) = (Secret::new(key), self.current_root()?);
+        let cipher = Suite::of_number(suite).filter(|cipher| cipher.cipher(&key).is_ok());
+        let wrapped = cipher
+            .zip(<[u8; NUMBER_LEN]>::try_from(&number[..]).ok())
+            .and_then(|(cipher, number)| root.wrap(cipher, &number, self.nonce(), &key).ok());
+        let wrapped = wrapped
+            .ok_or_else(|| conflict("the volume's cipher is unknown to this version, or its key is malformed"))?;
+        Ok(Encryption { suite, number, root: root.name().to_vec(), wrapped })
+    }
+
+    /// The row with the versions of both sites, the peer's newest last; `None` if it has them all. One that it has is never replaced.
+    fn merged(&self, present: Option<KmsKeyRow>, key: &OpenKmsKey) -> Result<Option<KmsKeyRow>, MetaServerError> {
+        let mut versions = present.as_ref().map(|row| self.open_versions(row)).transpose()?.unwrap_or_default();
+        let known_count = versions.len();
+        for version in &key.versions {
+            if versions.iter().all(|known| known.get(..VERSION_ID_LEN) != version.get(..VERSION_ID_LEN)) {
+                versions.push(version.clone());
+            }
+        }
+        if versions.len() == known_count {
+            return Ok(None);
+        }
+        let root = self.current_root()?;
+        let wrap = |version: Vec<u8>| {
+            let version = Secret::new(version);
+            let (id, key) = version.expose().split_at_checked(VERSION_ID_LEN)?;
+            Some([id, &root.wrap_kms_key(id, self.nonce(), &Secret::new(key.try_into().ok()?))].concat())
+        };
+        let wrapped_versions =
+            versions.into_iter().map(wrap).collect::<Option<Vec<_>>>().filter(|all| all.len() <= VERSIONS_MAX);
+        let wrapped_versions = wrapped_versions.ok_or_else(|| conflict("a KMS key of the other site is malformed"))?;
+        let new = || KmsKeyRow {
+            name: key.name.clone(),
+            created_ms: key.created_ms,
+            is_disabled: key.is_disabled,
+            ..KmsKeyRow::default()
+        };
+        Ok(Some(KmsKeyRow {
+            root: root.name().to_vec(),
+            wrapped_versions,
+            seeds: Vec::new(),
+            ..present.unwrap_or_else(new)
+        }))
+    }
+
+    fn open_versions(&self, row: &KmsKeyRow) -> Result<Vec<Vec<u8>>, MetaServerError> {
+        let root = self.keyring.named(&row.root).ok_or_else(lacks_root_key)?;
+        let open = |id: Vec<u8>| keyring::version(&root, row, &id).map(|key| [&id[..], key.expose()].concat());
+        keyring::version_ids(row)
+            .map(open)
+            .collect::<Result<_, _>>()
+            .map_err(|_| conflict("a KMS key is damaged in the metadata"))
+    }
+
+    fn current_root(&self) -> Result<RootKey, MetaServerError> {
+        self.keyring.current(&self.context.cluster()?).ok_or_else(lacks_root_key)
+    }
+
+    fn nonce(&self) -> [u8; NONCE_LEN] {
+        let mut nonce = [0; NONCE_LEN];
+        self.context.platform.random().fill(&mut nonce);
+        nonce
+    }
+}
+
+fn lacks_root_key() -> MetaServerError {
+    conflict("the root key is missing; put back the file `root-key`, or start with --root-key FILE")
+}
+
+fn conflict(text: &str) -> MetaServerError {
+    MetaServerError::new(class::GIVE_UP, code::CONFLICT, text)
+}

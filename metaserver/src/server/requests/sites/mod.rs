@@ -1,0 +1,88 @@
+//! The leader's answers to the workers and operators of a site. What reads more than a row does so off the reactor.
+
+mod board;
+mod datasets;
+mod keys;
+mod rows;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use proto::keys as metadata;
+use proto::service::{class, code};
+use proto::site::query::{AskSite, SiteHealth, SiteQuestion, SiteView};
+use proto::site::rows::SiteRow;
+
+use self::board::Board;
+use self::keys::MirroredKeys;
+use super::volumes::VolumeWatch;
+use crate::apply::txn::Txn;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::keyring::Keyring;
+use crate::store::FrozenState;
+
+pub(super) struct SiteQueries {
+    context: Rc<Context>,
+    volume_watch: Rc<VolumeWatch>,
+    keys: MirroredKeys,
+    board: RefCell<Board>,
+}
+
+impl SiteQueries {
+    pub(super) fn new(context: &Rc<Context>, volume_watch: &Rc<VolumeWatch>, keyring: Keyring) -> SiteQueries {
+        let (keys, volume_watch) = (MirroredKeys::new(context, keyring), Rc::clone(volume_watch));
+        SiteQueries { context: Rc::clone(context), volume_watch, keys, board: RefCell::default() }
+    }
+
+    pub(super) async fn answer(&self, ask: AskSite) -> Result<SiteView, MetaServerError> {
+        let Some(question) = ask.question else {
+            return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
+        };
+        let (context, clock_ms) = (&self.context, self.context.cluster_clock_ms().await?);
+        let now = context.platform.clock().now();
+        let view = match question {
+            SiteQuestion::Site(_) => SiteView { site: self.site()?, ..SiteView::default() },
+            SiteQuestion::Board(ask) => {
+                SiteView { site: self.site()?, ..self.board.borrow_mut().answer(context.replica.term(), now, ask) }
+            }
+            SiteQuestion::Datasets(ask) => {
+                let owners = self.volume_watch.owners(now);
+                self.read(move |state| datasets::page(state, ask.after, &owners)).await?
+            }
+            SiteQuestion::Dataset(named) => {
+                let owners = self.volume_watch.owners(now);
+                self.read(move |state| datasets::one(state, named.dataset, &owners)).await?
+            }
+            SiteQuestion::Rows(ask) => self.read(move |state| rows::page(state, &ask, clock_ms)).await?,
+            SiteQuestion::Maps(ask) => self.read(move |state| rows::maps(state, &ask)).await?,
+            SiteQuestion::Blobs(ask) => self.read(move |state| rows::present_blobs(state, &ask)).await?,
+            SiteQuestion::Diverged(ask) => self.read(move |state| rows::diverged(state, &ask)).await?,
+            SiteQuestion::ExportKeys(_) => self.keys.export()?,
+            SiteQuestion::ImportKeys(import) => self.keys.import(&import.keys).await.map(|()| SiteView::default())?,
+            SiteQuestion::WrapVolumeKey(key) => {
+                SiteView { encryption: Some(self.keys.wrap_volume_key(key)?), ..SiteView::default() }
+            }
+        };
+        Ok(SiteView { clock_ms, ..view })
+    }
+
+    /// `None` if the cluster has never been paired.
+    pub(super) fn health(&self) -> Result<Option<SiteHealth>, MetaServerError> {
+        let (term, now) = (self.context.replica.term(), self.context.platform.clock().now());
+        let site = self.site()?.filter(|_| self.context.cluster().is_ok_and(|cluster| cluster.has_datasets));
+        Ok(site.map(|site| self.board.borrow_mut().health(term, now, site)))
+    }
+
+    fn site(&self) -> Result<Option<SiteRow>, MetaServerError> {
+        Ok(Txn::new(self.context.replica.store()).get(&metadata::site())?)
+    }
+
+    async fn read(
+        &self,
+        read: impl FnOnce(&dyn FrozenState) -> tree::rows::Result<SiteView> + Send + 'static,
+    ) -> Result<SiteView, MetaServerError> {
+        let context = &self.context;
+        Ok(context.replica.store().read_page(&context.platform, move |state| Ok(read(state))).await??)
+    }
+}

@@ -1,0 +1,101 @@
+//! The commands and queries of this site's own metadata.
+
+use client::meta::MetaClient;
+use proto::ask;
+use proto::operations::Body;
+use proto::outcome::{Outcome, Progress};
+use proto::site::change::{AtStep, ChangeSite, Named, Nothing, Receive, ReceiveStep, SiteChange};
+use proto::site::content::Description;
+use proto::site::query::{AskDatasets, AskSite, DatasetView, SiteQuestion, SiteView};
+use proto::site::rows::{DatasetRow, MirrorSnapshotRow, SiteRow, SnapshotName};
+use types::ids::Partition;
+
+use crate::error::{Result, SiteError};
+
+#[derive(Clone)]
+pub(crate) struct Metadata(pub MetaClient);
+
+/// All that the leader says about one dataset.
+pub(crate) struct Dataset {
+    pub view: DatasetView,
+    /// Oldest first.
+    pub snapshots: Vec<MirrorSnapshotRow>,
+    pub description: Description,
+    pub total_bytes: u64,
+    pub keys_hash: u64,
+    /// The cluster clock.
+    pub clock_ms: u64,
+}
+
+impl Dataset {
+    pub fn snapshot_named(&self, name: SnapshotName) -> Option<&MirrorSnapshotRow> {
+        self.snapshots.iter().rfind(|snapshot| snapshot.name == name)
+    }
+
+    pub fn snapshot_at(&self, local: u64) -> Option<&MirrorSnapshotRow> {
+        self.snapshots.iter().find(|snapshot| snapshot.local == local)
+    }
+}
+
+impl Metadata {
+    /// Whether the cluster has ever been paired. Unlike the other questions, a leader of any release answers it.
+    pub async fn has_datasets(&self) -> Result<bool> {
+        Ok(self.0.query(proto::ask::Cluster).await?.is_some_and(|cluster| cluster.has_datasets))
+    }
+
+    pub async fn ask(&self, question: SiteQuestion) -> Result<Box<SiteView>> {
+        Ok(self.0.query(ask::Site(Box::new(AskSite { question: Some(question) }))).await?.unwrap_or_default())
+    }
+
+    pub async fn change(&self, change: SiteChange) -> Result<Box<Outcome>> {
+        Ok(self.0.command(Partition(0), Body::ChangeSite(Box::new(ChangeSite { change: Some(change) }))).await?)
+    }
+
+    /// For a command that answers with the dataset's row.
+    pub async fn change_dataset(&self, change: SiteChange) -> Result<DatasetRow> {
+        Ok(*self.change(change).await?.dataset.unwrap_or_default())
+    }
+
+    /// Repeats a command that works by pages.
+    pub async fn change_all_pages(&self, change: SiteChange) -> Result<()> {
+        while self.change(change.clone()).await?.read::<Progress>().has_more {}
+        Ok(())
+    }
+
+    /// Does the next step at a standby, and follows it in `row`.
+    pub async fn receive(&self, row: &mut DatasetRow, volume_epoch: u64, step: ReceiveStep) -> Result<()> {
+        let at = AtStep { dataset: row.id, step: row.step, volume_epoch };
+        *row = self.change_dataset(SiteChange::Receive(Receive { at, step: Some(step) })).await?;
+        Ok(())
+    }
+
+    /// The default if the cluster has never had a token or a peer.
+    pub async fn site(&self) -> Result<SiteRow> {
+        Ok(self.ask(SiteQuestion::Site(Nothing {})).await?.site.unwrap_or_default())
+    }
+
+    /// By id.
+    pub async fn datasets(&self) -> Result<Vec<DatasetView>> {
+        let mut all: Vec<DatasetView> = Vec::new();
+        loop {
+            let page = self
+                .ask(SiteQuestion::Datasets(AskDatasets { after: all.last().map_or(0, |view| view.row.id) }))
+                .await?;
+            all.extend(page.datasets);
+            if !page.has_more {
+                return Ok(all);
+            }
+        }
+    }
+
+    pub async fn find(&self, dataset: u64) -> Result<Option<Dataset>> {
+        let SiteView { mut datasets, snapshots, description, total_bytes, keys_hash, clock_ms, .. } =
+            *self.ask(SiteQuestion::Dataset(Named { dataset })).await?;
+        let description = description.unwrap_or_default();
+        Ok(datasets.pop().map(|view| Dataset { view, snapshots, description, total_bytes, keys_hash, clock_ms }))
+    }
+
+    pub async fn dataset(&self, id: u64) -> Result<Dataset> {
+        self.find(id).await?.ok_or_else(|| SiteError::NotFound("there is no such dataset".into()))
+    }
+}

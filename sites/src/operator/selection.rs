@@ -1,0 +1,68 @@
+//! Finds the datasets that an operator names, and their snapshots at a time.
+
+use proto::site::query::DatasetView;
+use proto::site::rows::MirrorSnapshotRow;
+
+use crate::context::SiteContext;
+use crate::error::{Result, SiteError};
+use crate::metadata::Dataset;
+
+/// Whether a dataset is meant. No name means all, and a member stands for its whole group. `all` has each one's name and group.
+pub(super) fn selector<'a>(names: &'a [String], all: &[(&str, &str)]) -> Result<impl Fn(&str, &str) -> bool + use<'a>> {
+    if let Some(unknown) =
+        names.iter().find(|name| all.iter().all(|(own, group)| own != name && (group != name || group.is_empty())))
+    {
+        return Err(SiteError::NotFound(format!("there is no dataset {unknown:.200}; bixi site status lists them")));
+    }
+    let is_named = |name: &str| names.iter().any(|wanted| wanted == name);
+    let groups: Vec<String> = all
+        .iter()
+        .filter(|(name, group)| !group.is_empty() && (is_named(name) || is_named(group)))
+        .map(|(_, group)| (*group).to_owned())
+        .collect();
+    Ok(move |name: &str, group: &str| {
+        names.is_empty() || names.iter().any(|wanted| wanted == name) || groups.iter().any(|wanted| wanted == group)
+    })
+}
+
+/// This site's datasets of these names, with the retired ones but no other that is deleted.
+pub(super) async fn own(context: &SiteContext, names: &[String]) -> Result<Vec<DatasetView>> {
+    let mut all = context.meta.datasets().await?;
+    if all.is_empty() {
+        return Err(SiteError::unpaired());
+    }
+    all.retain(|view| !view.is_deleted || view.row.retired.is_some());
+    let is_meant = selector(names, &all.iter().map(|view| (&view.name[..], &view.group[..])).collect::<Vec<_>>())?;
+    all.retain(|view| is_meant(&view.name, &view.group));
+    all.sort_by(|one, other| (&one.group, &one.name).cmp(&(&other.group, &other.name)));
+    Ok(all)
+}
+
+/// The newest snapshot of the history that has nothing written after a time, unless the dataset was deleted by then.
+pub(super) fn snapshot_at(dataset: &Dataset, at_ms: u64) -> Option<&MirrorSnapshotRow> {
+    let existed = dataset.view.row.retired.is_none_or(|retired| at_ms < retired.unix_ms);
+    history(dataset).filter(|snapshot| existed && snapshot.taken_ms <= at_ms).max_by_key(|snapshot| snapshot.taken_ms)
+}
+
+/// Refuses a time that is still to come, or at which the history lacks a dataset that existed then or was named.
+pub(super) fn check_time(context: &SiteContext, datasets: &[Dataset], are_named: bool, at_ms: u64) -> Result<()> {
+    let now_ms = context.clock().unix_ms();
+    let is_covered = |dataset: &Dataset| snapshot_at(dataset, at_ms).is_some();
+    let lacks =
+        |dataset: &&Dataset| !datasets.iter().any(|other| other.view.name == dataset.view.name && is_covered(other));
+    let existed = |Dataset { view, description, .. }: &Dataset| {
+        view.row.is_receiving() && view.row.newest != 0 && description.created_ms <= at_ms
+    };
+    let lacking: Vec<&Dataset> =
+        datasets.iter().filter(lacks).filter(|dataset| are_named || existed(dataset)).collect();
+    if at_ms <= now_ms && datasets.iter().any(is_covered) && lacking.is_empty() {
+        return Ok(());
+    }
+    let oldest = |dataset: &Dataset| history(dataset).map(|snapshot| snapshot.taken_ms).min();
+    let oldest_ms = lacking.into_iter().filter_map(oldest).max().or_else(|| datasets.iter().filter_map(oldest).min());
+    Err(SiteError::OutsideHistory { oldest_ms, now_ms })
+}
+
+fn history(dataset: &Dataset) -> impl Iterator<Item = &MirrorSnapshotRow> {
+    dataset.snapshots.iter().filter(|snapshot| snapshot.history.is_some())
+}

@@ -1,0 +1,88 @@
+//! The bytes of a snapshot, as they are stored.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use client::volume::{SnapshotId, StoredBytes, VolumeError};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::site::content::Source;
+use proto::site::query::{AskMaps, SiteQuestion};
+use proto::site::rows::DatasetRow;
+use proto::tree::query::FileMap;
+
+use crate::context::SiteContext;
+use crate::error::{Result, SiteError};
+
+/// Reads under way at once for one caller.
+const READS_AT_ONCE: usize = 16;
+/// Compaction may move bytes between their map and their read.
+const ATTEMPTS: usize = 3;
+
+pub(crate) async fn open_volume(context: &SiteContext, volume: u64, number: u64) -> Result<StoredBytes> {
+    match StoredBytes::of_snapshot(&context.volumes, SnapshotId { volume, number }).await {
+        Err(VolumeError::NotFound(_)) => Err(SiteError::SnapshotGone),
+        opened => Ok(opened?),
+    }
+}
+
+/// The sources, one behind the other.
+pub(crate) async fn of_volume(volume: &StoredBytes, sources: &[Source]) -> Result<Bytes> {
+    let reads = stream::iter(sources).map(|source| volume.read(source.offset, source.len)).buffered(READS_AT_ONCE);
+    Ok(joined(reads.try_collect().await.map_err(|error: VolumeError| SiteError::Unreadable(error.to_string()))?))
+}
+
+/// The same for blobs and files. A hole in a file reads as zeroes.
+pub(crate) async fn of_bucket(
+    context: &SiteContext,
+    dataset: &DatasetRow,
+    snapshot: u64,
+    sources: &[Source],
+) -> Result<Bytes> {
+    let mut attempts = 1;
+    loop {
+        match read_once(context, dataset, snapshot, sources).await {
+            Err(SiteError::Unreadable(_)) if attempts < ATTEMPTS => attempts += 1,
+            result => return result,
+        }
+    }
+}
+
+/// Maps of the first of the sources, at least one.
+pub(crate) async fn maps(
+    context: &SiteContext,
+    dataset: &DatasetRow,
+    snapshot: u64,
+    sources: Vec<Source>,
+) -> Result<Vec<FileMap>> {
+    let view = context.meta.ask(SiteQuestion::Maps(AskMaps { dataset: dataset.id, snapshot, sources })).await?;
+    context.objects.blobs().reader().learn(view.chunks);
+    if view.maps.is_empty() { Err(SiteError::SnapshotGone) } else { Ok(view.maps) }
+}
+
+async fn read_once(context: &SiteContext, dataset: &DatasetRow, snapshot: u64, sources: &[Source]) -> Result<Bytes> {
+    let (mut left, mut parts) = (VecDeque::from(sources.to_vec()), Vec::new());
+    while !left.is_empty() {
+        let mut found = Vec::new();
+        for map in maps(context, dataset, snapshot, left.iter().copied().collect()).await? {
+            let Some(source) = left.pop_front() else { break };
+            if source.blob != 0 && map.spans.iter().map(|span| span.piece.len).sum::<u64>() != source.len {
+                return Err(SiteError::Unreadable(format!("blob {} is missing, or too short", source.blob)));
+            }
+            let rest = Source { offset: map.end, len: source.offset + source.len - map.end, ..source };
+            found.push((source.offset, map));
+            if rest.len > 0 {
+                left.push_front(rest);
+                break;
+            }
+        }
+        let reads = stream::iter(&found)
+            .map(|(start, map)| context.objects.blobs().read_map(*start, map))
+            .buffered(READS_AT_ONCE);
+        parts.extend(reads.try_collect::<Vec<Bytes>>().await?);
+    }
+    Ok(joined(parts))
+}
+
+fn joined(mut parts: Vec<Bytes>) -> Bytes {
+    if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() }
+}

@@ -1,0 +1,76 @@
+//! Fetches the pages and bytes of one leg, many reads at once and within the bandwidth.
+
+use bytes::Bytes;
+use proto::site::content::Source;
+use proto::site::link::{DiffRequest, PeerQuestion, ReadRequest, SiteAnswer};
+
+use super::throttle::Throttle;
+use crate::context::SiteContext;
+use crate::error::{Result, SiteError};
+use crate::link::Link;
+use crate::sending::SOURCES_MAX;
+
+/// Reads in flight for one leg. With a round trip of 50 ms they carry 300 MiB a second.
+pub(super) const READS_AT_ONCE: usize = 16;
+
+pub(super) struct Fetcher<'a> {
+    pub context: &'a SiteContext,
+    pub throttle: &'a Throttle,
+    pub link: &'a Link,
+    /// For the leg's next page.
+    pub diff: DiffRequest,
+}
+
+/// A part of one of the wanted sources.
+#[derive(Clone, Copy)]
+pub(super) struct Part {
+    /// Which source.
+    pub index: usize,
+    pub source: Source,
+    pub is_last: bool,
+}
+
+impl Fetcher<'_> {
+    pub async fn page(&self, question: fn(DiffRequest) -> PeerQuestion, cursor: Bytes) -> Result<SiteAnswer> {
+        let answer = self.link.ask(question(DiffRequest { cursor, ..self.diff.clone() })).await?;
+        self.throttle.admit(self.context.clock(), proto::encode(&answer).len() as u64).await;
+        Ok(answer)
+    }
+
+    /// Cuts and joins the sources into reads, in order. A source of 5 TiB is not cut ahead.
+    pub fn plan<'a>(&self, sources: &'a [Source]) -> impl Iterator<Item = Vec<Part>> + use<'a> {
+        let read_len = self.throttle.read_len();
+        let parts = sources.iter().enumerate().flat_map(move |(index, whole)| {
+            (0..whole.len).step_by(read_len as usize).map(move |skipped| {
+                let source = Source {
+                    offset: whole.offset.saturating_add(skipped),
+                    len: (whole.len - skipped).min(read_len),
+                    ..*whole
+                };
+                Part { index, source, is_last: skipped + source.len == whole.len }
+            })
+        });
+        let mut parts = parts.peekable();
+        std::iter::from_fn(move || {
+            let (mut read, mut len) = (Vec::new(), 0);
+            while let Some(part) = parts.next_if(|part| len + part.source.len <= read_len && read.len() < SOURCES_MAX) {
+                len += part.source.len;
+                read.push(part);
+            }
+            (!read.is_empty()).then_some(read)
+        })
+    }
+
+    /// Each part with its bytes.
+    pub async fn read(&self, parts: Vec<Part>) -> Result<Vec<(Part, Bytes)>> {
+        let sources: Vec<Source> = parts.iter().map(|part| part.source).collect();
+        let len = sources.iter().map(|source| source.len).sum();
+        self.throttle.admit(self.context.clock(), len).await;
+        let request = ReadRequest { dataset: self.diff.dataset, snapshot: self.diff.target, sources };
+        let mut bytes = self.link.read(PeerQuestion::Read(request)).await?;
+        if bytes.len() as u64 != len {
+            return Err(SiteError::malformed_answer());
+        }
+        Ok(parts.into_iter().map(|part| (part, bytes.split_to(part.source.len as usize))).collect())
+    }
+}

@@ -1,0 +1,215 @@
+//! The standby's side: brings a dataset, or the volumes of a group, from its newest snapshot to the one that the primary offers.
+//!
+//! All progress is in the dataset's row, so any worker can go on where another has stopped.
+
+mod buckets;
+mod fetching;
+mod legs;
+pub(crate) mod role_changes;
+pub(crate) mod throttle;
+pub(crate) mod verification;
+pub(crate) mod volumes;
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use futures_util::future::try_join_all;
+use proto::ask;
+use proto::query::AskBucket;
+use proto::site::change::{AtStep, Commit, CreateCopy, DatasetAtEpoch, Named, Nothing, ReceiveStep, SiteChange};
+use proto::site::link::{Member, PeerDataset, PeerQuestion, Prepare, SnapshotOffer};
+use proto::site::query::{ImportKeys, SiteQuestion};
+use proto::site::rows::{DatasetKind, DatasetRow, Goal};
+use types::checksum::crc64;
+
+use self::throttle::Throttle;
+use self::volumes::Attachments;
+use crate::context::SiteContext;
+use crate::error::{Result, SiteError};
+use crate::link::Link;
+use crate::metadata::Dataset;
+
+/// What the transfers of one process share.
+pub(crate) struct Receiver {
+    pub context: Rc<SiteContext>,
+    pub throttle: Throttle,
+    pub attachments: Attachments,
+    /// Of the peer's KMS keys, when they were last fetched.
+    keys_hash: Cell<Option<u64>>,
+}
+
+/// How a round has ended.
+pub(crate) struct Pulled {
+    /// The standby has everything that was written before this time; absent if it has received an older offer.
+    pub asked_ms: Option<u64>,
+    pub has_committed: bool,
+    /// The primary wants no snapshot asked for sooner.
+    pub pause_ms: u64,
+}
+
+impl Receiver {
+    pub fn new(context: &Rc<SiteContext>) -> Receiver {
+        Receiver {
+            context: Rc::clone(context),
+            throttle: Throttle::default(),
+            attachments: Attachments::default(),
+            keys_hash: Cell::default(),
+        }
+    }
+
+    /// Asks for snapshots of one instant and receives them. `waits_for` says whether a clone's base is still to come.
+    pub async fn pull(
+        &self,
+        link: &Rc<Link>,
+        members: &[PeerDataset],
+        waits_for: &dyn Fn(u64) -> bool,
+    ) -> Result<Pulled> {
+        let (meta, clock) = (&self.context.meta, self.context.clock());
+        let known = try_join_all(members.iter().map(|member| self.known(member))).await?;
+        let asked_ms = clock.unix_ms();
+        let prepare = Prepare {
+            members: members.iter().zip(&known).map(|(member, own)| confirmation(member, own.as_ref())).collect(),
+        };
+        let answer = link.ask(PeerQuestion::Prepare(prepare)).await?;
+        let (taken_ms, Some(first)) =
+            (clock.unix_ms(), answer.offers.first().filter(|_| answer.offers.len() == members.len()))
+        else {
+            return Err(SiteError::malformed_answer());
+        };
+        let asked_ms = first.age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms));
+        let pause_ms = answer.offers.iter().map(|offer| offer.pause_ms).max().unwrap_or(0);
+        if first.description.kind() != DatasetKind::Volume {
+            self.fetch_keys(link, answer.keys_hash).await?;
+        }
+        let mut datasets = Vec::new();
+        for ((member, offer), own) in members.iter().zip(&answer.offers).zip(known) {
+            if own.is_none() {
+                self.create_copy(link, member, offer, &|base| {
+                    waits_for(base) && members.iter().all(|other| other.id != base)
+                })
+                .await?;
+            }
+            datasets.push(self.described(member.id, own, offer).await?);
+        }
+        let is_current = |(dataset, offer): (&Dataset, &SnapshotOffer)| {
+            let (row, newest) = (&dataset.view.row, dataset.view.newest.as_ref());
+            newest.is_some_and(|newest| newest.name == offer.name)
+                && row.transfer.is_none()
+                && !row.verification.is_repairing
+        };
+        if datasets.iter().zip(&answer.offers).all(is_current) {
+            return Ok(Pulled { asked_ms, has_committed: false, pause_ms });
+        }
+        let transfers = datasets.into_iter().zip(&answer.offers).map(|(dataset, offer)| {
+            let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
+            let goal = Goal { name, is_final, instant, asked_ms: asked_ms.unwrap_or(0), taken_ms, total_bytes };
+            legs::receive(self, link, dataset, offer, goal)
+        });
+        let rows = try_join_all(transfers).await?;
+        let members = rows.iter().map(|row| AtStep { dataset: row.id, step: row.step, volume_epoch: 0 }).collect();
+        meta.change(SiteChange::Commit(Commit { members })).await?;
+        self.context.platform().cover("site commits a transfer");
+        Ok(Pulled { asked_ms, has_committed: true, pause_ms })
+    }
+
+    /// Undoes the half-received diff of a dataset, and follows that in `row`.
+    pub async fn undo(&self, row: &mut DatasetRow) -> Result<()> {
+        self.context.meta.receive(row, 0, ReceiveStep::Undo(Nothing {})).await?;
+        *row = role_changes::finish(self, row.id).await?;
+        self.context.platform().cover("site undoes a transfer");
+        Ok(())
+    }
+
+    /// The dataset, if this site has a copy. A name that is taken is found before the primary keeps a snapshot for nothing.
+    async fn known(&self, member: &PeerDataset) -> Result<Option<Dataset>> {
+        let meta = &self.context.meta;
+        if let Some(own) = meta.find(member.id).await? {
+            return if own.view.row.epoch == member.epoch { Ok(Some(own)) } else { Err(SiteError::Outdated) };
+        }
+        let name = AskBucket { name: member.name.clone() };
+        let is_taken = match member.kind() {
+            DatasetKind::Volume => !meta.0.query(ask::Volume(name)).await?.is_empty(),
+            _ => meta.0.query(ask::Bucket(name)).await?.bucket.is_some(),
+        };
+        if is_taken {
+            Err(SiteError::NameTaken(format!("name taken: the standby has a {:.200} of its own", member.name)))
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// A snapshot is complete only with the keys that its objects need.
+    async fn fetch_keys(&self, link: &Link, hash: u64) -> Result<()> {
+        if self.keys_hash.get() != Some(hash) {
+            let answer = link.ask(PeerQuestion::KmsKeys(Nothing {})).await?;
+            self.context.meta.ask(SiteQuestion::ImportKeys(ImportKeys { keys: answer.kms_keys })).await?;
+            self.keys_hash.set(Some(answer.keys_hash));
+        }
+        Ok(())
+    }
+
+    async fn create_copy(
+        &self,
+        link: &Link,
+        member: &PeerDataset,
+        offer: &SnapshotOffer,
+        waits_for: &dyn Fn(u64) -> bool,
+    ) -> Result<()> {
+        let (meta, volume) = (&self.context.meta, offer.description.volume.clone().unwrap_or_default());
+        let mut copy = CreateCopy {
+            dataset: member.id,
+            epoch: member.epoch,
+            description: offer.description.clone(),
+            ..CreateCopy::default()
+        };
+        if let Some(base) = &volume.clone_base {
+            let parent = meta.find(base.dataset).await?.filter(|parent| !parent.view.is_deleted);
+            let has_base = |parent: &Dataset| {
+                let found = parent.description.user_snapshots.iter().find(|own| own.is_same(&base.snapshot));
+                // One of a transfer that is under way may yet be undone.
+                found.is_some_and(|found| found.local < parent.view.row.newest)
+            };
+            copy.is_clone = parent.as_ref().is_some_and(has_base);
+            // A parent that has received a later snapshot will never bring it.
+            let has_passed = |parent: &Dataset| {
+                parent.view.newest.as_ref().is_some_and(|newest| {
+                    newest.name.epoch == parent.view.row.epoch && newest.name.number > base.snapshot.local
+                })
+            };
+            if !copy.is_clone && waits_for(base.dataset) && !parent.as_ref().is_some_and(has_passed) {
+                return Err(SiteError::Outdated);
+            }
+        }
+        if volume.is_encrypted && !copy.is_clone {
+            let key = link.ask(PeerQuestion::VolumeKey(Named { dataset: member.id })).await?.volume_key;
+            copy.encryption =
+                meta.ask(SiteQuestion::WrapVolumeKey(key.ok_or_else(SiteError::malformed_answer)?)).await?.encryption;
+        }
+        meta.change(SiteChange::CreateCopy(copy)).await.map(drop)
+    }
+
+    /// The dataset once it follows the offer's description, and has no transfer to another snapshot.
+    async fn described(&self, id: u64, known: Option<Dataset>, offer: &SnapshotOffer) -> Result<Dataset> {
+        let (meta, hash) = (&self.context.meta, crc64(&proto::encode(&offer.description)));
+        let dataset = if let Some(known) = known { known } else { meta.dataset(id).await? };
+        let mut row = dataset.view.row.clone();
+        if row.transfer.as_ref().is_some_and(|transfer| transfer.goal.name != offer.name) {
+            self.undo(&mut row).await?;
+        }
+        while row.description_hash != hash {
+            meta.receive(&mut row, 0, ReceiveStep::Describe(offer.description.clone())).await?;
+        }
+        if row.step == dataset.view.row.step {
+            return Ok(dataset);
+        }
+        Some(meta.dataset(id).await?).filter(|now| now.view.row.step == row.step).ok_or(SiteError::Outdated)
+    }
+}
+
+fn confirmation(member: &PeerDataset, own: Option<&Dataset>) -> Member {
+    Member {
+        at: DatasetAtEpoch { dataset: member.id, epoch: member.epoch },
+        complete: own.and_then(|own| own.view.newest.as_ref()).map(|newest| newest.name),
+        verified: own.and_then(|own| own.snapshot_at(own.view.row.verification.snapshot)).map(|snapshot| snapshot.name),
+    }
+}

@@ -1,0 +1,96 @@
+//! Drives a role change to its end. The steps are commands; only a volume needs more, since its journal must be closed first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::volume::Volume;
+use proto::site::change::{Hear, MeasureDiverged, Named, NamedDiverged, PeersEpoch, SiteChange};
+use proto::site::query::DatasetView;
+use proto::site::rows::{DatasetKind, DatasetRow, Role};
+
+use super::Receiver;
+use crate::context::SiteContext;
+use crate::error::{Result, SiteError};
+use crate::link::Survey;
+use crate::reading::bytes::open_volume;
+
+/// Returns the dataset's row as it is afterwards.
+pub(crate) async fn finish(receiver: &Receiver, id: u64) -> Result<DatasetRow> {
+    let meta = &receiver.context.meta;
+    let view = meta.dataset(id).await?.view;
+    if view.row.role_change.is_some() {
+        close(receiver, &view).await?;
+    }
+    let mut row = view.row;
+    while row.role_change.is_some() {
+        row = meta.change_dataset(SiteChange::Advance(Named { dataset: id })).await?;
+    }
+    measure_diverged(receiver, row).await
+}
+
+/// Takes the peer's epochs where they are higher, which fences a primary. Returns the datasets for which they were.
+pub(crate) async fn hear<'a>(
+    context: &SiteContext,
+    views: impl IntoIterator<Item = &'a DatasetView>,
+    survey: &Survey,
+) -> Result<BTreeSet<u64>> {
+    let higher = |view: &DatasetView| survey.find(view.row.id).filter(|peer| peer.epoch > view.row.epoch);
+    let outdated: Vec<&DatasetView> = views.into_iter().filter(|view| higher(view).is_some()).collect();
+    for group in by_group(&outdated, |view| view) {
+        let peers = group.iter().filter_map(|view| higher(view));
+        let members =
+            peers.map(|peer| PeersEpoch { dataset: peer.id, epoch: peer.epoch, began_with: peer.began_with }).collect();
+        match context.meta.change(SiteChange::Hear(Hear { members })).await {
+            Ok(_) => group.iter().filter(|view| view.row.role() == Role::Primary).for_each(|view| {
+                tracing::warn!(dataset = view.name, "the other site has become primary; this one takes no more writes");
+            }),
+            // One dataset must not keep the others from being fenced.
+            Err(SiteError::Conflict(why) | SiteError::NotFound(why)) => {
+                tracing::debug!(why, "the other site's epoch is not taken")
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(outdated.iter().map(|view| view.row.id).collect())
+}
+
+/// What one command must change together: the volumes of a group, or any other dataset alone.
+pub(crate) fn by_group<T>(all: &[T], view_of: impl Fn(&T) -> &DatasetView) -> Vec<Vec<&T>> {
+    let mut groups: BTreeMap<(String, u64), Vec<&T>> = BTreeMap::new();
+    for one in all {
+        let view = view_of(one);
+        groups.entry((view.group.clone(), if view.group.is_empty() { view.row.id } else { 0 })).or_default().push(one);
+    }
+    groups.into_values().collect()
+}
+
+/// Closes the journal of a volume whose primary this site is not.
+pub(crate) async fn close(receiver: &Receiver, view: &DatasetView) -> Result<()> {
+    let attached = receiver.attachments.remove(view.row.id);
+    if !view.is_open {
+        return Ok(());
+    }
+    match attached {
+        Some(volume) if volume.detach().await.is_ok() => Ok(()),
+        _ => Ok(Volume::close_for_mirror(&receiver.context.volumes, &view.name).await?),
+    }
+}
+
+/// A bucket's commands count what has diverged; a volume's indexes are compared here.
+async fn measure_diverged(receiver: &Receiver, mut row: DatasetRow) -> Result<DatasetRow> {
+    let context = &receiver.context;
+    while let Some(diverged) = row.diverged.iter().find(|one| one.bytes.is_none() && row.kind() == DatasetKind::Volume)
+    {
+        let (base, kept) = (
+            open_volume(context, row.local, diverged.base).await?,
+            open_volume(context, row.local, diverged.local).await?,
+        );
+        let (mut bytes, mut next) = (base.size().abs_diff(kept.size()).min(1), Some(0));
+        while let Some(start) = next {
+            let page = kept.differences(Some(&base), start).await?;
+            (bytes, next) = (bytes + page.ranges.iter().map(|range| range.len).sum::<u64>(), page.next);
+        }
+        let diverged = NamedDiverged { dataset: row.id, number: diverged.number };
+        row = context.meta.change_dataset(SiteChange::MeasureDiverged(MeasureDiverged { diverged, bytes })).await?;
+    }
+    Ok(row)
+}

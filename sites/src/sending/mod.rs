@@ -1,0 +1,279 @@
+//! Answers the other site. It keeps nothing between two requests but open snapshots, so any node can answer any of them.
+
+mod offers;
+pub mod port;
+
+use std::cell::RefCell;
+use std::num::NonZeroUsize;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::volume::StoredBytes;
+use lru::LruCache;
+use proto::keys::partition_of;
+use proto::site::change::{DATASETS_MAX, Demote, Named, Nothing, Pair, SiteChange};
+use proto::site::content::RowPage;
+use proto::site::link::{
+    DiffRequest, HashPage, HashRequest, PeerDataset, PeerQuestion, RangePage, ReadRequest, SiteAnswer, SiteRequest,
+};
+use proto::site::query::{AskBoard, AskDatasets, AskRows, DatasetView, SiteQuestion};
+use proto::site::rows::{DatasetKind, PeerRow, Role, SnapshotName};
+use proto::volume::VolumeKey;
+
+use crate::context::SiteContext;
+use crate::error::{Result, SiteError};
+use crate::metadata::Dataset;
+use crate::reading::rows::BlobChecks;
+use crate::reading::{bytes as stored, hashes, rows};
+
+/// What one read may ask for.
+pub(crate) const READ_LEN_MAX: u64 = 2 << 20;
+pub(crate) const SOURCES_MAX: usize = 512;
+const OPEN_SNAPSHOTS: NonZeroUsize = NonZeroUsize::new(32).unwrap();
+/// Mounts that do not flush are left out after five seconds.
+const FLUSH_PATIENCE: Duration = Duration::from_secs(8);
+const FLUSH_POLL: Duration = Duration::from_millis(20);
+
+pub(crate) struct Sender {
+    context: Rc<SiteContext>,
+    /// By the volume and the snapshot's number.
+    open_snapshots: RefCell<LruCache<(u64, u64), StoredBytes>>,
+}
+
+impl Sender {
+    pub fn new(context: &Rc<SiteContext>) -> Sender {
+        Sender { context: Rc::clone(context), open_snapshots: RefCell::new(LruCache::new(OPEN_SNAPSHOTS)) }
+    }
+
+    /// `link` is the one whose certificates the caller has shown. It may have ended since.
+    pub async fn answer(
+        &self,
+        link: u64,
+        SiteRequest { cluster, question }: SiteRequest,
+    ) -> Result<(SiteAnswer, Bytes)> {
+        let (meta, site) = (&self.context.meta, self.context.meta.site().await?);
+        let is_peer = site.link == link && site.peer.as_ref().is_some_and(|peer| peer.cluster == cluster);
+        let mut answer = SiteAnswer {
+            peer: Some(PeerRow { cluster: self.context.cluster(), ..PeerRow::default() }),
+            ..SiteAnswer::default()
+        };
+        match question
+            .ok_or_else(|| SiteError::Invalid("the request is unknown to this version; upgrade this site too".into()))?
+        {
+            PeerQuestion::Pair(request) => {
+                let own = crate::link::credentials::open(self.context.objects.accounts(), &site).await?;
+                crate::link::credentials::tls(link, &own, &request.joiner.authority)?;
+                meta.change(SiteChange::Pair(Pair {
+                    link,
+                    peer: request.joiner,
+                    settings: request.settings,
+                    own: None,
+                    is_dry_run: false,
+                }))
+                .await?;
+                self.context.changed.notify_waiters();
+                // Its first survey finds them all.
+                meta.change_all_pages(SiteChange::Register(Nothing {})).await?;
+            }
+            _ if !is_peer => return Err(SiteError::Conflict("it is unpaired".into())),
+            PeerQuestion::Survey(ask) => self.survey(ask, &mut answer).await?,
+            PeerQuestion::Prepare(prepare) => {
+                (answer.offers, answer.keys_hash) = offers::prepare(&self.context, &prepare.members).await?
+            }
+            PeerQuestion::Pin(request) => answer.names.extend(offers::pin(&self.context, request).await?),
+            PeerQuestion::Rows(request) => answer.rows = Some(self.rows(request).await?),
+            PeerQuestion::Ranges(request) => answer.ranges = Some(self.ranges(request).await?),
+            PeerQuestion::Read(request) => return Ok((answer, self.read(request).await?)),
+            PeerQuestion::Hashes(request) => answer.hashes = Some(self.hashes(request).await?),
+            PeerQuestion::Snapshots(Named { dataset }) => {
+                answer.names.extend(
+                    meta.find(dataset).await?.iter().flat_map(|found| &found.snapshots).map(|snapshot| snapshot.name),
+                );
+            }
+            PeerQuestion::KmsKeys(_) => {
+                let view = meta.ask(SiteQuestion::ExportKeys(Nothing {})).await?;
+                (answer.kms_keys, answer.keys_hash) = (view.kms_keys, view.keys_hash);
+            }
+            PeerQuestion::VolumeKey(Named { dataset }) => answer.volume_key = Some(self.volume_key(dataset).await?),
+            PeerQuestion::Demote(demote) => self.demote(demote).await?,
+        }
+        Ok((answer, Bytes::new()))
+    }
+
+    async fn survey(&self, ask: AskDatasets, answer: &mut SiteAnswer) -> Result<()> {
+        let meta = &self.context.meta;
+        if ask.after == 0 {
+            let board = meta.ask(SiteQuestion::Board(AskBoard { report: None })).await?;
+            answer.progress = board.progress.into_iter().filter(|progress| progress.role() == Role::Standby).collect();
+            answer.peer.get_or_insert_default().addresses = addresses(&self.context, board.workers);
+        }
+        let page = meta.ask(SiteQuestion::Datasets(ask)).await?;
+        (answer.datasets, answer.has_more) = (page.datasets.into_iter().map(for_peer).collect(), page.has_more);
+        Ok(())
+    }
+
+    async fn rows(&self, request: DiffRequest) -> Result<RowPage> {
+        let dataset = self.sending(request.dataset).await?;
+        let [from, base] =
+            [request.reached, request.base].map(|name| name.map_or(Ok(0), |name| local_of(&dataset, name)));
+        let to = local_of(&dataset, request.target)?;
+        let (from, base, is_to_user_snapshot) =
+            (from?, base?, dataset.snapshot_at(to).is_some_and(|row| row.is_of_user));
+        if from.max(base) > to {
+            return Err(SiteError::SnapshotGone);
+        }
+        let ask = AskRows { dataset: request.dataset, from, base, to, is_to_user_snapshot, cursor: request.cursor };
+        rows::page(&self.context, &dataset.view.row, ask).await
+    }
+
+    async fn ranges(&self, request: DiffRequest) -> Result<RangePage> {
+        let dataset = self.sending(request.dataset).await?;
+        let newer = self.open_volume(&dataset, request.target).await?;
+        let older = match request.reached {
+            Some(reached) => Some(self.open_volume(&dataset, reached).await?),
+            None if request.is_from_clone_base => {
+                let base = client::volume::named(&self.context.meta.0, &dataset.view.name)
+                    .await?
+                    .base
+                    .ok_or(SiteError::SnapshotGone)?;
+                Some(self.open(base.volume, base.snapshot).await?)
+            }
+            None => None,
+        };
+        Ok(newer.differences(older.as_ref(), proto::keys::last_u64(&request.cursor).unwrap_or(0)).await?)
+    }
+
+    async fn read(&self, ReadRequest { dataset, snapshot, sources }: ReadRequest) -> Result<Bytes> {
+        let len = sources
+            .iter()
+            .try_fold(0_u64, |sum, source| source.offset.checked_add(source.len).and(sum.checked_add(source.len)));
+        if sources.len() > SOURCES_MAX
+            || len.is_none_or(|len| len > READ_LEN_MAX)
+            || sources.iter().any(|source| source.len == 0)
+        {
+            return Err(SiteError::Invalid("the read is empty or too large".into()));
+        }
+        let dataset = self.sending(dataset).await?;
+        let row = &dataset.view.row;
+        if row.kind() == DatasetKind::Volume {
+            return stored::of_volume(&self.open_volume(&dataset, snapshot).await?, &sources).await;
+        }
+        let (checks, partition) = (BlobChecks::new(&self.context), partition_of(row.local).0.into());
+        if sources.iter().any(|source| source.blob != 0 && source.check != checks.of(partition, source.blob)) {
+            return Err(SiteError::Invalid("the blob was not offered".into()));
+        }
+        stored::of_bucket(&self.context, row, local_of(&dataset, snapshot)?, &sources).await
+    }
+
+    async fn hashes(&self, request: HashRequest) -> Result<HashPage> {
+        let dataset = self.sending(request.dataset).await?;
+        match dataset.view.row.kind() {
+            DatasetKind::Volume => {
+                hashes::of_volume(&self.open_volume(&dataset, request.snapshot).await?, request.from.offset).await
+            }
+            _ if request.from.offset > tree::content::FILE_SIZE_MAX => {
+                Err(SiteError::Invalid("the position is beyond any file".into()))
+            }
+            _ => {
+                hashes::of_bucket(
+                    &self.context,
+                    &dataset.view.row,
+                    local_of(&dataset, request.snapshot)?,
+                    &request.from,
+                )
+                .await
+            }
+        }
+    }
+
+    async fn volume_key(&self, dataset: u64) -> Result<VolumeKey> {
+        let (meta, dataset) = (&self.context.meta.0, self.sending(dataset).await?);
+        let volume = client::volume::named(meta, &dataset.view.name).await?;
+        let is_the_volume = dataset.view.row.kind() == DatasetKind::Volume && volume.id == dataset.view.row.local;
+        let encryption = volume
+            .encryption
+            .filter(|_| is_the_volume)
+            .ok_or_else(|| SiteError::Invalid("it is no encrypted volume".into()))?;
+        let (number, key) = meta.volume_key(volume.id).await?;
+        Ok(VolumeKey { suite: encryption.suite, number, key: key.expose().clone() })
+    }
+
+    /// Volumes come first, since an attached one refuses. Mounts flush before their tree stops writes.
+    async fn demote(&self, Demote { mut datasets, detaches }: Demote) -> Result<()> {
+        let (meta, clock, all) = (&self.context.meta, self.context.clock(), self.context.meta.datasets().await?);
+        let kind_of =
+            |id: u64| all.binary_search_by_key(&id, |view| view.row.id).ok().map(|index| all[index].row.kind());
+        datasets.sort_by_key(|at| kind_of(at.dataset));
+        for at in datasets.iter().filter(|at| kind_of(at.dataset) == Some(DatasetKind::Tree)) {
+            meta.change(SiteChange::Flush(Named { dataset: at.dataset })).await?;
+        }
+        let deadline = clock.now() + FLUSH_PATIENCE;
+        for at in datasets.iter().filter(|at| kind_of(at.dataset) == Some(DatasetKind::Tree)) {
+            while meta.dataset(at.dataset).await?.view.is_flushing && clock.now() < deadline {
+                clock.sleep(FLUSH_POLL).await;
+            }
+        }
+        for same_kind in datasets.chunk_by(|one, next| kind_of(one.dataset) == kind_of(next.dataset)) {
+            let at_once = if kind_of(same_kind[0].dataset) == Some(DatasetKind::Tree) { 1 } else { DATASETS_MAX };
+            for some in same_kind.chunks(at_once) {
+                meta.change(SiteChange::Demote(Demote { datasets: some.to_vec(), detaches })).await?;
+            }
+        }
+        self.context.changed.notify_waiters();
+        Ok(())
+    }
+
+    async fn sending(&self, id: u64) -> Result<Dataset> {
+        offers::require_sending(self.context.meta.dataset(id).await?)
+    }
+
+    async fn open_volume(&self, dataset: &Dataset, snapshot: SnapshotName) -> Result<StoredBytes> {
+        if dataset.view.row.kind() != DatasetKind::Volume {
+            return Err(SiteError::Invalid("the dataset is no volume".into()));
+        }
+        self.open(dataset.view.row.local, local_of(dataset, snapshot)?).await
+    }
+
+    /// Of one volume only the two snapshots of a diff stay open, since each has its whole root in memory.
+    async fn open(&self, volume: u64, number: u64) -> Result<StoredBytes> {
+        if let Some(open) = self.open_snapshots.borrow_mut().get(&(volume, number)) {
+            return Ok(open.clone());
+        }
+        let opened = stored::open_volume(&self.context, volume, number).await?;
+        let mut open = self.open_snapshots.borrow_mut();
+        let less_recent: Vec<(u64, u64)> =
+            open.iter().map(|(key, _)| *key).filter(|(other, _)| *other == volume).skip(2).collect();
+        less_recent.iter().for_each(|key| drop(open.pop(key)));
+        open.put((volume, number), opened.clone());
+        Ok(opened)
+    }
+}
+
+/// Where this site's nodes are reached, in order.
+pub(crate) fn addresses(context: &SiteContext, workers: Vec<proto::site::query::WorkerState>) -> Vec<String> {
+    let all = workers.into_iter().map(|worker| worker.address).chain([context.address.clone()]);
+    all.filter(|address| !address.is_empty()).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}
+
+fn local_of(dataset: &Dataset, name: SnapshotName) -> Result<u64> {
+    dataset.snapshot_named(name).map(|snapshot| snapshot.local).ok_or(SiteError::SnapshotGone)
+}
+
+fn for_peer(view: DatasetView) -> PeerDataset {
+    let DatasetView { row, name, group, is_deleted, newest, unchanged_ms, revision, attached_by, .. } = view;
+    PeerDataset {
+        id: row.id,
+        kind: row.kind,
+        role: row.role,
+        epoch: row.epoch,
+        began_with: row.began_with,
+        newest: newest.map(|snapshot| snapshot.name),
+        name,
+        group,
+        is_deleted,
+        unchanged_ms,
+        revision,
+        attached_by,
+    }
+}

@@ -1,0 +1,191 @@
+//! The work of a site that needs no peer: it reports to the leader, finishes role changes, and ends what need not be kept.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::injected::InjectedBug;
+use platform::worker::{Next, Worker};
+use proto::query::DiskEntry;
+use proto::site::change::{Named, Nothing, Release, SiteChange};
+use proto::site::query::{AskBoard, DatasetView, Progress, SiteQuestion, WorkerReport, WorkerState};
+use proto::site::rows::{ACCOUNTS, MirrorSnapshotRow, Role, SiteRow};
+use proto::{ask, level};
+
+use super::history;
+use super::shared::{Queue, Shared};
+use super::tracker::Work;
+use crate::error::Result;
+use crate::receiving::role_changes;
+
+const PERIOD: Duration = Duration::from_millis(500);
+/// While the cluster has no site.
+const IDLE_PERIOD: Duration = Duration::from_secs(2);
+const EXPIRY_PERIOD: Duration = Duration::from_secs(20);
+/// A primary is nearly full with less than its size divided by this available.
+const FREE_SHARE: u64 = 20;
+/// It then drops snapshots that the standby has not confirmed for this long.
+const UNCONFIRMED_MAX_MS: u64 = 60_000;
+
+pub(super) struct Keeper {
+    shared: Rc<Shared>,
+    has_level: bool,
+    progress: Vec<Progress>,
+    /// What the process had pulled at the last report.
+    pulled_bytes: u64,
+}
+
+impl Worker for Keeper {
+    fn name(&self) -> String {
+        "site-keeper".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} datasets", self.progress.len())
+    }
+
+    async fn step(&mut self) -> Next {
+        if let Err(error) = Box::pin(self.round()).await {
+            tracing::debug!(%error, "the site's datasets are not known");
+        }
+        let has_site = self.shared.site.borrow().is_some();
+        self.shared.pause(if has_site { PERIOD } else { IDLE_PERIOD }).await;
+        Next::Now
+    }
+}
+
+impl Keeper {
+    pub fn new(shared: &Rc<Shared>) -> Keeper {
+        Keeper { shared: Rc::clone(shared), has_level: false, progress: Vec::new(), pulled_bytes: 0 }
+    }
+
+    async fn round(&mut self) -> Result<()> {
+        let (shared, meta) = (Rc::clone(&self.shared), self.shared.context().meta.clone());
+        self.has_level = self.has_level
+            || meta.0.query(ask::Cluster).await?.is_some_and(|cluster| cluster.feature_level >= level::SITES);
+        if !self.has_level {
+            return Ok(());
+        }
+        let has_site = shared.site.borrow().is_some();
+        let mut datasets = if has_site { meta.datasets().await? } else { Vec::new() };
+        datasets.retain(|view| shared.has(view.row.id, &view.group));
+        let Some(site) = self.report(&datasets).await? else { return Ok(()) };
+        if site.needs_registration && shared.has(ACCOUNTS, "") {
+            meta.change_all_pages(SiteChange::Register(Nothing {})).await?;
+        }
+        shared.receiver.attachments.forget_ended();
+        datasets.into_iter().for_each(|view| look_after(&shared, &site, view));
+        Ok(())
+    }
+
+    /// Returns the site's row, if the cluster has one.
+    async fn report(&mut self, datasets: &[DatasetView]) -> Result<Option<SiteRow>> {
+        let (shared, context) = (&self.shared, self.shared.context());
+        let (now, now_ms, throttle) = (context.clock().now(), context.clock().unix_ms(), &shared.receiver.throttle);
+        self.progress = {
+            let mut tracker = shared.tracker.borrow_mut();
+            let own = datasets
+                .iter()
+                .filter(|view| !view.is_deleted)
+                .map(|view| tracker.of(view.row.id).progress(view, now, now_ms));
+            let own: Vec<Progress> = own.collect();
+            own.into_iter().chain(tracker.without_copy()).collect()
+        };
+        let worker = WorkerState {
+            id: shared.id,
+            address: context.address.clone(),
+            is_busy: std::mem::replace(&mut self.pulled_bytes, throttle.pulled_bytes()) != throttle.pulled_bytes(),
+            silence_ms: shared.heard.get().map(|heard| now.saturating_since(heard).as_millis() as u64),
+            problem: shared.link_problem.borrow().clone(),
+        };
+        let report = Some(WorkerReport { worker, progress: self.progress.clone() });
+        let board = context.meta.ask(SiteQuestion::Board(AskBoard { report })).await?;
+        shared.follow_team(&board.workers);
+        let busy_count =
+            1 + board.workers.iter().filter(|worker| worker.is_busy && worker.id != shared.id).count() as u64;
+        throttle.set_limit(board.site.as_ref().map_or(0, |site| site.settings.bandwidth.div_ceil(busy_count)));
+        context.note_drill_address(
+            board.site.as_ref().and_then(|site| site.drill.as_ref()).map_or("", |drill| &drill.s3_address),
+        );
+        shared.site.replace(board.site.clone());
+        Ok(board.site)
+    }
+}
+
+fn look_after(shared: &Rc<Shared>, site: &SiteRow, view: DatasetView) {
+    let (row, attachments) = (&view.row, &shared.receiver.attachments);
+    let (id, is_paired, history_ms) = (row.id, site.peer.is_some(), site.settings.history_ms);
+    shared.spawn(vec![id], Work::Expiring, Queue::Diffs, move |shared| async move {
+        expire(&shared, id, is_paired, history_ms)
+            .await
+            .map(|()| EXPIRY_PERIOD.min(Duration::from_millis(history_ms / 4).max(PERIOD)))
+    });
+    if view.is_deleted {
+        return;
+    }
+    let is_idle = attachments.is_idle(id, shared.context().clock().now());
+    if row.role_change.is_some() || row.diverged.iter().any(|diverged| diverged.bytes.is_none()) {
+        shared.tracker.borrow_mut().hurry(id);
+        // A transfer undoes its own diff.
+        let is_undo = row
+            .role_change
+            .as_ref()
+            .is_some_and(|change| change.role() == Role::Standby && !change.keeps_present && change.back_to == 0);
+        let work = if is_undo { Work::Mirroring } else { Work::ChangingRole };
+        shared.spawn(vec![id], work, Queue::RoleChanges, move |shared| async move {
+            role_changes::finish(&shared.receiver, id).await?;
+            shared.context().changed.notify_waiters();
+            Ok(Duration::ZERO)
+        });
+    } else if view.is_open && (row.role() == Role::Fenced || row.is_receiving() && (is_idle || !view.has_live_owner)) {
+        // A fenced owner that is cut off from the metadata goes on writing until its journal is sealed.
+        shared.spawn(vec![id], Work::Mirroring, Queue::RoleChanges, move |shared| async move {
+            role_changes::close(&shared.receiver, &view).await.map(|()| Duration::ZERO)
+        });
+    }
+}
+
+/// Ends the snapshots that the history or the peer no longer needs, and the dataset itself if nothing is left of it.
+async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> Result<()> {
+    let (context, meta) = (shared.context(), &shared.context().meta);
+    let Some(dataset) = meta.find(id).await? else { return Ok(()) };
+    let row = &dataset.view.row;
+    let is_over = row
+        .retired
+        .is_some_and(|retired| row.newest == 0 || dataset.clock_ms >= retired.clock_ms.saturating_add(history_ms));
+    if row.diverged.is_empty() && (is_over || dataset.view.is_gone && (!is_paired || row.role() != Role::Primary)) {
+        return meta.change(SiteChange::Forget(Named { dataset: id })).await.map(drop);
+    }
+    let has_expired = |snapshot: &&MirrorSnapshotRow| {
+        snapshot.history.is_some_and(|period| {
+            let from_arrival = context.platform().injected(InjectedBug::HistoryFromArrival);
+            let since_ms = period.replaced_clock_ms.filter(|_| !from_arrival).unwrap_or(period.arrived_clock_ms);
+            !history::keeps(period, dataset.clock_ms.saturating_sub(since_ms), history_ms)
+        })
+    };
+    let history: Vec<u64> = dataset.snapshots.iter().filter(has_expired).map(|snapshot| snapshot.local).collect();
+    let offered = dataset.snapshots.iter().filter(|snapshot| snapshot.is_offered && row.role() == Role::Primary);
+    let is_older_than = |age_ms: u64| {
+        offered.clone().next_back().is_some_and(|last| context.clock().unix_ms() > last.taken_ms.saturating_add(age_ms))
+    };
+    let is_stuck = is_older_than(UNCONFIRMED_MAX_MS);
+    let keeps_old_bytes = dataset.view.unchanged_ms.is_none() || offered.clone().count() > 1;
+    // Sites that pair again go on from a common snapshot.
+    let is_obsolete = !is_paired && is_older_than(history_ms);
+    let gives_up = is_obsolete || is_stuck && keeps_old_bytes && is_nearly_full(&meta.0.query(ask::Disks).await?);
+    let offered: Vec<u64> = offered.filter(|_| gives_up).map(|snapshot| snapshot.local).collect();
+    if !is_obsolete && !offered.is_empty() {
+        tracing::warn!(
+            dataset = dataset.view.name,
+            "the disks are nearly full, so the mirror's snapshots go; the sites will compare their data"
+        );
+    }
+    if !history.is_empty() || !offered.is_empty() {
+        meta.change(SiteChange::Release(Release { dataset: id, offered, history })).await?;
+    }
+    Ok(())
+}
+
+fn is_nearly_full(disks: &[DiskEntry]) -> bool {
+    let sum = |bytes: fn(&DiskEntry) -> u64| disks.iter().filter(|disk| disk.is_working()).map(bytes).sum::<u64>();
+    sum(|disk| disk.available_bytes) < sum(|disk| disk.total_bytes) / FREE_SHARE
+}

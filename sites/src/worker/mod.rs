@@ -1,0 +1,61 @@
+//! The background work of a site. Every server runs two workers: [`keeper`] does what needs no peer, and [`puller`] the rest.
+//! The datasets are divided among the servers that have reported to the leader.
+
+mod history;
+mod keeper;
+mod puller;
+mod shared;
+mod tracker;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use proto::site::query::{AskBoard, SiteQuestion};
+use proto::site::rows::Role;
+
+use self::keeper::Keeper;
+use self::puller::Puller;
+use self::shared::Shared;
+use crate::context::SiteContext;
+use crate::error::Result;
+use crate::receiving::role_changes;
+
+/// How long a site that starts cold asks its peer.
+const COLD_START: Duration = Duration::from_secs(30);
+const COLD_START_PAUSE: Duration = Duration::from_millis(500);
+
+/// Starts the workers, for as long as the process lives.
+pub fn start(context: &Rc<SiteContext>) {
+    let shared = Rc::new(Shared::new(context));
+    context.platform().spawn_worker(Keeper::new(&shared)).detach();
+    context.platform().spawn_worker(Puller::new(&shared)).detach();
+}
+
+/// Before a server takes writes: unless another server of its site runs, it learns whether the peer has become primary meanwhile.
+#[boxed(?Send)]
+pub async fn ask_peer_first(context: &SiteContext) {
+    let asking = async {
+        while let Err(error) = hear_peer(context).await {
+            tracing::debug!(%error, "the other site is asked again");
+            context.clock().sleep(COLD_START_PAUSE).await;
+        }
+    };
+    if context.clock().timeout(COLD_START, asking).await.is_err() {
+        tracing::warn!("the other site has not answered; this one serves as the primary of what it was the primary of");
+    }
+}
+
+async fn hear_peer(context: &SiteContext) -> Result<()> {
+    if !context.meta.has_datasets().await? {
+        return Ok(());
+    }
+    let board = context.meta.ask(SiteQuestion::Board(AskBoard { report: None })).await?;
+    let (site, datasets) = (board.site.unwrap_or_default(), context.meta.datasets().await?);
+    if site.peer.is_none() || !board.workers.is_empty() || datasets.iter().all(|view| view.row.role() != Role::Primary)
+    {
+        return Ok(());
+    }
+    let survey = context.links.of(&site).await?.survey().await?;
+    role_changes::hear(context, &datasets, &survey).await.map(drop)
+}

@@ -1,0 +1,326 @@
+//! Compares this site's datasets with the peer's each second, and starts what follows: a transfer, a takeover, fencing, or the
+//! retirement of a copy. An idle pair exchanges only that list.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::injected::InjectedBug;
+use platform::worker::{Next, Worker};
+use proto::site::change::{Named, Nothing, Promote, Promotion, ReceiveStep, SiteChange, Verify};
+use proto::site::link::PeerDataset;
+use proto::site::query::DatasetView;
+use proto::site::rows::{ACCOUNTS, DatasetRow, PeerRow, Role, SiteRow};
+
+use super::shared::{Queue, Shared};
+use super::tracker::Work;
+use crate::error::Result;
+use crate::link::{Link, Survey};
+use crate::receiving::{role_changes, verification};
+
+const PERIOD: Duration = Duration::from_secs(1);
+const VERIFICATION_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
+/// A primary's word on a pause between snapshots counts up to this.
+const PAUSE_MAX_MS: u64 = 600_000;
+
+pub(super) struct Puller {
+    shared: Rc<Shared>,
+}
+
+impl Worker for Puller {
+    fn name(&self) -> String {
+        "site-puller".into()
+    }
+
+    fn state(&self) -> String {
+        match self.shared.site.borrow().as_ref().and_then(|site| site.peer.as_ref()) {
+            None => "unpaired".into(),
+            Some(peer) if self.shared.link_problem.borrow().is_empty() => format!("paired with {}", peer.name),
+            Some(_) => self.shared.link_problem.borrow().clone(),
+        }
+    }
+
+    async fn step(&mut self) -> Next {
+        let (shared, context) = (&self.shared, self.shared.context());
+        let (site, began) = (shared.site.borrow().clone(), context.clock().now());
+        let period =
+            site.as_ref().map_or(PERIOD, |site| PERIOD.min(Duration::from_millis(site.settings.every_ms.max(100))));
+        // A change during the round must not be missed.
+        let changed = context.changed.notified();
+        match site.filter(|site| site.peer.is_some() && shared.team.borrow().contains(&shared.id)) {
+            Some(site) => {
+                _ = Box::pin(self.round(site))
+                    .await
+                    .inspect_err(|error| tracing::debug!(%error, "the sites were not compared"))
+            }
+            None => shared.tracker.borrow_mut().keep_awaited(|_| false),
+        }
+        // Either end of the wait is fine.
+        let _ = context.clock().timeout((began + period).saturating_since(context.clock().now()), changed).await;
+        Next::Now
+    }
+}
+
+impl Puller {
+    pub fn new(shared: &Rc<Shared>) -> Puller {
+        Puller { shared: Rc::clone(shared) }
+    }
+
+    async fn round(&self, site: SiteRow) -> Result<()> {
+        let (shared, context) = (&self.shared, self.shared.context());
+        // This site's list comes first: a copy that the peer's then lacks has been deleted there.
+        let (link, own) = (context.links.of(&site).await?, context.meta.datasets().await?);
+        let asked_ms = context.clock().unix_ms();
+        let survey = link.survey().await;
+        let problem = survey.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        match (shared.link_problem.replace(problem.clone()).is_empty(), problem.is_empty()) {
+            (true, false) => tracing::warn!(problem, "the link to the other site is down"),
+            (false, true) => tracing::info!("the link to the other site is up again"),
+            _ => {}
+        }
+        let round = Round {
+            shared,
+            site,
+            link,
+            own: own.into_iter().map(|view| (view.row.id, view)).collect(),
+            survey: survey?,
+            asked_ms,
+        };
+        shared.heard.set(Some(context.clock().now()));
+        round.run().await
+    }
+}
+
+struct Round<'a> {
+    shared: &'a Rc<Shared>,
+    site: SiteRow,
+    link: Rc<Link>,
+    own: BTreeMap<u64, DatasetView>,
+    survey: Survey,
+    /// When the survey was asked for.
+    asked_ms: u64,
+}
+
+impl Round<'_> {
+    async fn run(&self) -> Result<()> {
+        let (shared, context) = (self.shared, self.shared.context());
+        self.note_progress_of_peer();
+        let own = self.own.values().filter(|view| shared.has(view.row.id, &view.group));
+        let outdated = role_changes::hear(context, own.clone(), &self.survey).await?;
+        own.filter(|view| !outdated.contains(&view.row.id)).for_each(|view| self.follow_peer(view));
+        let mut groups: BTreeMap<(&str, u64), Vec<PeerDataset>> = BTreeMap::new();
+        for peer in self.survey.datasets.iter().filter(|peer| is_offered(peer) && shared.has(peer.id, &peer.group)) {
+            groups
+                .entry((&peer.group, if peer.group.is_empty() { peer.id } else { 0 }))
+                .or_default()
+                .push(peer.clone());
+        }
+        // A member that went ahead alone would leave its group in a state that the primary never had.
+        groups.retain(|_, members| members.iter().all(|member| self.is_pulled(member)));
+        groups.into_values().for_each(|members| self.pull(members));
+        self.note_addresses().await
+    }
+
+    fn note_progress_of_peer(&self) {
+        let (mut tracker, now) = (self.shared.tracker.borrow_mut(), self.shared.context().clock().now());
+        tracker.retain(|id| self.own.contains_key(&id) || self.survey.find(id).is_some());
+        tracker.keep_awaited(|id| {
+            self.survey.find(id).is_some_and(|peer| self.is_pulled(peer) && self.shared.has(id, &peer.group))
+        });
+        for progress in self.survey.progress.iter().filter(|progress| self.own.contains_key(&progress.dataset)) {
+            tracker.of(progress.dataset).heard = Some((now, progress.clone()));
+        }
+    }
+
+    /// An address that is silent for a while stays known, as long as there are not many.
+    async fn note_addresses(&self) -> Result<()> {
+        let known = &self.link.peer;
+        if self.shared.has(ACCOUNTS, "")
+            && self.survey.addresses.iter().any(|address| !known.addresses.contains(address))
+        {
+            let silent = known
+                .addresses
+                .iter()
+                .filter(|address| !self.survey.addresses.contains(address))
+                .take(self.survey.addresses.len());
+            let addresses = self.survey.addresses.iter().chain(silent).cloned().collect();
+            self.shared.context().meta.change(SiteChange::NotePeer(PeerRow { addresses, ..known.clone() })).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether this site is, or is to become, its standby.
+    fn is_pulled(&self, peer: &PeerDataset) -> bool {
+        let is_standby = |own: &DatasetView| {
+            own.row.role() == Role::Standby && own.row.epoch == peer.epoch && own.row.role_change.is_none()
+        };
+        is_offered(peer) && self.own.get(&peer.id).is_none_or(is_standby)
+    }
+
+    /// Follows a deletion at either site, and verifies a copy.
+    fn follow_peer(&self, view: &DatasetView) {
+        let (shared, row, id) = (self.shared, &view.row, view.row.id);
+        let peer = self.survey.find(id);
+        if view.is_gone && row.role() == Role::Primary && peer.is_none_or(|peer| peer.epoch == row.epoch) {
+            // Until the peer has this epoch, only this row can fence it.
+            shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
+                shared.context().meta.change(SiteChange::Forget(Named { dataset: id })).await.map(|_| Duration::ZERO)
+            });
+        }
+        if !row.is_receiving() || view.is_deleted || row.peer != self.link.peer.cluster {
+            return;
+        }
+        if peer.is_none_or(|peer| peer.is_deleted && peer.epoch == row.epoch) && id != ACCOUNTS {
+            let view = view.clone();
+            shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
+                retire(&shared, view).await.map(|()| Duration::ZERO)
+            });
+        } else if row.newest != 0 && peer.is_some_and(|peer| self.is_pulled(peer)) && !row.verification.is_repairing {
+            self.verify(row);
+        }
+    }
+
+    fn verify(&self, row: &DatasetRow) {
+        let (id, link, is_asked_for) = (row.id, Rc::clone(&self.link), row.verification.is_due());
+        if !is_asked_for && self.asked_ms < row.verification.ended_ms.saturating_add(VERIFICATION_PERIOD_MS) {
+            return;
+        }
+        self.shared.spawn(vec![id], Work::Verifying, Queue::Verifications, move |shared| async move {
+            let context = shared.context();
+            if !is_asked_for {
+                context.meta.change(SiteChange::Verify(Verify { dataset: id, ..Verify::default() })).await?;
+            }
+            verification::run(context, &link, id).await.map(|()| Duration::ZERO)
+        });
+    }
+
+    /// Starts a transfer of a dataset or a group if there is something new and it is due, or takes over after the last one.
+    fn pull(&self, members: Vec<PeerDataset>) {
+        let (shared, ids): (_, Vec<u64>) = (self.shared, members.iter().map(|member| member.id).collect());
+        let (now, own) =
+            (shared.context().clock().now(), ids.iter().map(|id| self.own.get(id)).collect::<Option<Vec<_>>>());
+        let is_demoted = members.iter().all(|member| member.role() == Role::Demoted);
+        if let Some(promotions) = own.as_ref().filter(|_| is_demoted).and_then(|own| self.handovers(own)) {
+            return shared.spawn(ids, Work::Mirroring, Queue::RoleChanges, move |shared| async move {
+                take_over(&shared, promotions).await
+            });
+        }
+        let mut tracker = shared.tracker.borrow_mut();
+        let mut is_settled = !is_demoted;
+        let mut age_ms = Some(0);
+        for member in &members {
+            let (tracked, own) = (tracker.of(member.id), self.own.get(&member.id));
+            if own.is_none() {
+                tracked.name.clone_from(&member.name);
+            }
+            let has_newest = own.is_some_and(|own| {
+                !own.is_deleted && own.newest.as_ref().is_some_and(|newest| Some(newest.name) == member.newest)
+            });
+            age_ms = age_ms.zip(member.unchanged_ms.filter(|_| has_newest)).map(|(one, other)| other.max(one));
+            is_settled &= tracked.seen_revision == Some(member.revision);
+            is_settled &= own.is_some_and(|own| own.row.transfer.is_none() && !own.row.verification.is_repairing);
+        }
+        for (member, age_ms) in members.iter().filter_map(|member| Some((member, age_ms?))) {
+            tracker.of(member.id).advance(member.epoch, self.asked_ms.saturating_sub(age_ms));
+        }
+        let every = Duration::from_millis(self.site.settings.every_ms);
+        // Rounds do not come on the dot.
+        let is_due = is_demoted || tracker.of(ids[0]).due.is_none_or(|due| due <= now + PERIOD.min(every) / 2);
+        if is_demoted {
+            ids.iter().for_each(|id| tracker.hurry(*id));
+        }
+        drop(tracker);
+        if is_due && !(is_settled && age_ms.is_some()) {
+            let has_copy = |id: &u64| *id == ACCOUNTS || self.own.get(id).is_some_and(|own| own.row.newest != 0);
+            let awaited = if ids.iter().all(has_copy) { Vec::new() } else { self.awaited_bases() };
+            let queue = match ids.iter().any(has_copy) {
+                true if is_demoted => Queue::RoleChanges,
+                true => Queue::Diffs,
+                false => Queue::FirstCopies,
+            };
+            let link = Rc::clone(&self.link);
+            shared.spawn(ids, Work::Mirroring, queue, move |shared| async move {
+                transfer(&shared, &link, &members, &awaited, every).await
+            });
+        }
+    }
+
+    /// The volumes that may yet bring the base snapshot of a clone: they are behind the peer, and nothing holds them up.
+    fn awaited_bases(&self) -> Vec<u64> {
+        let is_behind = |peer: &&PeerDataset| {
+            let newest = self.own.get(&peer.id).and_then(|own| own.newest.as_ref());
+            self.is_pulled(peer) && (newest.map(|newest| newest.name) != peer.newest || peer.unchanged_ms.is_none())
+        };
+        let mut tracker = self.shared.tracker.borrow_mut();
+        self.survey
+            .datasets
+            .iter()
+            .filter(is_behind)
+            .map(|peer| peer.id)
+            .filter(|id| !tracker.of(*id).has_problem())
+            .collect()
+    }
+
+    /// Present if all members have the final snapshot of this epoch.
+    fn handovers(&self, members: &[&DatasetView]) -> Option<Vec<Promotion>> {
+        let skips_final = self.shared.context().platform().injected(InjectedBug::TakeOverBeforeFinal);
+        let promotion = |view: &&DatasetView| {
+            let last = view
+                .newest
+                .as_ref()
+                .filter(|last| last.is_final && last.name.epoch == view.row.epoch || skips_final)?;
+            let promotion =
+                Promotion { dataset: view.row.id, epoch: view.row.epoch, handover: Some(last.name), back_to: 0 };
+            (view.row.transfer.is_none() && !view.is_deleted).then_some(promotion)
+        };
+        members.iter().map(promotion).collect()
+    }
+}
+
+fn is_offered(peer: &PeerDataset) -> bool {
+    matches!(peer.role(), Role::Primary | Role::Demoted) && !peer.is_deleted
+}
+
+async fn transfer(
+    shared: &Shared,
+    link: &Rc<Link>,
+    members: &[PeerDataset],
+    awaited: &[u64],
+    every: Duration,
+) -> Result<Duration> {
+    let began = shared.context().clock().now();
+    let pulled = shared.receiver.pull(link, members, &|base| awaited.contains(&base)).await?;
+    let mut tracker = shared.tracker.borrow_mut();
+    for member in members {
+        let tracked = tracker.of(member.id);
+        pulled.asked_ms.inspect(|asked_ms| tracked.advance(member.epoch, *asked_ms));
+        // The round after a commit confirms it, so that the primary lets go of the snapshot before.
+        tracked.seen_revision = (!pulled.has_committed).then_some(member.revision);
+        tracked.due =
+            pulled.asked_ms.map(|_| began + every.max(Duration::from_millis(pulled.pause_ms.min(PAUSE_MAX_MS))));
+    }
+    if pulled.has_committed && (pulled.asked_ms.is_none() || members[0].role() == Role::Demoted) {
+        shared.context().changed.notify_waiters();
+    }
+    Ok(Duration::ZERO)
+}
+
+async fn take_over(shared: &Shared, members: Vec<Promotion>) -> Result<Duration> {
+    shared.context().meta.change(SiteChange::Promote(Promote { members: members.clone() })).await?;
+    futures_util::future::try_join_all(
+        members.iter().map(|member| role_changes::finish(&shared.receiver, member.dataset)),
+    )
+    .await?;
+    shared.context().platform().cover("site takes over");
+    Ok(Duration::ZERO)
+}
+
+async fn retire(shared: &Shared, view: DatasetView) -> Result<()> {
+    let mut row = view.row.clone();
+    if row.transfer.is_some() {
+        shared.receiver.undo(&mut row).await?;
+    } else {
+        role_changes::close(&shared.receiver, &view).await?;
+    }
+    shared.context().meta.receive(&mut row, 0, ReceiveStep::Retire(Nothing {})).await
+}

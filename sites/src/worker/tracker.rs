@@ -1,0 +1,159 @@
+//! What a worker remembers of each dataset between its rounds, and reports. No IO, no clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::site::query::{DatasetView, Progress};
+use proto::site::rows::Role;
+
+use crate::error::SiteError;
+
+/// The pause after a failure doubles up to this.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+
+/// The kinds of work that one dataset can have at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Work {
+    /// Transfers, and all else that needs the peer to move its step.
+    Mirroring,
+    /// It must not wait for a transfer that hangs on a dead link. Apply refuses what that one sends afterwards.
+    ChangingRole,
+    Verifying,
+    Expiring,
+}
+
+#[derive(Default)]
+pub(super) struct Tracker {
+    datasets: BTreeMap<u64, Tracked>,
+}
+
+#[derive(Default)]
+pub(super) struct Tracked {
+    /// The peer's name for it, while there is no copy here.
+    pub name: String,
+    /// At a standby: an epoch, and the time before which it has everything that was written.
+    current: Option<(u64, u64)>,
+    /// The peer's revision at which nothing was left to do.
+    pub seen_revision: Option<u64>,
+    /// When the next snapshot is asked for.
+    pub due: Option<Instant>,
+    /// At a primary: what the standby has last said, and when.
+    pub heard: Option<(Instant, Progress)>,
+    /// When a first copy was first seen here, and how far it was.
+    first_seen: Option<(Instant, u64)>,
+    jobs: BTreeMap<Work, JobState>,
+}
+
+#[derive(Default)]
+struct JobState {
+    is_running: bool,
+    not_before: Option<Instant>,
+    failure_count: u32,
+    error: Option<SiteError>,
+}
+
+impl Tracker {
+    pub fn of(&mut self, dataset: u64) -> &mut Tracked {
+        self.datasets.entry(dataset).or_default()
+    }
+
+    /// Forgets the datasets that neither site has.
+    pub fn retain(&mut self, exists: impl Fn(u64) -> bool) {
+        self.datasets.retain(|id, tracked| exists(*id) || tracked.jobs.values().any(|job| job.is_running));
+    }
+
+    /// Stops reporting the datasets without a copy that this worker is not to pull.
+    pub fn keep_awaited(&mut self, is_pulled: impl Fn(u64) -> bool) {
+        self.datasets.iter_mut().filter(|(id, _)| !is_pulled(**id)).for_each(|(_, tracked)| tracked.name.clear());
+    }
+
+    /// Marks the work as running on all these datasets, unless it runs or pauses on one.
+    pub fn begin(&mut self, datasets: &[u64], work: Work, now: Instant) -> bool {
+        let is_free = |job: &JobState| !job.is_running && job.not_before.is_none_or(|at| at <= now);
+        let may_begin = datasets.iter().all(|id| self.of(*id).jobs.get(&work).is_none_or(is_free));
+        for id in datasets.iter().filter(|_| may_begin) {
+            self.of(*id).jobs.entry(work).or_default().is_running = true;
+        }
+        may_begin
+    }
+
+    /// `result` is the pause before the same work may run again. Returns whether a failure is news.
+    pub fn end(&mut self, datasets: &[u64], work: Work, now: Instant, result: &Result<Duration, SiteError>) -> bool {
+        let mut is_news = false;
+        for id in datasets {
+            let job = self.of(*id).jobs.entry(work).or_default();
+            job.failure_count = if result.is_ok() { 0 } else { job.failure_count + 1 };
+            let pause = *result.as_ref().unwrap_or(&(RETRY_MIN * (1 << job.failure_count.min(8))).min(RETRY_MAX));
+            let error = result.as_ref().err().filter(|error| !matches!(error, SiteError::Outdated)).cloned();
+            is_news |= error.is_some() && job.error.is_none();
+            (job.is_running, job.not_before, job.error) = (false, Some(now + pause), error);
+        }
+        is_news
+    }
+
+    /// Cuts the pause after a failure short, while the dataset takes writes at neither site.
+    pub fn hurry(&mut self, dataset: u64) {
+        for work in [Work::Mirroring, Work::ChangingRole] {
+            self.of(dataset).jobs.entry(work).or_default().not_before = None;
+        }
+    }
+
+    /// The datasets of the peer that have no copy here.
+    pub fn without_copy(&self) -> impl Iterator<Item = Progress> {
+        let named = self.datasets.iter().filter(|(_, tracked)| !tracked.name.is_empty());
+        named.map(|(id, tracked)| {
+            tracked.with_problem(Progress { dataset: *id, name: tracked.name.clone(), ..Progress::default() })
+        })
+    }
+}
+
+impl Tracked {
+    pub fn advance(&mut self, epoch: u64, current_ms: u64) {
+        self.current = self.current.max(Some((epoch, current_ms)));
+    }
+
+    pub fn has_problem(&self) -> bool {
+        self.jobs.get(&Work::Mirroring).is_some_and(|job| job.error.is_some())
+    }
+
+    pub fn progress(&mut self, view: &DatasetView, now: Instant, now_ms: u64) -> Progress {
+        self.name.clear();
+        let (row, asked_ms) = (&view.row, view.newest.as_ref().map(|newest| newest.asked_ms));
+        let own = Progress { dataset: row.id, name: view.name.clone(), role: row.role, ..Progress::default() };
+        if row.role() != Role::Standby {
+            let Some((at, heard)) = &self.heard else {
+                // A snapshot that was only offered may never have arrived.
+                let is_at_both = view.newest.as_ref().is_some_and(|newest| newest.history.is_some());
+                let known_ms = asked_ms.filter(|asked_ms| is_at_both && *asked_ms > 0);
+                return Progress { lag_ms: known_ms.map(|known_ms| now_ms.saturating_sub(known_ms)), ..own };
+            };
+            let lag_ms = heard.lag_ms.map(|lag_ms| lag_ms.saturating_add(now.saturating_since(*at).as_millis() as u64));
+            return Progress { name: own.name, role: own.role, lag_ms, ..heard.clone() };
+        }
+        let current_ms = self.current.filter(|(epoch, _)| *epoch == row.epoch).map(|(_, current_ms)| current_ms);
+        let known_ms = asked_ms.map(|asked_ms| asked_ms.max(current_ms.unwrap_or(0))).filter(|known_ms| *known_ms > 0);
+        let mut progress = Progress { lag_ms: known_ms.map(|known_ms| now_ms.saturating_sub(known_ms)), ..own };
+        progress.difference_count = if row.verification.snapshot == 0 { row.verification.difference_count } else { 0 };
+        match row.transfer.as_ref().filter(|transfer| transfer.base.is_none()) {
+            Some(copy) => {
+                let (since, bytes_then) = *self.first_seen.get_or_insert((now, copy.copied_bytes));
+                let elapsed_ms = now.saturating_since(since).as_millis().max(1) as u64;
+                progress.bytes_per_second =
+                    copy.copied_bytes.saturating_sub(bytes_then).saturating_mul(1000) / elapsed_ms;
+                (progress.copied_bytes, progress.total_bytes) =
+                    (copy.copied_bytes, copy.goal.total_bytes.max(copy.copied_bytes));
+            }
+            None => self.first_seen = None,
+        }
+        self.with_problem(progress)
+    }
+
+    fn with_problem(&self, progress: Progress) -> Progress {
+        let error = self.jobs.values().find_map(|job| job.error.as_ref());
+        let (problem, is_name_taken) =
+            (error.map(SiteError::to_string).unwrap_or_default(), matches!(error, Some(SiteError::NameTaken(_))));
+        Progress { problem, is_name_taken, ..progress }
+    }
+}

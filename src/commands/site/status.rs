@@ -1,0 +1,187 @@
+//! `bixi site status`, and waiting for a status.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin_api::sites::{Dataset, DatasetOutcome, FirstCopy, GetSite, SiteSettings, SiteStatus};
+use platform::Platform;
+use platform::clock::Instant;
+use s3_client::dates::iso8601;
+use types::size::format_size;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{Output, ReadArgs};
+use crate::output::progress::Progress;
+use crate::output::screen::Screen;
+use crate::output::{print_json, print_line, printable, table};
+
+const POLL_FIRST: Duration = Duration::from_millis(50);
+const POLL_MAX: Duration = Duration::from_secs(1);
+const BAR_WIDTH: u64 = 20;
+
+pub async fn show(platform: &Platform, names: &[String], waits: bool, read: &ReadArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &read.access)?;
+    let mut status =
+        if waits { follow_first_copy(platform, &admin, names).await? } else { admin.call(&GetSite).await?.body };
+    if let Some(unknown) = names.iter().find(|name| !status.datasets.iter().any(|dataset| is_named(dataset, name))) {
+        return Err(Failure::not_found(format!("there is no dataset {}", printable(unknown))));
+    }
+    status.datasets.retain(|dataset| is_meant(dataset, names));
+    if read.output == Output::Json {
+        print_json(&status)
+    } else {
+        print_line(&describe(&Screen::of_user(platform), &status))
+    }
+}
+
+/// Asks for the status until all datasets that had no obstacle are done. What holds them up goes to standard error.
+pub async fn wait_until(
+    platform: &Platform,
+    admin: &Admin,
+    outcomes: &[DatasetOutcome],
+    deadline: Option<Instant>,
+    is_done: impl Fn(&Dataset) -> bool,
+) -> Result<SiteStatus, Failure> {
+    let awaited: BTreeSet<&String> =
+        outcomes.iter().filter(|outcome| outcome.obstacle.is_none()).map(|outcome| &outcome.id).collect();
+    let (mut pause, mut last_problem) = (POLL_FIRST, None);
+    loop {
+        let status = admin.call(&GetSite).await?.body;
+        let Some(open) = status.datasets.iter().find(|dataset| awaited.contains(&dataset.id) && !is_done(dataset))
+        else {
+            return Ok(status);
+        };
+        let (name, problem) = (
+            printable(&open.name),
+            status.link_problem.as_ref().or(open.problem.as_ref()).map(|problem| printable(problem)),
+        );
+        if deadline.is_some_and(|deadline| platform.clock().now() >= deadline) {
+            let why = problem.map(|problem| format!(" ({problem})")).unwrap_or_default();
+            return Err(Failure::unavailable(format!("{name} is not done yet{why}. It goes on; see bixi site status")));
+        }
+        if pause == POLL_MAX && problem != last_problem {
+            problem.iter().for_each(|problem| eprintln!("waiting for {name}: {problem}"));
+            last_problem = problem;
+        }
+        platform.clock().sleep(pause).await;
+        pause = (pause * 5 / 4).min(POLL_MAX);
+    }
+}
+
+pub fn describe_settings(settings: &SiteSettings) -> String {
+    let bandwidth =
+        if settings.bandwidth == 0 { "no limit".to_owned() } else { format!("{}/s", format_size(settings.bandwidth)) };
+    let excluded = if settings.exclude.is_empty() {
+        String::new()
+    } else {
+        format!("; excluded: {}", printable(&settings.exclude.join(" ")))
+    };
+    let [every, history, max_lag] = [settings.every_ms, settings.history_ms, settings.max_lag_ms].map(period);
+    format!(
+        "a snapshot every {every}; history: {history}; alert at a lag of {max_lag}; bandwidth: {bandwidth}{excluded}"
+    )
+}
+
+fn is_named(dataset: &Dataset, name: &str) -> bool {
+    dataset.name == name || dataset.group.as_deref() == Some(name)
+}
+
+fn is_meant(dataset: &Dataset, names: &[String]) -> bool {
+    names.is_empty() || names.iter().any(|name| is_named(dataset, name))
+}
+
+async fn follow_first_copy(platform: &Platform, admin: &Admin, names: &[String]) -> Result<SiteStatus, Failure> {
+    let (progress, mut expected_bytes, mut last_left_bytes) = (Progress::start(platform), 0, 0u64);
+    loop {
+        let status = admin.call(&GetSite).await?.body;
+        let awaited = status
+            .datasets
+            .iter()
+            .filter(|dataset| is_meant(dataset, names) && !dataset.deleted && !dataset.name_taken);
+        if status.peer.is_none() || awaited.clone().all(|dataset| dataset.lag_ms.is_some()) {
+            progress.finish();
+            return Ok(status);
+        }
+        let left_bytes: u64 = awaited
+            .filter_map(|dataset| dataset.first_copy.as_ref())
+            .map(|copy| copy.total_bytes.saturating_sub(copy.copied_bytes))
+            .sum();
+        progress.add(std::mem::replace(&mut last_left_bytes, left_bytes).saturating_sub(left_bytes));
+        let more_bytes = (progress.bytes() + left_bytes).saturating_sub(expected_bytes);
+        progress.expect(more_bytes);
+        expected_bytes += more_bytes;
+        platform.clock().sleep(POLL_MAX / 2).await;
+    }
+}
+
+fn describe(screen: &Screen, status: &SiteStatus) -> String {
+    let mut lines = vec![screen.say_all(&status.summary)];
+    lines.extend(status.link_problem.as_ref().map(|problem| format!("The link is down: {}", printable(problem))));
+    lines.extend(status.drill.as_ref().map(|drill| {
+        let port =
+            drill.s3_address.as_ref().map(|address| format!(", with S3 at {}", printable(address))).unwrap_or_default();
+        format!("A drill is going on since {}{port}.", iso8601(drill.began_ms))
+    }));
+    if !status.datasets.is_empty() {
+        let row = |dataset: &Dataset| {
+            let (kind, lag) = (dataset.kind.map(|kind| kind.to_string()), dataset.lag_ms.map(period));
+            vec![
+                dataset.name.clone(),
+                kind.unwrap_or("-".into()),
+                dataset.role.to_string(),
+                lag.unwrap_or("-".into()),
+                notes(dataset),
+            ]
+        };
+        let rows: Vec<Vec<String>> = status.datasets.iter().map(row).collect();
+        lines.extend([
+            String::new(),
+            table(&["DATASET", "KIND", "ROLE", "LAG", "NOTE"], &rows),
+            String::new(),
+            describe_settings(&status.settings),
+        ]);
+    }
+    lines.join("\n")
+}
+
+fn notes(dataset: &Dataset) -> String {
+    let differences = dataset.verification.difference_count;
+    let notes = [
+        dataset.group.as_ref().map(|group| format!("in group {group}")),
+        dataset.deleted.then(|| "deleted at the primary".to_owned()),
+        dataset.changing.then(|| "changing its role".to_owned()),
+        dataset.first_copy.as_ref().map(bar),
+        if dataset.name_taken { Some("name taken".to_owned()) } else { dataset.problem.clone() },
+        dataset.verification.running.then(|| "being verified".to_owned()),
+        (differences > 0).then(|| format!("differences: {differences}")),
+        (!dataset.diverged.is_empty()).then(|| format!("diverged states: {}", dataset.diverged.len())),
+    ];
+    notes.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn bar(&FirstCopy { copied_bytes, total_bytes, bytes_per_second }: &FirstCopy) -> String {
+    let filled = (copied_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
+    let left_s = total_bytes.saturating_sub(copied_bytes).checked_div(bytes_per_second);
+    let left = left_s.map(|seconds| format!(", {} left", period(seconds.saturating_mul(1000)))).unwrap_or_default();
+    let [copied, total, rate] = [copied_bytes, total_bytes, bytes_per_second].map(format_size);
+    format!("[{:.<width$}] {copied} of {total}, {rate}/s{left}", "#".repeat(filled), width = BAR_WIDTH as usize)
+}
+
+fn period(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
+    let (unit_ms, unit) =
+        units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms || ms == *unit_ms).unwrap_or((1000, "s"));
+    format!("{} {unit}", (ms as f64 / unit_ms as f64 * 10.0).ceil() / 10.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FirstCopy, bar};
+
+    #[test]
+    fn a_first_copy_has_a_bar_with_its_rate_and_the_time_left() {
+        let text = bar(&FirstCopy { copied_bytes: 1 << 30, total_bytes: 4 << 30, bytes_per_second: 8 << 20 });
+        assert!(text.starts_with("[#####...............] ") && text.ends_with("MiB/s, 6.4 min left"), "{text}");
+    }
+}

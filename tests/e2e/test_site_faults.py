@@ -1,0 +1,144 @@
+"""A pair of sites beside damage, full disks, lost metadata, lost nodes and an upgrade."""
+
+import os
+import time
+
+import pytest
+
+import harness
+from backups import Backup, lose_replicas, recovered
+from buckets import Bucket
+from machines import FileSystem, Machine, joined
+from mounts import tree_of_old_store
+from sites import Site, contents, start_site, two_sites
+
+MIB = 1 << 20
+FAILED, CONFLICT = 1, 4
+BODY = harness.noise("body", MIB)
+
+
+def damage(site: Site, *needles: bytes) -> None:
+    """Flips a bit of the stored bytes, while the server is down."""
+    assert site.server.stop() == 0
+    paths = [path for path in site.server.dirs[0].rglob("data*") if path.is_file()]
+    for needle in needles:
+        found = [(path, at) for path in paths if (at := path.read_bytes().find(needle)) >= 0]
+        assert found, "the bytes are not where they should be"
+        for path, at in found:
+            with open(path, "r+b") as file:
+                file.seek(at)
+                file.write(bytes([needle[0] ^ 1]))
+    site.server.start()
+
+
+def test_verify_finds_what_has_rotted_at_the_standby_and_repair_fetches_it_anew(tmp_path):
+    with two_sites(tmp_path) as (east, west):
+        bodies = [harness.noise(kind, MIB) for kind in ("flat", "tree", "volume")]
+        names = east.new_bucket(key=bodies[0], other=BODY), east.new_bucket("tree", key=bodies[1]), east.new_volume()
+        east.write(names[2], bodies[2])
+        west.follow(east)
+        west.catch_up("accounts", *names)
+        # A new owner begins another chunk. A volume whose last chunk is lost cannot be attached, and so not be repaired.
+        west.server.kill()
+        west.server.start()
+        east.write(names[2], BODY, 8 * MIB)
+        west.catch_up(*names)
+        west.bixi("site", "verify")
+        damage(west, *(body[500_000:500_032] for body in bodies))
+        done = west.command("site", "verify")
+        assert (done.returncode, done.stdout.count("differs")) == (FAILED, 3), done
+        harness.wait_for("a finding at both", lambda: all("site_differs" in site.findings() for site in (east, west)))
+        west.bixi("site", "verify", "--repair")
+        assert [contents(west.s3, name)["key"] for name in names[:2]] + [west.read_copy(names[2], MIB)] == bodies
+
+
+def test_an_idle_pair_reads_no_more_rows_for_holding_more_objects(tmp_path):
+    def rows_read_in(seconds: float) -> float:
+        before = [site.server.metrics()["bixi_meta_rows_read_total"] for site in (east, west)]
+        time.sleep(seconds)
+        return sum(site.server.metrics()["bixi_meta_rows_read_total"] for site in (east, west)) - sum(before)
+
+    with two_sites(tmp_path) as (east, west):
+        count = 5000
+        east.bixi("bench", "s3", "--op", "list", "--objects", count, "--size", "1", "--secs", "1", "--keep")
+        west.follow(east, "--max-lag", "1m")
+        west.catch_up(*east.datasets())
+        harness.wait_for("less than the table in many intervals", lambda: rows_read_in(2) < count, pause=0)
+
+
+def test_the_primarys_deletion_of_a_key_leaves_the_standbys_own_locked_bucket_readable(tmp_path):
+    with two_sites(tmp_path) as (east, west):
+        west.follow(east, "--history", "1s")
+        east.bixi("kms", "create", "shared")
+        west.catch_up("accounts")
+        own = Bucket(west.s3, ObjectLockEnabledForBucket=True)
+        own.put("key", BODY, ServerSideEncryption="aws:kms", SSEKMSKeyId="shared")
+        east.bixi("kms", "delete", "shared", "--yes")
+        west.catch_up("accounts")
+        harness.stays("it is readable", lambda: own.read("key") == BODY, 4)
+
+
+def test_sites_wait_for_the_finalized_upgrade(tmp_path):
+    with tree_of_old_store(tmp_path, 20) as tree:
+        for argv in [("site", "token"), ("site", "status"), ("volume", "group", "create", "group", "disk")]:
+            done = tree.server.command(*argv, text=True)
+            assert (done.returncode, "bixi cluster finalize" in done.stderr) == (CONFLICT, True), done
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="loop devices need root")
+def test_a_full_standby_says_so_keeps_what_it_has_and_does_not_hold_the_primary_up(tmp_path):
+    with FileSystem(tmp_path / "small", 400) as small, two_sites(tmp_path, dirs=[small.path / "disk"]) as (east, west):
+        bucket = east.new_bucket(old=BODY)
+        west.follow(east, "--max-lag", "3s")
+        west.catch_up(bucket)
+        for number in range(8):
+            east.s3.put_object(Bucket=bucket, Key=str(number), Body=harness.noise(str(number), 50 * MIB))
+        harness.wait_for("the cause is named", lambda: (west.datasets()[bucket]["problem"] or "").count("space"), pause=0.5)
+        harness.wait_for("a finding at the primary", lambda: bucket in east.findings().get("site_behind", ""))
+        assert west.s3.get_object(Bucket=bucket, Key="old")["Body"].read() == BODY
+
+
+@pytest.mark.long
+def test_a_primary_whose_metadata_was_recovered_is_mirrored_again(tmp_path):
+    with two_sites(tmp_path) as (east, west):
+        bucket, volume = east.new_bucket(old=BODY), east.new_volume()
+        east.write(volume, BODY)
+        west.follow(east)
+        with Backup(east.server, tmp_path / "backup") as backup:
+            west.catch_up(bucket, volume)
+            backup.catch_up()
+        east.s3.put_object(Bucket=bucket, Key="forgotten", Body=b"forgotten")
+        west.catch_up(bucket)
+        lose_replicas(east.server)
+        recovered(east.server, "--from", backup.directory)
+        east.bixi("meta", "recover", "--finish")
+        east.s3.put_object(Bucket=bucket, Key="new", Body=b"new")
+        east.write(volume, b"n" * 4096)
+        west.catch_up(bucket, volume)
+        assert contents(west.s3, bucket) == contents(east.s3, bucket)
+        west.bixi("site", "verify")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("role", ["primary", "standby"])
+def test_a_site_of_three_nodes_goes_on_without_one(tmp_path, role):
+    nodes = [Machine(tmp_path, name, extra=("--site-addr", f"127.0.0.1:{harness.free_port()}")) for name in "abc"]
+    single = start_site(tmp_path, "single")
+    try:
+        with joined(nodes, "copies:2"):
+            cluster = Site(nodes[2], "cluster", nodes[2].nbd)
+            primary, standby = (cluster, single) if role == "primary" else (single, cluster)
+            buckets, volume = [primary.new_bucket(old=BODY) for _ in range(6)], primary.new_volume()
+            standby.follow(primary)
+            standby.catch_up(*buckets, volume)
+            nodes[0].kill()
+            for bucket in buckets:
+                harness.boto3_client(primary.server.access, 8).put_object(Bucket=bucket, Key="new", Body=b"new")
+            primary.write(volume, BODY)
+            standby.catch_up(*buckets, volume)
+            standby.bixi("site", "switchover")
+            assert [contents(standby.s3, bucket) for bucket in buckets] == [{"old": BODY, "new": b"new"}] * 6
+            assert standby.read(volume, MIB) == BODY
+    finally:
+        single.server.kill()

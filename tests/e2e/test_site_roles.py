@@ -1,0 +1,272 @@
+"""Switchover, failover and rejoin between two real servers."""
+
+import datetime
+import signal
+import time
+
+import pytest
+
+import harness
+from buckets import Bucket, refused
+from identities import new_account
+from nbd import Nbd, NbdError
+from sites import contents, two_sites
+
+MIB = 1 << 20
+USAGE, NOT_FOUND, CONFLICT, PARTIAL, WOULD_CHANGE = 2, 3, 4, 7, 8
+BODY = harness.noise("body", MIB)
+
+
+@pytest.fixture
+def apart(tmp_path):
+    with two_sites(tmp_path) as sites:
+        yield sites
+
+
+@pytest.fixture
+def pair(apart):
+    """Paired sites, with a bucket, a tree and a volume that hold `BODY` at both."""
+    east, west = apart
+    names = east.new_bucket(old=BODY), east.new_bucket("tree", old=BODY), east.new_volume()
+    east.write(names[2], BODY)
+    west.follow(east)
+    west.catch_up("accounts", *names)
+    return east, west, *names
+
+
+def roles(site) -> set:
+    return {row["role"] for row in site.datasets().values()}
+
+
+def assert_sound_and_equal(standby, primary) -> None:
+    standby.catch_up(*[name for name, row in primary.datasets().items() if not row["deleted"]])
+    standby.bixi("site", "verify")
+    standby.assert_sound()
+    primary.assert_sound()
+
+
+def test_switchovers_there_and_back_lose_nothing(pair):
+    primary, standby, bucket, tree, volume = pair
+    versioned, expected, versions = Bucket(primary.s3, "Enabled"), {"old": BODY}, []
+    standby.catch_up(versioned.name)
+    assert "run at the standby" in primary.refused(CONFLICT, "site", "switchover")
+    for round in range(3):
+        key = f"round{round}"
+        expected[key] = harness.noise(key, 50_000)
+        for name in (bucket, tree):
+            primary.s3.put_object(Bucket=name, Key=key, Body=expected[key])
+        versions.append(primary.s3.put_object(Bucket=versioned.name, Key="key", Body=key.encode())["VersionId"])
+        primary.write(volume, bytes([round + 1]) * 4096, MIB + round * 4096)
+        standby.bixi("site", "switchover")
+        primary, standby = standby, primary
+        assert contents(primary.s3, bucket) == contents(primary.s3, tree) == expected
+        assert primary.read(volume, 2 * MIB).rstrip(b"\0") == BODY + b"".join(bytes([n + 1]) * 4096 for n in range(round + 1))
+        refused("AccessDenied", standby.s3.put_object, Bucket=bucket, Key="late", Body=b"x")
+        new_account(primary.server)
+    assert [row["VersionId"] for row in primary.s3.list_object_versions(Bucket=versioned.name)["Versions"]] == versions[::-1]
+    assert_sound_and_equal(standby, primary)
+    assert (roles(primary), roles(standby)) == ({"primary"}, {"standby"})
+
+
+def test_a_switchover_names_attached_volumes_and_detaches_them_if_asked(pair):
+    east, west, _, _, volume = pair
+    client = Nbd(east.nbd_address).go(volume)
+    client.write(0, b"a" * 4096)
+    assert volume in west.refused(CONFLICT, "site", "switchover")
+    west.refused(WOULD_CHANGE, "site", "switchover", "--detach", "--dry-run")
+    assert roles(east) == {"primary"}
+    west.bixi("site", "switchover", "--detach")
+    with pytest.raises((NbdError, EOFError, OSError)):
+        client.write(0, b"b" * 4096)
+    assert west.read(volume, 4096) == b"a" * 4096
+
+
+def test_writes_that_a_failover_misses_are_kept_and_listed_after_the_rejoin(pair):
+    east, west, bucket, tree, volume = pair
+    assert "use switchover" in west.refused(CONFLICT, "site", "failover", "--yes")
+    west.server.kill()
+    for name in (bucket, tree):
+        east.s3.put_object(Bucket=name, Key="missed", Body=b"m" * 100_000)
+    east.write(volume, b"m" * 8192, 2 * MIB)
+    east.server.kill()
+    west.server.start()
+    west.refused(USAGE, "site", "failover")
+    done = west.command("site", "failover", "--yes")
+    assert (done.returncode, done.stdout.count("Later writes are missing.")) == (0, 4), done
+    for name in (bucket, tree):
+        west.s3.put_object(Bucket=name, Key="after", Body=b"after")
+    west.write(volume, b"w" * 4096)
+
+    east.server.start()
+    refused("AccessDenied", east.s3.put_object, Bucket=bucket, Key="late", Body=b"x")
+    harness.wait_for("a finding", lambda: "site_not_writable" in east.findings())
+    assert "rejoin first" in east.refused(CONFLICT, "site", "switchover")
+    said = east.command("site", "rejoin").stdout
+    assert f"{bucket}: 1 object (97.7 KiB) never reached west. They are kept in {bucket}@diverged-1." in said
+    assert "accounts: everything had reached west." in said
+    assert_sound_and_equal(east, west)
+    for name in (bucket, tree):
+        assert contents(east.s3, name) == {"old": BODY, "after": b"after"}
+        assert [row["name"] for row in east.bixi("site", "diverged", name)["changes"] if row["kind"] != "directory"] == ["missed"]
+        east.bixi("site", "diverged", name, "--clone", f"{name}-saved")
+        assert contents(east.s3, f"{name}-saved") == {"old": BODY, "missed": b"m" * 100_000}
+    assert east.bixi("site", "diverged", volume)["changes"] == [{"start": 2 * MIB, "length": 8192, "trimmed": False}]
+    east.bixi("site", "diverged", volume, "--clone", "saved")
+    assert east.read("saved", 3 * MIB)[2 * MIB :].rstrip(b"\0") == b"m" * 8192
+
+    east.bixi("site", "switchover")
+    assert east.read(volume, MIB) == b"w" * 4096 + BODY[4096:]
+    for name in (bucket, tree, volume):
+        east.bixi("site", "diverged", name, "--discard")
+        east.refused(NOT_FOUND, "site", "diverged", name)
+    assert_sound_and_equal(west, east)
+
+
+def test_a_stalled_primary_is_fenced_when_it_wakes_and_a_locked_version_is_not_discarded(pair):
+    east, west, _, _, volume = pair
+    locked, client = Bucket(east.s3, ObjectLockEnabledForBucket=True), Nbd(east.nbd_address).go(volume)
+    west.catch_up(locked.name)
+    west.server.kill()
+    until = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    locked.put("kept", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)
+    east.server.signal(signal.SIGSTOP)
+    west.server.start()
+    west.bixi("site", "failover", "--yes")
+    east.server.signal(signal.SIGCONT)
+    east.wait_for(volume, role="fenced")
+    with pytest.raises((NbdError, EOFError, OSError)):
+        harness.wait_for("the volume is detached", lambda: client.write(0, b"b" * 4096))
+    east.bixi("site", "rejoin")
+    assert "lock" in east.refused(CONFLICT, "site", "diverged", locked.name, "--discard")
+    assert_sound_and_equal(east, west)
+
+
+def test_failover_to_an_earlier_time_brings_back_what_the_primarys_root_has_deleted(pair):
+    east, west, bucket, tree, volume = pair
+    account = new_account(east.server)
+    owned = Bucket(account.s3)
+    owned.put("key", BODY, ServerSideEncryption="AES256")
+    west.catch_up("accounts", owned.name)
+    time.sleep(1)
+    before = datetime.datetime.now(datetime.UTC).isoformat()
+    time.sleep(1)
+    east.s3.put_object(Bucket=tree, Key="old", Body=b"ransom")
+    for name in (bucket, owned.name):
+        east.bixi("bucket", "delete", name, "--with-objects", "--yes", "--keep-days", "0")
+    east.bixi("volume", "delete", volume, "--yes", "--keep-days", "0")
+    east.bixi("key", "delete", account.access.access_key)
+    for name in (bucket, owned.name, volume):
+        west.wait_for(name, deleted=True)
+    west.catch_up("accounts", tree)
+    assert contents(west.s3, tree) == {"old": b"ransom"}
+
+    assert "reaches from" in west.refused(CONFLICT, "site", "failover", "--yes", "--at", "2020-01-01T00:00:00Z")
+    west.bixi("site", "unpair")
+    west.bixi("site", "failover", "--yes", "--at", before)
+    assert contents(west.s3, bucket) == contents(west.s3, tree) == {"old": BODY}
+    assert west.read(volume, MIB) == BODY
+    assert contents(account.at(west.server).s3, owned.name) == {"key": BODY}
+    west.bixi("site", "diverged", tree, "--clone", "attacked")
+    assert contents(west.s3, "attacked") == {"old": b"ransom"}
+    west.assert_sound()
+
+
+def test_a_failover_before_the_first_copy_is_complete_names_what_stays_unavailable(apart):
+    east, west = apart
+    small = east.new_bucket(key=b"body")
+    west.follow(east)
+    west.catch_up("accounts", small)
+    west.bixi("site", "set", "--bandwidth", "64k")
+    west.server.kill()
+    large = east.new_bucket(key=harness.noise("large", 20 * MIB))
+    west.server.start()
+    west.wait_for(large, kind="bucket")
+    east.server.kill()
+    done = west.command("site", "failover", "--yes")
+    assert (done.returncode, f"{large}: left out: its first copy is not complete." in done.stdout) == (PARTIAL, True), done
+    west.s3.put_object(Bucket=small, Key="new", Body=b"new")
+    assert west.datasets()[large]["role"] == "standby"
+
+
+def test_sites_without_a_common_snapshot_become_equal_again(pair):
+    """An unpaired primary lets go of its snapshots after the length of its history."""
+    east, west, bucket, tree, volume = pair
+    for site in (east, west):
+        site.bixi("site", "set", "--history", "1s")
+        site.bixi("site", "unpair")
+    for name in (bucket, tree):
+        east.s3.put_object(Bucket=name, Key="new", Body=BODY[::-1])
+        east.s3.delete_object(Bucket=name, Key="old")
+    with east.attached(volume) as client:
+        client.trim(0, 8192)
+        client.write(5 * MIB, b"n" * 4096)
+    east.server.stop()
+    east.server.start()
+    time.sleep(4)
+    west.follow(east)
+    assert_sound_and_equal(west, east)
+    assert contents(west.s3, bucket) == contents(west.s3, tree) == {"new": BODY[::-1]}
+    assert west.read_copy(volume, 6 * MIB) == east.read(volume, 6 * MIB)
+
+
+def test_an_upload_that_was_begun_at_one_site_is_completed_at_the_other(pair):
+    east, west, bucket, tree, _ = pair
+    bodies = [harness.noise("first", 5 * MIB), b"second"]
+    uploads = [{"Bucket": name, "Key": "large"} for name in (bucket, tree)]
+    for upload in uploads:
+        upload["UploadId"] = east.s3.create_multipart_upload(**upload)["UploadId"]
+        east.s3.upload_part(**upload, PartNumber=1, Body=bodies[0])
+    west.bixi("site", "switchover")
+    for upload in uploads:
+        west.s3.upload_part(**upload, PartNumber=2, Body=bodies[1])
+        parts = [{"PartNumber": row["PartNumber"], "ETag": row["ETag"]} for row in west.s3.list_parts(**upload)["Parts"]]
+        west.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    assert_sound_and_equal(east, west)
+    assert contents(east.s3, bucket) == contents(east.s3, tree) == {"old": BODY, "large": b"".join(bodies)}
+    usages = [site.bixi("usage")["accounts"][0] for site in (east, west)]
+    assert [(usage["bytes"], usage["tree_bytes"]) for usage in usages] == [(6 * MIB + 6,) * 2] * 2
+
+
+def test_a_time_that_the_history_of_one_dataset_does_not_reach_is_refused(pair):
+    east, west, bucket, _, _ = pair
+    west.server.kill()
+    late = east.new_bucket(key=b"before the attack")
+    time.sleep(0.5)
+    before = datetime.datetime.now(datetime.UTC).isoformat()
+    east.s3.put_object(Bucket=late, Key="key", Body=b"ransom")
+    west.server.start()
+    west.catch_up(late)
+    assert "reaches from" in west.refused(CONFLICT, "site", "failover", "--yes", "--at", before)
+    assert roles(west) == {"standby"}
+    west.bixi("site", "failover", "--yes", "--at", before, bucket)
+
+
+def test_sites_that_pair_again_after_a_failover_list_what_has_diverged(pair):
+    east, west, bucket, _, _ = pair
+    west.bixi("site", "unpair")
+    east.s3.put_object(Bucket=bucket, Key="missed", Body=b"missed")
+    west.bixi("site", "failover", "--yes")
+    east.bixi("site", "unpair")
+    # A start looks at once for snapshots that are no longer needed.
+    east.server.stop()
+    east.server.start()
+    time.sleep(4)
+    east.follow(west)
+    east.bixi("site", "rejoin")
+    assert [row["name"] for row in east.bixi("site", "diverged", bucket)["changes"]] == ["missed"]
+    assert_sound_and_equal(east, west)
+
+
+@pytest.mark.long
+def test_a_bucket_with_all_its_snapshots_can_rejoin(pair):
+    east, west, bucket, _, _ = pair
+    for number in range(1024):
+        assert east.send("POST /v1/buckets/snapshots/take", {"bucket": bucket, "name": str(number)}).status == 200
+    west.server.kill()
+    east.s3.put_object(Bucket=bucket, Key="missed", Body=b"missed")
+    east.server.kill()
+    west.server.start()
+    west.bixi("site", "failover", "--yes")
+    east.server.start()
+    east.bixi("site", "rejoin")
+    assert [row["name"] for row in east.bixi("site", "diverged", bucket)["changes"]] == ["missed"]

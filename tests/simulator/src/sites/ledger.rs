@@ -1,0 +1,80 @@
+//! Every state that a dataset has had at a primary, and the writes that led to it.
+//!
+//! A state says which write each slot holds. The slot of the latest write is never emptied, so no history comes back to an
+//! earlier state, and a state tells which writes it includes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use platform::clock::Instant;
+
+/// The number of the write in each slot.
+pub type SlotState = Vec<Option<u64>>;
+
+pub struct Acknowledged {
+    pub write: u64,
+    pub at: Instant,
+    /// 0 before the dataset was mirrored.
+    pub epoch: u64,
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    /// With the writes that each includes. The empty state is implied.
+    states: BTreeMap<SlotState, BTreeSet<u64>>,
+    acknowledged: Vec<Acknowledged>,
+    /// The writes of the final state and of the diverged ones.
+    kept: BTreeSet<u64>,
+}
+
+impl Ledger {
+    pub fn has_had(&self, state: &SlotState) -> bool {
+        state.iter().all(Option::is_none) || self.states.contains_key(state)
+    }
+
+    /// Before a write is sent, since it may take effect without an answer.
+    pub fn begin(&mut self, write: u64, before: &SlotState, after: SlotState) {
+        let included = self.states.get(before).cloned().unwrap_or_default();
+        self.states.entry(after).or_default().extend(included.into_iter().chain([write]));
+    }
+
+    pub fn acknowledge(&mut self, write: Acknowledged) {
+        self.acknowledged.push(write);
+    }
+
+    /// A write of this epoch that was acknowledged before a time, and that the state lacks.
+    pub fn lacking(&self, state: &SlotState, epoch: u64, before: Instant) -> Option<u64> {
+        let due = self.acknowledged.iter().filter(|one| one.epoch == epoch && one.at < before);
+        due.map(|one| one.write).find(|write| !self.states.get(state).is_some_and(|included| included.contains(write)))
+    }
+
+    pub fn keep(&mut self, state: &SlotState) {
+        self.kept.extend(self.states.get(state).into_iter().flatten());
+    }
+
+    /// What is wrong in the end.
+    pub fn lost(&self) -> Option<String> {
+        let lost =
+            Vec::from_iter(self.acknowledged.iter().map(|one| one.write).filter(|write| !self.kept.contains(write)));
+        (!lost.is_empty()).then(|| format!("the acknowledged writes {lost:?} are neither live nor diverged"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_on_a_branch_is_lost_unless_that_branch_is_kept() {
+        let (mut ledger, first, east, west) = (Ledger::default(), vec![Some(1)], vec![Some(2)], vec![Some(3)]);
+        for (write, before, after) in [(1, &vec![None], &first), (2, &first, &east), (3, &first, &west)] {
+            ledger.begin(write, before, after.clone());
+            ledger.acknowledge(Acknowledged { write, at: Instant(write), epoch: 1 });
+        }
+        assert!(ledger.has_had(&east) && !ledger.has_had(&vec![Some(4)]));
+        assert_eq!([Instant(2), Instant(3)].map(|before| ledger.lacking(&first, 1, before)), [None, Some(2)]);
+        ledger.keep(&west);
+        assert!(ledger.lost().is_some_and(|what| what.contains("[2]")));
+        ledger.keep(&east);
+        assert_eq!(ledger.lost(), None);
+    }
+}

@@ -1,0 +1,229 @@
+//! Looks at a site's copies all the time, and at everything that it keeps in the end.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::object::Objects;
+use client::volume::{Volume, VolumeContext};
+use platform::clock::Instant;
+use proto::bucket_snapshot::CloneBucket;
+use proto::site::query::DatasetView;
+use proto::site::rows::{DatasetKind, Diverged, Role};
+use sites::context::SiteContext;
+use sites::operator::status::{self, SiteState};
+use types::names::BucketName;
+
+use super::datasets::{self, ALL, Fallible, GROUP};
+use super::ledger::SlotState;
+use super::pair::{Pair, Phase};
+use crate::checkers::Checker;
+
+/// How long a standby keeps a snapshot after it is replaced.
+pub const HISTORY: Duration = Duration::from_secs(6);
+const PERIOD: Duration = Duration::from_millis(700);
+/// Clocks run at different speeds.
+const CLOCK_MARGIN: Duration = Duration::from_millis(300);
+const ATTEMPTS: usize = 50;
+
+pub struct Observer<'a> {
+    pair: &'a Pair,
+    side: usize,
+    site: &'a SiteContext,
+    objects: &'a Objects,
+    volumes: &'a VolumeContext,
+    /// When each snapshot was last seen as the newest, by dataset, epoch and number.
+    newest_at: RefCell<BTreeMap<(u64, u64, u64), Instant>>,
+}
+
+impl<'a> Observer<'a> {
+    pub fn new(
+        pair: &'a Pair,
+        side: usize,
+        site: &'a SiteContext,
+        objects: &'a Objects,
+        volumes: &'a VolumeContext,
+    ) -> Observer<'a> {
+        Observer { pair, side, site, objects, volumes, newest_at: RefCell::default() }
+    }
+
+    pub async fn watch(&self) {
+        while self.pair.phase.get() != Phase::Checking {
+            if let Err(error) = Box::pin(self.check_copies()).await {
+                tracing::debug!(%error, "the copies were not read");
+            }
+            self.pause().await;
+        }
+    }
+
+    /// After the clients have stopped: reports what the site holds until both are equal, and then all that it keeps.
+    pub async fn finish(&self) {
+        while self.pair.phase.get() != Phase::Checking {
+            self.pair.views[self.side].replace(Box::pin(self.views()).await.unwrap_or_default());
+            self.pause().await;
+        }
+        if let Err(error) = Box::pin(self.keep_all()).await {
+            self.violated(format!("what it keeps cannot be read: {error}"));
+        }
+        self.pair.run.machines[self.side].has_read_all.set(true);
+    }
+
+    async fn pause(&self) {
+        self.volumes.meta.platform().clock().sleep(PERIOD).await;
+    }
+
+    fn violated(&self, what: String) {
+        self.pair.run.violated(Checker::Sites, format!("at {}: {what}", self.pair.run.machines[self.side].name));
+    }
+
+    async fn check_copies(&self) -> Fallible<()> {
+        let (began, site) = (self.pair.run.simulation.now(), status::state(self.site).await?);
+        let mut states = BTreeMap::new();
+        for (index, view) in views_of(&site).filter(|(_, view)| view.row.is_receiving() && view.row.newest != 0) {
+            if view.row.transfer.as_ref().is_some_and(|transfer| transfer.base.is_none()) {
+                self.violated(format!("{} is copied anew, since the sites have no snapshot in common", view.name));
+            }
+            self.check_history(view, began).await?;
+            let state = self.read_copy(view).await?;
+            let ledger = self.pair.ledgers[index].borrow();
+            if !ledger.has_had(&state) {
+                self.violated(format!("{} has a state that no primary had: {state:?}", view.name));
+            }
+            states.insert(index, state);
+        }
+        if let [Some(data), Some(log)] = GROUP.map(|index| states.get(&index).cloned()) {
+            let is_empty = data.iter().chain(&log).all(Option::is_none);
+            if !is_empty && !self.pair.group_states.borrow().contains(&[data.clone(), log.clone()]) {
+                self.violated(format!("the group has states that it never had together: {data:?} and {log:?}"));
+            }
+        }
+        self.check_lags(&site, began).await
+    }
+
+    /// `site` was asked for at `began`, and the copies are read after it.
+    async fn check_lags(&self, site: &SiteState, began: Instant) -> Fallible<()> {
+        let later = status::state(self.site).await?;
+        for (index, view) in views_of(&later).filter(|(_, view)| view.row.is_receiving() && view.row.newest != 0) {
+            let progress = site.progress_of(view.row.id).filter(|progress| progress.role() == Role::Standby);
+            let Some(lag_ms) = progress.and_then(|progress| progress.lag_ms) else { continue };
+            let due = Instant(began.0.saturating_sub((Duration::from_millis(lag_ms) + CLOCK_MARGIN).as_nanos() as u64));
+            let state = self.read_copy(view).await?;
+            if let Some(write) = self.pair.ledgers[index].borrow().lacking(&state, view.row.epoch, due) {
+                self.violated(format!("{} lacks write {write}, which is older than its lag of {lag_ms} ms", view.name));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_history(&self, view: &DatasetView, seen: Instant) -> Fallible<()> {
+        let (id, epoch) = (view.row.id, view.row.epoch);
+        self.newest_at.borrow_mut().insert((id, epoch, view.row.newest), seen);
+        let Some((row, kept)) = status::history(self.site, id).await? else { return Ok(()) };
+        let (now, mut newest_at) = (self.pair.run.simulation.now(), self.newest_at.borrow_mut());
+        newest_at.retain(|_, at| now + CLOCK_MARGIN < *at + HISTORY);
+        let mut recent = newest_at.range((id, epoch, 0)..=(id, epoch, u64::MAX)).map(|((_, _, local), _)| *local);
+        if let Some(local) =
+            recent.find(|local| row.epoch == epoch && kept.iter().all(|snapshot| snapshot.local != *local))
+        {
+            self.violated(format!("snapshot {local} of {} has left the history before its time", view.name));
+        }
+        Ok(())
+    }
+
+    /// The state of the snapshot that was the newest in `view`.
+    async fn read_copy(&self, view: &DatasetView) -> Fallible<SlotState> {
+        if view.row.kind() == DatasetKind::Volume {
+            return datasets::read_snapshot(self.volumes, view.row.local, view.row.newest).await;
+        }
+        let (state, later) = (datasets::read_bucket(self.objects, &view.name).await?, status::state(self.site).await?);
+        let is_same = |now: &DatasetView| {
+            now.row.is_receiving() && (now.row.epoch, now.row.newest) == (view.row.epoch, view.row.newest)
+        };
+        if later.view_of(view.row.id).is_some_and(is_same) {
+            Ok(state)
+        } else {
+            Err("a later snapshot has arrived".into())
+        }
+    }
+
+    async fn views(&self) -> Fallible<Vec<(Role, SlotState)>> {
+        let (site, mut views) = (status::state(self.site).await?, Vec::new());
+        for (_, view) in views_of(&site) {
+            if view.row.role_change.is_some() {
+                return Err("it changes its role".into());
+            }
+            let state = match (view.row.role(), view.row.kind()) {
+                (Role::Standby, _) => self.read_copy(view).await?,
+                (Role::Primary, DatasetKind::Volume) => {
+                    let volume = Volume::attach(self.volumes, &view.name, true, None).await?;
+                    let state = datasets::read_attached(&volume).await?;
+                    volume.detach().await.map(|()| state)?
+                }
+                (Role::Primary, _) => datasets::read_bucket(self.objects, &view.name).await?,
+                (Role::Demoted | Role::Fenced, _) => SlotState::new(),
+            };
+            views.push((view.row.role(), state));
+        }
+        Ok(views)
+    }
+
+    async fn keep_all(&self) -> Fallible<()> {
+        let (site, views) = (status::state(self.site).await?, self.views().await?);
+        for ((index, view), (_, state)) in views_of(&site).zip(views) {
+            self.pair.ledgers[index].borrow_mut().keep(&state);
+            for diverged in &view.row.diverged {
+                if !self.pair.has_failovers {
+                    self.violated(format!("{} has diverged without a failover", view.name));
+                }
+                let state = self.read_diverged(view, diverged).await?;
+                self.pair.ledgers[index].borrow_mut().keep(&state);
+            }
+        }
+        if views_of(&site).any(|(_, view)| view.row.is_receiving()) { self.verify().await } else { Ok(()) }
+    }
+
+    async fn read_diverged(&self, view: &DatasetView, diverged: &Diverged) -> Fallible<SlotState> {
+        if view.row.kind() == DatasetKind::Volume {
+            return datasets::read_snapshot(self.volumes, view.row.local, diverged.local).await;
+        }
+        let name = format!("{}-{}-at-{}", view.name, diverged.snapshot_name(), self.side);
+        let generation = self.objects.bucket(&BucketName::new(&view.name)?).await?.generation;
+        let clone = CloneBucket {
+            source: view.row.local,
+            generation,
+            snapshot: Some(diverged.snapshot_name()),
+            name: name.clone(),
+            ..CloneBucket::default()
+        };
+        self.objects.begin_clone(clone).await?;
+        for _ in 0..ATTEMPTS {
+            if self.objects.clones().await?.is_empty() {
+                break;
+            }
+            self.pause().await;
+        }
+        datasets::read_bucket(self.objects, &name).await
+    }
+
+    async fn verify(&self) -> Fallible<()> {
+        status::verify(self.site, &[], false, false).await?;
+        for _ in 0..ATTEMPTS {
+            self.pause().await;
+            let site = status::state(self.site).await?;
+            if let Some(view) = site.datasets.iter().find(|view| view.row.verification.difference_count > 0) {
+                return Err(format!("a verification finds that {} differs", view.name).into());
+            }
+            if site.datasets.iter().all(|view| !view.row.verification.is_due()) {
+                return Ok(());
+            }
+        }
+        Err("a verification does not end".into())
+    }
+}
+
+/// With their places in [`ALL`], in that order.
+fn views_of(site: &SiteState) -> impl Iterator<Item = (usize, &DatasetView)> {
+    ALL.iter().enumerate().filter_map(|(index, slots)| {
+        Some((index, site.datasets.iter().find(|view| view.name == slots.name && view.row.kind() == slots.kind)?))
+    })
+}

@@ -1,0 +1,74 @@
+//! What outlives the processes of the two sites.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use platform::sim::Simulation;
+use proto::site::rows::Role;
+
+use super::datasets::ALL;
+use super::ledger::{Ledger, SlotState};
+use crate::draw::Draw;
+use crate::membership::site::{Machine, Site};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Pairing,
+    Faults,
+    /// Nobody writes, and operators only rejoin.
+    Settling,
+    Checking,
+}
+
+pub struct Pair {
+    /// East and west, and what is recorded of the run.
+    pub run: Site,
+    pub phase: Cell<Phase>,
+    /// Otherwise operators only switch over, and nothing may diverge.
+    pub has_failovers: bool,
+    /// Each site runs the workers of this many servers.
+    pub server_count: u64,
+    pub token: RefCell<Option<String>>,
+    /// In the order of [`ALL`].
+    pub ledgers: [RefCell<Ledger>; ALL.len()],
+    /// The states that the two volumes of the group have had together.
+    pub group_states: RefCell<BTreeSet<[SlotState; 2]>>,
+    /// What each site last saw of each dataset, since its clients have stopped.
+    pub views: [RefCell<Vec<(Role, SlotState)>>; 2],
+}
+
+impl Pair {
+    pub fn draw(seed: u64, simulation: Simulation) -> Pair {
+        let draw = Draw::new(seed);
+        let machine = |name: &str| Machine::alone(name, if draw.chance(0.85) { 1 } else { 3 });
+        let (machines, has_failovers, server_count) =
+            (vec![machine("east"), machine("west")], draw.chance(0.7), draw.between(1, 2));
+        Pair {
+            run: Site::of(simulation, draw, machines, None),
+            phase: Cell::new(Phase::Pairing),
+            has_failovers,
+            server_count,
+            token: RefCell::default(),
+            ledgers: Default::default(),
+            group_states: RefCell::default(),
+            views: Default::default(),
+        }
+    }
+
+    pub fn forget_views(&self, side: usize) {
+        self.views[side].take();
+    }
+
+    /// What is not yet as it must be in the end.
+    pub fn unsettled(&self) -> Option<String> {
+        let (east, west) = (self.views[0].borrow(), self.views[1].borrow());
+        let is_settled = |index: &usize| {
+            east.get(*index).zip(west.get(*index)).is_some_and(|((east, at_east), (west, at_west))| {
+                matches!((east, west), (Role::Primary, Role::Standby) | (Role::Standby, Role::Primary))
+                    && at_east == at_west
+            })
+        };
+        let index = (0..ALL.len()).find(|index| !is_settled(index))?;
+        Some(format!("{} is {:?} at east and {:?} at west", ALL[index].name, east.get(index), west.get(index)))
+    }
+}

@@ -1,0 +1,249 @@
+//! What runs at a site: the server, with its clients and its operator inside.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::object::Objects;
+use client::volume::{self, MaintenanceConfig, Volume, VolumeContext};
+use futures_util::future::{join_all, join3, join4};
+use node::NodeError;
+use node::gateways::reactors::ClientStack;
+use node::gateways::second_site::{self, SitePort};
+use node::gateways::{self, ChunkLayer};
+use node::startup::local_node::LocalNode;
+use node::startup::storage::Storage;
+use platform::Platform;
+use proto::rows::BucketKind;
+use proto::site::rows::{Role, SiteSettings};
+use sites::context::SiteContext;
+use sites::operator::roles::{self, FailoverOptions};
+use sites::operator::{pairing, status};
+use types::ids::Partition;
+use types::names::BucketName;
+use types::redundancy::Redundancy;
+
+use super::datasets::{self, ALL, Fallible, GROUP, SLOTS, STRIDE};
+use super::ledger::{Acknowledged, SlotState};
+use super::observer::{HISTORY, Observer};
+use super::pair::{Pair, Phase};
+use crate::checkers::Checker;
+use crate::membership::machine::config;
+
+const PAUSE: Duration = Duration::from_millis(300);
+const WRITE_MEAN: Duration = Duration::from_millis(600);
+const OPERATOR_MEAN: Duration = Duration::from_secs(4);
+
+/// The site's process, until it dies or gives up.
+pub async fn run(pair: Rc<Pair>, side: usize, platform: Platform) {
+    let machine = &pair.run.machines[side];
+    if let Err(error) = Box::pin(serve(&pair, side, &platform)).await {
+        pair.run.log(&format!("{} gives up: {error}", machine.name));
+    }
+    machine.has_exited.set(true);
+}
+
+async fn serve(pair: &Pair, side: usize, platform: &Platform) -> Result<(), NodeError> {
+    let (machine, config) = (&pair.run.machines[side], config(&pair.run.machines[side]));
+    let (node, port) = LocalNode::open(platform, &config).await?;
+    let storage = Storage::start(platform, &config, &node, port, &[]).await?;
+    let registered = storage.register(&config, &node).await?;
+    let (meta, chunks) = (storage.meta.clone(), ChunkLayer::new(&storage.meta, 0));
+    chunks.spawn_executor(&meta);
+    let objects = gateways::objects(&meta, &chunks, &registered.cluster, registered.policy, registered.voters);
+    let stack = ClientStack { meta, chunks, objects };
+    let start = async |number: u64| {
+        let address = format!("{}:{}", machine.name, 7100 + number);
+        let listener = platform.net().listen(&address).await.map_err(|error| NodeError::new(error.to_string()))?;
+        Ok(second_site::start(&stack, &format!("server{number}"), Some(SitePort { listener, address })).await)
+    };
+    let contexts: Vec<Rc<SiteContext>> =
+        join_all((0..pair.server_count).map(start)).await.into_iter().collect::<Result<_, NodeError>>()?;
+    let volumes = VolumeContext { owner: machine.name.clone(), ..contexts[0].volumes().clone() };
+    volume::start_idle_maintenance(volumes.clone(), MaintenanceConfig::default());
+    volume::start_detach_retries(volumes.clone(), MaintenanceConfig::default());
+    pair.run.log(&format!("{} serves", machine.name));
+    let server = Server { pair, side, site: &contexts[0], objects: &stack.objects, volumes };
+    if pair.phase.get() == Phase::Pairing
+        && let Err(error) = server.set_up(registered.policy).await
+    {
+        pair.run.violated(Checker::Sites, format!("{} is not set up: {error}", machine.name));
+    }
+    let clients = async {
+        join3(server.write_bucket(0), server.write_bucket(1), server.write_volumes()).await;
+    };
+    let observer = Observer::new(pair, side, server.site, server.objects, &server.volumes);
+    let ending = async {
+        clients.await;
+        observer.finish().await;
+    };
+    join4(Box::pin(ending), Box::pin(observer.watch()), Box::pin(server.operate()), std::future::pending::<()>()).await;
+    Ok(())
+}
+
+struct Server<'a> {
+    pair: &'a Pair,
+    side: usize,
+    site: &'a SiteContext,
+    objects: &'a Objects,
+    volumes: VolumeContext,
+}
+
+impl Server<'_> {
+    async fn sleep(&self, time: Duration) {
+        self.volumes.meta.platform().clock().sleep(time).await;
+    }
+
+    fn name(&self) -> &str {
+        &self.pair.run.machines[self.side].name
+    }
+
+    fn is_writing(&self) -> bool {
+        matches!(self.pair.phase.get(), Phase::Pairing | Phase::Faults)
+    }
+
+    /// East makes the datasets and writes to them, and west pairs with it a little later.
+    async fn set_up(&self, policy: Redundancy) -> Fallible<()> {
+        let (pair, name) = (self.pair, Some(self.name().to_owned()));
+        if self.side == 0 {
+            for (index, kind) in [BucketKind::Flat, BucketKind::Tree].into_iter().enumerate() {
+                self.objects.create_bucket_of_kind(&BucketName::new(ALL[index].name)?, "owner", kind).await?;
+            }
+            let members = GROUP.map(|index| ALL[index].name.to_owned());
+            for member in &members {
+                volume::create(&self.volumes.meta, member, SLOTS as u64 * STRIDE, policy, Partition(0), None, None)
+                    .await?;
+            }
+            volume::set_group(&self.volumes.meta, "database", members.to_vec()).await?;
+            pair.token.replace(Some(pairing::token(self.site, name, Duration::from_secs(600)).await?));
+            return Ok(());
+        }
+        let token = loop {
+            let token = pair.token.borrow().clone();
+            self.sleep(pair.run.draw.millis(100, 3000)).await;
+            if let Some(token) = token {
+                break token;
+            }
+        };
+        let (every_ms, history_ms) = (pair.run.draw.between(300, 2000), HISTORY.as_millis() as u64);
+        let settings = SiteSettings { every_ms, history_ms, max_lag_ms: 60_000, ..SiteSettings::default() };
+        let paired = pairing::pair(self.site, &token, name, settings, false).await;
+        pair.phase.set(Phase::Faults);
+        Ok(paired.map(drop)?)
+    }
+
+    /// Faults and roles explain any error of an operator's command.
+    async fn operate(&self) {
+        let (pair, draw) = (self.pair, &self.pair.run.draw);
+        while pair.phase.get() != Phase::Checking {
+            self.sleep(draw.wait(OPERATOR_MEAN).min(2 * OPERATOR_MEAN)).await;
+            let names = if draw.chance(0.8) { Vec::new() } else { vec![draw.pick(&ALL).name.to_owned()] };
+            let choice = if pair.phase.get() == Phase::Faults { draw.below(6) } else { u64::MAX };
+            let (command, result) = match choice {
+                0 | 1 => ("switchover", roles::switchover(self.site, &names, true, false).await),
+                2 if pair.has_failovers => {
+                    let options = FailoverOptions { is_forced: draw.chance(0.5), ..FailoverOptions::default() };
+                    ("failover", roles::failover(self.site, &names, options).await)
+                }
+                _ => ("rejoin", roles::rejoin(self.site, &names, false).await),
+            };
+            let begun = Vec::from_iter(
+                result.into_iter().flatten().filter(|outcome| outcome.obstacle.is_none()).map(|outcome| outcome.name),
+            );
+            if !begun.is_empty() {
+                pair.run.log(&format!("{command} at {}: {}", self.name(), begun.join(" ")));
+            }
+        }
+    }
+
+    async fn write_bucket(&self, index: usize) {
+        while self.is_writing() {
+            self.sleep(self.pair.run.draw.wait(WRITE_MEAN)).await;
+            let writing = async {
+                let epoch = self.epoch_as_primary(index).await?;
+                let before = datasets::read_bucket(self.objects, ALL[index].name).await?;
+                if self.epoch_as_primary(index).await? != epoch {
+                    return Ok(());
+                }
+                let (write, slot, after) = self.begin(index, &before);
+                datasets::write_bucket(self.objects, ALL[index].name, slot, after[slot]).await?;
+                self.acknowledge(index, write, epoch);
+                Fallible::Ok(())
+            };
+            if let Err(error) = Box::pin(writing).await {
+                tracing::trace!(%error, "a bucket was not written");
+                self.sleep(PAUSE).await;
+            }
+        }
+    }
+
+    async fn write_volumes(&self) {
+        while self.is_writing() {
+            if let Err(error) = Box::pin(self.attach_and_write()).await {
+                tracing::trace!(%error, "the volumes are attached again");
+            }
+            self.sleep(PAUSE).await;
+        }
+    }
+
+    /// As a database does: each write waits for the one before, whichever volume that went to. Some come in bursts.
+    async fn attach_and_write(&self) -> Fallible<()> {
+        let (draw, mut attached, mut states, mut epochs) =
+            (&self.pair.run.draw, Vec::new(), [SlotState::new(), SlotState::new()], [0; 2]);
+        for (member, index) in GROUP.into_iter().enumerate() {
+            epochs[member] = self.epoch_as_primary(index).await?;
+            attached.push(Volume::attach(&self.volumes, ALL[index].name, true, None).await?);
+            states[member] = datasets::read_attached(&attached[member]).await?;
+        }
+        while self.is_writing() && !draw.chance(0.01) {
+            let member = draw.below(2) as usize;
+            let (write, slot, after) = self.begin(GROUP[member], &states[member]);
+            states[member] = after;
+            self.pair.group_states.borrow_mut().insert(states.clone());
+            datasets::write_volume(&attached[member], slot, states[member][slot]).await?;
+            self.acknowledge(GROUP[member], write, epochs[member]);
+            if draw.chance(0.4) {
+                self.sleep(draw.wait(WRITE_MEAN)).await;
+            }
+        }
+        for volume in attached {
+            volume.detach().await?;
+        }
+        Ok(())
+    }
+
+    /// 0 if the dataset is not mirrored yet.
+    async fn epoch_as_primary(&self, index: usize) -> Fallible<u64> {
+        let views = status::state(self.site).await?.datasets;
+        match views.iter().find(|view| view.name == ALL[index].name) {
+            None if self.side == 0 => Ok(0),
+            Some(view) if view.row.role() == Role::Primary && view.row.role_change.is_none() => Ok(view.row.epoch),
+            _ => Err("it takes no writes here".into()),
+        }
+    }
+
+    /// Chooses the next write. Returns its number, its slot and the state after it.
+    fn begin(&self, index: usize, before: &SlotState) -> (u64, usize, SlotState) {
+        let (run, mut ledger) = (&self.pair.run, self.pair.ledgers[index].borrow_mut());
+        if !ledger.has_had(before) {
+            run.violated(
+                Checker::Sites,
+                format!("{} is written at {} in a state that it never had: {before:?}", ALL[index].name, self.name()),
+            );
+        }
+        let (write, slot, mut after) =
+            (run.operations.get() + 1, run.draw.below(SLOTS as u64) as usize, before.clone());
+        run.operations.set(write);
+        let may_empty = before[slot].is_some() && before.iter().any(|other| *other > before[slot]);
+        after[slot] = if may_empty && run.draw.chance(0.3) { None } else { Some(write) };
+        ledger.begin(write, before, after.clone());
+        (write, slot, after)
+    }
+
+    fn acknowledge(&self, index: usize, write: u64, epoch: u64) {
+        self.pair.ledgers[index].borrow_mut().acknowledge(Acknowledged {
+            write,
+            at: self.pair.run.simulation.now(),
+            epoch,
+        });
+    }
+}
