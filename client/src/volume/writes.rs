@@ -29,7 +29,7 @@ impl Volume {
         lock: Option<&Rc<RangeGuard>>,
     ) -> Result<Wait, VolumeError> {
         let pin = self.pinned_change(entry).await?;
-        self.0.queue.wait_for_room().await;
+        self.wait_for_room().await?;
         let wait = self.0.queue.push(entry, data, pin, lock.cloned(), false);
         self.pump_soon();
         Ok(wait)
@@ -46,13 +46,19 @@ impl Volume {
         for (entry, _) in &changes {
             pins.push(self.pinned_change(*entry).await?);
         }
-        self.0.queue.wait_for_room().await;
+        self.wait_for_room().await?;
         let (mut waits, last) = (Vec::new(), changes.len());
         for (number, ((entry, data), pin)) in (1..).zip(changes.into_iter().zip(pins)) {
             waits.push(self.0.queue.push(entry, data, pin, Some(Rc::clone(lock)), number < last));
         }
         self.pump_soon();
         Ok(waits)
+    }
+
+    /// The last wait of a change. The volume may have been detached since it was admitted, and then nothing may be appended.
+    async fn wait_for_room(&self) -> Result<(), VolumeError> {
+        self.0.queue.wait_for_room().await;
+        self.flush()
     }
 
     /// Starts records after the other ready tasks have run, so that requests that arrived together share one.

@@ -196,7 +196,9 @@ impl Volume {
         }
         let is_untidy = self.is_untidy().await?;
         let _one = self.0.checkpointer.lock().await;
-        self.release(self.0.queue.applied(), is_untidy).await
+        // A record may still be on its way, and then the next owner must seal the journal and replay it.
+        let sequence = if self.0.queue.is_idle() { self.0.queue.applied() } else { u64::MAX };
+        self.release(sequence, is_untidy).await
     }
 
     /// Releases ownership at once, also with writes in flight. The next owner replays the journal.

@@ -102,6 +102,11 @@ impl WriteQueue {
         self.applied.get()
     }
 
+    /// Whether every change that was queued has been applied or has failed.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.applied.get() == self.sequence.get() && self.waiting.borrow().is_empty()
+    }
+
     /// The place in the journal of the chunk that holds the last record in the index.
     pub(crate) fn applied_order(&self) -> u64 {
         self.applied_order.get()

@@ -74,6 +74,15 @@ fn injected_bugs_of_nvme_controllers_are_found() {
 }
 
 #[test]
+fn no_write_lands_after_a_stopping_owner_has_detached_its_volume() {
+    // A rate limit holds writes back in these seeds.
+    let options = Options { injected: Vec::new(), ..Options::injected(InjectedBug::ExportEndsWithEpoch) };
+    for seed in [29, 30, 44] {
+        passes(seed, &options);
+    }
+}
+
+#[test]
 fn injected_bugs_of_exports_are_found() {
     is_found(InjectedBug::ExportWritesNotAwaited, 20);
     is_found(InjectedBug::ExportEndsWithEpoch, 40);
