@@ -16,6 +16,7 @@ use admin_api::volumes::{CreateVolume, DetachVolume, RenameVolume};
 use block_gateway::image::qcow2::{self, ReadStep, SMALL_CLUSTER, SMALL_SIZE_MAX};
 use block_gateway::image::{self, Extent, FileWrite, Format, HEAD_LEN, ImageError, Kind, Rest, Span, raw};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use platform::Platform;
 use platform::disk::real::written_before;
@@ -389,6 +390,11 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     if args.change.dry_run {
         return end_dry_run(args.change.output, &format!("would be imported: {what}"));
     }
+    // The first poll installs the handlers. A signal during the creation must not leave the new volume behind.
+    let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
+    if stop.as_mut().now_or_never().is_some() {
+        return Err(Failure::failed("the import was broken off"));
+    }
     // Import under a temporary name, so that an interrupted import is never mistaken for the image.
     let name = if args.onto { args.name.clone() } else { unfinished(platform, &args.name) };
     if !args.onto {
@@ -413,7 +419,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         Ok(moved)
     };
     let stopped = async {
-        platform::signal::wait_for_stop().await;
+        stop.await;
         Err(Failure::failed("the import was broken off"))
     };
     let copied = futures_util::future::select(std::pin::pin!(copying), std::pin::pin!(stopped)).await.factor_first().0;
