@@ -30,7 +30,7 @@ pub fn share(tree: &mut Tree<'_>, holder: u64, tick: u32) -> Result<SnapshotRow>
     store(tree, holder, found)
 }
 
-/// The one of this tick, whoever holds it.
+/// The internal snapshot of this tick, whether a clone or a mirror holds it.
 pub fn at(tree: &Tree<'_>, tick: u32) -> Result<SnapshotRow> {
     Ok(tree.first(&keys::of(keys::INTERNAL_SNAPSHOT, &[tick.into()]), 1)?.pop().ok_or(Errno::NotFound)?.row)
 }

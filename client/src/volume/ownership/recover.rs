@@ -126,7 +126,7 @@ impl Volume {
         Volume::attach_as(context, name, options).await?.detach().await
     }
 
-    /// The same at a site that is not its primary, whoever owns it.
+    /// The same at a site that is not the volume's primary. It also takes the volume from a live owner.
     ///
     /// # Errors
     /// The metadata or the journal cannot be reached.
