@@ -218,13 +218,14 @@ def copy_seconds(east: Site, west: Site, *flags: str) -> float:
     def copy() -> None:
         west.run("site", "pair", token, *flags)
         while all(row["name"] != "data" or row["lag_ms"] is None for row in west.run("site", "status")["datasets"]):
-            time.sleep(0.05)
+            # Each look starts a program, on the same cores.
+            time.sleep(0.2)
 
     return timed(copy)
 
 
 def rclone_seconds(east: Site, west: Site) -> float:
-    """rclone runs at the standby, with its default settings."""
+    """rclone runs at the standby, with its default settings and without TLS."""
     environment = {"PATH": os.environ["PATH"], "RCLONE_CONFIG": os.devnull}
     with contextlib.ExitStack() as stack:
         for name, site, port in (("EAST", east, Link(east.s3_port, stack).port), ("WEST", west, west.s3_port)):

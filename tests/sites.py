@@ -114,12 +114,12 @@ def contents(s3, bucket: str) -> dict:
 
 
 @contextlib.contextmanager
-def two_sites(folder, **of_west):
+def two_sites(folder, *flags_of_west: str, **of_west):
     """East and west, not yet paired."""
     with contextlib.ExitStack() as stack:
         sites = []
         for name in ("east", "west"):
-            sites.append(start_site(folder, name, **(of_west if name == "west" else {})))
+            sites.append(start_site(folder, name, *flags_of_west, **of_west) if name == "west" else start_site(folder, name))
             stack.callback(sites[-1].server.kill)
         yield sites
     for site in sites:

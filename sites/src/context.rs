@@ -7,6 +7,7 @@ use client::object::Objects;
 use client::volume::VolumeContext;
 use platform::Platform;
 use platform::clock::Clock;
+use proto::site::query::{AskBoard, SiteQuestion};
 use tokio::sync::Notify;
 
 use crate::link::Links;
@@ -21,7 +22,7 @@ pub struct SiteContext {
     /// Where the other site reaches this process; empty if it does not.
     pub(crate) address: String,
     pub(crate) issuer: Issuer,
-    /// Makes the workers look at the datasets at once.
+    /// Makes this process's workers look at the datasets at once.
     pub(crate) changed: Notify,
     /// Where a drill's clones are to be served; empty if nowhere.
     drill_address: RefCell<String>,
@@ -54,6 +55,14 @@ impl SiteContext {
             self.drill_changed.notified().await;
         }
         self.drill_address.borrow().clone()
+    }
+
+    /// Makes the workers of all servers look at the datasets, and ask for snapshots without waiting for the interval.
+    pub(crate) async fn wake_workers(&self) {
+        if let Err(error) = self.meta.ask(SiteQuestion::Board(AskBoard { report: None, wakes: true })).await {
+            tracing::debug!(%error, "the other servers' workers will look at their usual time");
+        }
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn note_drill_address(&self, address: &str) {

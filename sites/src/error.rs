@@ -33,6 +33,9 @@ pub enum SiteError {
     /// The history reaches from `oldest_ms`, if there is any, to `now_ms`.
     #[error("the time is outside the history")]
     OutsideHistory { oldest_ms: Option<u64>, now_ms: u64 },
+    /// This site was the primary from `from_ms` on. The history goes on at `until_ms`, if it is a standby again.
+    #[error("the time is outside the history")]
+    GapInHistory { from_ms: u64, until_ms: Option<u64> },
     /// A switchover waits until these datasets have caught up.
     #[error("the standby is behind with {0}")]
     Behind(String),

@@ -11,6 +11,7 @@
 //! Each folder imports only those below it in this list. Roles, epochs and the order of pages are decided where commands are
 //! applied, so a worker may be slow, replaced or doubled without harm.
 
+mod list_period;
 pub mod operator;
 
 pub mod worker;

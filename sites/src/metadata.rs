@@ -1,6 +1,9 @@
 //! The commands and queries of this site's own metadata.
 
+use std::collections::BTreeMap;
+
 use client::meta::MetaClient;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::ask;
 use proto::operations::Body;
 use proto::outcome::{Outcome, Progress};
@@ -11,6 +14,9 @@ use proto::site::rows::{DatasetRow, MirrorSnapshotRow, SiteRow, SnapshotName};
 use types::ids::Partition;
 
 use crate::error::{Result, SiteError};
+
+/// Commands or queries under way at once where each of many datasets needs one. Raft commits them in batches.
+pub(crate) const AT_ONCE: usize = 64;
 
 #[derive(Clone)]
 pub(crate) struct Metadata(pub MetaClient);
@@ -43,6 +49,11 @@ impl Metadata {
         Ok(self.0.query(proto::ask::Cluster).await?.is_some_and(|cluster| cluster.has_datasets))
     }
 
+    /// 0 before the cluster is founded.
+    pub async fn feature_level(&self) -> Result<u64> {
+        Ok(self.0.query(proto::ask::Cluster).await?.map_or(0, |cluster| cluster.feature_level))
+    }
+
     pub async fn ask(&self, question: SiteQuestion) -> Result<Box<SiteView>> {
         Ok(self.0.query(ask::Site(Box::new(AskSite { question: Some(question) }))).await?.unwrap_or_default())
     }
@@ -54,6 +65,12 @@ impl Metadata {
     /// For a command that answers with the dataset's row.
     pub async fn change_dataset(&self, change: SiteChange) -> Result<DatasetRow> {
         Ok(*self.change(change).await?.dataset.unwrap_or_default())
+    }
+
+    /// Sends many commands that need no order, and stops at the first failure.
+    pub async fn change_each(&self, changes: impl IntoIterator<Item = SiteChange>) -> Result<()> {
+        let sent = stream::iter(changes).map(async |change| self.change(change).await.map(drop));
+        sent.buffer_unordered(AT_ONCE).try_collect().await
     }
 
     /// Repeats a command that works by pages.
@@ -98,4 +115,14 @@ impl Metadata {
     pub async fn dataset(&self, id: u64) -> Result<Dataset> {
         self.find(id).await?.ok_or_else(|| SiteError::NotFound("there is no such dataset".into()))
     }
+}
+
+/// What one command must change together: the volumes of a group, or any other dataset alone.
+pub(crate) fn by_group<T>(all: &[T], view_of: impl Fn(&T) -> &DatasetView) -> Vec<Vec<&T>> {
+    let mut groups: BTreeMap<(String, u64), Vec<&T>> = BTreeMap::new();
+    for one in all {
+        let view = view_of(one);
+        groups.entry((view.group.clone(), if view.group.is_empty() { view.row.id } else { 0 })).or_default().push(one);
+    }
+    groups.into_values().collect()
 }

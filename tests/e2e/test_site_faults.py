@@ -66,6 +66,23 @@ def test_an_idle_pair_reads_no_more_rows_for_holding_more_objects(tmp_path):
         harness.wait_for("less than the table in many intervals", lambda: rows_read_in(2) < count, pause=0)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_thousands_of_buckets_are_copied_drilled_and_switched_over(tmp_path):
+    with two_sites(tmp_path) as (east, west):
+        count = 2500
+        for number in range(count):
+            assert east.principal.raw.send("PUT", f"/bucket{number}").status == 200
+        west.follow(east)
+        harness.wait_for("all are copied", lambda: sum(row["lag_ms"] is not None for row in west.datasets().values()) > count, patience=900, pause=2)
+        east.s3.put_object(Bucket="bucket7", Key="key", Body=BODY)
+        west.bixi("site", "drill", "start")
+        west.bixi("site", "drill", "stop")
+        west.bixi("site", "switchover")
+        assert contents(west.s3, "bucket7") == {"key": BODY}
+        assert {row["role"] for row in west.datasets().values()} == {"primary"}
+
+
 def test_the_primarys_deletion_of_a_key_leaves_the_standbys_own_locked_bucket_readable(tmp_path):
     with two_sites(tmp_path) as (east, west):
         west.follow(east, "--history", "1s")

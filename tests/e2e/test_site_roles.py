@@ -1,19 +1,22 @@
 """Switchover, failover and rejoin between two real servers."""
 
+import contextlib
 import datetime
+import json
 import signal
 import time
 
 import pytest
+from botocore.exceptions import ClientError
 
 import harness
 from buckets import Bucket, refused
 from identities import new_account
 from nbd import Nbd, NbdError
-from sites import contents, two_sites
+from sites import contents, start_site, two_sites
 
 MIB = 1 << 20
-USAGE, NOT_FOUND, CONFLICT, PARTIAL, WOULD_CHANGE = 2, 3, 4, 7, 8
+USAGE, NOT_FOUND, CONFLICT, UNAVAILABLE, PARTIAL, WOULD_CHANGE = 2, 3, 4, 6, 7, 8
 BODY = harness.noise("body", MIB)
 
 
@@ -81,6 +84,103 @@ def test_a_switchover_names_attached_volumes_and_detaches_them_if_asked(pair):
     assert west.read(volume, 4096) == b"a" * 4096
 
 
+# The switchover must begin within ten seconds of the write, which the link is too slow to carry.
+@pytest.mark.alone
+@pytest.mark.parametrize("ending", ["the link is back", "failover"])
+def test_a_switchover_whose_link_breaks_leaves_both_sites_read_only_until(pair, ending):
+    east, west, bucket, _, _ = pair
+    large = harness.noise("large", 4 * MIB)
+    west.bixi("site", "set", "--bandwidth", "16k")
+    west.server.stop()
+    west.server.start()
+    west.catch_up(bucket)
+    east.s3.put_object(Bucket=bucket, Key="large", Body=large)
+    assert "not done yet" in west.refused(UNAVAILABLE, "site", "switchover", bucket, "--wait", "1s")
+    flags = east.server.extra
+    east.server.stop()
+    east.server.extra = ("--site-addr", f"127.0.0.1:{harness.free_port()}", *flags[2:])
+    east.server.start()
+    for site in (east, west):
+        with pytest.raises(ClientError, match="AccessDenied.*while it is switched over"):
+            site.s3.put_object(Bucket=bucket, Key="late", Body=b"x")
+    harness.wait_for("both say so", lambda: all(bucket in site.findings().get("site_not_writable", "") for site in (east, west)))
+    assert "neither site takes its writes" in west.command("site", "status").stdout
+    west.bixi("site", "set", "--bandwidth", "0")
+    if ending == "failover":
+        west.bixi("site", "failover", "--yes", bucket)
+    east.server.stop()
+    east.server.extra = flags
+    east.server.start()
+    west.wait_for(bucket, role="primary", changing=False)
+    if ending == "failover":
+        east.bixi("site", "rejoin")
+        assert [row["name"] for row in east.bixi("site", "diverged", bucket)["changes"]] == ["large"]
+    east.wait_for(bucket, role="standby", changing=False)
+    assert contents(west.s3, bucket) == {"old": BODY} | ({} if ending == "failover" else {"large": large})
+
+
+def test_rules_quotas_and_events_act_at_a_site_once_it_is_primary_and_its_audit_log_has_the_change(tmp_path):
+    """West's days last a second."""
+    with contextlib.ExitStack() as stack:
+        east, west = sites = [
+            start_site(tmp_path, name, "--notify", f"file={tmp_path}/{name}.events", "--audit-dir", f"{tmp_path}/{name}.audit", *more)
+            for name, more in (("east", ()), ("west", ("--lifecycle-day-seconds", "1")))
+        ]
+        for site in sites:
+            stack.callback(site.server.kill)
+
+        def events(site) -> list:
+            path = tmp_path / f"{site.site_name}.events"
+            records = [json.loads(line)["Records"][0] for line in path.read_text().splitlines()] if path.exists() else []
+            return [(record["eventName"], record["s3"]["object"]["key"]) for record in records]
+
+        bucket = Bucket(east.s3)
+        queue = {"QueueArn": "arn:aws:sqs:::file", "Events": ["s3:ObjectCreated:*", "s3:LifecycleExpiration:*"]}
+        bucket.put_bucket_notification_configuration(NotificationConfiguration={"QueueConfigurations": [queue]})
+        bucket.set_rules({"Prefix": "brief", "Expiration": {"Days": 1}})
+        bucket.put("brief")
+        bucket.put("large", BODY)
+        east.bixi("quota", "set", "--bucket", bucket.name, "--bytes", "1k")
+        west.follow(east)
+        west.catch_up("accounts", bucket.name)
+        harness.stays("the copy is whole", lambda: contents(west.s3, bucket.name) == {"brief": b"x", "large": BODY}, 4)
+        refused("AccessDenied", west.s3.put_object, Bucket=bucket.name, Key="early", Body=b"x")
+        west.bixi("site", "drill", "start")
+        notifying = {"QueueConfigurations": [queue]}
+        west.s3.put_bucket_notification_configuration(Bucket=f"{bucket.name}.drill", NotificationConfiguration=notifying)
+        west.s3.put_object(Bucket=f"{bucket.name}.drill", Key="drilled", Body=b"")
+        west.bixi("site", "switchover")
+        harness.wait_for("the expiry", lambda: events(west) == [("LifecycleExpiration:Delete", "brief")])
+        refused("QuotaExceeded", west.s3.put_object, Bucket=bucket.name, Key="more", Body=b"x")
+        east.catch_up(bucket.name)
+        assert contents(east.s3, bucket.name) == {"large": BODY}
+        assert events(east) == [("ObjectCreated:Put", "brief"), ("ObjectCreated:Put", "large")]
+        records = {(row["action"], row["error"]) for row in west.bixi("audit", "list", "--changes")["records"]}
+        assert records >= {("s3:PutObject", "AccessDenied"), ("admin:SwitchOver", "")}
+
+
+def test_a_cut_off_primary_that_deletes_a_bucket_does_not_break_its_upload_at_the_other_site(pair):
+    east, west, bucket, _, _ = pair
+    upload = {"Bucket": bucket, "Key": "large"}
+    upload["UploadId"] = east.s3.create_multipart_upload(**upload)["UploadId"]
+    part = {"PartNumber": 1, "ETag": east.s3.upload_part(**upload, PartNumber=1, Body=BODY)["ETag"]}
+    west.catch_up(bucket)
+    west.server.kill()
+    east.bixi("bucket", "delete", bucket, "--with-objects", "--yes")
+    east.server.kill()
+    west.server.start()
+    west.bixi("site", "failover", "--yes")
+    east.server.start()
+    east.bixi("site", "rejoin")
+    east.catch_up(bucket)
+    east.bixi("bucket", "restore", bucket, "--as", "restored")
+    assert "Uploads" not in east.s3.list_multipart_uploads(Bucket="restored")
+    east.bixi("site", "switchover", bucket)
+    east.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    assert contents(east.s3, bucket) == {"old": BODY, "large": BODY}
+    east.assert_sound()
+
+
 def test_writes_that_a_failover_misses_are_kept_and_listed_after_the_rejoin(pair):
     east, west, bucket, tree, volume = pair
     assert "use switchover" in west.refused(CONFLICT, "site", "failover", "--yes")
@@ -88,6 +188,7 @@ def test_writes_that_a_failover_misses_are_kept_and_listed_after_the_rejoin(pair
     for name in (bucket, tree):
         east.s3.put_object(Bucket=name, Key="missed", Body=b"m" * 100_000)
     east.write(volume, b"m" * 8192, 2 * MIB)
+    made_late = east.new_bucket()
     east.server.kill()
     west.server.start()
     west.refused(USAGE, "site", "failover")
@@ -104,6 +205,8 @@ def test_writes_that_a_failover_misses_are_kept_and_listed_after_the_rejoin(pair
     said = east.command("site", "rejoin").stdout
     assert f"{bucket}: 1 object (97.7 KiB) never reached west. They are kept in {bucket}@diverged-1." in said
     assert "accounts: everything had reached west." in said
+    assert f"{made_late}: left out: site west has not taken it over, so it is still written here" in said
+    west.bixi("site", "switchover", made_late)
     assert_sound_and_equal(east, west)
     for name in (bucket, tree):
         assert contents(east.s3, name) == {"old": BODY, "after": b"after"}
@@ -169,6 +272,84 @@ def test_failover_to_an_earlier_time_brings_back_what_the_primarys_root_has_dele
     west.bixi("site", "diverged", tree, "--clone", "attacked")
     assert contents(west.s3, "attacked") == {"old": b"ransom"}
     west.assert_sound()
+
+
+def test_failover_to_an_earlier_time_brings_back_names_and_quotas_and_refuses_the_time_since(pair):
+    east, west, bucket, _, volume = pair
+    time.sleep(1)
+    before = datetime.datetime.now(datetime.UTC).isoformat()
+    east.bixi("quota", "set", "--bucket", bucket, "--bytes", "1")
+    east.bixi("volume", "rename", volume, "hidden")
+    east.bixi("volume", "create", volume, "--size", "1M")
+    west.catch_up("hidden", volume)
+    harness.wait_for("the quota", lambda: any(row["quota_bytes"] for row in west.bixi("usage")["buckets"]))
+    west.bixi("site", "failover", "--yes", "--at", before)
+    assert west.read(volume, MIB) == BODY
+    west.s3.put_object(Bucket=bucket, Key="after", Body=b"after")
+    time.sleep(1)
+    now = datetime.datetime.now(datetime.UTC).isoformat()
+    assert "when this site became the primary" in west.refused(CONFLICT, "site", "failover", "--yes", "--at", now)
+    assert contents(west.s3, bucket) == {"old": BODY, "after": b"after"}
+
+
+def test_a_switchover_does_not_wait_for_a_long_interval(pair):
+    east, west, bucket, _, _ = pair
+    west.bixi("site", "set", "--every", "1h", "--max-lag", "3h")
+
+    def is_behind() -> bool:
+        east.s3.put_object(Bucket=bucket, Key="new", Body=b"new")
+        return west.datasets()[bucket]["lag_ms"] > 11_000
+
+    harness.wait_for("a long lag", is_behind, pause=1)
+    done = west.command("site", "switchover")
+    assert (done.returncode, "waiting while the primary goes on" in done.stderr) == (0, True), done
+    assert contents(west.s3, bucket) == {"old": BODY, "new": b"new"}
+
+
+def test_diverged_writes_outlive_a_deletion_a_namesake_and_their_legal_hold(apart):
+    east, west = apart
+    held, gone = Bucket(east.s3, ObjectLockEnabledForBucket=True), east.new_bucket()
+    east.bixi("volume", "create", held.name, "--size", "1M")
+    west.follow(east)
+    harness.wait_for("four copies", lambda: sum(row["lag_ms"] is not None for row in west.bixi("site", "status")["datasets"]) == 4)
+    west.server.kill()
+    held.put("key", ObjectLockLegalHoldStatus="ON")
+    east.write(held.name, b"v" * 4096)
+    east.s3.put_object(Bucket=gone, Key="missed", Body=b"missed")
+    east.server.kill()
+    west.server.start()
+    west.bixi("site", "failover", "--yes")
+    east.server.start()
+    east.bixi("site", "rejoin")
+
+    west.bixi("bucket", "delete", gone)
+    harness.wait_for("east says why it stays", lambda: "diverged writes" in (east.datasets()[gone]["problem"] or ""))
+    east.bixi("site", "diverged", gone, "--clone", "saved")
+    assert contents(east.s3, "saved") == {"missed": b"missed"}
+    aside = f"deleted-{east.datasets()[gone]['id']}"
+    west.bixi("bucket", "create", gone)
+    east.wait_for(aside, deleted=False)
+    east.catch_up(gone, aside)
+    east.bixi("site", "diverged", aside, "--discard")
+    east.wait_for(aside, deleted=True)
+
+    ids = {row["kind"]: row["id"] for row in east.bixi("site", "status")["datasets"] if row["name"] == held.name}
+    assert f"{ids['volume']} for the volume" in east.refused(USAGE, "site", "diverged", held.name, "--discard")
+    assert "--release-holds" in east.refused(CONFLICT, "site", "diverged", ids["bucket"], "--discard")
+    east.bixi("site", "diverged", ids["bucket"], "--discard", "--release-holds")
+    assert east.bixi("site", "diverged", held.name)["changes"] == [{"start": 0, "length": 4096, "trimmed": False}]
+
+
+def test_a_failover_after_a_restart_names_the_datasets_whose_copy_had_not_begun(apart):
+    east, west = apart
+    names = [east.new_bucket(key=harness.noise(str(number), MIB)) for number in range(8)]
+    west.follow(east, "--bandwidth", "16k")
+    harness.wait_for("a copy has begun", lambda: any(row["first_copy"] for row in west.datasets().values()))
+    east.server.kill()
+    west.server.kill()
+    west.server.start()
+    done = west.command("site", "failover", "--yes")
+    assert (done.returncode, [name for name in names if f"{name}: left out" not in done.stdout]) == (PARTIAL, []), done
 
 
 def test_a_failover_before_the_first_copy_is_complete_names_what_stays_unavailable(apart):

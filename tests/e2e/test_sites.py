@@ -207,6 +207,7 @@ def test_a_drill_writes_to_clones_under_their_real_names_while_mirroring_goes_on
         west.catch_up(name)
         assert contents(drill, name) == contents(west.s3, f"{name}.drill") == {"key": b"old", "drilled": b"x"}
         assert contents(west.s3, name) == {"key": b"new"}
+    drill.create_bucket(Bucket="made-in-the-drill")
     west.write(f"{volume}.drill", b"d" * 4096, 4096)
     assert west.read(f"{volume}.drill", 8192) == b"v" * 4096 + b"d" * 4096
     west.bixi("site", "drill", "stop")

@@ -68,7 +68,9 @@ class Namespaces:
             run("ip", "-n", space, "link", "set", "lo", "up")
 
     def remove_networks(self) -> None:
-        for name in self.names:
+        for number, name in enumerate(self.names, 1):
+            # A namespace lives on while a socket lingers in it, and would keep this name from the next test.
+            subprocess.run(["ip", "link", "del", f"{self.bridge}h{number}"], capture_output=True)
             subprocess.run(["ip", "netns", "del", self.space(name)], capture_output=True)
         subprocess.run(["ip", "link", "del", self.bridge], capture_output=True)
 

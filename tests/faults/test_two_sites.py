@@ -104,7 +104,17 @@ def body(number: int) -> bytes:
 
 def insist(site: Site, *argv) -> None:
     """As an operator does whose command met a broken connection."""
-    harness.wait_for(f"{argv} at {site.site_name}", lambda: site.command("site", *argv).returncode == 0, pause=0.5)
+    errors = []
+
+    def succeeds() -> bool:
+        errors.append((done := site.command("site", *argv)).stderr)
+        # A switchover that has begun completes by itself, and there is then nothing left to repeat.
+        return done.returncode == 0 or argv[0] == "switchover" and {row["role"] for row in site.datasets().values()} == {"primary"}
+
+    try:
+        harness.wait_for(f"{argv} at {site.site_name}", succeeds, pause=0.5)
+    except AssertionError as error:
+        raise AssertionError(f"{error}: {list(dict.fromkeys(errors))}") from None
 
 
 def test_rounds_of_switchover_failover_and_rejoin_end_with_equal_data_and_lose_no_write(pair):

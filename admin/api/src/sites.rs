@@ -209,7 +209,7 @@ pub struct IssueSiteToken {
     pub lifetime_ms: Option<u64>,
 }
 
-/// A token. Whoever pairs with it can read everything.
+/// A token for one pairing. The cluster that uses it receives all data and keys.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SiteToken {
     /// For `bixi site pair`.
@@ -376,6 +376,8 @@ pub struct DatasetOutcome {
 pub struct ListDiverged {
     /// The dataset.
     pub name: String,
+    /// Its id, if several have this name.
+    pub id: Option<String>,
     /// Which of its diverged states; by default the newest.
     pub number: Option<u32>,
     /// `next` of the page before.
@@ -414,8 +416,13 @@ pub struct DivergedRange {
 pub struct DiscardDiverged {
     /// The dataset.
     pub name: String,
+    /// Its id, if several have this name.
+    pub id: Option<String>,
     /// Which of its diverged states; by default the newest.
     pub number: Option<u32>,
+    /// Also if versions in it have a legal hold or an event hold.
+    #[serde(default)]
+    pub release_holds: bool,
     /// Check, and change nothing.
     #[serde(default)]
     pub dry_run: bool,

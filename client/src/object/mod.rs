@@ -104,23 +104,20 @@ impl Objects {
         Objects::build(meta, writer, reader, cluster, config, ChangeCount::default(), "")
     }
 
-    /// The same over the clones of a drill, which it shows under their real names.
-    pub fn of_drill(
-        meta: MetaClient,
-        writer: ChunkWriter,
-        reader: ChunkReader,
-        cluster: &ClusterRow,
-        config: BlobConfig,
-    ) -> Objects {
-        Objects::build(meta, writer, reader, cluster, config, ChangeCount::default(), DRILL_SUFFIX)
+    /// Makes a layer like this one over the clones of a drill, which it shows under their real names.
+    pub fn for_drill(&self, writer: ChunkWriter, reader: ChunkReader) -> Objects {
+        let (meta, config) = (self.0.meta.clone(), self.0.blobs.config());
+        Objects::build(meta, writer, reader, &self.known_cluster(), config, ChangeCount::default(), DRILL_SUFFIX)
     }
 
     /// Makes the object layer of another reactor of this process, from that reactor's chunk layer.
     pub fn for_other_reactor(&self) -> impl FnOnce(MetaClient, ChunkWriter, ChunkReader) -> Objects + Send + use<> {
-        let (partitions, feature_level) = (self.0.partitions, self.0.level.seen());
-        let cluster = ClusterRow { partitions, feature_level, ..ClusterRow::default() };
-        let (config, changes) = (self.0.blobs.config(), self.0.changes.clone());
+        let (cluster, config, changes) = (self.known_cluster(), self.0.blobs.config(), self.0.changes.clone());
         move |meta, writer, reader| Objects::build(meta, writer, reader, &cluster, config, changes, "")
+    }
+
+    fn known_cluster(&self) -> ClusterRow {
+        ClusterRow { partitions: self.0.partitions, feature_level: self.0.level.seen(), ..ClusterRow::default() }
     }
 
     fn build(
@@ -214,6 +211,7 @@ impl Objects {
             owner: owner.to_owned(),
             kind: kind.into(),
             settings,
+            is_of_drill: self.0.name_suffix == DRILL_SUFFIX,
         });
         self.needs_level(body.rule().level, "bucket settings").await?;
         let outcome = self.0.meta.command(partition, body).await;

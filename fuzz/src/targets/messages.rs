@@ -10,6 +10,8 @@ use proto::rows::{
     PartRow, QueuedBlobRow, SessionRow, UploadRow,
 };
 use proto::service::{AnswerMessage, Failure, RequestMessage};
+use proto::site::link::{SiteAnswer, SiteRequest, Token};
+use proto::site::rows::{DatasetRow, MirrorSnapshotRow, SiteRow};
 
 use crate::input::Input;
 
@@ -29,7 +31,7 @@ macro_rules! codecs {
     };
 }
 
-const CODECS: [Codec; 28] = codecs![
+const CODECS: [Codec; 34] = codecs![
     RequestMessage,
     AnswerMessage,
     Failure,
@@ -58,6 +60,12 @@ const CODECS: [Codec; 28] = codecs![
     PartRow,
     SessionRow,
     UploadRow,
+    Token,
+    SiteRequest,
+    SiteAnswer,
+    SiteRow,
+    DatasetRow,
+    MirrorSnapshotRow,
 ];
 
 /// Every message stored or sent, and the rules read out of rows.

@@ -177,6 +177,9 @@ pub struct CreateBucket {
     /// Its first settings. Object lock also enables versioning.
     #[prost(message, repeated, tag = "4")]
     pub settings: Vec<bucket::SettingEntry>,
+    /// It is made on a drill's port, and ends with the drill.
+    #[prost(bool, tag = "5")]
+    pub is_of_drill: bool,
 }
 
 /// Deletes an empty bucket.

@@ -8,6 +8,7 @@ use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, PutAccessKey};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
+use proto::site::rows::SiteRow;
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::Units;
 
@@ -31,6 +32,11 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     if types::names::BucketName::new(&body.name).is_err() || body.owner.is_empty() {
         return refuse(Refusal::Malformed, "bucket name or owner");
     }
+    let is_drill_over =
+        |site: Option<SiteRow>| site.and_then(|site| site.drill).is_none_or(|drill| !drill.ending_from.is_empty());
+    if body.is_of_drill && is_drill_over(txn.get(&keys::site())?) {
+        return refuse(Refusal::NotPrimary, "the drill has ended");
+    }
     let key = keys::bucket(&body.name);
     if let Some(row) = txn.get::<BucketRow>(&key)? {
         let refusal = if row.owner == body.owner { Refusal::BucketYours } else { Refusal::BucketExists };
@@ -48,6 +54,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
         owner: body.owner.clone(),
         created_ms: env.now_ms,
         kind: body.kind,
+        is_of_drill: body.is_of_drill,
         ..BucketRow::default()
     };
     if !body.settings.is_empty() {

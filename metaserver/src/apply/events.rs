@@ -26,7 +26,7 @@ pub(super) struct ObjectEvent<'a> {
 }
 
 impl ObjectEvent<'_> {
-    /// Adds it to the queue of every rule that wants it. `written` is the version's row, if the caller has it.
+    /// Adds it to the queue of every rule that wants it, unless the bucket is of a drill. `written` is the version's row, if the caller has it.
     pub fn enqueue(
         &self,
         txn: &mut Txn<'_>,
@@ -39,6 +39,9 @@ impl ObjectEvent<'_> {
         else {
             return Ok(());
         };
+        if bucket_lookup::by_number(txn, self.bucket)?.is_some_and(|bucket| bucket.is_of_drill) {
+            return Ok(());
+        }
         let of_kind = rules.into_iter().filter(|rule| rule.kinds & (1 << self.kind as u32) != 0);
         for rule in of_kind.filter(|rule| self.key.starts_with(&rule.prefix) && self.key.ends_with(&rule.suffix)) {
             let mut queue: EventQueueRow = txn.get(&keys::event_queue(&rule.target))?.unwrap_or_default();

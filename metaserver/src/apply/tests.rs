@@ -431,6 +431,7 @@ mod bucket_snapshots;
 mod disks;
 mod imports;
 mod pages;
+mod sites;
 mod tenants;
 mod transcode;
 mod trash;

@@ -121,6 +121,21 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
     Ok(PageDone { id: body.bucket, has_more: !is_gone })
 }
 
+/// Removes a page of the uploads of a bucket in the trash, and returns whether some may be left.
+pub(super) fn abort_uploads(txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Applied<bool> {
+    let Some(row) = txn.get::<TrashRow>(&keys::trash(env.partition, bucket))? else { return Ok(false) };
+    if txn.scan_prefix(&keys::uploads(env.partition, bucket), 1)?.is_empty() {
+        return Ok(false);
+    }
+    let mut page = Page { work: 0, upto: Bytes::new(), ignores_locks: false };
+    let none_is_left = if row.purging {
+        BucketRows::change_unreachable(txn, env, &row.bucket, |rows| page.uploads(rows))?
+    } else {
+        BucketRows::change_mirrored(txn, env, &row.bucket, |rows| page.uploads(rows))?
+    };
+    Ok(!none_is_left)
+}
+
 /// Progress of a page. Tables go in key order, so one key marks the position and earlier rows are not scanned
 /// again.
 struct Page {
@@ -162,7 +177,8 @@ impl Page {
                 return Ok(false);
             }
             self.work += 1;
-            self.remove(rows.txn, key);
+            self.upto = keys::after(&key).into();
+            rows.history.delete(rows.txn, rows.env, key)?;
         }
         Ok(is_last)
     }

@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::object::Objects;
 use platform::net::Listener;
 use platform::stop::Stop;
 use platform::worker::{Next, Worker};
@@ -74,10 +73,8 @@ impl DrillPort {
     }
 
     async fn serve(&mut self, address: String) -> Result<(), NodeError> {
-        let (platform, meta) = (&self.gateway.platform, &self.site.volumes().meta);
-        let (listener, (cluster, _)) = (self.listen(&address).await?, super::cluster(meta).await?);
-        let (writer, reader) = (self.chunks.writer.clone(), self.chunks.reader.clone());
-        let objects = Objects::of_drill(meta.clone(), writer, reader, &cluster, self.gateway.objects.blobs().config());
+        let (platform, listener) = (&self.gateway.platform, self.listen(&address).await?);
+        let objects = self.gateway.objects.for_drill(self.chunks.writer.clone(), self.chunks.reader.clone());
         self.stop = Stop::default();
         let gateway = Rc::new(Gateway::new(platform, objects, self.gateway.config.clone(), self.stop.clone()));
         platform.tasks().spawn(async move {

@@ -3,6 +3,7 @@
 pub mod credentials;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use client::meta::MetaClient;
 use proto::service::{Answer, Request};
 use proto::site::link::{PeerDataset, PeerQuestion, SiteAnswer, SiteRequest};
 use proto::site::query::{AskDatasets, Progress};
-use proto::site::rows::{LinkCredentials, PeerRow, SiteRow};
+use proto::site::rows::{LinkCredentials, PeerRow, Role, SiteRow};
 use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
 use tokio::sync::Semaphore;
 use types::ids::{ClusterId, StoreId};
 
 use crate::error::{Result, SiteError};
+use crate::metadata::Metadata;
 
 /// Bytes travel on connections of their own, so that they delay no other call, and fill a long pipe.
 const BULK_CONNECTIONS: usize = 4;
@@ -32,7 +34,7 @@ const DATASETS_MAX: usize = 1_000_000;
 
 /// Keeps the link for as long as the site's row names the same.
 pub(crate) struct Links {
-    meta: MetaClient,
+    meta: Metadata,
     accounts: Accounts,
     open: RefCell<Option<Rc<Link>>>,
 }
@@ -40,6 +42,8 @@ pub(crate) struct Links {
 pub(crate) struct Link {
     id: u64,
     own_cluster: u64,
+    /// This site's feature level, as it was last read.
+    own_level: Cell<u64>,
     pub peer: PeerRow,
     control: Peers,
     bulk: Vec<Peers>,
@@ -61,21 +65,32 @@ impl Survey {
     pub fn find(&self, id: u64) -> Option<&PeerDataset> {
         self.datasets.binary_search_by_key(&id, |dataset| dataset.id).ok().map(|index| &self.datasets[index])
     }
+
+    /// The groups with a member whose primary neither site is. The members of a promoted group become primary one by one.
+    pub fn unsettled_groups(&self, is_standby_here: impl Fn(u64) -> bool) -> BTreeSet<String> {
+        let members = self.datasets.iter().filter(|peer| !peer.group.is_empty() && !peer.is_deleted);
+        let unsettled = members.filter(|peer| peer.role() == Role::Standby && is_standby_here(peer.id));
+        unsettled.map(|peer| peer.group.clone()).collect()
+    }
 }
 
 impl Links {
     pub fn new(meta: &MetaClient, accounts: &Accounts) -> Links {
-        Links { meta: meta.clone(), accounts: accounts.clone(), open: RefCell::default() }
+        Links { meta: Metadata(meta.clone()), accounts: accounts.clone(), open: RefCell::default() }
     }
 
     pub async fn of(&self, site: &SiteRow) -> Result<Rc<Link>> {
         let peer = site.peer.as_ref().ok_or_else(SiteError::unpaired)?;
-        if let Some(link) = self.open.borrow().as_ref().filter(|link| link.id == site.link && link.peer == *peer) {
-            return Ok(Rc::clone(link));
-        }
-        let link =
-            Rc::new(Link::new(&self.meta, site.link, &credentials::open(&self.accounts, site).await?, peer.clone())?);
+        let open = self.open.borrow().clone().filter(|link| link.id == site.link && link.peer == *peer);
+        let link = match open {
+            Some(link) => link,
+            None => {
+                let own = credentials::open(&self.accounts, site).await?;
+                Rc::new(Link::new(&self.meta.0, site.link, &own, peer.clone())?)
+            }
+        };
         self.open.replace(Some(Rc::clone(&link)));
+        link.own_level.set(self.meta.feature_level().await?);
         Ok(link)
     }
 }
@@ -88,6 +103,7 @@ impl Link {
         Ok(Link {
             id,
             own_cluster: meta.peers().cluster().0,
+            own_level: Cell::new(0),
             control: connections(),
             bulk: (0..BULK_CONNECTIONS).map(|_| connections()).collect(),
             // The workers of this site spread over the peer's nodes.
@@ -134,7 +150,8 @@ impl Link {
 
     /// Tries each address once.
     async fn call(&self, peers: &Peers, question: PeerQuestion, timeout: Duration) -> Result<(SiteAnswer, Bytes)> {
-        let request = Request::Site(Box::new(SiteRequest { cluster: self.own_cluster, question: Some(question) }));
+        let (cluster, feature_level) = (self.own_cluster, self.own_level.get());
+        let request = Request::Site(Box::new(SiteRequest { cluster, feature_level, question: Some(question) }));
         let (first, count) = (self.address_index.get(), self.peer.addresses.len());
         let mut error = SiteError::malformed_answer();
         for index in (first..first + count).map(|index| index % count) {

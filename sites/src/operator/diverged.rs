@@ -19,15 +19,26 @@ pub enum DivergedPage {
     Ranges(RangePage),
 }
 
-/// The dataset of this name that has the diverged state of this number, or without one its newest.
+/// The dataset of this name that has the diverged state of this number, or without one its newest. A bucket and a volume may
+/// share a name, and then `id` must say which.
 #[boxed(?Send)]
-pub async fn find(context: &SiteContext, name: &str, number: Option<u32>) -> Result<(DatasetView, Diverged)> {
-    let views = selection::own(context, &[name.to_owned()]).await?.into_iter().filter(|view| view.name == name);
-    let mut found = views.filter_map(|view| {
-        let diverged = *view.row.diverged.iter().rfind(|one| number.is_none_or(|number| number == one.number))?;
-        Some((view, diverged))
-    });
-    found.next().ok_or_else(|| SiteError::NotFound(format!("nothing of that has diverged in {name:.200}")))
+pub async fn find(
+    context: &SiteContext,
+    name: &str,
+    id: Option<u64>,
+    number: Option<u32>,
+) -> Result<(DatasetView, Diverged)> {
+    let views = selection::own(context, &[name.to_owned()]).await?.into_iter();
+    let mut found =
+        views.filter(|view| view.name == name && id.is_none_or(|id| id == view.row.id)).filter_map(|view| {
+            let diverged = *view.row.diverged.iter().rfind(|one| number.is_none_or(|number| number == one.number))?;
+            Some((view, diverged))
+        });
+    match (found.next(), found.next()) {
+        (Some(only), None) => Ok(only),
+        (None, _) => Err(SiteError::NotFound(format!("nothing of that has diverged in {name:.200}"))),
+        _ => Err(SiteError::Conflict(format!("several datasets are called {name:.200}; give the id of one"))),
+    }
 }
 
 /// `cursor` is empty for the first page; for a volume it is the first byte, big-endian.
@@ -59,10 +70,19 @@ pub async fn page(
 }
 
 #[boxed(?Send)]
-pub async fn discard(context: &SiteContext, view: &DatasetView, diverged: Diverged) -> Result<()> {
+pub async fn discard(
+    context: &SiteContext,
+    view: &DatasetView,
+    diverged: Diverged,
+    releases_holds: bool,
+) -> Result<()> {
     context
         .meta
-        .change(SiteChange::DiscardDiverged(NamedDiverged { dataset: view.row.id, number: diverged.number }))
+        .change(SiteChange::DiscardDiverged(NamedDiverged {
+            dataset: view.row.id,
+            number: diverged.number,
+            releases_holds,
+        }))
         .await
         .map(drop)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use futures_util::{StreamExt, stream};
 use proto::site::change::{CloneForDrill, Nothing, SiteChange};
 use proto::site::rows::{DatasetKind, DrillRow};
 
@@ -10,6 +11,7 @@ use super::roles::{RoleOutcome, load};
 use super::selection;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
+use crate::metadata::{AT_ONCE, Dataset};
 
 /// Clones the newest snapshots, or those of a time. A drill that is going on keeps the clones that it has.
 #[boxed(?Send)]
@@ -35,14 +37,13 @@ pub async fn start(
     let datasets = load(context, &views).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
     if !is_dry_run {
-        context.meta.change(SiteChange::BeginDrill(DrillRow { began_ms: 0, s3_address })).await?;
+        context.meta.change(SiteChange::BeginDrill(DrillRow { s3_address, ..DrillRow::default() })).await?;
     }
-    let mut outcomes = Vec::new();
-    for dataset in &datasets {
+    let make_clone = async |dataset: &Dataset| {
         let (view, time_ms) = (&dataset.view, at_ms.or(group_ms.get(&dataset.view.group[..]).copied()));
         let snapshot = time_ms.map_or(view.newest.as_ref(), |time_ms| selection::snapshot_at(dataset, time_ms));
         let obstacle = match snapshot {
-            None if at_ms.is_some() => continue,
+            None if at_ms.is_some() => return None,
             None => Some("its first copy is not complete".to_owned()),
             Some(_) if is_dry_run => None,
             Some(snapshot) => {
@@ -51,10 +52,11 @@ pub async fn start(
             }
         };
         let complete_before_ms = snapshot.map(|snapshot| snapshot.asked_ms).filter(|ms| *ms > 0);
-        outcomes.push(RoleOutcome { id: view.row.id, name: view.name.clone(), obstacle, complete_before_ms });
-    }
-    context.changed.notify_waiters();
-    Ok(outcomes)
+        Some(RoleOutcome { id: view.row.id, name: view.name.clone(), obstacle, complete_before_ms })
+    };
+    let outcomes: Vec<Option<RoleOutcome>> = stream::iter(&datasets).map(make_clone).buffered(AT_ONCE).collect().await;
+    context.wake_workers().await;
+    Ok(outcomes.into_iter().flatten().collect())
 }
 
 /// Deletes the clones, with all that was written to them.
@@ -65,7 +67,7 @@ pub async fn stop(context: &SiteContext, is_dry_run: bool) -> Result<()> {
     }
     if !is_dry_run {
         context.meta.change_all_pages(SiteChange::EndDrill(Nothing {})).await?;
-        context.changed.notify_waiters();
+        context.wake_workers().await;
     }
     Ok(())
 }

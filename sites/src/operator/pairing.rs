@@ -27,7 +27,7 @@ pub async fn token(context: &SiteContext, name: Option<String>, lifetime: Durati
     random.fill(&mut secret);
     let (issuer, own, for_token) = introduce(context, link, name, secret).await?;
     context.meta.change(SiteChange::IssueToken(IssueToken { lifetime_ms: lifetime.as_millis() as u64, ..own })).await?;
-    context.changed.notify_waiters();
+    context.wake_workers().await;
     Ok(format!("{TOKEN_PREFIX}{}", base64_encode(&proto::encode(&Token { link, issuer, credentials: for_token }))))
 }
 
@@ -59,7 +59,7 @@ pub async fn pair(
         error => error,
     })?;
     context.meta.change(SiteChange::Pair(Pair { is_dry_run: false, ..pair })).await?;
-    context.changed.notify_waiters();
+    context.wake_workers().await;
     Ok(issuer.name)
 }
 
@@ -67,14 +67,14 @@ pub async fn pair(
 #[boxed(?Send)]
 pub async fn unpair(context: &SiteContext) -> Result<()> {
     context.meta.change(SiteChange::Unpair(Nothing {})).await?;
-    context.changed.notify_waiters();
+    context.wake_workers().await;
     Ok(())
 }
 
 #[boxed(?Send)]
 pub async fn configure(context: &SiteContext, settings: SiteSettings) -> Result<()> {
     context.meta.change(SiteChange::Configure(settings)).await?;
-    context.changed.notify_waiters();
+    context.wake_workers().await;
     Ok(())
 }
 
@@ -93,7 +93,7 @@ async fn introduce(
     name: Option<String>,
     secret: Vec<u8>,
 ) -> Result<(PeerRow, IssueToken, LinkCredentials)> {
-    let board = context.meta.ask(SiteQuestion::Board(AskBoard { report: None })).await?;
+    let board = context.meta.ask(SiteQuestion::Board(AskBoard::default())).await?;
     let addresses = addresses(context, board.workers);
     let Some(first) = addresses.first() else {
         return Err(SiteError::Conflict(

@@ -1,22 +1,30 @@
 //! Switchover, failover and rejoin.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::change::{DatasetAtEpoch, Demote, Named, Promote, Promotion, Rejoin, Rejoining, SiteChange};
 use proto::site::link::{PeerDataset, PeerQuestion};
 use proto::site::query::DatasetView;
-use proto::site::rows::Role;
+use proto::site::rows::{ACCOUNTS, Role};
 
+use super::status::SiteState;
 use super::{selection, status};
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
-use crate::metadata::Dataset;
+use crate::link::Link;
+use crate::list_period;
+use crate::metadata::{AT_ONCE, Dataset, by_group};
 use crate::receiving::role_changes;
 
-/// A switchover begins below this lag.
+/// A switchover begins below this lag, beside the time that the lists of many datasets take.
 const SWITCHOVER_LAG_MS: u64 = 10_000;
-const AT_ONCE: usize = 16;
+/// How long the request to stop writes is repeated while connections break.
+const DEMOTION_PATIENCE: Duration = Duration::from_secs(15);
+const DEMOTION_PAUSE: Duration = Duration::from_millis(200);
 /// Names in one message.
 const LISTED_MAX: usize = 10;
 
@@ -28,6 +36,19 @@ pub struct RoleOutcome {
     pub obstacle: Option<String>,
     /// After a failover: it has everything that was written before this time.
     pub complete_before_ms: Option<u64>,
+}
+
+impl RoleOutcome {
+    pub(super) fn left_out(id: u64, name: &str, why: &str) -> RoleOutcome {
+        RoleOutcome { id, name: name.to_owned(), obstacle: Some(why.to_owned()), complete_before_ms: None }
+    }
+}
+
+/// What a failover does with one dataset.
+struct Planned<'a> {
+    view: &'a DatasetView,
+    promotion: Option<Promotion>,
+    outcome: RoleOutcome,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -49,7 +70,9 @@ pub async fn switchover(
 ) -> Result<Vec<RoleOutcome>> {
     let state = status::state(context).await?;
     let link = context.links.of(&state.site).await?;
-    let mut theirs = link.survey().await?.datasets;
+    let survey = link.survey().await?;
+    let unsettled = survey.unsettled_groups(|id| state.view_of(id).is_none_or(|own| own.row.role() == Role::Standby));
+    let mut theirs = survey.datasets;
     theirs.retain(|peer| !peer.is_deleted);
     let is_meant =
         selection::selector(names, &theirs.iter().map(|peer| (&peer.name[..], &peer.group[..])).collect::<Vec<_>>())?;
@@ -73,22 +96,27 @@ pub async fn switchover(
             link.peer.name
         )));
     }
+    let list_period = list_period::usual(state.datasets.len(), state.workers.len(), &state.site.settings);
+    let lag_max_ms = SWITCHOVER_LAG_MS + 2 * list_period::hasty(list_period).as_millis() as u64;
     let has_caught_up = |peer: &PeerDataset| {
-        let is_recent = state
-            .progress_of(peer.id)
-            .and_then(|progress| progress.lag_ms)
-            .is_some_and(|lag_ms| lag_ms < SWITCHOVER_LAG_MS + state.site.settings.every_ms);
+        let is_recent =
+            state.progress_of(peer.id).and_then(|progress| progress.lag_ms).is_some_and(|lag_ms| lag_ms < lag_max_ms);
         own(peer).is_some_and(|own| own.row.is_receiving() && own.row.epoch == peer.epoch && own.row.newest != 0)
             && is_recent
+            && !unsettled.contains(&peer.group)
     };
     let behind = moved.iter().filter(|peer| peer.role() == Role::Primary && !has_caught_up(peer));
     if let Some(list) = listed(behind.map(|peer| peer.name.clone())) {
+        if !is_dry_run {
+            context.wake_workers().await;
+        }
         return Err(SiteError::Behind(list));
     }
     if !is_dry_run {
         let datasets = moved.iter().map(|peer| DatasetAtEpoch { dataset: peer.id, epoch: peer.epoch }).collect();
-        link.ask(PeerQuestion::Demote(Demote { datasets, detaches })).await?;
-        context.changed.notify_waiters();
+        ask_to_stop_writes(context, &link, Demote { datasets, detaches }).await?;
+        role_changes::expect_handover(context, moved.iter().copied()).await?;
+        context.wake_workers().await;
     }
     let outcome = |peer: &PeerDataset, obstacle| RoleOutcome {
         id: peer.id,
@@ -100,11 +128,36 @@ pub async fn switchover(
     Ok(moved.into_iter().map(|peer| outcome(peer, None)).chain(left).collect())
 }
 
+/// If a connection breaks, the peer may have heard the request, and may even have handed datasets over, for which it refuses
+/// another. Its list tells what is left.
+async fn ask_to_stop_writes(context: &SiteContext, link: &Link, mut demote: Demote) -> Result<()> {
+    let (deadline, mut may_have_heard) = (context.clock().now() + DEMOTION_PATIENCE, false);
+    while !demote.datasets.is_empty() {
+        let error = match link.ask(PeerQuestion::Demote(demote.clone())).await {
+            Err(SiteError::Unreachable(why)) => SiteError::Unreachable(format!(
+                "{why}. If it has stopped writes already, the switchover completes when the link is back"
+            )),
+            Err(refused @ SiteError::Conflict(_)) if may_have_heard => refused,
+            answer => return answer.map(drop),
+        };
+        may_have_heard = true;
+        context.clock().sleep(DEMOTION_PAUSE).await;
+        if let Ok(survey) = link.survey().await {
+            let is_primary = |peer: &PeerDataset, epoch: u64| peer.role() == Role::Primary && peer.epoch == epoch;
+            demote.datasets.retain(|at| survey.find(at.dataset).is_some_and(|peer| is_primary(peer, at.epoch)));
+        }
+        if !demote.datasets.is_empty() && context.clock().now() >= deadline {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
 /// Makes this site the primary without the peer's consent.
 #[boxed(?Send)]
 pub async fn failover(context: &SiteContext, names: &[String], options: FailoverOptions) -> Result<Vec<RoleOutcome>> {
     let FailoverOptions { at_ms, is_forced, is_dry_run } = options;
-    let (state, now_ms) = (status::state(context).await?, context.clock().unix_ms());
+    let (now_ms, state) = (context.clock().unix_ms(), status::state(context).await?);
     let mut views = selection::own(context, names).await?;
     let is_changing =
         |view: &DatasetView| view.row.role_change.as_ref().is_some_and(|change| change.role() == Role::Primary);
@@ -128,7 +181,7 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
     }
     let datasets = load(context, &views).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
-    let mut planned: Vec<(&Dataset, Option<Promotion>, RoleOutcome)> = Vec::new();
+    let mut planned: Vec<Planned<'_>> = Vec::new();
     for dataset in &datasets {
         let (view, row) = (&dataset.view, &dataset.view.row);
         let back = at_ms.and_then(|at_ms| selection::snapshot_at(dataset, at_ms));
@@ -145,41 +198,57 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
             .map(|used| used.asked_ms.max(known_ms.unwrap_or(0)).min(back.and(at_ms).unwrap_or(u64::MAX)))
             .filter(|ms| *ms > 0);
         let obstacle = (is_standby && row.newest == 0).then(|| "its first copy is not complete".to_owned());
-        let promotion =
-            Promotion { dataset: row.id, epoch: row.epoch, handover: None, back_to: back.map_or(0, |back| back.local) };
+        let (back_to, at_ms) = (back.map_or(0, |back| back.local), back.and(at_ms));
+        let promotion = Promotion { dataset: row.id, epoch: row.epoch, handover: None, back_to, at_ms };
         let promotion = (obstacle.is_none() && !is_changing(view)).then_some(promotion);
-        planned.push((
-            dataset,
-            promotion,
-            RoleOutcome { id: row.id, name: view.name.clone(), obstacle, complete_before_ms },
-        ));
+        let outcome = RoleOutcome { id: row.id, name: view.name.clone(), obstacle, complete_before_ms };
+        planned.push(Planned { view, promotion, outcome });
     }
-    // A retired copy takes its name back from a successor that is still a standby.
-    planned.sort_by_key(|(dataset, ..)| dataset.view.row.retired.is_none());
-    for group in
-        planned.chunk_by_mut(|(one, ..), (next, ..)| !one.view.group.is_empty() && one.view.group == next.view.group)
-    {
-        let members: Vec<Promotion> = group.iter().filter_map(|(_, promotion, _)| *promotion).collect();
-        if !is_dry_run
-            && !members.is_empty()
-            && let Err(error) = context.meta.change(SiteChange::Promote(Promote { members })).await
-        {
-            group.iter_mut().for_each(|(.., outcome)| _ = outcome.obstacle.get_or_insert(error.to_string()));
-        }
-    }
-    context.changed.notify_waiters();
-    let without_copy =
-        state.progress.iter().filter(|progress| names.is_empty() && state.view_of(progress.dataset).is_none());
-    let without_copy = without_copy.map(|progress| {
-        let obstacle = if progress.is_name_taken { "its name is taken here" } else { "its first copy is not complete" };
-        RoleOutcome {
-            id: progress.dataset,
-            name: progress.name.clone(),
-            obstacle: Some(obstacle.to_owned()),
-            complete_before_ms: None,
-        }
+    let mut errors = if is_dry_run { BTreeMap::new() } else { promote(context, &planned).await };
+    let outcomes = planned.into_iter().map(|Planned { outcome, .. }| RoleOutcome {
+        obstacle: outcome.obstacle.or(errors.remove(&outcome.id)),
+        ..outcome
     });
-    Ok(planned.into_iter().map(|(.., outcome)| outcome).chain(without_copy).collect())
+    Ok(outcomes.chain(if names.is_empty() { without_copy(&state) } else { Vec::new() }).collect())
+}
+
+/// Returns why datasets were not promoted, by their ids.
+async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<u64, String> {
+    // Retired copies come first, then those that go back in time: each may take its name back from one that is still a standby.
+    let turn_of =
+        |one: &&Planned<'_>| (one.view.row.retired.is_none(), one.promotion.is_none_or(|one| one.back_to == 0));
+    let mut turns: BTreeMap<_, Vec<Vec<Promotion>>> = BTreeMap::new();
+    for group in by_group(planned, |one| one.view) {
+        let members = Vec::from_iter(group.iter().filter_map(|one| one.promotion));
+        turns.entry(group.iter().map(turn_of).min()).or_default().extend((!members.is_empty()).then_some(members));
+    }
+    let send = async |members: Vec<Promotion>| {
+        let refused = context.meta.change(SiteChange::Promote(Promote { members: members.clone() })).await.err();
+        Vec::from_iter(members.iter().filter_map(|member| Some((member.dataset, refused.as_ref()?.to_string()))))
+    };
+    let mut errors = BTreeMap::new();
+    for groups in turns.into_values() {
+        errors.extend(stream::iter(groups).map(send).buffer_unordered(AT_ONCE).concat().await);
+    }
+    context.wake_workers().await;
+    errors
+}
+
+/// The peer's datasets of which this site has nothing. The workers know more of them, but forget at a restart.
+fn without_copy(state: &SiteState) -> Vec<RoleOutcome> {
+    const UNCOPIED: &str = "its first copy is not complete";
+    let awaited = &state.site.awaited;
+    let stored = awaited.first.iter().map(|one| (one.id, (&one.name, UNCOPIED)));
+    let reported = state.progress.iter().map(|progress| {
+        (progress.dataset, (&progress.name, if progress.is_name_taken { "its name is taken here" } else { UNCOPIED }))
+    });
+    let mut lacking: BTreeMap<u64, (&String, &str)> = stored.chain(reported).collect();
+    lacking.retain(|id, _| state.view_of(*id).is_none());
+    let begun_count = awaited.first.iter().filter(|one| !lacking.contains_key(&one.id)).count();
+    let unnamed_count = awaited.count.saturating_sub((lacking.len() + begun_count) as u64);
+    let unnamed = (unnamed_count > 0)
+        .then(|| RoleOutcome::left_out(0, &format!("up to {unnamed_count} more"), "they have no copy"));
+    lacking.into_iter().map(|(id, (name, why))| RoleOutcome::left_out(id, name, why)).chain(unnamed).collect()
 }
 
 /// Makes the fenced datasets standbys. Each keeps what the peer never got.
@@ -188,6 +257,14 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
     let link = context.links.of(&context.meta.site().await?).await?;
     role_changes::hear(context, &selection::own(context, names).await?, &link.survey().await?).await?;
     let mut views = selection::own(context, names).await?;
+    let is_whole_site = views.iter().any(|view| view.row.id == ACCOUNTS && view.row.role() == Role::Fenced);
+    let is_left = |view: &&DatasetView| is_whole_site && view.row.role() == Role::Primary;
+    let why = format!(
+        "site {} has not taken it over, so it is still written here; a switchover there moves it",
+        link.peer.name
+    );
+    let left =
+        Vec::from_iter(views.iter().filter(is_left).map(|view| RoleOutcome::left_out(view.row.id, &view.name, &why)));
     views.retain(|view| view.row.role() == Role::Fenced);
     let with_common = async |dataset: &Dataset| {
         let row = &dataset.view.row;
@@ -200,16 +277,16 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
         if is_dry_run { Ok(()) } else { context.meta.change(SiteChange::Rejoin(Rejoin { members })).await.map(drop) }
     };
     let datasets = load(context, &views).await?;
-    let groups = role_changes::by_group(&datasets, |dataset| &dataset.view);
+    let groups = by_group(&datasets, |dataset| &dataset.view);
     let rejoined: Result<()> = stream::iter(groups).map(rejoin).buffered(AT_ONCE).try_collect().await;
-    context.changed.notify_waiters();
+    context.wake_workers().await;
     let outcome = |dataset: &Dataset| RoleOutcome {
         id: dataset.view.row.id,
         name: dataset.view.name.clone(),
         obstacle: None,
         complete_before_ms: None,
     };
-    rejoined.map(|()| datasets.iter().map(outcome).collect())
+    rejoined.map(|()| datasets.iter().map(outcome).chain(left).collect())
 }
 
 /// Those that still exist.

@@ -1,5 +1,7 @@
 //! Finds the datasets that an operator names, and their snapshots at a time.
 
+use std::collections::BTreeSet;
+
 use proto::site::query::DatasetView;
 use proto::site::rows::MirrorSnapshotRow;
 
@@ -38,29 +40,47 @@ pub(super) async fn own(context: &SiteContext, names: &[String]) -> Result<Vec<D
     Ok(all)
 }
 
-/// The newest snapshot of the history that has nothing written after a time, unless the dataset was deleted by then.
+/// The newest snapshot of the history that has nothing written after a time, unless the dataset was deleted by then, or this
+/// site had become its primary.
 pub(super) fn snapshot_at(dataset: &Dataset, at_ms: u64) -> Option<&MirrorSnapshotRow> {
     let existed = dataset.view.row.retired.is_none_or(|retired| at_ms < retired.unix_ms);
-    history(dataset).filter(|snapshot| existed && snapshot.taken_ms <= at_ms).max_by_key(|snapshot| snapshot.taken_ms)
+    last_before(dataset, at_ms)
+        .filter(|snapshot| existed && snapshot.promoted_ms.is_none_or(|promoted_ms| at_ms <= promoted_ms))
 }
 
 /// Refuses a time that is still to come, or at which the history lacks a dataset that existed then or was named.
 pub(super) fn check_time(context: &SiteContext, datasets: &[Dataset], are_named: bool, at_ms: u64) -> Result<()> {
     let now_ms = context.clock().unix_ms();
     let is_covered = |dataset: &Dataset| snapshot_at(dataset, at_ms).is_some();
-    let lacks =
-        |dataset: &&Dataset| !datasets.iter().any(|other| other.view.name == dataset.view.name && is_covered(other));
+    let covered: BTreeSet<&String> =
+        datasets.iter().filter(|dataset| is_covered(dataset)).map(|dataset| &dataset.view.name).collect();
+    let lacks = |dataset: &&Dataset| !covered.contains(&dataset.view.name);
     let existed = |Dataset { view, description, .. }: &Dataset| {
         view.row.is_receiving() && view.row.newest != 0 && description.created_ms <= at_ms
     };
     let lacking: Vec<&Dataset> =
         datasets.iter().filter(lacks).filter(|dataset| are_named || existed(dataset)).collect();
-    if at_ms <= now_ms && datasets.iter().any(is_covered) && lacking.is_empty() {
+    if at_ms <= now_ms && !covered.is_empty() && lacking.is_empty() {
         return Ok(());
+    }
+    let mut candidates = lacking.iter().copied().chain(datasets.iter().filter(|_| covered.is_empty()));
+    if let Some(gap) = candidates.find_map(|dataset| gap_at(dataset, at_ms)) {
+        return Err(gap);
     }
     let oldest = |dataset: &Dataset| history(dataset).map(|snapshot| snapshot.taken_ms).min();
     let oldest_ms = lacking.into_iter().filter_map(oldest).max().or_else(|| datasets.iter().filter_map(oldest).min());
     Err(SiteError::OutsideHistory { oldest_ms, now_ms })
+}
+
+/// The error for a time at which this site was the primary.
+fn gap_at(dataset: &Dataset, at_ms: u64) -> Option<SiteError> {
+    let from_ms = last_before(dataset, at_ms)?.promoted_ms.filter(|promoted_ms| *promoted_ms < at_ms)?;
+    let until_ms = history(dataset).map(|snapshot| snapshot.taken_ms).filter(|taken_ms| *taken_ms > at_ms).min();
+    Some(SiteError::GapInHistory { from_ms, until_ms })
+}
+
+fn last_before(dataset: &Dataset, at_ms: u64) -> Option<&MirrorSnapshotRow> {
+    history(dataset).filter(|snapshot| snapshot.taken_ms <= at_ms).max_by_key(|snapshot| snapshot.taken_ms)
 }
 
 fn history(dataset: &Dataset) -> impl Iterator<Item = &MirrorSnapshotRow> {

@@ -34,7 +34,7 @@ impl SiteState {
 
 #[boxed(?Send)]
 pub async fn state(context: &SiteContext) -> Result<SiteState> {
-    let board = context.meta.ask(SiteQuestion::Board(AskBoard { report: None })).await?;
+    let board = context.meta.ask(SiteQuestion::Board(AskBoard::default())).await?;
     let (site, datasets) = (board.site.unwrap_or_default(), context.meta.datasets().await?);
     Ok(SiteState { site, workers: board.workers, datasets, progress: board.progress, clock_ms: board.clock_ms })
 }
@@ -76,14 +76,29 @@ pub async fn verify(
             link.peer.name
         )));
     }
-    link.survey().await?;
-    for view in datasets.iter().filter(|view| !is_dry_run && view.row.newest != 0) {
-        context.meta.change(SiteChange::Verify(Verify { dataset: view.row.id, wants_repair, progress: None })).await?;
-    }
-    context.changed.notify_waiters();
+    let survey = link.survey().await?;
     let outcome = |view: DatasetView| {
-        let obstacle = (view.row.newest == 0).then(|| "its first copy is not complete".to_owned());
-        RoleOutcome { id: view.row.id, name: view.name, obstacle, complete_before_ms: None }
+        let obstacle = match survey.find(view.row.id) {
+            _ if view.row.newest == 0 => Some("its first copy is not complete"),
+            // Any other copy of a deleted dataset is about to be retired.
+            peer if peer.is_none_or(|peer| peer.is_deleted) && !view.row.diverged.is_empty() => {
+                Some("the primary has deleted it")
+            }
+            _ => None,
+        };
+        RoleOutcome {
+            id: view.row.id,
+            name: view.name,
+            obstacle: obstacle.map(str::to_owned),
+            complete_before_ms: None,
+        }
     };
-    Ok(datasets.into_iter().map(outcome).collect())
+    let outcomes: Vec<RoleOutcome> = datasets.into_iter().map(outcome).collect();
+    if !is_dry_run {
+        let ask =
+            |outcome: &RoleOutcome| SiteChange::Verify(Verify { dataset: outcome.id, wants_repair, progress: None });
+        context.meta.change_each(outcomes.iter().filter(|outcome| outcome.obstacle.is_none()).map(ask)).await?;
+        context.wake_workers().await;
+    }
+    Ok(outcomes)
 }

@@ -31,6 +31,8 @@ use crate::reading::rows::{self, BlobChecks};
 /// Stored blobs are committed ahead of their rows once they have so many bytes, or would make a command so large.
 const STORED_LEN_MAX: u64 = 256 << 20;
 const COMMAND_LEN_MAX: usize = 1 << 20;
+/// Reads that have arrived and wait, so that the link stays busy while a blob is flushed.
+const READS_QUEUED: usize = 8;
 /// About what an extent takes in a command.
 const EXTENT_LEN: usize = 32;
 
@@ -159,7 +161,7 @@ impl PageReceiver<'_> {
             return Ok(());
         }
         let (fetcher, sources) = (self.fetcher, lacking.iter().map(|blob| blob.source).collect::<Vec<_>>());
-        let (arrived, queue) = mpsc::channel(1);
+        let (arrived, queue) = mpsc::channel(READS_QUEUED);
         let reading = async move {
             let mut reads =
                 pin!(stream::iter(fetcher.plan(&sources)).map(|parts| fetcher.read(parts)).buffered(READS_AT_ONCE));

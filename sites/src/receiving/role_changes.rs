@@ -1,9 +1,13 @@
 //! Drives a role change to its end. The steps are commands; only a volume needs more, since its journal must be closed first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use client::volume::Volume;
-use proto::site::change::{Hear, MeasureDiverged, Named, NamedDiverged, PeersEpoch, SiteChange};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::site::change::{
+    DATASETS_MAX, DatasetAtEpoch, ExpectHandover, Hear, MeasureDiverged, Named, NamedDiverged, PeersEpoch, SiteChange,
+};
+use proto::site::link::PeerDataset;
 use proto::site::query::DatasetView;
 use proto::site::rows::{DatasetKind, DatasetRow, Role};
 
@@ -11,6 +15,7 @@ use super::Receiver;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::link::Survey;
+use crate::metadata::{AT_ONCE, by_group};
 use crate::reading::bytes::open_volume;
 
 /// Returns the dataset's row as it is afterwards.
@@ -35,7 +40,7 @@ pub(crate) async fn hear<'a>(
 ) -> Result<BTreeSet<u64>> {
     let higher = |view: &DatasetView| survey.find(view.row.id).filter(|peer| peer.epoch > view.row.epoch);
     let outdated: Vec<&DatasetView> = views.into_iter().filter(|view| higher(view).is_some()).collect();
-    for group in by_group(&outdated, |view| view) {
+    let hear_group = async |group: Vec<&&DatasetView>| {
         let peers = group.iter().filter_map(|view| higher(view));
         let members =
             peers.map(|peer| PeersEpoch { dataset: peer.id, epoch: peer.epoch, began_with: peer.began_with }).collect();
@@ -49,18 +54,24 @@ pub(crate) async fn hear<'a>(
             }
             Err(error) => return Err(error),
         }
-    }
+        Ok(())
+    };
+    stream::iter(by_group(&outdated, |view| view))
+        .map(hear_group)
+        .buffer_unordered(AT_ONCE)
+        .try_collect::<()>()
+        .await?;
     Ok(outdated.iter().map(|view| view.row.id).collect())
 }
 
-/// What one command must change together: the volumes of a group, or any other dataset alone.
-pub(crate) fn by_group<T>(all: &[T], view_of: impl Fn(&T) -> &DatasetView) -> Vec<Vec<&T>> {
-    let mut groups: BTreeMap<(String, u64), Vec<&T>> = BTreeMap::new();
-    for one in all {
-        let view = view_of(one);
-        groups.entry((view.group.clone(), if view.group.is_empty() { view.row.id } else { 0 })).or_default().push(one);
-    }
-    groups.into_values().collect()
+/// Stores that the peer has stopped writes to these, so that this site says so too if the link breaks.
+pub(crate) async fn expect_handover<'a>(
+    context: &SiteContext,
+    demoted: impl IntoIterator<Item = &'a PeerDataset>,
+) -> Result<()> {
+    let all = Vec::from_iter(demoted.into_iter().map(|peer| DatasetAtEpoch { dataset: peer.id, epoch: peer.epoch }));
+    let expect = |some: &[DatasetAtEpoch]| SiteChange::ExpectHandover(ExpectHandover { datasets: some.to_vec() });
+    context.meta.change_each(all.chunks(DATASETS_MAX).map(expect)).await
 }
 
 /// Closes the journal of a volume whose primary this site is not.
@@ -89,7 +100,7 @@ async fn measure_diverged(receiver: &Receiver, mut row: DatasetRow) -> Result<Da
             let page = kept.differences(Some(&base), start).await?;
             (bytes, next) = (bytes + page.ranges.iter().map(|range| range.len).sum::<u64>(), page.next);
         }
-        let diverged = NamedDiverged { dataset: row.id, number: diverged.number };
+        let diverged = NamedDiverged { dataset: row.id, number: diverged.number, releases_holds: false };
         row = context.meta.change_dataset(SiteChange::MeasureDiverged(MeasureDiverged { diverged, bytes })).await?;
     }
     Ok(row)

@@ -1,18 +1,19 @@
 //! Answers the other site. It keeps nothing between two requests but open snapshots, so any node can answer any of them.
 
+mod demotion;
 mod offers;
 pub mod port;
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use client::volume::StoredBytes;
 use lru::LruCache;
 use proto::keys::partition_of;
-use proto::site::change::{DATASETS_MAX, Demote, Named, Nothing, Pair, SiteChange};
+use proto::level;
+use proto::site::change::{Named, Nothing, Pair, SiteChange};
 use proto::site::content::RowPage;
 use proto::site::link::{
     DiffRequest, HashPage, HashRequest, PeerDataset, PeerQuestion, RangePage, ReadRequest, SiteAnswer, SiteRequest,
@@ -31,9 +32,6 @@ use crate::reading::{bytes as stored, hashes, rows};
 pub(crate) const READ_LEN_MAX: u64 = 2 << 20;
 pub(crate) const SOURCES_MAX: usize = 512;
 const OPEN_SNAPSHOTS: NonZeroUsize = NonZeroUsize::new(32).unwrap();
-/// Mounts that do not flush are left out after five seconds.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(8);
-const FLUSH_POLL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Sender {
     context: Rc<SiteContext>,
@@ -50,7 +48,7 @@ impl Sender {
     pub async fn answer(
         &self,
         link: u64,
-        SiteRequest { cluster, question }: SiteRequest,
+        SiteRequest { cluster, feature_level, question }: SiteRequest,
     ) -> Result<(SiteAnswer, Bytes)> {
         let (meta, site) = (&self.context.meta, self.context.meta.site().await?);
         let is_peer = site.link == link && site.peer.as_ref().is_some_and(|peer| peer.cluster == cluster);
@@ -58,9 +56,13 @@ impl Sender {
             peer: Some(PeerRow { cluster: self.context.cluster(), ..PeerRow::default() }),
             ..SiteAnswer::default()
         };
-        match question
-            .ok_or_else(|| SiteError::Invalid("the request is unknown to this version; upgrade this site too".into()))?
-        {
+        let question = question.ok_or_else(|| {
+            SiteError::Invalid("the request is unknown to this version; upgrade this site too".into())
+        })?;
+        if is_peer {
+            require_level(&question, feature_level, async || meta.feature_level().await).await?;
+        }
+        match question {
             PeerQuestion::Pair(request) => {
                 let own = crate::link::credentials::open(self.context.objects.accounts(), &site).await?;
                 crate::link::credentials::tls(link, &own, &request.joiner.authority)?;
@@ -72,7 +74,7 @@ impl Sender {
                     is_dry_run: false,
                 }))
                 .await?;
-                self.context.changed.notify_waiters();
+                self.context.wake_workers().await;
                 // Its first survey finds them all.
                 meta.change_all_pages(SiteChange::Register(Nothing {})).await?;
             }
@@ -96,7 +98,7 @@ impl Sender {
                 (answer.kms_keys, answer.keys_hash) = (view.kms_keys, view.keys_hash);
             }
             PeerQuestion::VolumeKey(Named { dataset }) => answer.volume_key = Some(self.volume_key(dataset).await?),
-            PeerQuestion::Demote(demote) => self.demote(demote).await?,
+            PeerQuestion::Demote(demote) => demotion::demote(&self.context, demote).await?,
         }
         Ok((answer, Bytes::new()))
     }
@@ -104,7 +106,7 @@ impl Sender {
     async fn survey(&self, ask: AskDatasets, answer: &mut SiteAnswer) -> Result<()> {
         let meta = &self.context.meta;
         if ask.after == 0 {
-            let board = meta.ask(SiteQuestion::Board(AskBoard { report: None })).await?;
+            let board = meta.ask(SiteQuestion::Board(AskBoard::default())).await?;
             answer.progress = board.progress.into_iter().filter(|progress| progress.role() == Role::Standby).collect();
             answer.peer.get_or_insert_default().addresses = addresses(&self.context, board.workers);
         }
@@ -199,31 +201,6 @@ impl Sender {
         Ok(VolumeKey { suite: encryption.suite, number, key: key.expose().clone() })
     }
 
-    /// Volumes come first, since an attached one refuses. Mounts flush before their tree stops writes.
-    async fn demote(&self, Demote { mut datasets, detaches }: Demote) -> Result<()> {
-        let (meta, clock, all) = (&self.context.meta, self.context.clock(), self.context.meta.datasets().await?);
-        let kind_of =
-            |id: u64| all.binary_search_by_key(&id, |view| view.row.id).ok().map(|index| all[index].row.kind());
-        datasets.sort_by_key(|at| kind_of(at.dataset));
-        for at in datasets.iter().filter(|at| kind_of(at.dataset) == Some(DatasetKind::Tree)) {
-            meta.change(SiteChange::Flush(Named { dataset: at.dataset })).await?;
-        }
-        let deadline = clock.now() + FLUSH_PATIENCE;
-        for at in datasets.iter().filter(|at| kind_of(at.dataset) == Some(DatasetKind::Tree)) {
-            while meta.dataset(at.dataset).await?.view.is_flushing && clock.now() < deadline {
-                clock.sleep(FLUSH_POLL).await;
-            }
-        }
-        for same_kind in datasets.chunk_by(|one, next| kind_of(one.dataset) == kind_of(next.dataset)) {
-            let at_once = if kind_of(same_kind[0].dataset) == Some(DatasetKind::Tree) { 1 } else { DATASETS_MAX };
-            for some in same_kind.chunks(at_once) {
-                meta.change(SiteChange::Demote(Demote { datasets: some.to_vec(), detaches })).await?;
-            }
-        }
-        self.context.changed.notify_waiters();
-        Ok(())
-    }
-
     async fn sending(&self, id: u64) -> Result<Dataset> {
         offers::require_sending(self.context.meta.dataset(id).await?)
     }
@@ -248,6 +225,21 @@ impl Sender {
         open.put((volume, number), opened.clone());
         Ok(opened)
     }
+}
+
+/// A standby of a lower feature level would drop what it does not know in the rows. It gets no snapshot, so its lag rises, and
+/// no primary stops writes for it. It still learns of epochs, and can fail over.
+async fn require_level(question: &PeerQuestion, of_peer: u64, own: impl AsyncFnOnce() -> Result<u64>) -> Result<()> {
+    if !matches!(question, PeerQuestion::Prepare(_) | PeerQuestion::Rows(_) | PeerQuestion::Demote(_)) {
+        return Ok(());
+    }
+    let (of_peer, own) = (of_peer.max(level::SITES), own().await?);
+    if of_peer >= own {
+        return Ok(());
+    }
+    Err(SiteError::Conflict(format!(
+        "it has feature level {own}, and the standby only {of_peer}. Upgrade the standby, and run bixi cluster finalize there"
+    )))
 }
 
 /// Where this site's nodes are reached, in order.
@@ -275,5 +267,33 @@ fn for_peer(view: DatasetView) -> PeerDataset {
         unchanged_ms,
         revision,
         attached_by,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use proto::site::change::Demote;
+    use proto::site::link::Prepare;
+
+    use super::{AskDatasets, DiffRequest, PeerQuestion, level::SITES, require_level};
+
+    fn refusal(question: &PeerQuestion, of_peer: u64, own: u64) -> Option<String> {
+        let result = require_level(question, of_peer, async || Ok(own)).now_or_never().expect("it waits for nothing");
+        result.err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_standby_of_a_lower_feature_level_gets_no_rows_and_no_handover_but_hears_of_epochs() {
+        let guarded = [
+            PeerQuestion::Prepare(Prepare::default()),
+            PeerQuestion::Rows(DiffRequest::default()),
+            PeerQuestion::Demote(Demote::default()),
+        ];
+        for question in &guarded {
+            assert!(refusal(question, SITES, SITES + 1).is_some_and(|text| text.contains("Upgrade the standby")));
+            assert_eq!([0, SITES, SITES + 1].map(|of_peer| refusal(question, of_peer, SITES)), [None, None, None]);
+        }
+        assert_eq!(refusal(&PeerQuestion::Survey(AskDatasets::default()), SITES, SITES + 1), None);
     }
 }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
 use proto::query::DiskEntry;
@@ -21,6 +22,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// While the cluster has no site.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const EXPIRY_PERIOD: Duration = Duration::from_secs(20);
+/// With many datasets, it looks for expired snapshots once in so many lists.
+const LISTS_PER_EXPIRY: u32 = 60;
 /// A primary is nearly full with less than its size divided by this available.
 const FREE_SHARE: u64 = 20;
 /// It then drops snapshots that the standby has not confirmed for this long.
@@ -29,7 +32,17 @@ const UNCONFIRMED_MAX_MS: u64 = 60_000;
 pub(super) struct Keeper {
     shared: Rc<Shared>,
     has_level: bool,
-    progress: Vec<Progress>,
+    /// This worker's share, and when it was listed.
+    datasets: Vec<DatasetView>,
+    listed: Option<Instant>,
+    /// Something has changed at this site since.
+    is_outdated: bool,
+    /// When it next looks for expired snapshots of all datasets.
+    expiry_due: Instant,
+    /// As the leader last had it.
+    wake_count: u64,
+    /// When the leader's last answer arrived, and the cluster clock in it.
+    answered: Option<(Instant, u64)>,
     /// What the process had pulled at the last report.
     pulled_bytes: u64,
 }
@@ -40,50 +53,96 @@ impl Worker for Keeper {
     }
 
     fn state(&self) -> String {
-        format!("{} datasets", self.progress.len())
+        format!("{} datasets", self.datasets.len())
     }
 
     async fn step(&mut self) -> Next {
+        let shared = Rc::clone(&self.shared);
+        // A change during the round must not be missed.
+        let (context, changed) = (shared.context(), shared.context().changed.notified());
         if let Err(error) = Box::pin(self.round()).await {
             tracing::debug!(%error, "the site's datasets are not known");
         }
-        let has_site = self.shared.site.borrow().is_some();
-        self.shared.pause(if has_site { PERIOD } else { IDLE_PERIOD }).await;
+        let period = if shared.site.borrow().is_some() { PERIOD } else { IDLE_PERIOD };
+        let least = shared.hasty_list_period().min(period);
+        context.clock().sleep(least).await;
+        self.is_outdated |= context.clock().timeout(period - least, changed).await.is_ok();
         Next::Now
     }
 }
 
 impl Keeper {
     pub fn new(shared: &Rc<Shared>) -> Keeper {
-        Keeper { shared: Rc::clone(shared), has_level: false, progress: Vec::new(), pulled_bytes: 0 }
+        let shared = Rc::clone(shared);
+        Keeper {
+            shared,
+            has_level: false,
+            datasets: Vec::new(),
+            listed: None,
+            is_outdated: false,
+            expiry_due: Instant(0),
+            wake_count: 0,
+            answered: None,
+            pulled_bytes: 0,
+        }
     }
 
     async fn round(&mut self) -> Result<()> {
         let (shared, meta) = (Rc::clone(&self.shared), self.shared.context().meta.clone());
-        self.has_level = self.has_level
-            || meta.0.query(ask::Cluster).await?.is_some_and(|cluster| cluster.feature_level >= level::SITES);
+        self.has_level = self.has_level || meta.feature_level().await? >= level::SITES;
         if !self.has_level {
             return Ok(());
         }
-        let has_site = shared.site.borrow().is_some();
-        let mut datasets = if has_site { meta.datasets().await? } else { Vec::new() };
-        datasets.retain(|view| shared.has(view.row.id, &view.group));
-        let Some(site) = self.report(&datasets).await? else { return Ok(()) };
+        let is_fresh = self.list_if_due().await?;
+        let Some(site) = self.report().await? else { return Ok(()) };
         if site.needs_registration && shared.has(ACCOUNTS, "") {
             meta.change_all_pages(SiteChange::Register(Nothing {})).await?;
         }
         shared.receiver.attachments.forget_ended();
-        datasets.into_iter().for_each(|view| look_after(&shared, &site, view));
+        if !is_fresh {
+            return Ok(());
+        }
+        let now = shared.context().clock().now();
+        let is_expiry_due = now >= self.expiry_due;
+        if is_expiry_due {
+            self.expiry_due = now + shared.list_period() * LISTS_PER_EXPIRY;
+        }
+        for view in &self.datasets {
+            // What a primary keeps of a changed dataset may be filling its disks.
+            if is_expiry_due || view.row.role() == Role::Primary && view.unchanged_ms.is_none() {
+                start_expiry(&shared, &site, view.row.id);
+            }
+            look_after(&shared, view);
+        }
         Ok(())
     }
 
+    /// Returns whether it has read the list anew.
+    async fn list_if_due(&mut self) -> Result<bool> {
+        let (shared, now) = (&self.shared, self.shared.context().clock().now());
+        if shared.site.borrow().is_none() || !shared.is_in_team() {
+            (self.datasets, self.listed) = (Vec::new(), None);
+            return Ok(false);
+        }
+        let period = if self.is_outdated { shared.hasty_list_period() } else { shared.list_period() };
+        if self.listed.is_some_and(|listed| now < listed + period) {
+            return Ok(false);
+        }
+        self.datasets = shared.context().meta.datasets().await?;
+        shared.dataset_count.update(|count| count.max(self.datasets.len()));
+        self.datasets.retain(|view| shared.has(view.row.id, &view.group));
+        (self.listed, self.is_outdated) = (Some(now), false);
+        Ok(true)
+    }
+
     /// Returns the site's row, if the cluster has one.
-    async fn report(&mut self, datasets: &[DatasetView]) -> Result<Option<SiteRow>> {
+    async fn report(&mut self) -> Result<Option<SiteRow>> {
         let (shared, context) = (&self.shared, self.shared.context());
         let (now, now_ms, throttle) = (context.clock().now(), context.clock().unix_ms(), &shared.receiver.throttle);
-        self.progress = {
+        let progress = {
             let mut tracker = shared.tracker.borrow_mut();
-            let own = datasets
+            let own = self
+                .datasets
                 .iter()
                 .filter(|view| !view.is_deleted)
                 .map(|view| tracker.of(view.row.id).progress(view, now, now_ms));
@@ -97,9 +156,17 @@ impl Keeper {
             silence_ms: shared.heard.get().map(|heard| now.saturating_since(heard).as_millis() as u64),
             problem: shared.link_problem.borrow().clone(),
         };
-        let report = Some(WorkerReport { worker, progress: self.progress.clone() });
-        let board = context.meta.ask(SiteQuestion::Board(AskBoard { report })).await?;
-        shared.follow_team(&board.workers);
+        let made_clock_ms = self.answered.map(|(at, clock_ms)| clock_ms + now.saturating_since(at).as_millis() as u64);
+        let report = Some(WorkerReport { worker, progress, made_clock_ms });
+        let board = context.meta.ask(SiteQuestion::Board(AskBoard { report, wakes: false })).await?;
+        self.answered = Some((context.clock().now(), board.clock_ms));
+        if shared.follow_team(&board.workers) {
+            self.listed = None;
+        }
+        if std::mem::replace(&mut self.wake_count, board.wake_count) != board.wake_count {
+            shared.tracker.borrow_mut().make_all_due();
+            context.changed.notify_waiters();
+        }
         let busy_count =
             1 + board.workers.iter().filter(|worker| worker.is_busy && worker.id != shared.id).count() as u64;
         throttle.set_limit(board.site.as_ref().map_or(0, |site| site.settings.bandwidth.div_ceil(busy_count)));
@@ -111,14 +178,16 @@ impl Keeper {
     }
 }
 
-fn look_after(shared: &Rc<Shared>, site: &SiteRow, view: DatasetView) {
-    let (row, attachments) = (&view.row, &shared.receiver.attachments);
-    let (id, is_paired, history_ms) = (row.id, site.peer.is_some(), site.settings.history_ms);
+fn start_expiry(shared: &Rc<Shared>, site: &SiteRow, id: u64) {
+    let (is_paired, history_ms) = (site.peer.is_some(), site.settings.history_ms);
     shared.spawn(vec![id], Work::Expiring, Queue::Diffs, move |shared| async move {
-        expire(&shared, id, is_paired, history_ms)
-            .await
-            .map(|()| EXPIRY_PERIOD.min(Duration::from_millis(history_ms / 4).max(PERIOD)))
+        expire(&shared, id, is_paired, history_ms).await?;
+        Ok(EXPIRY_PERIOD.min(Duration::from_millis(history_ms / 4).max(PERIOD)))
     });
+}
+
+fn look_after(shared: &Rc<Shared>, view: &DatasetView) {
+    let (row, id, attachments) = (&view.row, view.row.id, &shared.receiver.attachments);
     if view.is_deleted {
         return;
     }
@@ -138,6 +207,7 @@ fn look_after(shared: &Rc<Shared>, site: &SiteRow, view: DatasetView) {
         });
     } else if view.is_open && (row.role() == Role::Fenced || row.is_receiving() && (is_idle || !view.has_live_owner)) {
         // A fenced owner that is cut off from the metadata goes on writing until its journal is sealed.
+        let view = view.clone();
         shared.spawn(vec![id], Work::Mirroring, Queue::RoleChanges, move |shared| async move {
             role_changes::close(&shared.receiver, &view).await.map(|()| Duration::ZERO)
         });
@@ -153,13 +223,19 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
         .retired
         .is_some_and(|retired| row.newest == 0 || dataset.clock_ms >= retired.clock_ms.saturating_add(history_ms));
     if row.diverged.is_empty() && (is_over || dataset.view.is_gone && (!is_paired || row.role() != Role::Primary)) {
-        return meta.change(SiteChange::Forget(Named { dataset: id })).await.map(drop);
+        return meta.change_all_pages(SiteChange::Forget(Named { dataset: id })).await;
     }
     let has_expired = |snapshot: &&MirrorSnapshotRow| {
         snapshot.history.is_some_and(|period| {
             let from_arrival = context.platform().injected(InjectedBug::HistoryFromArrival);
             let since_ms = period.replaced_clock_ms.filter(|_| !from_arrival).unwrap_or(period.arrived_clock_ms);
-            !history::keeps(period, dataset.clock_ms.saturating_sub(since_ms), history_ms)
+            let age_ms = dataset.clock_ms.saturating_sub(since_ms);
+            // It marks where the history has a gap, so it must outlast all older ones.
+            if snapshot.promoted_ms.is_some() {
+                age_ms >= history_ms
+            } else {
+                !history::keeps(period, age_ms, history_ms)
+            }
         })
     };
     let history: Vec<u64> = dataset.snapshots.iter().filter(has_expired).map(|snapshot| snapshot.local).collect();

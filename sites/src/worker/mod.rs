@@ -11,14 +11,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use proto::site::query::{AskBoard, SiteQuestion};
+use platform::clock::Instant;
+use proto::site::query::{AskBoard, DatasetView, SiteQuestion};
 use proto::site::rows::Role;
 
 use self::keeper::Keeper;
 use self::puller::Puller;
 use self::shared::Shared;
 use crate::context::SiteContext;
-use crate::error::Result;
+use crate::error::{Result, SiteError};
+use crate::link::Survey;
 use crate::receiving::role_changes;
 
 /// How long a site that starts cold asks its peer.
@@ -35,27 +37,36 @@ pub fn start(context: &Rc<SiteContext>) {
 /// Before a server takes writes: unless another server of its site runs, it learns whether the peer has become primary meanwhile.
 #[boxed(?Send)]
 pub async fn ask_peer_first(context: &SiteContext) {
-    let asking = async {
-        while let Err(error) = hear_peer(context).await {
-            tracing::debug!(%error, "the other site is asked again");
-            context.clock().sleep(COLD_START_PAUSE).await;
+    let deadline = context.clock().now() + COLD_START;
+    while let Err(error) = hear_peer(context, deadline).await {
+        if context.clock().now() >= deadline {
+            return tracing::warn!(%error, "the other site has not answered; this one serves as the primary of what it was the primary of");
         }
-    };
-    if context.clock().timeout(COLD_START, asking).await.is_err() {
-        tracing::warn!("the other site has not answered; this one serves as the primary of what it was the primary of");
+        tracing::debug!(%error, "the other site is asked again");
+        context.clock().sleep(COLD_START_PAUSE).await;
     }
 }
 
-async fn hear_peer(context: &SiteContext) -> Result<()> {
-    if !context.meta.has_datasets().await? {
-        return Ok(());
+/// What the peer has said by the deadline is taken in whole, however long that takes.
+async fn hear_peer(context: &SiteContext, deadline: Instant) -> Result<()> {
+    let patience = deadline.saturating_since(context.clock().now());
+    let asked = context.clock().timeout(patience, survey_if_cold(context)).await;
+    match asked.map_err(|_| SiteError::Unreachable("the time is up".into()))?? {
+        Some((datasets, survey)) => role_changes::hear(context, &datasets, &survey).await.map(drop),
+        None => Ok(()),
     }
-    let board = context.meta.ask(SiteQuestion::Board(AskBoard { report: None })).await?;
+}
+
+/// This site's datasets and the peer's; `None` if nothing can be outdated here.
+async fn survey_if_cold(context: &SiteContext) -> Result<Option<(Vec<DatasetView>, Survey)>> {
+    if !context.meta.has_datasets().await? {
+        return Ok(None);
+    }
+    let board = context.meta.ask(SiteQuestion::Board(AskBoard::default())).await?;
     let (site, datasets) = (board.site.unwrap_or_default(), context.meta.datasets().await?);
     if site.peer.is_none() || !board.workers.is_empty() || datasets.iter().all(|view| view.row.role() != Role::Primary)
     {
-        return Ok(());
+        return Ok(None);
     }
-    let survey = context.links.of(&site).await?.survey().await?;
-    role_changes::hear(context, &datasets, &survey).await.map(drop)
+    Ok(Some((datasets, context.links.of(&site).await?.survey().await?)))
 }

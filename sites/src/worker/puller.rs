@@ -1,21 +1,28 @@
-//! Compares this site's datasets with the peer's each second, and starts what follows: a transfer, a takeover, fencing, or the
+//! Compares this site's datasets with the peer's about each second, and starts what follows: a transfer, a takeover, fencing, or the
 //! retirement of a copy. An idle pair exchanges only that list.
 
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
 use proto::site::change::{Named, Nothing, Promote, Promotion, ReceiveStep, SiteChange, Verify};
+use proto::site::content::Description;
 use proto::site::link::PeerDataset;
 use proto::site::query::DatasetView;
-use proto::site::rows::{ACCOUNTS, DatasetRow, PeerRow, Role, SiteRow};
+use proto::site::rows::{
+    ACCOUNTS, AWAITED_NAMES_MAX, Awaited, AwaitedDataset, DatasetKind, DatasetRow, PeerRow, Role, SiteRow,
+};
+use types::volume::{account_of, in_account};
 
 use super::shared::{Queue, Shared};
 use super::tracker::Work;
 use crate::error::Result;
 use crate::link::{Link, Survey};
+use crate::metadata::Dataset;
 use crate::receiving::{role_changes, verification};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -47,16 +54,20 @@ impl Worker for Puller {
             site.as_ref().map_or(PERIOD, |site| PERIOD.min(Duration::from_millis(site.settings.every_ms.max(100))));
         // A change during the round must not be missed.
         let changed = context.changed.notified();
-        match site.filter(|site| site.peer.is_some() && shared.team.borrow().contains(&shared.id)) {
+        let mut least_period = shared.list_period();
+        match site.filter(|site| site.peer.is_some() && shared.is_in_team()) {
             Some(site) => {
-                _ = Box::pin(self.round(site))
-                    .await
-                    .inspect_err(|error| tracing::debug!(%error, "the sites were not compared"))
+                if let Err(error) = Box::pin(self.round(site)).await {
+                    tracing::debug!(%error, "the sites were not compared");
+                    least_period = shared.hasty_list_period();
+                }
             }
             None => shared.tracker.borrow_mut().keep_awaited(|_| false),
         }
+        context.clock().sleep_until(began + shared.hasty_list_period()).await;
+        let due = began + period.max(least_period);
         // Either end of the wait is fine.
-        let _ = context.clock().timeout((began + period).saturating_since(context.clock().now()), changed).await;
+        let _ = context.clock().timeout(due.saturating_since(context.clock().now()), changed).await;
         Next::Now
     }
 }
@@ -70,7 +81,7 @@ impl Puller {
         let (shared, context) = (&self.shared, self.shared.context());
         // This site's list comes first: a copy that the peer's then lacks has been deleted there.
         let (link, own) = (context.links.of(&site).await?, context.meta.datasets().await?);
-        let asked_ms = context.clock().unix_ms();
+        let (asked, asked_ms) = (context.clock().now(), context.clock().unix_ms());
         let survey = link.survey().await;
         let problem = survey.as_ref().err().map(ToString::to_string).unwrap_or_default();
         match (shared.link_problem.replace(problem.clone()).is_empty(), problem.is_empty()) {
@@ -84,8 +95,11 @@ impl Puller {
             link,
             own: own.into_iter().map(|view| (view.row.id, view)).collect(),
             survey: survey?,
+            asked,
             asked_ms,
+            awaited_bases: OnceCell::new(),
         };
+        shared.dataset_count.set(round.own.len().max(round.survey.datasets.len()));
         shared.heard.set(Some(context.clock().now()));
         round.run().await
     }
@@ -98,7 +112,10 @@ struct Round<'a> {
     own: BTreeMap<u64, DatasetView>,
     survey: Survey,
     /// When the survey was asked for.
+    asked: Instant,
     asked_ms: u64,
+    /// See [`Round::find_awaited_bases`].
+    awaited_bases: OnceCell<Rc<BTreeSet<u64>>>,
 }
 
 impl Round<'_> {
@@ -116,20 +133,38 @@ impl Round<'_> {
                 .push(peer.clone());
         }
         // A member that went ahead alone would leave its group in a state that the primary never had.
-        groups.retain(|_, members| members.iter().all(|member| self.is_pulled(member)));
+        let unsettled =
+            self.survey.unsettled_groups(|id| self.own.get(&id).is_none_or(|own| own.row.role() == Role::Standby));
+        groups.retain(|(group, _), members| {
+            !unsettled.contains(*group) && members.iter().all(|member| self.is_pulled(member))
+        });
         groups.into_values().for_each(|members| self.pull(members));
+        self.note_awaited().await?;
         self.note_addresses().await
     }
 
     fn note_progress_of_peer(&self) {
-        let (mut tracker, now) = (self.shared.tracker.borrow_mut(), self.shared.context().clock().now());
+        let mut tracker = self.shared.tracker.borrow_mut();
         tracker.retain(|id| self.own.contains_key(&id) || self.survey.find(id).is_some());
         tracker.keep_awaited(|id| {
             self.survey.find(id).is_some_and(|peer| self.is_pulled(peer) && self.shared.has(id, &peer.group))
         });
         for progress in self.survey.progress.iter().filter(|progress| self.own.contains_key(&progress.dataset)) {
-            tracker.of(progress.dataset).heard = Some((now, progress.clone()));
+            tracker.of(progress.dataset).heard = Some((self.asked, progress.clone()));
         }
+    }
+
+    async fn note_awaited(&self) -> Result<()> {
+        let lacking = self.survey.datasets.iter().filter(|peer| is_offered(peer) && !self.own.contains_key(&peer.id));
+        let named = |peer: &PeerDataset| AwaitedDataset { id: peer.id, name: format!("{:.64}", peer.name) };
+        let awaited = Awaited {
+            first: lacking.clone().take(AWAITED_NAMES_MAX).map(named).collect(),
+            count: lacking.count() as u64,
+        };
+        if self.shared.has(ACCOUNTS, "") && awaited != self.site.awaited {
+            self.shared.context().meta.change(SiteChange::NoteAwaited(awaited)).await?;
+        }
+        Ok(())
     }
 
     /// An address that is silent for a while stays known, as long as there are not many.
@@ -164,15 +199,33 @@ impl Round<'_> {
         if view.is_gone && row.role() == Role::Primary && peer.is_none_or(|peer| peer.epoch == row.epoch) {
             // Until the peer has this epoch, only this row can fence it.
             shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
-                shared.context().meta.change(SiteChange::Forget(Named { dataset: id })).await.map(|_| Duration::ZERO)
+                shared
+                    .context()
+                    .meta
+                    .change_all_pages(SiteChange::Forget(Named { dataset: id }))
+                    .await
+                    .map(|()| Duration::ZERO)
             });
         }
         if !row.is_receiving() || view.is_deleted || row.peer != self.link.peer.cluster {
             return;
         }
         if peer.is_none_or(|peer| peer.is_deleted && peer.epoch == row.epoch) && id != ACCOUNTS {
-            let view = view.clone();
+            // One with diverged writes stays. It lacks nothing, but must give its name up to a successor.
+            let stays = !row.diverged.is_empty();
+            let is_successor = |peer: &PeerDataset| {
+                is_offered(peer)
+                    && peer.name == view.name
+                    && (peer.kind() == DatasetKind::Volume) == (row.kind() == DatasetKind::Volume)
+            };
+            let (gives_way, view) = (stays && self.survey.datasets.iter().any(is_successor), view.clone());
+            if stays {
+                shared.tracker.borrow_mut().of(id).advance(row.epoch, self.asked_ms);
+            }
             shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
+                if gives_way {
+                    return move_aside(&shared, id).await.map(|()| Duration::ZERO);
+                }
                 retire(&shared, view).await.map(|()| Duration::ZERO)
             });
         } else if row.newest != 0 && peer.is_some_and(|peer| self.is_pulled(peer)) && !row.verification.is_repairing {
@@ -232,21 +285,29 @@ impl Round<'_> {
         drop(tracker);
         if is_due && !(is_settled && age_ms.is_some()) {
             let has_copy = |id: &u64| *id == ACCOUNTS || self.own.get(id).is_some_and(|own| own.row.newest != 0);
-            let awaited = if ids.iter().all(has_copy) { Vec::new() } else { self.awaited_bases() };
+            let awaited = if ids.iter().all(has_copy) {
+                Rc::default()
+            } else {
+                Rc::clone(self.awaited_bases.get_or_init(|| Rc::new(self.find_awaited_bases())))
+            };
             let queue = match ids.iter().any(has_copy) {
                 true if is_demoted => Queue::RoleChanges,
                 true => Queue::Diffs,
                 false => Queue::FirstCopies,
             };
             let link = Rc::clone(&self.link);
+            let is_unexpected = is_demoted && own.iter().flatten().any(|own| !own.row.awaits_handover());
             shared.spawn(ids, Work::Mirroring, queue, move |shared| async move {
+                if is_unexpected {
+                    role_changes::expect_handover(shared.context(), &members).await?;
+                }
                 transfer(&shared, &link, &members, &awaited, every).await
             });
         }
     }
 
     /// The volumes that may yet bring the base snapshot of a clone: they are behind the peer, and nothing holds them up.
-    fn awaited_bases(&self) -> Vec<u64> {
+    fn find_awaited_bases(&self) -> BTreeSet<u64> {
         let is_behind = |peer: &&PeerDataset| {
             let newest = self.own.get(&peer.id).and_then(|own| own.newest.as_ref());
             self.is_pulled(peer) && (newest.map(|newest| newest.name) != peer.newest || peer.unchanged_ms.is_none())
@@ -269,8 +330,12 @@ impl Round<'_> {
                 .newest
                 .as_ref()
                 .filter(|last| last.is_final && last.name.epoch == view.row.epoch || skips_final)?;
-            let promotion =
-                Promotion { dataset: view.row.id, epoch: view.row.epoch, handover: Some(last.name), back_to: 0 };
+            let promotion = Promotion {
+                dataset: view.row.id,
+                epoch: view.row.epoch,
+                handover: Some(last.name),
+                ..Promotion::default()
+            };
             (view.row.transfer.is_none() && !view.is_deleted).then_some(promotion)
         };
         members.iter().map(promotion).collect()
@@ -285,7 +350,7 @@ async fn transfer(
     shared: &Shared,
     link: &Rc<Link>,
     members: &[PeerDataset],
-    awaited: &[u64],
+    awaited: &BTreeSet<u64>,
     every: Duration,
 ) -> Result<Duration> {
     let began = shared.context().clock().now();
@@ -296,8 +361,9 @@ async fn transfer(
         pulled.asked_ms.inspect(|asked_ms| tracked.advance(member.epoch, *asked_ms));
         // The round after a commit confirms it, so that the primary lets go of the snapshot before.
         tracked.seen_revision = (!pulled.has_committed).then_some(member.revision);
-        tracked.due =
-            pulled.asked_ms.map(|_| began + every.max(Duration::from_millis(pulled.pause_ms.min(PAUSE_MAX_MS))));
+        tracked.paused_until =
+            pulled.asked_ms.map(|_| began + Duration::from_millis(pulled.pause_ms.min(PAUSE_MAX_MS)));
+        tracked.due = tracked.paused_until.map(|paused_until| paused_until.max(began + every));
     }
     if pulled.has_committed && (pulled.asked_ms.is_none() || members[0].role() == Role::Demoted) {
         shared.context().changed.notify_waiters();
@@ -313,6 +379,14 @@ async fn take_over(shared: &Shared, members: Vec<Promotion>) -> Result<Duration>
     .await?;
     shared.context().platform().cover("site takes over");
     Ok(Duration::ZERO)
+}
+
+async fn move_aside(shared: &Shared, id: u64) -> Result<()> {
+    let meta = &shared.context().meta;
+    let Dataset { view: DatasetView { mut row, name, .. }, description, .. } = meta.dataset(id).await?;
+    let aside = format!("deleted-{id:016x}");
+    let name = if row.kind() == DatasetKind::Volume { in_account(account_of(&name), &aside) } else { aside };
+    meta.receive(&mut row, 0, ReceiveStep::Describe(Description { name, ..description })).await
 }
 
 async fn retire(shared: &Shared, view: DatasetView) -> Result<()> {

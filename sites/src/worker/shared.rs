@@ -13,6 +13,7 @@ use types::checksum::crc64;
 use super::tracker::{Tracker, Work};
 use crate::context::SiteContext;
 use crate::error::Result;
+use crate::list_period;
 use crate::receiving::Receiver;
 
 /// How many jobs of each [`Queue`] run at once.
@@ -26,6 +27,8 @@ pub(super) struct Shared {
     pub site: RefCell<Option<SiteRow>>,
     /// The workers among which the datasets are divided.
     pub team: RefCell<Vec<u64>>,
+    /// How many the longer of the two sites' lists had last time.
+    pub dataset_count: Cell<usize>,
     /// When the peer last answered.
     pub heard: Cell<Option<Instant>>,
     /// Why it did not answer last time.
@@ -51,6 +54,7 @@ impl Shared {
             tracker: RefCell::default(),
             site: RefCell::default(),
             team: RefCell::default(),
+            dataset_count: Cell::default(),
             heard: Cell::default(),
             link_problem: RefCell::default(),
             places: PLACES.map(Semaphore::new),
@@ -62,17 +66,12 @@ impl Shared {
     }
 
     /// Nodes without an address may have no way to the peer, so they work only if no other does. A new leader lists none.
-    pub fn follow_team(&self, workers: &[WorkerState]) {
+    /// Returns whether the team has changed.
+    pub fn follow_team(&self, workers: &[WorkerState]) -> bool {
         let has_address = workers.iter().any(|worker| !worker.address.is_empty());
-        if !workers.is_empty() {
-            self.team.replace(
-                workers
-                    .iter()
-                    .filter(|worker| !worker.address.is_empty() || !has_address)
-                    .map(|worker| worker.id)
-                    .collect(),
-            );
-        }
+        let working = workers.iter().filter(|worker| !worker.address.is_empty() || !has_address);
+        let team: Vec<u64> = working.map(|worker| worker.id).collect();
+        !team.is_empty() && self.team.replace(team) != *self.team.borrow()
     }
 
     /// Whether this worker has the dataset, by rendezvous hashing. The members of a group go together.
@@ -113,10 +112,18 @@ impl Shared {
         self.context().platform().tasks().spawn(running).detach();
     }
 
-    /// Waits for the next round, which a change at this site brings forward.
-    pub async fn pause(&self, period: Duration) {
-        let context = self.context();
-        // Either end of the wait is fine.
-        let _ = context.clock().timeout(period, context.changed.notified()).await;
+    pub fn is_in_team(&self) -> bool {
+        self.team.borrow().contains(&self.id)
+    }
+
+    /// See [`list_period::usual`].
+    pub fn list_period(&self) -> Duration {
+        let (dataset_count, worker_count) = (self.dataset_count.get(), self.team.borrow().len());
+        let site = self.site.borrow();
+        site.as_ref().map_or(Duration::ZERO, |site| list_period::usual(dataset_count, worker_count, &site.settings))
+    }
+
+    pub fn hasty_list_period(&self) -> Duration {
+        list_period::hasty(self.list_period())
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Tracked {
     pub seen_revision: Option<u64>,
     /// When the next snapshot is asked for.
     pub due: Option<Instant>,
+    /// The primary wants none asked for sooner.
+    pub paused_until: Option<Instant>,
     /// At a primary: what the standby has last said, and when.
     pub heard: Option<(Instant, Progress)>,
     /// When a first copy was first seen here, and how far it was.
@@ -100,6 +102,11 @@ impl Tracker {
         }
     }
 
+    /// No snapshot waits for its interval.
+    pub fn make_all_due(&mut self) {
+        self.datasets.values_mut().for_each(|tracked| tracked.due = tracked.paused_until);
+    }
+
     /// The datasets of the peer that have no copy here.
     pub fn without_copy(&self) -> impl Iterator<Item = Progress> {
         let named = self.datasets.iter().filter(|(_, tracked)| !tracked.name.is_empty());
@@ -135,6 +142,7 @@ impl Tracked {
         let current_ms = self.current.filter(|(epoch, _)| *epoch == row.epoch).map(|(_, current_ms)| current_ms);
         let known_ms = asked_ms.map(|asked_ms| asked_ms.max(current_ms.unwrap_or(0))).filter(|known_ms| *known_ms > 0);
         let mut progress = Progress { lag_ms: known_ms.map(|known_ms| now_ms.saturating_sub(known_ms)), ..own };
+        progress.awaits_handover = row.awaits_handover();
         progress.difference_count = if row.verification.snapshot == 0 { row.verification.difference_count } else { 0 };
         match row.transfer.as_ref().filter(|transfer| transfer.base.is_none()) {
             Some(copy) => {

@@ -23,25 +23,32 @@ pub async fn run(platform: &Platform, args: &DivergedArgs) -> Result<(), Failure
     let Some(given) = &args.dataset else { return list_states(&all, change.output) };
     let (name, snapshot) = snapshots::split(given);
     let is_meant = |(dataset, state): &&(&Dataset, &DivergedState)| {
-        dataset.name == name && snapshot.as_ref().is_none_or(|snapshot| *snapshot == state.snapshot)
+        (dataset.name == name || dataset.id == name)
+            && snapshot.as_ref().is_none_or(|snapshot| *snapshot == state.snapshot)
     };
     let &(dataset, state) = all
         .iter()
         .rfind(is_meant)
         .ok_or_else(|| Failure::not_found(format!("{} has no diverged state", printable(given))))?;
+    if let Some((other, _)) = all.iter().filter(is_meant).find(|(other, _)| other.id != dataset.id) {
+        let [one, other] = [dataset, *other]
+            .map(|one| format!("{} for the {}", one.id, one.kind.map(|kind| kind.to_string()).unwrap_or_default()));
+        return Err(Failure::usage(format!("several datasets are called {}; say {one}, or {other}", printable(&name))));
+    }
+    let (name, id, number) = (dataset.name.clone(), Some(dataset.id.clone()), Some(state.number));
     match &args.clone {
         Some(clone) => make_clone(platform, &admin, (dataset, state), clone, change).await,
         None if args.discard => {
-            admin.call(&DiscardDiverged { name, number: Some(state.number), dry_run: change.dry_run }).await?;
+            admin
+                .call(&DiscardDiverged { name, id, number, release_holds: args.release_holds, dry_run: change.dry_run })
+                .await?;
             let what = format!("{}@{}, with {}", printable(&dataset.name), state.snapshot, amount(dataset, state));
             if change.dry_run {
                 return end_dry_run(change.output, &format!("would discard {what}"));
             }
             print_result(change.output, state, &format!("discarded {what}"))
         }
-        None => {
-            list_writes(&admin, ListDiverged { name, number: Some(state.number), cursor: None }, change.output).await
-        }
+        None => list_writes(&admin, ListDiverged { name, id, number, cursor: None }, change.output).await,
     }
 }
 
@@ -67,7 +74,7 @@ fn list_states(all: &[(&Dataset, &DivergedState)], output: Output) -> Result<(),
     } else {
         table(&["STATE", "SET ASIDE", "HOLDS"], &rows.collect::<Vec<_>>())
     };
-    let entries = all.iter().map(|(dataset, state)| json!({"dataset": dataset.name, "state": state}));
+    let entries = all.iter().map(|(dataset, state)| json!({"dataset": dataset.name, "id": dataset.id, "state": state}));
     print_result(output, &json!({"schema": 1, "diverged": entries.collect::<Vec<_>>()}), &text)
 }
 

@@ -129,7 +129,7 @@ pub struct RoleArgs {
 /// `bixi site diverged`.
 #[derive(Args)]
 pub struct DivergedArgs {
-    /// DATASET for its newest diverged state, or DATASET@diverged-N; without it, all states are listed
+    /// DATASET, by its name or id, for its newest diverged state, or DATASET@diverged-N; without it, all states are listed
     pub dataset: Option<String>,
     /// Make a bucket or volume of this name from that state
     #[arg(long, value_name = "NAME", requires = "dataset", conflicts_with = "discard")]
@@ -137,6 +137,9 @@ pub struct DivergedArgs {
     /// Delete that state for good
     #[arg(long, requires = "dataset")]
     pub discard: bool,
+    /// Discard it although objects in it have a legal hold
+    #[arg(long, requires = "discard")]
+    pub release_holds: bool,
     #[command(flatten)]
     pub change: ChangeArgs,
 }

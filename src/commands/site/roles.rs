@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::diverged::amount;
 use super::flags::{Moment, RoleArgs};
-use super::status::wait_until;
+use super::status::{pause_after, wait_until};
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::ChangeArgs;
@@ -28,12 +28,13 @@ pub async fn switchover(platform: &Platform, args: &RoleArgs, detach: bool) -> R
         (Admin::new(platform, &args.change.access)?, deadline(platform, args), args.change.dry_run);
     let (request, mut has_said_so) = (SwitchOver { datasets: args.datasets.clone(), detach, dry_run }, false);
     let outcomes = loop {
+        let asked = platform.clock().now();
         match admin.call(&request).await {
             Err(failure) if failure.api_code == STANDBY_BEHIND && !dry_run && platform.clock().now() < deadline => {
                 if !std::mem::replace(&mut has_said_so, true) {
                     eprintln!("waiting while the primary goes on: {}", failure.message);
                 }
-                platform.clock().sleep(CATCH_UP_POLL).await;
+                pause_after(platform, asked, CATCH_UP_POLL).await;
             }
             answer => break answer?.body,
         }
@@ -100,7 +101,7 @@ pub async fn rejoin(platform: &Platform, args: &RoleArgs) -> Result<(), Failure>
         ),
         None => format!("everything had reached {peer}."),
     };
-    let entry = |outcome: &DatasetOutcome| json!({"id": outcome.id, "name": outcome.name, "diverged": newly_diverged(&before, &after, outcome).map(|(_, state)| state)});
+    let entry = |outcome: &DatasetOutcome| json!({"id": outcome.id, "name": outcome.name, "obstacle": outcome.obstacle, "diverged": newly_diverged(&before, &after, outcome).map(|(_, state)| state)});
     let result = json!({"schema": 1, "datasets": outcomes.datasets.iter().map(entry).collect::<Vec<_>>()});
     print_result(args.change.output, &result, &lines(&outcomes, describe))
 }

@@ -18,6 +18,9 @@ use crate::output::{print_json, print_line, printable, table};
 
 const POLL_FIRST: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(1);
+/// A pause lasts so many times as long as the poll before it, up to the next.
+const PAUSE_PER_POLL: u32 = 4;
+const SLOW_POLL_MAX: Duration = Duration::from_secs(5);
 const BAR_WIDTH: u64 = 20;
 
 pub async fn show(platform: &Platform, names: &[String], waits: bool, read: &ReadArgs) -> Result<(), Failure> {
@@ -43,11 +46,10 @@ pub async fn wait_until(
     deadline: Option<Instant>,
     is_done: impl Fn(&Dataset) -> bool,
 ) -> Result<SiteStatus, Failure> {
-    let awaited: BTreeSet<&String> =
-        outcomes.iter().filter(|outcome| outcome.obstacle.is_none()).map(|outcome| &outcome.id).collect();
+    let awaited = begun_ids(outcomes);
     let (mut pause, mut last_problem) = (POLL_FIRST, None);
     loop {
-        let status = admin.call(&GetSite).await?.body;
+        let (asked, status) = (platform.clock().now(), admin.call(&GetSite).await?.body);
         let Some(open) = status.datasets.iter().find(|dataset| awaited.contains(&dataset.id) && !is_done(dataset))
         else {
             return Ok(status);
@@ -64,9 +66,20 @@ pub async fn wait_until(
             problem.iter().for_each(|problem| eprintln!("waiting for {name}: {problem}"));
             last_problem = problem;
         }
-        platform.clock().sleep(pause).await;
+        pause_after(platform, asked, pause).await;
         pause = (pause * 5 / 4).min(POLL_MAX);
     }
+}
+
+/// Of the datasets that had no obstacle.
+pub fn begun_ids(outcomes: &[DatasetOutcome]) -> BTreeSet<&String> {
+    outcomes.iter().filter(|outcome| outcome.obstacle.is_none()).map(|outcome| &outcome.id).collect()
+}
+
+/// Waits before the next poll. One that lists thousands of datasets takes long, and must leave the server time for the work.
+pub async fn pause_after(platform: &Platform, asked: Instant, least: Duration) {
+    let took = platform.clock().now().saturating_since(asked);
+    platform.clock().sleep((took * PAUSE_PER_POLL).min(SLOW_POLL_MAX).max(least)).await;
 }
 
 pub fn describe_settings(settings: &SiteSettings) -> String {
@@ -94,7 +107,7 @@ fn is_meant(dataset: &Dataset, names: &[String]) -> bool {
 async fn follow_first_copy(platform: &Platform, admin: &Admin, names: &[String]) -> Result<SiteStatus, Failure> {
     let (progress, mut expected_bytes, mut last_left_bytes) = (Progress::start(platform), 0, 0u64);
     loop {
-        let status = admin.call(&GetSite).await?.body;
+        let (asked, status) = (platform.clock().now(), admin.call(&GetSite).await?.body);
         let awaited = status
             .datasets
             .iter()
@@ -111,7 +124,7 @@ async fn follow_first_copy(platform: &Platform, admin: &Admin, names: &[String])
         let more_bytes = (progress.bytes() + left_bytes).saturating_sub(expected_bytes);
         progress.expect(more_bytes);
         expected_bytes += more_bytes;
-        platform.clock().sleep(POLL_MAX / 2).await;
+        pause_after(platform, asked, POLL_MAX / 2).await;
     }
 }
 

@@ -11,7 +11,7 @@ use types::size::format_size;
 
 use super::flags::Moment;
 use super::roles::{lines, report, require_no_obstacle};
-use super::status::wait_until;
+use super::status::{begun_ids, pause_after, wait_until};
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::ChangeArgs;
@@ -26,9 +26,8 @@ pub async fn verify(platform: &Platform, names: Vec<String>, repair: bool, chang
     if change.dry_run {
         return report(change, &outcomes, |_| "would be compared.".to_owned());
     }
-    let is_verified = |dataset: &&Dataset| {
-        outcomes.datasets.iter().any(|outcome| outcome.id == dataset.id && outcome.obstacle.is_none())
-    };
+    let begun = begun_ids(&outcomes.datasets);
+    let is_verified = |dataset: &&Dataset| begun.contains(&dataset.id);
     let (mut last_count, mut first) = (u64::MAX, None);
     // A repair mends the first differences of each dataset, and only another comparison shows what is left.
     let (last, count) = loop {
@@ -90,12 +89,10 @@ pub async fn start_drill(
         dry_run: change.dry_run,
     };
     let outcomes = admin.call(&request).await?.body;
-    let is_cloned = |dataset: &Dataset| {
-        outcomes.datasets.iter().any(|outcome| outcome.id == dataset.id && outcome.obstacle.is_none())
-    };
+    let cloned = begun_ids(&outcomes.datasets);
     let buckets =
         status.datasets.iter().filter(|dataset| matches!(dataset.kind, Some(DatasetKind::Bucket | DatasetKind::Tree)));
-    for dataset in buckets.filter(|dataset| !change.dry_run && is_cloned(dataset)) {
+    for dataset in buckets.filter(|dataset| !change.dry_run && cloned.contains(&dataset.id)) {
         wait_for_bucket(platform, &admin, format!("{}.drill", dataset.name)).await?;
     }
     report(change, &outcomes, |outcome| {
@@ -117,9 +114,10 @@ pub async fn stop_drill(platform: &Platform, change: &ChangeArgs) -> Result<(), 
 async fn wait_for_bucket(platform: &Platform, admin: &Admin, bucket: String) -> Result<(), Failure> {
     let request = ListBucketSnapshots { bucket };
     loop {
+        let asked = platform.clock().now();
         match admin.call(&request).await {
             Err(failure) if failure.is_not_found() && admin.call(&GetSite).await?.drill.is_some() => {
-                platform.clock().sleep(CLONE_POLL).await
+                pause_after(platform, asked, CLONE_POLL).await
             }
             answer => return answer.map(drop),
         }

@@ -53,6 +53,13 @@ pub(super) fn site_error(error: SiteError) -> ApiError {
         SiteError::OutsideHistory { oldest_ms: Some(oldest_ms), now_ms } => {
             ApiError::conflict(format!("{error}, which reaches from {} to {}", iso8601(oldest_ms), iso8601(now_ms)))
         }
+        SiteError::GapInHistory { from_ms, until_ms } => {
+            let again = until_ms.map(|until_ms| format!(", and goes on at {}", iso8601(until_ms))).unwrap_or_default();
+            ApiError::conflict(format!(
+                "{error}, which ends at {} when this site became the primary{again}. The other site has that time",
+                iso8601(from_ms)
+            ))
+        }
         SiteError::OutsideHistory { oldest_ms: None, .. } => ApiError::conflict("this site has no history of that"),
         error => ApiError::unavailable(error.to_string()),
     }

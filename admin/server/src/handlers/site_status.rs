@@ -21,6 +21,8 @@ use crate::monitor::second_site;
 
 impl Handle<GetSite> for AdminCall {
     async fn handle(&self, _: GetSite) -> ApiResult<SiteStatus> {
+        // With a later time, the lags would claim more than the standby has.
+        let now_ms = self.now_ms();
         let state = status::state(self.site().await?).await.map_err(site_error)?;
         let health = health_of(&state);
         let own = state.datasets.iter().filter(|view| !view.is_deleted || view.row.retired.is_some());
@@ -31,7 +33,7 @@ impl Handle<GetSite> for AdminCall {
         let (answer, site) = (second_site::answer(&health), state.site);
         Ok(SiteStatus {
             schema: 1,
-            now_ms: self.now_ms(),
+            now_ms,
             name: site.name,
             peer: site.peer.map(|peer| peer.name),
             summary: [answer.sentence].into_iter().chain(answer.details).collect(),
@@ -47,10 +49,10 @@ impl Handle<GetSite> for AdminCall {
 }
 
 impl Handle<ListDiverged> for AdminCall {
-    async fn handle(&self, ListDiverged { name, number, cursor }: ListDiverged) -> ApiResult<DivergedPage> {
+    async fn handle(&self, ListDiverged { name, id, number, cursor }: ListDiverged) -> ApiResult<DivergedPage> {
         let (site, cursor) = (self.site().await?, hex_decode(cursor.as_deref().unwrap_or_default()));
         let cursor = cursor.ok_or_else(|| ApiError::invalid("the cursor is not one that a page has returned"))?;
-        let (view, found) = diverged::find(site, &name, number).await.map_err(site_error)?;
+        let (view, found) = diverged::find(site, &name, parse_id(id)?, number).await.map_err(site_error)?;
         let empty = DivergedPage { number: found.number, ..DivergedPage::default() };
         match diverged::page(site, &view, found, cursor.into()).await.map_err(site_error)? {
             diverged::DivergedPage::Rows(page) => {
@@ -80,10 +82,12 @@ impl Handle<ListDiverged> for AdminCall {
 }
 
 impl Handle<DiscardDiverged> for AdminCall {
-    async fn handle(&self, DiscardDiverged { name, number, dry_run }: DiscardDiverged) -> ApiResult<DivergedState> {
-        let (view, found) = diverged::find(self.site().await?, &name, number).await.map_err(site_error)?;
+    async fn handle(&self, request: DiscardDiverged) -> ApiResult<DivergedState> {
+        let DiscardDiverged { name, id, number, release_holds, dry_run } = request;
+        let (view, found) =
+            diverged::find(self.site().await?, &name, parse_id(id)?, number).await.map_err(site_error)?;
         if !dry_run {
-            diverged::discard(&self.parts.site, &view, found).await.map_err(site_error)?;
+            diverged::discard(&self.parts.site, &view, found, release_holds).await.map_err(site_error)?;
         }
         Ok(describe_diverged(&found))
     }
@@ -93,11 +97,22 @@ pub(super) fn dataset_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
+fn parse_id(id: Option<String>) -> ApiResult<Option<u64>> {
+    let parsed = id.map(|id| u64::from_str_radix(&id, 16)).transpose();
+    parsed.map_err(|_| ApiError::invalid("the id of a dataset has 16 hex digits"))
+}
+
 /// A dataset that no worker has reported yet counts as not copied. Roles are those of the rows, which are newer than reports.
 fn health_of(state: &SiteState) -> SiteHealth {
     let own = state.datasets.iter().filter(|view| !view.is_deleted).map(|view| {
         let reported = state.progress_of(view.row.id).cloned().unwrap_or_default();
-        Progress { dataset: view.row.id, name: view.name.clone(), role: view.row.role, ..reported }
+        Progress {
+            dataset: view.row.id,
+            name: view.name.clone(),
+            role: view.row.role,
+            awaits_handover: view.row.awaits_handover(),
+            ..reported
+        }
     });
     let awaited = state.progress.iter().filter(|progress| state.view_of(progress.dataset).is_none()).cloned();
     let is_link_down = state.workers.iter().all(|worker| !worker.problem.is_empty());
@@ -157,7 +172,7 @@ fn with_copy(view: &DatasetView, progress: Option<&Progress>) -> Dataset {
             Role::Demoted => DatasetRole::Demoted,
             Role::Fenced => DatasetRole::Fenced,
         },
-        changing: row.role_change.is_some(),
+        changing: row.role_change.is_some() || row.awaits_handover(),
         epoch: row.epoch,
         deleted: view.is_deleted,
         verification: if row.role() == Role::Standby { verification } else { reported.verification.clone() },

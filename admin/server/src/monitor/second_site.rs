@@ -30,7 +30,7 @@ pub fn answer(site: &SiteHealth) -> Verdict {
         Some(_) => Some(sentence!("site.long_lag", seconds = seconds)),
     };
     let level = if uncopied == 0 && causes(site).next().is_none() { Level::Whole } else { Level::Care };
-    Verdict::new(level, sentence!(code, name = site.name, peer = site.peer)).with(lag)
+    Verdict::new(level, sentence!(code, name = site.name, peer = site.peer)).with(awaited_handover(site)).with(lag)
 }
 
 /// `None` unless every dataset has a complete copy.
@@ -58,6 +58,12 @@ fn not_writable(site: &SiteHealth) -> Option<Sentence> {
     };
     of_role(Role::Fenced, "finding.site_not_writable.cause")
         .or_else(|| of_role(Role::Demoted, "finding.site_not_writable.cause_demoted"))
+        .or_else(|| awaited_handover(site))
+}
+
+fn awaited_handover(site: &SiteHealth) -> Option<Sentence> {
+    let awaited = site.progress.iter().find(|progress| progress.awaits_handover && progress.role() == Role::Standby)?;
+    Some(sentence!("finding.site_not_writable.cause_demoted", dataset = awaited.name))
 }
 
 fn behind(site: &SiteHealth) -> Option<Sentence> {

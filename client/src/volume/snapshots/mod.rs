@@ -34,6 +34,8 @@ use super::index::{Index, MappedRange, Moment};
 use crate::chunk::reader::ChunkReader;
 use crate::meta::MetaClient;
 
+/// A larger root of an index is decoded on another thread. That of a full volume of 20 TB has about 100 MB.
+const ROOT_LEN_ON_REACTOR_MAX: usize = 256 << 10;
 /// Checkpoints that a snapshot waits for when writes have failed: the first may store an earlier moment.
 const STORES_MAX: usize = 4;
 /// How long to wait for the owner to take a requested snapshot.
@@ -367,6 +369,11 @@ pub(crate) async fn read_root(reader: &ChunkReader, root: &[ExtentRow]) -> Resul
         let read = reader.read_once(ChunkId(piece.chunk), piece.offset, piece.len).await;
         bytes.extend_from_slice(&read.map_err(|error| VolumeError::Unavailable(error.to_string()))?);
     }
-    let root: IndexRoot = proto::decode(&bytes).map_err(|error| VolumeError::Damaged(error.to_string()))?;
-    Index::from_root(&root).map_err(|error| VolumeError::Damaged(error.to_string()))
+    let is_large = bytes.len() > ROOT_LEN_ON_REACTOR_MAX;
+    let decode = move || {
+        let root: IndexRoot = proto::decode(&bytes).map_err(|error| error.to_string())?;
+        Index::from_root(&root).map_err(|error| error.to_string())
+    };
+    let index = if is_large { reader.platform().blocking_pool().run(decode).await } else { decode() };
+    index.map_err(VolumeError::Damaged)
 }

@@ -4,7 +4,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use super::content::{Description, RowChange};
-use super::rows::{DrillRow, Goal, Leg, PeerRow, SiteSettings, SnapshotName, Verification};
+use super::rows::{Awaited, DrillRow, Goal, Leg, PeerRow, SiteSettings, SnapshotName, Verification};
 use crate::blob_name::BlobRange;
 use crate::meta::NewBody;
 use crate::root_key::RewrappedKmsKey;
@@ -16,7 +16,7 @@ pub const DATASETS_MAX: usize = crate::snapshot_request::GROUP_MAX;
 #[derive(Clone, PartialEq, Message)]
 pub struct ChangeSite {
     /// `None` if it is of a newer release.
-    #[prost(oneof = "SiteChange", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26")]
+    #[prost(oneof = "SiteChange", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28")]
     pub change: Option<SiteChange>,
 }
 
@@ -35,7 +35,7 @@ pub enum SiteChange {
     /// Makes datasets of a page of the buckets and volumes.
     #[prost(message, tag = "6")]
     Register(Nothing),
-    /// Deletes a dataset's row, and what a standby has kept of it after the primary deleted it.
+    /// Deletes a dataset's row, and what a standby has kept of it after the primary deleted it. It works by pages.
     #[prost(message, tag = "7")]
     Forget(Named),
     /// Takes snapshots of one instant for the peer.
@@ -80,6 +80,10 @@ pub enum SiteChange {
     /// Deletes a page of the drill's clones, and ends it after the last.
     #[prost(message, tag = "26")]
     EndDrill(Nothing),
+    #[prost(message, tag = "27")]
+    NoteAwaited(Awaited),
+    #[prost(message, tag = "28")]
+    ExpectHandover(ExpectHandover),
 }
 
 impl SiteChange {
@@ -300,6 +304,13 @@ pub struct DatasetAtEpoch {
     pub epoch: u64,
 }
 
+/// The peer has stopped writes to these, for a switchover.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ExpectHandover {
+    #[prost(message, repeated, tag = "1")]
+    pub datasets: Vec<DatasetAtEpoch>,
+}
+
 /// The peer has higher epochs. The members of a group hear of them together.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Hear {
@@ -338,6 +349,9 @@ pub struct Promotion {
     /// A snapshot of the history to go back to; 0 = none.
     #[prost(uint64, tag = "4")]
     pub back_to: u64,
+    /// With that: the time whose name, quota, limits and group it gets back.
+    #[prost(uint64, optional, tag = "5")]
+    pub at_ms: Option<u64>,
 }
 
 /// Makes the fenced members of a group standbys, all or none.
@@ -364,6 +378,9 @@ pub struct NamedDiverged {
     pub dataset: u64,
     #[prost(uint32, tag = "2")]
     pub number: u32,
+    /// It is discarded although versions in it are under a hold, which nobody can lift in a snapshot.
+    #[prost(bool, tag = "3")]
+    pub releases_holds: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

@@ -25,6 +25,9 @@ pub struct SiteRequest {
     /// The sender's cluster.
     #[prost(fixed64, tag = "20")]
     pub cluster: u64,
+    /// The feature level of that cluster; 0 counts as the first with sites.
+    #[prost(uint64, tag = "21")]
+    pub feature_level: u64,
     /// `None` if it is of a newer release.
     #[prost(oneof = "PeerQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11,12")]
     pub question: Option<PeerQuestion>,

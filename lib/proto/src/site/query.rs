@@ -24,7 +24,7 @@ pub enum SiteQuestion {
     /// Answers `site`.
     #[prost(message, tag = "1")]
     Site(Nothing),
-    /// Answers `site`, `workers` and `progress`.
+    /// Answers `site`, `workers`, `progress` and `wake_count`.
     #[prost(message, tag = "2")]
     Board(AskBoard),
     /// Answers `datasets` and `has_more`.
@@ -61,6 +61,9 @@ pub struct AskBoard {
     /// A worker's own; it is then sent no `progress`.
     #[prost(message, optional, tag = "1")]
     pub report: Option<WorkerReport>,
+    /// Makes all workers look at the datasets at once.
+    #[prost(bool, tag = "2")]
+    pub wakes: bool,
 }
 
 /// What a worker tells the leader each second. The leader keeps it in memory.
@@ -70,6 +73,9 @@ pub struct WorkerReport {
     pub worker: WorkerState,
     #[prost(message, repeated, tag = "2")]
     pub progress: Vec<Progress>,
+    /// It was not made before this time of the cluster clock. The lags have risen since.
+    #[prost(uint64, optional, tag = "3")]
+    pub made_clock_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -120,6 +126,9 @@ pub struct Progress {
     /// The standby has a bucket or volume of this name that is not this dataset.
     #[prost(bool, tag = "10")]
     pub is_name_taken: bool,
+    /// See [`DatasetRow::awaits_handover`].
+    #[prost(bool, tag = "11")]
+    pub awaits_handover: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -275,6 +284,9 @@ pub struct SiteView {
     /// The cluster clock.
     #[prost(uint64, tag = "17")]
     pub clock_ms: u64,
+    /// Differs after [`AskBoard::wakes`].
+    #[prost(uint64, tag = "18")]
+    pub wake_count: u64,
 }
 
 /// What the monitor judges of a pair.

@@ -3,6 +3,9 @@
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
 
+use crate::bucket::Quota;
+use crate::volume::Qos;
+
 /// The id of the dataset `accounts`, which every pair has.
 pub const ACCOUNTS: u64 = 1;
 pub const ACCOUNTS_NAME: &str = "accounts";
@@ -10,6 +13,7 @@ pub const ACCOUNTS_NAME: &str = "accounts";
 pub const DRILL_SUFFIX: &str = ".drill";
 /// A peer's epoch is not taken beyond this, because version numbers have 16 bits for it.
 pub const EPOCH_MAX: u64 = 1 << 15;
+pub const AWAITED_NAMES_MAX: usize = 100;
 /// Uploads with lower numbers were begun before their bucket was mirrored. They stay at their site.
 pub const MIRRORED_UPLOADS_FROM: u64 = 1 << 48;
 
@@ -36,6 +40,26 @@ pub struct SiteRow {
     pub needs_registration: bool,
     #[prost(message, optional, tag = "8")]
     pub drill: Option<DrillRow>,
+    #[prost(message, required, tag = "9")]
+    pub awaited: Awaited,
+}
+
+/// The peer's datasets that had no copy here when it last answered. A failover names them as missing.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Awaited {
+    /// At most [`AWAITED_NAMES_MAX`] of them.
+    #[prost(message, repeated, tag = "1")]
+    pub first: Vec<AwaitedDataset>,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AwaitedDataset {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: String,
 }
 
 /// The other site.
@@ -114,6 +138,9 @@ pub struct DrillRow {
     /// Where the clones are served under their real names; empty if nowhere.
     #[prost(string, tag = "2")]
     pub s3_address: String,
+    /// While it is being ended: the key of the bucket or volume at which that goes on.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub ending_from: Bytes,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
@@ -181,9 +208,44 @@ pub struct DatasetRow {
     pub description_hash: u64,
     #[prost(message, required, tag = "16")]
     pub verification: Verification,
+    /// The last epoch in which the peer has stopped writes for a switchover to this site.
+    #[prost(uint64, tag = "17")]
+    pub handover_epoch: u64,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "18")]
+    pub former: Vec<FormerProperties>,
+}
+
+/// What a dataset has outside its snapshots, and a failover to an earlier time brings back.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Properties {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Of a bucket.
+    #[prost(message, required, tag = "2")]
+    pub quota: Quota,
+    /// This and the next are of a volume.
+    #[prost(message, optional, tag = "3")]
+    pub qos: Option<Qos>,
+    #[prost(string, tag = "4")]
+    pub group: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FormerProperties {
+    #[prost(message, required, tag = "1")]
+    pub properties: Properties,
+    /// When the standby heard of others, by its wall clock.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
 }
 
 impl DatasetRow {
+    /// Whether the peer has stopped writes, and this site has not taken over yet.
+    pub fn awaits_handover(&self) -> bool {
+        self.role() == Role::Standby && self.handover_epoch != 0 && self.handover_epoch == self.epoch
+    }
+
     /// Whether the peer may ask for its snapshots.
     pub fn is_sending(&self) -> bool {
         matches!(self.role(), Role::Primary | Role::Demoted)
@@ -248,6 +310,9 @@ pub struct MirrorSnapshotRow {
     pub taken_ms: u64,
     #[prost(message, optional, tag = "10")]
     pub history: Option<HistoryPeriod>,
+    /// When this site became primary from it. The history does not say what the dataset held after that.
+    #[prost(uint64, optional, tag = "11")]
+    pub promoted_ms: Option<u64>,
 }
 
 /// When a snapshot was a standby's newest, by the cluster clock.
@@ -388,6 +453,9 @@ pub struct Diverged {
     /// No retention of those versions ends later, by the cluster clock.
     #[prost(uint64, tag = "8")]
     pub locked_until_clock_ms: u64,
+    /// Those of the versions that have a legal hold or an event hold.
+    #[prost(uint64, tag = "9")]
+    pub holds: u64,
 }
 
 impl Diverged {

@@ -2,11 +2,12 @@
 
 use proto::bucket::UsageRow;
 use proto::keys::{self, Counter};
+use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ClusterRow, TrashRow};
 use proto::site::change::CreateCopy;
 use proto::site::content::{BucketDescription, Description, VolumeDescription};
-use proto::site::rows::{ACCOUNTS, DatasetKind, DatasetRow, EPOCH_MAX, Moment, Role, Verification};
+use proto::site::rows::{ACCOUNTS, DatasetKind, DatasetRow, EPOCH_MAX, Moment, Properties, Role, Verification};
 use proto::trash::{GiveUpVolume, RestoreBucket, RestoreVolume, TrashVolume};
 use proto::volume::{RenameVolume, SnapshotRow, VolumeRow};
 use tree::mirror;
@@ -15,7 +16,7 @@ use types::ids::Partition;
 use types::names::BucketName;
 use types::volume::{SIZE_MAX, account_of, in_account};
 
-use super::{blobs, datasets, mirror_snapshots};
+use super::{blobs, datasets, mirror_snapshots, properties};
 use crate::apply::context::{Applied, Env, Stop, refuse};
 use crate::apply::txn::Txn;
 use crate::apply::{account_quotas, buckets, snapshots, trash, trashed_volumes, trees, volumes};
@@ -65,6 +66,7 @@ pub(super) fn describe(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, d
     if described.kind != dataset.kind {
         return refuse(Refusal::Malformed, "the dataset is of another kind");
     }
+    let before = properties::present(txn, dataset)?;
     match (dataset.kind(), &described.bucket, &described.volume) {
         (DatasetKind::Accounts, ..) => {}
         (DatasetKind::Volume, _, Some(volume)) => {
@@ -76,12 +78,12 @@ pub(super) fn describe(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, d
         }
         (DatasetKind::Bucket | DatasetKind::Tree, Some(bucket), _) => {
             give_name(txn, env, dataset, &described.name)?;
-            let key = keys::usage(dataset.local);
-            txn.put(key.clone(), &UsageRow { quota: bucket.quota, ..txn.get(&key)?.unwrap_or_default() });
+            properties::set(txn, env, dataset, Properties { quota: bucket.quota, ..Properties::default() })?;
             datasets::in_tree(txn, env, dataset, |tree| mirror::describe(tree, bucket))?;
         }
         _ => return refuse(Refusal::Malformed, "the description lacks a part"),
     }
+    properties::remember(txn, env, dataset, before)?;
     let mut deleted = datasets::user_snapshots(txn, env, dataset)?;
     deleted.retain(|own| {
         !dataset.diverged.iter().any(|diverged| diverged.covers(own.local))
@@ -92,6 +94,18 @@ pub(super) fn describe(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, d
     }
     dataset.description_hash = if deleted.len() > DELETIONS_MAX { 0 } else { crc64(&proto::encode(described)) };
     Ok(())
+}
+
+/// Gives a copy the name, quota, limits and group that it had at a time. It keeps its present name if that cannot be changed.
+pub(super) fn restore_properties(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, at_ms: u64) -> Applied {
+    let Some(former) = properties::at(dataset, at_ms) else { return Ok(()) };
+    let before = properties::present(txn, dataset)?;
+    match give_name(txn, env, dataset, &former.name) {
+        Ok(()) | Err(Stop::Refused { .. }) => {}
+        Err(fault) => return Err(fault),
+    }
+    properties::set(txn, env, dataset, former)?;
+    properties::remember(txn, env, dataset, before)
 }
 
 pub(super) fn delete_unless_exported(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, snapshot: &str) -> Applied {
@@ -106,6 +120,11 @@ pub(super) fn retire(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
     match dataset.kind() {
         DatasetKind::Accounts => return refuse(Refusal::Malformed, "the accounts are never deleted"),
         _ if dataset.transfer.is_some() => return refuse(Refusal::SiteState, "a diff is half applied"),
+        // Nothing in the trash can be cloned.
+        _ if !dataset.diverged.is_empty() => {
+            let text = "the primary has deleted it, and it stays here for its diverged writes; see bixi site diverged";
+            return refuse(Refusal::SiteState, text);
+        }
         DatasetKind::Volume => {
             let name = datasets::volume(txn, dataset)?.name;
             trashed_volumes::put_in(
@@ -135,13 +154,25 @@ pub(super) fn revive(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
     rename(txn, env, dataset, &name)
 }
 
-/// Ends a dataset whose bucket or volume is deleted. A retired copy is purged; another stays in the trash as it is.
-pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied {
+/// Ends a dataset whose bucket or volume is deleted. A retired copy is purged; another stays in the trash.
+///
+/// It may come anew from the peer, with the same uploads. Parts are keyed by their upload alone, so first the uploads here are
+/// aborted, page by page.
+pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied<Progress> {
     let dataset = datasets::row(txn, id)?;
     let env = &env.in_partition_of(dataset.local);
     if !datasets::is_deleted(txn, &dataset)? || !dataset.diverged.is_empty() {
         return refuse(Refusal::SiteState, "the dataset is not deleted, or keeps what has diverged");
     }
+    let has_more = dataset.kind() != DatasetKind::Volume && trash::abort_uploads(txn, env, dataset.local)?;
+    if !has_more {
+        end(txn, env, dataset)?;
+    }
+    Ok(Progress { has_more })
+}
+
+fn end(txn: &mut Txn<'_>, env: &Env, dataset: DatasetRow) -> Applied {
+    let id = dataset.id;
     for snapshot in mirror_snapshots::all(txn, id)? {
         mirror_snapshots::delete(txn, env, &dataset, snapshot.local)?;
     }
@@ -264,7 +295,9 @@ fn free_name(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, name: &str) -> 
         return Ok(false);
     };
     let (aside, env) = (name_aside(txn, &other, name)?, env.in_partition_of(other.local));
+    let before = properties::present(txn, &other)?;
     rename(txn, &env, &mut other, &aside)?;
+    properties::remember(txn, &env, &mut other, before)?;
     datasets::save(txn, &DatasetRow { description_hash: 0, ..other });
     Ok(true)
 }

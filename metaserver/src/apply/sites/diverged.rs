@@ -37,7 +37,7 @@ pub(super) fn keep_present(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRo
         // Without a base everything in it counts.
         let whole: UsageRow = txn.get(&keys::usage(dataset.local))?.filter(|_| base == 0).unwrap_or_default();
         (diverged.bytes, diverged.objects) = (Some(whole.usage.bytes), whole.usage.versions());
-        diverged.locked_until_clock_ms = whole.locked_until_clock_ms;
+        (diverged.locked_until_clock_ms, diverged.holds) = (whole.locked_until_clock_ms, whole.holds);
     }
     dataset.diverged_made = diverged.number;
     dataset.diverged.push(diverged);
@@ -66,6 +66,7 @@ pub(super) fn count(
                         (sum.objects, bytes) = (sum.objects + 1, bytes + version.size);
                         let locked_until = version.meta.lock.map_or(0, |lock| lock.retention.until_clock_ms);
                         sum.locked_until_clock_ms = sum.locked_until_clock_ms.max(locked_until);
+                        sum.holds += u64::from(version.meta.lock.is_some_and(|lock| lock.is_held()));
                     }
                 }
                 (PIECE, Some(before)) => bytes += store::decode::<Piece>(before)?.len,
@@ -123,6 +124,13 @@ pub(super) fn discard(txn: &mut Txn<'_>, env: &Env, body: &NamedDiverged) -> App
             left_ms.div_ceil(1000)
         );
         return refuse(Refusal::Locked, text);
+    }
+    if diverged.holds > 0 && !body.releases_holds {
+        let (name, count) = (diverged.snapshot_name(), diverged.holds);
+        return refuse(
+            Refusal::Locked,
+            format!("{name} has versions under the hold of an object lock ({count}); --release-holds ends that"),
+        );
     }
     remove(txn, env, &mut dataset, diverged)?;
     // The users' snapshots that it covered follow the primary's again.

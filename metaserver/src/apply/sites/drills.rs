@@ -5,19 +5,22 @@ use proto::bucket_snapshot::{CancelClone, CloneBucket, CloneRow};
 use proto::keys::{self, table};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
-use proto::rows::{BucketRow, TrashRow};
+use proto::rows::{BucketKind, BucketRow, TrashRow};
 use proto::site::change::CloneForDrill;
 use proto::site::rows::{DRILL_SUFFIX, DatasetKind, DrillRow, SiteRow};
 use proto::volume::{DeleteVolume, SnapshotRow, VolumeRow};
 
 use super::{copies, datasets, mirror_snapshots};
 use crate::apply::context::{Applied, Env, refuse};
-use crate::apply::txn::Txn;
+use crate::apply::txn::{Row, Txn};
 use crate::apply::{buckets, clones, settings, snapshots, trash, volumes};
 
 /// A clone runs no lifecycle rule, sends no event, writes no access log and reads through to no other store.
 const LEFT_OUT: [SettingKind; 4] =
     [SettingKind::Lifecycle, SettingKind::Notification, SettingKind::Logging, SettingKind::Source];
+
+/// Rows that one command of the end of a drill looks at.
+const PAGE_ROWS: usize = 64;
 
 /// A drill that is going on only gets the address.
 pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, drill: &DrillRow) -> Applied {
@@ -25,7 +28,10 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, drill: &DrillRow) -> Applied {
     let began_ms = site.drill.as_ref().map_or(env.now_ms, |running| running.began_ms);
     txn.put(
         keys::site(),
-        &SiteRow { drill: Some(DrillRow { began_ms, s3_address: drill.s3_address.clone() }), ..site },
+        &SiteRow {
+            drill: Some(DrillRow { began_ms, s3_address: drill.s3_address.clone(), ..DrillRow::default() }),
+            ..site
+        },
     );
     Ok(())
 }
@@ -53,36 +59,62 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneForDrill) -> Appli
     clones::begin_from(txn, env, &source, &clone, Some(body.snapshot as u32)).map(drop)
 }
 
-/// Deletes one clone, since a command recalls the leases of one tree.
+/// Cancels the clones that are being filled, then deletes the buckets, and then the volumes.
 pub(super) fn end_page(txn: &mut Txn<'_>, env: &Env) -> Applied<Progress> {
     let site = datasets::site(txn)?;
-    if let Some(row) = txn.table::<CloneRow>(table::CLONE)?.into_iter().find(|row| row.bucket.is_of_drill) {
-        clones::cancel(
-            txn,
-            &env.in_partition_of(row.bucket.id),
-            &CancelClone { name: row.bucket.name, bucket: row.bucket.id },
-        )?;
-    } else if let Some(bucket) = txn.table::<BucketRow>(table::BUCKET)?.into_iter().find(|row| row.is_of_drill) {
-        let env = &env.in_partition_of(bucket.id);
-        buckets::require_no_clone_of(txn, &bucket)?;
-        buckets::forget(txn, env, &bucket);
-        txn.put(
-            keys::trash(env.partition, bucket.id),
-            &TrashRow { ignores_locks: true, ..trash::given_up(env, bucket) },
-        );
-    } else if let Some(mut volume) = txn
-        .table::<VolumeRow>(table::VOLUME)?
-        .into_iter()
-        .find(|row| row.is_of_drill && row.name.ends_with(DRILL_SUFFIX))
-    {
-        volumes::take_from_owner(&mut volume);
-        volumes::save(txn, env, &mut volume);
-        volumes::delete(txn, &env.in_partition_of(volume.id), &DeleteVolume { name: volume.name })?;
-    } else {
-        txn.put(keys::site(), &SiteRow { drill: None, ..site });
-        return Ok(Progress { has_more: false });
+    let Some(drill) = site.drill.clone() else { return Ok(Progress { has_more: false }) };
+    let next = match drill.ending_from.first() {
+        None => Some(cancel_clones(txn, env)?),
+        Some(&table::BUCKET) => Some(delete_buckets(txn, env, &drill.ending_from)?),
+        Some(_) => delete_volumes(txn, env, &drill.ending_from)?,
+    };
+    let drill = next.map(|next| DrillRow { ending_from: next.into(), ..drill });
+    let has_more = drill.is_some();
+    txn.put(keys::site(), &SiteRow { drill, ..site });
+    Ok(Progress { has_more })
+}
+
+/// Returns where the next page begins, as the next two do.
+fn cancel_clones(txn: &mut Txn<'_>, env: &Env) -> Applied<Vec<u8>> {
+    let mut filling = txn.table::<CloneRow>(table::CLONE)?.into_iter().filter(|row| row.bucket.is_of_drill);
+    for CloneRow { bucket, .. } in filling.by_ref().take(PAGE_ROWS) {
+        clones::cancel(txn, &env.in_partition_of(bucket.id), &CancelClone { name: bucket.name, bucket: bucket.id })?;
     }
-    Ok(Progress { has_more: true })
+    Ok(if filling.next().is_some() { Vec::new() } else { vec![table::BUCKET] })
+}
+
+/// A command recalls the leases of one tree, so a page ends with the first.
+fn delete_buckets(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Vec<u8>> {
+    let mut next = vec![table::VOLUME];
+    for (key, value) in txn.scan_prefix_from(&[table::BUCKET], from, PAGE_ROWS)? {
+        let bucket = BucketRow::from_bytes(&value)?;
+        next = keys::after(&key);
+        if bucket.is_of_drill {
+            let (env, is_tree) = (&env.in_partition_of(bucket.id), bucket.kind() == BucketKind::Tree);
+            buckets::require_no_clone_of(txn, &bucket)?;
+            buckets::forget(txn, env, &bucket);
+            let key = keys::trash(env.partition, bucket.id);
+            txn.put(key, &TrashRow { ignores_locks: true, ..trash::given_up(env, bucket) });
+            if is_tree {
+                break;
+            }
+        }
+    }
+    Ok(next)
+}
+
+fn delete_volumes(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Option<Vec<u8>>> {
+    let mut next = None;
+    for (key, value) in txn.scan_prefix_from(&[table::VOLUME], from, PAGE_ROWS)? {
+        let mut volume = VolumeRow::from_bytes(&value)?;
+        next = Some(keys::after(&key));
+        if volume.is_of_drill && volume.name.ends_with(DRILL_SUFFIX) {
+            volumes::take_from_owner(&mut volume);
+            volumes::save(txn, env, &mut volume);
+            volumes::delete(txn, &env.in_partition_of(volume.id), &DeleteVolume { name: volume.name })?;
+        }
+    }
+    Ok(next)
 }
 
 fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, name: String) -> Applied {

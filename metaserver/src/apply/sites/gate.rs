@@ -145,6 +145,9 @@ fn admit_to(txn: &Txn<'_>, body: &Body, target: &ChangedDataset<'_>) -> Applied 
         (_, None) => {
             format!("{name} is read-only, and this site is unpaired. An operator makes it writable: bixi site failover")
         }
+        (_, Some(peer)) if dataset.awaits_handover() => {
+            format!("{name} is read-only while it is switched over from site {peer}.")
+        }
         (Role::Demoted, Some(peer)) => format!("{name} is read-only while it is switched over to site {peer}."),
         (Role::Fenced, Some(peer)) => format!("{name} is fenced at this site. Its primary is site {peer}."),
         (_, Some(peer)) => format!("{name} is a standby at this site. Its primary is site {peer}."),

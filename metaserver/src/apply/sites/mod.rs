@@ -15,6 +15,7 @@ mod drills;
 pub(crate) mod gate;
 pub(crate) mod mirror_snapshots;
 mod pairing;
+mod properties;
 mod received_rows;
 pub(crate) mod registration;
 mod role_changes;
@@ -58,5 +59,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &C
         SiteChange::BeginDrill(drill) => drills::begin(txn, env, drill)?.into(),
         SiteChange::CloneForDrill(body) => drills::clone(txn, env, body)?.into(),
         SiteChange::EndDrill(_) => drills::end_page(txn, env)?.into(),
+        SiteChange::NoteAwaited(awaited) => pairing::note_awaited(txn, awaited)?.into(),
+        SiteChange::ExpectHandover(body) => roles::expect_handover(txn, body)?.into(),
     })
 }

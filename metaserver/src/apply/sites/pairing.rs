@@ -8,7 +8,7 @@ use proto::keys::{self, table};
 use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, ClusterRow};
 use proto::site::change::{IssueToken, Pair};
-use proto::site::rows::{ACCOUNTS, DatasetRow, PeerRow, Role, SiteRow, SiteSettings};
+use proto::site::rows::{ACCOUNTS, AWAITED_NAMES_MAX, Awaited, DatasetRow, PeerRow, Role, SiteRow, SiteSettings};
 
 use super::{accounts, datasets};
 use crate::apply::context::{Applied, Env, refuse};
@@ -109,6 +109,14 @@ pub(super) fn note_peer(txn: &mut Txn<'_>, heard: &PeerRow) -> Applied {
         peer.addresses.clone_from(&heard.addresses);
         txn.put(keys::site(), &site);
     }
+    Ok(())
+}
+
+pub(super) fn note_awaited(txn: &mut Txn<'_>, awaited: &Awaited) -> Applied {
+    if awaited.first.len() > AWAITED_NAMES_MAX || awaited.first.iter().any(|one| one.name.len() > TEXT_LEN_MAX) {
+        return refuse(Refusal::Malformed, "too many or too long names");
+    }
+    txn.put(keys::site(), &SiteRow { awaited: awaited.clone(), ..datasets::site(txn)? });
     Ok(())
 }
 

@@ -10,7 +10,9 @@
 use platform::injected::InjectedBug;
 use proto::keys;
 use proto::refusal::Refusal;
-use proto::site::change::{DATASETS_MAX, Demote, Hear, PeersEpoch, Promote, Promotion, Rejoin, Rejoining};
+use proto::site::change::{
+    DATASETS_MAX, Demote, ExpectHandover, Hear, PeersEpoch, Promote, Promotion, Rejoin, Rejoining,
+};
 use proto::site::rows::{DatasetKind, DatasetRow, EPOCH_MAX, Role, RoleChange, Verification};
 
 use super::role_changes::set_role;
@@ -49,6 +51,17 @@ pub(super) fn demote(txn: &mut Txn<'_>, env: &Env, body: &Demote) -> Applied {
     Ok(())
 }
 
+/// From now on this site says that neither takes writes.
+pub(super) fn expect_handover(txn: &mut Txn<'_>, body: &ExpectHandover) -> Applied {
+    require_few(body.datasets.len())?;
+    for at in &body.datasets {
+        if let Some(dataset) = txn.get::<DatasetRow>(&keys::dataset(at.dataset))?.filter(|row| row.epoch == at.epoch) {
+            datasets::save(txn, &DatasetRow { handover_epoch: at.epoch, ..dataset });
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn hear(txn: &mut Txn<'_>, env: &Env, body: &Hear) -> Applied {
     require_few(body.members.len())?;
     body.members.iter().try_for_each(|member| hear_one(txn, env, member))
@@ -63,7 +76,7 @@ fn hear_one(txn: &mut Txn<'_>, env: &Env, body: &PeersEpoch) -> Applied {
     let Some(mut dataset) = known.filter(|known| known.epoch < body.epoch) else { return Ok(()) };
     if dataset.retired.is_none() && datasets::is_deleted(txn, &dataset)? {
         // The peer has it still, so it comes anew.
-        return copies::forget(txn, env, dataset.id);
+        return copies::forget(txn, env, dataset.id).map(drop);
     }
     dataset.epoch = body.epoch;
     let newest = mirror_snapshots::at(txn, dataset.id, dataset.newest)?;
@@ -108,7 +121,8 @@ fn rejoin_one(txn: &mut Txn<'_>, body: &Rejoining) -> Applied {
     Ok(())
 }
 
-fn promote_one(txn: &mut Txn<'_>, env: &Env, &Promotion { dataset, epoch, handover, back_to }: &Promotion) -> Applied {
+fn promote_one(txn: &mut Txn<'_>, env: &Env, promotion: &Promotion) -> Applied {
+    let Promotion { dataset, epoch, handover, back_to, at_ms } = *promotion;
     let mut dataset = at_epoch(txn, dataset, epoch)?;
     let (newest, was_standby) =
         (mirror_snapshots::at(txn, dataset.id, dataset.newest)?, dataset.role() == Role::Standby);
@@ -140,7 +154,7 @@ fn promote_one(txn: &mut Txn<'_>, env: &Env, &Promotion { dataset, epoch, handov
     dataset.began_with = newest.filter(|_| was_standby).map(|row| row.name);
     if was_standby {
         mirror_snapshots::edit(txn, env, &dataset, dataset.newest, |row| {
-            (row.is_offered, row.is_final) = (true, false)
+            (row.is_offered, row.is_final, row.promoted_ms) = (true, false, Some(env.now_ms))
         })?;
     } else {
         mirror_snapshots::edit(txn, env, &dataset, dataset.newest, |row| row.is_final = false)?;
@@ -151,6 +165,9 @@ fn promote_one(txn: &mut Txn<'_>, env: &Env, &Promotion { dataset, epoch, handov
     dataset.epoch = datasets::next_epoch(txn, dataset.peer, dataset.epoch)?;
     dataset.verification = Verification { ended_ms: env.now_ms, ..Verification::default() };
     set_role(txn, env, &mut dataset, Role::Standby)?;
+    if let Some(at_ms) = at_ms {
+        copies::restore_properties(txn, &env.in_partition_of(dataset.local), &mut dataset, at_ms)?;
+    }
     datasets::save(txn, &dataset);
     Ok(())
 }

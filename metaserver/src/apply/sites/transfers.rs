@@ -85,7 +85,7 @@ pub(super) fn make_newest(
     let arrived_clock_ms = snapshot.history.map_or(env.clock_ms, |period| period.arrived_clock_ms);
     let history = Some(HistoryPeriod { arrived_clock_ms, replaced_clock_ms: None });
     dataset.newest = snapshot.local;
-    mirror_snapshots::put(txn, env, dataset, &MirrorSnapshotRow { history, ..snapshot })
+    mirror_snapshots::put(txn, env, dataset, &MirrorSnapshotRow { history, promoted_ms: None, ..snapshot })
 }
 
 /// The newest snapshot is no longer what the dataset holds.

@@ -374,7 +374,12 @@ fn a_clone_holds_its_name_and_its_source_until_it_is_complete() {
 fn locks_follow_a_clone_only_with_their_setting_and_do_not_keep_a_cancelled_one() {
     let mut world = World::new();
     let settings = vec![SettingEntry::new(SettingKind::ObjectLock, proto::encode(&DefaultRetention::default()))];
-    let create = CreateBucket { name: "locked".into(), owner: TENANT.into(), kind: 0, settings: settings.clone() };
+    let create = CreateBucket {
+        name: "locked".into(),
+        owner: TENANT.into(),
+        settings: settings.clone(),
+        ..CreateBucket::default()
+    };
     let bucket = world.succeed(Body::CreateBucket(create)).bucket.expect("a bucket").id;
     let meta = MetaRow { lock: Some(LockRow { legal_hold: Some(true), ..LockRow::default() }), ..MetaRow::default() };
     let version = world

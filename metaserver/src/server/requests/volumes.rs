@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use platform::clock::Instant;
@@ -24,6 +25,8 @@ const SILENT: Duration = Duration::from_secs(3);
 const WATCH: Duration = Duration::from_millis(800);
 /// A change wakes only the polls whose volumes' names fall into the same group.
 const WATCH_GROUPS: usize = 256;
+/// A hundred times what it takes to copy an owner's report.
+const COPY_LIFE_PER_OWNER: Duration = Duration::from_micros(20);
 
 /// An owner that is silent does not keep others from attaching its volume.
 pub(super) fn allow_takeover_if_silent(context: &Context, body: &mut AttachVolume) -> Result<(), MetaServerError> {
@@ -61,21 +64,33 @@ pub(super) async fn with_snapshot(context: &Context, name: String) -> Result<Vec
     context.replica.store().read_page(&context.platform, search).await
 }
 
+/// By the volume's name: when its owner has last reported, and what.
+type Reports = BTreeMap<String, (Instant, OwnerProgress)>;
+
 /// Wakes the long polls when a command has changed a volume's row.
 pub(super) struct VolumeWatch {
     groups: Vec<Notify>,
-    /// By the volume's name: what its owner has last reported, and when.
-    owners: RefCell<BTreeMap<String, (Instant, OwnerProgress)>>,
+    owners: RefCell<Reports>,
+    /// For reads on other threads, with the time at which it was made.
+    copy_of_owners: RefCell<Option<(Instant, Arc<Reports>)>>,
 }
 
-pub(super) struct OwnerReport {
-    pub progress: OwnerProgress,
-    pub age_ms: u64,
+pub(super) struct OwnerReports {
+    reports: Arc<Reports>,
+    now: Instant,
+}
+
+impl OwnerReports {
+    /// With its age in milliseconds.
+    pub(super) fn of(&self, volume: &str) -> Option<(OwnerProgress, u64)> {
+        self.reports.get(volume).map(|(at, progress)| (*progress, self.now.saturating_since(*at).as_millis() as u64))
+    }
 }
 
 impl Default for VolumeWatch {
     fn default() -> VolumeWatch {
-        VolumeWatch { groups: (0..WATCH_GROUPS).map(|_| Notify::new()).collect(), owners: RefCell::default() }
+        let groups = (0..WATCH_GROUPS).map(|_| Notify::new()).collect();
+        VolumeWatch { groups, owners: RefCell::default(), copy_of_owners: RefCell::default() }
     }
 }
 
@@ -88,15 +103,18 @@ impl VolumeWatch {
         self.groups.iter().for_each(Notify::notify_waiters);
     }
 
-    /// The recent reports. Older ones are forgotten.
-    pub(super) fn owners(&self, now: Instant) -> BTreeMap<String, OwnerReport> {
-        let mut owners = self.owners.borrow_mut();
-        owners.retain(|_, (at, _)| now < *at + SILENT);
-        let report = |&(at, progress): &(Instant, OwnerProgress)| OwnerReport {
-            progress,
-            age_ms: now.saturating_since(at).as_millis() as u64,
+    /// The recent reports; older ones are forgotten. A long list is copied less often, and may lack the very latest.
+    pub(super) fn owners(&self, now: Instant) -> OwnerReports {
+        let (mut owners, mut copy) = (self.owners.borrow_mut(), self.copy_of_owners.borrow_mut());
+        let life = COPY_LIFE_PER_OWNER * u32::try_from(owners.len()).unwrap_or(u32::MAX);
+        let reports = match copy.as_ref().filter(|(made, _)| now < *made + life) {
+            Some((_, reports)) => Arc::clone(reports),
+            None => {
+                owners.retain(|_, (at, _)| now < *at + SILENT);
+                Arc::clone(&copy.insert((now, Arc::new(owners.clone()))).1)
+            }
         };
-        owners.iter().map(|(name, heard)| (name.clone(), report(heard))).collect()
+        OwnerReports { reports, now }
     }
 
     fn group(&self, name: &str) -> &Notify {

@@ -20,18 +20,28 @@ pub(super) struct Board {
     /// When a worker last reported.
     reported: Option<Instant>,
     reports: BTreeMap<u64, (Instant, WorkerReport)>,
+    wake_count: u64,
 }
 
 impl Board {
-    pub(super) fn answer(&mut self, term: u64, now: Instant, ask: AskBoard) -> SiteView {
+    pub(super) fn answer(&mut self, term: u64, now: Instant, clock_ms: u64, ask: AskBoard) -> SiteView {
         let began = self.advance(term, now);
-        let Some(report) = ask.report else {
+        if ask.wakes {
+            self.wake_count += 1;
+            return SiteView::default();
+        }
+        let Some(mut report) = ask.report else {
             return SiteView { workers: self.workers(now), progress: self.progress(now), ..SiteView::default() };
         };
+        let delay_ms = report.made_clock_ms.map_or(0, |made_clock_ms| clock_ms.saturating_sub(made_clock_ms));
+        for lag_ms in report.progress.iter_mut().filter_map(|progress| progress.lag_ms.as_mut()) {
+            *lag_ms = lag_ms.saturating_add(delay_ms);
+        }
         self.reports.insert(report.worker.id, (now, report));
         self.reported = Some(now);
         SiteView {
             workers: if now < began + GATHERING { Vec::new() } else { self.workers(now) },
+            wake_count: self.wake_count,
             ..SiteView::default()
         }
     }
@@ -88,4 +98,18 @@ impl Board {
 
 fn age_ms(now: Instant, then: Instant) -> u64 {
     now.saturating_since(then).as_millis() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AskBoard, Board, Duration, Instant, Progress, WorkerReport};
+
+    #[test]
+    fn a_lag_rises_while_its_report_is_on_the_way_and_while_it_lies_here() {
+        let (mut board, progress) = (Board::default(), vec![Progress { lag_ms: Some(100), ..Progress::default() }]);
+        let report = Some(WorkerReport { progress, made_clock_ms: Some(5000), ..WorkerReport::default() });
+        board.answer(1, Instant(0), 5700, AskBoard { report, wakes: false });
+        let later = board.answer(1, Instant(0) + Duration::from_millis(20), 5720, AskBoard::default());
+        assert_eq!(later.progress[0].lag_ms, Some(820));
+    }
 }

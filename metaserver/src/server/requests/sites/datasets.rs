@@ -1,7 +1,5 @@
 //! Lists and describes datasets. Whether one has changed takes a few rows of its own, however large it is.
 
-use std::collections::BTreeMap;
-
 use proto::bucket::UsageRow;
 use proto::keys::{self, table};
 use proto::rows::BucketRow;
@@ -18,22 +16,19 @@ use crate::apply::sites::mirror_snapshots;
 use crate::apply::trees::{self, inspect};
 use crate::apply::txn::{Row, Txn};
 use crate::apply::volumes;
-use crate::server::requests::volumes::OwnerReport;
+use crate::server::requests::volumes::OwnerReports;
 use crate::store::FrozenState;
 
 const PAGE: usize = 1000;
 
-/// By the volume's name.
-type Owners = BTreeMap<String, OwnerReport>;
-
-pub(super) fn page(state: &dyn FrozenState, after: u64, owners: &Owners) -> Result<SiteView> {
+pub(super) fn page(state: &dyn FrozenState, after: u64, owners: &OwnerReports) -> Result<SiteView> {
     let rows = Txn::new(state).scan_prefix_from(&[table::DATASET], &keys::after(&keys::dataset(after)), PAGE)?;
     let datasets =
         rows.iter().map(|(_, value)| view(state, DatasetRow::from_bytes(value)?, owners)).collect::<Result<_>>()?;
     Ok(SiteView { datasets, has_more: rows.len() == PAGE, ..SiteView::default() })
 }
 
-pub(super) fn one(state: &dyn FrozenState, id: u64, owners: &Owners) -> Result<SiteView> {
+pub(super) fn one(state: &dyn FrozenState, id: u64, owners: &OwnerReports) -> Result<SiteView> {
     let txn = &Txn::new(state);
     let Some(row) = txn.get::<DatasetRow>(&keys::dataset(id))? else { return Ok(SiteView::default()) };
     let described = match row.kind() {
@@ -59,7 +54,7 @@ pub(super) fn one(state: &dyn FrozenState, id: u64, owners: &Owners) -> Result<S
     })
 }
 
-fn view(state: &dyn FrozenState, row: DatasetRow, owners: &Owners) -> Result<DatasetView> {
+fn view(state: &dyn FrozenState, row: DatasetRow, owners: &OwnerReports) -> Result<DatasetView> {
     let txn = &Txn::new(state);
     let newest = mirror_snapshots::at(txn, row.id, row.newest)?;
     let found = match row.kind() {
@@ -107,7 +102,7 @@ fn of_volume(
     txn: &Txn<'_>,
     found: Located<VolumeRow>,
     newest: Option<&MirrorSnapshotRow>,
-    owners: &Owners,
+    owners: &OwnerReports,
 ) -> Result<DatasetView> {
     let Located { row: volume, is_in_trash } = found;
     let snapshot =
@@ -116,10 +111,10 @@ fn of_volume(
         let has_root = snapshot.root == volume.root || volume.base_to_read().is_some();
         snapshot.ready && has_root && (snapshot.size, snapshot.number) == (volume.size, volume.snapshots_made)
     });
-    let last_record = match owners.get(&volume.name) {
+    let last_record = match owners.of(&volume.name) {
         _ if volume.is_closed() => Some((volume.sequence, 0)),
-        Some(owner) if volume.has_owner() && owner.progress.epoch == volume.epoch => {
-            Some((owner.progress.sequence, owner.age_ms))
+        Some((progress, age_ms)) if volume.has_owner() && progress.epoch == volume.epoch => {
+            Some((progress.sequence, age_ms))
         }
         _ => None,
     };

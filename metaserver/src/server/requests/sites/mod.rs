@@ -43,9 +43,10 @@ impl SiteQueries {
         let now = context.platform.clock().now();
         let view = match question {
             SiteQuestion::Site(_) => SiteView { site: self.site()?, ..SiteView::default() },
-            SiteQuestion::Board(ask) => {
-                SiteView { site: self.site()?, ..self.board.borrow_mut().answer(context.replica.term(), now, ask) }
-            }
+            SiteQuestion::Board(ask) => SiteView {
+                site: self.site()?,
+                ..self.board.borrow_mut().answer(context.replica.term(), now, clock_ms, ask)
+            },
             SiteQuestion::Datasets(ask) => {
                 let owners = self.volume_watch.owners(now);
                 self.read(move |state| datasets::page(state, ask.after, &owners)).await?
