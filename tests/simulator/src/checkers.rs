@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// A seed counts only with this many client operations.
+pub const OPERATIONS_MIN: u64 = 200;
+
 /// The checker that found a violation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Checker {

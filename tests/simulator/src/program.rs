@@ -331,7 +331,9 @@ fn take(sum: &mut Sum, report: &Report) {
     sum.operations += report.operations;
     sum.faults += report.faults;
     sum.undecided += report.undecided;
-    sum.short += u64::from(report.virtual_seconds < 60.0 || report.operations < 200 || report.faults < 1);
+    sum.short += u64::from(
+        report.virtual_seconds < 60.0 || report.operations < crate::checkers::OPERATIONS_MIN || report.faults < 1,
+    );
     for (name, count) in &report.reached {
         *sum.reached.entry(name).or_default() += count;
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
 
-use crate::checkers::{Checker, Report, Violation};
+use crate::checkers::{Checker, OPERATIONS_MIN, Report, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::founding::found;
@@ -23,8 +23,7 @@ const LIMIT: Duration = Duration::from_secs(900);
 const CALM: Duration = Duration::from_secs(3);
 /// A seed lasts at least this long.
 const VIRTUAL_MIN: Duration = Duration::from_secs(61);
-/// A seed runs until it has this many client operations, or until the timeout.
-const OPERATIONS_MIN: u64 = 200;
+/// How long it may go on for [`OPERATIONS_MIN`].
 const OPERATIONS_PATIENCE: Duration = Duration::from_secs(60);
 /// Steps of the search for an order that explains a key's history.
 const STEPS_MAX: u64 = 300_000;
@@ -75,7 +74,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         return crate::hosts::run(seed, story, &options.injected, options.trace_events);
     }
     if options.sites || options.profile.is_some_and(crate::sites::expose) {
-        return crate::sites::run(seed, options.trace_events, options.injected.clone());
+        return crate::sites::run(seed, options.trace_events, options.injected.clone(), options.profile);
     }
     if options.nodes || options.has_recovery() {
         return crate::membership::run(seed, options.trace_events, options.injected.clone(), options.has_recovery());

@@ -5,10 +5,12 @@
 //! its lag says. In the end the sites are equal, and every acknowledged write is live or kept as diverged.
 
 mod datasets;
+mod distant;
 mod ledger;
 mod observer;
 mod pair;
 mod server;
+mod shape;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,11 +19,13 @@ use platform::injected::InjectedBug;
 use platform::sim::{SimOptions, Simulation};
 
 use self::pair::{Pair, Phase};
-use crate::checkers::{Checker, Report};
+use crate::checkers::{Checker, OPERATIONS_MIN, Report};
 use crate::membership::play;
 
-/// How long faults last, and the mean time between two.
-const FAULTS: Duration = Duration::from_secs(45);
+/// How long faults last: longer while the clients have written little.
+const FAULTS_MIN: Duration = Duration::from_secs(55);
+const FAULTS_MAX: Duration = Duration::from_secs(150);
+/// The mean time between two.
 const FAULT_MEAN: Duration = Duration::from_secs(4);
 /// How long the sites may take to become equal after them.
 const PATIENCE: Duration = Duration::from_secs(200);
@@ -36,9 +40,10 @@ pub fn expose(bug: InjectedBug) -> bool {
     of_diffs.contains(&bug) || of_roles.contains(&bug)
 }
 
-pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>) -> Report {
+pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, profile: Option<InjectedBug>) -> Report {
     let simulation = Simulation::new(seed, SimOptions { trace_events, injected, ..SimOptions::rough() });
-    let pair = Rc::new(Pair::draw(seed, simulation));
+    let pair = Rc::new(Pair::draw(seed, simulation, profile));
+    pair.run.log(&format!("{:?}", pair.shape));
     play(&pair.run, seed, story(pair.clone()))
 }
 
@@ -52,8 +57,8 @@ async fn story(pair: Rc<Pair>) {
         clock.sleep(POLL).await;
     }
     run.simulation.set_faults(true);
-    let end = clock.now() + FAULTS;
-    while clock.now() < end {
+    let began = clock.now();
+    while clock.now() < began + if run.operations.get() < OPERATIONS_MIN { FAULTS_MAX } else { FAULTS_MIN } {
         clock.sleep(run.draw.wait(FAULT_MEAN).min(3 * FAULT_MEAN)).await;
         inject_fault(&pair).await;
     }
@@ -103,7 +108,12 @@ async fn keep_running(pair: Rc<Pair>, side: usize) {
 async fn inject_fault(pair: &Pair) {
     let (run, side) = (&pair.run, pair.run.draw.below(2) as usize);
     let (one, other) = (&run.machines[side], &run.machines[1 - side]);
-    match run.draw.below(10) {
+    if pair.shape.has_many_holds && run.draw.chance(0.85) {
+        // In between they get datasets again.
+        let is_back = |side: &usize| pair.held_until[*side].get() + Duration::from_secs(2) < run.simulation.now();
+        return (0..2).filter(is_back).for_each(|side| hold(pair, side, run.draw.millis(6000, 9000)));
+    }
+    match run.draw.below(13) {
         0 => run.cut_power(one),
         1 => {
             run.fault(format!("{} is killed", one.name));
@@ -119,9 +129,17 @@ async fn inject_fault(pair: &Pair) {
             run.fault(format!("{} is cut off from {}", one.name, other.name));
             run.simulation.partition(&one.name, &other.name, run.draw.chance(0.7));
         }
+        6..=8 if pair.shape.has_distant_workers || pair.shape.has_distant_owner => {
+            hold(pair, side, run.draw.millis(2000, 10_000));
+        }
         _ => {
             run.log("the link is whole");
             run.simulation.heal_all();
         }
     }
+}
+
+fn hold(pair: &Pair, side: usize, time: Duration) {
+    pair.run.fault(format!("the distant server of {} is held up", pair.run.machines[side].name));
+    pair.held_until[side].set(pair.run.simulation.now() + time);
 }

@@ -172,7 +172,7 @@ impl<'a> Observer<'a> {
         for ((index, view), (_, state)) in views_of(&site).zip(views) {
             self.pair.ledgers[index].borrow_mut().keep(&state);
             for diverged in &view.row.diverged {
-                if !self.pair.has_failovers {
+                if !self.pair.shape.has_failovers {
                     self.violated(format!("{} has diverged without a failover", view.name));
                 }
                 let state = self.read_diverged(view, diverged).await?;

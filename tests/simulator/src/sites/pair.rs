@@ -3,11 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use platform::clock::Instant;
+use platform::injected::InjectedBug;
 use platform::sim::Simulation;
 use proto::site::rows::Role;
 
 use super::datasets::ALL;
 use super::ledger::{Ledger, SlotState};
+use super::shape::Shape;
 use crate::draw::Draw;
 use crate::membership::site::{Machine, Site};
 
@@ -24,10 +27,11 @@ pub struct Pair {
     /// East and west, and what is recorded of the run.
     pub run: Site,
     pub phase: Cell<Phase>,
-    /// Otherwise operators only switch over, and nothing may diverge.
-    pub has_failovers: bool,
-    /// Each site runs the workers of this many servers.
-    pub server_count: u64,
+    pub shape: Shape,
+    /// The calls of each site's distant server wait until then.
+    pub held_until: [Cell<Instant>; 2],
+    /// The operator of each site fails over next.
+    pub is_alarmed: [Cell<bool>; 2],
     pub token: RefCell<Option<String>>,
     /// In the order of [`ALL`].
     pub ledgers: [RefCell<Ledger>; ALL.len()],
@@ -38,16 +42,16 @@ pub struct Pair {
 }
 
 impl Pair {
-    pub fn draw(seed: u64, simulation: Simulation) -> Pair {
+    pub fn draw(seed: u64, simulation: Simulation, profile: Option<InjectedBug>) -> Pair {
         let draw = Draw::new(seed);
         let machine = |name: &str| Machine::alone(name, if draw.chance(0.85) { 1 } else { 3 });
-        let (machines, has_failovers, server_count) =
-            (vec![machine("east"), machine("west")], draw.chance(0.7), draw.between(1, 2));
+        let (machines, shape) = (vec![machine("east"), machine("west")], Shape::draw(&draw, profile));
         Pair {
             run: Site::of(simulation, draw, machines, None),
             phase: Cell::new(Phase::Pairing),
-            has_failovers,
-            server_count,
+            shape,
+            held_until: [(); 2].map(|()| Cell::new(Instant(0))),
+            is_alarmed: Default::default(),
             token: RefCell::default(),
             ledgers: Default::default(),
             group_states: RefCell::default(),

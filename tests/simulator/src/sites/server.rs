@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::object::Objects;
 use client::volume::{self, MaintenanceConfig, Volume, VolumeContext};
-use futures_util::future::{join_all, join3, join4};
+use futures_util::future::{OptionFuture, join3, join4, try_join};
 use node::NodeError;
 use node::gateways::reactors::ClientStack;
 use node::gateways::second_site::{self, SitePort};
@@ -13,7 +13,7 @@ use node::gateways::{self, ChunkLayer};
 use node::startup::local_node::LocalNode;
 use node::startup::storage::Storage;
 use platform::Platform;
-use proto::rows::BucketKind;
+use proto::rows::{BucketKind, Versioning};
 use proto::site::rows::{Role, SiteSettings};
 use sites::context::SiteContext;
 use sites::operator::roles::{self, FailoverOptions};
@@ -23,6 +23,7 @@ use types::names::BucketName;
 use types::redundancy::Redundancy;
 
 use super::datasets::{self, ALL, Fallible, GROUP, SLOTS, STRIDE};
+use super::distant;
 use super::ledger::{Acknowledged, SlotState};
 use super::observer::{HISTORY, Observer};
 use super::pair::{Pair, Phase};
@@ -30,7 +31,7 @@ use crate::checkers::Checker;
 use crate::membership::machine::config;
 
 const PAUSE: Duration = Duration::from_millis(300);
-const WRITE_MEAN: Duration = Duration::from_millis(600);
+const WRITE_MEAN: Duration = Duration::from_millis(450);
 const OPERATOR_MEAN: Duration = Duration::from_secs(4);
 
 /// The site's process, until it dies or gives up.
@@ -42,27 +43,35 @@ pub async fn run(pair: Rc<Pair>, side: usize, platform: Platform) {
     machine.has_exited.set(true);
 }
 
-async fn serve(pair: &Pair, side: usize, platform: &Platform) -> Result<(), NodeError> {
+async fn serve(pair: &Rc<Pair>, side: usize, platform: &Platform) -> Result<(), NodeError> {
     let (machine, config) = (&pair.run.machines[side], config(&pair.run.machines[side]));
     let (node, port) = LocalNode::open(platform, &config).await?;
     let storage = Storage::start(platform, &config, &node, port, &[]).await?;
     let registered = storage.register(&config, &node).await?;
-    let (meta, chunks) = (storage.meta.clone(), ChunkLayer::new(&storage.meta, 0));
-    chunks.spawn_executor(&meta);
-    let objects = gateways::objects(&meta, &chunks, &registered.cluster, registered.policy, registered.voters);
-    let stack = ClientStack { meta, chunks, objects };
-    let start = async |number: u64| {
+    let [stack, distant] = [storage.meta.clone(), distant::connect(pair, side, &storage.meta, &node.naming.stores)]
+        .map(|meta| {
+            let chunks = ChunkLayer::new(&meta, 0);
+            let objects = gateways::objects(&meta, &chunks, &registered.cluster, registered.policy, registered.voters);
+            ClientStack { meta, chunks, objects }
+        });
+    stack.chunks.spawn_executor(&stack.meta);
+    let start = async |number: u64, stack: &ClientStack| {
         let address = format!("{}:{}", machine.name, 7100 + number);
         let listener = platform.net().listen(&address).await.map_err(|error| NodeError::new(error.to_string()))?;
-        Ok(second_site::start(&stack, &format!("server{number}"), Some(SitePort { listener, address })).await)
+        Ok::<_, NodeError>(
+            second_site::start(stack, &format!("server{number}"), Some(SitePort { listener, address })).await,
+        )
     };
-    let contexts: Vec<Rc<SiteContext>> =
-        join_all((0..pair.server_count).map(start)).await.into_iter().collect::<Result<_, NodeError>>()?;
-    let volumes = VolumeContext { owner: machine.name.clone(), ..contexts[0].volumes().clone() };
+    let start_distant = OptionFuture::from(pair.shape.has_distant_workers.then(|| start(1, &distant)));
+    let (site, _) = try_join(start(0, &stack), async { start_distant.await.transpose() }).await?;
+    let [volumes, of_log] = [&stack, if pair.shape.has_distant_owner { &distant } else { &stack }].map(|stack| {
+        let (shards, reader) = (stack.chunks.shards.clone(), stack.chunks.reader.clone());
+        VolumeContext { meta: stack.meta.clone(), shards, reader, owner: machine.name.clone() }
+    });
     volume::start_idle_maintenance(volumes.clone(), MaintenanceConfig::default());
     volume::start_detach_retries(volumes.clone(), MaintenanceConfig::default());
     pair.run.log(&format!("{} serves", machine.name));
-    let server = Server { pair, side, site: &contexts[0], objects: &stack.objects, volumes };
+    let server = Server { pair, side, site: &site, objects: &stack.objects, volumes, of_log };
     if pair.phase.get() == Phase::Pairing
         && let Err(error) = server.set_up(registered.policy).await
     {
@@ -86,6 +95,8 @@ struct Server<'a> {
     site: &'a SiteContext,
     objects: &'a Objects,
     volumes: VolumeContext,
+    /// Attaches the second volume of the group.
+    of_log: VolumeContext,
 }
 
 impl Server<'_> {
@@ -106,7 +117,11 @@ impl Server<'_> {
         let (pair, name) = (self.pair, Some(self.name().to_owned()));
         if self.side == 0 {
             for (index, kind) in [BucketKind::Flat, BucketKind::Tree].into_iter().enumerate() {
-                self.objects.create_bucket_of_kind(&BucketName::new(ALL[index].name)?, "owner", kind).await?;
+                let bucket =
+                    self.objects.create_bucket_of_kind(&BucketName::new(ALL[index].name)?, "owner", kind).await?;
+                if kind == BucketKind::Flat && pair.shape.has_versions {
+                    self.objects.set_versioning(&bucket, Versioning::Enabled).await?;
+                }
             }
             let members = GROUP.map(|index| ALL[index].name.to_owned());
             for member in &members {
@@ -125,7 +140,13 @@ impl Server<'_> {
             }
         };
         let (every_ms, history_ms) = (pair.run.draw.between(300, 2000), HISTORY.as_millis() as u64);
-        let settings = SiteSettings { every_ms, history_ms, max_lag_ms: 60_000, ..SiteSettings::default() };
+        let settings = SiteSettings {
+            every_ms,
+            history_ms,
+            max_lag_ms: 60_000,
+            bandwidth: pair.shape.bandwidth,
+            ..SiteSettings::default()
+        };
         let paired = pairing::pair(self.site, &token, name, settings, false).await;
         pair.phase.set(Phase::Faults);
         Ok(paired.map(drop)?)
@@ -137,11 +158,17 @@ impl Server<'_> {
         while pair.phase.get() != Phase::Checking {
             self.sleep(draw.wait(OPERATOR_MEAN).min(2 * OPERATOR_MEAN)).await;
             let names = if draw.chance(0.8) { Vec::new() } else { vec![draw.pick(&ALL).name.to_owned()] };
-            let choice = if pair.phase.get() == Phase::Faults { draw.below(6) } else { u64::MAX };
+            let choice = match pair.phase.get() {
+                Phase::Faults if pair.is_alarmed[self.side].take() => 2,
+                Phase::Faults => draw.below(6),
+                _ => u64::MAX,
+            };
             let (command, result) = match choice {
                 0 | 1 => ("switchover", roles::switchover(self.site, &names, true, false).await),
-                2 if pair.has_failovers => {
-                    let options = FailoverOptions { is_forced: draw.chance(0.5), ..FailoverOptions::default() };
+                2 if pair.shape.has_failovers => {
+                    let now_ms = self.volumes.meta.platform().clock().unix_ms();
+                    let at_ms = draw.chance(0.3).then(|| now_ms - draw.below(HISTORY.as_millis() as u64));
+                    let options = FailoverOptions { at_ms, is_forced: draw.chance(0.5), is_dry_run: false };
                     ("failover", roles::failover(self.site, &names, options).await)
                 }
                 _ => ("rejoin", roles::rejoin(self.site, &names, false).await),
@@ -151,6 +178,15 @@ impl Server<'_> {
             );
             if !begun.is_empty() {
                 pair.run.log(&format!("{command} at {}: {}", self.name(), begun.join(" ")));
+                if choice < 2
+                    && pair.shape.has_broken_switchovers
+                    && pair.phase.get() == Phase::Faults
+                    && draw.chance(0.6)
+                {
+                    pair.run.fault("the link breaks in the switchover".into());
+                    pair.run.simulation.partition("east", "west", true);
+                    pair.is_alarmed.iter().for_each(|is_alarmed| is_alarmed.set(true));
+                }
             }
         }
     }
@@ -191,7 +227,7 @@ impl Server<'_> {
             (&self.pair.run.draw, Vec::new(), [SlotState::new(), SlotState::new()], [0; 2]);
         for (member, index) in GROUP.into_iter().enumerate() {
             epochs[member] = self.epoch_as_primary(index).await?;
-            attached.push(Volume::attach(&self.volumes, ALL[index].name, true, None).await?);
+            attached.push(Volume::attach([&self.volumes, &self.of_log][member], ALL[index].name, true, None).await?);
             states[member] = datasets::read_attached(&attached[member]).await?;
         }
         while self.is_writing() && !draw.chance(0.01) {

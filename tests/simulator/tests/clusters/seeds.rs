@@ -99,6 +99,23 @@ fn a_standby_holds_what_its_primary_had_and_no_write_is_lost_when_roles_change()
 }
 
 #[test]
+fn injected_bugs_of_a_transfer_are_found() {
+    is_found(InjectedBug::KeptRowUnindexed, 20);
+    is_found(InjectedBug::GroupNotHeld, 20);
+    is_found(InjectedBug::StepNotChecked, 20);
+    is_found(InjectedBug::BaseReleasedEarly, 10);
+    is_found(InjectedBug::HistoryFromArrival, 10);
+}
+
+#[test]
+fn injected_bugs_of_a_role_change_are_found() {
+    is_found(InjectedBug::FailoverWithoutUndo, 20);
+    is_found(InjectedBug::EpochsWithoutParity, 20);
+    is_found(InjectedBug::HigherEpochIgnored, 10);
+    is_found(InjectedBug::RejoinKeepsNothing, 10);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());

@@ -1,0 +1,70 @@
+//! A server that is far from its site's metadata and disks: its calls are late, and now and then held up for seconds.
+//!
+//! So its volume hears of a group's snapshot after the other member, and its workers go on with datasets that others have taken.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::meta::MetaClient;
+use proto::service::{class, code};
+use rpc::call::{Call, CallError, Handler, Reply};
+use rpc::peers::Peers;
+
+use super::pair::{Pair, Phase};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// How often an answer of the metadata is late, and one of a disk.
+const LATE_METADATA: f64 = 0.12;
+const LATE_DISK: f64 = 0.01;
+const LATE_MS_MAX: u64 = 500;
+
+/// A client of the same metadata as `near`, with a session of its own. `stores` is the address of the site's disks.
+pub fn connect(pair: &Rc<Pair>, side: usize, near: &MetaClient, stores: &str) -> MetaClient {
+    let (platform, peers) = (near.platform().clone(), near.peers());
+    let distant =
+        MetaClient::new(Peers::new(platform.clone(), peers.cluster(), peers.secret()), "distant", near.addresses());
+    distant.peers().register_local(stores, late(pair, side, peers, stores, LATE_DISK));
+    let (pair, near, kept) = (Rc::clone(pair), near.clone(), distant.clone());
+    let follow_replicas = move || {
+        for address in near.addresses() {
+            kept.peers().register_local(&address, late(&pair, side, near.peers(), &address, LATE_METADATA));
+        }
+        kept.set_addresses(near.addresses());
+    };
+    follow_replicas();
+    let kept = distant.clone();
+    let keep_session = async move {
+        let clock = kept.platform().clock();
+        loop {
+            clock.sleep(PERIOD).await;
+            follow_replicas();
+            if kept.session() != 0 && !matches!(clock.timeout(4 * PERIOD, kept.heartbeat(Vec::new())).await, Ok(Ok(_)))
+            {
+                tracing::debug!("the distant server's heartbeat was not acknowledged");
+            }
+        }
+    };
+    platform.tasks().spawn(keep_session).detach();
+    distant
+}
+
+fn late(pair: &Rc<Pair>, side: usize, peers: &Peers, address: &str, chance: f64) -> Handler {
+    let (pair, peers, address) = (Rc::clone(pair), peers.clone(), address.to_owned());
+    Rc::new(move |Call { store, request, deadline, body, payload, .. }| {
+        let (pair, peers, address) = (Rc::clone(&pair), peers.clone(), address.clone());
+        Box::pin(async move {
+            let clock = peers.platform().clock();
+            let timeout = deadline.saturating_since(clock.now());
+            clock.sleep(pair.held_until[side].get().saturating_since(pair.run.simulation.now())).await;
+            let reply = peers.call(&address, store, request, body, payload, timeout).await;
+            if pair.phase.get() == Phase::Faults && pair.run.draw.chance(chance) {
+                clock.sleep(pair.run.draw.millis(1, LATE_MS_MAX)).await;
+            }
+            match reply {
+                Ok(reply) => reply,
+                Err(CallError::Refused(failure)) => Reply::of(proto::service::Answer::Failed(failure)),
+                Err(silent) => Reply::failed(class::ELSEWHERE, code::OTHER, silent.to_string()),
+            }
+        })
+    })
+}
