@@ -378,7 +378,8 @@ pub struct NamedDiverged {
     pub dataset: u64,
     #[prost(uint32, tag = "2")]
     pub number: u32,
-    /// It is discarded although versions in it are under a hold, which nobody can lift in a snapshot.
+    /// The operator discards it although versions in it have a legal hold or an event hold. An S3 client cannot lift those
+    /// first, because the snapshot that keeps the versions is read-only.
     #[prost(bool, tag = "3")]
     pub releases_holds: bool,
 }
