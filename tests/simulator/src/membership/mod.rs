@@ -33,7 +33,8 @@ const POLL: Duration = Duration::from_millis(500);
 
 pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, has_recovery: bool) -> Report {
     let simulation = Simulation::new(seed, SimOptions { trace_events, injected, ..SimOptions::rough() });
-    let site = Rc::new(Site::draw(seed, simulation, has_recovery.then(Disaster::default)));
+    // The tasks hold the site, so it gets a handle. The world ends with the original.
+    let site = Rc::new(Site::draw(seed, simulation.clone(), has_recovery.then(Disaster::default)));
     match site.disaster {
         Some(_) => play(&site, seed, recovery::story(site.clone())),
         None => play(&site, seed, story(site.clone())),

@@ -42,7 +42,7 @@ pub fn expose(bug: InjectedBug) -> bool {
 
 pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, profile: Option<InjectedBug>) -> Report {
     let simulation = Simulation::new(seed, SimOptions { trace_events, injected, ..SimOptions::rough() });
-    let pair = Rc::new(Pair::draw(seed, simulation, profile));
+    let pair = Rc::new(Pair::draw(seed, simulation.clone(), profile));
     pair.run.log(&format!("{:?}", pair.shape));
     play(&pair.run, seed, story(pair.clone()))
 }

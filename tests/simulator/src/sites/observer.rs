@@ -94,6 +94,7 @@ impl<'a> Observer<'a> {
         if let [Some(data), Some(log)] = GROUP.map(|index| states.get(&index).cloned()) {
             let is_empty = data.iter().chain(&log).all(Option::is_none);
             if !is_empty && !self.pair.group_states.borrow().contains(&[data.clone(), log.clone()]) {
+                tracing::info!(datasets = ?site.datasets, "the copies of a group that is torn");
                 self.violated(format!("the group has states that it never had together: {data:?} and {log:?}"));
             }
         }
@@ -109,6 +110,7 @@ impl<'a> Observer<'a> {
             let due = Instant(began.0.saturating_sub((Duration::from_millis(lag_ms) + CLOCK_MARGIN).as_nanos() as u64));
             let state = self.read_copy(view).await?;
             if let Some(write) = self.pair.ledgers[index].borrow().lacking(&state, view.row.epoch, due) {
+                tracing::info!(?view, ?state, "the copy that is behind its lag");
                 self.violated(format!("{} lacks write {write}, which is older than its lag of {lag_ms} ms", view.name));
             }
         }

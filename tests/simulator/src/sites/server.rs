@@ -271,11 +271,13 @@ impl Server<'_> {
         run.operations.set(write);
         let may_empty = before[slot].is_some() && before.iter().any(|other| *other > before[slot]);
         after[slot] = if may_empty && run.draw.chance(0.3) { None } else { Some(write) };
+        tracing::debug!(dataset = ALL[index].name, write, ?after, "a write begins");
         ledger.begin(write, before, after.clone());
         (write, slot, after)
     }
 
     fn acknowledge(&self, index: usize, write: u64, epoch: u64) {
+        tracing::debug!(dataset = ALL[index].name, write, epoch, "a write is acknowledged");
         self.pair.ledgers[index].borrow_mut().acknowledge(Acknowledged {
             write,
             at: self.pair.run.simulation.now(),
