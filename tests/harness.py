@@ -297,6 +297,11 @@ class Server:
         connection.close()
         return sums
 
+    def peak_resident_mib(self) -> int:
+        """Since the last start."""
+        rows = pathlib.Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
+        return int(next(row for row in rows if row.startswith("VmHWM")).split()[1]) >> 10
+
     def credentials(self) -> dict:
         return read_credentials(self.dirs[0])
 

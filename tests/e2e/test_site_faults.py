@@ -68,6 +68,38 @@ def test_an_idle_pair_reads_no_more_rows_for_holding_more_objects(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
+def test_memory_does_not_follow_the_size_of_a_diff(tmp_path):
+    def peaks_with_diff_of(mib: int) -> list:
+        """One object, one file and one volume get so many MiB each while the standby is away."""
+        west.server.stop()
+        for name in (bucket, tree):
+            upload = {"Bucket": name, "Key": str(mib)}
+            upload["UploadId"] = east.s3.create_multipart_upload(**upload)["UploadId"]
+            etags = [east.s3.upload_part(**upload, PartNumber=1 + index, Body=part)["ETag"] for index in range(mib // 32)]
+            parts = [{"PartNumber": 1 + index, "ETag": etag} for index, etag in enumerate(etags)]
+            east.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        with east.attached(volume) as client:
+            for start in range(0, mib * MIB, len(part)):
+                client.write(start, part)
+        east.server.stop()
+        for site in (east, west):
+            site.server.start()
+        west.catch_up(bucket, tree, volume)
+        assert [west.s3.head_object(Bucket=name, Key=str(mib))["ContentLength"] for name in (bucket, tree)] == [mib * MIB] * 2
+        return [site.server.peak_resident_mib() for site in (east, west)]
+
+    with two_sites(tmp_path) as (east, west):
+        bucket, tree, volume, part = east.new_bucket(), east.new_bucket("tree"), "large", BODY * 32
+        east.bixi("volume", "create", volume, "--size", "2G")
+        west.follow(east)
+        west.catch_up(bucket, tree, volume)
+        small, large = peaks_with_diff_of(256), peaks_with_diff_of(1280)
+        print(f"peak MiB of primary and standby: {small}, and with 3 GiB more {large}")
+        assert all(more - less < 256 for less, more in zip(small, large, strict=True)), (small, large)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
 def test_thousands_of_buckets_are_copied_drilled_and_switched_over(tmp_path):
     with two_sites(tmp_path) as (east, west):
         count = 2500

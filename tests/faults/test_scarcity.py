@@ -5,7 +5,6 @@ killed. With 128 descriptors it serves, sheds connections that do nothing, and s
 """
 
 import concurrent.futures
-import pathlib
 import socket
 
 import botocore.exceptions
@@ -17,11 +16,6 @@ from harness import Server, noise, wait_for
 LIMIT = MemoryLimit(256 << 20)
 
 pytestmark = pytest.mark.alone
-
-
-def peak_rss_mib(pid: int) -> int:
-    rows = pathlib.Path(f"/proc/{pid}/status").read_text().splitlines()
-    return int(next(row for row in rows if row.startswith("VmHWM")).split()[1]) >> 10
 
 
 @pytest.mark.skipif(bool(LIMIT.lacking()), reason=LIMIT.lacking() or "never")
@@ -60,7 +54,7 @@ def test_256_mb_are_enough_and_overload_is_refused(tmp_path):
 
             with concurrent.futures.ThreadPoolExecutor(48) as pool:
                 assert all(pool.map(get, stored))
-            print(f"{len(stored)} of 96 puts of 12 MiB, peak {peak_rss_mib(server.process.pid)} MiB resident")
+            print(f"{len(stored)} of 96 puts of 12 MiB, peak {server.peak_resident_mib()} MiB resident")
             assert limit.kills() == 0 and server.process.poll() is None
         finally:
             server.kill()

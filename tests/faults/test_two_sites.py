@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import random
+import statistics
 import subprocess
 import sys
 import threading
@@ -150,6 +151,38 @@ def test_rounds_of_switchover_failover_and_rejoin_end_with_equal_data_and_lose_n
             assert acknowledged - load.found(primary, name, name) - diverged[name] == set()
     primary.assert_sound()
     standby.assert_sound()
+
+
+def test_a_drill_under_load_does_not_raise_the_lag(pair):
+    def median_lag_ms(work) -> float:
+        lags_ms = []
+        for number in range(60):
+            work(number)
+            lags_ms.append(west.bixi("site", "status")["lag_ms"])
+            time.sleep(0.2)
+        return statistics.median(lags_ms)
+
+    def drill(number: int) -> None:
+        if number == 0:
+            west.bixi("site", "drill", "start")
+        for name in (load.bucket, tree.name):
+            west.s3.put_object(Bucket=f"{name}.drill", Key="drilled", Body=body(number))
+        west.write(f"{load.volume}.drill", b"d" * BLOCK)
+
+    _, east, west = pair
+    west.bixi("site", "set", "--every", "2s")
+    with Tree(east.server) as tree:
+        load = Load(east.new_bucket(), tree, east.new_volume())
+        with load.at(east):
+            west.catch_up("accounts", *load.acknowledged)
+            plain_ms, drilled_ms = median_lag_ms(lambda number: None), median_lag_ms(drill)
+            west.bixi("site", "drill", "stop")
+        print(f"median lag: {plain_ms} ms, and {drilled_ms} ms during a drill")
+        # A lag swings by one interval, whereas a mirror that waited for the drill would be many behind.
+        assert drilled_ms < plain_ms + 2000
+        west.catch_up(*load.acknowledged)
+        for name in (load.bucket, tree.name):
+            assert load.acknowledged[name] <= load.found(west, name, name)
 
 
 @pytest.mark.skipif(not prepare.is_there(), reason="no guest is set up: make guest")
