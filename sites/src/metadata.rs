@@ -7,10 +7,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::ask;
 use proto::operations::Body;
 use proto::outcome::{Outcome, Progress};
+use proto::query::AskBucket;
 use proto::site::change::{AtStep, ChangeSite, Named, Nothing, Receive, ReceiveStep, SiteChange};
 use proto::site::content::Description;
 use proto::site::query::{AskDatasets, AskSite, DatasetView, SiteQuestion, SiteView};
-use proto::site::rows::{DatasetRow, MirrorSnapshotRow, SiteRow, SnapshotName};
+use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, SiteRow, SnapshotName};
 use types::ids::Partition;
 
 use crate::error::{Result, SiteError};
@@ -84,6 +85,14 @@ impl Metadata {
         let at = AtStep { dataset: row.id, step: row.step, volume_epoch };
         *row = self.change_dataset(SiteChange::Receive(Receive { at, step: Some(step) })).await?;
         Ok(())
+    }
+
+    /// Whether a volume has this name, or for another kind a bucket.
+    pub async fn has_name(&self, kind: DatasetKind, name: String) -> Result<bool> {
+        Ok(match kind {
+            DatasetKind::Volume => !self.0.query(ask::Volume(AskBucket { name })).await?.is_empty(),
+            _ => self.0.query(ask::Bucket(AskBucket { name })).await?.bucket.is_some(),
+        })
     }
 
     /// The default if the cluster has never had a token or a peer.

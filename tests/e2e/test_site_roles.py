@@ -382,8 +382,14 @@ def test_sites_without_a_common_snapshot_become_equal_again(pair):
         client.trim(0, 8192)
         client.write(5 * MIB, b"n" * 4096)
     east.server.stop()
+    east.server.environment["BIXI_LOG"] = "warn,sites=info"
     east.server.start()
-    time.sleep(4)
+
+    def has_let_go():
+        lines = [line for line in east.server.log.read_text().splitlines() if "for the former standby are gone" in line]
+        return all(any(name in line for line in lines) for name in (bucket, tree, volume))
+
+    harness.wait_for("the primary has no snapshot left", has_let_go)
     west.follow(east)
     assert_sound_and_equal(west, east)
     assert contents(west.s3, bucket) == contents(west.s3, tree) == {"new": BODY[::-1]}
@@ -420,6 +426,23 @@ def test_a_time_that_the_history_of_one_dataset_does_not_reach_is_refused(pair):
     assert "reaches from" in west.refused(CONFLICT, "site", "failover", "--yes", "--at", before)
     assert roles(west) == {"standby"}
     west.bixi("site", "failover", "--yes", "--at", before, bucket)
+
+
+def test_a_group_rejoins_with_its_list_of_diverged_writes_after_the_new_primary_has_deleted_a_member(pair):
+    east, west, _, _, volume = pair
+    deleted = east.new_volume()
+    east.bixi("volume", "group", "create", "db", volume, deleted)
+    east.write(deleted, BODY)
+    west.catch_up(volume, deleted)
+    west.server.kill()
+    east.write(volume, b"m" * 4096, 2 * MIB)
+    east.server.kill()
+    west.server.start()
+    west.bixi("site", "failover", "--yes")
+    west.bixi("volume", "delete", deleted, "--yes")
+    east.server.start()
+    east.bixi("site", "rejoin")
+    assert east.bixi("site", "diverged", volume)["changes"] == [{"start": 2 * MIB, "length": 4096, "trimmed": False}]
 
 
 def test_sites_that_pair_again_after_a_failover_list_what_has_diverged(pair):

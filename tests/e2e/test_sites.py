@@ -233,6 +233,20 @@ def test_a_group_of_volumes_has_snapshots_of_one_instant(pair):
     east.refused(NOT_FOUND, "volume", "group", "snapshot", f"{group}@again")
 
 
+def test_a_drill_does_not_add_a_later_clone_to_those_of_a_group(pair):
+    east, west = pair
+    members = [east.new_volume(), east.new_volume()]
+    east.bixi("volume", "group", "create", group := unique("group"), *members)
+    west.catch_up(*members)
+    harness.wait_for("the group is there", lambda: all(west.datasets()[name]["group"] == group for name in members))
+    west.bixi("site", "drill", "start", group)
+    west.bixi("volume", "delete", f"{members[1]}.drill", "--yes")
+    done = west.command("site", "drill", "start", group)
+    assert (done.returncode != 0, "a part of its group" in done.stdout + done.stderr) == (True, True), done
+    assert f"{members[1]}.drill" not in west.volumes()
+    west.bixi("site", "drill", "stop")
+
+
 def test_a_tenant_groups_its_own_volumes(pair):
     east, west = pair
     anna = Caller(east.server, new_account(east.server))

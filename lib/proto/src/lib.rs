@@ -20,6 +20,7 @@ pub mod forward;
 pub mod frame;
 pub mod incarnation;
 pub mod keys;
+pub mod leader_time;
 pub mod level;
 pub mod lifecycle;
 pub mod listing_fields;

@@ -8,6 +8,8 @@
 
 use prost::{Message, Oneof};
 
+use crate::leader_time::LeaderTime;
+
 /// The most volumes of a group.
 pub const GROUP_MAX: usize = 64;
 
@@ -101,4 +103,7 @@ pub struct OwnerProgress {
     /// The last record that it has completed.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
+    /// That was not read before this time. Absent in its first watch.
+    #[prost(message, optional, tag = "3")]
+    pub made: Option<LeaderTime>,
 }

@@ -32,9 +32,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     if types::names::BucketName::new(&body.name).is_err() || body.owner.is_empty() {
         return refuse(Refusal::Malformed, "bucket name or owner");
     }
-    let is_drill_over =
-        |site: Option<SiteRow>| site.and_then(|site| site.drill).is_none_or(|drill| !drill.ending_from.is_empty());
-    if body.is_of_drill && is_drill_over(txn.get(&keys::site())?) {
+    if body.is_of_drill && !txn.get::<SiteRow>(&keys::site())?.is_some_and(|site| site.has_open_drill()) {
         return refuse(Refusal::NotPrimary, "the drill has ended");
     }
     let key = keys::bucket(&body.name);

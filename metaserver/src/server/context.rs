@@ -10,6 +10,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::keys;
+use proto::leader_time::LeaderTime;
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{MetaState, MetaStateRequest};
@@ -230,6 +231,11 @@ impl Context {
             *clock = Some(ClusterClock::start(term, stored_ms, now));
         }
         Ok(clock.as_mut().map_or(0, |clock| clock.read_ms(now)))
+    }
+
+    pub(crate) async fn leader_time(&self) -> Result<LeaderTime, MetaServerError> {
+        let clock_ms = self.cluster_clock_ms().await?;
+        Ok(LeaderTime { term: self.replica.term(), clock_ms })
     }
 
     /// For how much longer no shard is deleted after a recovery; `None` once that is finished.

@@ -1,17 +1,15 @@
 //! Drills: writable clones of the standby's snapshots, while mirroring goes on.
 
-use std::collections::BTreeMap;
-
 use async_recursion::async_recursion as boxed;
-use futures_util::{StreamExt, stream};
-use proto::site::change::{CloneForDrill, Nothing, SiteChange};
-use proto::site::rows::{DatasetKind, DrillRow};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::site::change::{CloneForDrill, DatasetSnapshot, Nothing, SiteChange};
+use proto::site::rows::{DRILL_SUFFIX, DatasetKind, DrillRow};
 
 use super::roles::{RoleOutcome, load};
 use super::selection;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
-use crate::metadata::{AT_ONCE, Dataset};
+use crate::metadata::{AT_ONCE, Dataset, by_group};
 
 /// Clones the newest snapshots, or those of a time. A drill that is going on keeps the clones that it has.
 #[boxed(?Send)]
@@ -27,36 +25,45 @@ pub async fn start(
     if views.is_empty() {
         return Err(SiteError::Conflict("a drill runs at a standby, and this site has no copy of these".into()));
     }
-    // The members of a group are read one after the other, and may have got a later snapshot meanwhile.
-    let mut group_ms: BTreeMap<&str, u64> = BTreeMap::new();
-    for (view, newest) in
-        views.iter().filter(|view| !view.group.is_empty()).filter_map(|view| Some((view, view.newest.as_ref()?)))
-    {
-        group_ms.entry(&view.group).or_insert(newest.taken_ms);
-    }
     let datasets = load(context, &views).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
+    let was_going_on = context.meta.site().await?.drill.is_some();
     if !is_dry_run {
         context.meta.change(SiteChange::BeginDrill(DrillRow { s3_address, ..DrillRow::default() })).await?;
     }
-    let make_clone = async |dataset: &Dataset| {
-        let (view, time_ms) = (&dataset.view, at_ms.or(group_ms.get(&dataset.view.group[..]).copied()));
-        let snapshot = time_ms.map_or(view.newest.as_ref(), |time_ms| selection::snapshot_at(dataset, time_ms));
-        let obstacle = match snapshot {
-            None if at_ms.is_some() => return None,
-            None => Some("its first copy is not complete".to_owned()),
-            Some(_) if is_dry_run => None,
-            Some(snapshot) => {
-                let clone = CloneForDrill { dataset: view.row.id, snapshot: snapshot.local };
-                context.meta.change(SiteChange::CloneForDrill(clone)).await.err().map(|error| error.to_string())
-            }
-        };
-        let complete_before_ms = snapshot.map(|snapshot| snapshot.asked_ms).filter(|ms| *ms > 0);
-        Some(RoleOutcome { id: view.row.id, name: view.name.clone(), obstacle, complete_before_ms })
+    let snapshots = match at_ms {
+        Some(at_ms) => selection::snapshots_at(&datasets, at_ms),
+        None => selection::newest_snapshots(&datasets),
     };
-    let outcomes: Vec<Option<RoleOutcome>> = stream::iter(&datasets).map(make_clone).buffered(AT_ONCE).collect().await;
+    let clone_group = async |group: Vec<&Dataset>| {
+        let (mut outcomes, mut sources) = (Vec::new(), Vec::new());
+        for Dataset { view, .. } in group {
+            let Some(snapshot) = snapshots.get(&view.row.id) else {
+                let uncopied = RoleOutcome::left_out(view.row.id, &view.name, "its first copy is not complete");
+                outcomes.extend(at_ms.is_none().then_some(uncopied));
+                continue;
+            };
+            // One that stays is of an earlier time.
+            let stays =
+                was_going_on && context.meta.has_name(view.row.kind(), format!("{}{DRILL_SUFFIX}", view.name)).await?;
+            let complete_before_ms = Some(snapshot.asked_ms).filter(|ms| *ms > 0 && !stays);
+            outcomes.push(RoleOutcome { id: view.row.id, name: view.name.clone(), obstacle: None, complete_before_ms });
+            sources.push(DatasetSnapshot { dataset: view.row.id, snapshot: snapshot.local });
+        }
+        if let Some((first, others)) = sources.split_first().filter(|_| !is_dry_run) {
+            let clone = CloneForDrill { dataset: first.dataset, snapshot: first.snapshot, others: others.to_vec() };
+            if let Err(error) = context.meta.change(SiteChange::CloneForDrill(clone)).await {
+                outcomes.iter_mut().for_each(|outcome| _ = outcome.obstacle.get_or_insert(error.to_string()));
+            }
+        }
+        Ok::<_, SiteError>(outcomes)
+    };
+    let groups = by_group(&datasets, |dataset| &dataset.view);
+    let outcomes: Result<Vec<RoleOutcome>> = stream::iter(groups).map(clone_group).buffered(AT_ONCE).try_concat().await;
     context.wake_workers().await;
-    Ok(outcomes.into_iter().flatten().collect())
+    let mut outcomes = outcomes?;
+    outcomes.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(outcomes)
 }
 
 /// Deletes the clones, with all that was written to them.

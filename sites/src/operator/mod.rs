@@ -2,6 +2,7 @@
 
 pub mod diverged;
 pub mod drills;
+mod instants;
 pub mod pairing;
 pub mod roles;
 mod selection;

@@ -11,6 +11,7 @@ use proto::site::link::{PeerDataset, PeerQuestion};
 use proto::site::query::DatasetView;
 use proto::site::rows::{ACCOUNTS, Role};
 
+use super::instants::{self, Candidates};
 use super::status::SiteState;
 use super::{selection, status};
 use crate::context::SiteContext;
@@ -181,10 +182,11 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
     }
     let datasets = load(context, &views).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
+    let earlier = at_ms.map(|at_ms| selection::snapshots_at(&datasets, at_ms)).unwrap_or_default();
     let mut planned: Vec<Planned<'_>> = Vec::new();
     for dataset in &datasets {
         let (view, row) = (&dataset.view, &dataset.view.row);
-        let back = at_ms.and_then(|at_ms| selection::snapshot_at(dataset, at_ms));
+        let back = earlier.get(&row.id).copied();
         if back.is_none() && (row.retired.is_some() || row.role() == Role::Primary) {
             continue;
         }
@@ -255,7 +257,8 @@ fn without_copy(state: &SiteState) -> Vec<RoleOutcome> {
 #[boxed(?Send)]
 pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -> Result<Vec<RoleOutcome>> {
     let link = context.links.of(&context.meta.site().await?).await?;
-    role_changes::hear(context, &selection::own(context, names).await?, &link.survey().await?).await?;
+    let (known, survey) = (selection::own(context, names).await?, link.survey().await?);
+    role_changes::hear(context, &known, &survey).await?;
     let mut views = selection::own(context, names).await?;
     let is_whole_site = views.iter().any(|view| view.row.id == ACCOUNTS && view.row.role() == Role::Fenced);
     let is_left = |view: &&DatasetView| is_whole_site && view.row.role() == Role::Primary;
@@ -266,14 +269,18 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
     let left =
         Vec::from_iter(views.iter().filter(is_left).map(|view| RoleOutcome::left_out(view.row.id, &view.name, &why)));
     views.retain(|view| view.row.role() == Role::Fenced);
-    let with_common = async |dataset: &Dataset| {
-        let row = &dataset.view.row;
-        let theirs = link.ask(PeerQuestion::Snapshots(Named { dataset: row.id })).await?.names;
-        let common = dataset.snapshots.iter().rfind(|own| !own.is_of_user && theirs.contains(&own.name));
-        Ok::<_, SiteError>(Rejoining { dataset: row.id, epoch: row.epoch, common: common.map_or(0, |own| own.local) })
-    };
     let rejoin = async |group: Vec<&Dataset>| {
-        let members = try_join_all(group.into_iter().map(with_common)).await?;
+        let mut candidates = try_join_all(group.iter().map(|dataset| at_both(&link, dataset))).await?;
+        let is_deleted = |one: &Candidates<'_>| survey.find(one.dataset).is_none_or(|peer| peer.is_deleted);
+        candidates.iter_mut().filter(|one| is_deleted(one)).for_each(|one| one.group = "");
+        // A member without a common snapshot stays at the present, and so must the others.
+        let lacks_one = candidates.iter().any(|one| one.snapshots.is_empty() && !is_deleted(one));
+        let common = if lacks_one { BTreeMap::new() } else { instants::newest(&candidates) };
+        let members = Vec::from_iter(group.iter().map(|dataset| &dataset.view.row).map(|row| Rejoining {
+            dataset: row.id,
+            epoch: row.epoch,
+            common: common.get(&row.id).map_or(0, |snapshot| snapshot.local),
+        }));
         if is_dry_run { Ok(()) } else { context.meta.change(SiteChange::Rejoin(Rejoin { members })).await.map(drop) }
     };
     let datasets = load(context, &views).await?;
@@ -287,6 +294,13 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
         complete_before_ms: None,
     };
     rejoined.map(|()| datasets.iter().map(outcome).chain(left).collect())
+}
+
+/// The snapshots of a dataset that the peer has too.
+async fn at_both<'a>(link: &Link, Dataset { view, snapshots, .. }: &'a Dataset) -> Result<Candidates<'a>> {
+    let theirs = link.ask(PeerQuestion::Snapshots(Named { dataset: view.row.id })).await?.names;
+    let snapshots = snapshots.iter().filter(|own| !own.is_of_user && theirs.contains(&own.name)).collect();
+    Ok(Candidates { dataset: view.row.id, group: &view.group, snapshots, unchanged_until_clock_ms: 0 })
 }
 
 /// Those that still exist.

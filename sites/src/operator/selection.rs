@@ -1,10 +1,11 @@
 //! Finds the datasets that an operator names, and their snapshots at a time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::site::query::DatasetView;
 use proto::site::rows::MirrorSnapshotRow;
 
+use super::instants::{self, Candidates};
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::metadata::Dataset;
@@ -40,20 +41,46 @@ pub(super) async fn own(context: &SiteContext, names: &[String]) -> Result<Vec<D
     Ok(all)
 }
 
-/// The newest snapshot of the history that has nothing written after a time, unless the dataset was deleted by then, or this
-/// site had become its primary.
-pub(super) fn snapshot_at(dataset: &Dataset, at_ms: u64) -> Option<&MirrorSnapshotRow> {
+/// For each dataset that has one, the newest snapshot of the history with nothing written after a time. The volumes that were a
+/// group then get those of one instant.
+pub(super) fn snapshots_at(datasets: &[Dataset], at_ms: u64) -> BTreeMap<u64, &MirrorSnapshotRow> {
+    let candidates = datasets.iter().filter(|dataset| is_covered(dataset, at_ms)).map(|dataset| {
+        let (view, former) = (&dataset.view, dataset.view.row.properties_at(at_ms));
+        let mut snapshots = Vec::from_iter(history(dataset).filter(|snapshot| snapshot.taken_ms <= at_ms));
+        snapshots.sort_by_key(|snapshot| snapshot.taken_ms);
+        from_history(dataset, former.map_or(&view.group, |former| &former.group), snapshots)
+    });
+    instants::newest(&Vec::from_iter(candidates))
+}
+
+/// The same for the present. The members of a group are read one after the other, and may have got a later snapshot meanwhile.
+pub(super) fn newest_snapshots(datasets: &[Dataset]) -> BTreeMap<u64, &MirrorSnapshotRow> {
+    let candidates = datasets.iter().map(|dataset| {
+        let DatasetView { row, group, .. } = &dataset.view;
+        let snapshots = history(dataset).filter(|snapshot| snapshot.local <= row.newest).collect();
+        from_history(dataset, group, snapshots)
+    });
+    instants::newest(&Vec::from_iter(candidates))
+}
+
+fn from_history<'a>(dataset: &Dataset, group: &'a str, snapshots: Vec<&'a MirrorSnapshotRow>) -> Candidates<'a> {
+    let replaced_clock_ms = snapshots.last().and_then(|last| last.history?.replaced_clock_ms);
+    let unchanged_until_clock_ms = replaced_clock_ms.unwrap_or(dataset.clock_ms);
+    Candidates { dataset: dataset.view.row.id, group, snapshots, unchanged_until_clock_ms }
+}
+
+/// Whether the history reaches a time, at which the dataset was not deleted, and this site was not its primary.
+fn is_covered(dataset: &Dataset, at_ms: u64) -> bool {
     let existed = dataset.view.row.retired.is_none_or(|retired| at_ms < retired.unix_ms);
     last_before(dataset, at_ms)
-        .filter(|snapshot| existed && snapshot.promoted_ms.is_none_or(|promoted_ms| at_ms <= promoted_ms))
+        .is_some_and(|snapshot| existed && snapshot.promoted_ms.is_none_or(|promoted_ms| at_ms <= promoted_ms))
 }
 
 /// Refuses a time that is still to come, or at which the history lacks a dataset that existed then or was named.
 pub(super) fn check_time(context: &SiteContext, datasets: &[Dataset], are_named: bool, at_ms: u64) -> Result<()> {
     let now_ms = context.clock().unix_ms();
-    let is_covered = |dataset: &Dataset| snapshot_at(dataset, at_ms).is_some();
     let covered: BTreeSet<&String> =
-        datasets.iter().filter(|dataset| is_covered(dataset)).map(|dataset| &dataset.view.name).collect();
+        datasets.iter().filter(|dataset| is_covered(dataset, at_ms)).map(|dataset| &dataset.view.name).collect();
     let lacks = |dataset: &&Dataset| !covered.contains(&dataset.view.name);
     let existed = |Dataset { view, description, .. }: &Dataset| {
         view.row.is_receiving() && view.row.newest != 0 && description.created_ms <= at_ms

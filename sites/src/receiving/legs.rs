@@ -26,6 +26,10 @@ pub(super) async fn receive(
         DatasetKind::Volume => Some(receiver.attachments.take(&receiver.context, &dataset.view).await?),
         _ => None,
     };
+    // An open leg goes on with writes to the volume, which name no step. From here on the volume's epoch fences them.
+    if volume.is_some() && row.transfer.is_some() {
+        receiver.at_step_of(&row).await?;
+    }
     let transfer = RunningTransfer { receiver, link, dataset: &dataset, offer, goal, volume: volume.as_ref() };
     match transfer.all_legs(&mut row).await {
         Ok(()) => volume.into_iter().for_each(|volume| receiver.attachments.keep(&receiver.context, row.id, volume)),

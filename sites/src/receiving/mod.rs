@@ -14,8 +14,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_util::future::try_join_all;
-use proto::ask;
-use proto::query::AskBucket;
+use platform::clock::Instant;
 use proto::site::change::{AtStep, Commit, CreateCopy, DatasetAtEpoch, Named, Nothing, ReceiveStep, SiteChange};
 use proto::site::link::{Member, PeerDataset, PeerQuestion, Prepare, SnapshotOffer};
 use proto::site::query::{ImportKeys, SiteQuestion};
@@ -40,8 +39,9 @@ pub(crate) struct Receiver {
 
 /// How a round has ended.
 pub(crate) struct Pulled {
-    /// The standby has everything that was written before this time; absent if it has received an older offer.
-    pub asked_ms: Option<u64>,
+    pub asked: Instant,
+    /// The standby has everything that was written up to this long before; absent if it has received an older offer.
+    pub age_ms: Option<u64>,
     pub has_committed: bool,
     /// The primary wants no snapshot asked for sooner.
     pub pause_ms: u64,
@@ -66,7 +66,7 @@ impl Receiver {
     ) -> Result<Pulled> {
         let (meta, clock) = (&self.context.meta, self.context.clock());
         let known = try_join_all(members.iter().map(|member| self.known(member))).await?;
-        let asked_ms = clock.unix_ms();
+        let (asked, asked_ms) = (clock.now(), clock.unix_ms());
         let prepare = Prepare {
             members: members.iter().zip(&known).map(|(member, own)| confirmation(member, own.as_ref())).collect(),
         };
@@ -76,20 +76,29 @@ impl Receiver {
         else {
             return Err(SiteError::malformed_answer());
         };
+        // The list of members may be hours old, and a volume that has joined a group must not go ahead alone.
+        let has_moved = |(member, offer): (&PeerDataset, &SnapshotOffer)| {
+            offer.description.volume.as_ref().is_some_and(|volume| volume.group != member.group)
+        };
+        if members.iter().zip(&answer.offers).any(has_moved) {
+            return Err(SiteError::Outdated);
+        }
         let asked_ms = first.age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms));
+        tracing::debug!(dataset = members[0].name, snapshot = ?first.name, first.base, asked_ms, "the primary offers");
         let pause_ms = answer.offers.iter().map(|offer| offer.pause_ms).max().unwrap_or(0);
         if first.description.kind() != DatasetKind::Volume {
             self.fetch_keys(link, answer.keys_hash).await?;
         }
         let mut datasets = Vec::new();
         for ((member, offer), own) in members.iter().zip(&answer.offers).zip(known) {
-            if own.is_none() {
-                self.create_copy(link, member, offer, &|base| {
-                    waits_for(base) && members.iter().all(|other| other.id != base)
-                })
-                .await?;
-            }
-            datasets.push(self.described(member.id, own, offer).await?);
+            let own = match own {
+                Some(own) => own,
+                None => {
+                    let waits_for = |base| waits_for(base) && members.iter().all(|other| other.id != base);
+                    self.at_step_of(&self.create_copy(link, member, offer, &waits_for).await?).await?
+                }
+            };
+            datasets.push(self.described(own, offer).await?);
         }
         let is_current = |(dataset, offer): (&Dataset, &SnapshotOffer)| {
             let (row, newest) = (&dataset.view.row, dataset.view.newest.as_ref());
@@ -98,7 +107,7 @@ impl Receiver {
                 && !row.verification.is_repairing
         };
         if datasets.iter().zip(&answer.offers).all(is_current) {
-            return Ok(Pulled { asked_ms, has_committed: false, pause_ms });
+            return Ok(Pulled { asked, age_ms: first.age_ms, has_committed: false, pause_ms });
         }
         let transfers = datasets.into_iter().zip(&answer.offers).map(|(dataset, offer)| {
             let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
@@ -109,14 +118,19 @@ impl Receiver {
         let members = rows.iter().map(|row| AtStep { dataset: row.id, step: row.step, volume_epoch: 0 }).collect();
         meta.change(SiteChange::Commit(Commit { members })).await?;
         self.context.platform().cover("site commits a transfer");
-        Ok(Pulled { asked_ms, has_committed: true, pause_ms })
+        Ok(Pulled { asked, age_ms: first.age_ms, has_committed: true, pause_ms })
     }
 
     /// Undoes the half-received diff of a dataset, and follows that in `row`.
     pub async fn undo(&self, row: &mut DatasetRow) -> Result<()> {
         self.context.meta.receive(row, 0, ReceiveStep::Undo(Nothing {})).await?;
-        *row = role_changes::finish(self, row.id).await?;
+        let undone = role_changes::finish(self, row.id).await?;
         self.context.platform().cover("site undoes a transfer");
+        // Any worker finishes an undo, and may have gone on with an offer of its own.
+        if undone.transfer.is_some() || (undone.epoch, undone.newest) != (row.epoch, row.newest) {
+            return Err(SiteError::Outdated);
+        }
+        *row = undone;
         Ok(())
     }
 
@@ -126,12 +140,7 @@ impl Receiver {
         if let Some(own) = meta.find(member.id).await? {
             return if own.view.row.epoch == member.epoch { Ok(Some(own)) } else { Err(SiteError::Outdated) };
         }
-        let name = AskBucket { name: member.name.clone() };
-        let is_taken = match member.kind() {
-            DatasetKind::Volume => !meta.0.query(ask::Volume(name)).await?.is_empty(),
-            _ => meta.0.query(ask::Bucket(name)).await?.bucket.is_some(),
-        };
-        if is_taken {
+        if meta.has_name(member.kind(), member.name.clone()).await? {
             Err(SiteError::NameTaken(format!("name taken: the standby has a {:.200} of its own", member.name)))
         } else {
             Ok(None)
@@ -154,7 +163,7 @@ impl Receiver {
         member: &PeerDataset,
         offer: &SnapshotOffer,
         waits_for: &dyn Fn(u64) -> bool,
-    ) -> Result<()> {
+    ) -> Result<DatasetRow> {
         let (meta, volume) = (&self.context.meta, offer.description.volume.clone().unwrap_or_default());
         let mut copy = CreateCopy {
             dataset: member.id,
@@ -185,13 +194,12 @@ impl Receiver {
             copy.encryption =
                 meta.ask(SiteQuestion::WrapVolumeKey(key.ok_or_else(SiteError::malformed_answer)?)).await?.encryption;
         }
-        meta.change(SiteChange::CreateCopy(copy)).await.map(drop)
+        meta.change_dataset(SiteChange::CreateCopy(copy)).await
     }
 
     /// The dataset once it follows the offer's description, and has no transfer to another snapshot.
-    async fn described(&self, id: u64, known: Option<Dataset>, offer: &SnapshotOffer) -> Result<Dataset> {
+    async fn described(&self, dataset: Dataset, offer: &SnapshotOffer) -> Result<Dataset> {
         let (meta, hash) = (&self.context.meta, crc64(&proto::encode(&offer.description)));
-        let dataset = if let Some(known) = known { known } else { meta.dataset(id).await? };
         let mut row = dataset.view.row.clone();
         if row.transfer.as_ref().is_some_and(|transfer| transfer.goal.name != offer.name) {
             self.undo(&mut row).await?;
@@ -199,10 +207,13 @@ impl Receiver {
         while row.description_hash != hash {
             meta.receive(&mut row, 0, ReceiveStep::Describe(offer.description.clone())).await?;
         }
-        if row.step == dataset.view.row.step {
-            return Ok(dataset);
-        }
-        Some(meta.dataset(id).await?).filter(|now| now.view.row.step == row.step).ok_or(SiteError::Outdated)
+        if row.step == dataset.view.row.step { Ok(dataset) } else { self.at_step_of(&row).await }
+    }
+
+    /// An offer is good only while no other worker has moved the dataset: that one may have received a later snapshot.
+    async fn at_step_of(&self, row: &DatasetRow) -> Result<Dataset> {
+        let dataset = self.context.meta.dataset(row.id).await?;
+        if dataset.view.row.step == row.step { Ok(dataset) } else { Err(SiteError::Outdated) }
     }
 }
 

@@ -100,8 +100,9 @@ async fn measure_diverged(receiver: &Receiver, mut row: DatasetRow) -> Result<Da
             let page = kept.differences(Some(&base), start).await?;
             (bytes, next) = (bytes + page.ranges.iter().map(|range| range.len).sum::<u64>(), page.next);
         }
-        let diverged = NamedDiverged { dataset: row.id, number: diverged.number, releases_holds: false };
-        row = context.meta.change_dataset(SiteChange::MeasureDiverged(MeasureDiverged { diverged, bytes })).await?;
+        let named = NamedDiverged { dataset: row.id, number: diverged.number, releases_holds: false };
+        let measured = MeasureDiverged { diverged: named, bytes, local: diverged.local };
+        row = context.meta.change_dataset(SiteChange::MeasureDiverged(measured)).await?;
     }
     Ok(row)
 }

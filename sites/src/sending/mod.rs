@@ -135,10 +135,11 @@ impl Sender {
         let older = match request.reached {
             Some(reached) => Some(self.open_volume(&dataset, reached).await?),
             None if request.is_from_clone_base => {
-                let base = client::volume::named(&self.context.meta.0, &dataset.view.name)
-                    .await?
-                    .base
-                    .ok_or(SiteError::SnapshotGone)?;
+                let volume = client::volume::named(&self.context.meta.0, &dataset.view.name).await?;
+                if volume.id != dataset.view.row.local {
+                    return Err(SiteError::Outdated);
+                }
+                let base = volume.base.ok_or(SiteError::SnapshotGone)?;
                 Some(self.open(base.volume, base.snapshot).await?)
             }
             None => None,

@@ -96,8 +96,11 @@ fn can_offer_newest(members: &[Member], datasets: &[Dataset]) -> bool {
     let is_one_instant =
         newest.len() == 1 || newest.iter().all(|row| row.instant != 0 && row.instant == newest[0].instant);
     let mut all = members.iter().zip(datasets).zip(newest);
-    let are_pending =
-        all.clone().all(|((member, dataset), newest)| newest.is_offered && newest.local > base_of(member, dataset));
+    let are_pending = all.clone().all(|((member, dataset), newest)| {
+        // After a recovery of the metadata, the standby has later ones than this site knows.
+        let is_passed = member.complete.is_some_and(|complete| newest.name.precedes(complete));
+        newest.is_offered && newest.local > base_of(member, dataset) && !is_passed
+    });
     let are_current = all.all(|((member, dataset), newest)| {
         let is_last = dataset.view.row.role() == Role::Primary || newest.is_final;
         newest.local == base_of(member, dataset) && dataset.view.unchanged_ms.is_some() && is_last

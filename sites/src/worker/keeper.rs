@@ -6,6 +6,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
+use proto::leader_time::LeaderTime;
 use proto::query::DiskEntry;
 use proto::site::change::{Named, Nothing, Release, SiteChange};
 use proto::site::query::{AskBoard, DatasetView, Progress, SiteQuestion, WorkerReport, WorkerState};
@@ -41,8 +42,8 @@ pub(super) struct Keeper {
     expiry_due: Instant,
     /// As the leader last had it.
     wake_count: u64,
-    /// When the leader's last answer arrived, and the cluster clock in it.
-    answered: Option<(Instant, u64)>,
+    /// When the leader's last answer arrived, and the time in it.
+    answered: Option<(Instant, LeaderTime)>,
     /// What the process had pulled at the last report.
     pulled_bytes: u64,
 }
@@ -156,10 +157,11 @@ impl Keeper {
             silence_ms: shared.heard.get().map(|heard| now.saturating_since(heard).as_millis() as u64),
             problem: shared.link_problem.borrow().clone(),
         };
-        let made_clock_ms = self.answered.map(|(at, clock_ms)| clock_ms + now.saturating_since(at).as_millis() as u64);
-        let report = Some(WorkerReport { worker, progress, made_clock_ms });
+        let made = self.answered.map(|(at, time)| time.after(now.saturating_since(at)));
+        let (made_clock_ms, term) = (made.map(|made| made.clock_ms), made.map_or(0, |made| made.term));
+        let report = Some(WorkerReport { worker, progress, made_clock_ms, term });
         let board = context.meta.ask(SiteQuestion::Board(AskBoard { report, wakes: false })).await?;
-        self.answered = Some((context.clock().now(), board.clock_ms));
+        self.answered = Some((context.clock().now(), LeaderTime { term: board.term, clock_ms: board.clock_ms }));
         if shared.follow_team(&board.workers) {
             self.listed = None;
         }
@@ -249,14 +251,20 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
     let is_obsolete = !is_paired && is_older_than(history_ms);
     let gives_up = is_obsolete || is_stuck && keeps_old_bytes && is_nearly_full(&meta.0.query(ask::Disks).await?);
     let offered: Vec<u64> = offered.filter(|_| gives_up).map(|snapshot| snapshot.local).collect();
-    if !is_obsolete && !offered.is_empty() {
+    let (name, has_given_up) = (&dataset.view.name, !offered.is_empty());
+    if !history.is_empty() || has_given_up {
+        meta.change(SiteChange::Release(Release { dataset: id, offered, history })).await?;
+    }
+    if has_given_up && is_obsolete {
+        tracing::info!(
+            dataset = name,
+            "the snapshots for the former standby are gone; a new pairing compares the data"
+        );
+    } else if has_given_up {
         tracing::warn!(
-            dataset = dataset.view.name,
+            dataset = name,
             "the disks are nearly full, so the mirror's snapshots go; the sites will compare their data"
         );
-    }
-    if !history.is_empty() || !offered.is_empty() {
-        meta.change(SiteChange::Release(Release { dataset: id, offered, history })).await?;
     }
     Ok(())
 }

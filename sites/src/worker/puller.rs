@@ -220,7 +220,7 @@ impl Round<'_> {
             };
             let (gives_way, view) = (stays && self.survey.datasets.iter().any(is_successor), view.clone());
             if stays {
-                shared.tracker.borrow_mut().of(id).advance(row.epoch, self.asked_ms);
+                shared.tracker.borrow_mut().of(id).advance(row.epoch, self.asked, 0);
             }
             shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
                 if gives_way {
@@ -274,7 +274,7 @@ impl Round<'_> {
             is_settled &= own.is_some_and(|own| own.row.transfer.is_none() && !own.row.verification.is_repairing);
         }
         for (member, age_ms) in members.iter().filter_map(|member| Some((member, age_ms?))) {
-            tracker.of(member.id).advance(member.epoch, self.asked_ms.saturating_sub(age_ms));
+            tracker.of(member.id).advance(member.epoch, self.asked, age_ms);
         }
         let every = Duration::from_millis(self.site.settings.every_ms);
         // Rounds do not come on the dot.
@@ -358,14 +358,13 @@ async fn transfer(
     let mut tracker = shared.tracker.borrow_mut();
     for member in members {
         let tracked = tracker.of(member.id);
-        pulled.asked_ms.inspect(|asked_ms| tracked.advance(member.epoch, *asked_ms));
+        pulled.age_ms.inspect(|age_ms| tracked.advance(member.epoch, pulled.asked, *age_ms));
         // The round after a commit confirms it, so that the primary lets go of the snapshot before.
         tracked.seen_revision = (!pulled.has_committed).then_some(member.revision);
-        tracked.paused_until =
-            pulled.asked_ms.map(|_| began + Duration::from_millis(pulled.pause_ms.min(PAUSE_MAX_MS)));
+        tracked.paused_until = pulled.age_ms.map(|_| began + Duration::from_millis(pulled.pause_ms.min(PAUSE_MAX_MS)));
         tracked.due = tracked.paused_until.map(|paused_until| paused_until.max(began + every));
     }
-    if pulled.has_committed && (pulled.asked_ms.is_none() || members[0].role() == Role::Demoted) {
+    if pulled.has_committed && (pulled.age_ms.is_none() || members[0].role() == Role::Demoted) {
         shared.context().changed.notify_waiters();
     }
     Ok(Duration::ZERO)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::site::query::{DatasetView, Progress};
-use proto::site::rows::Role;
+use proto::site::rows::{MirrorSnapshotRow, Role, SnapshotName};
 
 use crate::error::SiteError;
 
@@ -33,8 +33,11 @@ pub(super) struct Tracker {
 pub(super) struct Tracked {
     /// The peer's name for it, while there is no copy here.
     pub name: String,
-    /// At a standby: an epoch, and the time before which it has everything that was written.
-    current: Option<(u64, u64)>,
+    /// At a standby: an epoch, and the time before which it has everything that was written. This and the next are by
+    /// [`steady_ms`], so a lag goes on rising when the wall clock is set back.
+    current: Option<(u64, i64)>,
+    /// The same as the row of the newest snapshot says it, which another process may have written.
+    stored: Option<(SnapshotName, i64)>,
     /// The peer's revision at which nothing was left to do.
     pub seen_revision: Option<u64>,
     /// When the next snapshot is asked for.
@@ -117,8 +120,9 @@ impl Tracker {
 }
 
 impl Tracked {
-    pub fn advance(&mut self, epoch: u64, current_ms: u64) {
-        self.current = self.current.max(Some((epoch, current_ms)));
+    /// The standby has everything that was written up to `age_ms` before `asked`.
+    pub fn advance(&mut self, epoch: u64, asked: Instant, age_ms: u64) {
+        self.current = self.current.max(Some((epoch, steady_ms(asked).saturating_sub_unsigned(age_ms))));
     }
 
     pub fn has_problem(&self) -> bool {
@@ -127,21 +131,21 @@ impl Tracked {
 
     pub fn progress(&mut self, view: &DatasetView, now: Instant, now_ms: u64) -> Progress {
         self.name.clear();
-        let (row, asked_ms) = (&view.row, view.newest.as_ref().map(|newest| newest.asked_ms));
+        let (row, stored_ms) = (&view.row, view.newest.as_ref().and_then(|newest| self.stored_ms(newest, now, now_ms)));
+        let lag_since = |known_ms: i64| steady_ms(now).saturating_sub(known_ms).max(0) as u64;
         let own = Progress { dataset: row.id, name: view.name.clone(), role: row.role, ..Progress::default() };
         if row.role() != Role::Standby {
             let Some((at, heard)) = &self.heard else {
                 // A snapshot that was only offered may never have arrived.
                 let is_at_both = view.newest.as_ref().is_some_and(|newest| newest.history.is_some());
-                let known_ms = asked_ms.filter(|asked_ms| is_at_both && *asked_ms > 0);
-                return Progress { lag_ms: known_ms.map(|known_ms| now_ms.saturating_sub(known_ms)), ..own };
+                return Progress { lag_ms: stored_ms.filter(|_| is_at_both).map(lag_since), ..own };
             };
             let lag_ms = heard.lag_ms.map(|lag_ms| lag_ms.saturating_add(now.saturating_since(*at).as_millis() as u64));
             return Progress { name: own.name, role: own.role, lag_ms, ..heard.clone() };
         }
         let current_ms = self.current.filter(|(epoch, _)| *epoch == row.epoch).map(|(_, current_ms)| current_ms);
-        let known_ms = asked_ms.map(|asked_ms| asked_ms.max(current_ms.unwrap_or(0))).filter(|known_ms| *known_ms > 0);
-        let mut progress = Progress { lag_ms: known_ms.map(|known_ms| now_ms.saturating_sub(known_ms)), ..own };
+        let known_ms = stored_ms.max(current_ms).filter(|_| view.newest.is_some());
+        let mut progress = Progress { lag_ms: known_ms.map(lag_since), ..own };
         progress.awaits_handover = row.awaits_handover();
         progress.difference_count = if row.verification.snapshot == 0 { row.verification.difference_count } else { 0 };
         match row.transfer.as_ref().filter(|transfer| transfer.base.is_none()) {
@@ -158,10 +162,49 @@ impl Tracked {
         self.with_problem(progress)
     }
 
+    /// Of all that the wall clock has said about the snapshot's age, the highest counts. A time that is still to come says nothing.
+    fn stored_ms(&mut self, newest: &MirrorSnapshotRow, now: Instant, now_ms: u64) -> Option<i64> {
+        let age_ms = now_ms.checked_sub(newest.asked_ms).filter(|_| newest.asked_ms > 0);
+        let read_ms = age_ms.map(|age_ms| steady_ms(now).saturating_sub_unsigned(age_ms));
+        let earlier_ms = self.stored.filter(|(name, _)| *name == newest.name).map(|(_, stored_ms)| stored_ms);
+        let stored_ms = earlier_ms.into_iter().chain(read_ms).min();
+        self.stored = stored_ms.map(|stored_ms| (newest.name, stored_ms));
+        stored_ms
+    }
+
     fn with_problem(&self, progress: Progress) -> Progress {
         let error = self.jobs.values().find_map(|job| job.error.as_ref());
         let (problem, is_name_taken) =
             (error.map(SiteError::to_string).unwrap_or_default(), matches!(error, Some(SiteError::NameTaken(_))));
         Progress { problem, is_name_taken, ..progress }
+    }
+}
+
+/// Signed, since a snapshot can be older than the steady clock.
+fn steady_ms(at: Instant) -> i64 {
+    at.saturating_since(Instant(0)).as_millis() as i64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DatasetView, Duration, Instant, MirrorSnapshotRow, Tracked};
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn second(number: u64) -> Instant {
+        Instant(0) + Duration::from_secs(number)
+    }
+
+    #[test]
+    fn a_lag_goes_on_rising_when_the_wall_clock_is_set_back() {
+        let newest = Some(MirrorSnapshotRow { asked_ms: 5 * HOUR_MS, ..MirrorSnapshotRow::default() });
+        let (view, mut tracked) = (DatasetView { newest, ..DatasetView::default() }, Tracked::default());
+        assert_eq!(tracked.progress(&view, second(1), 5 * HOUR_MS + 3000).lag_ms, Some(3000));
+        assert_eq!(tracked.progress(&view, second(11), 4 * HOUR_MS).lag_ms, Some(13_000));
+        tracked.advance(view.row.epoch, second(12), 500);
+        assert_eq!(tracked.progress(&view, second(100), 4 * HOUR_MS).lag_ms, Some(88_500));
+        let mut restarted = Tracked::default();
+        assert_eq!(restarted.progress(&view, second(1), 4 * HOUR_MS).lag_ms, None);
+        assert_eq!(restarted.progress(&view, second(2), 6 * HOUR_MS).lag_ms, Some(HOUR_MS), "the clock is right again");
     }
 }

@@ -4,8 +4,10 @@
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use platform::clock::Instant;
 use platform::worker::{Next, Worker};
 use proto::ask;
+use proto::leader_time::LeaderTime;
 use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, VolumeRow};
 
@@ -21,11 +23,13 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct RowWatcher {
     volume: Weak<VolumeState>,
     name: String,
+    /// When the leader's last answer arrived, and the time in it.
+    answered: Option<(Instant, LeaderTime)>,
 }
 
 impl RowWatcher {
     pub(crate) fn new(volume: &Volume) -> RowWatcher {
-        RowWatcher { volume: Rc::downgrade(&volume.0), name: volume.0.name.clone() }
+        RowWatcher { volume: Rc::downgrade(&volume.0), name: volume.0.name.clone(), answered: None }
     }
 }
 
@@ -41,13 +45,16 @@ impl Worker for RowWatcher {
     async fn step(&mut self) -> Next {
         let Some(volume) = Volume::if_owned(&self.volume) else { return Next::Done };
         let (meta, revision) = (volume.0.meta.clone(), volume.0.revision.get());
-        let progress = Some(OwnerProgress { epoch: volume.0.epoch, sequence: volume.0.queue.applied() });
+        let clock = meta.platform().clock();
+        let made = self.answered.map(|(at, time)| time.after(clock.now().saturating_since(at)));
+        let progress = Some(OwnerProgress { epoch: volume.0.epoch, sequence: volume.0.queue.applied(), made });
         // The long poll must not keep the volume alive.
         drop(volume);
         let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision, progress })).await;
         let Some(volume) = self.volume.upgrade().map(Volume) else { return Next::Done };
         match seen.map(|volumes| volumes.into_iter().next()).map_err(meta_error) {
             Ok(Some(row)) => {
+                self.answered = row.answered.map(|time| (clock.now(), time));
                 volume.apply_row(&row).await;
                 if volume.ended().is_none()
                     && let Err(error) = volume.close_exports(&row).await

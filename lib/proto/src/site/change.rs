@@ -390,6 +390,9 @@ pub struct MeasureDiverged {
     pub diverged: NamedDiverged,
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
+    /// The snapshot that was measured. The number of a state in which nothing had diverged is used again.
+    #[prost(uint64, tag = "3")]
+    pub local: u64,
 }
 
 /// Asks for a verification, or stores how far one has come.
@@ -403,8 +406,19 @@ pub struct Verify {
     pub progress: Option<Verification>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct CloneForDrill {
+    #[prost(fixed64, tag = "1")]
+    pub dataset: u64,
+    #[prost(uint64, tag = "2")]
+    pub snapshot: u64,
+    /// The other volumes of its group. All are cloned, or none.
+    #[prost(message, repeated, tag = "3")]
+    pub others: Vec<DatasetSnapshot>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct DatasetSnapshot {
     #[prost(fixed64, tag = "1")]
     pub dataset: u64,
     #[prost(uint64, tag = "2")]

@@ -76,6 +76,9 @@ pub struct WorkerReport {
     /// It was not made before this time of the cluster clock. The lags have risen since.
     #[prost(uint64, optional, tag = "3")]
     pub made_clock_ms: Option<u64>,
+    /// Of the leader that told that time.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -287,6 +290,9 @@ pub struct SiteView {
     /// Differs after [`AskBoard::wakes`].
     #[prost(uint64, tag = "18")]
     pub wake_count: u64,
+    /// Of the leader.
+    #[prost(uint64, tag = "19")]
+    pub term: u64,
 }
 
 /// What the monitor judges of a pair.

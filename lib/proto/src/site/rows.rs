@@ -42,6 +42,21 @@ pub struct SiteRow {
     pub drill: Option<DrillRow>,
     #[prost(message, required, tag = "9")]
     pub awaited: Awaited,
+    /// The key of the bucket or volume at which the registration goes on.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub registers_from: Bytes,
+}
+
+impl SiteRow {
+    /// The row with which all buckets and volumes are looked at again.
+    pub fn registering_anew(self) -> SiteRow {
+        SiteRow { needs_registration: true, registers_from: Bytes::new(), ..self }
+    }
+
+    /// Whether a drill is going on, and is not being ended.
+    pub fn has_open_drill(&self) -> bool {
+        self.drill.as_ref().is_some_and(|drill| drill.ending_from.is_empty())
+    }
 }
 
 /// The peer's datasets that had no copy here when it last answered. A failover names them as missing.
@@ -138,7 +153,7 @@ pub struct DrillRow {
     /// Where the clones are served under their real names; empty if nowhere.
     #[prost(string, tag = "2")]
     pub s3_address: String,
-    /// While it is being ended: the key of the bucket or volume at which that goes on.
+    /// While it is being ended: the key of the clone, bucket or volume at which that goes on.
     #[prost(bytes = "bytes", tag = "3")]
     pub ending_from: Bytes,
 }
@@ -246,6 +261,11 @@ impl DatasetRow {
         self.role() == Role::Standby && self.handover_epoch != 0 && self.handover_epoch == self.epoch
     }
 
+    /// What they were at a time; `None` if they have not changed since.
+    pub fn properties_at(&self, at_ms: u64) -> Option<&Properties> {
+        self.former.iter().find(|former| at_ms < former.until_ms).map(|former| &former.properties)
+    }
+
     /// Whether the peer may ask for its snapshots.
     pub fn is_sending(&self) -> bool {
         matches!(self.role(), Role::Primary | Role::Demoted)
@@ -277,6 +297,13 @@ pub struct SnapshotName {
     /// Its [`MirrorSnapshotRow::local`] there.
     #[prost(uint64, tag = "3")]
     pub number: u64,
+}
+
+impl SnapshotName {
+    /// Whether one primary took both, and this one first.
+    pub fn precedes(self, other: SnapshotName) -> bool {
+        (self.epoch, self.incarnation) == (other.epoch, other.incarnation) && self.number < other.number
+    }
 }
 
 /// An internal snapshot of a dataset. It goes when it is neither offered nor history.

@@ -2,6 +2,7 @@
 
 use prost::{Enumeration, Message};
 
+use crate::leader_time::LeaderTime;
 use crate::rows::{ExtentRow, RedundancyRow};
 use crate::snapshot_request::SnapshotRequest;
 
@@ -132,6 +133,9 @@ pub struct VolumeRow {
     /// A drill has made it, and deletes it.
     #[prost(bool, tag = "42")]
     pub is_of_drill: bool,
+    /// Only in answers to the watch of an owner at a site, never stored.
+    #[prost(message, optional, tag = "43")]
+    pub answered: Option<LeaderTime>,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.

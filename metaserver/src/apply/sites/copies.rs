@@ -98,7 +98,7 @@ pub(super) fn describe(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, d
 
 /// Gives a copy the name, quota, limits and group that it had at a time. It keeps its present name if that cannot be changed.
 pub(super) fn restore_properties(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, at_ms: u64) -> Applied {
-    let Some(former) = properties::at(dataset, at_ms) else { return Ok(()) };
+    let Some(former) = dataset.properties_at(at_ms).cloned() else { return Ok(()) };
     let before = properties::present(txn, dataset)?;
     match give_name(txn, env, dataset, &former.name) {
         Ok(()) | Err(Stop::Refused { .. }) => {}
@@ -163,6 +163,12 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied<Progress>
     let env = &env.in_partition_of(dataset.local);
     if !datasets::is_deleted(txn, &dataset)? || !dataset.diverged.is_empty() {
         return refuse(Refusal::SiteState, "the dataset is not deleted, or keeps what has diverged");
+    }
+    let history_ms = datasets::site(txn)?.settings.history_ms;
+    let is_in_history =
+        dataset.retired.is_some_and(|retired| env.clock_ms < retired.clock_ms.saturating_add(history_ms));
+    if is_in_history && dataset.newest != 0 && datasets::locate(txn, &dataset)?.is_some() {
+        return refuse(Refusal::SiteState, "the history of the dataset has not ended");
     }
     let has_more = dataset.kind() != DatasetKind::Volume && trash::abort_uploads(txn, env, dataset.local)?;
     if !has_more {

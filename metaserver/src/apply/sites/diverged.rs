@@ -85,7 +85,8 @@ pub(super) fn count(
 pub(super) fn note_measured(txn: &mut Txn<'_>, env: &Env, body: &MeasureDiverged) -> Applied<DatasetRow> {
     let mut dataset = datasets::row(txn, body.diverged.dataset)?;
     let number = body.diverged.number;
-    if let Some(diverged) = dataset.diverged.iter_mut().find(|one| one.number == number && one.bytes.is_none()) {
+    let is_meant = |one: &&mut Diverged| (one.number, one.local) == (number, body.local) && one.bytes.is_none();
+    if let Some(diverged) = dataset.diverged.iter_mut().find(is_meant) {
         (diverged.bytes, diverged.rows) = (Some(body.bytes), u64::from(body.bytes > 0));
         discard_if_empty(txn, env, &mut dataset, number)?;
     }

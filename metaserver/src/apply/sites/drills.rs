@@ -6,7 +6,7 @@ use proto::keys::{self, table};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, TrashRow};
-use proto::site::change::CloneForDrill;
+use proto::site::change::{CloneForDrill, DATASETS_MAX, DatasetSnapshot};
 use proto::site::rows::{DRILL_SUFFIX, DatasetKind, DrillRow, SiteRow};
 use proto::volume::{DeleteVolume, SnapshotRow, VolumeRow};
 
@@ -36,13 +36,28 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, drill: &DrillRow) -> Applied {
     Ok(())
 }
 
-/// A clone that the drill has already stays as it is.
+/// A clone that the drill has already stays as it is. Another one beside it would not be of the same instant.
 pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneForDrill) -> Applied {
+    if body.others.len() >= DATASETS_MAX {
+        return refuse(Refusal::Malformed, "too many datasets");
+    }
+    let is_new = clone_one(txn, env, DatasetSnapshot { dataset: body.dataset, snapshot: body.snapshot })?;
+    for other in &body.others {
+        if clone_one(txn, env, *other)? != is_new {
+            let text = "the drill has clones of a part of its group; run bixi site drill stop, and start again";
+            return refuse(Refusal::SiteState, text);
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the clone is new.
+fn clone_one(txn: &mut Txn<'_>, env: &Env, body: DatasetSnapshot) -> Applied<bool> {
     let dataset = datasets::row(txn, body.dataset)?;
     let env = &env.in_partition_of(dataset.local);
     let is_complete = mirror_snapshots::at(txn, dataset.id, body.snapshot)?.is_some_and(|row| row.history.is_some());
     let found = datasets::locate(txn, &dataset)?.filter(|_| is_complete && dataset.kind() != DatasetKind::Accounts);
-    let (Some(found), Some(_)) = (found, datasets::site(txn)?.drill) else {
+    let (Some(found), true) = (found, datasets::site(txn)?.has_open_drill()) else {
         return refuse(Refusal::SiteState, "there is no drill, or no such snapshot");
     };
     let name = format!("{}{DRILL_SUFFIX}", found.row);
@@ -52,11 +67,11 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneForDrill) -> Appli
     let filling = txn.get::<CloneRow>(&keys::clone(&name))?.map(|row| row.bucket);
     let present = txn.get::<BucketRow>(&keys::bucket(&name))?.or(filling);
     let source = datasets::find_bucket(txn, &dataset)?.filter(|_| !present.is_some_and(|row| row.is_of_drill));
-    let Some(source) = source.map(|found| found.row) else { return Ok(()) };
+    let Some(source) = source.map(|found| found.row) else { return Ok(false) };
     let mut settings = settings::all(txn, &source)?;
     settings.retain(|entry| !LEFT_OUT.contains(&entry.kind()));
     let clone = CloneBucket { source: source.id, generation: source.generation, snapshot: None, name, settings };
-    clones::begin_from(txn, env, &source, &clone, Some(body.snapshot as u32)).map(drop)
+    clones::begin_from(txn, env, &source, &clone, Some(body.snapshot as u32)).map(|_| true)
 }
 
 /// Cancels the clones that are being filled, then deletes the buckets, and then the volumes.
@@ -64,7 +79,7 @@ pub(super) fn end_page(txn: &mut Txn<'_>, env: &Env) -> Applied<Progress> {
     let site = datasets::site(txn)?;
     let Some(drill) = site.drill.clone() else { return Ok(Progress { has_more: false }) };
     let next = match drill.ending_from.first() {
-        None => Some(cancel_clones(txn, env)?),
+        None | Some(&table::CLONE) => Some(cancel_clones(txn, env, &drill.ending_from)?),
         Some(&table::BUCKET) => Some(delete_buckets(txn, env, &drill.ending_from)?),
         Some(_) => delete_volumes(txn, env, &drill.ending_from)?,
     };
@@ -75,12 +90,16 @@ pub(super) fn end_page(txn: &mut Txn<'_>, env: &Env) -> Applied<Progress> {
 }
 
 /// Returns where the next page begins, as the next two do.
-fn cancel_clones(txn: &mut Txn<'_>, env: &Env) -> Applied<Vec<u8>> {
-    let mut filling = txn.table::<CloneRow>(table::CLONE)?.into_iter().filter(|row| row.bucket.is_of_drill);
-    for CloneRow { bucket, .. } in filling.by_ref().take(PAGE_ROWS) {
-        clones::cancel(txn, &env.in_partition_of(bucket.id), &CancelClone { name: bucket.name, bucket: bucket.id })?;
+fn cancel_clones(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Vec<u8>> {
+    let rows = txn.scan_prefix_from(&[table::CLONE], from, PAGE_ROWS)?;
+    for (_, value) in &rows {
+        let CloneRow { bucket, .. } = CloneRow::from_bytes(value)?;
+        if bucket.is_of_drill {
+            let env = &env.in_partition_of(bucket.id);
+            clones::cancel(txn, env, &CancelClone { name: bucket.name, bucket: bucket.id })?;
+        }
     }
-    Ok(if filling.next().is_some() { Vec::new() } else { vec![table::BUCKET] })
+    Ok(rows.get(PAGE_ROWS - 1).map_or(vec![table::BUCKET], |(last, _)| keys::after(last)))
 }
 
 /// A command recalls the leases of one tree, so a page ends with the first.
@@ -117,10 +136,10 @@ fn delete_volumes(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Option<V
     Ok(next)
 }
 
-fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, name: String) -> Applied {
+fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, name: String) -> Applied<bool> {
     volumes::check_name(env, &name)?;
     match txn.get::<VolumeRow>(&keys::volume(&name))? {
-        Some(present) if present.is_of_drill => return Ok(()),
+        Some(present) if present.is_of_drill => return Ok(false),
         Some(_) => return refuse(Refusal::Exists, format!("there is a volume {name}")),
         None => {}
     }
@@ -130,5 +149,5 @@ fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, name: St
     };
     let mut row = VolumeRow { name, redundancy: parent.row.redundancy, is_of_drill: true, ..VolumeRow::default() };
     copies::set_size(txn, &mut row, snapshot.size)?;
-    snapshots::make_clone(txn, env, &parent.row, snapshot, row).map(drop)
+    snapshots::make_clone(txn, env, &parent.row, snapshot, row).map(|_| true)
 }

@@ -71,7 +71,7 @@ pub(super) fn pair(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Pai
         return Ok(());
     }
     let (peer, settings) = (Some(body.peer.clone()), body.settings.clone());
-    txn.put(keys::site(), &SiteRow { peer, settings, token_ends_clock_ms: 0, needs_registration: true, ..site });
+    txn.put(keys::site(), &SiteRow { peer, settings, token_ends_clock_ms: 0, ..site.registering_anew() });
     txn.put(keys::cluster(), &ClusterRow { has_datasets: true, ..cluster });
     match known {
         Some(accounts) => datasets::save(txn, &DatasetRow { peer: body.peer.cluster, ..accounts }),
@@ -97,7 +97,7 @@ pub(super) fn unpair(txn: &mut Txn<'_>) -> Applied {
 
 pub(super) fn configure(txn: &mut Txn<'_>, settings: &SiteSettings) -> Applied {
     check_settings(settings)?;
-    txn.put(keys::site(), &SiteRow { settings: settings.clone(), needs_registration: true, ..datasets::site(txn)? });
+    txn.put(keys::site(), &SiteRow { settings: settings.clone(), ..datasets::site(txn)?.registering_anew() });
     Ok(())
 }
 

@@ -47,11 +47,6 @@ pub(super) fn remember(txn: &Txn<'_>, env: &Env, dataset: &mut DatasetRow, befor
     Ok(())
 }
 
-/// `None` if they have not changed since.
-pub(super) fn at(dataset: &DatasetRow, at_ms: u64) -> Option<Properties> {
-    dataset.former.iter().find(|former| at_ms < former.until_ms).map(|former| former.properties.clone())
-}
-
 /// A full list loses the entry that was in force for the shortest time, so a flood of changes pushes out only its own.
 fn push(all: &mut Vec<FormerProperties>, former: FormerProperties) {
     all.push(former);
@@ -63,7 +58,7 @@ fn push(all: &mut Vec<FormerProperties>, former: FormerProperties) {
 
 #[cfg(test)]
 mod tests {
-    use super::{DatasetRow, FORMER_MAX, FormerProperties, Properties, at, push};
+    use super::{DatasetRow, FORMER_MAX, FormerProperties, Properties, push};
 
     #[test]
     fn a_flood_of_changes_leaves_the_long_periods_before_it() {
@@ -72,8 +67,8 @@ mod tests {
             let properties = Properties { name: format!("until {until_ms}"), ..Properties::default() };
             push(&mut dataset.former, FormerProperties { properties, until_ms });
         }
-        let names =
-            [999, 1000, 4999, 6000].map(|at_ms| at(&dataset, at_ms).map(|found| found.name).unwrap_or_default());
+        let names = [999, 1000, 4999, 6000]
+            .map(|at_ms| dataset.properties_at(at_ms).map(|found| found.name.clone()).unwrap_or_default());
         assert_eq!(names, ["until 1000", "until 5000", "until 5000", ""]);
         assert_eq!(dataset.former.len(), FORMER_MAX);
     }

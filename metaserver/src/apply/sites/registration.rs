@@ -11,9 +11,9 @@ use types::checksum::crc64;
 use super::{accounts, datasets};
 use crate::apply::buckets;
 use crate::apply::context::{Applied, Env};
-use crate::apply::txn::Txn;
+use crate::apply::txn::{Row, Txn};
 
-/// Datasets that one command makes.
+/// Buckets, and volumes, that one command looks at.
 const PAGE: usize = 256;
 
 /// Follows a command that may have made a bucket or volume, or changed the accounts.
@@ -33,18 +33,30 @@ pub(crate) fn follow(txn: &mut Txn<'_>, env: &Env, body: &Body, outcome: &Outcom
     Ok(())
 }
 
+/// Goes through the buckets, and then the volumes.
 pub(super) fn register_page(txn: &mut Txn<'_>, env: &Env) -> Applied<Progress> {
-    let mut count = 0;
-    if let Some(registrar) = Registrar::load(txn)? {
-        for bucket in txn.table(table::BUCKET)? {
-            count += usize::from(count < PAGE && registrar.add_bucket(txn, env, bucket)?);
+    let (site, mut next) = (datasets::site(txn)?, None);
+    if let Some(registrar) = Registrar::load(txn)?.filter(|_| site.needs_registration) {
+        let is_at_volumes = site.registers_from.first() == Some(&table::VOLUME);
+        let buckets = if is_at_volumes {
+            Vec::new()
+        } else {
+            txn.scan_prefix_from(&[table::BUCKET], &site.registers_from, PAGE)?
+        };
+        for (_, value) in &buckets {
+            registrar.add_bucket(txn, env, BucketRow::from_bytes(value)?)?;
         }
-        for volume in txn.table(table::VOLUME)? {
-            count += usize::from(count < PAGE && registrar.add_volume(txn, &volume)?);
+        let from = if is_at_volumes { &site.registers_from[..] } else { &[] };
+        let volumes =
+            if buckets.len() < PAGE { txn.scan_prefix_from(&[table::VOLUME], from, PAGE)? } else { Vec::new() };
+        for (_, value) in &volumes {
+            registrar.add_volume(txn, &VolumeRow::from_bytes(value)?)?;
         }
+        next = buckets.get(PAGE - 1).or(volumes.get(PAGE - 1)).map(|(last, _)| keys::after(last));
     }
-    let has_more = count == PAGE;
-    txn.put(keys::site(), &SiteRow { needs_registration: has_more, ..datasets::site(txn)? });
+    let has_more = next.is_some();
+    let registers_from = next.unwrap_or_default().into();
+    txn.put(keys::site(), &SiteRow { needs_registration: has_more, registers_from, ..site });
     Ok(Progress { has_more })
 }
 
@@ -61,21 +73,22 @@ impl Registrar {
         Ok(peer.map(|peer| Registrar { site, peer }))
     }
 
-    /// Returns whether it has become a dataset.
-    fn add_bucket(&self, txn: &mut Txn<'_>, env: &Env, mut bucket: BucketRow) -> Applied<bool> {
+    fn add_bucket(&self, txn: &mut Txn<'_>, env: &Env, mut bucket: BucketRow) -> Applied {
         if !self.wants(txn, &bucket.name, &keys::dataset_of_bucket(bucket.id))? {
-            return Ok(false);
+            return Ok(());
         }
         let kind = if bucket.kind() == BucketKind::Tree { DatasetKind::Tree } else { DatasetKind::Bucket };
         bucket.epoch = self.insert(txn, kind, bucket.id, bucket.epoch)?;
         buckets::begin_history(txn, &env.in_partition_of(bucket.id), &mut bucket);
         txn.put(keys::bucket(&bucket.name), &bucket);
-        Ok(true)
+        Ok(())
     }
 
-    fn add_volume(&self, txn: &mut Txn<'_>, volume: &VolumeRow) -> Applied<bool> {
-        let is_wanted = self.wants(txn, &volume.name, &keys::dataset_of_volume(volume.id))?;
-        Ok(is_wanted && self.insert(txn, DatasetKind::Volume, volume.id, 0).map(|_| true)?)
+    fn add_volume(&self, txn: &mut Txn<'_>, volume: &VolumeRow) -> Applied {
+        if self.wants(txn, &volume.name, &keys::dataset_of_volume(volume.id))? {
+            self.insert(txn, DatasetKind::Volume, volume.id, 0)?;
+        }
+        Ok(())
     }
 
     fn wants(&self, txn: &Txn<'_>, name: &str, index_key: &[u8]) -> Applied<bool> {

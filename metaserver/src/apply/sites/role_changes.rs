@@ -5,7 +5,7 @@ use platform::injected::InjectedBug;
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::BucketRow;
-use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, RoleChange, SiteRow};
+use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, RoleChange, SnapshotName};
 use proto::tree::lease::Units;
 use proto::volume::{Pin, SnapshotRow, VolumeRow};
 use tree::mirror_pages::{self, MirrorPage};
@@ -102,7 +102,7 @@ fn take_role(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, role: Role)
     transfers::end_period(txn, env, dataset)?;
     if dataset.kind() == DatasetKind::Accounts && role == Role::Primary {
         accounts::copy_all(txn, env, dataset)?;
-        txn.put(keys::site(), &SiteRow { needs_registration: true, ..datasets::site(txn)? });
+        txn.put(keys::site(), &datasets::site(txn)?.registering_anew());
     }
     set_role(txn, env, dataset, role)
 }
@@ -178,6 +178,7 @@ fn snapshot_of_present(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Ap
         }
         _ => mirror_snapshots::take_of_bucket(txn, env, dataset)?,
     };
-    // The epoch is the peer's, whose snapshots must not be taken for this one.
-    Ok(MirrorSnapshotRow { name: proto::site::rows::SnapshotName { epoch: 0, ..taken.name }, ..taken })
+    // The epoch is the peer's. None of its snapshots must have this name, also none that it made as here.
+    let incarnation = taken.name.incarnation ^ datasets::cluster(txn)?.cluster;
+    Ok(MirrorSnapshotRow { name: SnapshotName { epoch: 0, incarnation, ..taken.name }, ..taken })
 }

@@ -78,9 +78,11 @@ fn hear_one(txn: &mut Txn<'_>, env: &Env, body: &PeersEpoch) -> Applied {
         // The peer has it still, so it comes anew.
         return copies::forget(txn, env, dataset.id).map(drop);
     }
+    // A late request may have taken another snapshot after the one that the peer has. Nothing was written between them.
+    let handed_over = mirror_snapshots::all(txn, dataset.id)?
+        .into_iter()
+        .find(|row| row.is_final && row.name.epoch == dataset.epoch && Some(row.name) == body.began_with);
     dataset.epoch = body.epoch;
-    let newest = mirror_snapshots::at(txn, dataset.id, dataset.newest)?;
-    let handed_over = newest.filter(|newest| newest.is_final && Some(newest.name) == body.began_with);
     match (dataset.role(), handed_over) {
         (Role::Primary, _) if txn.injected(InjectedBug::HigherEpochIgnored) => {}
         (Role::Standby, _) => {

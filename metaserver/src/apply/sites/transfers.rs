@@ -152,7 +152,7 @@ fn begin_leg(
         Some(_) => return out_of_order(),
         None => {
             let newest = mirror_snapshots::at(txn, dataset.id, dataset.newest)?.map(|row| row.name);
-            if base.is_some() && *base != newest {
+            if base.is_some() && *base != newest || newest.is_some_and(|newest| goal.name.precedes(newest)) {
                 return out_of_order();
             }
             set_reader_tick(txn, env, dataset, Some(dataset.newest))?;

@@ -2,12 +2,13 @@
 
 use proto::keys::table;
 use proto::site::change::{
-    AtStep, BeginLeg, ChangeSite, Commit, CreateCopy, EndLeg, Hear, IssueToken, Named, Page, PageEnd, Pair, PeersEpoch,
-    Promote, Promotion, Receive, ReceiveStep, SiteChange,
+    AtStep, BeginLeg, ChangeSite, CloneForDrill, Commit, CreateCopy, EndLeg, Hear, IssueToken, Named, Nothing, Page,
+    PageEnd, Pair, PeersEpoch, Promote, Promotion, Receive, ReceiveStep, SiteChange,
 };
 use proto::site::content::{BucketDescription, Description, RowChange};
-use proto::site::rows::{DatasetKind, DatasetRow, Goal, Leg, PeerRow, Role, SiteSettings, SnapshotName};
+use proto::site::rows::{DatasetKind, DatasetRow, DrillRow, Goal, Leg, PeerRow, Role, SiteSettings, SnapshotName};
 use proto::trash::TrashBucket;
+use proto::volume::CreateVolume;
 use tree::s3_rows;
 
 use super::tenants::{inline, put_of};
@@ -99,6 +100,19 @@ impl World {
         }
     }
 
+    fn site(&self) -> proto::site::rows::SiteRow {
+        Txn::new(&self.store).get(&keys::site()).expect("store is sound").expect("the site")
+    }
+
+    fn create_bucket(&mut self, name: String, is_of_drill: bool) -> Option<Refusal> {
+        let create = CreateBucket { name, owner: "u".into(), is_of_drill, ..CreateBucket::default() };
+        self.command(1, Body::CreateBucket(create)).refusal()
+    }
+
+    fn count_rows(&self, table: u8) -> usize {
+        Txn::new(&self.store).scan_prefix(&[table], usize::MAX).expect("store is sound").len()
+    }
+
     fn etag_in_copy(&self, key: &str) -> Option<String> {
         let found = versions::current(&Txn::new(&self.store), self.copy().local, key).expect("store is sound");
         found.map(|version| version.row.meta.etag)
@@ -130,6 +144,22 @@ fn a_page_of_a_replaced_worker_is_refused_also_while_a_later_leg_is_open() {
     assert_eq!(world.receive_at(stale, last_page(vec![written("key", "first")])), Some(Refusal::Replaced));
     world.end_transfer(Vec::new());
     assert_eq!(world.etag_in_copy("key").as_deref(), Some("second"));
+}
+
+#[test]
+fn a_standby_does_not_go_back_to_an_older_snapshot() {
+    let mut world = World::with_empty_copy(DatasetKind::Bucket);
+    for number in [1, 2] {
+        world.begin_transfer(number);
+        world.end_transfer(Vec::new());
+    }
+    let whole_copy = |incarnation| {
+        let name = SnapshotName { epoch: PEERS_EPOCH, incarnation, number: 1 };
+        let (goal, leg) = (Goal { name, ..Goal::default() }, Leg { target: name, ..Leg::default() });
+        ReceiveStep::Begin(BeginLeg { goal, base: None, leg })
+    };
+    assert_eq!(world.receive_at(world.present_step(), whole_copy(0)), Some(Refusal::Replaced));
+    assert_eq!(world.receive_at(world.present_step(), whole_copy(1)), None, "a recovery repeats numbers");
 }
 
 #[test]
@@ -201,4 +231,50 @@ fn rows_of_any_bytes_are_refused_or_can_be_undone() {
         world.fail_over();
         assert_eq!(check::run(&world.store).problems, Vec::<String>::new());
     }
+}
+
+#[test]
+fn a_registration_goes_by_pages_and_begins_again_when_the_exclusions_change() {
+    let mut world = World::paired(Role::Primary);
+    let settings = world.site().settings;
+    let excluding = |pattern: &str| SiteSettings { excluded: vec![pattern.into()], ..settings.clone() };
+    assert_eq!(world.change_site(SiteChange::Configure(excluding("*"))), None);
+    for number in 0..300 {
+        assert_eq!(world.create_bucket(format!("bucket{number:03}"), false), None);
+        let (name, redundancy) = (format!("volume{number}"), Redundancy::Copies(2).into());
+        world.succeed(Body::CreateVolume(CreateVolume { name, size: 1 << 20, redundancy, ..CreateVolume::default() }));
+    }
+    assert_eq!(world.change_site(SiteChange::Configure(excluding("bucket000"))), None);
+    assert_eq!(world.change_site(SiteChange::Register(Nothing {})), None);
+    assert_eq!(world.count_rows(table::DATASET), 1 + 255, "the accounts, and a page without its first");
+    assert_eq!(world.change_site(SiteChange::Configure(excluding("volume0"))), None);
+    while world.site().needs_registration {
+        assert_eq!(world.change_site(SiteChange::Register(Nothing {})), None);
+    }
+    assert_eq!(world.count_rows(table::DATASET), 1 + 300 + 299);
+}
+
+#[test]
+fn a_drill_that_is_being_ended_gets_nothing_new_and_leaves_nothing() {
+    let mut world = World::with_empty_copy(DatasetKind::Bucket);
+    world.begin_transfer(1);
+    world.end_transfer(vec![written("key", "first")]);
+    let clone =
+        SiteChange::CloneForDrill(CloneForDrill { dataset: COPY, snapshot: world.copy().newest, others: Vec::new() });
+    assert_eq!(world.change_site(SiteChange::BeginDrill(DrillRow::default())), None);
+    assert_eq!(world.change_site(clone.clone()), None);
+    for number in 0..150 {
+        assert_eq!(world.create_bucket(format!("made{number}.drill"), true), None);
+    }
+    assert_eq!([table::CLONE, table::BUCKET].map(|table| world.count_rows(table)), [1, 151]);
+    let mut page_count = 0;
+    while world.site().drill.is_some() {
+        assert_eq!(world.change_site(SiteChange::EndDrill(Nothing {})), None);
+        assert_eq!(world.create_bucket("late.drill".into(), true), Some(Refusal::NotPrimary));
+        assert_eq!(world.change_site(clone.clone()), Some(Refusal::SiteState));
+        assert_eq!(check::run(&world.store).problems, Vec::<String>::new());
+        page_count += 1;
+    }
+    assert!(page_count > 3, "the buckets fill three pages");
+    assert_eq!([table::CLONE, table::BUCKET].map(|table| world.count_rows(table)), [0, 1]);
 }

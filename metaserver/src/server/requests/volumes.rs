@@ -8,6 +8,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::ask::VolumeOrTrashed;
 use proto::keys::{self, table};
+use proto::leader_time::LeaderTime;
 use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, AttachVolume, SnapshotRow, VolumeRow};
 use tokio::sync::Notify;
@@ -64,7 +65,7 @@ pub(super) async fn with_snapshot(context: &Context, name: String) -> Result<Vec
     context.replica.store().read_page(&context.platform, search).await
 }
 
-/// By the volume's name: when its owner has last reported, and what.
+/// By the volume's name: when its owner has made its last report, and what it says.
 type Reports = BTreeMap<String, (Instant, OwnerProgress)>;
 
 /// Wakes the long polls when a command has changed a volume's row.
@@ -117,6 +118,13 @@ impl VolumeWatch {
         OwnerReports { reports, now }
     }
 
+    /// Dates a report by when it was made, since the owner has gone on writing while it was on the way.
+    fn note(&self, volume: &str, progress: OwnerProgress, time: LeaderTime, now: Instant) {
+        let delay = progress.made.and_then(|made| time.ms_since(made)).map(Duration::from_millis);
+        let made = delay.and_then(|delay| now.0.checked_sub(u64::try_from(delay.as_nanos()).ok()?));
+        self.owners.borrow_mut().extend(made.map(|made| (volume.to_owned(), (Instant(made), progress))));
+    }
+
     fn group(&self, name: &str) -> &Notify {
         &self.groups[crc32(name.as_bytes()) as usize % WATCH_GROUPS]
     }
@@ -125,8 +133,12 @@ impl VolumeWatch {
     pub(super) async fn wait(&self, context: &Context, ask: &AskWatch) -> Result<Vec<VolumeRow>, MetaServerError> {
         let clock = context.platform.clock();
         let mut deadline = clock.now() + WATCH;
-        if let Some(progress) = ask.progress.filter(|_| context.cluster().is_ok_and(|cluster| cluster.has_datasets)) {
-            self.owners.borrow_mut().insert(ask.name.clone(), (clock.now(), progress));
+        let progress = ask.progress.filter(|_| context.cluster().is_ok_and(|cluster| cluster.has_datasets));
+        let mut arrived = None;
+        if let Some(progress) = progress {
+            let (time, now) = (context.leader_time().await?, clock.now());
+            self.note(&ask.name, progress, time, now);
+            arrived = Some((now, time));
         }
         loop {
             let changed = self.group(&ask.name).notified();
@@ -140,7 +152,8 @@ impl VolumeWatch {
             }
             let left = deadline.saturating_since(now);
             if left.is_zero() || row.as_ref().is_none_or(|row| row.revision != ask.revision) {
-                let row = row.map(|row| VolumeRow { has_silent_owner: silence > SILENT, ..row });
+                let answered = arrived.map(|(at, time)| time.after(now.saturating_since(at)));
+                let row = row.map(|row| VolumeRow { has_silent_owner: silence > SILENT, answered, ..row });
                 let rows = view(&Txn::new(context.replica.store()), Vec::from_iter(row))?;
                 // A leader that was deposed meanwhile must not answer.
                 context.replica.read_barrier().await?;
@@ -149,5 +162,22 @@ impl VolumeWatch {
             // Read the row again after either a change or the timeout.
             let _ = clock.timeout(left, changed).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Instant, LeaderTime, OwnerProgress, VolumeWatch};
+
+    #[test]
+    fn a_report_is_as_old_as_when_it_was_made_and_one_for_another_leader_is_left_out() {
+        let (watch, now) = (VolumeWatch::default(), Instant(0) + Duration::from_secs(60));
+        for (volume, term) in [("late", 2), ("from before the election", 1)] {
+            let progress = OwnerProgress { made: Some(LeaderTime { term, clock_ms: 4300 }), epoch: 1, sequence: 9 };
+            watch.note(volume, progress, LeaderTime { term: 2, clock_ms: 5000 }, now);
+        }
+        let owners = watch.owners(now);
+        let ages = ["late", "from before the election"].map(|volume| owners.of(volume).map(|(_, age_ms)| age_ms));
+        assert_eq!(ages, [Some(700), None]);
     }
 }

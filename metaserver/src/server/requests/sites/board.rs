@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::leader_time::LeaderTime;
 use proto::site::query::{AskBoard, Progress, SiteHealth, SiteView, WorkerReport, WorkerState};
 use proto::site::rows::SiteRow;
 
@@ -24,8 +25,8 @@ pub(super) struct Board {
 }
 
 impl Board {
-    pub(super) fn answer(&mut self, term: u64, now: Instant, clock_ms: u64, ask: AskBoard) -> SiteView {
-        let began = self.advance(term, now);
+    pub(super) fn answer(&mut self, time: LeaderTime, now: Instant, ask: AskBoard) -> SiteView {
+        let began = self.advance(time.term, now);
         if ask.wakes {
             self.wake_count += 1;
             return SiteView::default();
@@ -33,9 +34,15 @@ impl Board {
         let Some(mut report) = ask.report else {
             return SiteView { workers: self.workers(now), progress: self.progress(now), ..SiteView::default() };
         };
-        let delay_ms = report.made_clock_ms.map_or(0, |made_clock_ms| clock_ms.saturating_sub(made_clock_ms));
-        for lag_ms in report.progress.iter_mut().filter_map(|progress| progress.lag_ms.as_mut()) {
-            *lag_ms = lag_ms.saturating_add(delay_ms);
+        let made = report.made_clock_ms.map(|clock_ms| LeaderTime { term: report.term, clock_ms });
+        match made.and_then(|made| time.ms_since(made)) {
+            Some(delay_ms) => {
+                for lag_ms in report.progress.iter_mut().filter_map(|progress| progress.lag_ms.as_mut()) {
+                    *lag_ms = lag_ms.saturating_add(delay_ms);
+                }
+            }
+            // It may have waited for an election. The next one has a known age.
+            None => report.progress.clear(),
         }
         self.reports.insert(report.worker.id, (now, report));
         self.reported = Some(now);
@@ -102,14 +109,19 @@ fn age_ms(now: Instant, then: Instant) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{AskBoard, Board, Duration, Instant, Progress, WorkerReport};
+    use super::{AskBoard, Board, Duration, Instant, LeaderTime, Progress, WorkerReport};
 
     #[test]
     fn a_lag_rises_while_its_report_is_on_the_way_and_while_it_lies_here() {
         let (mut board, progress) = (Board::default(), vec![Progress { lag_ms: Some(100), ..Progress::default() }]);
-        let report = Some(WorkerReport { progress, made_clock_ms: Some(5000), ..WorkerReport::default() });
-        board.answer(1, Instant(0), 5700, AskBoard { report, wakes: false });
-        let later = board.answer(1, Instant(0) + Duration::from_millis(20), 5720, AskBoard::default());
-        assert_eq!(later.progress[0].lag_ms, Some(820));
+        let report = Some(WorkerReport { progress, made_clock_ms: Some(5000), term: 1, ..WorkerReport::default() });
+        let mut lags_in = |term| {
+            let (time, pause) = (LeaderTime { term, clock_ms: 5700 }, Duration::from_millis(20));
+            board.answer(time, Instant(0), AskBoard { report: report.clone(), wakes: false });
+            let later = board.answer(time.after(pause), Instant(0) + pause, AskBoard::default());
+            Vec::from_iter(later.progress.iter().map(|progress| progress.lag_ms))
+        };
+        assert_eq!(lags_in(1), [Some(820)]);
+        assert_eq!(lags_in(2), [], "a new leader cannot tell its age");
     }
 }

@@ -39,14 +39,13 @@ impl SiteQueries {
         let Some(question) = ask.question else {
             return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
         };
-        let (context, clock_ms) = (&self.context, self.context.cluster_clock_ms().await?);
-        let now = context.platform.clock().now();
+        let (context, time) = (&self.context, self.context.leader_time().await?);
+        let (now, clock_ms) = (context.platform.clock().now(), time.clock_ms);
         let view = match question {
             SiteQuestion::Site(_) => SiteView { site: self.site()?, ..SiteView::default() },
-            SiteQuestion::Board(ask) => SiteView {
-                site: self.site()?,
-                ..self.board.borrow_mut().answer(context.replica.term(), now, clock_ms, ask)
-            },
+            SiteQuestion::Board(ask) => {
+                SiteView { site: self.site()?, ..self.board.borrow_mut().answer(time, now, ask) }
+            }
             SiteQuestion::Datasets(ask) => {
                 let owners = self.volume_watch.owners(now);
                 self.read(move |state| datasets::page(state, ask.after, &owners)).await?
@@ -65,7 +64,7 @@ impl SiteQueries {
                 SiteView { encryption: Some(self.keys.wrap_volume_key(key)?), ..SiteView::default() }
             }
         };
-        Ok(SiteView { clock_ms, ..view })
+        Ok(SiteView { clock_ms, term: time.term, ..view })
     }
 
     /// `None` if the cluster has never been paired.
