@@ -119,7 +119,10 @@ impl<'a> Observer<'a> {
 
     async fn check_history(&self, view: &DatasetView, seen: Instant) -> Fallible<()> {
         let (id, epoch) = (view.row.id, view.row.epoch);
-        self.newest_at.borrow_mut().insert((id, epoch, view.row.newest), seen);
+        // A period begins at the commit's stamp. Once a transfer is received, that may be given long before a stalled site applies it.
+        if view.row.transfer.as_ref().is_none_or(|transfer| transfer.received.is_none()) {
+            self.newest_at.borrow_mut().insert((id, epoch, view.row.newest), seen);
+        }
         let Some((row, kept)) = status::history(self.site, id).await? else { return Ok(()) };
         let (now, mut newest_at) = (self.pair.run.simulation.now(), self.newest_at.borrow_mut());
         newest_at.retain(|_, at| now + CLOCK_MARGIN < *at + HISTORY);
