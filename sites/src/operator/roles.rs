@@ -159,10 +159,12 @@ async fn ask_to_stop_writes(context: &SiteContext, link: &Link, mut demote: Demo
 pub async fn failover(context: &SiteContext, names: &[String], options: FailoverOptions) -> Result<Vec<RoleOutcome>> {
     let FailoverOptions { at_ms, is_forced, is_dry_run } = options;
     let (now_ms, state) = (context.clock().unix_ms(), status::state(context).await?);
-    let mut views = selection::own(context, names).await?;
     let is_changing =
         |view: &DatasetView| view.row.role_change.as_ref().is_some_and(|change| change.role() == Role::Primary);
-    views.retain(|view| at_ms.is_some() || view.row.role() != Role::Primary && view.row.retired.is_none());
+    let is_meant =
+        |view: &DatasetView| at_ms.is_some() || view.row.role() != Role::Primary && view.row.retired.is_none();
+    let mut views = selection::own(context, names).await?;
+    views.retain(is_meant);
     if views.is_empty() {
         return Err(SiteError::Conflict("this site is the primary already".into()));
     }
@@ -180,7 +182,8 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
         }
         role_changes::hear(context, &views, &survey).await?;
     }
-    let datasets = load(context, &views).await?;
+    // The peer may have been silent for seconds, in which copies were made and completed.
+    let datasets = load_whole_groups(context, names, is_meant).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
     let earlier = at_ms.map(|at_ms| selection::snapshots_at(&datasets, at_ms)).unwrap_or_default();
     let mut planned: Vec<Planned<'_>> = Vec::new();
@@ -301,6 +304,25 @@ async fn at_both<'a>(link: &Link, Dataset { view, snapshots, .. }: &'a Dataset) 
     let theirs = link.ask(PeerQuestion::Snapshots(Named { dataset: view.row.id })).await?.names;
     let snapshots = snapshots.iter().filter(|own| !own.is_of_user && theirs.contains(&own.name)).collect();
     Ok(Candidates { dataset: view.row.id, group: &view.group, snapshots, unchanged_until_clock_ms: 0 })
+}
+
+/// Selects and loads datasets. It begins again if one has changed its group or completed its first copy between the two, since the
+/// list may then lack other members.
+async fn load_whole_groups(
+    context: &SiteContext,
+    names: &[String],
+    is_meant: impl Fn(&DatasetView) -> bool,
+) -> Result<Vec<Dataset>> {
+    let membership = |view: &DatasetView| (!view.group.is_empty()).then(|| (view.group.clone(), view.row.newest != 0));
+    loop {
+        let mut views = selection::own(context, names).await?;
+        views.retain(&is_meant);
+        let listed: BTreeMap<u64, _> = views.iter().map(|view| (view.row.id, membership(view))).collect();
+        let datasets = load(context, &views).await?;
+        if datasets.iter().all(|Dataset { view, .. }| listed.get(&view.row.id) == Some(&membership(view))) {
+            return Ok(datasets);
+        }
+    }
 }
 
 /// Those that still exist.
