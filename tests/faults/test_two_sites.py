@@ -6,7 +6,6 @@ import itertools
 import json
 import os
 import random
-import statistics
 import subprocess
 import sys
 import threading
@@ -153,33 +152,23 @@ def test_rounds_of_switchover_failover_and_rejoin_end_with_equal_data_and_lose_n
     standby.assert_sound()
 
 
-def test_a_drill_under_load_does_not_raise_the_lag(pair):
-    def median_lag_ms(work) -> float:
-        lags_ms = []
-        for number in range(60):
-            work(number)
-            lags_ms.append(west.bixi("site", "status")["lag_ms"])
-            time.sleep(0.2)
-        return statistics.median(lags_ms)
-
-    def drill(number: int) -> None:
-        if number == 0:
-            west.bixi("site", "drill", "start")
-        for name in (load.bucket, tree.name):
-            west.s3.put_object(Bucket=f"{name}.drill", Key="drilled", Body=body(number))
-        west.write(f"{load.volume}.drill", b"d" * BLOCK)
-
+def test_the_standby_keeps_catching_up_under_load_during_a_drill(pair):
+    """benches/sites.py measures the lag with a drill against that without."""
     _, east, west = pair
-    west.bixi("site", "set", "--every", "2s")
     with Tree(east.server) as tree:
         load = Load(east.new_bucket(), tree, east.new_volume())
         with load.at(east):
             west.catch_up("accounts", *load.acknowledged)
-            plain_ms, drilled_ms = median_lag_ms(lambda number: None), median_lag_ms(drill)
+            west.bixi("site", "drill", "start")
+            for number in range(5):
+                for name in (load.bucket, tree.name):
+                    west.s3.put_object(Bucket=f"{name}.drill", Key=str(number), Body=b"drilled")
+                west.write(f"{load.volume}.drill", b"d" * BLOCK, number * BLOCK)
+                written = {name: load.acknowledged[name].copy() for name in (load.bucket, tree.name)}
+                west.catch_up(*load.acknowledged)
+                for name, numbers in written.items():
+                    assert numbers <= load.found(west, name, name)
             west.bixi("site", "drill", "stop")
-        print(f"median lag: {plain_ms} ms, and {drilled_ms} ms during a drill")
-        # A lag swings by one interval, whereas a mirror that waited for the drill would be many behind.
-        assert drilled_ms < plain_ms + 2000
         west.catch_up(*load.acknowledged)
         for name in (load.bucket, tree.name):
             assert load.acknowledged[name] <= load.found(west, name, name)

@@ -3,9 +3,10 @@
 use async_recursion::async_recursion as boxed;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::change::{CloneForDrill, DatasetSnapshot, Nothing, SiteChange};
+use proto::site::query::DatasetView;
 use proto::site::rows::{DRILL_SUFFIX, DatasetKind, DrillRow};
 
-use super::roles::{RoleOutcome, load};
+use super::roles::RoleOutcome;
 use super::selection;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -20,12 +21,12 @@ pub async fn start(
     s3_address: String,
     is_dry_run: bool,
 ) -> Result<Vec<RoleOutcome>> {
-    let mut views = selection::own(context, names).await?;
-    views.retain(|view| view.row.kind() != DatasetKind::Accounts && (at_ms.is_some() || view.row.is_receiving()));
-    if views.is_empty() {
+    let is_meant =
+        |view: &DatasetView| view.row.kind() != DatasetKind::Accounts && (at_ms.is_some() || view.row.is_receiving());
+    let datasets = selection::load_whole_groups(context, names, is_meant).await?;
+    if datasets.is_empty() {
         return Err(SiteError::Conflict("a drill runs at a standby, and this site has no copy of these".into()));
     }
-    let datasets = load(context, &views).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
     let was_going_on = context.meta.site().await?.drill.is_some();
     if !is_dry_run {

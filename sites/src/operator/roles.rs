@@ -183,7 +183,7 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
         role_changes::hear(context, &views, &survey).await?;
     }
     // The peer may have been silent for seconds, in which copies were made and completed.
-    let datasets = load_whole_groups(context, names, is_meant).await?;
+    let datasets = selection::load_whole_groups(context, names, is_meant).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
     let earlier = at_ms.map(|at_ms| selection::snapshots_at(&datasets, at_ms)).unwrap_or_default();
     let mut planned: Vec<Planned<'_>> = Vec::new();
@@ -286,7 +286,7 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
         }));
         if is_dry_run { Ok(()) } else { context.meta.change(SiteChange::Rejoin(Rejoin { members })).await.map(drop) }
     };
-    let datasets = load(context, &views).await?;
+    let datasets = selection::load(context, &views).await?;
     let groups = by_group(&datasets, |dataset| &dataset.view);
     let rejoined: Result<()> = stream::iter(groups).map(rejoin).buffered(AT_ONCE).try_collect().await;
     context.wake_workers().await;
@@ -304,32 +304,6 @@ async fn at_both<'a>(link: &Link, Dataset { view, snapshots, .. }: &'a Dataset) 
     let theirs = link.ask(PeerQuestion::Snapshots(Named { dataset: view.row.id })).await?.names;
     let snapshots = snapshots.iter().filter(|own| !own.is_of_user && theirs.contains(&own.name)).collect();
     Ok(Candidates { dataset: view.row.id, group: &view.group, snapshots, unchanged_until_clock_ms: 0 })
-}
-
-/// Selects and loads datasets. It begins again if one has changed its group or completed its first copy between the two, since the
-/// list may then lack other members.
-async fn load_whole_groups(
-    context: &SiteContext,
-    names: &[String],
-    is_meant: impl Fn(&DatasetView) -> bool,
-) -> Result<Vec<Dataset>> {
-    let membership = |view: &DatasetView| (!view.group.is_empty()).then(|| (view.group.clone(), view.row.newest != 0));
-    loop {
-        let mut views = selection::own(context, names).await?;
-        views.retain(&is_meant);
-        let listed: BTreeMap<u64, _> = views.iter().map(|view| (view.row.id, membership(view))).collect();
-        let datasets = load(context, &views).await?;
-        if datasets.iter().all(|Dataset { view, .. }| listed.get(&view.row.id) == Some(&membership(view))) {
-            return Ok(datasets);
-        }
-    }
-}
-
-/// Those that still exist.
-pub(super) async fn load(context: &SiteContext, views: &[DatasetView]) -> Result<Vec<Dataset>> {
-    let found: Vec<Option<Dataset>> =
-        stream::iter(views).map(|view| context.meta.find(view.row.id)).buffered(AT_ONCE).try_collect().await?;
-    Ok(found.into_iter().flatten().collect())
 }
 
 /// `None` if there are none.

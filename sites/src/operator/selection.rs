@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::query::DatasetView;
 use proto::site::rows::MirrorSnapshotRow;
 
 use super::instants::{self, Candidates};
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
-use crate::metadata::Dataset;
+use crate::metadata::{AT_ONCE, Dataset};
 
 /// Whether a dataset is meant. No name means all, and a member stands for its whole group. `all` has each one's name and group.
 pub(super) fn selector<'a>(names: &'a [String], all: &[(&str, &str)]) -> Result<impl Fn(&str, &str) -> bool + use<'a>> {
@@ -39,6 +40,32 @@ pub(super) async fn own(context: &SiteContext, names: &[String]) -> Result<Vec<D
     all.retain(|view| is_meant(&view.name, &view.group));
     all.sort_by(|one, other| (&one.group, &one.name).cmp(&(&other.group, &other.name)));
     Ok(all)
+}
+
+/// Selects and loads datasets. It begins again if one has changed its group or completed its first copy between the two, since the
+/// list may then lack other members.
+pub(super) async fn load_whole_groups(
+    context: &SiteContext,
+    names: &[String],
+    is_meant: impl Fn(&DatasetView) -> bool,
+) -> Result<Vec<Dataset>> {
+    let membership = |view: &DatasetView| (!view.group.is_empty()).then(|| (view.group.clone(), view.row.newest != 0));
+    loop {
+        let mut views = own(context, names).await?;
+        views.retain(&is_meant);
+        let listed: BTreeMap<u64, _> = views.iter().map(|view| (view.row.id, membership(view))).collect();
+        let datasets = load(context, &views).await?;
+        if datasets.iter().all(|Dataset { view, .. }| listed.get(&view.row.id) == Some(&membership(view))) {
+            return Ok(datasets);
+        }
+    }
+}
+
+/// Those that still exist.
+pub(super) async fn load(context: &SiteContext, views: &[DatasetView]) -> Result<Vec<Dataset>> {
+    let found: Vec<Option<Dataset>> =
+        stream::iter(views).map(|view| context.meta.find(view.row.id)).buffered(AT_ONCE).try_collect().await?;
+    Ok(found.into_iter().flatten().collect())
 }
 
 /// For each dataset that has one, the newest snapshot of the history with nothing written after a time. The volumes that were a
