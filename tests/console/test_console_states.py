@@ -12,6 +12,7 @@ from playwright.sync_api import expect
 
 import harness
 from browser_tab import api, bixi
+from sites import two_sites
 
 pytestmark = pytest.mark.long
 
@@ -64,6 +65,19 @@ def test_the_questions_stand_before_the_answers_arrive(tab):
     tab.page.route("**/v1/overview", lambda route: None)
     tab.page.reload()
     expect(tab.page.locator(".answer:has(.placeholder) h2")).to_have_text(["Is it safe?", "Is it fast?", "Is it full?"])
+
+
+def test_a_standby_shows_its_lag_and_says_when_the_primary_is_silent(open_console, tmp_path):
+    with two_sites(tmp_path) as (east, west):
+        bucket = east.new_bucket(key=b"body")
+        west.follow(east, "--max-lag", "5s")
+        west.catch_up("accounts", bucket)
+        tab = open_console(west.server)
+        answer = tab.page.locator(".answer", has_text="Is it mirrored?")
+        expect(answer).to_contain_text(re.compile(r"west is the standby of east\.\s*It has everything written more than \d+ s ago\."))
+        east.server.kill()
+        tab.shows("The standby site is behind.")
+        tab.check_appearance()
 
 
 def test_a_dead_disk_is_named_and_replaced_in_two_clicks(new_server, open_console, tmp_path):
