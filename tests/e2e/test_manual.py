@@ -748,8 +748,8 @@ def test_using_files(lab, pages):
 
 @pytest.mark.long
 @follows("docs/use/bucket-snapshots.md")
-def test_using_snapshots_of_buckets(lab, pages):
-    page, a = pages["bucket-snapshots"], lab.server()
+def test_using_snapshots_of_buckets(lab, page):
+    a = lab.server()
     a.run("bixi bucket create photos", page("bixi bucket snapshot photos@monday"), "bixi bucket snapshot photos@tuesday")
     delete = page("bixi bucket delete")
     a.run(*page.all(), delete)
