@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::site::query::{DatasetView, Progress};
-use proto::site::rows::{MirrorSnapshotRow, Role, SnapshotName};
+use proto::site::rows::{DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
 
 use crate::error::SiteError;
 
@@ -144,7 +144,7 @@ impl Tracked {
             return Progress { name: own.name, role: own.role, lag_ms, ..heard.clone() };
         }
         let current_ms = self.current.filter(|(epoch, _)| *epoch == row.epoch).map(|(_, current_ms)| current_ms);
-        let known_ms = stored_ms.max(current_ms).filter(|_| view.newest.is_some());
+        let known_ms = stored_ms.max(current_ms).filter(|_| view.newest.is_some() && !is_leaving_newest(row));
         let mut progress = Progress { lag_ms: known_ms.map(lag_since), ..own };
         progress.awaits_handover = row.awaits_handover();
         progress.difference_count = if row.verification.snapshot == 0 { row.verification.difference_count } else { 0 };
@@ -180,6 +180,12 @@ impl Tracked {
     }
 }
 
+/// In a rejoin, the newest snapshot may be one that this site took while the peer was primary too. Its age says nothing of a lag.
+fn is_leaving_newest(row: &DatasetRow) -> bool {
+    let rejoin = row.role_change.as_ref().filter(|change| change.role() == Role::Standby);
+    rejoin.is_some_and(|change| (change.keeps_present || change.back_to != 0) && change.back_to != row.newest)
+}
+
 /// Signed, since a snapshot can be older than the steady clock.
 fn steady_ms(at: Instant) -> i64 {
     at.saturating_since(Instant(0)).as_millis() as i64
@@ -187,12 +193,28 @@ fn steady_ms(at: Instant) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{DatasetView, Duration, Instant, MirrorSnapshotRow, Tracked};
+    use proto::site::rows::RoleChange;
+
+    use super::{DatasetRow, DatasetView, Duration, Instant, MirrorSnapshotRow, Role, Tracked};
 
     const HOUR_MS: u64 = 3_600_000;
 
     fn second(number: u64) -> Instant {
         Instant(0) + Duration::from_secs(number)
+    }
+
+    #[test]
+    fn a_site_that_rejoins_takes_no_lag_from_a_snapshot_that_the_peer_never_got() {
+        let lag_ms = |keeps_present, back_to| {
+            let change = RoleChange { role: Role::Standby.into(), keeps_present, back_to, ..RoleChange::default() };
+            let row = DatasetRow { newest: 9, role_change: Some(change), ..DatasetRow::default() };
+            let newest = Some(MirrorSnapshotRow { local: 9, asked_ms: HOUR_MS, ..MirrorSnapshotRow::default() });
+            let view = DatasetView { row, newest, ..DatasetView::default() };
+            Tracked::default().progress(&view, second(1), HOUR_MS + 500).lag_ms
+        };
+        assert_eq!([lag_ms(true, 7), lag_ms(false, 7), lag_ms(true, 0)], [None; 3]);
+        assert_eq!(lag_ms(true, 9), Some(500), "the newest is the common one");
+        assert_eq!(lag_ms(false, 0), Some(500), "a mere undo");
     }
 
     #[test]
