@@ -4,7 +4,7 @@ use proto::disk::record::record_len;
 use types::ids::PlacementId;
 
 use super::shard::RecordPlace;
-use super::{Purpose, Store, StoreError};
+use super::{Purpose, ShardTable, Store, StoreError};
 
 pub(super) enum Placed {
     At(Vec<RecordPlace>),
@@ -17,6 +17,11 @@ impl Store {
     pub(super) fn place(&self, placement: PlacementId, len: usize, purpose: Purpose) -> Result<Placed, StoreError> {
         let pieces = {
             let state = &mut *self.0.state.borrow_mut();
+            // The slots of moved data were taken without a promise of space, so each append to one has to ask.
+            let is_moved = matches!(purpose, Purpose::Compaction | Purpose::Release);
+            if is_moved && ends_in_unwritten_slot(state, placement) && !self.0.has_room(state, purpose) {
+                return Err(StoreError::Full);
+            }
             let count_max = self.0.slots_max(state, purpose);
             state.fresh_records += 1;
             let slots = &mut state.slots;
@@ -57,4 +62,10 @@ impl Store {
         let state = self.0.state.borrow();
         state.slots.lacks_names(self.0.slots_max(&state, purpose))
     }
+}
+
+/// Whether the next record of a shard begins where the file system has yet to allocate blocks.
+fn ends_in_unwritten_slot(state: &ShardTable, placement: PlacementId) -> bool {
+    let shard = state.shards.open(placement).filter(|shard| shard.tail != 0);
+    shard.and_then(|shard| shard.slots.last()).is_some_and(|(slot, _)| state.slots.is_unwritten(*slot))
 }

@@ -105,6 +105,8 @@ pub enum StoreError {
 const RESERVE_SLOTS: u64 = 8;
 /// The most slots that one append spans.
 const SLOTS_FOR_A_RECORD: u64 = 2;
+/// An append from the reserve of at most this many bytes is a trim or an index, not moved data.
+const RELEASE_LEN_MAX: usize = 64 << 10;
 /// A store counts as under foreground load for this long after a client's request.
 const FOREGROUND_WINDOW: Duration = Duration::from_millis(300);
 
@@ -115,6 +117,8 @@ enum Purpose {
     Data,
     /// Data that is moved to free more space. May use half of the directory's reserve.
     Compaction,
+    /// A small record that lets space go, such as a trim or the index of moved data. It finds room when compaction has none.
+    Release,
     /// Fences and seals: without them a full store could never give space back. What is left then serves checkpoints,
     /// the log and other users of the disk.
     Control,
@@ -124,6 +128,16 @@ impl Purpose {
     /// Whether the write may use the directory's reserve when the file system is full.
     fn may_use_reserve(self) -> bool {
         self != Purpose::Data
+    }
+
+    /// The bytes of a reserve of `kept` bytes that such writes leave to more important ones.
+    fn leaves(self, kept: u64) -> u64 {
+        match self {
+            Purpose::Data => kept,
+            Purpose::Compaction => kept / 2,
+            Purpose::Release => kept * 2 / 5,
+            Purpose::Control => kept / 3,
+        }
     }
 }
 
@@ -164,6 +178,8 @@ pub(crate) struct OpenStore {
     flusher: Flusher,
     /// Record writes in flight.
     writing: Cell<usize>,
+    /// Payload bytes of those that may use the reserve. The file system does not count them yet.
+    writing_from_reserve: Cell<u64>,
     failed: Cell<bool>,
     rot_found: Cell<u64>,
     reads: Meter,
@@ -270,14 +286,13 @@ impl Store {
 impl OpenStore {
     /// How many slots the file may have now for `purpose`.
     fn slots_max(&self, state: &ShardTable, purpose: Purpose) -> u64 {
-        let kept = self.config.kept_bytes(state.space.total);
         let (by_space, extra) = match purpose {
             Purpose::Data => {
                 let room = state.space.available.saturating_sub(self.config.reserve_bytes);
                 (state.slots_at_refresh + room / self.config.slot_size, 0)
             }
-            Purpose::Compaction => (self.slots_by_room(state, kept / 2), RESERVE_SLOTS),
-            Purpose::Control => (self.slots_by_room(state, kept / 3), 2 * RESERVE_SLOTS),
+            Purpose::Compaction | Purpose::Release => (self.slots_by_room(state, purpose), RESERVE_SLOTS),
+            Purpose::Control => (self.slots_by_room(state, purpose), 2 * RESERVE_SLOTS),
         };
         if self.config.capacity_bytes == 0 {
             return by_space;
@@ -285,12 +300,17 @@ impl OpenStore {
         by_space.min((self.config.capacity_bytes / self.config.slot_size).max(1) + extra)
     }
 
-    /// The slot limit for writes that must succeed on a full disk: a few more slots, as long as more than `left` bytes
-    /// remain. Such slots usually stay almost empty, so neither their full size nor the space promised to data counts.
-    fn slots_by_room(&self, state: &ShardTable, left: u64) -> u64 {
+    /// The slot limit for writes that must succeed on a full disk: a few more slots, as long as there is room. Such slots
+    /// usually stay almost empty, so neither their full size nor the space promised to data counts.
+    fn slots_by_room(&self, state: &ShardTable, purpose: Purpose) -> u64 {
+        state.slots.count() + if self.has_room(state, purpose) { SLOTS_FOR_A_RECORD } else { 0 }
+    }
+
+    /// Whether the file system and the reserve together have more than a write for `purpose` must leave.
+    fn has_room(&self, state: &ShardTable, purpose: Purpose) -> bool {
         let available = self.disk.space().map_or(0, |space| space.available);
-        let more = if available + self.disk.reserve() > left { SLOTS_FOR_A_RECORD } else { 0 };
-        state.slots.count() + more
+        let left = purpose.leaves(self.config.kept_bytes(state.space.total));
+        available + self.disk.reserve() > left + self.writing_from_reserve.get()
     }
 
     /// If the write at `position` failed for the size of its file, the store is full from there on, and says so.

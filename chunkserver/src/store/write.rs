@@ -69,7 +69,8 @@ impl Store {
         request: RequestId,
         deadline: Instant,
     ) -> Result<ShardState, StoreError> {
-        self.append_for(Purpose::Compaction, target, epoch, offset, payload, request, deadline).await
+        let purpose = if payload.len() <= super::RELEASE_LEN_MAX { Purpose::Release } else { Purpose::Compaction };
+        self.append_for(purpose, target, epoch, offset, payload, request, deadline).await
     }
 
     #[expect(clippy::too_many_arguments, reason = "what an append says, and what it is for")]
@@ -199,6 +200,8 @@ impl Store {
         let is_alone = pieces.len() == 1 && self.0.writing.get() == 0 && self.0.flusher.is_idle();
         let is_alone = is_alone && !self.0.platform.injected(InjectedBug::AckBeforeFlush);
         self.0.writing.set(self.0.writing.get() + 1);
+        let from_reserve = if purpose.may_use_reserve() { payload.len() as u64 } else { 0 };
+        self.0.writing_from_reserve.update(|bytes| bytes + from_reserve);
         let mut written = Ok(());
         for piece in pieces {
             // Stop if the shard was deleted meanwhile, so that its tombstone waits only for writes already issued.
@@ -234,6 +237,7 @@ impl Store {
             at += piece.len;
         }
         self.0.writing.set(self.0.writing.get() - 1);
+        self.0.writing_from_reserve.update(|bytes| bytes - from_reserve);
         self.write_completed(target.placement);
         let outcome = match written {
             Ok(()) if is_alone => Ok(()),

@@ -79,6 +79,7 @@ impl Store {
             changed: Notify::new(),
             flusher: Default::default(),
             writing: Cell::new(0),
+            writing_from_reserve: Cell::new(0),
             failed: Cell::new(false),
             reads: Default::default(),
             appends: Default::default(),

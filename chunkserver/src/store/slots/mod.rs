@@ -209,6 +209,11 @@ impl Slots {
         self.filling.values().map(|filled| slot_size.saturating_sub(*filled)).sum()
     }
 
+    /// Whether a slot in use was not fully written when it was taken.
+    pub fn is_unwritten(&self, slot: u64) -> bool {
+        self.unwritten.contains(slot)
+    }
+
     /// A slot that is taken has been written to its end.
     pub fn written(&mut self, slot: u64) {
         self.unwritten.remove(slot);

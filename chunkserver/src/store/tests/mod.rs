@@ -320,6 +320,48 @@ fn reserve_is_not_eaten_between_two_looks_at_the_space() {
 }
 
 #[test]
+fn compactions_that_run_together_leave_half_of_the_reserve() {
+    const PIECE: usize = 100_000;
+    let simulation = Simulation::new(5, SimOptions { disk_capacity: 32 << 20, ..SimOptions::default() });
+    simulation.set_faults(false);
+    let platform = simulation.node("n");
+    let story = async move {
+        let disk = platform.open_disk(Path::new("/d")).expect("disk");
+        let reserved = StoreConfig { reserve_bytes: 8 << 20, ..config() };
+        let kept = reserved.kept_bytes(32 << 20);
+        let store = Store::open(platform.clone(), disk.clone(), StoreId(77), reserved).await.expect("store");
+        let moved = async |placement: u64, offset: usize, len: usize| {
+            let deadline = platform.clock().now() + Duration::from_secs(1);
+            store
+                .append_from_reserve(
+                    target(placement),
+                    Epoch(1),
+                    offset as u64,
+                    pattern(1, len).into(),
+                    RequestId(1),
+                    deadline,
+                )
+                .await
+        };
+        // Each takes its slot while there is room. Together they would fill 45 MB.
+        let compaction = async |placement: u64| {
+            let mut len = 0;
+            while len < 9 * PIECE && moved(placement, len, PIECE).await.is_ok() {
+                len += PIECE;
+            }
+            len
+        };
+        let lens = futures_util::future::join_all((1..=50).map(compaction)).await;
+        assert!(lens.iter().sum::<usize>() > 25 << 20, "{lens:?}");
+        let left = disk.space().expect("space").available + disk.reserve();
+        assert!(left + 2 * PIECE as u64 >= kept / 2, "{left} bytes are left of {kept}");
+        moved(1, lens[0], 1000).await.expect("the index of what was moved");
+        store.fence(target(2), Epoch(2), RequestId(1)).await.expect("fence");
+    };
+    simulation.run(story, Duration::from_secs(600)).expect("story ends");
+}
+
+#[test]
 fn real_disk_gives_back_what_was_appended() {
     let dir = std::env::temp_dir().join(format!("bixi-store-{}", std::process::id()));
     platform::run(|platform| async move {

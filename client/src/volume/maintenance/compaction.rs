@@ -102,8 +102,8 @@ impl Volume {
         Ok(!emptied.is_empty())
     }
 
-    /// Copies the live data out of a chunk. Returns `false` if it is not sealed yet or unreadable, so that the caller
-    /// tries another.
+    /// Copies the live data out of a chunk. Returns `false` if it is not sealed yet, unreadable or has to wait for room,
+    /// so that the caller tries another.
     async fn empty(&self, chunk: u64, moving: &mut MovePipeline) -> Result<bool, VolumeError> {
         let reader = &self.0.map.reader;
         let sealed = match reader.sealed(ChunkId(chunk)).await {
@@ -111,6 +111,9 @@ impl Volume {
             Ok(None) => return Ok(false),
             Err(error) => return Err(read_error(error)),
         };
+        if !self.may_move(chunk, sealed.len).await? {
+            return Ok(false);
+        }
         let mut records = Records::new(reader, chunk, sealed, self.0.id);
         let unreadable = |error: &VolumeError| {
             tracing::warn!(volume = %self.0.name, chunk = %ChunkId(chunk), %error, "a chunk cannot be compacted now");
@@ -146,6 +149,23 @@ impl Volume {
         }
         self.0.platform.cover("volume chunk is copied out");
         Ok(true)
+    }
+
+    /// A full disk cuts chunks short. Merging one that is all in use frees nothing, so it waits until the disks have room.
+    async fn may_move(&self, chunk: u64, sealed_len: u64) -> Result<bool, VolumeError> {
+        let live = self.0.map.index.borrow().live_of(chunk);
+        if self.0.journal.is_striped() || live < sealed_len - sealed_len / 8 {
+            return Ok(true);
+        }
+        let now = self.0.platform.clock().now();
+        if self.0.compaction.lacks_room(now) {
+            return Ok(false);
+        }
+        let has_room = self.has_room_to_move(live).await?;
+        if !has_room {
+            self.0.compaction.note_no_room(now);
+        }
+        Ok(has_room)
     }
 
     /// Chunks of a lower order may be kept for snapshots: copying out of them frees nothing before those are deleted.

@@ -126,10 +126,18 @@ impl Volume {
 
     /// Whether every disk has room for a round, and is either not nearly full or has room for the whole volume.
     async fn has_room(&self) -> Result<bool, VolumeError> {
-        let disks = self.0.meta.query(ask::Disks).await.map_err(meta_error)?;
         let for_volume = self.0.map.index.borrow().used().saturating_mul(ROOM_FACTOR);
         let for_round = self.0.config.due_bytes.saturating_mul(ROOM_FACTOR);
-        let needed = |disk: &DiskEntry| (disk.total_bytes / FREE_SHARE).min(for_volume).max(for_round);
+        self.disks_have(|disk| (disk.total_bytes / FREE_SHARE).min(for_volume).max(for_round)).await
+    }
+
+    /// Whether every disk has room to spare for moving `bytes` that free nothing.
+    pub(super) async fn has_room_to_move(&self, bytes: u64) -> Result<bool, VolumeError> {
+        self.disks_have(|_| bytes.saturating_mul(ROOM_FACTOR)).await
+    }
+
+    async fn disks_have(&self, needed: impl Fn(&DiskEntry) -> u64) -> Result<bool, VolumeError> {
+        let disks = self.0.meta.query(ask::Disks).await.map_err(meta_error)?;
         Ok(disks.iter().filter(|disk| disk.is_working()).all(|disk| disk.available_bytes >= needed(disk)))
     }
 }

@@ -17,6 +17,8 @@ const FAR_BEHIND: f64 = 16.0;
 const SLOWED_MAX: Duration = Duration::from_millis(500);
 /// Writers are throttled only while compaction makes progress, that is, if it emptied a chunk this recently.
 const PROGRESS_WINDOW: Duration = Duration::from_secs(2);
+/// For how long the disks count as full after they were found so.
+const NO_ROOM_WINDOW: Duration = Duration::from_secs(30);
 
 /// What [`crate::volume::maintenance::compaction`] remembers between its rounds.
 pub(crate) struct CompactionPolicy {
@@ -29,6 +31,8 @@ pub(crate) struct CompactionPolicy {
     small_write: Cell<Duration>,
     /// Chunks known to be striped; they stay so.
     striped: RefCell<BTreeSet<u64>>,
+    /// When the disks last had no room for moves that free nothing.
+    no_room: Cell<Option<Instant>>,
 }
 
 impl CompactionPolicy {
@@ -39,7 +43,16 @@ impl CompactionPolicy {
             debt: Cell::new((0, now)),
             small_write: Cell::default(),
             striped: RefCell::default(),
+            no_room: Cell::new(None),
         }
+    }
+
+    pub(crate) fn lacks_room(&self, now: Instant) -> bool {
+        self.no_room.get().is_some_and(|found| now.saturating_since(found) < NO_ROOM_WINDOW)
+    }
+
+    pub(crate) fn note_no_room(&self, now: Instant) {
+        self.no_room.set(Some(now));
     }
 
     /// The order below which snapshots may need chunks, if it is known for this revision of the volume's row.
