@@ -59,7 +59,9 @@ impl<'a> Observer<'a> {
     /// After the clients have stopped: reports what the site holds until both are equal, and then all that it keeps.
     pub async fn finish(&self) {
         while self.pair.phase.get() != Phase::Checking {
-            self.pair.views[self.side].replace(Box::pin(self.views()).await.unwrap_or_default());
+            if !self.pair.is_changing_roles.iter().any(|is_changing| is_changing.get()) {
+                self.pair.views[self.side].replace(Box::pin(self.views()).await.unwrap_or_default());
+            }
             self.pause().await;
         }
         if let Err(error) = Box::pin(self.keep_all()).await {

@@ -32,6 +32,8 @@ pub struct Pair {
     pub held_until: [Cell<Instant>; 2],
     /// The operator of each site fails over next.
     pub is_alarmed: [Cell<bool>; 2],
+    /// A command that each site's operator began during the faults has not ended. A failover may wait for seconds.
+    pub is_changing_roles: [Cell<bool>; 2],
     pub token: RefCell<Option<String>>,
     /// In the order of [`ALL`].
     pub ledgers: [RefCell<Ledger>; ALL.len()],
@@ -52,6 +54,7 @@ impl Pair {
             shape,
             held_until: [(); 2].map(|()| Cell::new(Instant(0))),
             is_alarmed: Default::default(),
+            is_changing_roles: Default::default(),
             token: RefCell::default(),
             ledgers: Default::default(),
             group_states: RefCell::default(),

@@ -163,6 +163,7 @@ impl Server<'_> {
                 Phase::Faults => draw.below(6),
                 _ => u64::MAX,
             };
+            pair.is_changing_roles[self.side].set(pair.phase.get() == Phase::Faults);
             let (command, result) = match choice {
                 0 | 1 => ("switchover", roles::switchover(self.site, &names, true, false).await),
                 2 if pair.shape.has_failovers => {
@@ -173,6 +174,7 @@ impl Server<'_> {
                 }
                 _ => ("rejoin", roles::rejoin(self.site, &names, false).await),
             };
+            pair.is_changing_roles[self.side].set(false);
             let begun = Vec::from_iter(
                 result.into_iter().flatten().filter(|outcome| outcome.obstacle.is_none()).map(|outcome| outcome.name),
             );
