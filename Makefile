@@ -7,7 +7,7 @@
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, SITES=1 with two paired sites
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/internals/injected-bugs.md
@@ -73,7 +73,7 @@ deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)
 test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sites
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sites compare-backups
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -194,6 +194,7 @@ sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --recovery
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --hosts
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --sites
+	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --remotes
 
 # Disks that fail on demand, for tests as root. Outside the workspace, see its Cargo.toml.
 faultdev:
@@ -297,7 +298,7 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(SITES),--sites)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(SITES),--sites) $(if $(REMOTES),--remotes)
 
 # Compiles the engines of two revisions: some minutes, once for each.
 sim-mixed: setup rocksdb
@@ -332,6 +333,9 @@ compare-volumes: setup build venv
 
 compare-sites: setup build venv
 	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/sites.py --program "$(BIN)" $(ARGS)
+
+compare-backups: setup build venv
+	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/backups.py --program "$(BIN)" $(ARGS)
 
 fuzz: setup programs
 	@"$(BIN_FUZZ)" --seconds $(FUZZ_SECONDS)

@@ -120,6 +120,51 @@ groups:
           summary: The sites hold different data.
           runbook: docs/runbooks/site-differs.md
 
+      - alert: BixiRemoteDown
+        expr: max without (instance, level) (bixi_finding{code="remote_down"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A remote does not work.
+          runbook: docs/runbooks/remote-down.md
+
+      - alert: BixiBackupOverdue
+        expr: max without (instance, level) (bixi_finding{code="backup_overdue"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A backup is overdue.
+          runbook: docs/runbooks/backup-overdue.md
+
+      - alert: BixiBackupDamaged
+        expr: max without (instance, level) (bixi_finding{code="backup_damaged"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A backup is damaged.
+          runbook: docs/runbooks/backup-damaged.md
+
+      - alert: BixiReplicationBehind
+        expr: max without (instance, level) (bixi_finding{code="replication_behind"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Replication is behind.
+          runbook: docs/runbooks/replication-behind.md
+
+      - alert: BixiReplicationFailed
+        expr: max without (instance, level) (bixi_finding{code="replication_failed"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Some objects are not replicated.
+          runbook: docs/runbooks/replication-failed.md
+
       - alert: BixiClockDrift
         expr: max without (instance, level) (bixi_finding{code="clock_drift"}) > 0
         for: 5m

@@ -39,12 +39,18 @@ pub enum SiteError {
     /// A switchover waits until these datasets have caught up.
     #[error("the standby is behind with {0}")]
     Behind(String),
-    /// The other site gave no answer.
+    /// The other site or a remote gave no answer.
     #[error("{0}")]
     Unreachable(String),
     /// Stored bytes cannot be read.
     #[error("{0}")]
     Unreadable(String),
+    /// A remote's key or a backup's passphrase is wrong.
+    #[error("{0}")]
+    Denied(String),
+    /// A file of a backup is missing, or has other bytes.
+    #[error("{0}")]
+    Damaged(String),
     /// Try again later.
     #[error("{0}")]
     Unavailable(String),
@@ -93,7 +99,7 @@ impl From<MetaError> for SiteError {
         match error {
             MetaError::Refused { refusal: Refusal::Replaced, .. } => SiteError::Outdated,
             MetaError::Refused { refusal: Refusal::Malformed, text } => SiteError::Invalid(text),
-            MetaError::Refused { refusal: Refusal::NoDataset, text } => SiteError::NotFound(text),
+            MetaError::Refused { refusal: Refusal::NoDataset | Refusal::NoRemote, text } => SiteError::NotFound(text),
             MetaError::Refused { refusal: Refusal::Exists, text } => SiteError::NameTaken(text),
             MetaError::Refused { refusal: Refusal::Tree(errno), .. } => SiteError::Conflict(errno.to_string()),
             MetaError::Refused { text, .. } => SiteError::Conflict(text),

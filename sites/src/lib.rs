@@ -1,5 +1,5 @@
 //! Mirrors buckets, trees, volumes and accounts to a second site, by one mechanism: the standby asks the primary for a snapshot,
-//! and pulls its diff from the last one that it has (docs/decisions/sites.md).
+//! and pulls its diff from the last one that it has (docs/decisions/sites.md). [`backup`] and `replication` send the same diffs to a [`remote`].
 //!
 //! ```text
 //! standby                                          primary
@@ -10,6 +10,16 @@
 //!
 //! Each folder imports only those below it in this list. Roles, epochs and the order of pages are decided where commands are
 //! applied, so a worker may be slow, replaced or doubled without harm.
+
+pub mod backup;
+
+pub mod replication;
+
+mod remote_metadata;
+
+mod repository;
+
+pub mod remote;
 
 mod list_period;
 pub mod operator;
@@ -27,3 +37,4 @@ pub mod link;
 pub mod context;
 pub mod error;
 mod metadata;
+mod throttle;

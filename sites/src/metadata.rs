@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::ask;
 use proto::operations::Body;
 use proto::outcome::{Outcome, Progress};
-use proto::query::AskBucket;
+use proto::query::{AskBucket, DiskEntry};
 use proto::site::change::{AtStep, ChangeSite, Named, Nothing, Receive, ReceiveStep, SiteChange};
 use proto::site::content::Description;
 use proto::site::query::{AskDatasets, AskSite, DatasetView, SiteQuestion, SiteView};
@@ -18,6 +18,8 @@ use crate::error::{Result, SiteError};
 
 /// Commands or queries under way at once where each of many datasets needs one. Raft commits them in batches.
 pub(crate) const AT_ONCE: usize = 64;
+/// A pool is nearly full with less than its size divided by this available.
+const FREE_SHARE: u64 = 20;
 
 #[derive(Clone)]
 pub(crate) struct Metadata(pub MetaClient);
@@ -53,6 +55,13 @@ impl Metadata {
     /// 0 before the cluster is founded.
     pub async fn feature_level(&self) -> Result<u64> {
         Ok(self.0.query(proto::ask::Cluster).await?.map_or(0, |cluster| cluster.feature_level))
+    }
+
+    /// Whether internal snapshots should go, so that they do not stop writes.
+    pub async fn is_nearly_full(&self) -> Result<bool> {
+        let disks = self.0.query(ask::Disks).await?;
+        let sum = |bytes: fn(&DiskEntry) -> u64| disks.iter().filter(|disk| disk.is_working()).map(bytes).sum::<u64>();
+        Ok(sum(|disk| disk.available_bytes) < sum(|disk| disk.total_bytes) / FREE_SHARE)
     }
 
     pub async fn ask(&self, question: SiteQuestion) -> Result<Box<SiteView>> {

@@ -9,6 +9,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod audit;
+mod backup;
 mod bench;
 mod bucket;
 mod cluster;
@@ -25,6 +26,8 @@ mod kms;
 mod meta;
 mod migrate;
 mod object;
+mod remote;
+mod replication;
 mod site;
 mod status;
 mod task;
@@ -37,6 +40,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use platform::Platform;
 
 use self::audit::AuditCommand;
+use self::backup::flags::BackupCommand;
 use self::bench::flags::BenchCommand;
 use self::bucket::class::ClassCommand;
 use self::bucket::flags::BucketCommand;
@@ -58,6 +62,7 @@ use self::kms::KmsCommand;
 use self::meta::flags::MetaCommand;
 use self::migrate::flags::MigrateArgs;
 use self::object::flags::ObjectCommand;
+use self::remote::RemoteCommand;
 use self::site::flags::SiteCommand;
 use self::status::StatusArgs;
 use self::status::top::TopArgs;
@@ -161,6 +166,12 @@ pub enum Command {
     /// Mirror everything to a second site, and change which of the two is the primary
     #[command(subcommand)]
     Site(SiteCommand),
+    /// Add, list and remove buckets in other S3 stores, for backups
+    #[command(subcommand)]
+    Remote(RemoteCommand),
+    /// Back buckets, files, volumes and users up to a remote, and restore them
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Create, join and manage a cluster of several nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -253,6 +264,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Kms(command) => with_platform(|platform| kms::run(platform, command)),
         Command::Key(command) => with_platform(|platform| iam::key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
+        Command::Remote(command) => with_platform(|platform| remote::run(platform, command)),
+        Command::Backup(command) => with_platform(|platform| backup::run(platform, command)),
         Command::Site(command) => with_platform(|platform| site::run(platform, command)),
         Command::Meta(command) => with_platform(|platform| meta::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),

@@ -1,4 +1,4 @@
-//! What a user hands to `bixi` beside flags: the credentials file, the package's settings, paths and misspelt names.
+//! What a user hands to `bixi` beside flags: the credentials file, the package's settings, secrets, times, paths and misspelt names.
 
 // These are the user's files and environment; no cluster decision depends on them.
 #![allow(clippy::disallowed_methods)]
@@ -6,5 +6,7 @@
 pub mod credentials;
 pub mod package;
 pub mod schedule;
+pub mod secrets;
 pub mod spelling;
 pub mod tilde;
+pub mod times;

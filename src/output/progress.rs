@@ -12,6 +12,7 @@ use types::size::format_size;
 
 /// Time between lines where there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
+const BAR_WIDTH: u64 = 20;
 
 /// One command's progress in bytes and files.
 pub struct Progress {
@@ -87,6 +88,17 @@ impl Progress {
         }
     }
 
+    /// Says what is being done.
+    pub fn show(&self, activity: &str) {
+        match &self.bar {
+            Some(bar) => bar.set_message(super::printable(activity)),
+            None if self.platform.clock().now() >= self.began + LINE_EVERY => {
+                eprintln!("{}", super::printable(activity))
+            }
+            None => {}
+        }
+    }
+
     pub fn files(&self) -> u64 {
         self.files.get()
     }
@@ -99,5 +111,30 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
+    }
+}
+
+/// A bar as text, for a table.
+pub fn bar(done_bytes: u64, total_bytes: u64, bytes_per_second: u64) -> String {
+    let filled = (done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
+    let left_s = total_bytes.saturating_sub(done_bytes).checked_div(bytes_per_second);
+    let left = left_s.map(|seconds| format!(", {} left", period(seconds.saturating_mul(1000)))).unwrap_or_default();
+    let [done, total, rate] = [done_bytes, total_bytes, bytes_per_second].map(format_size);
+    format!("[{:.<width$}] {done} of {total}, {rate}/s{left}", "#".repeat(filled), width = BAR_WIDTH as usize)
+}
+
+pub fn period(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
+    let (unit_ms, unit) =
+        units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms || ms == *unit_ms).unwrap_or((1000, "s"));
+    format!("{} {unit}", (ms as f64 / unit_ms as f64 * 10.0).ceil() / 10.0)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_first_copy_has_a_bar_with_its_rate_and_the_time_left() {
+        let text = super::bar(1 << 30, 4 << 30, 8 << 20);
+        assert!(text.starts_with("[#####...............] ") && text.ends_with("MiB/s, 6.4 min left"), "{text}");
     }
 }

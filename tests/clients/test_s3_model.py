@@ -17,7 +17,8 @@ from identities import serve
 from s3_scene import BODY, CUSTOMER_KEY, EVERYBODY, FUTURE, TAGS, Scene, documents
 from shapes import checked
 
-# Features that docs/use/s3.md lists as absent, and two deprecated spellings of operations that are covered.
+# Features that docs/use/s3.md lists as absent, and two deprecated spellings of operations that are covered. Replication needs a
+# remote, and has tests/e2e/test_replication.py.
 ABSENT = "Abac|Analytics|Annotation|Directory|Intelligent|Inventory|Metadata|Metrics|Rename|Replication|Restore|Select|Session"
 SKIPPED = re.compile(f"{ABSENT}|Torrent|Website|WriteGet|[GP].tBucket(Lifecycle|Notification)$")
 OPERATIONS = [name for name in botocore.session.get_session().get_service_model("s3").operation_names if not SKIPPED.search(name)]

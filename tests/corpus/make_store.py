@@ -17,6 +17,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 import harness  # noqa: E402
 import identities  # noqa: E402
 import nfs  # noqa: E402
+import remotes  # noqa: E402
 import sites  # noqa: E402
 from nbd import Nbd  # noqa: E402
 from signs import Admin  # noqa: E402
@@ -156,7 +157,8 @@ def check_later(running):
     encrypted = {
         row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]
     }
-    encrypted = {name: cipher for name, cipher in encrypted.items() if name not in ("gone", "anna/disk", "claim", "member")}
+    later = ("gone", "anna/disk", "claim", "member", "saved-volume", "restored-")
+    encrypted = {name: cipher for name, cipher in encrypted.items() if not name.startswith(later)}
     assert encrypted == {"copy": None, "disk": None, "secret": "aes-256-xts"}
     client = running.client()
     if "trashed" not in [bucket["Name"] for bucket in client.list_buckets()["Buckets"]]:
@@ -465,6 +467,71 @@ def check_sites(running):
     assert sites.contents(client, saved) == {key: pattern(key, 70_000) for key in ("old", "missed")}
 
 
+# Since this level there are remotes and backups.
+BACKUPS = 22
+REPOSITORY_BUCKET = "repository"
+REPLICATED = {"sent": "COMPLETED", "up/../refused": "FAILED"}
+
+
+def fill_backups(running, folder):
+    """Two backups of a dataset of each kind. The remote is gone afterwards, and a bucket of this store has a copy of its files."""
+    client = running.client()
+    client.create_bucket(Bucket="saved-bucket")
+    client.put_bucket_versioning(Bucket="saved-bucket", VersioningConfiguration={"Status": "Enabled"})
+    tell(running, "bucket", "create", "saved-tree", "--kind", "tree")
+    tell(running, "volume", "create", "saved-volume", "--size", str(MIB))
+    with remotes.running_source(folder / "far") as far:
+        store = remotes.Store(far.server.access, folder)
+        tell(running, "remote", "add", "gone", store.url, *store.with_secret)
+        tell(running, "backup", "set", "gone", "--every", "off", "--keep", "2", "--only", "saved-*", *store.with_passphrase)
+        for text in ("old", "new"):
+            client.put_object(Bucket="saved-bucket", Key="a/b", Body=pattern(text, 70_000), ServerSideEncryption="AES256")
+            client.put_object(Bucket="saved-tree", Key="a/b", Body=pattern(text, 70_000))
+            (volume := Nbd(running.nbd).go("saved-volume")).write(0, pattern(text, 4096))
+            volume.disconnect()
+            tell(running, "backup", "run")
+        fill_replication(running, remotes.Store(far.server.access, folder))
+        client.create_bucket(Bucket=REPOSITORY_BUCKET)
+        for key, body in sites.contents(store.s3, store.bucket).items():
+            client.put_object(Bucket=REPOSITORY_BUCKET, Key=key.removeprefix(f"{store.prefix}/"), Body=body)
+
+
+def fill_replication(running, store):
+    """One version is sent, and one has failed."""
+    client, enabled = running.client(), {"Status": "Enabled"}
+    client.create_bucket(Bucket="replicated")
+    for s3, bucket in ((client, "replicated"), (store.s3, store.bucket)):
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=enabled)
+    tell(running, "remote", "add", "replicas", store.url, *store.with_secret)
+    rule = {**enabled, "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::replicas"}}
+    client.put_bucket_replication(Bucket="replicated", ReplicationConfiguration={"Role": "", "Rules": [rule]})
+    for key in REPLICATED:
+        client.put_object(Bucket="replicated", Key=key, Body=b"text")
+    harness.wait_for("the replicas", lambda: replication_statuses(running) == REPLICATED)
+
+
+def replication_statuses(running):
+    return {key: running.client().head_object(Bucket="replicated", Key=key)["ReplicationStatus"] for key in REPLICATED}
+
+
+def check_backups(running):
+    assert replication_statuses(running) == REPLICATED
+    gone, _ = json.loads(tell(running, "backup", "status", "--output", "json"))["remotes"]
+    assert gone["plan"]["only"] == ["saved-*"] and gone["last_complete_ms"] and len(gone["jobs"]) == 2
+    (secret := running.folder / "secret").write_text(running.access.secret_key)
+    (passphrase := running.folder / "passphrase").write_text(remotes.PASSPHRASE)
+    key = ("--access-key", running.access.access_key, "--secret-key-file", secret)
+    tell(running, "remote", "add", "copy", f"{running.endpoint}/{REPOSITORY_BUCKET}", "--read-only", *key)
+    copies = {kind: identities.unique("restored") for kind in ("bucket", "tree", "volume")}
+    for kind, copy in copies.items():
+        tell(running, "backup", "restore", "copy", f"saved-{kind}", "--as", copy, "--passphrase-file", passphrase)
+    tell(running, "remote", "remove", "copy")
+    client = running.client()
+    assert remotes.versions(client, copies["bucket"]) == remotes.versions(client, "saved-bucket")
+    assert sites.contents(client, copies["tree"]) == {"a/b": pattern("new", 70_000)}
+    assert Nbd(running.nbd).go(copies["volume"]).read(0, 4096) == pattern("new", 4096)
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -491,6 +558,8 @@ if __name__ == "__main__":
             fill_bucket_snapshots(running)
         if running.status()["upgrade"]["level"] >= SITES:
             fill_sites(running, root)
+        if running.status()["upgrade"]["level"] >= BACKUPS:
+            fill_backups(running, root)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

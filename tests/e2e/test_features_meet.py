@@ -15,6 +15,7 @@ import pytest
 from backups import Backup, lose_replicas, recovered
 from buckets import refused
 from identities import Principal, policy, serve, statement, unique
+from remotes import REMOTE, Store
 from sites import two_sites
 
 OPEN, SECRET = "news", "hr/pay"
@@ -193,6 +194,23 @@ class Recovery(Feature):
         story.move_to(story.server)
 
 
+class RemoteBackup(Feature):
+    """The bucket is backed up to a bucket at home, and restored elsewhere."""
+
+    def move(self, story):
+        store = Store(story.home.access, story.home.folder)
+        story.bixi("remote", "add", REMOTE, store.url, *store.with_secret)
+        story.bixi("backup", "set", REMOTE, "--every", "off", "--only", story.name, *store.with_passphrase)
+        story.bixi("backup", "run")
+        story.bixi("backup", "stop", REMOTE)
+        story.bixi("remote", "remove", REMOTE)
+        story.move_to(story.elsewhere)
+        story.bixi("remote", "add", REMOTE, store.url, "--read-only", *store.with_secret)
+        story.bixi("backup", "restore", REMOTE, story.name, *store.with_passphrase)
+        story.bixi("remote", "remove", REMOTE)
+        story.has_snapshot = False
+
+
 class SecondSite(Feature):
     """The bucket is written at east, and ends at west after a switchover."""
 
@@ -289,6 +307,11 @@ def second_site(tmp_path_factory):
 @pytest.mark.parametrize("names", [("snapshots", "policy"), ("policy", "versions", "lock", "encryption")], ids="+".join)
 def test_features_keep_their_promises_at_a_second_site(home, elsewhere, second_site, names):
     tell(Story(home, elsewhere), names, second_site)
+
+
+@pytest.mark.parametrize("names", [("snapshots", "policy"), ("policy", "versions", "lock", "encryption", "audit")], ids="+".join)
+def test_features_keep_their_promises_after_a_restore(home, elsewhere, names):
+    tell(Story(home, elsewhere), names, RemoteBackup())
 
 
 @pytest.mark.parametrize("names", REFUSED, ids="+".join)

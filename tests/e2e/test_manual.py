@@ -30,6 +30,9 @@ USER_PAGES = [
     ROOT / "README.md",
     *(path for part in ["start", "use", "operate", "runbooks", "reference"] for path in DOCS.glob(f"{part}/*.md")),
 ]
+RUNBOOKS = [str(path.relative_to(ROOT)) for path in DOCS.glob("runbooks/*.md")]
+BACKUP_RUNBOOKS = [f"docs/runbooks/{name}.md" for name in ("remote-down", "backup-overdue", "backup-damaged")]
+REPLICATION_RUNBOOKS = [name for name in RUNBOOKS if "/replication-" in name]
 # Pages whose commands need what the machines here lack, and what tests those commands instead.
 ELSEWHERE = {
     "docs/start/containers.md": "tests/packages/test_containers.py",
@@ -509,7 +512,7 @@ def test_maintenance(lab, page):
 
 
 @pytest.mark.long
-@follows(*(str(path.relative_to(ROOT)) for path in DOCS.glob("runbooks/*.md") if not path.name.startswith("site-")))
+@follows(*(name for name in RUNBOOKS if "/site-" not in name and name not in BACKUP_RUNBOOKS + REPLICATION_RUNBOOKS))
 def test_runbooks(lab, pages):
     """The commands are run on a cluster. Provoking each alert is left to test_findings.py."""
     a, b, c, d = lab.cluster(4, redundancy="")
@@ -567,6 +570,37 @@ def test_a_second_site(lab, pages):
     stopped("bixi site failover")  # As above.
     west.run(*stopped.all())
     east.check_stored()
+
+
+@pytest.mark.long
+@follows("docs/operate/remote-backups.md", *BACKUP_RUNBOOKS)
+def test_backups_in_a_remote(lab, pages):
+    page, far, old, new = pages["remote-backups"], lab.server("--s3-addr 0.0.0.0:9000"), lab.server(), lab.server()
+    key, secret = far.run("bixi bucket create store", "echo $access_key $secret_key").split()
+    words = {"URL": "http://10.0.0.1:9000/store/bixi", "KEY": key, "NAME": "offsite"}
+    for machine in (old, new):
+        machine.run(f"BIXI_REMOTE_SECRET_KEY={secret} BIXI_BACKUP_PASSPHRASE='a long passphrase'")
+    old.store()
+    old.run("bixi bucket create photos")
+    for heading in ("Begin", "Watch and check", "Restore one dataset"):
+        old.run(*page.under(heading, **words))
+    for name in BACKUP_RUNBOOKS:
+        old.run(*pages[pathlib.Path(name).stem].all(**words))
+    old.run("systemctl stop bixi")
+    new.run(*page.under("Restore a lost cluster", **words))
+    assert new.run("bixi object cat s3://kept/kept | md5sum") == old.run("md5sum <kept")
+
+
+@pytest.mark.long
+@follows("docs/use/replication.md", *REPLICATION_RUNBOOKS)
+def test_replication(lab, pages):
+    far, home = lab.server("--s3-addr 0.0.0.0:9000"), lab.server()
+    far.run("bixi bucket create store", "aws s3api put-bucket-versioning --bucket store --versioning-configuration Status=Enabled")
+    key, secret = far.run("echo $access_key $secret_key").split()
+    home.run(f"BIXI_REMOTE_SECRET_KEY={secret}", "bixi bucket create photos", "echo text >photo", "bixi object cp photo s3://photos/photo")
+    for name in ("replication", "replication-behind", "replication-failed"):
+        home.run(*pages[name].all(URL="http://10.0.0.1:9000/store", KEY=key, NAME="cloud", BUCKET="photos"))
+    far.until("bixi object cat s3://store/photo | grep -qx text")
 
 
 @pytest.mark.long

@@ -154,6 +154,40 @@ def sites(folder: pathlib.Path) -> dict:
             server.kill()
 
 
+def backups(folder: pathlib.Path) -> dict:
+    home, far = (harness.Server(folder / name, dirs=1) for name in ("home", "far"))
+    try:
+        for server, bucket in ((home, "saved"), (far, "store")):
+            server.start()
+            server.client().create_bucket(Bucket=bucket)
+        call, named, keys = Recorder(home), {"remote": "offsite"}, far.credentials()
+        settings = {name: keys[name] for name in ("access_key", "secret_key")}
+        call.with_dry_run("POST /v1/remotes", {"name": "offsite", "url": f"{far.endpoint}/store", "settings": settings})
+        call("POST /v1/remotes/settings", {"name": "offsite", "settings": {"bandwidth": 100 * MIB}})
+        call("GET /v1/remotes")
+        call("POST /v1/backups/plan", {**named, "every_ms": 0, "only": ["saved"], "passphrase": "a long passphrase"})
+        call("POST /v1/backups/jobs", {**named, "kind": "backup"})
+        harness.wait_for("the backup", lambda: call("GET /v1/backups")["remotes"][0]["jobs"][0]["ended_ms"])
+        call("POST /v1/backups/list", named)
+        call.with_dry_run("POST /v1/backups/restore", {**named, "datasets": ["saved"], "new_name": "restored"})
+        call("POST /v1/backups/cancel", named)
+        call("POST /v1/backups/stop", named)
+        s3, enabled = home.client(), {"Status": "Enabled"}
+        for client, bucket in ((s3, "saved"), (far.client(), "store")):
+            client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=enabled)
+        rule = {**enabled, "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::offsite"}}
+        s3.put_bucket_replication(Bucket="saved", ReplicationConfiguration={"Role": "", "Rules": [rule]})
+        s3.put_object(Bucket="saved", Key="secret", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+        harness.wait_for("its failure", lambda: call("POST /v1/replication/failed", {**named, "bucket": "saved"})["versions"])
+        call("GET /v1/replication")
+        s3.delete_bucket_replication(Bucket="saved")
+        call("POST /v1/remotes/remove", {"name": "offsite"})
+        return call.shapes
+    finally:
+        home.kill()
+        far.kill()
+
+
 def first_screen(call: Recorder):
     for path in ("overview", "machines", "history"):
         call.outline(f"GET /v1/{path}")
@@ -249,7 +283,7 @@ def shapes(folder: pathlib.Path) -> dict:
         bucket_snapshots(call, server.client())
         volume_groups(call)
         cluster(call, folder)
-        has_sites = call("GET /v1/site")
+        has_sites, has_backups = call("GET /v1/site"), call("GET /v1/backups")
     finally:
         server.kill()
-    return call.shapes | (sites(folder) if has_sites else {})
+    return call.shapes | (sites(folder) if has_sites else {}) | (backups(folder) if has_backups else {})

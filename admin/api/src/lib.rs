@@ -23,6 +23,8 @@ pub mod metadata;
 pub mod migration;
 pub mod overview;
 pub mod process;
+pub mod remotes;
+pub mod replication;
 pub mod rights;
 pub mod sites;
 pub mod status;
@@ -34,6 +36,7 @@ pub mod volume_groups;
 pub mod volume_trash;
 pub mod volumes;
 
+pub mod backups;
 pub mod body;
 pub mod error;
 pub mod outcome;

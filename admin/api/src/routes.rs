@@ -6,7 +6,9 @@ use schemars::SchemaGenerator;
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
-use crate::{audit, classes, history, machines, metadata, migration, overview, rights, usage};
+use crate::{
+    audit, backups, classes, history, machines, metadata, migration, overview, remotes, replication, rights, usage,
+};
 use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, status};
 use crate::{exports, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
 
@@ -219,6 +221,34 @@ routes! {
     Root POST "/v1/site/drill/start" sites::StartDrill => 200 sites::DatasetOutcomes;
     /// End the drill and delete its clones.
     Root POST "/v1/site/drill/stop" sites::StopDrill => 204 NoContent;
+
+    /// List the remotes.
+    Root GET "/v1/remotes" remotes::ListRemotes => 200 remotes::RemoteList;
+    /// Add a remote.
+    Root POST "/v1/remotes" remotes::AddRemote => 200 remotes::Remote;
+    /// Change the key or the bandwidth of a remote.
+    Root POST "/v1/remotes/settings" remotes::ConfigureRemote => 200 remotes::Remote;
+    /// Remove a remote.
+    Root POST "/v1/remotes/remove" remotes::RemoveRemote => 200 remotes::Remote;
+    /// Show how far each bucket is replicated.
+    Root GET "/v1/replication" replication::GetReplication => 200 replication::ReplicationList;
+    /// List the versions of a bucket that a remote has not taken.
+    Root POST "/v1/replication/failed" replication::ListFailedVersions => 200 replication::FailedVersions;
+
+    /// Show the plan and the jobs of each remote.
+    Root GET "/v1/backups" backups::GetBackups => 200 backups::BackupStatus;
+    /// Say what is backed up to a remote, and how often.
+    Root POST "/v1/backups/plan" backups::SetBackupPlan => 200 backups::PlanOutcome;
+    /// End the backups to a remote.
+    Root POST "/v1/backups/stop" backups::StopBackups => 204 NoContent;
+    /// Ask for a backup, a prune or a check.
+    Root POST "/v1/backups/jobs" backups::StartBackupJob => 200 backups::StartedJob;
+    /// Cancel the jobs of a remote.
+    Root POST "/v1/backups/cancel" backups::CancelBackupJobs => 204 NoContent;
+    /// List the backups in a remote.
+    Root POST "/v1/backups/list" backups::ListBackups => 200 backups::BackupList;
+    /// Begin to restore datasets.
+    Root POST "/v1/backups/restore" backups::RestoreBackups => 200 backups::StartedRestore;
 
     /// List KMS keys.
     Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;

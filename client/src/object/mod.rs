@@ -9,6 +9,7 @@ mod classes;
 mod convert;
 mod generations;
 mod multipart;
+mod replication;
 pub mod settings;
 mod snapshots;
 mod trash;

@@ -25,6 +25,8 @@ pub struct Deletion {
     pub conditions: WriteConditions,
     /// The caller has the right to bypass governance retention, and asks to.
     pub bypass_governance: bool,
+    /// The delete marker is a replica of one in another store.
+    pub is_replica: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -76,6 +78,7 @@ impl Objects {
             conditions: convert::conditions(&deletion.conditions),
             version,
             bypass_governance: deletion.bypass_governance && version.is_some(),
+            is_replica: deletion.is_replica && self.has_level(level::REMOTES).await?,
         });
         let ObjectDeleted { existed, marker } = self.command_in(bucket, command).await?.read();
         Ok(Deleted { existed, marker: marker.map(|row| version_id::format(bucket, row.id())) })

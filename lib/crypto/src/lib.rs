@@ -7,7 +7,7 @@
 //! messages (`rpc`), TLS and the source of randomness (`platform`), block checksums (`types`).
 //!
 //! This is the only user of the packages `ring` and `md-5` (besides `platform`, which takes its randomness and its TLS
-//! provider from `ring`), and `suite` the only user of `aes`, `sm4` and `aes-gcm`.
+//! provider from `ring`), and `suite` the only user of `aes`, `sm4`, `aes-gcm`, `ctr`, `poly1305` and `scrypt`.
 
 pub mod secret;
 

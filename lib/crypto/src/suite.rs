@@ -18,7 +18,7 @@
 //!
 //! AES uses the machine's instructions where it has them, detected at run time. SM4 is implemented in software.
 //!
-//! This is the only user of the packages `aes`, `sm4` and `aes-gcm`.
+//! This is the only user of the packages `aes`, `sm4`, `aes-gcm`, `ctr`, `poly1305` and `scrypt`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -35,6 +35,7 @@ use crate::seal::{NONCE_LEN, OpenError, TAG_LEN};
 use crate::secret::Secret;
 
 pub mod gcm;
+pub mod poly1305_aes;
 mod xts;
 
 use xts::{Ieee, National, Xts};

@@ -195,6 +195,12 @@ mistakes! {
     RejoinKeepsNothing = "rejoin-keeps-nothing",
     /// The history of a snapshot begins when it arrives, not when it is replaced.
     HistoryFromArrival = "history-from-arrival",
+    /// The new versions of a key are replicated newest first.
+    ReplicasOutOfOrder = "replicas-out-of-order",
+    /// A key whose request to a remote got no answer is not checked again.
+    UnansweredForgotten = "unanswered-forgotten",
+    /// Such a key is checked at once, while its request may still arrive.
+    CheckBeforeExpiry = "check-before-expiry",
 }
 
 /// The mistakes that are switched on.

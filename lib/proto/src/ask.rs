@@ -19,6 +19,7 @@ use crate::query::{
     self, AskAccessKey, AskAll, AskBlob, AskBucket, AskChunks, AskObject, AskObjects, AskParts, AskUploads,
     AskVersions, DiskEntry, ListedAccessKey, ListedObject, ListedPart, ListedUpload, ListedVersion, StatusView,
 };
+use crate::remote::query::{AskRemote, RemoteView};
 use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
 use crate::sealing::SealingRow;
 use crate::site::query::{AskSite, SiteView};
@@ -134,6 +135,7 @@ single_answers! {
     Diff(Box<AskDiff>) -> diff: Option<Box<DiffPage>>;
     Clones -> clones: Vec<CloneRow>;
     Site(Box<AskSite>) -> site: Option<Box<SiteView>>;
+    Remote(Box<AskRemote>) -> remote: Option<Box<RemoteView>>;
     TrashedVolumes -> trashed_volumes: Vec<TrashedVolumeRow>;
     KmsKeys -> kms_keys: Vec<KmsKeyRow>;
     WrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
@@ -287,6 +289,8 @@ pub struct View {
     clones: Vec<CloneRow>,
     #[prost(message, optional, boxed, tag = "110")]
     site: Option<Box<SiteView>>,
+    #[prost(message, optional, boxed, tag = "120")]
+    remote: Option<Box<RemoteView>>,
     #[prost(message, repeated, tag = "54")]
     transitions: Vec<Transition>,
     #[prost(message, repeated, tag = "70")]

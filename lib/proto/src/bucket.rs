@@ -26,6 +26,8 @@ pub enum SettingKind {
     Source = 11,
     /// What the principals of the policy stand for. Since feature level 13.
     PolicyBindings = 12,
+    /// A [`crate::remote::replication::Replication`]. Since feature level 22.
+    Replication = 13,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -194,3 +194,20 @@ impl std::fmt::Debug for DataKeyView {
         f.write_str("DataKeyView(..)")
     }
 }
+
+/// The name of the key that `id` stands for. An ARN's region and account are ignored, and MinIO's `arn:aws:kms:NAME` is
+/// understood too.
+pub fn key_name(id: &str) -> &str {
+    let is_arn = id.starts_with("arn:") && id.split(':').nth(2) == Some("kms");
+    let resource = id.rsplit_once(':').filter(|_| is_arn).map_or(id, |(_, resource)| resource);
+    if id.is_empty() || resource == "alias/aws/s3" {
+        return DEFAULT_KEY;
+    }
+    ["key/", "alias/"].into_iter().find_map(|prefix| resource.strip_prefix(prefix)).unwrap_or(resource)
+}
+
+/// What the wrapped data key of an object is bound to. `origin` is the id of its bucket's origin.
+pub fn wrapping_context(origin: u64, key: &str, method: &SseMethod) -> Vec<u8> {
+    let key_len = (key.len() as u64).to_be_bytes();
+    [&origin.to_be_bytes()[..], &key_len, key.as_bytes(), method.context.as_bytes()].concat()
+}

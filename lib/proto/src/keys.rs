@@ -57,7 +57,15 @@
 //! | dataset of a bucket or volume | `72` `00` or `01`, its number u64 | id u64 |
 //! | snapshot of a dataset | `73` id u64, local number u64 | MirrorSnapshotRow |
 //! | blob from another site | `74` partition u16, its cluster u64, partition u32, blob u64, end u64, start u64 | blob u64 |
-//! | blob held for a page | `75` dataset u64, partition u16, blob u64 | empty |
+//! | blob held for a page | `75` dataset or remote u64, partition u16, blob u64 | empty |
+//! | remote | `80` id u64 | RemoteRow |
+//! | backups of a dataset | `81` remote u64, kind u8, its number u64 | SeriesRow |
+//! | pack that backups do not use | `82` remote u64, the pack's id | PackMark |
+//! | job of a remote | `83` remote u64, number u64 | JobRow |
+//! | dataset that is being restored | `84` remote u64 | RestoreRow |
+//! | replication of a bucket | `85` bucket u64, remote u64 | StreamRow |
+//! | bucket that replicates to a remote | `86` remote u64, bucket u64 | empty |
+//! | what replication tries again | `87` bucket u64, remote u64, key escaped, a refused version's number u64 | RetryRow |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
@@ -66,6 +74,7 @@
 use types::ids::{BlobId, ChunkId, DiskId, Partition, PlacementId, SessionId};
 
 use crate::blob_name::{BlobName, BlobRange};
+use crate::remote::rows::SeriesId;
 
 /// First byte of a key.
 pub mod table {
@@ -124,6 +133,14 @@ pub mod table {
     pub const MIRROR_SNAPSHOT: u8 = 0x73;
     pub const RECEIVED_BLOB: u8 = 0x74;
     pub const HELD_BLOB: u8 = 0x75;
+    pub const REMOTE: u8 = 0x80;
+    pub const SERIES: u8 = 0x81;
+    pub const PACK_MARK: u8 = 0x82;
+    pub const REMOTE_JOB: u8 = 0x83;
+    pub const RESTORE: u8 = 0x84;
+    pub const STREAM: u8 = 0x85;
+    pub const STREAM_OF_REMOTE: u8 = 0x86;
+    pub const RETRY: u8 = 0x87;
     pub const APPLIED: u8 = 0xf0;
 }
 
@@ -554,6 +571,44 @@ pub fn site() -> Vec<u8> {
 
 pub fn dataset(id: u64) -> Vec<u8> {
     Key::table(table::DATASET).u64(id).0
+}
+
+/// The key of a remote's row in one of the tables from [`table::REMOTE`] on, or the prefix of its rows there.
+pub fn of_remote(table: u8, remote: u64) -> Vec<u8> {
+    Key::table(table).u64(remote).0
+}
+
+pub fn series(remote: u64, id: SeriesId) -> Vec<u8> {
+    Key::table(table::SERIES).u64(remote).bytes(&[id.kind as u8]).u64(id.local).0
+}
+
+pub fn streams(bucket: u64) -> Vec<u8> {
+    Key::table(table::STREAM).u64(bucket).0
+}
+
+pub fn stream(bucket: u64, remote: u64) -> Vec<u8> {
+    Key(streams(bucket)).u64(remote).0
+}
+
+pub fn stream_of_remote(remote: u64, bucket: u64) -> Vec<u8> {
+    Key::table(table::STREAM_OF_REMOTE).u64(remote).u64(bucket).0
+}
+
+pub fn retries(bucket: u64, remote: u64) -> Vec<u8> {
+    Key::table(table::RETRY).u64(bucket).u64(remote).0
+}
+
+/// A key's check comes before its refused versions, and of those the oldest first.
+pub fn retry(bucket: u64, remote: u64, key: &str, refused: Option<u64>) -> Vec<u8> {
+    refused.into_iter().fold(Key(retries(bucket, remote)).escaped(key.as_bytes()), Key::u64).0
+}
+
+pub fn pack_mark(remote: u64, pack: &[u8]) -> Vec<u8> {
+    Key::table(table::PACK_MARK).u64(remote).bytes(pack).0
+}
+
+pub fn remote_job(remote: u64, number: u64) -> Vec<u8> {
+    Key::table(table::REMOTE_JOB).u64(remote).u64(number).0
 }
 
 pub fn dataset_of_bucket(bucket: u64) -> Vec<u8> {

@@ -27,10 +27,11 @@
 //! | 19 | exports of volumes, snapshots and directories; volumes of provisioners, and snapshots that outlive their volume |
 //! | 20 | flat buckets have snapshots; rows are indexed for diffs; buckets are cloned |
 //! | 21 | a second site mirrors buckets, trees, volumes and accounts; volumes form groups |
+//! | 22 | remotes in other S3 stores; backups into them, and restores |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 21;
+pub const CURRENT: u64 = 22;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -113,5 +114,7 @@ pub const PROVISIONING: u64 = 19;
 pub const BUCKET_SNAPSHOTS: u64 = 20;
 /// From this level on a cluster can be paired with a second site, and volumes form groups.
 pub const SITES: u64 = 21;
+/// From this level on there are remotes, and backups in them.
+pub const REMOTES: u64 = 22;
 /// The level of the one release whose mounts do not say which level they know.
 pub const OF_FIRST_MOUNTS: u64 = 12;

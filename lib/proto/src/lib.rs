@@ -33,6 +33,7 @@ pub mod outcome;
 pub mod plans;
 pub mod query;
 pub mod refusal;
+pub mod remote;
 mod request_roles;
 pub mod roles;
 pub mod root_key;

@@ -263,6 +263,20 @@ pub struct DeleteObject {
     /// The gateway has checked the right to.
     #[prost(bool, tag = "5")]
     pub bypass_governance: bool,
+    /// Another store replicates a delete marker. Since feature level 22.
+    #[prost(bool, tag = "6")]
+    pub is_replica: bool,
+}
+
+impl DeleteObject {
+    /// The feature level that it needs.
+    pub fn level(&self) -> u64 {
+        match self.version {
+            _ if self.is_replica => crate::level::REMOTES,
+            Some(_) => crate::level::S3_SETTINGS,
+            None => self.conditions.level(),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

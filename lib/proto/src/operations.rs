@@ -13,7 +13,7 @@ use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
-use crate::{export, root_key, sealing, site, snapshot_request, trash, version, volume};
+use crate::{export, remote, root_key, sealing, site, snapshot_request, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -157,7 +157,7 @@ operations! {
         DeleteBucket(meta::DeleteBucket) = 31 => FIRST, MEMBERS, ALWAYS;
         PutObject(meta::PutObject) = 32 as body => body.meta.level().max(body.conditions.level()), MEMBERS, GROWS;
         DeleteObject(meta::DeleteObject) = 33 as body
-            => if body.version.is_some() { level::S3_SETTINGS } else { body.conditions.level() }, MEMBERS, ALWAYS;
+            => body.level(), MEMBERS, ALWAYS;
         CreateUpload(meta::CreateUpload) = 34 as body => body.meta.level(), MEMBERS, GROWS;
         PutPart(meta::PutPart) = 35 => FIRST, MEMBERS, GROWS;
         CompleteUpload(meta::CompleteUpload) = 36 as body
@@ -229,6 +229,9 @@ operations! {
         // The second site.
         ChangeSite(Box<site::change::ChangeSite>) = 170 as body
             => level::SITES, GATEWAY, body.change.as_ref().is_some_and(site::change::SiteChange::grows);
+        // Remotes and their backups.
+        ChangeRemote(Box<remote::change::ChangeRemote>) = 180 as body
+            => level::REMOTES, GATEWAY, body.change.as_ref().is_some_and(remote::change::RemoteChange::grows);
         // Exports.
         CreateExport(export::CreateExport) = 140 => level::EXPORTS, GATEWAY, ALWAYS;
         DeleteExport(export::NamedExport) = 141 => level::EXPORTS, GATEWAY, ALWAYS;
@@ -308,6 +311,7 @@ operations! {
         SnapshotsNamed(query::AskBucket) = 85 => level::PROVISIONING, GATEWAY, ALWAYS;
         // Some answers hold keys in the open.
         Site(Box<site::query::AskSite>) = 100 => level::SITES, GATEWAY, ALWAYS;
+        Remote(Box<remote::query::AskRemote>) = 110 => level::REMOTES, GATEWAY, ALWAYS;
         Tree(Box<AskTree>) = 40 => level::TREES, MOUNTS, ALWAYS;
     }
 }

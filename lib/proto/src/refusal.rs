@@ -104,4 +104,7 @@ refusals! {
     /// The pair or the dataset is not in a state for it.
     SiteState = 91,
     NoDataset = 92,
+    NoRemote = 95,
+    /// The remote, its plan or its job is not in a state for it.
+    RemoteState = 96,
 }

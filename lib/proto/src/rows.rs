@@ -511,6 +511,9 @@ pub struct ObjectRow {
     /// The cluster clock when a newer version came; 0 = it is the latest.
     #[prost(uint64, tag = "10")]
     pub replaced_clock_ms: u64,
+    /// A delete marker that is not replicated: a lifecycle rule has made it, or it is a replica. Since feature level 22.
+    #[prost(bool, tag = "11")]
+    pub stays_local: bool,
 }
 
 /// An unfinished multipart upload.

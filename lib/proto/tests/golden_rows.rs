@@ -295,6 +295,7 @@ fn golden_bytes_of_snapshot_rows() {
         is_alone: false,
         held: None,
         pin: 0,
+        backups: 0,
     };
     assert_golden(SnapshotRow { is_alone: true, ..SnapshotRow::default() }, "7001");
     assert_golden(snapshot, "080112017318f403208080808004286330013a0b080a10820218802020882740802048065007580160026804");

@@ -87,6 +87,12 @@ impl Client {
         Client { refuses_link_local: true, ..self }
     }
 
+    /// Says another name in the `Host` header than the address that it connects to.
+    #[must_use]
+    pub fn with_host(self, host: &str) -> Client {
+        Client { signer: self.signer.with_host(host), ..self }
+    }
+
     pub fn platform(&self) -> &Platform {
         &self.platform
     }

@@ -7,6 +7,7 @@ pub mod client;
 pub mod connection;
 pub mod dates;
 pub mod egress;
+pub mod metadata;
 pub mod retry;
 pub mod signer;
 pub mod uri;

@@ -60,6 +60,10 @@ impl Signer {
         Signer { credentials, region: region.to_owned(), host: host.to_owned(), key }
     }
 
+    pub(crate) fn with_host(self, host: &str) -> Signer {
+        Signer { host: host.to_owned(), ..self }
+    }
+
     /// All headers to send: the given ones, `host`, `x-amz-date`, `x-amz-content-sha256`, `authorization`.
     pub fn sign(&self, request: &Unsigned<'_>, now_ms: u64) -> Vec<(String, String)> {
         let amz_date = dates::amz_date(now_ms);

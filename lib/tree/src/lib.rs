@@ -16,6 +16,7 @@
 
 pub mod access;
 mod acl;
+pub mod archive;
 mod attributes;
 pub mod check;
 pub mod clone;

@@ -71,10 +71,10 @@ pub fn take_diverged(tree: &mut Tree<'_>, name: String) -> Result<u32> {
     snapshots::take(tree, name, false, tree.now_ms)
 }
 
-/// The settings and the versioning that the copies hold.
-pub fn copied_settings(tree: &Tree<'_>) -> Result<BucketState> {
+/// The settings and the versioning that the copies hold in the snapshot of a tick. The head's tick gives the present ones.
+pub fn copied_settings(tree: &Tree<'_>, tick: u32) -> Result<BucketState> {
     let mut state = BucketState::default();
-    for (key, value) in tree.rows.scan(&[keys::SETTING], &[], usize::MAX)? {
+    for (key, value) in tree.values_at_tick(tick, &[keys::SETTING], &[keys::SETTING], usize::MAX)? {
         match (key.get(1).copied(), store::unstamped(&value)) {
             (Some(setting_copies::VERSIONING), [mode]) => {
                 state.versioning = Versioning::try_from(i32::from(*mode)).unwrap_or_default();

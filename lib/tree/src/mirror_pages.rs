@@ -176,9 +176,9 @@ fn scan(tree: &Tree<'_>, tick: u32, tables: &[u8], cursor: &[u8], budget: usize)
 }
 
 /// The source of a migration has a secret that only this cluster opens. Old uploads have numbers that the peer may use too.
-pub(crate) fn travels(key: &[u8]) -> bool {
+pub fn travels(key: &[u8]) -> bool {
     match key {
-        [keys::SETTING, kind] => *kind != SettingKind::Source as u8,
+        [keys::SETTING, kind] => ![SettingKind::Source as u8, SettingKind::Replication as u8].contains(kind),
         [keys::UPLOAD, ..] => key.last_chunk().is_some_and(|id| u64::from_be_bytes(*id) >= MIRRORED_UPLOADS_FROM),
         [keys::UPLOAD_PART, ..] => keys::number(key, 0) >= MIRRORED_UPLOADS_FROM,
         _ => true,

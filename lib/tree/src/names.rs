@@ -188,10 +188,12 @@ pub(crate) fn empty_removed(tree: &mut Tree<'_>, mut budget: usize) -> Result<bo
             unlink(tree, &at, inode)?;
             budget -= 1;
         }
-        let directory = Inode::load(tree, number)?;
-        if directory.has_entries() {
+        let mut directory = Inode::load(tree, number)?;
+        if directory.has_entries() && budget == 0 {
             break;
         }
+        // A restore counts entries that it has not found.
+        directory.node.directory.iter_mut().for_each(|own| own.entries = 0);
         tree.delete(&removal.key)?;
         orphans::add(tree, directory)?;
     }

@@ -1,6 +1,7 @@
-//! Finds a bucket by its number.
+//! Finds a bucket by its number, and those that no name finds yet.
 
 use proto::keys;
+use proto::remote::rows::RestoreRow;
 use proto::rows::BucketRow;
 
 use super::txn::Txn;
@@ -12,4 +13,9 @@ pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>,
         Some(name) => txn.get(&keys::bucket(&String::from_utf8_lossy(&name))),
         None => Ok(None),
     }
+}
+
+/// One for each remote at most.
+pub(crate) fn being_restored(txn: &Txn<'_>) -> Result<Vec<BucketRow>, StoreFault> {
+    Ok(txn.table::<RestoreRow>(keys::table::RESTORE)?.into_iter().filter_map(|row| row.bucket).collect())
 }

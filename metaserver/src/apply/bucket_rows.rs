@@ -74,7 +74,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         BucketRows { history, enforces_quotas: true, ..BucketRows::load(txn, env, bucket)? }.run(step)
     }
 
-    /// The same for a bucket that no request reaches: a clone that is being filled, or one that is being purged. No quota
+    /// The same for a bucket that no request reaches: a clone or restore that is being filled, or one that is being purged. No quota
     /// refuses that, and nothing is kept for snapshots.
     pub fn change_unreachable<T>(
         txn: &'a mut Txn<'store>,
@@ -219,6 +219,13 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         }
         self.totals.holds -= u64::from(version.row.meta.lock.is_some_and(|lock| lock.is_held()));
         self.history.delete(self.txn, self.env, version.place.clone())
+    }
+
+    /// Reads the usage again, after it was settled and another [`BucketRows`] has changed it.
+    pub fn reload(&mut self) -> Applied {
+        self.totals = self.txn.get(&keys::usage(self.bucket.id))?.unwrap_or_default();
+        self.settled = Some(self.totals.clone());
+        Ok(())
     }
 
     /// Checks the quotas and stores the usage, for the changes so far.

@@ -12,7 +12,7 @@ use proto::site::rows::SiteRow;
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::Units;
 
-use super::bucket_lookup::by_number;
+use super::bucket_lookup::{being_restored, by_number};
 use super::bucket_rows::has_usage_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::tree_rows::TreeRows;
@@ -42,8 +42,11 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
         outcome.bucket = Some(row);
         return Ok(outcome);
     }
-    if is_name_taken(txn, &body.name)? {
+    if txn.get_bytes(&keys::clone(&body.name))?.is_some() {
         return refuse(Refusal::BucketExists, "a clone of this name is being filled");
+    }
+    if is_name_reserved(txn, &body.name)? {
+        return refuse(Refusal::BucketExists, "a bucket of this name is being restored");
     }
     let id = next_number(txn, env)?;
     let mut row = BucketRow {
@@ -75,9 +78,14 @@ pub(super) fn next_number(txn: &mut Txn<'_>, env: &Env) -> Result<u64, StoreFaul
     Ok((u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?)
 }
 
-/// By a bucket, or by a clone that is being filled.
+/// By a bucket, or by one that is being filled.
 pub(super) fn is_name_taken(txn: &Txn<'_>, name: &str) -> Result<bool, StoreFault> {
-    Ok(txn.get_bytes(&keys::bucket(name))?.is_some() || txn.get_bytes(&keys::clone(name))?.is_some())
+    Ok(txn.get_bytes(&keys::bucket(name))?.is_some() || is_name_reserved(txn, name)?)
+}
+
+/// By a clone or a restore that is being filled.
+pub(super) fn is_name_reserved(txn: &Txn<'_>, name: &str) -> Result<bool, StoreFault> {
+    Ok(txn.get_bytes(&keys::clone(name))?.is_some() || being_restored(txn)?.iter().any(|bucket| bucket.name == name))
 }
 
 /// Refuses while a clone is being filled from the bucket.

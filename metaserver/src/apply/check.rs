@@ -55,6 +55,9 @@ impl Recount<'_> {
         self.scan(&[table::BUCKET], |this, _, value| this.bucket(&BucketRow::from_bytes(value)?))?;
         self.scan(&[table::TRASH], |this, _, value| this.bucket(&TrashRow::from_bytes(value)?.bucket))?;
         self.scan(&[table::CLONE], |this, _, value| this.bucket(&CloneRow::from_bytes(value)?.bucket))?;
+        super::bucket_lookup::being_restored(&Txn::new(self.state))?
+            .iter()
+            .try_for_each(|bucket| self.bucket(bucket))?;
         self.scan(&[table::BLOB], |this, key, value| {
             let references = BlobRow::from_bytes(value)?.shares.wrapping_add(1);
             this.balance = this.balance.wrapping_sub(hash(key).wrapping_mul(references));

@@ -117,7 +117,7 @@ fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Resu
     }
     match due {
         Some(Due::Expiry) if version.is_current() => {
-            if let Some(marker) = versions::hide(rows, &key, Some(version))? {
+            if let Some(marker) = versions::hide(rows, &key, Some(version), true)? {
                 (event.kind, event.version) = (EventKind::ExpiryMarker, marker.id());
             }
         }

@@ -29,6 +29,7 @@ mod locks;
 mod objects;
 pub mod recovery;
 mod references;
+pub(crate) mod remotes;
 mod root_key;
 mod sealing;
 pub(crate) mod sessions;
@@ -274,7 +275,9 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body)?.into(),
         Body::CreateSealingKey(body) => sealing::create_key(txn, body)?.into(),
         Body::ResealSecrets(body) => sealing::reseal(txn, body)?.into(),
-        Body::ConfigureBucket(body) => buckets::configure(txn, env, body)?.into(),
+        Body::ConfigureBucket(body) => {
+            buckets::configure(txn, env, body).and_then(|()| remotes::streams::configure(txn, env, body))?.into()
+        }
         Body::CopyObject(body) => objects::copy(txn, env, body)?.into(),
         Body::UpdateObject(body) => objects::update(txn, env, body)?.into(),
         Body::CountUsage(body) => usage::count(txn, env, body)?.into(),
@@ -323,6 +326,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::RequestSnapshots(body) => snapshot_requests::apply(txn, env, body)?.into(),
         Body::SetVolumeGroup(body) => snapshot_requests::set_group(txn, env, body)?.into(),
         Body::ChangeSite(body) => sites::change(txn, env, cluster, body)?,
+        Body::ChangeRemote(body) => remotes::change(txn, env, &cluster, body)?,
         Body::CreateExport(body) => exports::create(txn, env, body)?.into(),
         Body::DeleteExport(body) => exports::delete(txn, env, body)?,
         Body::CloseExports(body) => exports::close(txn, env, body)?.into(),

@@ -160,7 +160,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
     check(txn, &body.conditions, old.as_ref().map(|old| &old.row))?;
     let existed = old.is_some();
     let marker = BucketRows::change(txn, env, &bucket, |rows| match (body.version, old) {
-        (None, old) => versions::hide(rows, &body.key, old),
+        (None, old) => versions::hide(rows, &body.key, old, body.is_replica),
         (Some(_), None) => Ok(None),
         (Some(_), Some(old)) => {
             versions::remove(rows, &body.key, &old, body.bypass_governance)?;

@@ -4,6 +4,7 @@ use proto::encryption::KmsAction;
 use proto::keys;
 use proto::operations::Body;
 use proto::refusal::Refusal;
+use proto::remote::change::RemoteChange;
 use proto::root_key::{RewrapKeys, RewrappedVolume, UseRootKey};
 use proto::rows::ClusterRow;
 use proto::site::change::SiteChange;
@@ -30,6 +31,10 @@ pub(super) fn note_new_key(txn: &mut Txn<'_>, cluster: &ClusterRow, body: &Body)
         Body::ChangeSite(body) => match &body.change {
             Some(SiteChange::CreateCopy(copy)) => copy.encryption.as_ref().map(|encryption| &encryption.root),
             Some(SiteChange::StoreKeys(stored)) => stored.keys.first().map(|key| &key.row.root),
+            _ => None,
+        },
+        Body::ChangeRemote(body) => match &body.change {
+            Some(RemoteChange::BeginRestore(begin)) => begin.encryption.as_ref().map(|encryption| &encryption.root),
             _ => None,
         },
         _ => None,

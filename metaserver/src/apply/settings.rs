@@ -6,10 +6,11 @@ use proto::keys;
 use proto::lifecycle::{Lifecycle, LifecycleScanRow};
 use proto::lock::DefaultRetention;
 use proto::refusal::Refusal;
+use proto::remote::replication::StreamRow;
 use proto::rows::{BucketKind, BucketRow, Versioning};
 
 use super::context::{Stop, refuse};
-use super::txn::Txn;
+use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
 /// Bytes of one setting.
@@ -54,6 +55,14 @@ pub(super) fn erase(txn: &mut Txn<'_>, bucket: u64) -> Result<(), StoreFault> {
     }
     txn.delete(keys::lifecycle_scan(bucket));
     txn.delete(keys::usage(bucket));
+    // The purge has taken their snapshots. Their workers delete the rest.
+    for (key, value) in txn.scan_prefix(&keys::streams(bucket), usize::MAX)? {
+        let stream = StreamRow::from_bytes(&value)?;
+        txn.put(
+            key,
+            &StreamRow { generation: stream.generation + 1, rules: Vec::new(), base: 0, round: None, ..stream },
+        );
+    }
     Ok(())
 }
 

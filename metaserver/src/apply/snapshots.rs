@@ -136,6 +136,7 @@ pub(super) fn freeze(
         is_alone: ready && row.is_alone,
         held: None,
         pin: if name.is_empty() { Pin::Sending } else { Pin::Unpinned }.into(),
+        backups: 0,
     };
     txn.put(keys::snapshot(row.id, snapshot.number), &snapshot);
     Ok(snapshot)
@@ -487,12 +488,12 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
 /// Deletes a page of a deleted volume's snapshots; those that clones need only lose their names. Returns whether there
 /// were any.
 fn drop_snapshots(txn: &mut Txn<'_>, volume: u64, snapshots: &[SnapshotRow]) -> bool {
-    let named: Vec<&SnapshotRow> =
-        snapshots.iter().filter(|snapshot| !snapshot.hidden || snapshot.pin() != Pin::Unpinned).take(PAGE).collect();
+    let is_kept = |snapshot: &&SnapshotRow| !snapshot.hidden || snapshot.backups > 0 || snapshot.pin() != Pin::Unpinned;
+    let named: Vec<&SnapshotRow> = snapshots.iter().filter(is_kept).take(PAGE).collect();
     for snapshot in &named {
         let key = keys::snapshot(volume, snapshot.number);
         if snapshot.clones > 0 {
-            txn.put(key, &SnapshotRow { hidden: true, pin: Pin::Unpinned.into(), ..(*snapshot).clone() });
+            txn.put(key, &SnapshotRow { hidden: true, pin: Pin::Unpinned.into(), backups: 0, ..(*snapshot).clone() });
         } else {
             txn.delete(key);
         }

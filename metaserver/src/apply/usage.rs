@@ -17,13 +17,18 @@ use crate::store::StoreFault;
 /// Rows that one command counts. The parts of an upload are counted together.
 const PAGE_ROWS: usize = 1000;
 
-/// Every bucket with its usage row. Clones count from their first page, and buckets in the trash until they are purged.
+/// Every bucket with its usage row. Clones and restores count from their first page, and buckets in the trash until they are purged.
 pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> {
     let named = txn.table::<BucketRow>(table::BUCKET)?.into_iter();
     let clones = txn.table::<CloneRow>(table::CLONE)?.into_iter().map(|row| row.bucket);
     let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| (row.bucket, true));
     let mut all = Vec::new();
-    for (bucket, is_trashed) in named.chain(clones).map(|bucket| (bucket, false)).chain(trashed) {
+    for (bucket, is_trashed) in named
+        .chain(clones)
+        .chain(super::bucket_lookup::being_restored(txn)?)
+        .map(|bucket| (bucket, false))
+        .chain(trashed)
+    {
         all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id))?.unwrap_or_default(), bucket, is_trashed });
     }
     Ok(all)

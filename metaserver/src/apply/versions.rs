@@ -6,11 +6,11 @@
 
 use proto::keys::{self, Counter};
 use proto::migration::IMPORTED_BELOW;
-use proto::rows::{ObjectRow, Versioning};
+use proto::rows::{BucketRow, ObjectRow, Versioning};
 use proto::version::NULL;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
-use super::context::Stop;
+use super::context::{Env, Stop};
 use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
@@ -63,6 +63,11 @@ pub(crate) fn marker(txn: &Txn<'_>, bucket: u64, key: &str) -> Lookup {
     Ok(older(txn, bucket, key, u64::MAX, 1)?.pop())
 }
 
+/// It is higher than that of any version in the bucket.
+pub(super) fn next_number(txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Result<u64, Stop> {
+    Ok(IMPORTED_BELOW.saturating_add(bucket.epoch << EPOCH_SHIFT) + txn.next(env.partition, Counter::Version)?)
+}
+
 /// Makes `row` the latest version and returns it with its number. `current` is what [`current`] finds.
 pub(super) fn push(
     rows: &mut BucketRows<'_, '_>,
@@ -74,8 +79,7 @@ pub(super) fn push(
     let current_place = keys::object(rows.env.partition, bucket, key);
     let mut latest = current.map(|row| StoredVersion { place: current_place, row });
     if versioning != Versioning::Unversioned {
-        let number = rows.txn.next(rows.env.partition, Counter::Version)?;
-        row.version = IMPORTED_BELOW.saturating_add(rows.bucket.epoch << EPOCH_SHIFT) + number;
+        row.version = next_number(rows.txn, rows.env, rows.bucket)?;
         row.is_suspended = versioning == Versioning::Suspended;
         if latest.is_none() {
             latest = marker(rows.txn, bucket, key)?;
@@ -120,6 +124,7 @@ pub(super) fn hide(
     rows: &mut BucketRows<'_, '_>,
     key: &str,
     current: Option<StoredVersion>,
+    stays_local: bool,
 ) -> Result<Option<ObjectRow>, Stop> {
     if rows.bucket.versioning() == Versioning::Unversioned {
         current.map(|current| rows.destroy(&current, false)).transpose()?;
@@ -127,6 +132,7 @@ pub(super) fn hide(
     }
     let mut marker = ObjectRow {
         delete_marker: true,
+        stays_local: stays_local && rows.env.level >= proto::level::REMOTES,
         modified_ms: rows.env.now_ms,
         clock_ms: rows.env.clock_ms,
         ..ObjectRow::default()

@@ -2,14 +2,13 @@
 //!
 //! Invariant: a header that asks for a guarantee (encryption, lock, access list, tags, storage class) is never ignored.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use client::object::api::{ObjectInfo, ObjectMeta, WriteConditions};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use proto::remote::replication::{REPLICA_FIELD, REPLICA_MARK_LEN_MAX};
 use s3_client::dates;
+use s3_client::metadata::{decoded_word, encoded_word};
 use s3_client::uri::Query;
 
 use super::checksum::ChecksumKind;
@@ -37,10 +36,6 @@ const UNIMPLEMENTED: &[&str] = &[
     "x-amz-restore",
     "x-amz-snowball",
 ];
-
-/// The delimiters of an RFC 2047 encoded word with UTF-8 in base64.
-const WORD: &str = "=?UTF-8?B?";
-const WORD_END: &str = "?=";
 
 pub fn text<'a>(headers: &'a HeaderMap, name: &'static str) -> S3Result<Option<&'a str>> {
     match headers.get(name).map(HeaderValue::to_str) {
@@ -161,7 +156,9 @@ fn user_metadata(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
             })
             .or_insert(value);
     }
-    let size: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
+    // The source of a replica may have used all the room.
+    let counted = user.iter().filter(|(name, value)| *name != REPLICA_FIELD || value.len() > REPLICA_MARK_LEN_MAX);
+    let size: usize = counted.map(|(name, value)| name.len() + value.len()).sum();
     if size > USER_METADATA_MAX {
         return Err(metadata_too_large(size, USER_METADATA_MAX));
     }
@@ -174,18 +171,6 @@ fn lossless(bytes: &[u8]) -> String {
         Ok(text) => text.to_owned(),
         Err(_) => bytes.iter().map(|byte| char::from(*byte)).collect(),
     }
-}
-
-/// Encodes a non-ASCII header value as one RFC 2047 word.
-fn encoded_word(value: &str) -> Cow<'_, str> {
-    if value.is_ascii() { Cow::Borrowed(value) } else { format!("{WORD}{}{WORD_END}", STANDARD.encode(value)).into() }
-}
-
-/// The text of such a word; anything else stays as it is.
-fn decoded_word(value: String) -> String {
-    let inner = value.strip_prefix(WORD).and_then(|rest| rest.strip_suffix(WORD_END));
-    let text = inner.and_then(|inner| String::from_utf8(STANDARD.decode(inner).ok()?).ok());
-    text.filter(|text| !text.contains(char::is_control)).unwrap_or(value)
 }
 
 /// The response headers of a GET or HEAD, except length and range.
@@ -296,11 +281,10 @@ pub fn flag(headers: &HeaderMap, name: &'static str) -> S3Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        decoded_word, encoded_word, object_meta, refuse_unimplemented, take_from_query, user_metadata, write_conditions,
-    };
+    use super::{object_meta, refuse_unimplemented, take_from_query, user_metadata, write_conditions};
     use crate::errors::Code;
     use http::HeaderMap;
+    use s3_client::metadata::{decoded_word, encoded_word};
     use s3_client::uri::Query;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {

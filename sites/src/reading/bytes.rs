@@ -7,7 +7,6 @@ use client::volume::{SnapshotId, StoredBytes, VolumeError};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::content::Source;
 use proto::site::query::{AskMaps, SiteQuestion};
-use proto::site::rows::DatasetRow;
 use proto::tree::query::FileMap;
 
 use crate::context::SiteContext;
@@ -31,16 +30,18 @@ pub(crate) async fn of_volume(volume: &StoredBytes, sources: &[Source]) -> Resul
     Ok(joined(reads.try_collect().await.map_err(|error: VolumeError| SiteError::Unreadable(error.to_string()))?))
 }
 
+/// An internal snapshot of a bucket or tree.
+#[derive(Clone, Copy)]
+pub(crate) enum BucketSnapshot {
+    OfDataset { dataset: u64, local: u64 },
+    OfBackup { bucket: u64, tick: u64 },
+}
+
 /// The same for blobs and files. A hole in a file reads as zeroes.
-pub(crate) async fn of_bucket(
-    context: &SiteContext,
-    dataset: &DatasetRow,
-    snapshot: u64,
-    sources: &[Source],
-) -> Result<Bytes> {
+pub(crate) async fn of_bucket(context: &SiteContext, snapshot: BucketSnapshot, sources: &[Source]) -> Result<Bytes> {
     let mut attempts = 1;
     loop {
-        match read_once(context, dataset, snapshot, sources).await {
+        match read_once(context, snapshot, sources).await {
             Err(SiteError::Unreadable(_)) if attempts < ATTEMPTS => attempts += 1,
             result => return result,
         }
@@ -50,20 +51,23 @@ pub(crate) async fn of_bucket(
 /// Maps of the first of the sources, at least one.
 pub(crate) async fn maps(
     context: &SiteContext,
-    dataset: &DatasetRow,
-    snapshot: u64,
+    snapshot: BucketSnapshot,
     sources: Vec<Source>,
 ) -> Result<Vec<FileMap>> {
-    let view = context.meta.ask(SiteQuestion::Maps(AskMaps { dataset: dataset.id, snapshot, sources })).await?;
+    let ask = match snapshot {
+        BucketSnapshot::OfDataset { dataset, local } => AskMaps { dataset, snapshot: local, sources, bucket: 0 },
+        BucketSnapshot::OfBackup { bucket, tick } => AskMaps { dataset: 0, snapshot: tick, sources, bucket },
+    };
+    let view = context.meta.ask(SiteQuestion::Maps(ask)).await?;
     context.objects.blobs().reader().learn(view.chunks);
     if view.maps.is_empty() { Err(SiteError::SnapshotGone) } else { Ok(view.maps) }
 }
 
-async fn read_once(context: &SiteContext, dataset: &DatasetRow, snapshot: u64, sources: &[Source]) -> Result<Bytes> {
+async fn read_once(context: &SiteContext, snapshot: BucketSnapshot, sources: &[Source]) -> Result<Bytes> {
     let (mut left, mut parts) = (VecDeque::from(sources.to_vec()), Vec::new());
     while !left.is_empty() {
         let mut found = Vec::new();
-        for map in maps(context, dataset, snapshot, left.iter().copied().collect()).await? {
+        for map in maps(context, snapshot, left.iter().copied().collect()).await? {
             let Some(source) = left.pop_front() else { break };
             if source.blob != 0 && map.spans.iter().map(|span| span.piece.len).sum::<u64>() != source.len {
                 return Err(SiteError::Unreadable(format!("blob {} is missing, or too short", source.blob)));

@@ -107,7 +107,12 @@ impl RowHasher<'_> {
                 page.next = Some(at(first + 1));
                 break;
             }
-            let bytes = stored::of_bucket(self.context, self.dataset, self.snapshot, &[source]).await;
+            let bytes = stored::of_bucket(
+                self.context,
+                stored::BucketSnapshot::OfDataset { dataset: self.dataset.id, local: self.snapshot },
+                &[source],
+            )
+            .await;
             page.hashes.push(hash_of(at(first + 1), &[], bytes)?);
             from = if source.blob == 0 { first + BLOCK_LEN } else { first + source.len };
         }
@@ -144,7 +149,13 @@ impl RowHasher<'_> {
         loop {
             let end = found.map_or(tree::content::FILE_SIZE_MAX, |block| block.offset + BLOCK_LEN);
             let rest = Source { inode, offset, len: end.saturating_sub(offset), ..Source::default() };
-            let map = stored::maps(self.context, self.dataset, self.snapshot, vec![rest]).await?.remove(0);
+            let map = stored::maps(
+                self.context,
+                stored::BucketSnapshot::OfDataset { dataset: self.dataset.id, local: self.snapshot },
+                vec![rest],
+            )
+            .await?
+            .remove(0);
             for piece in map.spans.iter().map(|span| &span.piece) {
                 let block = found.get_or_insert(Source {
                     inode,

@@ -45,16 +45,7 @@ pub(crate) async fn page(context: &SiteContext, dataset: &DatasetRow, ask: AskRo
                 .filter(|source| source.blob != 0)
                 .for_each(|source| source.check = checks.of(partition, source.blob));
         }
-        let open = async |access_key: &str, sealed: &[u8]| match context
-            .objects
-            .accounts()
-            .open_secret(access_key, sealed)
-            .await?
-        {
-            Some(opened) => Ok(opened.text.expose().clone().into_bytes()),
-            None => Err(SiteError::Unreadable(format!("the secret of access key {access_key} cannot be opened"))),
-        };
-        convert_secrets(row, open).await?;
+        open_secrets(context, row).await?;
     }
     Ok(page)
 }
@@ -72,6 +63,22 @@ pub(crate) async fn take_in(context: &SiteContext, checks: &BlobChecks, row: &mu
             return Err(SiteError::malformed_answer());
         }
     }
+    seal_secrets(context, row).await
+}
+
+/// Opens the secrets of a row of the accounts. Other rows stay as they are.
+pub(crate) async fn open_secrets(context: &SiteContext, row: &mut RowChange) -> Result<()> {
+    let open =
+        async |access_key: &str, sealed: &[u8]| match context.objects.accounts().open_secret(access_key, sealed).await?
+        {
+            Some(opened) => Ok(opened.text.expose().clone().into_bytes()),
+            None => Err(SiteError::Unreadable(format!("the secret of access key {access_key} cannot be opened"))),
+        };
+    convert_secrets(row, open).await
+}
+
+/// The reverse of [`open_secrets`], by this cluster's key.
+pub(crate) async fn seal_secrets(context: &SiteContext, row: &mut RowChange) -> Result<()> {
     let seal =
         async |access_key: &str, secret: &[u8]| Ok(context.objects.accounts().sealer().await?.seal(access_key, secret));
     convert_secrets(row, seal).await

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use proto::site::content::Source;
 use proto::site::link::{DiffRequest, PeerQuestion, ReadRequest, SiteAnswer};
 
-use super::throttle::Throttle;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::link::Link;
 use crate::sending::SOURCES_MAX;
+use crate::throttle::Throttle;
 
 /// Reads in flight for one leg. With a round trip of 50 ms they carry 300 MiB a second.
 pub(super) const READS_AT_ONCE: usize = 16;

@@ -6,7 +6,6 @@ mod buckets;
 mod fetching;
 mod legs;
 pub(crate) mod role_changes;
-pub(crate) mod throttle;
 pub(crate) mod verification;
 pub(crate) mod volumes;
 
@@ -21,12 +20,12 @@ use proto::site::query::{ImportKeys, SiteQuestion};
 use proto::site::rows::{DatasetKind, DatasetRow, Goal};
 use types::checksum::crc64;
 
-use self::throttle::Throttle;
 use self::volumes::Attachments;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::link::Link;
 use crate::metadata::Dataset;
+use crate::throttle::Throttle;
 
 /// What the transfers of one process share.
 pub(crate) struct Receiver {
@@ -151,7 +150,10 @@ impl Receiver {
     async fn fetch_keys(&self, link: &Link, hash: u64) -> Result<()> {
         if self.keys_hash.get() != Some(hash) {
             let answer = link.ask(PeerQuestion::KmsKeys(Nothing {})).await?;
-            self.context.meta.ask(SiteQuestion::ImportKeys(ImportKeys { keys: answer.kms_keys })).await?;
+            self.context
+                .meta
+                .ask(SiteQuestion::ImportKeys(ImportKeys { keys: answer.kms_keys, is_restore: false }))
+                .await?;
             self.keys_hash.set(Some(answer.keys_hash));
         }
         Ok(())

@@ -166,7 +166,8 @@ impl Sender {
         if sources.iter().any(|source| source.blob != 0 && source.check != checks.of(partition, source.blob)) {
             return Err(SiteError::Invalid("the blob was not offered".into()));
         }
-        stored::of_bucket(&self.context, row, local_of(&dataset, snapshot)?, &sources).await
+        let snapshot = stored::BucketSnapshot::OfDataset { dataset: row.id, local: local_of(&dataset, snapshot)? };
+        stored::of_bucket(&self.context, snapshot, &sources).await
     }
 
     async fn hashes(&self, request: HashRequest) -> Result<HashPage> {

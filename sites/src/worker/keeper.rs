@@ -7,11 +7,10 @@ use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
 use proto::leader_time::LeaderTime;
-use proto::query::DiskEntry;
+use proto::level;
 use proto::site::change::{Named, Nothing, Release, SiteChange};
 use proto::site::query::{AskBoard, DatasetView, Progress, SiteQuestion, WorkerReport, WorkerState};
 use proto::site::rows::{ACCOUNTS, MirrorSnapshotRow, Role, SiteRow};
-use proto::{ask, level};
 
 use super::history;
 use super::shared::{Queue, Shared};
@@ -25,9 +24,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const EXPIRY_PERIOD: Duration = Duration::from_secs(20);
 /// With many datasets, it looks for expired snapshots once in so many lists.
 const LISTS_PER_EXPIRY: u32 = 60;
-/// A primary is nearly full with less than its size divided by this available.
-const FREE_SHARE: u64 = 20;
-/// It then drops snapshots that the standby has not confirmed for this long.
+/// A primary that is nearly full drops snapshots that the standby has not confirmed for this long.
 const UNCONFIRMED_MAX_MS: u64 = 60_000;
 
 pub(super) struct Keeper {
@@ -249,7 +246,7 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
     let keeps_old_bytes = dataset.view.unchanged_ms.is_none() || offered.clone().count() > 1;
     // Sites that pair again go on from a common snapshot.
     let is_obsolete = !is_paired && is_older_than(history_ms);
-    let gives_up = is_obsolete || is_stuck && keeps_old_bytes && is_nearly_full(&meta.0.query(ask::Disks).await?);
+    let gives_up = is_obsolete || is_stuck && keeps_old_bytes && meta.is_nearly_full().await?;
     let offered: Vec<u64> = offered.filter(|_| gives_up).map(|snapshot| snapshot.local).collect();
     let (name, has_given_up) = (&dataset.view.name, !offered.is_empty());
     if !history.is_empty() || has_given_up {
@@ -267,9 +264,4 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
         );
     }
     Ok(())
-}
-
-fn is_nearly_full(disks: &[DiskEntry]) -> bool {
-    let sum = |bytes: fn(&DiskEntry) -> u64| disks.iter().filter(|disk| disk.is_working()).map(bytes).sum::<u64>();
-    sum(|disk| disk.available_bytes) < sum(|disk| disk.total_bytes) / FREE_SHARE
 }

@@ -2,11 +2,10 @@
 
 use admin_api::sites::SettingsChange;
 use clap::{Args, Subcommand};
-use s3_client::dates::parse_rfc3339;
-use types::period::parse_period;
 use types::size::parse_size;
 
 use crate::flags::{ChangeArgs, ReadArgs};
+use crate::input::times::{Moment, moment, period_ms};
 
 /// `bixi site ...`. A dataset is a bucket, a volume, a group of volumes, or `accounts`.
 #[derive(Subcommand)]
@@ -169,35 +168,4 @@ impl From<SettingsArgs> for SettingsChange {
         let exclude = exclude.map(|patterns| patterns.into_iter().filter(|pattern| !pattern.is_empty()).collect());
         SettingsChange { every_ms: every, history_ms: history, max_lag_ms: max_lag, bandwidth, exclude }
     }
-}
-
-/// The value of `--at`.
-#[derive(Clone, Copy)]
-pub enum Moment {
-    UnixMs(u64),
-    AgoMs(u64),
-}
-
-impl Moment {
-    pub fn unix_ms(self, now_ms: u64) -> u64 {
-        match self {
-            Moment::UnixMs(unix_ms) => unix_ms,
-            Moment::AgoMs(ago_ms) => now_ms.saturating_sub(ago_ms),
-        }
-    }
-}
-
-fn moment(text: &str) -> Result<Moment, &'static str> {
-    let found = parse_rfc3339(text.trim()).map(Moment::UnixMs).or_else(|| period_ms(text).ok().map(Moment::AgoMs));
-    found.ok_or(
-        "expected a time with its zone, like 2026-03-01T10:40:00Z or 2026-03-01T18:40:00+08:00, or a period, like 2h",
-    )
-}
-
-fn period_ms(text: &str) -> Result<u64, String> {
-    let in_ms = text.strip_suffix("ms").and_then(|digits| digits.parse().ok());
-    in_ms.map_or_else(
-        || parse_period(text).map(|seconds| seconds.saturating_mul(1000)).map_err(|error| error.to_string()),
-        Ok,
-    )
 }

@@ -12,11 +12,12 @@ use s3_client::dates::iso8601;
 use serde_json::json;
 
 use super::diverged::amount;
-use super::flags::{Moment, RoleArgs};
+use super::flags::RoleArgs;
 use super::status::{pause_after, wait_until};
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::ChangeArgs;
+use crate::input::times::Moment;
 use crate::output::{end_dry_run, print_result, printable};
 
 const CATCH_UP_POLL: Duration = Duration::from_millis(500);

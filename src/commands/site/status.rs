@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_api::sites::{Dataset, DatasetOutcome, FirstCopy, GetSite, SiteSettings, SiteStatus};
+use admin_api::sites::{Dataset, DatasetOutcome, GetSite, SiteSettings, SiteStatus};
 use platform::Platform;
 use platform::clock::Instant;
 use s3_client::dates::iso8601;
@@ -12,7 +12,7 @@ use types::size::format_size;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{Output, ReadArgs};
-use crate::output::progress::Progress;
+use crate::output::progress::{Progress, bar, period};
 use crate::output::screen::Screen;
 use crate::output::{print_json, print_line, printable, table};
 
@@ -21,7 +21,6 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 /// A pause lasts so many times as long as the poll before it, up to the next.
 const PAUSE_PER_POLL: u32 = 4;
 const SLOW_POLL_MAX: Duration = Duration::from_secs(5);
-const BAR_WIDTH: u64 = 20;
 
 pub async fn show(platform: &Platform, names: &[String], waits: bool, read: &ReadArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &read.access)?;
@@ -164,37 +163,11 @@ fn notes(dataset: &Dataset) -> String {
         dataset.group.as_ref().map(|group| format!("in group {group}")),
         dataset.deleted.then(|| "deleted at the primary".to_owned()),
         dataset.changing.then(|| "changing its role".to_owned()),
-        dataset.first_copy.as_ref().map(bar),
+        dataset.first_copy.as_ref().map(|copy| bar(copy.copied_bytes, copy.total_bytes, copy.bytes_per_second)),
         if dataset.name_taken { Some("name taken".to_owned()) } else { dataset.problem.clone() },
         dataset.verification.running.then(|| "being verified".to_owned()),
         (differences > 0).then(|| format!("differences: {differences}")),
         (!dataset.diverged.is_empty()).then(|| format!("diverged states: {}", dataset.diverged.len())),
     ];
     notes.into_iter().flatten().collect::<Vec<_>>().join("; ")
-}
-
-fn bar(&FirstCopy { copied_bytes, total_bytes, bytes_per_second }: &FirstCopy) -> String {
-    let filled = (copied_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
-    let left_s = total_bytes.saturating_sub(copied_bytes).checked_div(bytes_per_second);
-    let left = left_s.map(|seconds| format!(", {} left", period(seconds.saturating_mul(1000)))).unwrap_or_default();
-    let [copied, total, rate] = [copied_bytes, total_bytes, bytes_per_second].map(format_size);
-    format!("[{:.<width$}] {copied} of {total}, {rate}/s{left}", "#".repeat(filled), width = BAR_WIDTH as usize)
-}
-
-fn period(ms: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
-    let (unit_ms, unit) =
-        units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms || ms == *unit_ms).unwrap_or((1000, "s"));
-    format!("{} {unit}", (ms as f64 / unit_ms as f64 * 10.0).ceil() / 10.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{FirstCopy, bar};
-
-    #[test]
-    fn a_first_copy_has_a_bar_with_its_rate_and_the_time_left() {
-        let text = bar(&FirstCopy { copied_bytes: 1 << 30, total_bytes: 4 << 30, bytes_per_second: 8 << 20 });
-        assert!(text.starts_with("[#####...............] ") && text.ends_with("MiB/s, 6.4 min left"), "{text}");
-    }
 }

@@ -9,12 +9,12 @@ use s3_client::dates::iso8601;
 use serde_json::json;
 use types::size::format_size;
 
-use super::flags::Moment;
 use super::roles::{lines, report, require_no_obstacle};
 use super::status::{begun_ids, pause_after, wait_until};
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::ChangeArgs;
+use crate::input::times::Moment;
 use crate::output::{end_dry_run, print_result, printable};
 
 const CLONE_POLL: Duration = Duration::from_millis(200);

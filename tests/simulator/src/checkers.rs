@@ -26,6 +26,8 @@ pub enum Checker {
     Versions,
     /// A standby holds a state that a primary had, and every acknowledged write is live or diverged (`sites`).
     Sites,
+    /// A restore gives a state that the dataset had, and replicas end as their source does (`remotes`).
+    Remotes,
     /// Every error is one that an injected fault can explain.
     Answers,
     /// No term has two leaders.
@@ -57,7 +59,7 @@ pub enum Checker {
 }
 
 impl Checker {
-    pub const ALL: [Checker; 21] = [
+    pub const ALL: [Checker; 22] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
@@ -65,6 +67,7 @@ impl Checker {
         Checker::Files,
         Checker::Versions,
         Checker::Sites,
+        Checker::Remotes,
         Checker::Answers,
         Checker::Leaders,
         Checker::Replicas,

@@ -71,6 +71,9 @@ struct Args {
     /// Run two paired sites instead, whose operators switch over, fail over and rejoin.
     #[arg(long)]
     sites: bool,
+    /// Run a cluster instead that backs up and replicates to an unreliable S3 store.
+    #[arg(long)]
+    remotes: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -118,6 +121,7 @@ impl Args {
             recovery: self.recovery,
             hosts: self.hosts,
             sites: self.sites,
+            remotes: self.remotes,
         }
     }
 }
@@ -308,6 +312,7 @@ fn print_failure(report: &Report, args: &Args) {
         (args.recovery, " RECOVERY=1"),
         (args.hosts, " HOSTS=1"),
         (args.sites, " SITES=1"),
+        (args.remotes, " REMOTES=1"),
     ];
     let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };

@@ -51,6 +51,8 @@ pub struct Options {
     pub hosts: bool,
     /// Run two paired sites (`sites`) instead.
     pub sites: bool,
+    /// Run a cluster with backups and replicas in an S3 store (`remotes`) instead.
+    pub remotes: bool,
 }
 
 impl Options {
@@ -72,6 +74,9 @@ impl Options {
 pub fn run(seed: u64, options: &Options) -> Report {
     if let Some(story) = options.profile.and_then(Story::of_bug).or(options.hosts.then(|| Story::of_seed(seed))) {
         return crate::hosts::run(seed, story, &options.injected, options.trace_events);
+    }
+    if options.remotes || options.profile.is_some_and(crate::remotes::expose) {
+        return crate::remotes::run(seed, options.trace_events, options.injected.clone());
     }
     if options.sites || options.profile.is_some_and(crate::sites::expose) {
         return crate::sites::run(seed, options.trace_events, options.injected.clone(), options.profile);

@@ -10,7 +10,7 @@ use super::workspace::Workspace;
 const LAYERS: [&[&str]; 10] = [
     &["lib/types", "lib/i18n"],
     &["lib/proto", "lib/erasure", "lib/crypto", "admin/api", "lib/policy"],
-    &["lib/platform", "lib/tree"],
+    &["lib/platform", "lib/tree", "lib/restic"],
     &["lib/rpc", "lib/s3-client", "lib/csi"],
     &["client", "metaserver", "chunkserver", "lib/telemetry"],
     &["s3-gateway", "block-gateway", "file-gateway", "sites", "admin/console"],

@@ -15,6 +15,8 @@ export interface ReadRoutes {
   "GET /v1/volumes/trash": { volumes: api.Trashed[] };
   "GET /v1/trees": { trees: api.Tree[] };
   "GET /v1/exports": { exports: api.Export[] };
+  "GET /v1/backups": { remotes: api.RemoteBackups[] };
+  "GET /v1/replication": { buckets: api.BucketReplication[] };
   "GET /v1/access": { keys: api.KeyAccess[] };
   "POST /v1/volumes/status": api.VolumeStatus;
   "POST /v1/safe-to-remove": api.RemovalImpact;

@@ -235,3 +235,39 @@ export interface NvmeAccess {
   chap_secret: string | null;
   ports: { node: string; address: string }[];
 }
+
+export interface RemoteBackups {
+  remote: { name: string; url: string; read_only: boolean; problem: string | null };
+  plan: { every_ms: number } | null;
+  last_complete_ms: number | null;
+  overdue: boolean;
+  failure: string | null;
+  damage: string | null;
+  jobs: BackupJob[];
+}
+
+export interface BackupJob {
+  number: number;
+  kind: "backup" | "prune" | "check" | "quick_check" | "restore" | "other";
+  asked_ms: number;
+  began_ms: number | null;
+  ended_ms: number | null;
+  activity: string;
+  done_bytes: number;
+  total_bytes: number;
+  sent_bytes: number;
+  notes: { dataset: string | null; text: string }[];
+  problem_count: number;
+  error: string | null;
+}
+
+export interface BucketReplication {
+  bucket: string;
+  remote: string;
+  state: "idle" | "sending" | "in_trash" | "standby" | "other";
+  lag_ms: number;
+  done_bytes: number;
+  total_bytes: number | null;
+  failed_count: number;
+  problem: string | null;
+}

@@ -217,6 +217,7 @@ fn name_of(setting: SettingKind) -> &'static str {
         SettingKind::Encryption => "encryption",
         SettingKind::Logging => "logging",
         SettingKind::Notification => "notification",
+        SettingKind::Replication => "replication",
         SettingKind::Source => "migration-source",
     }
 }

@@ -49,6 +49,7 @@ pub(super) fn site_error(error: SiteError) -> ApiError {
         SiteError::Invalid(text) => ApiError::invalid(text),
         SiteError::NotFound(text) => ApiError::not_found(text),
         SiteError::Conflict(text) | SiteError::NameTaken(text) => ApiError::conflict(text),
+        SiteError::Denied(text) => ApiError::new(403, "RemoteDenied", text),
         SiteError::Behind(_) => ApiError::new(409, STANDBY_BEHIND, error.to_string()),
         SiteError::OutsideHistory { oldest_ms: Some(oldest_ms), now_ms } => {
             ApiError::conflict(format!("{error}, which reaches from {} to {}", iso8601(oldest_ms), iso8601(now_ms)))

@@ -4,6 +4,7 @@
 //! route; `resources` checks the volume or tree that a request names.
 
 mod audit;
+mod backups;
 mod bucket_clones;
 mod bucket_restore;
 mod bucket_snapshots;
@@ -21,6 +22,8 @@ mod nvme;
 mod overview;
 mod process;
 mod provisioning;
+mod remotes;
+mod replication;
 mod rights;
 mod site_pairing;
 mod site_roles;
@@ -65,6 +68,7 @@ use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::migration::job::MigrationJobs;
+use sites::backup::context::BackupContext;
 use sites::context::SiteContext;
 use telemetry::audit_log::readers::LogReaders;
 
@@ -119,12 +123,15 @@ impl AdminParts {
         self.spawn_reporter(listener.local_addr());
         platform.spawn_worker(self.credentials.clone());
         platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
+        let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
+        sites::backup::worker::start(&backups, sites::replication::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
         let (log_readers, last_reports) = (LogReaders::default(), Rc::default());
         let dispatch: Dispatch = Box::new(move |Admitted { route, parameters, caller, peer, headers }, body| {
             let call = AdminCall {
                 parts: Rc::clone(&parts),
+                backups: Rc::clone(&backups),
                 migrations: Rc::clone(&migrations),
                 restorer: Rc::clone(&restorer),
                 log_readers: log_readers.clone(),
@@ -165,6 +172,7 @@ impl AdminParts {
 
 struct AdminCall {
     parts: Rc<AdminParts>,
+    backups: Rc<BackupContext>,
     migrations: Rc<MigrationJobs>,
     restorer: Rc<TreeRestorer>,
     log_readers: LogReaders,

@@ -159,12 +159,7 @@ fn with_copy(view: &DatasetView, progress: Option<&Progress>) -> Dataset {
     Dataset {
         id: dataset_id(row.id),
         name: view.name.clone(),
-        kind: Some(match row.kind() {
-            rows::DatasetKind::Volume => DatasetKind::Volume,
-            rows::DatasetKind::Bucket => DatasetKind::Bucket,
-            rows::DatasetKind::Tree => DatasetKind::Tree,
-            rows::DatasetKind::Accounts => DatasetKind::Accounts,
-        }),
+        kind: Some(describe_kind(row.kind())),
         group: unless_empty(&view.group),
         role: match row.role() {
             Role::Primary => DatasetRole::Primary,
@@ -188,4 +183,13 @@ fn describe_diverged(diverged: &Diverged) -> DivergedState {
 
 fn unless_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
+}
+
+pub(super) fn describe_kind(kind: rows::DatasetKind) -> DatasetKind {
+    match kind {
+        rows::DatasetKind::Volume => DatasetKind::Volume,
+        rows::DatasetKind::Bucket => DatasetKind::Bucket,
+        rows::DatasetKind::Tree => DatasetKind::Tree,
+        rows::DatasetKind::Accounts => DatasetKind::Accounts,
+    }
 }

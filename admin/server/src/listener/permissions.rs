@@ -14,7 +14,7 @@ use telemetry::audit::config::{Role, Roles};
 use types::names::ROOT_ACCOUNT;
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
-const OWNERS: [(&str, Role); 7] = [
+const OWNERS: [(&str, Role); 9] = [
     ("/v1/audit", Role::Audit),
     ("/v1/keys", Role::Security),
     ("/v1/access", Role::Security),
@@ -23,6 +23,9 @@ const OWNERS: [(&str, Role); 7] = [
     // A pairing hands all keys and data to another cluster.
     ("/v1/site/token", Role::Security),
     ("/v1/site/pair", Role::Security),
+    // So does a backup to whoever has its passphrase, and a restore adds keys and users.
+    ("/v1/backups/plan", Role::Security),
+    ("/v1/backups/restore", Role::Security),
 ];
 
 /// The sender as the route's handler sees it. With roles, an administrator counts as root on the routes of that role.

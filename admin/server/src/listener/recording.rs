@@ -12,9 +12,10 @@ use serde_json::Value;
 use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
-const FIELDS: [&str; 32] = [
+const FIELDS: [&str; 39] = [
     "bucket",
     "name",
+    "remote",
     "volume",
     "volumes",
     "datasets",
@@ -44,6 +45,12 @@ const FIELDS: [&str; 32] = [
     "force",
     "detach",
     "repair",
+    "url",
+    "take_over",
+    "kind",
+    "new_name",
+    "as_of_ms",
+    "only",
     "dry_run",
 ];
 /// The names of requests that change nothing begin with one of these.
@@ -78,6 +85,8 @@ pub fn describe_body(note: &AuditNote, body: &[u8]) {
             match value {
                 // A secret name may have been given in place of the id.
                 Value::String(text) if name == "export" => note.detail(name, types::export::public_part(text)),
+                // One that is refused may have a password.
+                Value::String(text) if name == "url" && text.contains(['@', '?']) => {}
                 Value::String(text) if !text.is_empty() => note.detail(name, text),
                 Value::Number(_) | Value::Bool(_) => note.detail(name, &value.to_string()),
                 _ => {}

@@ -23,6 +23,7 @@ pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
         write_machines(page, survey);
         write_disks(page, survey);
         write_site(page, survey);
+        write_remotes(page, survey);
     }
 }
 
@@ -159,6 +160,25 @@ fn write_site(page: &mut Page, survey: &Survey) {
     page.family("bixi_site_primary", "1 if this site takes the writes of a dataset.", is_primary);
     let left = each(|progress| Some(progress.total_bytes.saturating_sub(progress.copied_bytes) as f64));
     page.family("bixi_site_first_copy_remaining_bytes", "What a first copy still has to move.", left);
+}
+
+fn write_remotes(page: &mut Page, survey: &Survey) {
+    let remotes = || survey.health.remotes.iter().map(|remote| (Labels::of("remote", &remote.name), remote));
+    let is_up = remotes().map(|(labels, remote)| (labels, u8::from(remote.outage.is_none())));
+    page.family("bixi_remote_up", "1 if a remote answers, and takes this cluster's key.", is_up);
+    let ages = remotes()
+        .filter(|(_, remote)| remote.every_ms.is_some())
+        .map(|(labels, remote)| (labels, remote.backup_age_ms() as f64 / 1e3));
+    page.family(
+        "bixi_backup_age_seconds",
+        "Since the last complete backup began; without one, since the plan was set.",
+        ages,
+    );
+    let replicated = || remotes().filter_map(|(labels, remote)| Some((labels, remote.replication.as_ref()?)));
+    let lags = replicated().map(|(labels, health)| (labels, health.lag_ms as f64 / 1e3));
+    page.family("bixi_replication_lag_seconds", "The age of the oldest changes that are being sent to a remote.", lags);
+    let failed = replicated().map(|(labels, health)| (labels, health.failed_count));
+    page.family("bixi_replication_failed_versions", "Versions that could not be sent to a remote.", failed);
 }
 
 fn write_machines(page: &mut Page, survey: &Survey) {

@@ -15,9 +15,9 @@ use super::inventory::Inventory;
 use super::speed::median;
 use super::survey::Survey;
 use super::units::DAY_MS;
-use super::{safety, second_site};
+use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 17] = [
+pub const CODES: [&str; 22] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -32,6 +32,11 @@ pub const CODES: [&str; 17] = [
     "site_behind",
     "site_not_writable",
     "site_differs",
+    "remote_down",
+    "backup_overdue",
+    "backup_damaged",
+    "replication_behind",
+    "replication_failed",
     "clock_drift",
     "certificate_expiring",
     "mixed_versions",
@@ -82,6 +87,7 @@ impl Evidence<'_> {
                 .flat_map(second_site::causes)
                 .map(|(code, cause)| finding(code, Level::Care, cause)),
         );
+        all.extend(remotes::causes(&self.survey.health.remotes).map(|(code, cause)| finding(code, Level::Care, cause)));
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
         all.extend(self.mixed_versions());

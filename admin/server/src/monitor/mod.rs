@@ -18,6 +18,7 @@ pub mod findings;
 mod inventory;
 pub mod machines;
 mod progress;
+mod remotes;
 mod safety;
 pub mod second_site;
 mod speed;

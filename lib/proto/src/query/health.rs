@@ -139,6 +139,8 @@ pub struct HealthView {
     /// Present if the cluster has been paired.
     #[prost(message, optional, tag = "21")]
     pub site: Option<crate::site::query::SiteHealth>,
+    #[prost(message, repeated, tag = "22")]
+    pub remotes: Vec<crate::remote::query::RemoteHealth>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

@@ -208,6 +208,9 @@ pub struct AskMaps {
     pub snapshot: u64,
     #[prost(message, repeated, tag = "3")]
     pub sources: Vec<Source>,
+    /// In place of a dataset: the bucket whose internal snapshot it is. Since feature level 22.
+    #[prost(uint64, tag = "4")]
+    pub bucket: u64,
 }
 
 /// Asks which of these bytes this site has.
@@ -242,6 +245,9 @@ pub struct AskDiverged {
 pub struct ImportKeys {
     #[prost(message, repeated, tag = "1")]
     pub keys: Vec<OpenKmsKey>,
+    /// They come from a backup, so the primary of the accounts takes those that it lacks too. Since feature level 22.
+    #[prost(bool, tag = "2")]
+    pub is_restore: bool,
 }
 
 /// The answer to any [`SiteQuestion`].

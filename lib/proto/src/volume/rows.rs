@@ -301,6 +301,9 @@ pub struct SnapshotRow {
     /// Keeps it although it is hidden. Since feature level 21.
     #[prost(enumeration = "Pin", tag = "16")]
     pub pin: i32,
+    /// Backups that keep it although it is hidden. Since feature level 22.
+    #[prost(uint32, tag = "17")]
+    pub backups: u32,
 }
 
 /// What a mirror needs a snapshot for.
@@ -332,7 +335,7 @@ impl SnapshotRow {
 
     /// Whether something keeps it after its deletion.
     pub fn is_needed(&self) -> bool {
-        self.clones > 0 || self.pin() != Pin::Unpinned
+        self.clones > 0 || self.backups > 0 || self.pin() != Pin::Unpinned
     }
 
     /// Whether it may need a chunk, going by when that was taken and dropped.

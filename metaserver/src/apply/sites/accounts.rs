@@ -13,6 +13,7 @@ use proto::encryption::KmsKeyRow;
 use proto::keys::{self, table};
 use proto::operations::Body;
 use proto::refusal::Refusal;
+use proto::remote::archive::ArchivedRow;
 use proto::rows::AccessKeyRow;
 use proto::site::change::StoreKeys;
 use proto::site::rows::{ACCOUNTS, DatasetKind, DatasetRow, Role, Verification};
@@ -37,6 +38,9 @@ const PREFIXES: [&[u8]; 6] = [
     &[table::IAM_KEY],
     &[table::KMS, 0],
 ];
+
+/// A page for a backup ends once its rows have so many bytes.
+const PAGE_BYTES: usize = 512 << 10;
 
 /// Copies by their keys in the metadata.
 type Copies = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -123,6 +127,91 @@ pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retire
         txn.put(key, &AccountRow { generation: row.generation.max(here.generation.saturating_add(1)), ..row });
     }
     Ok(())
+}
+
+/// A page of this site's rows for a backup, from the key `from` on, and where the next begins. KMS keys are left out.
+pub(crate) fn page_of_rows(txn: &Txn<'_>, from: &[u8], max: usize) -> Applied<(Vec<ArchivedRow>, Option<Vec<u8>>)> {
+    let (mut rows, mut len_bytes) = (Vec::new(), 0);
+    for prefix in
+        PREFIXES.into_iter().filter(|prefix| prefix[0] != table::KMS && prefix[..] >= from[..from.len().min(1)])
+    {
+        for (key, value) in txn.scan_prefix_from(prefix, from.max(prefix), max + 1)? {
+            if rows.len() == max || len_bytes >= PAGE_BYTES {
+                return Ok((rows, Some(key)));
+            }
+            len_bytes += value.len();
+            let value = as_copy(txn, &key, value)?.unwrap_or_default().into();
+            rows.push(ArchivedRow { key: [&[ACCOUNT_ROW], &key[..]].concat().into(), value });
+        }
+    }
+    Ok((rows, None))
+}
+
+/// Names what this site has of its own: IAM entities, or access keys other than its root's.
+pub(super) fn existing(txn: &Txn<'_>) -> Applied<Option<&'static str>> {
+    // An account remembers the names that its users have had.
+    let entities = txn.scan_prefix(&[table::ENTITY], 256)?;
+    if entities.iter().any(|(key, _)| !key.get(9..).is_some_and(|name| name.starts_with(b"history/"))) {
+        return Ok(Some("IAM users, roles or policies"));
+    }
+    Ok(txn.table::<AccessKeyRow>(table::ACCESS_KEY)?.iter().any(|key| !key.is_root).then_some("access keys of tenants"))
+}
+
+/// Entities name each other, so those of a backup are not mixed with others.
+pub(in crate::apply) fn require_room_for_restore(txn: &Txn<'_>) -> Applied {
+    if txn.get::<DatasetRow>(&keys::dataset(ACCOUNTS))?.is_some_and(|dataset| dataset.role() != Role::Primary) {
+        return refuse(Refusal::NotPrimary, "this site is not the primary of the accounts");
+    }
+    existing(txn)?.map_or(Ok(()), |what| refuse(Refusal::Exists, format!("this cluster has {what}")))
+}
+
+/// Adds those rows of a backup that this site lacks.
+pub(in crate::apply) fn restore<'a>(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    rows: impl Iterator<Item = &'a ArchivedRow>,
+) -> Applied {
+    let (own, mut changed, mut changed_accounts) = (datasets::cluster(txn)?.cluster, Vec::new(), BTreeSet::new());
+    for ArchivedRow { key, value } in rows {
+        let Some((&ACCOUNT_ROW, key)) = key.split_first() else {
+            return refuse(Refusal::Malformed, "no row of the accounts");
+        };
+        let present = txn.get_bytes(key)?;
+        match key {
+            [table::ACCOUNT, ..] if key.len() == 9 => {
+                let (row, here): (AccountRow, AccountRow) = (decode(value)?, txn.get(key)?.unwrap_or_default());
+                txn.put(key.to_vec(), &AccountRow { generation: row.generation.max(here.generation), ..row });
+                changed_accounts.extend(keys::last_u64(key));
+            }
+            _ if present.is_some() => {}
+            [table::ACCOUNT_USAGE, name @ ..] => {
+                account_storage::set_quota(txn, env, &String::from_utf8_lossy(name), decode(value)?)?
+            }
+            [table::ACCESS_KEY, ..] => {
+                // A root key that this cluster has deleted stays deleted.
+                let row = Some(decode::<AccessKeyRow>(value)?).filter(|row| row.root_of != own);
+                install_access_key(txn, key, row)?;
+            }
+            [table::IAM_KEY, ..] => set(txn, key, Some(proto::encode(&decode::<IamKeyRow>(value)?))),
+            [table::ENTITY, ..] => {
+                changed_accounts.extend(keys::account_of_entity(key));
+                set(txn, key, Some(value.to_vec()));
+            }
+            _ => return refuse(Refusal::Malformed, "no row of the accounts"),
+        }
+        changed.push(key.to_vec());
+    }
+    // Gateways know an account by its generation.
+    for key in changed_accounts.into_iter().map(keys::account) {
+        let row: AccountRow = txn.get(&key)?.unwrap_or_default();
+        txn.put(key.clone(), &AccountRow { generation: row.generation.saturating_add(1), ..row });
+        changed.push(key);
+    }
+    match txn.get::<DatasetRow>(&keys::dataset(ACCOUNTS))? {
+        Some(dataset) if dataset.role() == Role::Primary => copy(txn, env, &dataset, changed),
+        Some(_) => refuse(Refusal::NotPrimary, "this site is not the primary of the accounts"),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn store_keys(txn: &mut Txn<'_>, body: &StoreKeys) -> Applied {

@@ -91,7 +91,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, dataset: u64, new: &NewBlob) 
     Ok(())
 }
 
-pub(super) fn release_held(txn: &mut Txn<'_>, env: &Env, dataset: u64) -> Applied {
+pub(in crate::apply) fn release_held(txn: &mut Txn<'_>, env: &Env, dataset: u64) -> Applied {
     let mut releases = Releases::default();
     for (key, _) in txn.scan_prefix(&keys::held_blobs(dataset), usize::MAX)? {
         if let Some((partition, blob)) = keys::held_blob_of(&key) {

@@ -293,7 +293,7 @@ fn give_name(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, name: &str)
 fn free_name(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, name: &str) -> Applied<bool> {
     let holder = match dataset.kind() {
         DatasetKind::Volume => txn.get::<VolumeRow>(&keys::volume(name))?.map(|row| keys::dataset_of_volume(row.id)),
-        _ if txn.get_bytes(&keys::clone(name))?.is_some() => return Ok(false),
+        _ if buckets::is_name_reserved(txn, name)? => return Ok(false),
         _ => txn.get::<BucketRow>(&keys::bucket(name))?.map(|row| keys::dataset_of_bucket(row.id)),
     };
     let Some(holder) = holder else { return Ok(true) };

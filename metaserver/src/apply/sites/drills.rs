@@ -15,9 +15,14 @@ use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{buckets, clones, settings, snapshots, trash, volumes};
 
-/// A clone runs no lifecycle rule, sends no event, writes no access log and reads through to no other store.
-const LEFT_OUT: [SettingKind; 4] =
-    [SettingKind::Lifecycle, SettingKind::Notification, SettingKind::Logging, SettingKind::Source];
+/// A clone runs no lifecycle rule, sends no event, writes no access log, is not replicated and reads through to no other store.
+const LEFT_OUT: [SettingKind; 5] = [
+    SettingKind::Lifecycle,
+    SettingKind::Notification,
+    SettingKind::Logging,
+    SettingKind::Replication,
+    SettingKind::Source,
+];
 
 /// Rows that one command of the end of a drill looks at.
 const PAGE_ROWS: usize = 64;

@@ -6,7 +6,7 @@
 //! - a site that gives a state up keeps it as a diverged snapshot;
 //! - nothing that the peer sends shortens the history.
 
-mod accounts;
+pub(crate) mod accounts;
 pub(crate) mod blobs;
 mod copies;
 pub(crate) mod datasets;
@@ -16,7 +16,7 @@ pub(crate) mod gate;
 pub(crate) mod mirror_snapshots;
 mod pairing;
 mod properties;
-mod received_rows;
+pub(super) mod received_rows;
 pub(crate) mod registration;
 mod role_changes;
 mod roles;

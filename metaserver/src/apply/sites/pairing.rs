@@ -4,9 +4,9 @@
 //! clusters can pair again and go on.
 
 use proto::encryption::{DEFAULT_KEY, KmsKeyRow};
-use proto::keys::{self, table};
+use proto::keys;
 use proto::refusal::Refusal;
-use proto::rows::{AccessKeyRow, ClusterRow};
+use proto::rows::ClusterRow;
 use proto::site::change::{IssueToken, Pair};
 use proto::site::rows::{ACCOUNTS, AWAITED_NAMES_MAX, Awaited, DatasetRow, PeerRow, Role, SiteRow, SiteSettings};
 
@@ -136,21 +136,12 @@ fn with_link(site: SiteRow, own: &IssueToken) -> Applied<SiteRow> {
 
 /// The primary's accounts will replace them.
 fn require_no_accounts(txn: &Txn<'_>) -> Applied {
-    let has_keys = txn.table::<AccessKeyRow>(table::ACCESS_KEY)?.iter().any(|key| !key.is_root);
     let mut has_kms_keys = false;
     for (_, value) in txn.scan_prefix(&keys::kms_key(""), 2)? {
         has_kms_keys |= KmsKeyRow::from_bytes(&value)?.name != DEFAULT_KEY;
     }
-    // An account remembers the names that its users have had.
-    let entities = txn.scan_prefix(&[table::ENTITY], TEXTS_MAX)?;
-    let has_entities = entities.iter().any(|(key, _)| !key.get(9..).is_some_and(|name| name.starts_with(b"history/")));
-    let found = [
-        (has_entities, "IAM users, roles or policies"),
-        (has_keys, "access keys of tenants"),
-        (has_kms_keys, "KMS keys"),
-    ];
-    match found.into_iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) => refuse(
+    match accounts::existing(txn)?.or(has_kms_keys.then_some("KMS keys")) {
+        Some(what) => refuse(
             Refusal::SiteState,
             format!("this site has {what}, and a standby takes those of its primary; delete them first"),
         ),

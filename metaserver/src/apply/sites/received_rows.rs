@@ -41,11 +41,7 @@ pub(super) fn apply_page(
     rows: &[RowChange],
     sender_clock_ms: u64,
 ) -> Applied {
-    let convert = |clock_ms: &mut u64| {
-        if *clock_ms != 0 {
-            *clock_ms = clock_ms.saturating_add(env.clock_ms).saturating_sub(sender_clock_ms).max(1);
-        }
-    };
+    let convert = |clock_ms: &mut u64| convert_clock(clock_ms, env, sender_clock_ms);
     // All blobs are shared before any row changes, because a change may split or release one that a later row names.
     let mut changes = Vec::new();
     for RowChange { key, value, is_removal, blobs } in rows {
@@ -53,9 +49,7 @@ pub(super) fn apply_page(
         match &mut change {
             LocalChange::Version(Some(row)) => {
                 share_body(txn, env, &mut row.body, blobs)?;
-                [&mut row.clock_ms, &mut row.replaced_clock_ms].into_iter().for_each(convert);
-                row.meta.lock.iter_mut().for_each(|lock| convert(&mut lock.retention.until_clock_ms));
-                note_key_use(txn, dataset.local, &row.meta)?;
+                adopt_version(txn, env, dataset.local, row, sender_clock_ms)?;
             }
             LocalChange::Part(Some(part)) => share_body(txn, env, &mut part.body, blobs)?,
             LocalChange::WritePiece(piece) => match blobs[..] {
@@ -80,6 +74,26 @@ pub(super) fn apply_page(
     write_all(txn, env, dataset, changes)
 }
 
+/// Converts the ages and the lock of another cluster's version to this cluster's clock, and notes the use of its KMS key.
+pub(in crate::apply) fn adopt_version(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    bucket: u64,
+    row: &mut ObjectRow,
+    sender_clock_ms: u64,
+) -> Applied {
+    let lock = row.meta.lock.as_mut().map(|lock| &mut lock.retention.until_clock_ms);
+    let clocks = [&mut row.clock_ms, &mut row.replaced_clock_ms].into_iter().chain(lock);
+    clocks.for_each(|clock_ms| convert_clock(clock_ms, env, sender_clock_ms));
+    note_key_use(txn, bucket, &row.meta)
+}
+
+fn convert_clock(clock_ms: &mut u64, env: &Env, sender_clock_ms: u64) {
+    if *clock_ms != 0 {
+        *clock_ms = clock_ms.saturating_add(env.clock_ms).saturating_sub(sender_clock_ms).max(1);
+    }
+}
+
 /// Makes the changes of [`tree::mirror_pages::page_back_to`].
 pub(super) fn apply_own(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, rows: Vec<row_diff::RowChange>) -> Applied {
     let mut changes = Vec::new();
@@ -102,8 +116,10 @@ pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retire
     if dataset.kind() == DatasetKind::Accounts {
         return accounts::install(txn, env, dataset, retires);
     }
-    let (mut bucket, wanted) =
-        (datasets::bucket(txn, dataset)?, datasets::in_tree(txn, env, dataset, |tree| mirror::copied_settings(tree))?);
+    let (mut bucket, wanted) = (
+        datasets::bucket(txn, dataset)?,
+        datasets::in_tree(txn, env, dataset, |tree| mirror::copied_settings(tree, tree.head().tick))?,
+    );
     let present = settings::all(txn, &bucket)?;
     let mut changed: Vec<SettingEntry> =
         wanted.settings.iter().filter(|entry| !present.contains(entry)).cloned().collect();
@@ -112,6 +128,8 @@ pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retire
         entry.kind() != SettingKind::ObjectLock && wanted.settings.iter().all(|other| other.kind != entry.kind)
     };
     changed.extend(present.iter().filter(is_removed).map(|entry| SettingEntry::removed(entry.kind())));
+    // Its rules name the remotes of this site.
+    changed.retain(|entry| entry.kind() != SettingKind::Replication);
     let versioning = if bucket.has_lock { Versioning::Enabled } else { wanted.versioning };
     if !changed.is_empty() || versioning != bucket.versioning() {
         bucket.set_versioning(Versioning::Unversioned);

@@ -102,6 +102,7 @@ impl HealthBoard {
             lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
             site: None,
+            remotes: Vec::new(),
         };
         Ok(ClusterView { status: None, disks, cluster: Some(cluster), health: Some(Box::new(health)) })
     }

@@ -25,6 +25,7 @@ use super::events::EventLeases;
 use super::exports::ExportQueries;
 use super::health::{self, HealthBoard};
 use super::kms::Kms;
+use super::remotes;
 use super::removal::safety;
 use super::removal_count::RemovalCount;
 use super::sites::SiteQueries;
@@ -159,9 +160,11 @@ impl Queries {
             Ask::Health(ask) => {
                 let mut view = Box::pin(health::answer(&self.health, &self.parts, &ask)).await?;
                 view.health.get_or_insert_default().site = self.sites.health()?;
+                view.health.get_or_insert_default().remotes = Box::pin(remotes::health(context)).await?;
                 ask::Health::view(view)
             }
             Ask::Site(ask) => ask::Site::view(Some(Box::new(Box::pin(self.sites.answer(*ask)).await?))),
+            Ask::Remote(ask) => ask::Remote::view(Some(Box::new(Box::pin(remotes::answer(context, *ask)).await?))),
             Ask::Report(report) => ask::Report::view(Some(self.health.borrow_mut().receive(context, *report))),
             Ask::Safety(ask) => {
                 let judged = Box::pin(safety(context, inventory, &self.removal_count, ask.clone())).await?;

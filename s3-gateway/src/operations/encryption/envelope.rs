@@ -9,10 +9,9 @@ use client::kms::{KeyUse, KmsError};
 use client::object::api::{BucketInfo, ObjectMeta};
 use crypto::data_key::{DataKey, WrappingKey};
 use crypto::suite::gcm::GcmSuite;
-use proto::encryption::{DEFAULT_KEY, ObjectEncryption, SseKind, SseMethod};
+use proto::encryption::{DEFAULT_KEY, ObjectEncryption, SseKind, SseMethod, key_name, wrapping_context};
 use proto::level;
 
-use super::key_id;
 use super::request::{CustomerHeaders, OWN};
 use crate::authentication::SessionKey;
 use crate::errors::{Code, S3Error, S3Result};
@@ -53,7 +52,7 @@ impl<'a> Envelope<'a> {
         let wrapped = match self.customer_key(method.kind() == SseKind::Customer)? {
             Some(customers) => key.wrap(&customers, &context, |salt| gateway.platform.random().fill(salt)),
             None => {
-                let by = KeyUse { name: key_id::name(&method.key_id), bucket: self.bucket.id, context: &context };
+                let by = KeyUse { name: key_name(&method.key_id), bucket: self.bucket.id, context: &context };
                 self.wrap_by_service(&by, key).await.map_err(|error| kms_error(error, by.name))?
             }
         };
@@ -70,7 +69,7 @@ impl<'a> Envelope<'a> {
             let key = DataKey::unwrap(suite, &customers, &context, &wrapped);
             return key.map(Some).map_err(|_| S3Error::new(Code::AccessDenied, KEY_WRONG));
         }
-        let by = KeyUse { name: key_id::name(&method.key_id), bucket: self.bucket.id, context: &context };
+        let by = KeyUse { name: key_name(&method.key_id), bucket: self.bucket.id, context: &context };
         let key = self.call.gateway.key_service.unwrap(&by, suite, &wrapped).await;
         key.map(Some).map_err(|error| kms_error(error, by.name))
     }
@@ -103,8 +102,7 @@ impl<'a> Envelope<'a> {
     }
 
     fn context(&self, method: &SseMethod) -> Vec<u8> {
-        let key_len = (self.key.len() as u64).to_be_bytes();
-        [&self.bucket.origin.id.to_be_bytes()[..], &key_len, self.key.as_bytes(), method.context.as_bytes()].concat()
+        wrapping_context(self.bucket.origin.id, self.key, method)
     }
 }
 

@@ -1,7 +1,5 @@
 //! The forms in which clients name a KMS key: `NAME`, `alias/NAME`, and ARNs of both. Pure.
 
-use proto::encryption::DEFAULT_KEY;
-
 use crate::errors::{S3Result, invalid_argument};
 
 /// The longest key id, as in AWS KMS.
@@ -10,17 +8,6 @@ const LEN_MAX: usize = 2048;
 /// The ARN of a key. Keys belong to the cluster, so it names no real account.
 pub fn arn(region: &str, name: &str) -> String {
     format!("arn:aws:kms:{region}:000000000000:key/{name}")
-}
-
-/// The name of the key that `id` stands for. An ARN's region and account are ignored, and MinIO's `arn:aws:kms:NAME` is
-/// understood too.
-pub fn name(id: &str) -> &str {
-    let is_arn = id.starts_with("arn:") && id.split(':').nth(2) == Some("kms");
-    let resource = id.rsplit_once(':').filter(|_| is_arn).map_or(id, |(_, resource)| resource);
-    if id.is_empty() || resource == "alias/aws/s3" {
-        return DEFAULT_KEY;
-    }
-    ["key/", "alias/"].into_iter().find_map(|prefix| resource.strip_prefix(prefix)).unwrap_or(resource)
 }
 
 /// The key id of `parameter`, if it can be stored and sent back in a header.

@@ -4,6 +4,7 @@ use client::error::ObjectError;
 use client::object::api::{BucketInfo, WriteConditions};
 use client::object::versions::Deletion;
 use futures_util::StreamExt;
+use proto::remote::replication::{REPLICA_HEADER, is_replica};
 use s3_client::dates;
 use s3_client::xml::read::{self, Element, Limits};
 use s3_client::xml::write::Writer;
@@ -110,6 +111,7 @@ async fn delete(call: &Call, bucket: &BucketInfo, wanted: &Wanted) -> S3Result<O
         version: versioning::version(bucket, wanted.version.as_deref())?,
         conditions: wanted.conditions.clone(),
         bypass_governance: object_lock::asks_to_bypass(call)?,
+        is_replica: call.header(REPLICA_HEADER)?.is_some_and(|mark| is_replica(mark, &bucket.name, &wanted.key)),
     };
     match call.gateway.objects.delete(bucket, &ObjectKey::new(&wanted.key)?, &deletion).await {
         Ok(deleted) => Ok(deleted.marker),

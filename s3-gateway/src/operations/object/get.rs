@@ -13,7 +13,7 @@ use crate::authorization::permissions;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::operations::encryption;
-use crate::operations::settings::lifecycle;
+use crate::operations::settings::{lifecycle, replication};
 use crate::protocol::conditions::{self, Verdict};
 use crate::protocol::headers;
 use crate::protocol::operation::Operation;
@@ -82,6 +82,7 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
     let mut reply = Reply::empty(piece.status);
     encryption::describe(&mut reply.headers, call, &info.meta);
     lifecycle::expiration_header(&mut reply.headers, &bucket, &info);
+    replication::status_header(&mut reply.headers, call, &bucket, &info).await?;
     hide_unreadable(call, &bucket, &mut info);
     headers::object_headers(&mut reply.headers, &info);
     if let Some(lock) = &info.meta.lock {

@@ -13,6 +13,7 @@ pub mod object_lock;
 pub mod ownership;
 mod policy;
 mod public_access_block;
+pub mod replication;
 pub mod tagging;
 mod versioning;
 
@@ -131,10 +132,9 @@ settings! {
         DELETE DeletePublicAccessBlock needs "s3:PutBucketPublicAccessBlock" => stored::delete(Kind::PublicAccessBlock),
     }
     "replication", migration: Unsupported => {
-        GET GetBucketReplication needs "s3:GetReplicationConfiguration"
-            => absent::get(Code::ReplicationConfigurationNotFoundError),
-        PUT PutBucketReplication needs "s3:PutReplicationConfiguration" => absent::put("replication"),
-        DELETE DeleteBucketReplication needs "s3:PutReplicationConfiguration" => absent::delete,
+        GET GetBucketReplication needs "s3:GetReplicationConfiguration" => replication::get,
+        PUT PutBucketReplication needs "s3:PutReplicationConfiguration" => replication::put,
+        DELETE DeleteBucketReplication needs "s3:PutReplicationConfiguration" => stored::delete(Kind::Replication),
     }
     "requestPayment", migration: Ignored => {
         GET GetBucketRequestPayment needs "s3:GetBucketRequestPayment" => absent::get_payment,

@@ -22,7 +22,7 @@ const ROOT: &str = "NotificationConfiguration";
 const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };
 const RULES_MAX: usize = 100;
 const ID_LEN_MAX: usize = 255;
-/// Events of S3 that cannot happen here: a rule may ask for them, and misses nothing.
+/// Events of S3 that are never sent here. A rule may ask for them.
 const IMPOSSIBLE: [&str; 5] =
     ["ObjectRestore", "Replication", "ReducedRedundancyLostObject", "IntelligentTiering", "ObjectAnnotation"];
 

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use platform::clock::Instant;
 
-/// The number of the write in each slot.
-pub type SlotState = Vec<Option<u64>>;
+use crate::slots::SlotState;
 
 pub struct Acknowledged {
     pub write: u64,

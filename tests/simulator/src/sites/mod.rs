@@ -5,7 +5,6 @@
 //! its lag says. In the end the sites are equal, and every acknowledged write is live or kept as diverged.
 
 mod datasets;
-mod distant;
 mod ledger;
 mod observer;
 mod pair;

@@ -14,10 +14,10 @@ use sites::context::SiteContext;
 use sites::operator::status::{self, SiteState};
 use types::names::BucketName;
 
-use super::datasets::{self, ALL, Fallible, GROUP};
-use super::ledger::SlotState;
+use super::datasets::{ALL, GROUP};
 use super::pair::{Pair, Phase};
 use crate::checkers::Checker;
+use crate::slots::{self, Fallible, SlotState};
 
 /// How long a standby keeps a snapshot after it is replaced.
 pub const HISTORY: Duration = Duration::from_secs(6);
@@ -140,9 +140,9 @@ impl<'a> Observer<'a> {
     /// The state of the snapshot that was the newest in `view`.
     async fn read_copy(&self, view: &DatasetView) -> Fallible<SlotState> {
         if view.row.kind() == DatasetKind::Volume {
-            return datasets::read_snapshot(self.volumes, view.row.local, view.row.newest).await;
+            return slots::read_snapshot(self.volumes, view.row.local, view.row.newest).await;
         }
-        let (state, later) = (datasets::read_bucket(self.objects, &view.name).await?, status::state(self.site).await?);
+        let (state, later) = (slots::read_bucket(self.objects, &view.name).await?, status::state(self.site).await?);
         let is_same = |now: &DatasetView| {
             now.row.is_receiving() && (now.row.epoch, now.row.newest) == (view.row.epoch, view.row.newest)
         };
@@ -163,10 +163,10 @@ impl<'a> Observer<'a> {
                 (Role::Standby, _) => self.read_copy(view).await?,
                 (Role::Primary, DatasetKind::Volume) => {
                     let volume = Volume::attach(self.volumes, &view.name, true, None).await?;
-                    let state = datasets::read_attached(&volume).await?;
+                    let state = slots::read_attached(&volume).await?;
                     volume.detach().await.map(|()| state)?
                 }
-                (Role::Primary, _) => datasets::read_bucket(self.objects, &view.name).await?,
+                (Role::Primary, _) => slots::read_bucket(self.objects, &view.name).await?,
                 (Role::Demoted | Role::Fenced, _) => SlotState::new(),
             };
             views.push((view.row.role(), state));
@@ -191,7 +191,7 @@ impl<'a> Observer<'a> {
 
     async fn read_diverged(&self, view: &DatasetView, diverged: &Diverged) -> Fallible<SlotState> {
         if view.row.kind() == DatasetKind::Volume {
-            return datasets::read_snapshot(self.volumes, view.row.local, diverged.local).await;
+            return slots::read_snapshot(self.volumes, view.row.local, diverged.local).await;
         }
         let name = format!("{}-{}-at-{}", view.name, diverged.snapshot_name(), self.side);
         let generation = self.objects.bucket(&BucketName::new(&view.name)?).await?.generation;
@@ -209,7 +209,7 @@ impl<'a> Observer<'a> {
             }
             self.pause().await;
         }
-        datasets::read_bucket(self.objects, &name).await
+        slots::read_bucket(self.objects, &name).await
     }
 
     async fn verify(&self) -> Fallible<()> {

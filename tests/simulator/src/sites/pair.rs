@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
@@ -9,10 +10,12 @@ use platform::sim::Simulation;
 use proto::site::rows::Role;
 
 use super::datasets::ALL;
-use super::ledger::{Ledger, SlotState};
+use super::ledger::Ledger;
 use super::shape::Shape;
+use crate::distant::Distance;
 use crate::draw::Draw;
 use crate::membership::site::{Machine, Site};
+use crate::slots::SlotState;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -77,5 +80,22 @@ impl Pair {
         };
         let index = (0..ALL.len()).find(|index| !is_settled(index))?;
         Some(format!("{} is {:?} at east and {:?} at west", ALL[index].name, east.get(index), west.get(index)))
+    }
+}
+
+/// One of the two sites, by its index.
+pub struct PairSide(pub Rc<Pair>, pub usize);
+
+impl Distance for PairSide {
+    fn run(&self) -> &Site {
+        &self.0.run
+    }
+
+    fn held_until(&self) -> Instant {
+        self.0.held_until[self.1].get()
+    }
+
+    fn has_faults(&self) -> bool {
+        self.0.phase.get() == Phase::Faults
     }
 }

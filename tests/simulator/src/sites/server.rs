@@ -22,13 +22,14 @@ use types::ids::Partition;
 use types::names::BucketName;
 use types::redundancy::Redundancy;
 
-use super::datasets::{self, ALL, Fallible, GROUP, SLOTS, STRIDE};
-use super::distant;
-use super::ledger::{Acknowledged, SlotState};
+use super::datasets::{ALL, GROUP};
+use super::ledger::Acknowledged;
 use super::observer::{HISTORY, Observer};
-use super::pair::{Pair, Phase};
+use super::pair::{Pair, PairSide, Phase};
 use crate::checkers::Checker;
+use crate::distant;
 use crate::membership::machine::config;
+use crate::slots::{self, Fallible, SLOTS, STRIDE, SlotState};
 
 const PAUSE: Duration = Duration::from_millis(300);
 const WRITE_MEAN: Duration = Duration::from_millis(450);
@@ -48,12 +49,15 @@ async fn serve(pair: &Rc<Pair>, side: usize, platform: &Platform) -> Result<(), 
     let (node, port) = LocalNode::open(platform, &config).await?;
     let storage = Storage::start(platform, &config, &node, port, &[]).await?;
     let registered = storage.register(&config, &node).await?;
-    let [stack, distant] = [storage.meta.clone(), distant::connect(pair, side, &storage.meta, &node.naming.stores)]
-        .map(|meta| {
-            let chunks = ChunkLayer::new(&meta, 0);
-            let objects = gateways::objects(&meta, &chunks, &registered.cluster, registered.policy, registered.voters);
-            ClientStack { meta, chunks, objects }
-        });
+    let [stack, distant] = [
+        storage.meta.clone(),
+        distant::connect(Rc::new(PairSide(Rc::clone(pair), side)), &storage.meta, &node.naming.stores),
+    ]
+    .map(|meta| {
+        let chunks = ChunkLayer::new(&meta, 0);
+        let objects = gateways::objects(&meta, &chunks, &registered.cluster, registered.policy, registered.voters);
+        ClientStack { meta, chunks, objects }
+    });
     stack.chunks.spawn_executor(&stack.meta);
     let start = async |number: u64, stack: &ClientStack| {
         let address = format!("{}:{}", machine.name, 7100 + number);
@@ -198,12 +202,12 @@ impl Server<'_> {
             self.sleep(self.pair.run.draw.wait(WRITE_MEAN)).await;
             let writing = async {
                 let epoch = self.epoch_as_primary(index).await?;
-                let before = datasets::read_bucket(self.objects, ALL[index].name).await?;
+                let before = slots::read_bucket(self.objects, ALL[index].name).await?;
                 if self.epoch_as_primary(index).await? != epoch {
                     return Ok(());
                 }
                 let (write, slot, after) = self.begin(index, &before);
-                datasets::write_bucket(self.objects, ALL[index].name, slot, after[slot]).await?;
+                slots::write_bucket(self.objects, ALL[index].name, slot, after[slot]).await?;
                 self.acknowledge(index, write, epoch);
                 Fallible::Ok(())
             };
@@ -230,14 +234,14 @@ impl Server<'_> {
         for (member, index) in GROUP.into_iter().enumerate() {
             epochs[member] = self.epoch_as_primary(index).await?;
             attached.push(Volume::attach([&self.volumes, &self.of_log][member], ALL[index].name, true, None).await?);
-            states[member] = datasets::read_attached(&attached[member]).await?;
+            states[member] = slots::read_attached(&attached[member]).await?;
         }
         while self.is_writing() && !draw.chance(0.01) {
             let member = draw.below(2) as usize;
             let (write, slot, after) = self.begin(GROUP[member], &states[member]);
             states[member] = after;
             self.pair.group_states.borrow_mut().insert(states.clone());
-            datasets::write_volume(&attached[member], slot, states[member][slot]).await?;
+            slots::write_volume(&attached[member], slot, states[member][slot]).await?;
             self.acknowledge(GROUP[member], write, epochs[member]);
             if draw.chance(0.4) {
                 self.sleep(draw.wait(WRITE_MEAN)).await;

@@ -116,6 +116,21 @@ fn injected_bugs_of_a_role_change_are_found() {
 }
 
 #[test]
+fn backups_restore_and_replicas_end_as_their_source_despite_an_unreliable_store() {
+    let options = Options { remotes: true, ..Options::default() };
+    let reports: Vec<Report> = (0..4).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().all(|report| report.operations > 50 && report.faults > 0));
+    assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
+}
+
+#[test]
+fn injected_bugs_of_replication_are_found() {
+    is_found(InjectedBug::ReplicasOutOfOrder, 20);
+    is_found(InjectedBug::UnansweredForgotten, 40);
+    is_found(InjectedBug::CheckBeforeExpiry, 40);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());
@@ -139,6 +154,7 @@ fn seeds_that_found_bugs_pass() {
                 nodes: has("--nodes"),
                 recovery: has("--recovery"),
                 sites: has("--sites"),
+                remotes: has("--remotes"),
                 ..Options::default()
             },
         );

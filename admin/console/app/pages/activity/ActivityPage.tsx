@@ -7,13 +7,17 @@ import { may, overview } from "../../state/connection";
 import { useAdmin } from "../../state/query";
 import { say, t } from "../../text/sentences";
 import { AuditLog } from "./AuditLog";
+import { BACKUPS, BackupsLink, BackupsPage } from "./BackupsPage";
 import { EventList } from "./EventList";
 import { Graphs } from "./Graphs";
 
-export function ActivityPage() {
+export function ActivityPage({ path }: { path: string[] }) {
+  if (path[0] === BACKUPS) return <BackupsPage />;
   return (
     <>
-      <Heading title={t("page.activity")} />
+      <Heading title={t("page.activity")}>
+        <BackupsLink />
+      </Heading>
       {may("POST /v1/events") && (
         <>
           <WorkUnderWay />

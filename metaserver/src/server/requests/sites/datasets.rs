@@ -133,7 +133,10 @@ fn of_volume(
 }
 
 /// Returns its bytes too.
-fn describe_bucket(state: &dyn FrozenState, bucket: BucketRow) -> Result<(Description, u64)> {
+pub(in crate::server::requests) fn describe_bucket(
+    state: &dyn FrozenState,
+    bucket: BucketRow,
+) -> Result<(Description, u64)> {
     let txn = &Txn::new(state);
     let (head, user_snapshots) =
         inspect(state, bucket.id, 0, |tree| Ok((tree.head().clone(), tree::mirror::user_snapshots(tree)?)))?;
@@ -160,7 +163,7 @@ fn describe_bucket(state: &dyn FrozenState, bucket: BucketRow) -> Result<(Descri
     Ok((description, usage.bytes.saturating_add(share.files).saturating_add(share.snapshots)))
 }
 
-fn describe_volume(txn: &Txn<'_>, volume: VolumeRow) -> Result<(Description, u64)> {
+pub(in crate::server::requests) fn describe_volume(txn: &Txn<'_>, volume: VolumeRow) -> Result<(Description, u64)> {
     let mut clone_base = None;
     if let Some(base) = &volume.base
         && let Some(parent) = datasets::by_index(txn, &keys::dataset_of_volume(base.volume))?

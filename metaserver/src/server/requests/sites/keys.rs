@@ -13,7 +13,7 @@ use proto::root_key::RewrappedKmsKey;
 use proto::service::{class, code};
 use proto::site::change::{ChangeSite, SiteChange, StoreKeys};
 use proto::site::content::OpenKmsKey;
-use proto::site::query::SiteView;
+use proto::site::query::{ImportKeys, SiteView};
 use proto::site::rows::{ACCOUNTS, DatasetRow, Role};
 use proto::volume::{Encryption, VolumeKey};
 use types::checksum::crc64;
@@ -59,16 +59,16 @@ impl MirroredKeys {
         Ok(SiteView { kms_keys, keys_hash: hash_of_keys(&txn)?, ..SiteView::default() })
     }
 
-    /// The primary of the accounts takes no key that it lacks, since it may have deleted it.
-    pub(super) async fn import(&self, open: &[OpenKmsKey]) -> Result<(), MetaServerError> {
-        for key in open.iter().filter(|key| is_key_name(&key.name)) {
+    /// The primary of the accounts takes no key that it lacks, since it may have deleted it, but from a restore.
+    pub(super) async fn import(&self, import: &ImportKeys) -> Result<(), MetaServerError> {
+        for key in import.keys.iter().filter(|key| is_key_name(&key.name)) {
             let txn = Txn::new(self.context.replica.store());
             let is_primary = txn
                 .get::<DatasetRow>(&keys::dataset(ACCOUNTS))?
                 .is_some_and(|accounts| accounts.role() == Role::Primary);
             let stored = txn.get_bytes(&keys::kms_key(&key.name))?;
             let present = stored.as_deref().map(KmsKeyRow::from_bytes).transpose()?;
-            if present.is_none() && is_primary && key.name != DEFAULT_KEY {
+            if present.is_none() && is_primary && !import.is_restore && key.name != DEFAULT_KEY {
                 continue;
             }
             let Some(row) = self.merged(present, key)? else { continue };

@@ -1,7 +1,7 @@
 //! The leader's answers to the workers and operators of a site. What reads more than a row does so off the reactor.
 
 mod board;
-mod datasets;
+pub(super) mod datasets;
 mod keys;
 mod rows;
 
@@ -59,7 +59,7 @@ impl SiteQueries {
             SiteQuestion::Blobs(ask) => self.read(move |state| rows::present_blobs(state, &ask)).await?,
             SiteQuestion::Diverged(ask) => self.read(move |state| rows::diverged(state, &ask)).await?,
             SiteQuestion::ExportKeys(_) => self.keys.export()?,
-            SiteQuestion::ImportKeys(import) => self.keys.import(&import.keys).await.map(|()| SiteView::default())?,
+            SiteQuestion::ImportKeys(import) => self.keys.import(&import).await.map(|()| SiteView::default())?,
             SiteQuestion::WrapVolumeKey(key) => {
                 SiteView { encryption: Some(self.keys.wrap_volume_key(key)?), ..SiteView::default() }
             }

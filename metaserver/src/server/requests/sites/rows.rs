@@ -15,6 +15,7 @@ use tree::rows::{Result, TreeError};
 use tree::{row_diff, store};
 use types::ids::{BlobId, Partition};
 
+use crate::apply::bucket_lookup;
 use crate::apply::sites::blobs::{self, LocalBytes};
 use crate::apply::sites::{datasets, mirror_snapshots};
 use crate::apply::trees::inspect;
@@ -49,18 +50,15 @@ pub(super) fn page(state: &dyn FrozenState, ask: &AskRows, clock_ms: u64) -> Res
 
 pub(super) fn maps(state: &dyn FrozenState, ask: &AskMaps) -> Result<SiteView> {
     let (txn, mut maps, mut extent_count) = (&Txn::new(state), Vec::new(), 0);
-    let Some(dataset) = with_snapshots(txn, ask.dataset, &[ask.snapshot])?.filter(|_| ask.snapshot != 0) else {
-        return Ok(SiteView::default());
-    };
+    let Some(bucket) = bucket_with_snapshot(state, ask)? else { return Ok(SiteView::default()) };
     for Source { blob, inode, offset, len, .. } in &ask.sources {
         let range = *offset..offset.saturating_add(*len);
         let map = if *blob == 0 {
-            inspect(state, dataset.local, 0, |tree| {
+            inspect(state, bucket, 0, |tree| {
                 mirror_pages::map_at(tree, ask.snapshot as u32, *inode, range, PIECES_MAX)
             })?
         } else {
-            let row =
-                txn.get::<BlobRow>(&keys::blob(keys::partition_of(dataset.local), BlobId(*blob)))?.unwrap_or_default();
+            let row = txn.get::<BlobRow>(&keys::blob(keys::partition_of(bucket), BlobId(*blob)))?.unwrap_or_default();
             let extents: Vec<_> = row.extents.iter().filter_map(|extent| extent.slice(range.clone())).collect();
             let inline = row
                 .inline
@@ -109,6 +107,19 @@ pub(super) fn diverged(state: &dyn FrozenState, ask: &AskDiverged) -> Result<Sit
         page => page?,
     };
     Ok(SiteView { diff: Some(diff), ..SiteView::default() })
+}
+
+/// The number of the bucket, if it still has the snapshot.
+fn bucket_with_snapshot(state: &dyn FrozenState, ask: &AskMaps) -> Result<Option<u64>> {
+    let txn = &Txn::new(state);
+    if ask.bucket == 0 {
+        return Ok(with_snapshots(txn, ask.dataset, &[ask.snapshot])?
+            .filter(|_| ask.snapshot != 0)
+            .map(|row| row.local));
+    }
+    let has_snapshot = bucket_lookup::by_number(txn, ask.bucket)?.is_some()
+        && inspect(state, ask.bucket, 0, |tree| tree::internal_snapshots::at(tree, ask.snapshot as u32)).is_ok();
+    Ok(has_snapshot.then_some(ask.bucket))
 }
 
 /// The dataset, if it has rows and these snapshots. 0 stands for none.

@@ -6,11 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::meta::MetaClient;
+use platform::clock::Instant;
 use proto::service::{class, code};
 use rpc::call::{Call, CallError, Handler, Reply};
 use rpc::peers::Peers;
 
-use super::pair::{Pair, Phase};
+use crate::membership::site::Site;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// How often an answer of the metadata is late, and one of a disk.
@@ -18,16 +19,24 @@ const LATE_METADATA: f64 = 0.12;
 const LATE_DISK: f64 = 0.01;
 const LATE_MS_MAX: u64 = 500;
 
+/// What a run decides about its distant server.
+pub trait Distance {
+    fn run(&self) -> &Site;
+    /// Its calls wait until then.
+    fn held_until(&self) -> Instant;
+    fn has_faults(&self) -> bool;
+}
+
 /// A client of the same metadata as `near`, with a session of its own. `stores` is the address of the site's disks.
-pub fn connect(pair: &Rc<Pair>, side: usize, near: &MetaClient, stores: &str) -> MetaClient {
+pub fn connect(distance: Rc<dyn Distance>, near: &MetaClient, stores: &str) -> MetaClient {
     let (platform, peers) = (near.platform().clone(), near.peers());
     let distant =
         MetaClient::new(Peers::new(platform.clone(), peers.cluster(), peers.secret()), "distant", near.addresses());
-    distant.peers().register_local(stores, late(pair, side, peers, stores, LATE_DISK));
-    let (pair, near, kept) = (Rc::clone(pair), near.clone(), distant.clone());
+    distant.peers().register_local(stores, late(&distance, peers, stores, LATE_DISK));
+    let (near, kept) = (near.clone(), distant.clone());
     let follow_replicas = move || {
         for address in near.addresses() {
-            kept.peers().register_local(&address, late(&pair, side, near.peers(), &address, LATE_METADATA));
+            kept.peers().register_local(&address, late(&distance, near.peers(), &address, LATE_METADATA));
         }
         kept.set_addresses(near.addresses());
     };
@@ -48,17 +57,17 @@ pub fn connect(pair: &Rc<Pair>, side: usize, near: &MetaClient, stores: &str) ->
     distant
 }
 
-fn late(pair: &Rc<Pair>, side: usize, peers: &Peers, address: &str, chance: f64) -> Handler {
-    let (pair, peers, address) = (Rc::clone(pair), peers.clone(), address.to_owned());
+fn late(distance: &Rc<dyn Distance>, peers: &Peers, address: &str, chance: f64) -> Handler {
+    let (distance, peers, address) = (Rc::clone(distance), peers.clone(), address.to_owned());
     Rc::new(move |Call { store, request, deadline, body, payload, .. }| {
-        let (pair, peers, address) = (Rc::clone(&pair), peers.clone(), address.clone());
+        let (distance, peers, address) = (Rc::clone(&distance), peers.clone(), address.clone());
         Box::pin(async move {
             let clock = peers.platform().clock();
             let timeout = deadline.saturating_since(clock.now());
-            clock.sleep(pair.held_until[side].get().saturating_since(pair.run.simulation.now())).await;
+            clock.sleep(distance.held_until().saturating_since(distance.run().simulation.now())).await;
             let reply = peers.call(&address, store, request, body, payload, timeout).await;
-            if pair.phase.get() == Phase::Faults && pair.run.draw.chance(chance) {
-                clock.sleep(pair.run.draw.millis(1, LATE_MS_MAX)).await;
+            if distance.has_faults() && distance.run().draw.chance(chance) {
+                clock.sleep(distance.run().draw.millis(1, LATE_MS_MAX)).await;
             }
             match reply {
                 Ok(reply) => reply,

@@ -1,4 +1,4 @@
-//! Keeps what a process pulls under its share of the bandwidth.
+//! Keeps what a process pulls from its peer, or exchanges with a remote, under a bandwidth.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,0 +1,297 @@
+//! Backups of buckets, trees, volumes and accounts in remotes, and their restore.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::{display_as_serialized, request_without_body};
+use crate::remotes::Remote;
+use crate::sites::DatasetKind;
+
+request_without_body! {
+    /// Requests the plan and the jobs of each remote.
+    GetBackups
+}
+
+/// The backups of this cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupStatus {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// The server's time, Unix milliseconds.
+    pub now_ms: u64,
+    /// By name.
+    pub remotes: Vec<RemoteBackups>,
+}
+
+/// The backups in one remote.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RemoteBackups {
+    /// The remote.
+    pub remote: Remote,
+    /// Null if no backups go there.
+    pub plan: Option<BackupPlan>,
+    /// When the last backup of all datasets began.
+    pub last_complete_ms: Option<u64>,
+    /// That was more than two intervals ago.
+    pub overdue: bool,
+    /// Why the last backup was not complete.
+    pub failure: Option<String>,
+    /// What was found damaged.
+    pub damage: Option<String>,
+    /// Those that wait or run, and the last ones that have ended; oldest first.
+    pub jobs: Vec<BackupJob>,
+}
+
+/// What is backed up, how often, and for how long it is kept.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupPlan {
+    /// 0 = only on request.
+    pub every_ms: u64,
+    /// Which backups of a dataset stay.
+    pub keep: KeepRules,
+    /// Patterns of the names of datasets; none means all. `*` stands for any text.
+    pub only: Vec<String>,
+}
+
+/// With any period, all backups of the last day stay too. The newest always does. A count of 0 is left out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KeepRules {
+    /// So many of the last ones.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub last: u32,
+    /// The newest of each of so many hours that have one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub hours: u32,
+    /// The same for days, in UTC.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub days: u32,
+    /// The same for weeks.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub weeks: u32,
+    /// The same for months.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub months: u32,
+    /// The same for years.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub years: u32,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+/// Sets the plan of a remote. What is absent stays as it is, or gets its default.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SetBackupPlan {
+    /// Where the backups go.
+    pub remote: String,
+    /// 0 or at least 1,000; by default a day.
+    pub every_ms: Option<u64>,
+    /// By default 7 days, 4 weeks and 12 months.
+    pub keep: Option<KeepRules>,
+    /// Replaces all patterns.
+    pub only: Option<Vec<String>>,
+    /// Opens the repository, or protects a new one. The first plan of a remote needs it.
+    pub passphrase: Option<String>,
+    /// Only check.
+    pub dry_run: bool,
+}
+
+/// The plan that was set.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PlanOutcome {
+    /// With the defaults filled in.
+    pub plan: BackupPlan,
+    /// The remote had no repository.
+    pub new_repository: bool,
+}
+
+/// Ends the plan of a remote. Its backups stay.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct StopBackups {
+    /// The remote.
+    pub remote: String,
+    /// Only check.
+    pub dry_run: bool,
+}
+
+/// What a job does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobKind {
+    /// Backs all datasets up.
+    Backup,
+    /// Deletes expired backups and what only they need.
+    Prune,
+    /// Reads the whole repository.
+    Check,
+    /// Reads its trees, but no data.
+    QuickCheck,
+    /// Restores datasets.
+    Restore,
+    /// Something that a newer server knows.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+display_as_serialized!(JobKind);
+
+/// Asks for a backup, a prune or a check. The jobs of a remote run in turn.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct StartBackupJob {
+    /// The remote.
+    pub remote: String,
+    /// Any but `restore`.
+    pub kind: JobKind,
+}
+
+/// A job that was asked for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StartedJob {
+    /// Its number among the jobs of its remote.
+    pub job: u64,
+}
+
+/// Cancels the jobs of a remote that wait or run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct CancelBackupJobs {
+    /// The remote.
+    pub remote: String,
+}
+
+/// Work on a remote's repository.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupJob {
+    /// Counted for each remote.
+    pub number: u64,
+    /// What it does.
+    pub kind: JobKind,
+    /// When it was asked for, Unix milliseconds.
+    pub asked_ms: u64,
+    /// Null while it waits.
+    pub began_ms: Option<u64>,
+    /// Null until it has ended.
+    pub ended_ms: Option<u64>,
+    /// The dataset or the step that it is at.
+    pub activity: String,
+    /// Bytes that it has read.
+    pub done_bytes: u64,
+    /// About; the size of a diff is not known ahead.
+    pub total_bytes: u64,
+    /// Datasets that it has dealt with.
+    pub done_datasets: u64,
+    /// All of its datasets.
+    pub total_datasets: u64,
+    /// Bytes that it has written to the remote.
+    pub sent_bytes: u64,
+    /// Bytes of the packs that it has deleted there.
+    pub freed_bytes: u64,
+    /// Backups that it has deleted because they had expired.
+    pub expired_backups: u64,
+    /// At most 200.
+    pub notes: Vec<JobNote>,
+    /// What it could not do or has found damaged, with a note or not.
+    pub problem_count: u64,
+    /// Why it did not reach its end.
+    pub error: Option<String>,
+}
+
+/// What a job has to say.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct JobNote {
+    /// Null if it is about the repository.
+    pub dataset: Option<String>,
+    /// In English.
+    pub text: String,
+    /// Something is damaged or was not done.
+    pub problem: bool,
+}
+
+/// Lists the backups in a remote.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ListBackups {
+    /// The remote.
+    pub remote: String,
+    /// Needed unless the remote has a plan.
+    pub passphrase: Option<String>,
+    /// Read the repository as it was at this time, from the versions in its bucket.
+    pub as_of_ms: Option<u64>,
+}
+
+/// The backups in a remote.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupList {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// By kind and name, the oldest first.
+    pub backups: Vec<Backup>,
+    /// Snapshot files that cannot be read.
+    pub problems: Vec<String>,
+}
+
+/// One dataset at one time.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Backup {
+    /// restic's id of the snapshot.
+    pub id: String,
+    /// The dataset.
+    pub name: String,
+    /// What it is.
+    pub kind: DatasetKind,
+    /// restic's path of it.
+    pub path: String,
+    /// It has all that was written before, Unix milliseconds.
+    pub time_ms: u64,
+    /// Of the dataset, about.
+    pub bytes: u64,
+    /// Of a volume.
+    pub group: Option<String>,
+    /// The dataset was deleted or renamed by then. This repeats its last backup.
+    pub deleted: bool,
+}
+
+/// Begins a restore. It overwrites nothing.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RestoreBackups {
+    /// The remote.
+    pub remote: String,
+    /// Datasets or groups; none means all that existed at the time.
+    pub datasets: Vec<String>,
+    /// Another name for the only dataset.
+    pub new_name: Option<String>,
+    /// Use no later backup.
+    pub at_ms: Option<u64>,
+    /// Read the repository as it was at this time, from the versions in its bucket.
+    pub as_of_ms: Option<u64>,
+    /// Needed unless the remote has a plan.
+    pub passphrase: Option<String>,
+    /// Only choose the backups.
+    pub dry_run: bool,
+}
+
+/// A restore that was asked for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StartedRestore {
+    /// Null in a dry run.
+    pub job: Option<u64>,
+    /// The backups that it takes.
+    pub backups: Vec<Backup>,
+}

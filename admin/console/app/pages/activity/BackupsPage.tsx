@@ -1,0 +1,138 @@
+import { admin } from "../../api/admin";
+import type { BackupJob, RemoteBackups } from "../../api/types";
+import { ActionButton } from "../../components/Action";
+import { Command } from "../../components/Command";
+import { Facts, type Fact } from "../../components/Facts";
+import { Loaded } from "../../components/Failure";
+import { Heading, Section } from "../../components/Heading";
+import { Table, type Column } from "../../components/Table";
+import { Name } from "../../components/Text";
+import { may } from "../../state/connection";
+import { useAdmin } from "../../state/query";
+import { href } from "../../state/route";
+import { bytes, time } from "../../text/format";
+import { t } from "../../text/sentences";
+import { sh } from "../../text/shell";
+import { Replication } from "./Replication";
+
+/** The last part of the page's address. */
+export const BACKUPS = "backups";
+const POLL_MS = 2000;
+
+export function BackupsLink() {
+  return may("GET /v1/backups") ? <a href={href("activity", BACKUPS)}>{t("backups")}</a> : null;
+}
+
+export function BackupsPage() {
+  const query = useAdmin("GET /v1/backups", undefined, POLL_MS);
+  const replication = useAdmin("GET /v1/replication", undefined, POLL_MS);
+  return (
+    <>
+      <Heading
+        title={
+          <>
+            <a href={href("activity")}>{t("page.activity")}</a>
+            <span class="crumb">{t("backups")}</span>
+          </>
+        }
+      />
+      <Loaded query={query}>
+        {({ remotes }) =>
+          remotes.length ? (
+            <>
+              {remotes.map((row) => (
+                <OfRemote key={row.remote.name} {...row} />
+              ))}
+            </>
+          ) : (
+            <div class="stack">
+              <p>{t("backups.none")}</p>
+              <Command line="bixi remote add offsite https://HOST/BUCKET --access-key KEY" />
+              <Command line="bixi backup set offsite" />
+            </div>
+          )
+        }
+      </Loaded>
+      <Loaded query={replication}>
+        {({ buckets }) => <>{buckets.length > 0 && <Replication buckets={buckets} />}</>}
+      </Loaded>
+    </>
+  );
+}
+
+function OfRemote(row: RemoteBackups) {
+  const { remote, plan, jobs } = row;
+  const start = (kind: string) => () => admin("POST /v1/backups/jobs", { remote: remote.name, kind });
+  const tools = (
+    <>
+      {jobs.some((job) => job.ended_ms === null) && (
+        <ActionButton
+          label={t("backups.cancel")}
+          run={() => admin("POST /v1/backups/cancel", { remote: remote.name })}
+        />
+      )}
+      {plan && <ActionButton label={t("backups.check")} run={start("check")} />}
+      {plan && <ActionButton look="primary" label={t("backups.run")} run={start("backup")} />}
+    </>
+  );
+  const columns: Column<BackupJob>[] = [
+    { title: t("backups.job"), cell: kindOf },
+    { title: t("backups.began"), kind: "optional", cell: (job) => time(job.began_ms ?? job.asked_ms) },
+    { title: t("backups.state"), cell: (job) => <JobState {...job} /> },
+    { title: t("backups.sent"), kind: "number optional", cell: (job) => bytes(job.sent_bytes) },
+  ];
+  return (
+    <Section title={<Name of={remote.name} />} tools={tools}>
+      <Facts of={factsOf(row)} />
+      {!plan && !remote.read_only && <Command label={t("backups.begin")} line={sh`bixi backup set ${remote.name}`} />}
+      <Command label={t("backups.restore")} line={sh`bixi backup restore ${remote.name} NAME --as NEW`} />
+      <Table rows={[...jobs].reverse()} rowKey={(job) => job.number} columns={columns} empty={t("backups.no_jobs")} />
+    </Section>
+  );
+}
+
+function factsOf({ remote, plan, last_complete_ms, overdue, failure, damage }: RemoteBackups): Fact[] {
+  const facts: Fact[] = [[t("backups.place"), <Name of={remote.url} />]];
+  if (plan) {
+    const last = last_complete_ms === null ? t("backups.never") : time(last_complete_ms);
+    const every = plan.every_ms ? t("backups.every", { every: plan.every_ms / 1000 }) : t("backups.on_request");
+    facts.push([t("backups.schedule"), every], [t("backups.last"), overdue ? t("backups.overdue", { last }) : last]);
+  }
+  const problems: [string, string | null][] = [
+    [t("backups.down"), remote.problem],
+    [t("backups.incomplete"), failure],
+    [t("backups.damage"), damage],
+  ];
+  return [...facts, ...problems.flatMap(([label, text]): Fact[] => (text ? [[label, <Name of={text} />]] : []))];
+}
+
+function kindOf({ kind }: BackupJob): string {
+  if (kind === "backup") return t("backups.kind.backup");
+  if (kind === "prune") return t("backups.kind.prune");
+  if (kind === "restore") return t("backups.kind.restore");
+  return kind === "other" ? "–" : t("backups.kind.check");
+}
+
+function JobState({ began_ms, ended_ms, done_bytes, total_bytes, activity, error, problem_count, notes }: BackupJob) {
+  if (ended_ms === null && began_ms === null) return <>{t("backups.waits")}</>;
+  if (ended_ms === null) {
+    return (
+      <>
+        <progress value={done_bytes / Math.max(total_bytes, done_bytes, 1)} aria-label={t("activity.under_way")} />
+        <Name of={activity} />
+      </>
+    );
+  }
+  if (error) return <Name of={error} />;
+  if (!problem_count) return <>{t("backups.done")}</>;
+  return (
+    <details>
+      <summary>{t("backups.problems", { count: problem_count })}</summary>
+      {notes.map(({ dataset, text }) => (
+        <p>
+          <Name of={dataset ? `${dataset}: ${text}` : text} />
+        </p>
+      ))}
+    </details>
+  );
+}

@@ -1,0 +1,62 @@
+//! What Bixi adds to the nodes of a restic repository. Later releases must read all of it.
+
+use prost::Message;
+use prost::bytes::Bytes;
+
+use crate::bucket::SettingEntry;
+use crate::rows::Versioning;
+use crate::site::content::{Description, OpenKmsKey};
+use crate::site::rows::Moment;
+use crate::volume::VolumeKey;
+
+/// What a dataset has beside its rows and bytes. It lies in the node of its kind, in the root of a backup.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Manifest {
+    /// A cluster of a lower level would drop fields of the rows.
+    #[prost(uint64, tag = "1")]
+    pub feature_level: u64,
+    #[prost(message, required, tag = "2")]
+    pub description: Description,
+    /// The ages and locks in the rows go by this cluster clock.
+    #[prost(message, required, tag = "3")]
+    pub taken: Moment,
+    #[prost(message, repeated, tag = "4")]
+    pub settings: Vec<SettingEntry>,
+    #[prost(enumeration = "Versioning", tag = "5")]
+    pub versioning: i32,
+    /// See [`crate::rows::BucketRow::epoch`].
+    #[prost(uint64, tag = "6")]
+    pub epoch: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub kms_keys: Vec<OpenKmsKey>,
+    #[prost(message, optional, tag = "8")]
+    pub volume_key: Option<VolumeKey>,
+}
+
+/// The field `bixi` of a node.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NodeRows {
+    /// Of an object: its version. Of a file: its inode, dentry, extended attributes and parts.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: Vec<ArchivedRow>,
+    /// Of a file with holes: where it has data.
+    #[prost(message, repeated, tag = "2")]
+    pub data: Vec<ByteRange>,
+}
+
+/// A row by its key in `tree::keys`, without its tick.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ArchivedRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: Bytes,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ByteRange {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+}

@@ -1,0 +1,260 @@
+//! What the workers and operators of remotes ask the leader, and its answers.
+
+use prost::bytes::Bytes;
+use prost::{Message, Oneof};
+
+use super::archive::{ArchivedRow, Manifest};
+use super::replication::{
+    AskHistory, AskStatus, ReplicationHealth, ReplicationStatus, RetryRow, StreamView, VersionPair,
+};
+use super::rows::{BackupRecord, JobRow, Outage, PackMark, RemoteRow, RestoreRow, SeriesId, SeriesRow};
+use crate::site::change::Nothing;
+
+#[derive(Clone, PartialEq, Message)]
+pub struct AskRemote {
+    #[prost(fixed64, tag = "50")]
+    pub remote: u64,
+    /// [`RemoteView::next`] of the page before; empty at first.
+    #[prost(bytes = "bytes", tag = "51")]
+    pub cursor: Bytes,
+    /// `None` if it is of a newer release.
+    #[prost(oneof = "RemoteQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15")]
+    pub question: Option<RemoteQuestion>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+pub enum RemoteQuestion {
+    /// Answers `remotes` and `leased`.
+    #[prost(message, tag = "1")]
+    Remotes(Nothing),
+    /// Answers `jobs` and `restore`.
+    #[prost(message, tag = "2")]
+    Jobs(Nothing),
+    /// Answers a page of `series`.
+    #[prost(message, tag = "3")]
+    AllSeries(Nothing),
+    /// Answers `series` with one row at most.
+    #[prost(message, tag = "4")]
+    Series(SeriesId),
+    /// Answers a page of `marks`.
+    #[prost(message, tag = "5")]
+    Marks(Nothing),
+    /// Answers a page of `sources`.
+    #[prost(message, tag = "6")]
+    Sources(Nothing),
+    /// Answers `manifest` of the pending backup, without keys.
+    #[prost(message, tag = "7")]
+    Manifest(SeriesId),
+    /// Answers a page of `versions`.
+    #[prost(message, tag = "8")]
+    Versions(BackupDiff),
+    /// Answers a page of `files`.
+    #[prost(message, tag = "9")]
+    Files(BackupDiff),
+    /// Answers a page of `pieces`.
+    #[prost(message, tag = "10")]
+    Pieces(AskPieces),
+    /// Answers a page of `account_rows`.
+    #[prost(message, tag = "11")]
+    AccountRows(Nothing),
+    /// Answers the `streams` of a bucket, or with 0 all. Then each has at most one rule, an empty one, to keep the answer small.
+    #[prost(uint64, tag = "12")]
+    Streams(u64),
+    /// Answers a page of a bucket's `retries`.
+    #[prost(uint64, tag = "13")]
+    Retries(u64),
+    /// Answers `history`, from the newest version.
+    #[prost(message, tag = "14")]
+    History(AskHistory),
+    /// Answers `status`, for all remotes together.
+    #[prost(message, tag = "15")]
+    Status(AskStatus),
+}
+
+/// Two internal snapshots of a bucket, by their ticks.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct BackupDiff {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    /// 0 = all rows of the newer one.
+    #[prost(uint32, tag = "2")]
+    pub from: u32,
+    #[prost(uint32, tag = "3")]
+    pub to: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskPieces {
+    #[prost(message, required, tag = "1")]
+    pub diff: BackupDiff,
+    #[prost(uint64, tag = "2")]
+    pub inode: u64,
+}
+
+/// A dataset that can be backed up.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BackupSource {
+    #[prost(message, required, tag = "1")]
+    pub id: SeriesId,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(string, tag = "3")]
+    pub group: String,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// It receives diffs here, so a backup has its newest complete snapshot.
+    #[prost(bool, tag = "5")]
+    pub is_standby: bool,
+}
+
+/// The row of an object or an old version in two snapshots, without ticks.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct VersionChange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub before: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub after: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FilePage {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: Vec<FileChange>,
+    /// Of the directories above those, in the newer snapshot.
+    #[prost(message, repeated, tag = "2")]
+    pub places: Vec<InodePlace>,
+    /// Of the same inodes and those above them, in the older one.
+    #[prost(message, repeated, tag = "3")]
+    pub former_places: Vec<InodePlace>,
+}
+
+/// A name that was added or removed, or whose inode has changed.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FileChange {
+    #[prost(message, required, tag = "1")]
+    pub place: InodePlace,
+    /// See [`super::archive::NodeRows`]; none if the name was removed.
+    #[prost(message, repeated, tag = "2")]
+    pub rows: Vec<ArchivedRow>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct InodePlace {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// 0 for the root, and for a removed directory that is still being emptied.
+    #[prost(uint64, tag = "2")]
+    pub parent: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub name: Bytes,
+}
+
+/// A run of a file's bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct PieceRange {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+    /// It was written after the older snapshot.
+    #[prost(bool, tag = "3")]
+    pub is_new: bool,
+}
+
+/// The answer to any [`RemoteQuestion`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RemoteView {
+    /// The cluster clock.
+    #[prost(uint64, tag = "1")]
+    pub clock_ms: u64,
+    /// Absent on the last page.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub next: Option<Bytes>,
+    /// The dataset or its snapshot no longer exists.
+    #[prost(bool, tag = "3")]
+    pub is_gone: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub remotes: Vec<RemoteRow>,
+    /// The remotes whose lease a live session holds.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub leased: Vec<u64>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "6")]
+    pub jobs: Vec<JobRow>,
+    #[prost(message, optional, tag = "7")]
+    pub restore: Option<RestoreRow>,
+    #[prost(message, repeated, tag = "8")]
+    pub series: Vec<SeriesRow>,
+    #[prost(message, repeated, tag = "9")]
+    pub marks: Vec<PackMark>,
+    #[prost(message, repeated, tag = "10")]
+    pub sources: Vec<BackupSource>,
+    #[prost(message, optional, tag = "11")]
+    pub manifest: Option<Manifest>,
+    #[prost(message, repeated, tag = "12")]
+    pub versions: Vec<VersionChange>,
+    #[prost(message, required, tag = "13")]
+    pub files: FilePage,
+    #[prost(message, repeated, tag = "14")]
+    pub pieces: Vec<PieceRange>,
+    /// As a second site would copy them.
+    #[prost(message, repeated, tag = "15")]
+    pub account_rows: Vec<ArchivedRow>,
+    #[prost(message, repeated, tag = "16")]
+    pub streams: Vec<StreamView>,
+    #[prost(message, repeated, tag = "17")]
+    pub retries: Vec<RetryRow>,
+    #[prost(message, repeated, tag = "18")]
+    pub history: Vec<VersionPair>,
+    #[prost(enumeration = "ReplicationStatus", tag = "19")]
+    pub status: i32,
+}
+
+/// What the monitor judges of a remote.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RemoteHealth {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(message, optional, tag = "2")]
+    pub outage: Option<Outage>,
+    /// Present if it has a plan; see [`super::rows::BackupPlan::every_ms`].
+    #[prost(uint64, optional, tag = "3")]
+    pub every_ms: Option<u64>,
+    #[prost(message, required, tag = "4")]
+    pub record: BackupRecord,
+    /// The cluster clock.
+    #[prost(uint64, tag = "5")]
+    pub clock_ms: u64,
+    /// Present if buckets replicate to it.
+    #[prost(message, optional, tag = "6")]
+    pub replication: Option<ReplicationHealth>,
+}
+
+impl RemoteHealth {
+    pub fn of(remote: &RemoteRow, streams: &[StreamView], clock_ms: u64) -> RemoteHealth {
+        RemoteHealth {
+            name: remote.name.clone(),
+            outage: remote.outage.clone(),
+            every_ms: remote.plan.as_ref().map(|plan| plan.every_ms),
+            record: remote.record.clone(),
+            clock_ms,
+            replication: (!streams.is_empty())
+                .then(|| ReplicationHealth::of(streams, remote.outage.is_some(), clock_ms)),
+        }
+    }
+
+    /// The age of the last complete backup, or without one that of the plan.
+    pub fn backup_age_ms(&self) -> u64 {
+        let since_ms = self.record.complete.map_or(self.record.planned_clock_ms, |began| began.clock_ms);
+        self.clock_ms.saturating_sub(since_ms)
+    }
+
+    /// A backup may take as long as its interval.
+    pub fn is_overdue(&self) -> bool {
+        const SLACK_MS: u64 = 10_000;
+        let every_ms = self.every_ms.filter(|every_ms| *every_ms != 0);
+        every_ms.is_some_and(|every_ms| self.backup_age_ms() > every_ms.saturating_mul(2).saturating_add(SLACK_MS))
+    }
+}

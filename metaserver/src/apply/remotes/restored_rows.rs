@@ -1,0 +1,140 @@
+//! Writes the rows of a backup into the dataset that is being restored. They are foreign bytes, and are checked as a peer's are.
+
+use proto::keys;
+use proto::refusal::Refusal;
+use proto::remote::archive::ArchivedRow;
+use proto::remote::change::{RestoreAction, RestoreRows};
+use proto::remote::rows::RestoreRow;
+use proto::rows::{BlobRow, BucketKind, BucketRow, ObjectRow, Versioning};
+use proto::tree::rows::Piece;
+use tree::keys::{INODE, LINK, OBJECT, OLD_VERSION, PARTS, PIECE, REMOVAL};
+use tree::{archive, mirror, s3_rows};
+use types::ids::BlobId;
+
+use crate::apply::bucket_rows::{BucketRows, StoredVersion};
+use crate::apply::context::{Applied, Env, refuse};
+use crate::apply::sites::{accounts, blobs, received_rows};
+use crate::apply::tree_rows::TreeRows;
+use crate::apply::txn::Txn;
+use crate::apply::{account_quotas, references, trees, versions};
+
+pub(super) fn write(txn: &mut Txn<'_>, env: &Env, remote: u64, restore: &RestoreRow, page: &RestoreRows) -> Applied {
+    let actions = page.items.iter().filter_map(|item| item.action.as_ref());
+    let Some(bucket) = &restore.bucket else {
+        let rows = actions.filter_map(|action| if let RestoreAction::Write(row) = action { Some(row) } else { None });
+        return accounts::restore(txn, env, rows);
+    };
+    let env = &env.in_partition_of(bucket.id);
+    let held = txn.scan_prefix(&keys::held_blobs(remote), usize::MAX)?;
+    let held = held.iter().filter_map(|(key, _)| keys::held_blob_of(key)).map(|(_, blob)| blob).collect();
+    let (file_bytes, mut writer) =
+        (trees::share(txn, bucket.id)?.files, RowWriter { remote, held, clock_ms: page.clock_ms });
+    BucketRows::change_unreachable(txn, env, bucket, |rows| {
+        actions.into_iter().try_for_each(|action| writer.run(rows, action))
+    })?;
+    writer.held.iter().for_each(|blob| txn.put_bytes(keys::held_blob(remote, env.partition, *blob), Vec::new()));
+    let file_bytes_now = trees::share(txn, bucket.id)?.files;
+    if file_bytes_now != file_bytes {
+        account_quotas::change_other(txn, &bucket.owner, file_bytes, file_bytes_now)?;
+    }
+    Ok(())
+}
+
+struct RowWriter {
+    remote: u64,
+    /// In the order in which they were stored. Those of earlier commands have rows that say so.
+    held: Vec<BlobId>,
+    clock_ms: u64,
+}
+
+impl RowWriter {
+    fn run(&mut self, rows: &mut BucketRows<'_, '_>, action: &RestoreAction) -> Applied {
+        let (env, bucket) = (rows.env, rows.bucket);
+        let is_tree = bucket.kind() == BucketKind::Tree;
+        match action {
+            RestoreAction::Store(body) => {
+                self.held.extend(references::take(rows.txn, env, body)?.blobs.iter().map(|part| BlobId(part.blob)));
+                Ok(())
+            }
+            RestoreAction::Release(_) => {
+                self.held
+                    .drain(..)
+                    .for_each(|blob| rows.txn.put_bytes(keys::held_blob(self.remote, env.partition, blob), Vec::new()));
+                blobs::release_held(rows.txn, env, self.remote)
+            }
+            RestoreAction::Omit(inode) if is_tree => {
+                Ok(TreeRows::new(rows.txn, env, bucket.id).run(|tree| archive::omit(tree, *inode))?)
+            }
+            RestoreAction::CountNames(inode) if is_tree => {
+                Ok(TreeRows::new(rows.txn, env, bucket.id).run(|tree| archive::count_names(tree, *inode))?)
+            }
+            RestoreAction::Omit(_) | RestoreAction::CountNames(_) => malformed(),
+            RestoreAction::Write(row) => match row.key.first() {
+                Some(&(OBJECT | OLD_VERSION)) if !is_tree => self.write_version(rows, row),
+                Some(&PIECE) if is_tree => self.write_piece(rows, row),
+                Some(&(INODE..=PARTS | LINK | REMOVAL)) if is_tree => Ok(TreeRows::new(rows.txn, env, bucket.id)
+                    .run(|tree| mirror::write_row(tree, &row.key, Some(&row.value)))?),
+                _ => malformed(),
+            },
+        }
+    }
+
+    fn write_version(&mut self, rows: &mut BucketRows<'_, '_>, ArchivedRow { key, value }: &ArchivedRow) -> Applied {
+        let bucket = rows.bucket;
+        let (Ok(mut row), Ok(name), Some(place)) =
+            (proto::decode::<ObjectRow>(value), s3_rows::object_key(key), s3_rows::place_of(bucket.id, key))
+        else {
+            return malformed();
+        };
+        if rows.txn.get_bytes(&place)?.is_some() {
+            return malformed();
+        }
+        let blobs = self.take_held(rows, row.body.blobs.iter().map(|part| part.len))?;
+        row.body.blobs.iter_mut().zip(blobs).for_each(|(part, blob)| part.blob = blob.0);
+        received_rows::adopt_version(rows.txn, rows.env, bucket.id, &mut row, self.clock_ms)?;
+        let version = StoredVersion { place, row };
+        rows.insert(&version)?;
+        if version.is_current() { Ok(()) } else { hide_if_latest_is_lost(rows, &name) }
+    }
+
+    fn write_piece(&mut self, rows: &mut BucketRows<'_, '_>, ArchivedRow { key, value }: &ArchivedRow) -> Applied {
+        let Ok(piece) = proto::decode::<Piece>(value) else { return malformed() };
+        let blobs = self.take_held(rows, piece.inline.is_empty().then_some(piece.len).into_iter())?;
+        let piece = Piece { blob: blobs.first().map_or(0, |blob| blob.0), blob_offset: 0, ..piece };
+        Ok(TreeRows::new(rows.txn, rows.env, rows.bucket.id).run(|tree| mirror::write_piece(tree, key, &piece))?)
+    }
+
+    /// Hands the held blobs to a row. They must have these lengths.
+    fn take_held(&mut self, rows: &mut BucketRows<'_, '_>, lens: impl Iterator<Item = u64>) -> Applied<Vec<BlobId>> {
+        let (partition, mut found) = (rows.env.partition, Vec::new());
+        for blob in &self.held {
+            let row: BlobRow = rows.txn.get(&keys::blob(partition, *blob))?.unwrap_or_default();
+            found.push(row.inline.len() as u64 + row.extents.iter().map(|extent| extent.len).sum::<u64>());
+            let held = keys::held_blob(self.remote, partition, *blob);
+            if rows.txn.get_bytes(&held)?.is_some() {
+                rows.txn.delete(held);
+            }
+        }
+        if lens.eq(found) { Ok(std::mem::take(&mut self.held)) } else { malformed() }
+    }
+}
+
+/// Current objects come first, then the old versions of a key from the newest. If a damaged backup lacks the latest version, a delete
+/// marker takes its place, so that no older one passes for it.
+fn hide_if_latest_is_lost(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
+    let bucket = rows.bucket;
+    let has_latest = versions::current(rows.txn, bucket.id, key)?.is_some()
+        || versions::marker(rows.txn, bucket.id, key)?.is_some_and(|newest| newest.row.is_latest());
+    if has_latest {
+        return Ok(());
+    }
+    rows.settle()?;
+    // With versioning suspended the marker would replace the null version.
+    let versioned = BucketRow { versioning: Versioning::Enabled.into(), ..bucket.clone() };
+    BucketRows::change_unreachable(rows.txn, rows.env, &versioned, |rows| versions::hide(rows, key, None, false))?;
+    rows.reload()
+}
+
+fn malformed<T>() -> Applied<T> {
+    refuse(Refusal::Malformed, "a row of the backup is malformed")
+}

@@ -1,0 +1,177 @@
+//! The leader's answers to the workers and operators of remotes. They are read off the reactor.
+
+use proto::bucket::UsageRow;
+use proto::keys::{self, table};
+use proto::remote::archive::Manifest;
+use proto::remote::query::{AskRemote, BackupSource, RemoteHealth, RemoteQuestion, RemoteView};
+use proto::remote::rows::{RemoteRow, SeriesId, SeriesRow};
+use proto::rows::{BucketKind, BucketRow, ClusterRow};
+use proto::service::{class, code};
+use proto::site::content::Description;
+use proto::site::rows::{ACCOUNTS_NAME, DRILL_SUFFIX, DatasetKind};
+use proto::tree::errno::Errno;
+use proto::volume::{SnapshotRow, VolumeRow};
+use tree::rows::{Result, TreeError};
+use tree::{archive, mirror_pages};
+
+use super::replication;
+use super::sites::datasets::{describe_bucket, describe_volume};
+use crate::apply::bucket_lookup;
+use crate::apply::remotes::{registry, series};
+use crate::apply::sites::{accounts, datasets};
+use crate::apply::trees::{self, inspect};
+use crate::apply::txn::{Row, Txn};
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::store::FrozenState;
+
+/// Rows or index entries that a page reads.
+const PAGE_ROWS: usize = 1024;
+const PAGE_PIECES: usize = 4096;
+
+pub(super) async fn answer(context: &Context, ask: AskRemote) -> std::result::Result<RemoteView, MetaServerError> {
+    let AskRemote { remote, cursor, question: Some(question) } = ask else {
+        return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
+    };
+    let clock_ms = context.leader_time().await?.clock_ms;
+    let read = move |state: &dyn FrozenState| Ok(read(state, remote, &question, &cursor));
+    let view = match context.replica.store().read_page(&context.platform, read).await? {
+        Err(TreeError::Errno(Errno::NotFound | Errno::Stale)) => RemoteView { is_gone: true, ..RemoteView::default() },
+        view => view?,
+    };
+    Ok(RemoteView { clock_ms, ..view })
+}
+
+pub(super) async fn health(context: &Context) -> std::result::Result<Vec<RemoteHealth>, MetaServerError> {
+    let remotes: Vec<RemoteRow> = Txn::new(context.replica.store()).table(table::REMOTE)?;
+    let clock_ms = if remotes.is_empty() { 0 } else { context.leader_time().await?.clock_ms };
+    let mut all = Vec::new();
+    for remote in &remotes {
+        let (id, store) = (remote.id, context.replica.store());
+        let read = move |state: &dyn FrozenState| Ok(replication::views(state, id, 0));
+        let streams =
+            if remote.stream_count == 0 { Vec::new() } else { store.read_page(&context.platform, read).await?? };
+        all.push(RemoteHealth::of(remote, &streams, clock_ms));
+    }
+    Ok(all)
+}
+
+fn read(state: &dyn FrozenState, remote: u64, question: &RemoteQuestion, cursor: &[u8]) -> Result<RemoteView> {
+    let (txn, mut view, mut next) = (&Txn::new(state), RemoteView::default(), None);
+    match *question {
+        RemoteQuestion::Remotes(_) => {
+            view.remotes = txn.table(table::REMOTE)?;
+            for row in &view.remotes {
+                view.leased.extend(registry::is_leased(txn, row)?.then_some(row.id));
+            }
+        }
+        RemoteQuestion::Jobs(_) => {
+            (view.jobs, _) = page(txn, &keys::of_remote(table::REMOTE_JOB, remote), &[])?;
+            view.restore = txn.get(&keys::of_remote(table::RESTORE, remote))?;
+        }
+        RemoteQuestion::AllSeries(_) => {
+            (view.series, next) = page(txn, &keys::of_remote(table::SERIES, remote), cursor)?
+        }
+        RemoteQuestion::Series(id) => view.series.extend(txn.get(&keys::series(remote, id))?),
+        RemoteQuestion::Marks(_) => (view.marks, next) = page(txn, &keys::of_remote(table::PACK_MARK, remote), cursor)?,
+        RemoteQuestion::Sources(_) => (view.sources, next) = sources(txn, cursor)?,
+        RemoteQuestion::Manifest(id) => view.manifest = Some(manifest(state, remote, id)?),
+        RemoteQuestion::Versions(diff) => {
+            (view.versions, next) =
+                in_bucket(state, diff.bucket, |tree| archive::versions(tree, diff, cursor, PAGE_ROWS))?
+        }
+        RemoteQuestion::Files(diff) => {
+            (view.files, next) = in_bucket(state, diff.bucket, |tree| archive::files(tree, diff, cursor, PAGE_ROWS))?
+        }
+        RemoteQuestion::Pieces(ask) => {
+            let read =
+                |tree: &mut tree::store::Tree<'_>| archive::pieces(tree, ask.diff, ask.inode, cursor, PAGE_PIECES);
+            (view.pieces, next) = in_bucket(state, ask.diff.bucket, read)?;
+        }
+        RemoteQuestion::Streams(bucket) => view.streams = replication::views(state, remote, bucket)?,
+        RemoteQuestion::Retries(bucket) => (view.retries, next) = page(txn, &keys::retries(bucket, remote), cursor)?,
+        RemoteQuestion::History(ref ask) => {
+            view.history = in_bucket(state, ask.diff.bucket, |tree| archive::history(tree, ask))?
+        }
+        RemoteQuestion::Status(ref ask) => view.set_status(replication::status(state, ask)?),
+        RemoteQuestion::AccountRows(_) => (view.account_rows, next) = accounts::page_of_rows(txn, cursor, PAGE_ROWS)?,
+    }
+    Ok(RemoteView { next: next.map(Into::into), ..view })
+}
+
+/// The purge of a bucket in the trash may have begun.
+fn in_bucket<T>(
+    state: &dyn FrozenState,
+    bucket: u64,
+    read: impl FnOnce(&mut tree::store::Tree<'_>) -> Result<T>,
+) -> Result<T> {
+    bucket_lookup::by_number(&Txn::new(state), bucket)?.ok_or(Errno::NotFound)?;
+    inspect(state, bucket, 0, read)
+}
+
+fn page<R: Row>(txn: &Txn<'_>, prefix: &[u8], cursor: &[u8]) -> Result<(Vec<R>, Option<Vec<u8>>)> {
+    let found = txn.scan_prefix_from(prefix, cursor.max(prefix), PAGE_ROWS)?;
+    let rows = found.iter().map(|(_, value)| Ok(R::from_bytes(value)?)).collect::<Result<_>>()?;
+    Ok((rows, found.get(PAGE_ROWS - 1).map(|(key, _)| keys::after(key))))
+}
+
+/// The buckets, and then the volumes. The clones of a drill are left out.
+fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Vec<u8>>)> {
+    let source = |kind: DatasetKind, local: u64, name: String, group: String, bytes: u64| {
+        let id = SeriesId { kind: kind.into(), local };
+        Ok(BackupSource { id, name, group, bytes, is_standby: series::as_standby(txn, id)?.is_some() })
+    };
+    if cursor.first() == Some(&table::VOLUME) {
+        let (volumes, next) = page::<VolumeRow>(txn, &[table::VOLUME], cursor)?;
+        let volumes = volumes.into_iter().filter(|row| !row.name.ends_with(DRILL_SUFFIX));
+        return Ok((
+            volumes
+                .map(|row| source(DatasetKind::Volume, row.id, row.name, row.group, row.used))
+                .collect::<Result<_>>()?,
+            next,
+        ));
+    }
+    let (buckets, next) = page::<BucketRow>(txn, &[table::BUCKET], cursor)?;
+    let of_bucket = |row: BucketRow| {
+        let (kind, bytes) = match row.kind() {
+            BucketKind::Tree => (DatasetKind::Tree, trees::share(txn, row.id)?.files),
+            BucketKind::Flat => {
+                (DatasetKind::Bucket, txn.get::<UsageRow>(&keys::usage(row.id))?.unwrap_or_default().usage.bytes)
+            }
+        };
+        source(kind, row.id, row.name, String::new(), bytes)
+    };
+    let sources = buckets.into_iter().filter(|row| !row.is_of_drill).map(of_bucket).collect::<Result<_>>()?;
+    Ok((sources, next.or(Some(vec![table::VOLUME]))))
+}
+
+fn manifest(state: &dyn FrozenState, remote: u64, id: SeriesId) -> Result<Manifest> {
+    let txn = &Txn::new(state);
+    let pending =
+        txn.get::<SeriesRow>(&keys::series(remote, id))?.and_then(|series| series.pending).ok_or(Errno::NotFound)?;
+    let feature_level = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().feature_level;
+    let mut manifest = Manifest { feature_level, taken: pending.taken, ..Manifest::default() };
+    let mut description = match id.kind() {
+        DatasetKind::Accounts => Description { name: ACCOUNTS_NAME.into(), ..Description::default() },
+        DatasetKind::Volume => {
+            let volume =
+                datasets::find_volume(txn, id.local)?.filter(|found| !found.is_in_trash).ok_or(Errno::NotFound)?;
+            let size =
+                txn.get::<SnapshotRow>(&keys::snapshot(id.local, pending.snapshot))?.ok_or(Errno::NotFound)?.size;
+            let (mut description, _) = describe_volume(txn, volume.row)?;
+            description.volume.iter_mut().for_each(|volume| (volume.size, volume.clone_base) = (size, None));
+            description
+        }
+        DatasetKind::Bucket | DatasetKind::Tree => {
+            let bucket = bucket_lookup::by_number(txn, id.local)?.ok_or(Errno::NotFound)?;
+            let copied =
+                inspect(state, id.local, 0, |tree| tree::mirror::copied_settings(tree, pending.snapshot as u32))?;
+            manifest.settings = copied.settings;
+            manifest.settings.retain(|entry| mirror_pages::travels(&[tree::keys::SETTING, entry.kind as u8]));
+            (manifest.versioning, manifest.epoch) = (copied.versioning.into(), bucket.epoch);
+            describe_bucket(state, bucket)?.0
+        }
+    };
+    (description.kind, description.user_snapshots) = (id.kind, Vec::new());
+    Ok(Manifest { description, ..manifest })
+}

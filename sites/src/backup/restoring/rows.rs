@@ -1,0 +1,94 @@
+//! Sends the blobs and rows of a restore to the metadata, in order and many in one command.
+
+use std::collections::BTreeSet;
+
+use client::blob::writer::BlobWriter;
+use client::chunk::writer::Pin;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, ready, try_join_all};
+use proto::ask;
+use proto::keys::partition_of;
+use proto::meta::NewBody;
+use proto::remote::change::{RemoteChange, RestoreAction, RestoreItem, RestoreRows};
+use proto::rows::ClusterRow;
+use proto::site::content::OpenKmsKey;
+use proto::site::query::{ImportKeys, SiteQuestion};
+
+use super::batches::Destination;
+use crate::error::Result;
+
+const COMMAND_LEN_MAX: usize = 1 << 20;
+const COMMAND_ITEMS_MAX: usize = 1024;
+
+/// Actions, and what keeps the chunks of their blobs until they are committed.
+type Prepared = (Vec<RestoreAction>, Vec<Pin>);
+
+pub(super) struct RowSender<'a> {
+    destination: &'a Destination<'a>,
+    cluster: ClusterRow,
+    /// Small blobs that finish together share an append.
+    queued: Vec<LocalBoxFuture<'static, Result<Prepared>>>,
+}
+
+impl<'a> RowSender<'a> {
+    pub async fn new(destination: &'a Destination<'a>) -> Result<RowSender<'a>> {
+        let cluster = destination.job.site.meta.0.query(ask::Cluster).await?.unwrap_or_default();
+        Ok(RowSender { destination, cluster, queued: Vec::new() })
+    }
+
+    pub fn blob_writer(&self, storage_class: &str) -> BlobWriter {
+        self.destination.job.site.objects.writer_in(partition_of(self.destination.local), &self.cluster, storage_class)
+    }
+
+    pub fn push(&mut self, action: RestoreAction) {
+        self.queued.push(ready(Ok((vec![action], Vec::new()))).boxed_local());
+    }
+
+    pub fn push_blob(&mut self, writer: BlobWriter, actions: impl FnOnce(NewBody) -> Vec<RestoreAction> + 'static) {
+        self.queued
+            .push(async move { Ok(writer.finish().await.map(|(body, pins)| (actions(body), pins))?) }.boxed_local());
+    }
+
+    pub async fn send(&mut self) -> Result<()> {
+        let (actions, _pins): (Vec<_>, Vec<_>) =
+            try_join_all(std::mem::take(&mut self.queued)).await?.into_iter().unzip();
+        let mut items = actions.into_iter().flatten().map(|action| RestoreItem { action: Some(action) }).peekable();
+        let Destination { job, local, manifest, .. } = self.destination;
+        while items.peek().is_some() {
+            let (mut page, mut len) = (Vec::new(), 0);
+            while let Some(item) = items.next_if(|_| len < COMMAND_LEN_MAX && page.len() < COMMAND_ITEMS_MAX) {
+                len += proto::encode(&item).len();
+                page.push(item);
+            }
+            // Ages and locks have gone on since the backup.
+            let clock_ms = manifest
+                .taken
+                .clock_ms
+                .saturating_add(job.site.clock().unix_ms().saturating_sub(manifest.taken.unix_ms));
+            job.meta.change(RemoteChange::RestoreRows(RestoreRows { items: page, clock_ms, local: *local })).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The KMS keys of a backup. One comes back only when something needs it, since it may have been deleted on purpose.
+pub(super) struct KeyImporter {
+    keys: Vec<OpenKmsKey>,
+    imported: BTreeSet<String>,
+}
+
+impl KeyImporter {
+    pub fn new(keys: Vec<OpenKmsKey>) -> KeyImporter {
+        KeyImporter { keys, imported: BTreeSet::new() }
+    }
+
+    /// Adds the versions that this cluster lacks.
+    pub async fn import(&mut self, destination: &Destination<'_>, is_wanted: impl Fn(&str) -> bool) -> Result<()> {
+        let wanted = self.keys.iter().filter(|key| is_wanted(&key.name) && self.imported.insert(key.name.clone()));
+        let keys = Vec::from_iter(wanted.cloned());
+        if !keys.is_empty() {
+            destination.job.site.meta.ask(SiteQuestion::ImportKeys(ImportKeys { keys, is_restore: true })).await?;
+        }
+        Ok(())
+    }
+}

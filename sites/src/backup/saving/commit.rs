@@ -1,0 +1,82 @@
+//! Makes a backup count: first in the metadata, which refuses a replaced worker, and then by its snapshot file.
+
+use bytes::Bytes;
+use proto::remote::change::{CommitBackup, RemoteChange};
+use proto::remote::query::BackupSource;
+use proto::remote::rows::{CommittedBackup, PendingBackup, SeriesId};
+use proto::site::rows::Moment;
+use restic::files::{FileKind, SnapshotFacts, SnapshotFile};
+use restic::id::Id;
+
+use crate::backup::catalog::path_of;
+use crate::backup::job::Job;
+use crate::error::Result;
+
+/// restic shows this tag on the snapshot that ends a name.
+const DELETED_TAG: &str = "deleted";
+
+/// Index files must name all blobs of the tree.
+pub(super) async fn finish(job: &Job<'_>, source: &BackupSource, pending: &PendingBackup, tree: Id) -> Result<()> {
+    let facts = SnapshotFacts {
+        unix_ms: pending.taken.unix_ms,
+        bytes: source.bytes,
+        group: source.group.clone(),
+        instant: pending.instant,
+        member_count: pending.member_count,
+        is_last_of_name: false,
+    };
+    commit(job, source.id, (pending.snapshot, pending.taken), &source.name, tree, facts).await
+}
+
+/// Repeats the last backup, to say that no dataset has its name any more.
+pub(super) async fn end_name(job: &Job<'_>, series: SeriesId, last: &CommittedBackup) -> Result<()> {
+    // By the leader's clock, like the backups that it must lie between.
+    let facts = SnapshotFacts {
+        unix_ms: job.row.asked_ms.max(last.taken.unix_ms + 1),
+        is_last_of_name: true,
+        ..SnapshotFacts::default()
+    };
+    commit(job, series, (0, Moment::default()), &last.name, Id::from_bytes(&last.tree).unwrap_or_default(), facts).await
+}
+
+/// Writes the snapshot files that a worker has committed and may not have written.
+pub(in crate::backup) async fn write_committed(job: &Job<'_>) -> Result<()> {
+    for series in job.meta.all_series().await? {
+        if let Some(last) = series.last.filter(|last| !last.unwritten.is_empty()) {
+            write(job, series.id, last.unwritten).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn commit(
+    job: &Job<'_>,
+    series: SeriesId,
+    (snapshot, taken): (u64, Moment),
+    name: &str,
+    tree: Id,
+    facts: SnapshotFacts,
+) -> Result<()> {
+    let is_last_of_name = facts.is_last_of_name;
+    let file = SnapshotFile {
+        time: restic::times::format_ms(facts.unix_ms),
+        tree,
+        paths: vec![path_of(series.kind(), name)],
+        hostname: "bixi".into(),
+        username: "bixi".into(),
+        tags: Vec::from_iter(is_last_of_name.then(|| DELETED_TAG.to_owned())),
+        bixi: Some(facts),
+    };
+    let sealed = Bytes::from(job.key.seal_file(job.files.random(), &file));
+    let [tree, file] = [tree, Id::of(&sealed)].map(|id| Bytes::copy_from_slice(&id.0));
+    let backup =
+        CommittedBackup { name: name.to_owned(), tree, file, unwritten: sealed.clone(), is_last_of_name, taken };
+    job.require_owner().await?;
+    job.meta.change(RemoteChange::CommitBackup(CommitBackup { series, backup, snapshot })).await?;
+    write(job, series, sealed).await
+}
+
+async fn write(job: &Job<'_>, series: SeriesId, sealed: Bytes) -> Result<()> {
+    job.files.put(FileKind::Snapshot, Id::of(&sealed), sealed).await?;
+    job.meta.change(RemoteChange::NoteWritten(series)).await.map(drop)
+}

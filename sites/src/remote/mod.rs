@@ -1,0 +1,6 @@
+//! A remote: a prefix in a bucket of any S3 store. This folder knows nothing of what lies there.
+
+pub(crate) mod listing;
+pub mod location;
+pub(crate) mod owner;
+pub(crate) mod store;

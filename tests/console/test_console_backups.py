@@ -1,0 +1,37 @@
+"""The page of backups."""
+
+from playwright.sync_api import expect
+
+from browser_tab import bixi
+from buckets import Bucket
+from remotes import REMOTE, Store
+
+
+def test_backups_are_shown_started_and_checked(server, new_server, tab, tmp_path):
+    tab.go("activity")
+    tab.follow("Backups")
+    tab.shows("bixi remote add")
+
+    far = new_server(dirs=1)
+    far.start()
+    store = Store(far.access, tmp_path)
+    bixi(server, "remote", "add", REMOTE, store.url, *store.with_secret)
+    bixi(server, "backup", "set", REMOTE, "--every", "off", *store.with_passphrase)
+    tab.shows(store.url)
+    tab.press("Back up now")
+    expect(tab.row("Backup")).to_contain_text("Done")
+    tab.check_appearance()
+
+    store.flip_a_byte(min(store.sizes("data/")))
+    tab.press("Check now")
+    expect(tab.row("Check")).to_contain_text("problem")
+    expect(tab.section(REMOTE)).to_contain_text("Damage")
+    bixi(server, "backup", "stop", REMOTE)
+
+    bucket, enabled = Bucket(server.client(), "Enabled"), {"Status": "Enabled"}
+    store.s3.put_bucket_versioning(Bucket=store.bucket, VersioningConfiguration=enabled)
+    rule = {**enabled, "Prefix": "", "Destination": {"Bucket": f"arn:aws:s3:::{REMOTE}"}}
+    bucket.put_bucket_replication(ReplicationConfiguration={"Role": "", "Rules": [rule]})
+    expect(tab.row(bucket.name)).to_contain_text("Up to date")
+    bucket.delete_bucket_replication()
+    bixi(server, "remote", "remove", REMOTE)

@@ -1,0 +1,273 @@
+"""Backups under kills, outages and damage, and what real restic and real MinIO make of them."""
+
+import os
+import random
+import signal
+import time
+
+import pytest
+
+import harness
+from minio_rights import Minio
+from mounts import Tree
+from remotes import REMOTE, Store, files, fill_directory, running_source
+from sites import contents
+
+MIB = 1 << 20
+
+
+@pytest.fixture
+def far(tmp_path):
+    with running_source(tmp_path / "far") as server:
+        yield server
+
+
+@pytest.fixture
+def store(far, tmp_path):
+    return Store(far.server.access, tmp_path)
+
+
+@pytest.fixture(params=["bixi", "minio"])
+def any_store(request, tmp_path):
+    if request.param == "bixi":
+        yield request.getfixturevalue("store")
+        return
+    minio = Minio(tmp_path)
+    try:
+        minio.prepare()
+        yield Store(minio.access, tmp_path)
+    finally:
+        minio.process.kill()
+        minio.process.wait()
+
+
+@pytest.fixture
+def home(tmp_path):
+    with running_source(tmp_path / "home") as source:
+        yield source
+
+
+def start(source, *argv) -> int:
+    return source.bixi("backup", *argv, "--no-wait")["job"]
+
+
+def restart(source) -> None:
+    source.server.kill()
+    source.server.start()
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["changed", "lost"])
+def test_damage_is_named_the_rest_is_restored_and_the_next_backup_mends_it(home, store, is_lost):
+    bucket = home.new_bucket(first=harness.noise("first", MIB))
+    home.plan(store)
+    home.back_up()
+    sizes = store.sizes("data/")
+    home.s3.put_object(Bucket=bucket, Key="second", Body=harness.noise("second", MIB))
+    home.back_up()
+    pack = max(sizes, key=sizes.get)
+    if is_lost:
+        store.s3.delete_object(Bucket=store.bucket, Key=pack)
+    else:
+        store.flip_a_byte(pack)
+
+    notes = home.with_problems("backup", "check", *(["--quick"] * is_lost))
+    assert bucket in notes and "first" in notes and "second" not in notes
+    harness.wait_for("the finding", lambda: "backup_damaged" in home.findings())
+    assert "first" in home.with_problems("backup", "restore", REMOTE, bucket, "--as", "rest")
+    assert contents(home.s3, "rest") == {"second": harness.noise("second", MIB)}
+    home.assert_sound()
+
+    home.command("backup", "run")
+    assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)
+    home.bixi("backup", "prune")
+    home.bixi("backup", "check")
+    harness.wait_for("the finding is gone", lambda: "backup_damaged" not in home.findings())
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+def test_a_tree_is_restored_without_a_lost_directory_and_stays_consistent(home, store):
+    with Tree(home.server) as tree:
+        root = tree.mount().path
+        for name in ("lost/below", "kept"):
+            (root / name).mkdir(parents=True)
+        for name in ("lost/first", "lost/below/file", "kept/first", "kept/plain"):
+            (root / name).write_bytes(harness.noise(name, 70_000))
+        os.link(root / "lost/first", root / "kept/second")
+        os.link(root / "kept/first", root / "lost/second")
+        home.plan(store, "--keep", "1", "--only", tree.name)
+        home.back_up()
+        sizes = store.sizes("data/")
+        (root / "kept/new").write_bytes(b"new")
+        home.back_up()
+        # It has the directories of the first backup.
+        store.s3.delete_object(Bucket=store.bucket, Key=min(sizes, key=sizes.get))
+        notes = home.with_problems("backup", "restore", REMOTE, tree.name, "--as", "rest")
+        assert "lost/" in notes and "kept/second" in notes
+        tree.name = "rest"
+        copy = tree.mount().path
+        assert sorted(files(copy)) == ["kept", "kept/first", "kept/new", "kept/plain"]
+        (copy / "kept/first").unlink()
+        harness.wait_for("it is consistent", lambda: home.command("fsck").returncode == 0, pause=0.5)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+def test_a_change_of_a_file_with_many_names_reaches_them_all(home, store):
+    with Tree(home.server) as tree:
+        (file := tree.mount().path / "file").write_bytes(b"old")
+        os.setxattr(file, "user.large", bytes(30_000))
+        for number in range(100):
+            os.link(file, file.with_name(str(number)))
+        home.plan(store)
+        home.back_up()
+        file.write_bytes(b"newer")
+        home.back_up()
+        tree.name = home.restored(tree.name)
+        assert files(tree.mount().path) == files(file.parent)
+
+
+def test_a_dataset_that_is_renamed_comes_back_under_its_new_name_alone(home, store):
+    volume = home.new_volume()
+    home.plan(store)
+    home.back_up()
+    home.bixi("volume", "rename", volume, "renamed")
+    home.back_up()
+    assert [[backup["deleted"] for backup in home.backups(name)] for name in (volume, "renamed")] == [[False, True], [False]]
+
+
+def test_a_prune_deletes_nothing_while_a_needed_pack_is_missing(home, store):
+    bucket = home.new_bucket(key=harness.noise("old", MIB))
+    home.plan(store, "--keep", "1")
+    home.back_up()
+    old = store.sizes("data/")
+    home.s3.put_object(Bucket=bucket, Key="key", Body=harness.noise("new", 2 * MIB))
+    home.back_up()
+    sizes = store.sizes("data/")
+    store.s3.delete_object(Bucket=store.bucket, Key=max(sizes, key=sizes.get))
+    assert home.command("backup", "prune").returncode != 0
+    assert old.keys() <= store.sizes("data/").keys()
+
+
+def test_a_backup_and_a_restore_go_on_after_kill_9(home, store):
+    objects = {f"key{number}": harness.noise(str(number), MIB) for number in range(6)}
+    bucket, volume = home.new_bucket(**objects), home.new_volume()
+    home.write(volume, image := harness.noise("image", 6 * MIB))
+    home.plan(store)
+    for argv in (["run"], ["restore", REMOTE, bucket, "--as", "bucket"], ["restore", REMOTE, volume, "--as", "volume"]):
+        home.bixi("remote", "set", REMOTE, "--bandwidth", "64K")
+        job = start(home, *argv)
+        harness.wait_for("it is under way", lambda job=job: home.job(job)["activity"], pause=0.2)
+        restart(home)
+        home.bixi("remote", "set", REMOTE, "--bandwidth", "0")
+        assert (ended := home.ended(job))["error"] is None and not ended["problem_count"], ended
+    assert (contents(home.s3, "bucket"), home.read("volume", 6 * MIB)) == (objects, image)
+    home.bixi("backup", "check")
+    home.assert_sound()
+
+
+def test_a_cancelled_restore_leaves_nothing(home, store):
+    bucket = home.new_bucket(key=harness.noise("key", 8 * MIB))
+    home.plan(store)
+    home.back_up()
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "64K")
+    job = start(home, "restore", REMOTE, bucket, "--as", "copy")
+    harness.wait_for("it is under way", lambda: bucket in home.job(job)["activity"] or "copy" in home.job(job)["activity"], pause=0.2)
+    assert [row["Name"] for row in home.s3.list_buckets()["Buckets"]] == [bucket]
+    home.bixi("backup", "cancel")
+    assert "cancel" in home.ended(job)["error"]
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "0")
+    home.restore(bucket, "--as", "copy")
+    assert contents(home.s3, "copy") == contents(home.s3, bucket)
+    home.assert_sound()
+
+
+@pytest.mark.long
+def test_a_remote_that_is_down_is_found_and_backups_go_on_by_themselves(home, store, far):
+    bucket = home.new_bucket(key=b"old")
+    home.plan(store, "--every", "2s")
+    harness.wait_for("a backup", lambda: home.state()["last_complete_ms"], pause=0.3)
+    far.server.kill()
+    home.s3.put_object(Bucket=bucket, Key="key", Body=b"new")
+    harness.wait_for("both findings", lambda: {"remote_down", "backup_overdue"} <= home.findings().keys(), patience=300, pause=1)
+    assert home.server.metrics()["bixi_remote_up"] == 0
+    far.server.start()
+    harness.wait_for("they are gone", lambda: not {"remote_down", "backup_overdue"} & home.findings().keys(), patience=300, pause=1)
+    assert contents(home.s3, home.restored(bucket)) == {"key": b"new"}
+
+
+@pytest.mark.long
+def test_a_backup_waits_for_a_remote_that_stalls(home, store, far):
+    bucket = home.new_bucket(key=harness.noise("key", 20 * MIB))
+    home.plan(store)
+    far.server.signal(signal.SIGSTOP)
+    job = start(home, "run")
+    time.sleep(20)
+    far.server.signal(signal.SIGCONT)
+    assert home.ended(job)["error"] is None
+    assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)
+
+
+@pytest.mark.long
+def test_a_bucket_with_a_huge_directory_is_backed_up_by_its_changes(home, store):
+    home.bixi("bench", "s3", "--op", "list", "--objects", "120000", "--secs", "1", "--keep")
+    (bucket,) = (row["Name"] for row in home.s3.list_buckets()["Buckets"])
+    home.plan(store)
+    first = home.back_up()
+    home.s3.put_object(Bucket=bucket, Key="one-more", Body=b"body")
+    assert home.back_up()["sent_bytes"] < first["sent_bytes"] / 2
+    store.restic("check")
+    listings = [home.s3.get_paginator("list_objects_v2").paginate(Bucket=name) for name in (bucket, home.restored(bucket))]
+    original, copy = (list(listing.search("Contents[].[Key, ETag, LastModified]")) for listing in listings)
+    assert len(original) > 120_000 and copy == original
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+def test_restic_checks_and_restores_after_backups_and_prunes_that_were_killed(home, any_store, tmp_path):
+    dice, store = random.Random(1), any_store
+    bucket, volume = home.new_bucket(**{"a": b"file", "a/b": b"below"}), home.new_volume()
+    with Tree(home.server) as tree:
+        fill_directory(root := tree.mount().path)
+        expected_files = files(root)
+    home.plan(store, "--keep", "2")
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "8M")
+    for _ in range(5):
+        home.s3.put_object(Bucket=bucket, Key=f"photos/{dice.randrange(3)}", Body=dice.randbytes(5 * MIB))
+        home.write(volume, dice.randbytes(3 * MIB), dice.randrange(1000) * 4096)
+        for kind, longest_s in (("run", 1.5), ("prune", 0.6)):
+            job = start(home, kind)
+            time.sleep(dice.uniform(0, longest_s))
+            home.server.kill()
+            store.restic("check", "--read-data", "--no-lock")
+            home.server.start()
+            assert (ended := home.ended(job))["error"] is None and not ended["problem_count"], ended
+    assert b"no errors were found" in store.restic("check", "--read-data")
+
+    for path in (f"/trees/{tree.name}", f"/buckets/{bucket}", f"/volumes/{volume}"):
+        store.restic("restore", "latest", "--path", path, "--target", tmp_path / "out")
+    assert files(tmp_path / "out/trees" / tree.name) == expected_files
+    image = b"".join(path.read_bytes() for path in sorted(tmp_path.glob(f"out/volumes/{volume}/*/data")))
+    assert image == home.read(volume, 32 * MIB) + bytes(32 * MIB)
+    for key, body in contents(home.s3, bucket).items():
+        assert (tmp_path / "out/buckets" / bucket / {"a": "a%%file"}.get(key, key)).read_bytes() == body
+
+
+@pytest.mark.long
+def test_restic_shares_a_repository_with_bixi(home, any_store, tmp_path):
+    """It makes the repository, backs up files of its own there, and prunes."""
+    store, own = any_store, tmp_path / "own"
+    own.write_bytes(harness.noise("own", MIB))
+    store.restic("init")
+    store.restic("backup", own)
+    bucket = home.new_bucket()
+    home.plan(store, "--keep", "1")
+    for number in range(3):
+        home.s3.put_object(Bucket=bucket, Key="key", Body=harness.noise(str(number), MIB))
+        home.s3.put_object(Bucket=bucket, Key=f"kept{number}", Body=harness.noise(f"kept{number}", MIB))
+        home.back_up()
+        if number == 1:
+            store.restic("prune", "--max-unused", "0")
+    home.bixi("backup", "prune")
+    home.bixi("backup", "check")
+    store.restic("check", "--read-data")
+    assert store.restic("dump", "latest", "--path", own, own) == own.read_bytes()
+    assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)

@@ -1,0 +1,204 @@
+//! The operator: sets the remotes up, asks for jobs, and judges what they give.
+
+use std::time::Duration;
+
+use client::object::Objects;
+use client::volume::{self, Volume, VolumeContext};
+use crypto::secret::Secret;
+use proto::bucket::{SettingEntry, SettingKind};
+use proto::remote::replication::{Replication, ReplicationRule};
+use proto::remote::rows::{JobKind, JobRow, KeepRules, RemoteAccess, RemoteRow};
+use proto::rows::{BucketKind, Versioning};
+use sites::backup::context::BackupContext;
+use sites::backup::operator::{self, NewPlan, NewRemote, RepositoryAccess, RestoreChoice};
+use types::ids::Partition;
+use types::names::{BucketName, ROOT_ACCOUNT};
+use types::redundancy::Redundancy;
+
+use super::store::ADDRESS;
+use super::world::{BACKUPS, NAMES, Phase, REPLICAS, REPLICATED, StoredVersion, VOLUME, World};
+use crate::checkers::Checker;
+use crate::slots::{self, Fallible, SLOTS, STRIDE};
+
+const POLL: Duration = Duration::from_millis(400);
+const PAUSE_MEAN: Duration = Duration::from_millis(1500);
+const WITH_STORED_KEY: RepositoryAccess = RepositoryAccess { passphrase: None, as_of_ms: None };
+
+pub struct Operator<'a> {
+    pub world: &'a World,
+    pub backups: &'a BackupContext,
+    pub objects: &'a Objects,
+    pub volumes: &'a VolumeContext,
+}
+
+impl Operator<'_> {
+    pub async fn sleep(&self, time: Duration) {
+        self.volumes.meta.platform().clock().sleep(time).await;
+    }
+
+    pub async fn set_up(&self, policy: Redundancy) -> Fallible<()> {
+        for name in [BACKUPS, REPLICAS] {
+            let new = NewRemote {
+                name: name.into(),
+                url: format!("http://{ADDRESS}/{name}"),
+                is_virtual_hosted: false,
+                access: RemoteAccess { region: "here".into(), access_key: "key".into(), ..RemoteAccess::default() },
+                secret_key: Secret::new("secret".into()),
+                is_read_only: false,
+                takes_over: false,
+            };
+            operator::add(self.backups, new, false).await?;
+        }
+        let create = async |index: usize, kind| -> Fallible<_> {
+            Ok(self.objects.create_bucket_of_kind(&BucketName::new(NAMES[index])?, ROOT_ACCOUNT, kind).await?)
+        };
+        create(0, BucketKind::Flat).await?;
+        create(1, BucketKind::Tree).await?;
+        volume::create(&self.volumes.meta, NAMES[VOLUME], SLOTS as u64 * STRIDE, policy, Partition(0), None, None)
+            .await?;
+        let replicated = create(REPLICATED, BucketKind::Flat).await?;
+        self.objects.set_versioning(&replicated, Versioning::Enabled).await?;
+        let rules =
+            vec![ReplicationRule { remote: REPLICAS.into(), sends_markers: true, ..ReplicationRule::default() }];
+        let setting = proto::encode(&Replication { rules, ..Replication::default() });
+        self.objects.configure(&replicated, vec![SettingEntry::new(SettingKind::Replication, setting)]).await?;
+        let draw = &self.world.run.draw;
+        let plan = NewPlan {
+            every_ms: *draw.pick(&[0, 8000]),
+            keep: KeepRules { last: draw.between(1, 3) as u32, ..KeepRules::default() },
+            only: NAMES[..REPLICATED].iter().map(|name| (*name).to_owned()).collect(),
+            passphrase: Some(Secret::new("a long passphrase".into())),
+        };
+        Ok(operator::set_plan(self.backups, &self.remote(BACKUPS).await?, plan, false).await.map(drop)?)
+    }
+
+    /// While the faults last.
+    pub async fn operate(&self) {
+        let draw = &self.world.run.draw;
+        while self.world.phase.get() == Phase::Faults {
+            let result = match draw.below(10) {
+                0..=3 => self.back_up().await,
+                4..=6 => self.run_job(JobKind::Prune).await.map(drop),
+                _ => Box::pin(self.restore(draw.below(REPLICATED as u64) as usize, None)).await,
+            };
+            if let Err(error) = result {
+                self.world.run.log(&format!("the operator has no result: {error}"));
+            }
+            self.sleep(draw.wait(PAUSE_MEAN)).await;
+        }
+    }
+
+    /// After the faults and the last write. It is repeated until it has got through.
+    pub async fn check_all(&self) -> Fallible<()> {
+        let is_settled = |stream: &proto::remote::replication::StreamView| {
+            !stream.has_changes && stream.row.round.is_none() && stream.row.retry_clock_ms.is_none()
+        };
+        let streams = operator::streams(self.backups, &self.remote(REPLICAS).await?).await?;
+        if self.world.late_count.get() > 0 || !streams.iter().all(is_settled) {
+            return Err(format!("requests are under way, or replication is not done: {streams:?}").into());
+        }
+        self.back_up().await?;
+        for kind in [JobKind::Prune, JobKind::Check] {
+            let job = self.run_job(kind).await?;
+            if job.progress.problem_count > 0 {
+                self.violated(format!("the {kind:?} finds {:?}", job.progress.notes));
+            }
+        }
+        for index in 0..REPLICATED {
+            Box::pin(self.restore(index, None)).await?;
+        }
+        let catalog = operator::catalog(self.backups, &self.remote(BACKUPS).await?, &WITH_STORED_KEY).await?;
+        let any = self.world.run.draw.pick(&catalog.backups);
+        let index = NAMES.iter().position(|name| *name == any.name).ok_or("a backup has an unknown name")?;
+        Box::pin(self.restore(index, Some(any.facts.unix_ms))).await?;
+        self.check_replicas()
+    }
+
+    async fn back_up(&self) -> Fallible<()> {
+        let acknowledged = self.world.logs.each_ref().map(|log| log.borrow().acknowledged());
+        let job = self.run_job(JobKind::Backup).await?;
+        if job.progress.problem_count > 0 {
+            return Err(format!("the backup is not complete: {:?}", job.progress.notes).into());
+        }
+        self.world.logs.iter().zip(acknowledged).for_each(|(log, index)| log.borrow_mut().backed_up = index);
+        Ok(())
+    }
+
+    /// Without a time it takes the newest backup.
+    async fn restore(&self, index: usize, at_ms: Option<u64>) -> Fallible<()> {
+        let (log, remote) = (&self.world.logs[index], self.remote(BACKUPS).await?);
+        let oldest = if at_ms.is_some() { 0 } else { log.borrow().backed_up };
+        let name = format!("restored-{}", self.world.restore_count.replace(self.world.restore_count.get() + 1));
+        let choice = RestoreChoice { names: vec![NAMES[index].into()], new_name: Some(name.clone()), at_ms };
+        let (_, number) = operator::restore(self.backups, &remote, &WITH_STORED_KEY, choice, false).await?;
+        let job = self.ended(&remote, number.ok_or("it was no dry run")?).await?;
+        if job.progress.notes.iter().any(|note| note.text.contains("lost") || note.text.contains("missing")) {
+            self.violated(format!("the restore of {} finds {:?}", NAMES[index], job.progress.notes));
+        }
+        let state = match index {
+            VOLUME => {
+                let volume = Volume::attach(self.volumes, &name, true, None).await?;
+                let state = slots::read_attached(&volume).await?;
+                volume.detach().await.map(|()| state)?
+            }
+            _ => slots::read_bucket(self.objects, &name).await?,
+        };
+        if !log.borrow().states[oldest..].contains(&state) {
+            self.violated(format!(
+                "{} is restored as {state:?}, which it has not been since write {oldest}",
+                NAMES[index]
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_replicas(&self) -> Fallible<()> {
+        let (objects, log) = (self.world.objects.borrow(), self.world.logs[REPLICATED].borrow());
+        for slot in 0..SLOTS {
+            let versions = objects.get(&format!("{REPLICAS}/{}", slots::key(slot)?)).into_iter().flatten();
+            let write_of =
+                |version: &Option<StoredVersion>| version.as_ref().map(|version| slots::write_in_object(&version.body));
+            let (found, written) =
+                (Vec::from_iter(versions.map(write_of)), Vec::from_iter(log.states.iter().map(|state| state[slot])));
+            if found.last().copied().flatten() != written[written.len() - 1]
+                || written.iter().any(|write| write.is_some() && !found.contains(write))
+            {
+                self.violated(format!("slot {slot} has the replicas {found:?}, and ends as {:?}", written.last()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_job(&self, kind: JobKind) -> Fallible<JobRow> {
+        let remote = self.remote(BACKUPS).await?;
+        self.ended(&remote, operator::ask_job(self.backups, &remote, kind).await?).await
+    }
+
+    /// It may cancel the job while the faults last.
+    async fn ended(&self, remote: &RemoteRow, number: u64) -> Fallible<JobRow> {
+        loop {
+            self.sleep(POLL).await;
+            let job = operator::state(self.backups, remote)
+                .await?
+                .into_iter()
+                .find(|job| job.number == number)
+                .ok_or("the job is gone")?;
+            if job.ended_ms.is_some() {
+                self.world.run.log(&format!("job {number}, {:?}, has ended: {}", job.kind(), job.error));
+                return if job.error.is_empty() { Ok(job) } else { Err(job.error.into()) };
+            }
+            self.world.waits_for.replace(format!("{job:?}"));
+            if self.world.phase.get() == Phase::Faults && self.world.run.draw.chance(0.02) {
+                operator::cancel(self.backups, remote).await?;
+            }
+        }
+    }
+
+    async fn remote(&self, name: &str) -> Fallible<RemoteRow> {
+        Ok(operator::named(self.backups, name).await?)
+    }
+
+    fn violated(&self, what: String) {
+        self.world.run.violated(Checker::Remotes, what);
+    }
+}
