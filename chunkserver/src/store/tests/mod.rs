@@ -325,6 +325,7 @@ fn compactions_that_run_together_leave_half_of_the_reserve() {
     let simulation = Simulation::new(5, SimOptions { disk_capacity: 32 << 20, ..SimOptions::default() });
     simulation.set_faults(false);
     let platform = simulation.node("n");
+    let faults = simulation.clone();
     let story = async move {
         let disk = platform.open_disk(Path::new("/d")).expect("disk");
         let reserved = StoreConfig { reserve_bytes: 8 << 20, ..config() };
@@ -343,19 +344,22 @@ fn compactions_that_run_together_leave_half_of_the_reserve() {
                 )
                 .await
         };
-        // Each takes its slot while there is room. Together they would fill 45 MB.
-        let compaction = async |placement: u64| {
-            let mut len = 0;
-            while len < 9 * PIECE && moved(placement, len, PIECE).await.is_ok() {
-                len += PIECE;
-            }
-            len
-        };
-        let lens = futures_util::future::join_all((1..=50).map(compaction)).await;
-        assert!(lens.iter().sum::<usize>() > 25 << 20, "{lens:?}");
-        let left = disk.space().expect("space").available + disk.reserve();
-        assert!(left + 2 * PIECE as u64 >= kept / 2, "{left} bytes are left of {kept}");
-        moved(1, lens[0], 1000).await.expect("the index of what was moved");
+        // Each takes its slot while there is room.
+        for placement in 1..=9 {
+            moved(placement, 0, PIECE).await.expect("room");
+        }
+        disk.make_room(1 << 30).await.expect("the reserve is given up");
+        // The simulated disk counts a file's length, so writes below the last slot take no room from it. The test sets it.
+        let leave = |bytes: u64| faults.disk_fault("n", "/d", DiskFault::RoomFor(bytes));
+
+        leave(kept / 2 + 5 * PIECE as u64 / 2);
+        let answers = futures_util::future::join_all((1..=8).map(|placement| moved(placement, PIECE, PIECE))).await;
+        let refused = answers.iter().filter(|answer| matches!(answer, Err(StoreError::Full))).count();
+        assert_eq!(refused, 5, "the third write in flight reaches the half");
+
+        leave(kept * 45 / 100);
+        assert!(matches!(moved(9, PIECE, PIECE).await, Err(StoreError::Full)));
+        moved(9, PIECE, 1000).await.expect("the index of what was moved");
         store.fence(target(2), Epoch(2), RequestId(1)).await.expect("fence");
     };
     simulation.run(story, Duration::from_secs(600)).expect("story ends");
