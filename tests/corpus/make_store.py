@@ -459,7 +459,15 @@ def fill_sites(running, folder):
 
 
 def check_sites(running):
-    client, rows = running.client(), json.loads(tell(running, "site", "status", "mirrored", "group", "--output", "json"))["datasets"]
+    def datasets():
+        return json.loads(tell(running, "site", "status", "mirrored", "group", "--output", "json"))["datasets"]
+
+    def is_measured():
+        return all(state["bytes"] is not None for row in datasets() for state in row["diverged"])
+
+    # The store was closed before the volume's diverged writes were measured. That happens after the start, and finds none.
+    harness.wait_for("the size of what has diverged", is_measured)
+    client, rows = running.client(), datasets()
     assert [(row["name"], row["role"], len(row["diverged"])) for row in rows] == [("member", "standby", 0), ("mirrored", "standby", 1)]
     assert sites.contents(client, "mirrored") == {key: pattern(key, 70_000) for key in ("old", "new")}
     assert Nbd(running.nbd).go("member@one").read(0, 4096) == pattern("member", 4096)
