@@ -38,7 +38,7 @@ impl Remote {
         Ok(self.get(OWNER, None, Some(0..OWNER_LEN_MAX)).await?.and_then(|bytes| RemoteOwner::parse(&bytes)))
     }
 
-    /// Fails if another has taken the remote over. If nobody has it, the owner is written anew.
+    /// Fails if another cluster has taken the remote over. If the remote names no owner, it records this cluster.
     pub async fn require_owner(&self, own: RemoteOwner) -> Result<()> {
         match self.owner().await? {
             Some(owner) if owner == own => Ok(()),

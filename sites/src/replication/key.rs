@@ -138,7 +138,7 @@ impl<'a> KeySender<'a> {
     /// Makes the newest version that the remote accepts its current one. `last_sent` is known to be that now.
     async fn restore_order(&self, last_sent: Option<u64>) -> Result<()> {
         let current = if last_sent.is_some() { Current::Unknown } else { self.replica().current().await? };
-        // Somebody has written it there, after all that was sent.
+        // No mark: a client of the remote wrote this version after our last replica, so it stays the current one.
         if matches!(&current, Current::Present { mark, .. } if mark.is_empty()) {
             return Ok(());
         }

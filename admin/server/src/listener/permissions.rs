@@ -23,7 +23,7 @@ const OWNERS: [(&str, Role); 9] = [
     // A pairing hands all keys and data to another cluster.
     ("/v1/site/token", Role::Security),
     ("/v1/site/pair", Role::Security),
-    // So does a backup to whoever has its passphrase, and a restore adds keys and users.
+    // A backup plan sends data and keys to a remote, under a passphrase the caller picks. A restore adds users.
     ("/v1/backups/plan", Role::Security),
     ("/v1/backups/restore", Role::Security),
 ];
