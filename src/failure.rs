@@ -54,6 +54,10 @@ impl Failure {
         Failure::new(CONFLICT, message)
     }
 
+    pub fn not_permitted(message: impl Into<String>) -> Failure {
+        Failure::new(NOT_PERMITTED, message)
+    }
+
     /// What was named is not there.
     pub fn not_found(message: impl Into<String>) -> Failure {
         Failure::new(NOT_FOUND, message)

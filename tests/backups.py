@@ -14,11 +14,11 @@ REPLICA_FILES = ("log-", "ballot", "state-", "ahead")
 class Backup:
     """One `bixi meta backup` process. Its `with` block begins when the backup is whole, and ends by killing it."""
 
-    def __init__(self, server: Server, directory: pathlib.Path):
+    def __init__(self, server: Server, directory: pathlib.Path, *flags):
         self.server, self.directory, self.log = server, directory, server.folder / f"{directory.name}.log"
         environment = {**os.environ, "BIXI_ADMIN_ADDR": server.admin, "BIXI_CREDENTIALS": str(server.credentials_path)}
         with open(self.log, "wb") as log:
-            argv = [program(), "meta", "backup", directory]
+            argv = [program(), "meta", "backup", directory, *flags]
             self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
 
     def __enter__(self) -> Self:

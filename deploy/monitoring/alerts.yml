@@ -165,6 +165,15 @@ groups:
           summary: Some objects are not replicated.
           runbook: docs/runbooks/replication-failed.md
 
+      - alert: BixiTieringStuck
+        expr: max without (instance, level) (bixi_finding{code="tiering_stuck"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Objects cannot be moved to or from a remote.
+          runbook: docs/runbooks/tiering-stuck.md
+
       - alert: BixiClockDrift
         expr: max without (instance, level) (bixi_finding{code="clock_drift"}) > 0
         for: 5m

@@ -66,6 +66,8 @@ codes! {
     InvalidPart 400 "One or more of the specified parts could not be found.  The part may not have been uploaded, or \
         the specified entity tag may not match the part's entity tag.";
     InvalidPartNumber 416 "The requested partnumber is not satisfiable";
+    InvalidObjectState 403 "The operation is not valid for the object's storage class";
+    RestoreAlreadyInProgress 409 "Object restore is already in progress";
     InvalidPartOrder 400 "The list of parts was not in ascending order. Parts must be ordered by part number.";
     InvalidPolicyDocument 400 "The content of the form does not meet the conditions specified in the policy document.";
     InvalidRange 416 "The requested range is not satisfiable";

@@ -13,7 +13,11 @@
 
 pub mod backup;
 
-pub mod replication;
+mod replication;
+
+pub mod tiering;
+
+pub mod metadata_copy;
 
 mod remote_metadata;
 

@@ -116,11 +116,16 @@ impl Progress {
 
 /// A bar as text, for a table.
 pub fn bar(done_bytes: u64, total_bytes: u64, bytes_per_second: u64) -> String {
-    let filled = (done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
     let left_s = total_bytes.saturating_sub(done_bytes).checked_div(bytes_per_second);
     let left = left_s.map(|seconds| format!(", {} left", period(seconds.saturating_mul(1000)))).unwrap_or_default();
     let [done, total, rate] = [done_bytes, total_bytes, bytes_per_second].map(format_size);
-    format!("[{:.<width$}] {done} of {total}, {rate}/s{left}", "#".repeat(filled), width = BAR_WIDTH as usize)
+    format!("{} {done} of {total}, {rate}/s{left}", gauge(done_bytes, total_bytes))
+}
+
+/// The same without figures.
+pub fn gauge(done_bytes: u64, total_bytes: u64) -> String {
+    let filled = (done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
+    format!("[{:.<width$}]", "#".repeat(filled), width = BAR_WIDTH as usize)
 }
 
 pub fn period(ms: u64) -> String {

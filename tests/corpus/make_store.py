@@ -19,7 +19,9 @@ import identities  # noqa: E402
 import nfs  # noqa: E402
 import remotes  # noqa: E402
 import sites  # noqa: E402
+from buckets import refused  # noqa: E402
 from nbd import Nbd  # noqa: E402
+from relay import relayed  # noqa: E402
 from signs import Admin  # noqa: E402
 from tenants import Caller  # noqa: E402
 
@@ -524,7 +526,7 @@ def replication_statuses(running):
 
 def check_backups(running):
     assert replication_statuses(running) == REPLICATED
-    gone, _ = json.loads(tell(running, "backup", "status", "--output", "json"))["remotes"]
+    gone, *_ = json.loads(tell(running, "backup", "status", "--output", "json"))["remotes"]
     assert gone["plan"]["only"] == ["saved-*"] and gone["last_complete_ms"] and len(gone["jobs"]) == 2
     (secret := running.folder / "secret").write_text(running.access.secret_key)
     (passphrase := running.folder / "passphrase").write_text(remotes.PASSPHRASE)
@@ -538,6 +540,41 @@ def check_backups(running):
     assert remotes.versions(client, copies["bucket"]) == remotes.versions(client, "saved-bucket")
     assert sites.contents(client, copies["tree"]) == {"a/b": pattern("new", 70_000)}
     assert Nbd(running.nbd).go(copies["volume"]).read(0, 4096) == pattern("new", 4096)
+
+
+# Since this level storage classes can lie in a remote.
+TIERING = 23
+# The remote is a bucket of the store itself. Its URL is stored, so a relay gives the server this address.
+TIER_ADDRESS = ("127.0.0.23", 9023)
+TIERED = {"through": "ONEZONE_IA", "archived": "DEEP_ARCHIVE", "restored": "DEEP_ARCHIVE"}
+
+
+def fill_tiering(running, folder):
+    """Objects of two classes in a remote; one of them has a local copy for a hundred years."""
+    client = running.client()
+    client.create_bucket(Bucket="tiered")
+    with relayed(running.access, TIER_ADDRESS) as relay:
+        store = remotes.Store(relay.access, folder)
+        tell(running, "remote", "add", "tier", store.url, *store.with_secret)
+        for key, name in TIERED.items():
+            tell(running, "class", "set", name, "--remote", "tier")
+            client.put_object(Bucket="tiered", Key=key, Body=pattern(key, 70_000), StorageClass=name)
+        harness.wait_for("they have moved", lambda: tiered_bytes(running) == len(TIERED) * 70_000)
+        client.restore_object(Bucket="tiered", Key="restored", RestoreRequest={"Days": 36_500})
+        harness.wait_for("the copy", lambda: "expiry-date" in client.head_object(Bucket="tiered", Key="restored")["Restore"])
+
+
+def tiered_bytes(running) -> int:
+    return json.loads(tell(running, "class", "list", "--output", "json"))["tiers"][0]["stored_bytes"]
+
+
+def check_tiering(running):
+    client = running.client()
+    assert tiered_bytes(running) == len(TIERED) * 70_000
+    assert client.get_object(Bucket="tiered", Key="restored")["Body"].read() == pattern("restored", 70_000)
+    refused("InvalidObjectState", client.get_object, Bucket="tiered", Key="archived")
+    with relayed(running.access, TIER_ADDRESS):
+        assert client.get_object(Bucket="tiered", Key="through")["Body"].read() == pattern("through", 70_000)
 
 
 if __name__ == "__main__":
@@ -568,6 +605,8 @@ if __name__ == "__main__":
             fill_sites(running, root)
         if running.status()["upgrade"]["level"] >= BACKUPS:
             fill_backups(running, root)
+        if running.status()["upgrade"]["level"] >= TIERING:
+            fill_tiering(running, root)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -8,6 +8,7 @@ import time
 import pytest
 
 import harness
+from backups import Backup, lose_replicas, recovered
 from minio_rights import Minio
 from mounts import Tree
 from remotes import REMOTE, Store, files, fill_directory, running_source
@@ -164,6 +165,27 @@ def test_a_backup_and_a_restore_go_on_after_kill_9(home, store):
     home.assert_sound()
 
 
+def test_the_metadata_is_recovered_from_its_copy_in_a_remote(home, store, tmp_path):
+    flags, bucket = (*store.with_secret, *store.with_passphrase), home.new_bucket(before=harness.noise("before", MIB))
+    for key in ("first", "second"):
+        with Backup(home.server, tmp_path / "backup", "--copy-to", store.url, *flags):
+            home.s3.put_object(Bucket=bucket, Key=key, Body=b"a secret text")
+            # The first update may have begun before the write.
+            for _ in range(2):
+                seen = store.sizes("metadata/").keys()
+                harness.wait_for("an update", lambda seen=seen: any("/list-" in path for path in store.sizes("metadata/").keys() - seen))
+                home.new_bucket()
+    expected = contents(home.s3, bucket)
+    assert b"a secret text" not in store.all_bytes()
+    lose_replicas(home.server)
+
+    fetch = ("meta", "fetch-backup", store.url, tmp_path / "fetched")
+    assert home.server.command(*fetch, *store.with_secret, "--passphrase-file", store.file("another one")).returncode == 5
+    home.server.command(*fetch, *flags, check=True)
+    recovered(home.server, "--from", tmp_path / "fetched")
+    assert contents(home.server.client(), bucket) == expected
+
+
 def test_a_cancelled_restore_leaves_nothing(home, store):
     bucket = home.new_bucket(key=harness.noise("key", 8 * MIB))
     home.plan(store)
@@ -200,7 +222,8 @@ def test_a_backup_waits_for_a_remote_that_stalls(home, store, far):
     home.plan(store)
     far.server.signal(signal.SIGSTOP)
     job = start(home, "run")
-    time.sleep(20)
+    harness.wait_for("it has begun", lambda: home.job(job)["activity"], pause=0.2)
+    harness.stays("it waits", lambda: not home.job(job)["ended_ms"], 20)
     far.server.signal(signal.SIGCONT)
     assert home.ended(job)["error"] is None
     assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)

@@ -46,5 +46,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_sites(server)
             if int(version[1:].split(".")[0]) >= make_store.BACKUPS:
                 make_store.check_backups(server)
+            if int(version[1:].split(".")[0]) >= make_store.TIERING:
+                make_store.check_tiering(server)
         finally:
             assert server.stop() == 0

@@ -604,11 +604,22 @@ def test_replication(lab, pages):
 
 
 @pytest.mark.long
+@follows("docs/use/tiering.md")
+def test_cold_data(lab, page):
+    far, home = lab.server("--s3-addr 0.0.0.0:9000"), lab.server()
+    key, secret = far.run("bixi bucket create store", "echo $access_key $secret_key").split()
+    home.run(f"BIXI_REMOTE_SECRET_KEY={secret}", "bixi bucket create photos", "head -c 1M /dev/urandom >old.jpg")
+    home.run("aws s3 cp old.jpg s3://photos/ --storage-class GLACIER", *page.all(URL="http://10.0.0.1:9000/store", KEY=key))
+    home.run("bixi object cat s3://photos/old.jpg | cmp - old.jpg")
+
+
+@pytest.mark.long
 @follows("docs/operate/backup.md")
 def test_backup_and_recovery(lab, page):
     a, b, c = lab.cluster(redundancy="copies:6")
     a.store()
-    a.start_beside(page("bixi meta backup"))
+    a.start_beside(page("bixi meta backup /backup/bixi"))
+    page.leave("bixi meta backup /backup/bixi --copy-to", "bixi meta fetch-backup")  # test_backup_faults.py
     a.until("bixi status --output json | grep -q backup/bixi")
     a.run("bixi bucket create last")
     a.until("grep -rq last /backup/bixi")

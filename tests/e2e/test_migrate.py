@@ -1,13 +1,9 @@
 """`bixi migrate` from another Bixi, and from MinIO where `minio` and `mc` are on the path (conda-forge has both)."""
 
-import contextlib
 import datetime
 import json
 import os
-import socket
-import socketserver
 import subprocess
-import threading
 
 import pytest
 
@@ -16,10 +12,10 @@ from buckets import Bucket, refused
 from harness import Access, Server, boto3_client, noise, program, wait_for
 from old_stores import follow, mc
 from raw import Raw
+from relay import STALL, relayed
 
 ODD = "a b+c/猫%2F"
 BIG = noise("big", 5 << 20)
-STALL = b"<stall>"
 
 
 def bixi(folder):
@@ -85,40 +81,11 @@ def test_versions_and_settings_arrive_and_a_second_run_copies_only_what_is_new(n
     refused("AccessDenied", bucket.delete_object, Key="locked", VersionId=bucket.head_object(Key="locked")["VersionId"])
 
 
-class Relay(socketserver.ThreadingTCPServer):
-    """Stands before the old store. While it `stalls`, a response stops at STALL until `released` is set."""
-
-    daemon_threads, request_queue_size = True, 64
-
-    def __init__(self, old: Access):
-        super().__init__(("127.0.0.1", 0), None)
-        self.old, self.access = old, Access(f"127.0.0.1:{self.server_address[1]}", old.access_key, old.secret_key)
-        self.stalls, self.stalled, self.released = True, [], threading.Event()
-
-    def finish_request(self, request, _):
-        with socket.create_connection(self.old.host.split(":")) as upstream:
-            threading.Thread(target=self.carry, args=(request, upstream), daemon=True).start()
-            self.carry(upstream, request)
-
-    def carry(self, source, target):
-        with contextlib.suppress(OSError):
-            while piece := source.recv(1 << 16):
-                before, stall, after = piece.partition(STALL)
-                target.sendall(before)
-                if stall and self.stalls:
-                    self.stalled.append(target)
-                    self.released.wait()
-                target.sendall(stall + after)
-            target.shutdown(socket.SHUT_WR)
-
-
 @pytest.fixture
 def relay(old):
-    with Relay(old) as relay:
-        threading.Thread(target=relay.serve_forever, args=(0.05,), daemon=True).start()
+    with relayed(old) as relay:
+        relay.stalls = True
         yield relay
-        relay.released.set()
-        relay.shutdown()
 
 
 def ordered_history(bucket) -> tuple:

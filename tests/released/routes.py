@@ -182,6 +182,9 @@ def backups(folder: pathlib.Path) -> dict:
         call("GET /v1/replication")
         s3.delete_bucket_replication(Bucket="saved")
         call("POST /v1/remotes/remove", {"name": "offsite"})
+        call("POST /v1/remotes", {"name": "cold", "url": f"{far.endpoint}/store/cold", "settings": settings})
+        call("POST /v1/classes", {"name": "GLACIER", "remote": "cold"})
+        call("GET /v1/classes")
         return call.shapes
     finally:
         home.kill()

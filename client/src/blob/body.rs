@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use crypto::data_key::stored_len;
 use proto::encryption::BlobEncryption;
+use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRef, BlobRow, ObjectRow};
 use proto::tree::query::{Span, TreeView};
 use types::extent::Extent;
@@ -27,6 +28,8 @@ pub(super) enum BodySegment {
         /// The blob's first byte inside the object.
         base: u64,
     },
+    /// The bytes are in a remote.
+    Remote { blob: UnlistedBlob, place: RemotePlace, range: Range<u64> },
     /// A hole in a file.
     Zeros(Range<u64>),
     /// The rest of a file that has more pieces than one answer holds; they are looked up as they are read.
@@ -48,9 +51,10 @@ impl BodySegment {
         match self {
             BodySegment::Inline { logical, bytes } => (*logical, *logical + bytes.len() as u64),
             BodySegment::Extent { extent, .. } => (extent.logical, extent.logical + extent.len),
-            BodySegment::Zeros(range) | BodySegment::Unmapped { range, .. } | BodySegment::Blob { range, .. } => {
-                (range.start, range.end)
-            }
+            BodySegment::Zeros(range)
+            | BodySegment::Unmapped { range, .. }
+            | BodySegment::Blob { range, .. }
+            | BodySegment::Remote { range, .. } => (range.start, range.end),
         }
     }
 }
@@ -101,7 +105,7 @@ impl Body {
         let (mut segments, mut at) = (Vec::new(), 0);
         for (index, part) in row.body.blobs.iter().enumerate() {
             match blobs.get(index) {
-                Some(blob) => segments.extend(segments_of(part, at, blob)?),
+                Some(blob) => segments.extend(segments_of(UnlistedBlob { partition, part: *part, base: at }, blob)?),
                 None => {
                     let blob = UnlistedBlob { partition, part: *part, base: at };
                     segments.push(BodySegment::Blob { blob, range: at..at + part.len });
@@ -116,8 +120,13 @@ impl Body {
     }
 }
 
-/// The segments of a blob that begins at `base` of its object. `None` if they do not add up to its length.
-pub(super) fn segments_of(part: &BlobRef, base: u64, blob: &BlobRow) -> Option<Vec<BodySegment>> {
+/// The segments of a blob of an object. `None` if they do not add up to its length.
+pub(super) fn segments_of(named: UnlistedBlob, blob: &BlobRow) -> Option<Vec<BodySegment>> {
+    let UnlistedBlob { part, base, .. } = named;
+    if let Some(place) = blob.remote.filter(|_| blob.extents.is_empty()) {
+        return (place.len == part.len)
+            .then(|| vec![BodySegment::Remote { blob: named, place, range: base..base + part.len }]);
+    }
     let (mut segments, mut len) = (Vec::new(), blob.inline.len() as u64);
     if !blob.inline.is_empty() {
         segments.push(BodySegment::Inline { logical: base, bytes: blob.inline.clone() });

@@ -6,9 +6,11 @@ pub(crate) mod body;
 mod cipher;
 pub(crate) mod file_content;
 pub mod reader;
+pub mod remote;
 pub mod writer;
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
@@ -93,6 +95,12 @@ impl Blobs {
     #[boxed(?Send)]
     pub async fn read_map(&self, start: u64, map: &FileMap) -> Result<Bytes, ReadError> {
         file_content::fetch(&self.0.reader, start, map).await
+    }
+
+    /// A range of a blob as it is stored, wherever it lies now.
+    #[boxed(?Send)]
+    pub async fn read_blob(&self, partition: Partition, blob: u64, range: Range<u64>) -> Result<Bytes, ReadError> {
+        reader::read_anywhere(&self.0.reader, partition, blob, range).await
     }
 
     /// Stores bytes that will be at `offset` of a file. Only the beginning of a file may travel inside its command.

@@ -8,9 +8,11 @@ use bytes::Bytes;
 use crypto::data_key::DataKey;
 use platform::buffer::Buffer;
 use platform::tasks::TaskHandle;
+use proto::remote_place::RemotePlace;
 use proto::rows::BlobRow;
 use rpc::request::carried;
 use types::extent::Extent;
+use types::ids::{ChunkId, Partition};
 
 use super::body::{Body, BodySegment, UnlistedBlob, segments_of};
 use super::cipher::Decryptor;
@@ -24,6 +26,8 @@ use crate::trees::TreeClient;
 const AHEAD: usize = 3;
 /// How often one read looks up a blob that has moved.
 const RELOCATIONS_MAX: usize = 4;
+/// The most bytes of one request to a remote.
+const REMOTE_READ_MAX: u64 = 4 << 20;
 
 /// How long a read of a file waits for a leader.
 const FILE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
@@ -96,6 +100,11 @@ impl BlobReader {
                     );
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
+                BodySegment::Remote { blob, place, range } => {
+                    let work =
+                        read_remote(self.reader.clone(), blob, place, range.start - blob.base..range.end - blob.base);
+                    Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
+                }
                 BodySegment::Extent { extent, blob, base } => {
                     let work = read_piece(self.reader.clone(), extent, blob, extent.logical.wrapping_sub(base));
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
@@ -124,11 +133,11 @@ impl BlobReader {
     /// If the next segment is a blob that has not been looked up, puts its pieces in its place. Earlier reads go on meanwhile.
     async fn look_up_blob(&mut self) -> Result<(), ObjectError> {
         let Some(BodySegment::Blob { blob, range }) = self.wanted.front() else { return Ok(()) };
-        let (UnlistedBlob { partition, part, base }, range) = (*blob, range.clone());
+        let (blob @ UnlistedBlob { partition, part, .. }, range) = (*blob, range.clone());
         let row = self.reader.blob(partition, part.blob).await?.ok_or(ObjectError::NoSuchKey)?;
         let damaged =
             || ObjectError::Damaged(format!("extents of blob {} do not add up to {} bytes", part.blob, part.len));
-        let segments = segments_of(&part, base, &row).ok_or_else(damaged)?;
+        let segments = segments_of(blob, &row).ok_or_else(damaged)?;
         self.wanted.pop_front();
         pieces_of(&segments, range).into_iter().rev().for_each(|piece| self.wanted.push_front(piece));
         Ok(())
@@ -164,6 +173,10 @@ fn pieces_of(segments: &[BodySegment], range: Range<u64>) -> VecDeque<BodySegmen
                 wanted.push_back(BodySegment::Unmapped { bucket, inode, range: from..to })
             }
             &BodySegment::Blob { blob, .. } => wanted.push_back(BodySegment::Blob { blob, range: from..to }),
+            &BodySegment::Remote { blob, place, .. } => {
+                let piece = |at: u64| BodySegment::Remote { blob, place, range: at..to.min(at + REMOTE_READ_MAX) };
+                wanted.extend((from..to).step_by(REMOTE_READ_MAX as usize).map(piece));
+            }
             BodySegment::Inline { logical, bytes } => {
                 let bytes = bytes.slice((from - logical) as usize..(to - logical) as usize);
                 wanted.push_back(BodySegment::Inline { logical: from, bytes });
@@ -187,25 +200,57 @@ fn pieces_of(segments: &[BodySegment], range: Range<u64>) -> VecDeque<BodySegmen
 /// Reads a piece of a blob, starting at offset `inside`. If its chunk is gone, a compaction may have moved the bytes,
 /// so the blob is looked up again.
 async fn read_piece(reader: ChunkReader, extent: Extent, blob: u64, inside: u64) -> Result<Bytes, ReadError> {
-    let mut gone = match reader.read(extent.chunk, extent.offset, extent.len).await {
-        Err(ReadError::Gone(chunk)) => chunk,
-        other => return other,
-    };
-    for _ in 0..RELOCATIONS_MAX {
-        let Some(row) = reader.blob(extent.chunk.partition(), blob).await? else { break };
-        let mut out = Buffer::with_capacity(extent.len as usize);
-        let mut moved = false;
-        for part in parts_of(&row, inside, inside + extent.len) {
-            match reader.read(part.chunk, part.offset, part.len).await {
-                Ok(bytes) => out.extend_from_slice(&bytes),
-                Err(ReadError::Gone(chunk)) => {
-                    (gone, moved) = (chunk, true);
-                    break;
+    match reader.read(extent.chunk, extent.offset, extent.len).await {
+        Err(ReadError::Gone(_)) => {
+            Box::pin(read_anywhere(&reader, extent.chunk.partition(), blob, inside..inside + extent.len)).await
+        }
+        other => other,
+    }
+}
+
+/// The blob may have been deleted or brought back since it was looked up.
+async fn read_remote(
+    reader: ChunkReader,
+    blob: UnlistedBlob,
+    place: RemotePlace,
+    range: Range<u64>,
+) -> Result<Bytes, ReadError> {
+    let result = reader.read_remote(place, range.clone()).await;
+    let is_there = |row: BlobRow| row.extents.is_empty() && row.remote.is_some_and(|now| now.name == place.name);
+    if result.is_ok() || reader.blob(blob.partition, blob.part.blob).await?.is_some_and(is_there) {
+        return result;
+    }
+    read_anywhere(&reader, blob.partition, blob.part.blob, range).await
+}
+
+/// Looks a blob up and reads a range of it, again if it moves meanwhile.
+pub(super) async fn read_anywhere(
+    reader: &ChunkReader,
+    partition: Partition,
+    blob: u64,
+    range: Range<u64>,
+) -> Result<Bytes, ReadError> {
+    // Callers only ask whether it is gone.
+    let (mut gone, len) = (ChunkId(0), range.end - range.start);
+    'lookups: for _ in 0..RELOCATIONS_MAX {
+        let Some(row) = reader.blob(partition, blob).await? else { break };
+        if let Some(place) = row.remote.filter(|place| row.extents.is_empty() && range.end <= place.len) {
+            return reader.read_remote(place, range).await;
+        }
+        let mut out = Buffer::with_capacity(len as usize);
+        for part in parts_of(&row, range.start, range.end) {
+            for at in (0..part.len).step_by(READ_MAX as usize) {
+                match reader.read(part.chunk, part.offset + at, READ_MAX.min(part.len - at)).await {
+                    Ok(bytes) => out.extend_from_slice(&bytes),
+                    Err(ReadError::Gone(chunk)) => {
+                        gone = chunk;
+                        continue 'lookups;
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) => return Err(error),
             }
         }
-        if !moved && out.len() as u64 == extent.len {
+        if out.len() as u64 == len {
             return Ok(out.freeze());
         }
     }

@@ -1,19 +1,22 @@
 //! The chunk reader: reads from any sufficient set of shards, hedges slow reads and reconstructs missing data within
 //! the same request.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::num::NonZeroUsize;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use platform::buffer::Buffer;
 use proto::ask;
 use proto::meta::ChunkEntry;
 use proto::query::{AskBlob, AskChunks};
+use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRow, ChunkRow, ChunkState, ShardRow};
 use thiserror::Error;
 use types::ids::{ChunkId, Partition};
@@ -74,6 +77,12 @@ impl SealedChunk {
     }
 }
 
+/// Reads the blobs that lie in remotes. The layer that can call other stores gives one to each reader.
+pub trait RemoteBlobs {
+    /// A range of a blob, checked. The error is for clients.
+    fn read(&self, place: RemotePlace, range: Range<u64>) -> LocalBoxFuture<'_, Result<Bytes, String>>;
+}
+
 struct ReaderState {
     meta: MetaClient,
     shards: Shards,
@@ -84,6 +93,7 @@ struct ReaderState {
     usual_us: Cell<u64>,
     reconstructed: Cell<u64>,
     hedged: Cell<u64>,
+    remote_blobs: OnceCell<Rc<dyn RemoteBlobs>>,
 }
 
 /// The reader of a reactor. Cheap to clone.
@@ -107,11 +117,26 @@ impl ChunkReader {
             usual_us: Cell::new(1000),
             reconstructed: Cell::new(0),
             hedged: Cell::new(0),
+            remote_blobs: OnceCell::new(),
         }))
     }
 
     pub fn platform(&self) -> &platform::Platform {
         self.0.meta.platform()
+    }
+
+    /// The first one stays.
+    pub fn set_remote_blobs(&self, remote_blobs: Rc<dyn RemoteBlobs>) {
+        self.0.remote_blobs.get_or_init(|| remote_blobs);
+    }
+
+    pub(crate) async fn read_remote(&self, place: RemotePlace, range: Range<u64>) -> Result<Bytes, ReadError> {
+        let remote_blobs = self
+            .0
+            .remote_blobs
+            .get()
+            .ok_or_else(|| ReadError::TooFewShards("this process reads no remotes yet".into()))?;
+        remote_blobs.read(place, range).await.map_err(ReadError::TooFewShards)
     }
 
     /// Where a blob's bytes are stored now; `None` if it is gone.

@@ -4,6 +4,7 @@
 //! writer leaves bytes that are reclaimed later. Conditions are decided where the command is applied.
 
 pub mod api;
+mod archive;
 pub mod authorizer;
 mod classes;
 mod convert;
@@ -156,6 +157,10 @@ impl Objects {
     /// The layer beneath, which mounts share.
     pub fn blobs(&self) -> &Blobs {
         &self.0.blobs
+    }
+
+    pub fn meta(&self) -> &MetaClient {
+        &self.0.meta
     }
 
     /// The keys and accounts that own buckets.

@@ -201,6 +201,12 @@ mistakes! {
     UnansweredForgotten = "unanswered-forgotten",
     /// Such a key is checked at once, while its request may still arrive.
     CheckBeforeExpiry = "check-before-expiry",
+    /// A backup uses packs that a prune has marked for deletion.
+    MarkedPacksUsed = "marked-packs-used",
+    /// All attempts to move a blob to a remote have one name.
+    RemoteNameOfBlob = "remote-name-of-blob",
+    /// The inventory of a remote deletes what a pending attempt has sent.
+    InventoryIgnoresAttempts = "inventory-ignores-attempts",
 }
 
 /// The mistakes that are switched on.

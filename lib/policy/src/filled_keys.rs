@@ -35,7 +35,7 @@ const OF_NEW_OBJECTS: &str = "PutObject PutObjectAcl PutObjectLegalHold PutObjec
 const OF_STORED_OBJECTS: &str = "GetObject GetObjectAcl GetObjectLegalHold GetObjectRetention GetObjectTagging \
     GetObjectVersion GetObjectVersionAcl GetObjectVersionTagging PutObjectAcl PutObjectLegalHold PutObjectRetention \
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging DeleteObjectTagging DeleteObjectVersionTagging \
-    UpdateObjectEncryption BypassGovernanceRetention";
+    UpdateObjectEncryption RestoreObject BypassGovernanceRetention";
 const OF_LISTINGS: &str = "ListBucket ListBucketMultipartUploads ListBucketVersions";
 /// The beginnings of the keys that only some of S3's actions have, and those actions.
 const BY_ACTION: [(&str, &str); 6] = [

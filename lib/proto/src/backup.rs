@@ -49,6 +49,9 @@ pub struct FollowLog {
     pub name: BackupName,
     #[prost(uint64, tag = "2")]
     pub index: u64,
+    /// How far its copy in another store reaches, if it has one. Then that is what counts as flushed. Since feature level 23.
+    #[prost(uint64, optional, tag = "3")]
+    pub copied_index: Option<u64>,
 }
 
 /// The commands in a run of log entries: the answer to [`FollowLog`], and a frame of an entries file.

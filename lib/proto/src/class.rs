@@ -34,6 +34,11 @@ pub fn redundancy(cluster: &ClusterRow, name: &str) -> Option<(u32, Redundancy)>
     Some((number, redundancy.policy()?))
 }
 
+/// The remote in which the class of this number lies.
+pub fn remote(cluster: &ClusterRow, class: u32) -> Option<u64> {
+    cluster.remote_classes.iter().find(|row| row.class == class).map(|row| row.remote)
+}
+
 /// The disks that the class of this number prefers.
 pub fn device(classes: &[ClassRow], class: u32) -> DeviceClass {
     classes.iter().find(|row| row.class == class).map_or(DeviceClass::Unknown, ClassRow::device)

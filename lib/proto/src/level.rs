@@ -31,7 +31,7 @@
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 22;
+pub const CURRENT: u64 = 23;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -116,5 +116,7 @@ pub const BUCKET_SNAPSHOTS: u64 = 20;
 pub const SITES: u64 = 21;
 /// From this level on there are remotes, and backups in them.
 pub const REMOTES: u64 = 22;
+/// From this level on storage classes can lie in remotes.
+pub const TIERING: u64 = 23;
 /// The level of the one release whose mounts do not say which level they know.
 pub const OF_FIRST_MOUNTS: u64 = 12;

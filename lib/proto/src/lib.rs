@@ -34,6 +34,7 @@ pub mod plans;
 pub mod query;
 pub mod refusal;
 pub mod remote;
+pub mod remote_place;
 mod request_roles;
 pub mod roles;
 pub mod root_key;

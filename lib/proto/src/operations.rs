@@ -231,7 +231,7 @@ operations! {
             => level::SITES, GATEWAY, body.change.as_ref().is_some_and(site::change::SiteChange::grows);
         // Remotes and their backups.
         ChangeRemote(Box<remote::change::ChangeRemote>) = 180 as body
-            => level::REMOTES, GATEWAY, body.change.as_ref().is_some_and(remote::change::RemoteChange::grows);
+            => body.level(), GATEWAY, body.change.as_ref().is_some_and(remote::change::RemoteChange::grows);
         // Exports.
         CreateExport(export::CreateExport) = 140 => level::EXPORTS, GATEWAY, ALWAYS;
         DeleteExport(export::NamedExport) = 141 => level::EXPORTS, GATEWAY, ALWAYS;

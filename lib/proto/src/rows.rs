@@ -10,6 +10,7 @@ use types::redundancy::Redundancy;
 use crate::blob_name::BlobRange;
 use crate::encryption::BlobEncryption;
 use crate::lock::LockRow;
+use crate::remote_place::{RemoteClass, RemotePlace, RestoredUntil};
 
 /// A disk with fewer bytes available gets no new chunk.
 pub const SPACE_MIN: u64 = 32 << 20;
@@ -466,6 +467,11 @@ pub struct BlobRow {
     /// Present if it came from another site: what its bytes from logical offset 0 on are there. Since feature level 21.
     #[prost(message, optional, tag = "4")]
     pub origin: Option<BlobRange>,
+    /// Then it has extents only while it is restored, or on its way back. This and the next since feature level 23.
+    #[prost(message, optional, tag = "5")]
+    pub remote: Option<RemotePlace>,
+    #[prost(message, optional, tag = "6")]
+    pub restored: Option<RestoredUntil>,
 }
 
 /// A part that an object was completed from.
@@ -633,6 +639,9 @@ pub struct ClusterRow {
     /// It has been paired, so commands ask for the role of what they change. Since feature level 21.
     #[prost(bool, tag = "15")]
     pub has_datasets: bool,
+    /// Since feature level 23.
+    #[prost(message, repeated, tag = "16")]
+    pub remote_classes: Vec<RemoteClass>,
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

@@ -122,6 +122,15 @@ impl MasterKey {
         serde_json::from_slice(&json).map_err(|_| Damaged("its JSON is malformed"))
     }
 
+    /// Compresses and seals bytes that are no file of restic's.
+    pub fn seal_bytes(&self, nonce: Nonce, plain: &[u8]) -> Vec<u8> {
+        self.seal(nonce, &compress(plain))
+    }
+
+    pub fn open_bytes(&self, sealed: &[u8]) -> Result<Vec<u8>, Damaged> {
+        decompress(&self.open(sealed)?, 0)
+    }
+
     /// It is compressed if that makes it shorter.
     pub fn seal_blob(&self, nonce: Nonce, plain: &[u8]) -> SealedBlob {
         let compressed = compress(plain);

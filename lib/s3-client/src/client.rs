@@ -185,7 +185,14 @@ impl Client {
         // The name is resolved once, so the address that was checked is the one connected to.
         let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
         let mut result = Err(ClientError::LinkLocal);
-        for address in self.platform.net().resolve(addr).await.map_err(ClientError::Resolve)? {
+        let addresses = match self.platform.net().resolve(addr).await {
+            // A simulated network has only names.
+            Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {
+                return Connection::open(&self.platform, addr, tls.as_ref()).await;
+            }
+            resolved => resolved.map_err(ClientError::Resolve)?,
+        };
+        for address in addresses {
             if result.is_err() && !is_link_local(address.ip()) {
                 result = Connection::open_as(&self.platform, &address.to_string(), host, tls.as_ref()).await;
             }

@@ -17,6 +17,7 @@ use super::blob_queue::Releases;
 use super::context::{Applied, Env, Stop, refuse};
 use super::history::History;
 use super::references;
+use super::tier_rows;
 use super::txn::Txn;
 
 /// A version and the key of its row.
@@ -135,6 +136,9 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         if let Some(lock) = &version.row.meta.lock {
             self.totals.holds += u64::from(lock.is_held());
             self.totals.locked_until_clock_ms = self.totals.locked_until_clock_ms.max(lock.retention.until_clock_ms);
+        }
+        if self.bucket.kind() == BucketKind::Flat {
+            tier_rows::place(self.txn, self.env.partition, &version.row)?;
         }
         self.history.put(self.txn, self.env, version.place.clone(), proto::encode(&version.row))
     }

@@ -51,7 +51,13 @@ impl ActiveRules {
     /// Whether a transition rewrites the bytes. Between classes without a redundancy of their own only the name changes.
     pub fn moves_bytes(&self, row: &ObjectRow, to: u32) -> bool {
         let has_own = |name| class::redundancy(&self.cluster, name).is_some();
-        row.size > 0 && (has_own(&row.meta.storage_class) || has_own(class::NAMES[to as usize]))
+        // The worker of the remote moves those.
+        let is_remote = |class: u32| class::remote(&self.cluster, class).is_some();
+        let leaves_remote = class::number(&row.meta.storage_class).is_some_and(is_remote);
+        row.size > 0
+            && !is_remote(to)
+            && !leaves_remote
+            && (has_own(&row.meta.storage_class) || has_own(class::NAMES[to as usize]))
     }
 }
 

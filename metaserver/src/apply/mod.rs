@@ -37,6 +37,7 @@ pub(crate) mod settings;
 pub(crate) mod sites;
 mod snapshot_requests;
 pub(crate) mod snapshots;
+pub(crate) mod tier_rows;
 mod trash;
 pub(crate) mod trashed_volumes;
 mod tree_rows;

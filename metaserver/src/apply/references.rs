@@ -10,6 +10,7 @@ use types::ids::{BlobId, ChunkId};
 
 use super::chunks::{chunk_row, live_session, settle};
 use super::context::{Applied, Env, Stop, refuse};
+use super::tier_rows;
 use super::txn::Txn;
 
 /// The most bytes that ride inside a row.
@@ -71,6 +72,13 @@ pub(super) fn relocate(txn: &mut Txn<'_>, env: &Env, part: &BlobRef, copy: &NewB
 }
 
 fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Result<(), Stop> {
+    refer_all(txn, env, blob, new)?;
+    txn.put(keys::blob(env.partition, blob), &BlobRow { extents: new.extents.clone(), ..BlobRow::default() });
+    Ok(())
+}
+
+/// The caller stores the extents in the blob's row.
+pub(super) fn refer_all(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Result<(), Stop> {
     if !new.inline.is_empty() || new.extents.len() > EXTENTS_MAX {
         return refuse(Refusal::Malformed, "both inline bytes and extents, or too many");
     }
@@ -87,11 +95,12 @@ fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Resul
     if at != new.size {
         return refuse(Refusal::Malformed, "extents and size disagree");
     }
-    for extent in &new.extents {
-        refer(txn, env, blob, extent)?;
-    }
-    txn.put(keys::blob(env.partition, blob), &BlobRow { extents: new.extents.clone(), ..BlobRow::default() });
-    Ok(())
+    new.extents.iter().try_for_each(|extent| refer(txn, env, blob, extent))
+}
+
+/// The caller has taken the extents out of the blob's row.
+pub(super) fn unrefer_all(txn: &mut Txn<'_>, blob: BlobId, extents: &[ExtentRow]) -> Result<(), Stop> {
+    extents.iter().try_for_each(|extent| unrefer(txn, blob, extent))
 }
 
 /// Notes that a blob uses bytes that the session has stored: its chunk must be its own, not
@@ -184,9 +193,8 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
     {
         txn.delete(entry);
     }
-    for extent in &row.extents {
-        unrefer(txn, blob, extent)?;
-    }
+    row.remote.map_or(Ok(()), |place| tier_rows::release(txn, place))?;
+    unrefer_all(txn, blob, &row.extents)?;
     Ok(row.extents.len())
 }
 

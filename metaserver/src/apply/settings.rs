@@ -56,7 +56,7 @@ pub(super) fn erase(txn: &mut Txn<'_>, bucket: u64) -> Result<(), StoreFault> {
     txn.delete(keys::lifecycle_scan(bucket));
     txn.delete(keys::usage(bucket));
     // The purge has taken their snapshots. Their workers delete the rest.
-    for (key, value) in txn.scan_prefix(&keys::streams(bucket), usize::MAX)? {
+    for (key, value) in txn.scan_prefix(&keys::remotes::streams(bucket), usize::MAX)? {
         let stream = StreamRow::from_bytes(&value)?;
         txn.put(
             key,

@@ -108,6 +108,22 @@ impl BackupDirectory {
         FrameWriter::create(&self.disk, &name(ENTRIES, index), self.label.backup).await
     }
 
+    /// The files that make the backup, each with the length that counts if it may still grow. `last` is the number and the flushed
+    /// length of the file of entries that is being written, or was last.
+    pub async fn whole_files(&self, last: (u64, u64)) -> Result<Vec<(String, Option<u64>)>, DiskError> {
+        // In this order the entries reach back to the snapshot, also if a new one is finished meanwhile.
+        let (entries, snapshot) = (self.numbers(ENTRIES).await?, self.numbers(SNAPSHOT).await?.pop());
+        let entries = entries
+            .into_iter()
+            .filter(|number| *number <= last.0)
+            .map(|number| (name(ENTRIES, number), (number == last.0).then_some(last.1)));
+        Ok([(LABEL.to_owned(), None)]
+            .into_iter()
+            .chain(snapshot.map(|index| (name(SNAPSHOT, index), None)))
+            .chain(entries)
+            .collect())
+    }
+
     /// Reads all of it. `None` if it has no snapshot yet.
     ///
     /// # Errors

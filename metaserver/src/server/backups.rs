@@ -13,6 +13,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::backup::{BackupName, BackupProgress, BackupRow, BackupSnapshot, BeginBackup, FollowLog, LogBatch};
 use proto::operations::Body;
+use proto::remote::tiering::FreedName;
 use proto::{keys, level};
 
 use super::context::Context;
@@ -35,6 +36,8 @@ pub(crate) struct Backups {
     marks: RefCell<VecDeque<(Instant, u64)>>,
     /// Their term. A new leader must first learn how far the members are.
     marks_term: Cell<u64>,
+    /// The next names to delete in each remote, and the applied index at which all of them were freed.
+    freed: RefCell<BTreeMap<u64, (Vec<FreedName>, u64)>>,
 }
 
 /// What this replica has learned of a backup. All of it stays true when another replica leads.
@@ -62,6 +65,7 @@ impl Backups {
             followers: RefCell::default(),
             marks: RefCell::default(),
             marks_term: Cell::new(0),
+            freed: RefCell::default(),
         }
     }
 
@@ -74,14 +78,19 @@ impl Backups {
         Ok(self.context.replica.begin_backup(backup)?)
     }
 
-    pub(crate) async fn follow(&self, FollowLog { name, index }: FollowLog) -> Result<LogBatch, MetaServerError> {
+    pub(crate) async fn follow(
+        &self,
+        FollowLog { name, index, copied_index }: FollowLog,
+    ) -> Result<LogBatch, MetaServerError> {
         let (replica, backup) = (&self.context.replica, name.backup);
         self.context.needs_level(level::RECOVERY).await?;
         // Fails unless this replica leads, and holds all that earlier leaders have committed.
         let clock_ms = self.context.cluster_clock_ms().await?;
         let goal = Goal { index: replica.applied(), clock_ms };
-        let reached_clock_ms = self.followers.borrow_mut().entry(backup).or_default().advance(index, goal);
+        let reached_clock_ms =
+            self.followers.borrow_mut().entry(backup).or_default().advance(copied_index.unwrap_or(index), goal);
         match self.row(backup)? {
+            _ if copied_index == Some(0) => {}
             Some(row) if row.is_complete && reached_clock_ms < row.reached_clock_ms + NOTE_PERIOD_MS => {}
             row => {
                 let before_ms = row.map_or(clock_ms, |row| row.reached_clock_ms);
@@ -116,6 +125,20 @@ impl Backups {
             BackupProgress { name, behind_ms, is_waited_for, is_complete }
         };
         Ok(rows.into_iter().map(describe).collect())
+    }
+
+    /// Names that may be deleted in a remote now. As with shards, a recovery must not need them again. `freed` was just read.
+    pub(crate) async fn deletable(
+        &self,
+        remote: u64,
+        freed: Vec<FreedName>,
+    ) -> Result<Vec<FreedName>, MetaServerError> {
+        let index = self.freed.borrow_mut().entry(remote).or_insert((freed, self.context.replica.applied())).1;
+        if self.backed_up_index().await? < index || self.context.keeps_shards_ms().await?.is_some() {
+            return Ok(Vec::new());
+        }
+        let mut waiting = self.freed.borrow_mut();
+        Ok(waiting.extract_if(remote..=remote, |_, (_, at)| *at == index).flat_map(|(_, (names, _))| names).collect())
     }
 
     /// The index up to which commands are backed up.

@@ -57,6 +57,10 @@ pub struct Backup<'a> {
     index: Cell<u64>,
     snapshot_bytes: Cell<u64>,
     entries_bytes: Cell<u64>,
+    /// The number and the flushed length of the last file of entries that this process has written.
+    last_file: Cell<Option<(u64, u64)>>,
+    /// How far its copy in another store reaches, if it has one.
+    copied_index: Cell<Option<u64>>,
 }
 
 /// Why a step has failed.
@@ -82,8 +86,34 @@ impl<'a> Backup<'a> {
     ) -> Result<Backup<'a>, NodeError> {
         let directory = own_directory(meta, disk).await?;
         let name = BackupName { backup: directory.label.backup, place: format!("{host}:{}", disk.path().display()) };
-        let (index, snapshot_bytes, entries_bytes) = Default::default();
-        Ok(Backup { meta, directory, name, config, tell, index, snapshot_bytes, entries_bytes })
+        let (index, snapshot_bytes, entries_bytes, last_file, copied_index) = Default::default();
+        Ok(Backup {
+            meta,
+            directory,
+            name,
+            config,
+            tell,
+            index,
+            snapshot_bytes,
+            entries_bytes,
+            last_file,
+            copied_index,
+        })
+    }
+
+    pub fn id(&self) -> u64 {
+        self.name.backup
+    }
+
+    /// The log index up to which the directory is whole, or 0, and the files that hold it.
+    pub async fn whole_files(&self) -> Result<(u64, Vec<(String, Option<u64>)>), DiskError> {
+        let index = self.index.get();
+        Ok((index, self.directory.whole_files(self.last_file.get().unwrap_or((index, 0))).await?))
+    }
+
+    /// From now on deletions wait for a copy of the directory, which reaches so far.
+    pub fn note_copied(&self, index: u64) {
+        self.copied_index.set(Some(index));
     }
 
     /// Runs until the directory cannot be written or the cluster refuses. What was whole by then stays so.
@@ -126,6 +156,7 @@ impl<'a> Backup<'a> {
         };
         if let Some(damage) = &damage {
             tracing::warn!(%damage, "the backup is taken anew");
+            self.index.set(0);
         } else {
             // A process that was killed may have left its last batch unflushed.
             self.directory.flush_entries().await.map_err(unwritable)?;
@@ -153,7 +184,11 @@ impl<'a> Backup<'a> {
 
     /// Returns the bytes written.
     async fn append_batch(&self, file: &mut Option<FrameWriter>) -> Result<u64, Setback> {
-        let ask = Request::FollowLog(FollowLog { name: self.name.clone(), index: self.index.get() });
+        let ask = Request::FollowLog(FollowLog {
+            name: self.name.clone(),
+            index: self.index.get(),
+            copied_index: self.copied_index.get(),
+        });
         let batch = match self.meta.ask_for_backup(ask).await?.answer {
             Answer::LogBatch(batch) if batch.after_index == self.index.get() => batch,
             _ => return Err(Setback::unexpected()),
@@ -163,12 +198,16 @@ impl<'a> Backup<'a> {
         }
         let file = match file.take().filter(|open| open.len_bytes() < self.config.file_bytes) {
             Some(open) => file.insert(open),
-            None => file.insert(self.directory.begin_entries(batch.after_index).await?),
+            None => {
+                self.last_file.set(Some((batch.after_index, 0)));
+                file.insert(self.directory.begin_entries(batch.after_index).await?)
+            }
         };
         let before = file.len_bytes();
         file.append(&batch).await?;
         file.flush().await?;
         self.index.set(batch.last_index);
+        self.last_file.update(|last| last.map(|(number, _)| (number, file.len_bytes())));
         self.entries_bytes.update(|bytes| bytes + file.len_bytes() - before);
         Ok(file.len_bytes() - before)
     }

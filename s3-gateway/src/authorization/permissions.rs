@@ -116,6 +116,7 @@ fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Opti
         Operation::PutObjectRetention => Right::stored("s3:PutObjectRetention"),
         Operation::GetObjectLegalHold => Right::stored("s3:GetObjectLegalHold"),
         Operation::PutObjectLegalHold => Right::stored("s3:PutObjectLegalHold"),
+        Operation::RestoreObject => Right::stored("s3:RestoreObject"),
         Operation::UpdateObjectEncryption => Right::stored("s3:UpdateObjectEncryption"),
         Operation::PutObject
         | Operation::CopyObject

@@ -188,7 +188,7 @@ pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo) {
     if !info.meta.storage_class.is_empty() && info.meta.storage_class != "STANDARD" {
         set(out, "x-amz-storage-class", &info.meta.storage_class);
     }
-    // Every class can be read at once; without this header clients would refuse to try.
+    // A local class can be read at once; without this header clients would refuse to try.
     if proto::class::number(&info.meta.storage_class).is_some_and(proto::class::is_archive) {
         set(out, "x-amz-restore", "ongoing-request=\"false\"");
     }

@@ -40,6 +40,7 @@ operations! {
     GetObjectLegalHold,
     PutObjectLegalHold,
     UpdateObjectEncryption,
+    RestoreObject,
     GetAcl,
     PutAcl,
     ListObjects,

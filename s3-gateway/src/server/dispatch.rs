@@ -9,7 +9,7 @@ use crate::migration::listing;
 use crate::operations::bucket::{self, create, list};
 use crate::operations::call::Call;
 use crate::operations::multipart::{self, complete, parts};
-use crate::operations::object::{acl, attributes, copy, delete, get, object_lock, put, rewrap, tagging};
+use crate::operations::object::{acl, attributes, copy, delete, get, object_lock, put, restore, rewrap, tagging};
 use crate::operations::settings;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
@@ -33,6 +33,7 @@ pub(super) fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S
         Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)),
         Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)),
         Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)),
+        Operation::RestoreObject => Box::pin(restore::object(call)),
         Operation::UpdateObjectEncryption => Box::pin(rewrap::object(call)),
         Operation::GetAcl => Box::pin(acl::get(call)),
         Operation::PutAcl => Box::pin(acl::put(call)),

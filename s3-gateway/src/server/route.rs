@@ -101,6 +101,7 @@ fn object(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Res
         Method::PUT if query.has("retention") => return Ok(Operation::PutObjectRetention),
         Method::GET if query.has("legal-hold") => return Ok(Operation::GetObjectLegalHold),
         Method::PUT if query.has("legal-hold") => return Ok(Operation::PutObjectLegalHold),
+        Method::POST if query.has("restore") => return Ok(Operation::RestoreObject),
         Method::PUT if query.has("encryption") => return Ok(Operation::UpdateObjectEncryption),
         _ => {}
     }
@@ -197,7 +198,7 @@ mod tests {
             ("DELETE", "/b?versioning"),
             ("DELETE", "/b/k?retention"),
             ("POST", "/b/k?tagging"),
-            ("POST", "/b/k?restore"),
+            ("PUT", "/b/k?restore"),
             ("GET", "/b?inventory"),
             ("GET", "/b/k?torrent"),
             ("PUT", "/b/k?renameObject"),

@@ -4,12 +4,16 @@ use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use crypto::data_key::DataKey;
+use crypto::hash::hex_encode;
 use crypto::secret::Secret;
+use crypto::suite::gcm::GcmSuite;
 use proto::outcome::Registered;
 use proto::remote::change::RemoteChange;
 use proto::remote::query::RemoteQuestion;
 use proto::remote::replication::{RetryRow, StreamView};
 use proto::remote::rows::{BackupPlan, JobKind, JobRow, KeepRules, RemoteAccess, RemoteRow, RestoreOrder};
+use proto::remote::tiering::{SetClassRemote, TierView};
 use proto::site::change::Nothing;
 use proto::site::rows::DatasetKind;
 use restic::key::MasterKey;
@@ -106,6 +110,24 @@ pub async fn retries(
     Ok((page.retries, page.next))
 }
 
+/// `None` if no class lies in the remote, and nothing is left of one.
+#[boxed(?Send)]
+pub async fn tier(context: &BackupContext, remote: &RemoteRow) -> Result<Option<TierView>> {
+    Ok(if remote.has_tier {
+        context.metadata(remote.id).ask(RemoteQuestion::Tier(Nothing {})).await?.tier
+    } else {
+        None
+    })
+}
+
+/// Makes the objects of a class move to a remote, or with `is_local` come back from it.
+#[boxed(?Send)]
+pub async fn set_class(context: &BackupContext, remote: &RemoteRow, class: u32, is_local: bool) -> Result<()> {
+    let key = DataKey::draw(GcmSuite::Aes256, |bytes| context.site.platform().random().fill(bytes));
+    let sealed_key = context.secrets.seal(&Secret::new(hex_encode(key.secret.expose()))).await?;
+    change(context, remote, RemoteChange::SetClass(SetClassRemote { class, is_local, sealed_key })).await.map(drop)
+}
+
 /// A dry run only reads.
 #[boxed(?Send)]
 pub async fn add(context: &BackupContext, new: NewRemote, is_dry_run: bool) -> Result<RemoteRow> {
@@ -125,7 +147,7 @@ pub async fn add(context: &BackupContext, new: NewRemote, is_dry_run: bool) -> R
         name: new.name,
         url: location.url(),
         is_virtual_hosted: location.is_virtual_hosted,
-        access: RemoteAccess { sealed_secret: context.seal(&new.secret_key).await?, ..new.access },
+        access: RemoteAccess { sealed_secret: context.secrets.seal(&new.secret_key).await?, ..new.access },
         is_read_only: new.is_read_only,
         ..RemoteRow::default()
     };
@@ -168,7 +190,7 @@ pub async fn set_access(
     is_dry_run: bool,
 ) -> Result<RemoteRow> {
     if let Some(secret_key) = secret_key {
-        access.sealed_secret = context.seal(&secret_key).await?;
+        access.sealed_secret = context.secrets.seal(&secret_key).await?;
     }
     let needs_trial =
         RemoteAccess { bandwidth: remote.access.bandwidth, accounts: remote.access.accounts.clone(), ..access.clone() }
@@ -239,7 +261,7 @@ pub async fn set_plan(context: &BackupContext, remote: &RemoteRow, new: NewPlan,
         {
             end_plan(context, remote).await?;
         }
-        sealed_key = Some(context.seal(&key.to_hex()).await?);
+        sealed_key = Some(context.secrets.seal(&key.to_hex()).await?);
     }
     let plan = BackupPlan {
         every_ms: new.every_ms,
@@ -300,7 +322,7 @@ pub async fn restore(
         return Ok((chosen, None));
     }
     let order = RestoreOrder {
-        sealed_key: context.seal(&key.to_hex()).await?,
+        sealed_key: context.secrets.seal(&key.to_hex()).await?,
         files: chosen.iter().filter(|_| !choice.names.is_empty()).map(|backup| backup.id.0.to_vec().into()).collect(),
         new_name: choice.new_name.unwrap_or_default(),
         at_ms,
@@ -370,7 +392,7 @@ async fn open(context: &BackupContext, remote: &RemoteRow, access: &RepositoryAc
 
 /// An operator's request is short, and does not wait for its share of the bandwidth.
 async fn hasty(context: &BackupContext, remote: &RemoteRow) -> Result<Rc<Remote>> {
-    let mut config = context.config_of(remote).await?;
+    let mut config = context.secrets.config_of(remote).await?;
     config.access.bandwidth = 0;
     Remote::hasty(context.site.platform(), config).map(Rc::new)
 }

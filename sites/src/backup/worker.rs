@@ -1,5 +1,5 @@
 //! The worker that every server runs. It takes the lease of each remote that has none, watches whether those answer, asks for the
-//! backups that are due, runs their jobs in turn, and keeps replication running.
+//! backups that are due, runs their jobs in turn, and keeps replication and tiering running.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,8 +19,10 @@ use super::context::BackupContext;
 use super::running::{self, LeasedRemote};
 use crate::error::{Result, SiteError};
 use crate::remote::store::Remote;
+use crate::remote::times::RetryTimes;
 use crate::remote_metadata::RemoteMetadata;
-use crate::replication::{self, RetryTimes};
+use crate::throttle::Throttle;
+use crate::{replication, tiering};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// While the cluster has no remote.
@@ -57,11 +59,12 @@ struct RemoteWorker {
 
 struct HeldLease {
     meta: RemoteMetadata,
-    /// The client of the job that runs, so that a new bandwidth reaches it.
-    store: Option<Rc<Remote>>,
     job: Option<TaskHandle<()>>,
     is_backing_up: bool,
-    replication: Option<Replicator>,
+    /// All its transfers share the bandwidth.
+    throttle: Rc<Throttle>,
+    /// Replication or tiering; a remote never has both.
+    carrier: Option<Carrier>,
     probe: Option<TaskHandle<()>>,
     /// When the last probe began, and with which key.
     probed: Option<(Instant, RemoteAccess)>,
@@ -69,14 +72,14 @@ struct HeldLease {
     room_check_due: Instant,
 }
 
-struct Replicator {
+struct Carrier {
     /// With which it was started, but without the bandwidth.
     access: RemoteAccess,
-    store: Rc<Remote>,
+    is_of_tier: bool,
     task: TaskHandle<()>,
 }
 
-impl Drop for Replicator {
+impl Drop for Carrier {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -133,9 +136,10 @@ impl RemoteWorker {
                 self.take_lease(row.id, &server).await?;
             }
             if let Some(lease) = self.leases.get_mut(&row.id) {
+                lease.throttle.set_limit(row.access.bandwidth);
                 lease.probe_if_due(&self.context, row);
-                if let Err(error) = lease.keep_replicating(&self.context, row, self.times).await {
-                    tracing::debug!(remote = row.name, %error, "the replication has not begun");
+                if let Err(error) = lease.keep_carrying(&self.context, row, self.times).await {
+                    tracing::debug!(remote = row.name, %error, "no replication or tiering has begun");
                 }
                 if let Err(error) = lease.work(&self.context, row, view.clock_ms).await {
                     tracing::debug!(remote = row.name, %error, "no job of the remote has begun");
@@ -157,10 +161,10 @@ impl RemoteWorker {
             remote,
             HeldLease {
                 meta,
-                store: None,
                 job: None,
                 is_backing_up: false,
-                replication: None,
+                throttle: Rc::default(),
+                carrier: None,
                 probe: None,
                 probed: None,
                 room_check_due: Instant(0),
@@ -185,20 +189,32 @@ impl HeldLease {
             Some(context.site.platform().tasks().spawn(async move { Box::pin(probe(&owned, &meta, &row)).await }));
     }
 
-    async fn keep_replicating(&mut self, context: &BackupContext, row: &RemoteRow, times: RetryTimes) -> Result<()> {
+    async fn keep_carrying(&mut self, context: &BackupContext, row: &RemoteRow, times: RetryTimes) -> Result<()> {
         let access = RemoteAccess { bandwidth: 0, ..row.access.clone() };
-        self.replication.take_if(|running| row.stream_count == 0 || running.access != access);
-        if self.replication.is_none() && row.stream_count > 0 {
-            let store = Rc::new(Remote::patient(context.site.platform(), context.config_of(row).await?)?);
-            let work = replication::run(Rc::clone(&context.site), self.meta.clone(), Rc::clone(&store), times);
-            self.replication = Some(Replicator { access, store, task: context.site.platform().tasks().spawn(work) });
+        let has_work = row.has_tier || row.stream_count > 0;
+        self.carrier.take_if(|running| !has_work || (&running.access, running.is_of_tier) != (&access, row.has_tier));
+        if self.carrier.is_none() && has_work {
+            let store = Rc::new(
+                Remote::patient(context.site.platform(), context.secrets.config_of(row).await?)?
+                    .sharing(&self.throttle),
+            );
+            let (site, meta, tasks) = (Rc::clone(&context.site), self.meta.clone(), context.site.platform().tasks());
+            let task = match row.has_tier {
+                true => tasks.spawn(tiering::worker::run(
+                    site,
+                    meta,
+                    store,
+                    context.secrets.open_data_key(&row.sealed_blob_key).await?,
+                    times.inventory,
+                )),
+                false => tasks.spawn(replication::run(site, meta, store, times)),
+            };
+            self.carrier = Some(Carrier { access, is_of_tier: row.has_tier, task });
         }
-        self.replication.iter().for_each(|running| running.store.set_bandwidth(row.access.bandwidth));
         Ok(())
     }
 
     async fn work(&mut self, context: &Rc<BackupContext>, row: &RemoteRow, clock_ms: u64) -> Result<()> {
-        self.store.iter().for_each(|store| store.set_bandwidth(row.access.bandwidth));
         // Otherwise a nearly full cluster could have no backup.
         if !(self.is_backing_up && is_running(&self.job)) {
             self.drop_snapshots_if_full(context, row).await?;
@@ -211,7 +227,6 @@ impl HeldLease {
             self.probed = None;
         }
         if row.ended_job == row.last_job {
-            self.store = None;
             if !is_backup_due(row, clock_ms) {
                 return Ok(());
             }
@@ -228,10 +243,11 @@ impl HeldLease {
         let Some(job) = jobs.into_iter().find(|job| job.number == row.ended_job + 1 && job.ended_ms.is_none()) else {
             return Ok(());
         };
-        let store = Rc::new(Remote::patient(context.site.platform(), context.config_of(row).await?)?);
-        let (remote, owned) =
-            (LeasedRemote { meta: self.meta.clone(), row: row.clone(), store: Rc::clone(&store) }, Rc::clone(context));
-        (self.store, self.is_backing_up) = (Some(store), job.kind() == JobKind::Backup);
+        let store = Rc::new(
+            Remote::patient(context.site.platform(), context.secrets.config_of(row).await?)?.sharing(&self.throttle),
+        );
+        let (remote, owned) = (LeasedRemote { meta: self.meta.clone(), row: row.clone(), store }, Rc::clone(context));
+        self.is_backing_up = job.kind() == JobKind::Backup;
         self.job = Some(context.site.platform().tasks().spawn(async move {
             match Box::pin(running::run(&owned, &remote, &job)).await {
                 Ok(()) => owned.changed.notify_waiters(),
@@ -279,7 +295,7 @@ fn is_backup_due(row: &RemoteRow, clock_ms: u64) -> bool {
 /// Asks the remote, and stores the result if that differs from the last.
 async fn probe(context: &BackupContext, meta: &RemoteMetadata, row: &RemoteRow) {
     let asking = async {
-        let mut config = context.config_of(row).await?;
+        let mut config = context.secrets.config_of(row).await?;
         config.access.bandwidth = 0;
         let store = Remote::hasty(context.site.platform(), config)?;
         if row.is_read_only { store.try_reading().await } else { store.require_owner(context.owner_of(row)).await }

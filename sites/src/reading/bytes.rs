@@ -8,6 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::content::Source;
 use proto::site::query::{AskMaps, SiteQuestion};
 use proto::tree::query::FileMap;
+use types::ids::Partition;
 
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -54,33 +55,53 @@ pub(crate) async fn maps(
     snapshot: BucketSnapshot,
     sources: Vec<Source>,
 ) -> Result<Vec<FileMap>> {
+    maps_and_partition(context, snapshot, sources).await.map(|(maps, _)| maps)
+}
+
+async fn maps_and_partition(
+    context: &SiteContext,
+    snapshot: BucketSnapshot,
+    sources: Vec<Source>,
+) -> Result<(Vec<FileMap>, Partition)> {
     let ask = match snapshot {
         BucketSnapshot::OfDataset { dataset, local } => AskMaps { dataset, snapshot: local, sources, bucket: 0 },
         BucketSnapshot::OfBackup { bucket, tick } => AskMaps { dataset: 0, snapshot: tick, sources, bucket },
     };
     let view = context.meta.ask(SiteQuestion::Maps(ask)).await?;
     context.objects.blobs().reader().learn(view.chunks);
-    if view.maps.is_empty() { Err(SiteError::SnapshotGone) } else { Ok(view.maps) }
+    if view.maps.is_empty() { Err(SiteError::SnapshotGone) } else { Ok((view.maps, Partition(view.partition as u16))) }
 }
 
 async fn read_once(context: &SiteContext, snapshot: BucketSnapshot, sources: &[Source]) -> Result<Bytes> {
     let (mut left, mut parts) = (VecDeque::from(sources.to_vec()), Vec::new());
     while !left.is_empty() {
         let mut found = Vec::new();
-        for map in maps(context, snapshot, left.iter().copied().collect()).await? {
+        let (maps, partition) = maps_and_partition(context, snapshot, left.iter().copied().collect()).await?;
+        for map in maps {
             let Some(source) = left.pop_front() else { break };
             if source.blob != 0 && map.spans.iter().map(|span| span.piece.len).sum::<u64>() != source.len {
-                return Err(SiteError::Unreadable(format!("blob {} is missing, or too short", source.blob)));
+                // It lies in a remote, or is missing.
+                found.push((source, None));
+                continue;
             }
             let rest = Source { offset: map.end, len: source.offset + source.len - map.end, ..source };
-            found.push((source.offset, map));
+            found.push((source, Some(map)));
             if rest.len > 0 {
                 left.push_front(rest);
                 break;
             }
         }
         let reads = stream::iter(&found)
-            .map(|(start, map)| context.objects.blobs().read_map(*start, map))
+            .map(async |(source, map)| match map {
+                Some(map) => context.objects.blobs().read_map(source.offset, map).await,
+                None => {
+                    context
+                        .objects
+                        .blobs()
+                        .read_blob(partition, source.blob, source.offset..source.offset + source.len)
+                        .await
+                }
+            })
             .buffered(READS_AT_ONCE);
         parts.extend(reads.try_collect::<Vec<Bytes>>().await?);
     }

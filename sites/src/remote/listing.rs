@@ -1,5 +1,6 @@
 //! Lists a remote, as it is or as it was. Stores differ in how they page: a page may be empty, or repeat the end of the last one.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use s3_client::dates::parse_rfc3339;
@@ -22,14 +23,23 @@ pub(crate) struct ListedObject {
 impl Remote {
     /// All objects below a directory.
     pub async fn list(&self, directory: &str) -> Result<Listing> {
-        let (mut all, mut position, mut seen) = (Listing::new(), Vec::new(), BTreeSet::new());
+        let all = RefCell::new(Listing::new());
+        let add = async |page: Listing| {
+            all.borrow_mut().extend(page);
+            Ok(())
+        };
+        self.for_each_page(directory, add).await.map(|()| all.take())
+    }
+
+    /// The same without holding them all. An object may be in two pages.
+    pub async fn for_each_page(&self, directory: &str, take: impl AsyncFn(Listing) -> Result<()>) -> Result<()> {
+        let (mut position, mut seen) = (Vec::new(), BTreeSet::new());
         loop {
             let page = self.page(directory, ("list-type", "2"), &position, "ListBucketResult").await?;
-            for entry in page.all("Contents") {
-                all.extend(self.entry(entry).map(|(name, len)| (name, ListedObject { len, version: None })));
-            }
+            let entries = page.all("Contents").filter_map(|entry| self.entry(entry));
+            take(entries.map(|(name, len)| (name, ListedObject { len, version: None })).collect()).await?;
             if !is_truncated(&page) {
-                return Ok(all);
+                return Ok(());
             }
             let token = text_of(&page, "NextContinuationToken").map(|token| ("continuation-token", token));
             let last =

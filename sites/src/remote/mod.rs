@@ -3,4 +3,6 @@
 pub(crate) mod listing;
 pub mod location;
 pub(crate) mod owner;
+pub(crate) mod secrets;
 pub(crate) mod store;
+pub mod times;

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,7 +37,7 @@ pub(crate) struct Remote {
     pub name: String,
     pub(super) location: Location,
     client: Client,
-    throttle: Throttle,
+    throttle: Rc<Throttle>,
     pauses_ms: &'static [u64],
     /// A bucket with object lock asks for it.
     sends_md5: Cell<bool>,
@@ -52,8 +53,6 @@ pub(crate) struct RemoteConfig {
     pub credentials: Credentials,
     /// The authorities that the machine trusts.
     pub system_tls: Option<ClientTls>,
-    /// A simulated network has only names, and so no link-local addresses.
-    pub has_ip_addresses: bool,
 }
 
 /// The body of a request, with its SHA-256.
@@ -119,7 +118,7 @@ impl Remote {
     }
 
     fn new(platform: &Platform, config: RemoteConfig, pauses_ms: &'static [u64], timeout: Duration) -> Result<Remote> {
-        let RemoteConfig { name, location, access, credentials, system_tls, has_ip_addresses } = config;
+        let RemoteConfig { name, location, access, credentials, system_tls } = config;
         let tls = match (location.is_https, access.ca_pem.as_bytes()) {
             (false, _) => None,
             (true, []) => {
@@ -132,8 +131,8 @@ impl Remote {
         let client =
             Client::new(platform, Endpoint { addr: location.address(), tls }, credentials, &access.region, timeout);
         // Only an operator names a remote, and it is often private.
-        let client = if has_ip_addresses { client.refusing_link_local() } else { client };
-        let (client, throttle) = (client.with_host(&location.host_header()), Throttle::default());
+        let (client, throttle) =
+            (client.with_host(&location.host_header()).refusing_link_local(), Rc::new(Throttle::default()));
         throttle.set_limit(access.bandwidth);
         Ok(Remote {
             name,
@@ -150,8 +149,9 @@ impl Remote {
         self.client.platform()
     }
 
-    pub fn set_bandwidth(&self, bytes_per_second: u64) {
-        self.throttle.set_limit(bytes_per_second);
+    /// With a limit that other clients of the remote use too.
+    pub fn sharing(self, throttle: &Rc<Throttle>) -> Remote {
+        Remote { throttle: Rc::clone(throttle), ..self }
     }
 
     /// Of the objects that it has written.

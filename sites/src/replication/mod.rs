@@ -19,10 +19,10 @@ use proto::remote::replication::{StreamChange, StreamView};
 use proto::site::change::Nothing;
 
 use self::replica::Destination;
-pub use self::replica::RetryTimes;
 use crate::context::SiteContext;
 use crate::error::Result;
 use crate::remote::store::Remote;
+use crate::remote::times::RetryTimes;
 use crate::remote_metadata::RemoteMetadata;
 
 const PERIOD: Duration = Duration::from_secs(1);

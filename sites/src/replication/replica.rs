@@ -23,6 +23,7 @@ use types::names::ObjectKey;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::remote::store::{ObjectRequest, Received, Remote};
+use crate::remote::times::RetryTimes;
 use crate::remote_metadata::RemoteMetadata;
 
 const MIB: u64 = 1 << 20;
@@ -37,22 +38,6 @@ const MEMORY_MIB: u32 = 256;
 const REQUEST_MIB_MIN: u32 = 4;
 const VERSIONING_PERIOD: Duration = Duration::from_secs(60);
 const ANSWER: Limits = Limits { bytes: 64 << 10, elements: 64 };
-
-/// When replication comes back to a key.
-#[derive(Clone, Copy)]
-pub struct RetryTimes {
-    /// How long a request that got no answer can still take effect.
-    pub request_lifetime: Duration,
-    /// The pause after a version was refused.
-    pub refused: Duration,
-}
-
-impl Default for RetryTimes {
-    /// A signature expires after 15 minutes. The rest is for the clocks.
-    fn default() -> RetryTimes {
-        RetryTimes { request_lifetime: Duration::from_secs(20 * 60), refused: Duration::from_secs(3600) }
-    }
-}
 
 /// What all streams to a remote share.
 pub(super) struct Destination {

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lru::LruCache;
+use platform::injected::InjectedBug;
 use restic::chunker::Chunk;
 use restic::files::{BlobKind, FileKind, IndexFile, IndexedPack};
 use restic::id::Id;
@@ -39,7 +40,7 @@ pub(crate) struct Repository {
     index: RefCell<Index>,
     /// Why index files could not be read.
     pub problems: BTreeMap<Id, String>,
-    /// Packs that reads have found damaged, until somebody takes them.
+    /// Packs that reads have found damaged, until the job records them in the metadata.
     pub found_damaged: RefCell<Vec<Id>>,
     /// Packs that were written, and that no index file names yet.
     pub(super) unindexed: RefCell<Vec<IndexedPack>>,
@@ -201,7 +202,9 @@ async fn read_index(
     // In this order a pack that is written meanwhile is not taken for lost.
     let ids = files.list(FileKind::Index).await?.into_keys();
     let mut listed = files.list(FileKind::Pack).await?;
-    marked.deleting.iter().for_each(|pack| _ = listed.remove(pack));
+    if !files.platform().injected(InjectedBug::MarkedPacksUsed) {
+        marked.deleting.iter().for_each(|pack| _ = listed.remove(pack));
+    }
     let (mut index, mut problems) = (Index::new(listed, marked.damaged.clone()), BTreeMap::new());
     let reads = stream::iter(ids).map(async |id| (id, files.open::<IndexFile>(key, FileKind::Index, id).await));
     let mut reads = std::pin::pin!(reads.buffered(INDEX_FILES_AT_ONCE));

@@ -1,29 +1,37 @@
 //! `bixi class list|set|unset`.
 
-use admin_api::classes::{Class, ListClasses, SetClass};
+use admin_api::classes::{Class, ListClasses, SetClass, Tier};
 use clap::Subcommand;
 use platform::Platform;
+use types::size::format_size;
 
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_change, print_json, table};
+use crate::output::progress::gauge;
+use crate::output::{print_bytes, print_change, print_json, printable, table};
 
 /// `bixi class`.
 #[derive(Subcommand)]
 pub enum ClassCommand {
     /// List the storage classes and their redundancy
     List(ReadArgs),
-    /// Give a class a redundancy of its own, for what is written to it from now on
+    /// Give a class a redundancy of its own, for what is written to it from now on; or keep its objects in a remote
     Set {
         /// One of S3's names, such as STANDARD_IA
         name: String,
         /// copies:N or ec:K+M
-        #[arg(long, value_name = "POLICY", required_unless_present = "devices")]
+        #[arg(long, value_name = "POLICY", required_unless_present_any = ["devices", "remote", "local"])]
         redundancy: Option<String>,
         /// The disks that it prefers: ssd, hdd or any. Its stored objects move there too
         #[arg(long, value_name = "CLASS")]
         devices: Option<String>,
+        /// Move its objects to this remote, encrypted; see bixi remote add
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["redundancy", "devices", "local"])]
+        remote: Option<String>,
+        /// Bring its objects back from their remote
+        #[arg(long, conflicts_with_all = ["redundancy", "devices"])]
+        local: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -37,18 +45,28 @@ pub enum ClassCommand {
 }
 
 pub async fn run(platform: Platform, command: ClassCommand) -> Result<(), Failure> {
-    let (name, redundancy, devices, change) = match command {
+    let (request, change) = match command {
         ClassCommand::List(args) => return list(&platform, args).await,
-        ClassCommand::Set { name, redundancy, devices, change } => (name, redundancy, devices, change),
-        ClassCommand::Unset { name, change } => (name, None, None, change),
+        ClassCommand::Set { name, redundancy, devices, remote, local, change } => {
+            (SetClass { name, redundancy, devices, remote, local, dry_run: change.dry_run }, change)
+        }
+        ClassCommand::Unset { name, change } => {
+            (SetClass { name, dry_run: change.dry_run, ..SetClass::default() }, change)
+        }
     };
-    let request = SetClass { name, redundancy, devices, dry_run: change.dry_run };
     let class = Admin::new(&platform, &change.access)?.call(&request).await?.body;
-    print_change(
-        &change,
-        &format!("{} stores new objects as {}{}", class.name, class.redundancy, on_devices(&class)),
-        &class,
-    )
+    let text = match &class.remote {
+        Some(remote) => format!(
+            "the objects of {} move to {}; bixi class list shows how far they are",
+            class.name,
+            printable(remote)
+        ),
+        None if request.local => {
+            format!("the objects of {} are kept here; bixi class list shows what still comes back", class.name)
+        }
+        None => format!("{} stores new objects as {}{}", class.name, class.redundancy, on_devices(&class)),
+    };
+    print_change(&change, &text, &class)
 }
 
 async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
@@ -58,9 +76,28 @@ async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
     }
     let row = |class: Class| {
         let whose = if class.is_set { on_devices(&class) } else { " (the cluster's)".to_owned() };
-        vec![class.name, class.redundancy + &whose]
+        vec![
+            class.name,
+            class.redundancy + &whose + &class.remote.map(|remote| format!(", then in {remote}")).unwrap_or_default(),
+        ]
     };
-    print_bytes(table(&["CLASS", "REDUNDANCY"], &Vec::from_iter(found.classes.into_iter().map(row))).as_bytes())
+    let classes = table(&["CLASS", "REDUNDANCY"], &Vec::from_iter(found.classes.into_iter().map(row)));
+    let tiers = found.tiers.iter().map(|tier| format!("\n{}\n", printable(&describe_tier(tier))));
+    print_bytes((classes + &String::from_iter(tiers)).as_bytes())
+}
+
+fn describe_tier(tier: &Tier) -> String {
+    let [stored, to_move, to_fetch] = [tier.stored_bytes, tier.to_move_bytes, tier.to_fetch_bytes].map(format_size);
+    let moves = (tier.to_move_bytes > 0).then(|| {
+        format!(" {} {to_move} wait to go there.", gauge(tier.stored_bytes, tier.stored_bytes + tier.to_move_bytes))
+    });
+    let more = [
+        moves,
+        (tier.to_fetch_bytes > 0).then(|| format!(" {to_fetch} wait to come here.")),
+        tier.searching.then(|| " More is being looked for.".to_owned()),
+        tier.problem.as_ref().map(|problem| format!(" It is held up: {problem}.")),
+    ];
+    format!("{} holds {stored}.{}", tier.remote, String::from_iter(more.into_iter().flatten()))
 }
 
 fn on_devices(class: &Class) -> String {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::flags::{Access, ChangeArgs};
+use crate::flags::{Access, ChangeArgs, Output};
 
 /// `bixi meta ...`.
 #[derive(Subcommand)]
@@ -13,10 +13,17 @@ pub enum MetaCommand {
     Backup {
         /// An empty directory, or that of an earlier run
         dir: PathBuf,
+        /// Keep an encrypted copy in any S3 store too: https://HOST/BUCKET/PREFIX
+        #[arg(long, value_name = "URL", requires = "access_key")]
+        copy_to: Option<String>,
+        #[command(flatten)]
+        copy: CopyArgs,
         /// Where the server is.
         #[command(flatten)]
         access: Access,
     },
+    /// Bring the copy of a backup from an S3 store into a directory, to recover from it; it needs no cluster
+    FetchBackup(FetchArgs),
     /// Stop waiting for a backup that has ended for good
     ForgetBackup {
         /// Its id in `bixi status --all`
@@ -33,6 +40,47 @@ pub enum MetaCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+}
+
+/// The S3 store with the copy of a backup.
+#[derive(Args)]
+#[group(skip)]
+pub struct CopyArgs {
+    /// A key of the other store
+    #[arg(long, value_name = "KEY")]
+    pub access_key: Option<String>,
+    /// A file with its secret; else BIXI_REMOTE_SECRET_KEY, or a prompt
+    #[arg(long, value_name = "FILE")]
+    pub secret_key_file: Option<PathBuf>,
+    /// A file with the passphrase of the copy; else BIXI_BACKUP_PASSPHRASE, or a prompt
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
+    /// The region for which requests to the other store are signed
+    #[arg(long, default_value = "us-east-1")]
+    pub region: String,
+    /// Send them to BUCKET.HOST
+    #[arg(long)]
+    pub virtual_hosted: bool,
+    /// Certificates in PEM to trust for it
+    #[arg(long, value_name = "FILE")]
+    pub remote_ca_file: Option<PathBuf>,
+}
+
+/// `bixi meta fetch-backup`.
+#[derive(Args)]
+pub struct FetchArgs {
+    /// As `bixi meta backup --copy-to` got it
+    pub url: String,
+    /// An empty directory
+    pub dir: PathBuf,
+    /// Which backup, if several were copied there; by default the one that was updated last
+    #[arg(long)]
+    pub id: Option<String>,
+    #[command(flatten)]
+    pub copy: CopyArgs,
+    /// How the result is printed
+    #[arg(long, short, value_enum, default_value = "text")]
+    pub output: Output,
 }
 
 /// `bixi meta recover`.

@@ -1,5 +1,6 @@
-//! `bixi meta backup|forget-backup|recover|voters`.
+//! `bixi meta backup|fetch-backup|forget-backup|recover|voters`.
 
+mod copy;
 pub mod flags;
 mod recover;
 
@@ -12,7 +13,7 @@ use node::recovery::backup::{Backup, BackupConfig, BackupEvent};
 use platform::Platform;
 use serde_json::json;
 
-use self::flags::{MetaCommand, VoterCount};
+use self::flags::{CopyArgs, MetaCommand, VoterCount};
 use crate::clients::admin::Admin;
 use crate::clients::host::{self, Purpose};
 use crate::failure::Failure;
@@ -22,7 +23,10 @@ use crate::output::{print_change, printable};
 
 pub async fn run(platform: Platform, command: MetaCommand) -> Result<(), Failure> {
     match command {
-        MetaCommand::Backup { dir, access } => back_up(&platform, &dir, &access).await,
+        MetaCommand::Backup { dir, copy_to, copy, access } => {
+            back_up(&platform, &dir, copy_to.map(|url| (url, copy)), &access).await
+        }
+        MetaCommand::FetchBackup(args) => copy::fetch(&platform, args).await,
         MetaCommand::ForgetBackup { id, change } => forget_backup(&platform, id, &change).await,
         MetaCommand::Recover(args) if args.finish => recover::finish(&platform, &args.change).await,
         MetaCommand::Recover(args) => recover::run(&platform, args).await,
@@ -43,12 +47,24 @@ pub fn warnings(status: &Status) -> Vec<String> {
     (machines > 1 && lacks_backup).then(|| no_backup.to_owned()).into_iter().chain(recovered).collect()
 }
 
-async fn back_up(platform: &Platform, dir: &Path, access: &Access) -> Result<(), Failure> {
+async fn back_up(
+    platform: &Platform,
+    dir: &Path,
+    copy_to: Option<(String, CopyArgs)>,
+    access: &Access,
+) -> Result<(), Failure> {
     let (admin, host) = (Admin::new(platform, access)?, host::name(platform).await);
+    let copy = match copy_to {
+        // An older leader would not wait for the copy.
+        Some(_) if admin.call(&GetStatus).await?.body.upgrade.level < proto::level::TIERING => {
+            return Err(Failure::failed("a copy in another store needs feature level 23; see bixi cluster finalize"));
+        }
+        Some((url, args)) => Some(copy::open(platform, url, &args, true).await?),
+        None => None,
+    };
     let meta = host::connect(platform, admin, Purpose::Backup, &format!("backup on {host}")).await?;
-    let dir = std::path::absolute(dir).map_err(|error| Failure::caused("DIR", &error))?;
-    let disk =
-        platform.open_disk(&dir).map_err(|error| Failure::caused("cannot open the backup's directory", &error))?;
+    let disk = copy::open_directory(platform, dir)?;
+    let dir = disk.path();
     let progress: RefCell<Option<Progress>> = RefCell::default();
     let tell = |event| match event {
         BackupEvent::SnapshotBegun => {
@@ -63,12 +79,18 @@ async fn back_up(platform: &Platform, dir: &Path, access: &Access) -> Result<(),
         }
     };
     let backup = Backup::open(&meta, &disk, &host, BackupConfig::default(), &tell).await?;
+    let copying = async {
+        let Some(copy) = copy else { return std::future::pending().await };
+        backup.note_copied(0);
+        copy::keep_up(platform, copy, &backup, &disk).await
+    };
     tokio::select! {
         biased;
         () = platform::signal::wait_for_stop() => {
             eprintln!("stopped. Deletions wait for this backup for up to an hour; see `bixi meta forget-backup`");
             Ok(())
         }
+        never = copying => match never {},
         error = backup.run() => Err(error.into()),
     }
 }

@@ -45,13 +45,32 @@ pub async fn read_bucket(objects: &Objects, name: &str) -> Fallible<SlotState> {
 }
 
 pub async fn write_bucket(objects: &Objects, name: &str, slot: usize, write: Option<u64>) -> Fallible<()> {
+    write_in_class(objects, name, slot, write, "").await
+}
+
+pub async fn write_in_class(
+    objects: &Objects,
+    name: &str,
+    slot: usize,
+    write: Option<u64>,
+    class: &str,
+) -> Fallible<()> {
     let bucket = objects.bucket(&BucketName::new(name)?).await?;
     let Some(write) = write else {
         return Ok(objects.delete(&bucket, &key(slot)?, &Deletion::default()).await.map(drop)?);
     };
     let mut writer = objects.writer(&bucket);
     writer.write(bytes_of(write, object_len(write))).await?;
-    Ok(objects.put(&bucket, &key(slot)?, writer, ObjectMeta::default(), &WriteConditions::default()).await.map(drop)?)
+    Ok(objects
+        .put(
+            &bucket,
+            &key(slot)?,
+            writer,
+            ObjectMeta { storage_class: class.to_owned(), ..ObjectMeta::default() },
+            &WriteConditions::default(),
+        )
+        .await
+        .map(drop)?)
 }
 
 pub async fn read_attached(volume: &Volume) -> Fallible<SlotState> {

@@ -17,6 +17,7 @@ export interface ReadRoutes {
   "GET /v1/exports": { exports: api.Export[] };
   "GET /v1/backups": { remotes: api.RemoteBackups[] };
   "GET /v1/replication": { buckets: api.BucketReplication[] };
+  "GET /v1/classes": { tiers?: api.Tier[] };
   "GET /v1/access": { keys: api.KeyAccess[] };
   "POST /v1/volumes/status": api.VolumeStatus;
   "POST /v1/safe-to-remove": api.RemovalImpact;

@@ -271,3 +271,12 @@ export interface BucketReplication {
   failed_count: number;
   problem: string | null;
 }
+
+export interface Tier {
+  remote: string;
+  stored_bytes: number;
+  to_move_bytes: number;
+  to_fetch_bytes: number;
+  searching: boolean;
+  problem: string | null;
+}

@@ -124,7 +124,7 @@ impl AdminParts {
         platform.spawn_worker(self.credentials.clone());
         platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
         let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
-        sites::backup::worker::start(&backups, sites::replication::RetryTimes::default());
+        sites::backup::worker::start(&backups, sites::remote::times::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
         let (log_readers, last_reports) = (LogReaders::default(), Rc::default());

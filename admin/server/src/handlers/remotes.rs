@@ -63,6 +63,13 @@ impl Handle<RemoveRemote> for AdminCall {
         if remote.plan.is_some() {
             return Err(ApiError::conflict(format!("backups go to {name}; end that first: bixi backup stop {name}")));
         }
+        // What is still to be deleted there is given up only if the remote does not work.
+        let tier = operator::tier(&self.backups, &remote).await.map_err(site_error)?;
+        if tier.is_some_and(|tier| remote.outage.is_none() || !tier.classes.is_empty() || tier.row.stored.count > 0) {
+            return Err(ApiError::conflict(format!(
+                "objects lie in {name}; bring them back first: bixi class set CLASS --local, and see bixi class list"
+            )));
+        }
         if !dry_run {
             operator::remove(&self.backups, &remote).await.map_err(site_error)?;
         }

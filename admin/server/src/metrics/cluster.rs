@@ -179,6 +179,14 @@ fn write_remotes(page: &mut Page, survey: &Survey) {
     page.family("bixi_replication_lag_seconds", "The age of the oldest changes that are being sent to a remote.", lags);
     let failed = replicated().map(|(labels, health)| (labels, health.failed_count));
     page.family("bixi_replication_failed_versions", "Versions that could not be sent to a remote.", failed);
+    let tiers = || remotes().filter_map(|(labels, remote)| Some((labels, remote.tier.as_ref()?)));
+    page.family(
+        "bixi_tier_stored_bytes",
+        "Of storage classes, in a remote.",
+        tiers().map(|(labels, tier)| (labels, tier.stored.bytes)),
+    );
+    let waiting = tiers().map(|(labels, tier)| (labels, tier.to_move.bytes + tier.to_fetch.bytes));
+    page.family("bixi_tier_waiting_bytes", "What waits to go to a remote, or to come from it.", waiting);
 }
 
 fn write_machines(page: &mut Page, survey: &Survey) {

@@ -17,7 +17,7 @@ use super::survey::Survey;
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 22] = [
+pub const CODES: [&str; 23] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -37,6 +37,7 @@ pub const CODES: [&str; 22] = [
     "backup_damaged",
     "replication_behind",
     "replication_failed",
+    "tiering_stuck",
     "clock_drift",
     "certificate_expiring",
     "mixed_versions",

@@ -17,6 +17,7 @@ pub(super) fn causes(remotes: &[RemoteHealth]) -> impl Iterator<Item = (&'static
         ("backup_damaged", first(damaged)),
         ("replication_behind", first(behind)),
         ("replication_failed", first(refused)),
+        ("tiering_stuck", first(stuck)),
     ];
     causes.into_iter().filter_map(|(code, cause)| Some((code, cause?)))
 }
@@ -61,6 +62,11 @@ fn refused(remote: &RemoteHealth) -> Option<Sentence> {
         bucket = health.failed_bucket,
         count = health.failed_count
     ))
+}
+
+fn stuck(remote: &RemoteHealth) -> Option<Sentence> {
+    let tier = remote.tier.as_ref().filter(|tier| !tier.problem.is_empty() && remote.outage.is_none())?;
+    Some(sentence!("finding.tiering_stuck.cause", remote = remote.name, why = tier.problem))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use super::replication::{ChangeStream, StreamChange};
 use super::rows::{
     BackupCheckpoint, BackupPlan, CommittedBackup, JobProgress, JobRow, PackMark, RemoteAccess, RemoteRow, SeriesId,
 };
+use super::tiering::{ChangeTier, RestoreObject, SetClassRemote};
+use crate::level;
 use crate::meta::NewBody;
 use crate::site::change::Nothing;
 use crate::site::rows::Moment;
@@ -24,7 +26,10 @@ pub struct ChangeRemote {
     #[prost(uint64, tag = "51")]
     pub lease: u64,
     /// `None` if it is of a newer release.
-    #[prost(oneof = "RemoteChange", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,28,29,30,31,32,33,34,35,36,37")]
+    #[prost(
+        oneof = "RemoteChange",
+        tags = "1,2,3,4,5,6,7,8,9,10,20,21,22,23,24,25,26,27,28,29,30,31,32,33,34,35,36,37,38"
+    )]
     pub change: Option<RemoteChange>,
 }
 
@@ -52,6 +57,10 @@ pub enum RemoteChange {
     /// Answers the lease's number.
     #[prost(message, tag = "8")]
     TakeLease(TakeLease),
+    #[prost(message, tag = "9")]
+    SetClass(SetClassRemote),
+    #[prost(message, tag = "10")]
+    RestoreObject(RestoreObject),
     #[prost(message, tag = "20")]
     NoteContact(NoteContact),
     /// Begins a job or says how far it is. Refused if it is cancelled.
@@ -93,6 +102,18 @@ pub enum RemoteChange {
     DropPending(SeriesId),
     #[prost(message, tag = "37")]
     Replicate(ChangeStream),
+    #[prost(message, tag = "38")]
+    Tier(ChangeTier),
+}
+
+impl ChangeRemote {
+    /// The feature level that it needs.
+    pub fn level(&self) -> u64 {
+        match self.change {
+            Some(RemoteChange::SetClass(_) | RemoteChange::RestoreObject(_) | RemoteChange::Tier(_)) => level::TIERING,
+            _ => level::REMOTES,
+        }
+    }
 }
 
 impl RemoteChange {

@@ -5,3 +5,4 @@ pub mod change;
 pub mod query;
 pub mod replication;
 pub mod rows;
+pub mod tiering;

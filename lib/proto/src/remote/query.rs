@@ -8,7 +8,9 @@ use super::replication::{
     AskHistory, AskStatus, ReplicationHealth, ReplicationStatus, RetryRow, StreamView, VersionPair,
 };
 use super::rows::{BackupRecord, JobRow, Outage, PackMark, RemoteRow, RestoreRow, SeriesId, SeriesRow};
+use super::tiering::{ArchiveState, FreedName, TierEntry, TierRow, TierView};
 use crate::site::change::Nothing;
+use crate::version::VersionRef;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct AskRemote {
@@ -18,7 +20,7 @@ pub struct AskRemote {
     #[prost(bytes = "bytes", tag = "51")]
     pub cursor: Bytes,
     /// `None` if it is of a newer release.
-    #[prost(oneof = "RemoteQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15")]
+    #[prost(oneof = "RemoteQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20")]
     pub question: Option<RemoteQuestion>,
 }
 
@@ -69,6 +71,21 @@ pub enum RemoteQuestion {
     /// Answers `status`, for all remotes together.
     #[prost(message, tag = "15")]
     Status(AskStatus),
+    /// Answers `tier`. From here on they need feature level 23.
+    #[prost(message, tag = "16")]
+    Tier(Nothing),
+    /// Answers a page of `tier_entries` that wait to be moved.
+    #[prost(message, tag = "17")]
+    Moves(Nothing),
+    /// The same of those that wait to be fetched.
+    #[prost(message, tag = "18")]
+    Fetches(Nothing),
+    /// Answers the first of the `freed` names, if they may be deleted now.
+    #[prost(message, tag = "19")]
+    Freed(Nothing),
+    /// Answers `archive`.
+    #[prost(message, tag = "20")]
+    Archive(VersionRef),
 }
 
 /// Two internal snapshots of a bucket, by their ticks.
@@ -210,6 +227,14 @@ pub struct RemoteView {
     pub history: Vec<VersionPair>,
     #[prost(enumeration = "ReplicationStatus", tag = "19")]
     pub status: i32,
+    #[prost(message, optional, tag = "20")]
+    pub tier: Option<TierView>,
+    #[prost(message, repeated, tag = "21")]
+    pub tier_entries: Vec<TierEntry>,
+    #[prost(message, repeated, tag = "22")]
+    pub freed: Vec<FreedName>,
+    #[prost(message, optional, tag = "23")]
+    pub archive: Option<ArchiveState>,
 }
 
 /// What the monitor judges of a remote.
@@ -230,6 +255,8 @@ pub struct RemoteHealth {
     /// Present if buckets replicate to it.
     #[prost(message, optional, tag = "6")]
     pub replication: Option<ReplicationHealth>,
+    #[prost(message, optional, tag = "7")]
+    pub tier: Option<TierRow>,
 }
 
 impl RemoteHealth {
@@ -240,6 +267,7 @@ impl RemoteHealth {
             every_ms: remote.plan.as_ref().map(|plan| plan.every_ms),
             record: remote.record.clone(),
             clock_ms,
+            tier: None,
             replication: (!streams.is_empty())
                 .then(|| ReplicationHealth::of(streams, remote.outage.is_some(), clock_ms)),
         }

@@ -50,6 +50,12 @@ pub struct RemoteRow {
     /// A restore from it has written some accounts and not ended. Those cannot be taken back, so the next goes on.
     #[prost(bool, tag = "14")]
     pub has_restored_some_accounts: bool,
+    /// It has a [`super::tiering::TierRow`]. Since feature level 23.
+    #[prost(bool, tag = "15")]
+    pub has_tier: bool,
+    /// The AES-256 key of its blobs, in hex, sealed. It never changes, so no worker can have another.
+    #[prost(bytes = "bytes", tag = "16")]
+    pub sealed_blob_key: Bytes,
 }
 
 impl RemoteRow {

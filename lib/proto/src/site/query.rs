@@ -299,6 +299,9 @@ pub struct SiteView {
     /// Of the leader.
     #[prost(uint64, tag = "19")]
     pub term: u64,
+    /// With `maps`: the partition of the blobs.
+    #[prost(uint32, tag = "20")]
+    pub partition: u32,
 }
 
 /// What the monitor judges of a pair.

@@ -22,7 +22,7 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
     if asked.kind() != JobKind::Restore && remote.plan.is_none() {
         return refuse(Refusal::RemoteState, format!("no backups go to {name}; see bixi backup set"));
     }
-    let last = txn.get::<JobRow>(&keys::remote_job(remote.id, remote.last_job))?;
+    let last = txn.get::<JobRow>(&keys::remotes::remote_job(remote.id, remote.last_job))?;
     if last.is_some_and(|last| {
         (last.kind, last.is_scheduled) == (asked.kind, asked.is_scheduled)
             && last.restore.is_none()
@@ -37,7 +37,7 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
     remote.last_job += 1;
     let (number, restore) = (remote.last_job, asked.restore.clone());
     txn.put(
-        keys::remote_job(remote.id, number),
+        keys::remotes::remote_job(remote.id, number),
         &JobRow {
             number,
             kind: asked.kind,
@@ -55,7 +55,7 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
 pub(super) fn cancel(txn: &mut Txn<'_>, remote: &RemoteRow) -> Applied {
     for number in remote.ended_job + 1..=remote.last_job {
         let job = row(txn, remote.id, number)?;
-        txn.put(keys::remote_job(remote.id, number), &JobRow { is_cancelled: true, ..job });
+        txn.put(keys::remotes::remote_job(remote.id, number), &JobRow { is_cancelled: true, ..job });
     }
     Ok(())
 }
@@ -66,12 +66,15 @@ pub(super) fn report(txn: &mut Txn<'_>, env: &Env, remote: u64, report: &JobRepo
         return refuse(Refusal::RemoteState, "it was cancelled");
     }
     let began = job.began.or(Some(Moment { unix_ms: env.now_ms, clock_ms: env.clock_ms }));
-    txn.put(keys::remote_job(remote, job.number), &JobRow { began, progress: report.progress.clone(), ..job });
+    txn.put(keys::remotes::remote_job(remote, job.number), &JobRow { began, progress: report.progress.clone(), ..job });
     Ok(())
 }
 
 pub(super) fn note_restored(txn: &mut Txn<'_>, remote: u64, number: u64, path: &str) -> Applied {
-    txn.put(keys::remote_job(remote, number), &JobRow { restored_upto: path.to_owned(), ..row(txn, remote, number)? });
+    txn.put(
+        keys::remotes::remote_job(remote, number),
+        &JobRow { restored_upto: path.to_owned(), ..row(txn, remote, number)? },
+    );
     Ok(())
 }
 
@@ -91,8 +94,11 @@ pub(super) fn end(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, end: &End
     job.restore.iter_mut().for_each(|order| order.sealed_key.clear());
     let (progress, error) = (end.report.progress.clone(), end.error.clone());
     remote.ended_job = job.number;
-    txn.put(keys::remote_job(remote.id, job.number), &JobRow { progress, error, ended_ms: Some(env.now_ms), ..job });
-    txn.delete(keys::remote_job(remote.id, remote.ended_job.saturating_sub(ENDED_MAX)));
+    txn.put(
+        keys::remotes::remote_job(remote.id, job.number),
+        &JobRow { progress, error, ended_ms: Some(env.now_ms), ..job },
+    );
+    txn.delete(keys::remotes::remote_job(remote.id, remote.ended_job.saturating_sub(ENDED_MAX)));
     registry::save(txn, &remote);
     Ok(())
 }
@@ -102,5 +108,6 @@ fn is_open(job: &JobRow) -> bool {
 }
 
 fn row(txn: &Txn<'_>, remote: u64, number: u64) -> Applied<JobRow> {
-    txn.get(&keys::remote_job(remote, number))?.map_or_else(|| refuse(Refusal::RemoteState, "there is no such job"), Ok)
+    txn.get(&keys::remotes::remote_job(remote, number))?
+        .map_or_else(|| refuse(Refusal::RemoteState, "there is no such job"), Ok)
 }

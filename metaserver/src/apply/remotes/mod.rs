@@ -1,4 +1,4 @@
-//! Remotes, their jobs, the backups that count, restores, and replication.
+//! Remotes, their jobs, the backups that count, restores, replication, and blobs that lie there.
 //!
 //! Invariants:
 //! - only the worker with a remote's lease changes anything, since the remote itself cannot refuse a replaced one;
@@ -11,11 +11,13 @@ mod restored_rows;
 mod restores;
 pub(crate) mod series;
 pub(crate) mod streams;
+pub(crate) mod tiering;
 
 use proto::outcome::{Outcome, Progress};
 use proto::refusal::Refusal;
 use proto::remote::change::{ChangeRemote, RemoteChange};
 use proto::remote::rows::RemoteRow;
+use proto::remote::tiering::ChangeTier;
 use proto::rows::ClusterRow;
 
 use super::context::{Applied, Env, refuse};
@@ -26,10 +28,17 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
     if let RemoteChange::Add(row) = change {
         return registry::add(txn, row).map(Outcome::from);
     }
+    if let RemoteChange::RestoreObject(restore) = change {
+        return tiering::restore_object(txn, env, restore).map(Outcome::from);
+    }
     let remote = registry::row(txn, body.remote)?;
     Ok(match change {
         RemoteChange::SetAccess(access) => registry::set_access(txn, remote, access)?.into(),
-        RemoteChange::Remove(_) if streams::remove_page(txn, env, &remote)? => Progress { has_more: true }.into(),
+        RemoteChange::Remove(_)
+            if streams::remove_page(txn, env, &remote)? || tiering::abandon_page(txn, cluster, &remote)? =>
+        {
+            Progress { has_more: true }.into()
+        }
         RemoteChange::Remove(_) => {
             restores::discard(txn, env, remote.id)?;
             registry::remove_page(txn, remote)?.into()
@@ -40,6 +49,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
             jobs::cancel(txn, &remote)?;
             registry::end_plan(txn, remote, has_more).into()
         }
+        RemoteChange::SetClass(class) => tiering::set_class(txn, cluster, remote, class)?.into(),
         RemoteChange::AskJob(job) => jobs::ask(txn, env, remote, job)?.into(),
         RemoteChange::Cancel(_) => jobs::cancel(txn, &remote)?.into(),
         RemoteChange::TakeLease(take) => registry::take_lease(txn, env, remote, take)?.into(),
@@ -78,6 +88,7 @@ fn change_by_worker(
             let job = restores::finish(txn, env, cluster, id, finish)?;
             jobs::note_restored(txn, id, job, &finish.path)?.into()
         }
+        RemoteChange::Tier(ChangeTier { change: Some(change) }) => tiering::change(txn, env, cluster, remote, change)?,
         RemoteChange::Replicate(body) => streams::change(txn, env, id, body)?.into(),
         RemoteChange::DiscardRestore(_) => restores::discard(txn, env, id)?.into(),
         _ => return refuse(Refusal::Malformed, "no command of a worker"),

@@ -25,7 +25,7 @@ use crate::apply::{buckets, settings, trash, trees, volumes};
 
 /// The restore that is under way, which must be of this bucket or volume.
 pub(super) fn row(txn: &Txn<'_>, remote: u64, local: u64) -> Applied<RestoreRow> {
-    match txn.get::<RestoreRow>(&keys::of_remote(table::RESTORE, remote))? {
+    match txn.get::<RestoreRow>(&keys::remotes::of_remote(table::RESTORE, remote))? {
         Some(row) if row.id.local == local => Ok(row),
         _ => refuse(Refusal::RemoteState, "the restore was given up"),
     }
@@ -39,7 +39,7 @@ pub(super) fn begin(
     remote: u64,
     body: &BeginRestore,
 ) -> Applied<Registered> {
-    let (key, description) = (keys::of_remote(table::RESTORE, remote), &body.manifest.description);
+    let (key, description) = (keys::remotes::of_remote(table::RESTORE, remote), &body.manifest.description);
     discard(txn, env, remote)?;
     let partition = Partition((crc64(description.name.as_bytes()) % u64::from(cluster.partitions)) as u16);
     let (env, mut bucket) = (&Env { partition, ..*env }, None);
@@ -91,12 +91,12 @@ pub(super) fn finish(
     if cluster.has_datasets {
         txn.put(keys::site(), &datasets::site(txn)?.registering_anew());
     }
-    txn.delete(keys::of_remote(table::RESTORE, remote));
+    txn.delete(keys::remotes::of_remote(table::RESTORE, remote));
     Ok(restore.job)
 }
 
 pub(super) fn discard(txn: &mut Txn<'_>, env: &Env, remote: u64) -> Applied {
-    let key = keys::of_remote(table::RESTORE, remote);
+    let key = keys::remotes::of_remote(table::RESTORE, remote);
     let Some(restore) = txn.get::<RestoreRow>(&key)? else { return Ok(()) };
     let env = &env.in_partition_of(restore.id.local);
     txn.delete(key);

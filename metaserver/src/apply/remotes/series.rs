@@ -40,7 +40,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow, body: &Beg
     }
     for id in &body.members {
         let mut series =
-            txn.get(&keys::series(remote.id, *id))?.unwrap_or(SeriesRow { id: *id, ..SeriesRow::default() });
+            txn.get(&keys::remotes::series(remote.id, *id))?.unwrap_or(SeriesRow { id: *id, ..SeriesRow::default() });
         if series.pending.is_some() {
             return refuse(Refusal::RemoteState, "a backup of the dataset is under way");
         }
@@ -62,7 +62,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow, body: &Beg
             member_count: body.members.len() as u32,
             checkpoint: None,
         });
-        txn.put(keys::series(remote.id, *id), &series);
+        txn.put(keys::remotes::series(remote.id, *id), &series);
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow, body: &Beg
 pub(super) fn save_checkpoint(txn: &mut Txn<'_>, remote: u64, body: &SaveCheckpoint) -> Applied {
     let mut series = with_pending(txn, remote, body.series, body.snapshot)?;
     series.pending.iter_mut().for_each(|pending| pending.checkpoint = Some(body.checkpoint.clone()));
-    txn.put(keys::series(remote, series.id), &series);
+    txn.put(keys::remotes::series(remote, series.id), &series);
     Ok(())
 }
 
@@ -88,14 +88,14 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, remote: u64, body: &CommitBac
         }
         (series.base, series.pending) = (body.snapshot, None);
     }
-    txn.put(keys::series(remote, series.id), &SeriesRow { last: Some(body.backup.clone()), ..series });
+    txn.put(keys::remotes::series(remote, series.id), &SeriesRow { last: Some(body.backup.clone()), ..series });
     Ok(())
 }
 
 pub(super) fn note_written(txn: &mut Txn<'_>, remote: u64, id: SeriesId) -> Applied {
     let mut series = row(txn, remote, id)?;
     series.last.iter_mut().for_each(|last| last.unwritten.clear());
-    txn.put(keys::series(remote, id), &series);
+    txn.put(keys::remotes::series(remote, id), &series);
     Ok(())
 }
 
@@ -104,32 +104,33 @@ pub(super) fn drop_pending(txn: &mut Txn<'_>, env: &Env, remote: u64, id: Series
     if let Some(pending) = series.pending.take().filter(|pending| pending.snapshot != series.base) {
         release(txn, env, remote, id, pending.snapshot)?;
     }
-    txn.put(keys::series(remote, id), &series);
+    txn.put(keys::remotes::series(remote, id), &series);
     Ok(series)
 }
 
 pub(super) fn drop_snapshots(txn: &mut Txn<'_>, env: &Env, remote: u64, id: SeriesId) -> Applied {
     let series = drop_pending(txn, env, remote, id)?;
     release(txn, env, remote, id, series.base)?;
-    txn.put(keys::series(remote, id), &SeriesRow { base: 0, ..series });
+    txn.put(keys::remotes::series(remote, id), &SeriesRow { base: 0, ..series });
     Ok(())
 }
 
 pub(super) fn drop(txn: &mut Txn<'_>, env: &Env, remote: u64, id: SeriesId) -> Applied {
     drop_snapshots(txn, env, remote, id)?;
-    txn.delete(keys::series(remote, id));
+    txn.delete(keys::remotes::series(remote, id));
     Ok(())
 }
 
 /// Returns whether some may be left.
 pub(super) fn drop_page(txn: &mut Txn<'_>, env: &Env, remote: u64) -> Applied<bool> {
-    let rows = txn.scan_prefix(&keys::of_remote(table::SERIES, remote), PAGE_SERIES)?;
+    let rows = txn.scan_prefix(&keys::remotes::of_remote(table::SERIES, remote), PAGE_SERIES)?;
     rows.iter().try_for_each(|(_, value)| drop(txn, env, remote, SeriesRow::from_bytes(value)?.id))?;
     Ok(rows.len() == PAGE_SERIES)
 }
 
 fn row(txn: &Txn<'_>, remote: u64, id: SeriesId) -> Applied<SeriesRow> {
-    txn.get(&keys::series(remote, id))?.map_or_else(|| refuse(Refusal::NoDataset, "the dataset has no backups"), Ok)
+    txn.get(&keys::remotes::series(remote, id))?
+        .map_or_else(|| refuse(Refusal::NoDataset, "the dataset has no backups"), Ok)
 }
 
 fn with_pending(txn: &Txn<'_>, remote: u64, id: SeriesId, snapshot: u64) -> Applied<SeriesRow> {

@@ -28,12 +28,16 @@ use crate::store::StoreFault;
 const PAGE_ROWS: usize = 1000;
 
 pub(crate) fn of_bucket(txn: &Txn<'_>, bucket: u64) -> Result<Vec<StreamRow>, StoreFault> {
-    txn.scan_prefix(&keys::streams(bucket), usize::MAX)?.iter().map(|(_, value)| StreamRow::from_bytes(value)).collect()
+    txn.scan_prefix(&keys::remotes::streams(bucket), usize::MAX)?
+        .iter()
+        .map(|(_, value)| StreamRow::from_bytes(value))
+        .collect()
 }
 
 pub(crate) fn of_remote(txn: &Txn<'_>, remote: u64) -> Result<Vec<StreamRow>, StoreFault> {
-    let index = txn.scan_prefix(&keys::of_remote(table::STREAM_OF_REMOTE, remote), usize::MAX)?;
-    let stream = |(key, _): &(Vec<u8>, _)| txn.get(&keys::stream(keys::last_u64(key).unwrap_or(0), remote)).transpose();
+    let index = txn.scan_prefix(&keys::remotes::of_remote(table::STREAM_OF_REMOTE, remote), usize::MAX)?;
+    let stream =
+        |(key, _): &(Vec<u8>, _)| txn.get(&keys::remotes::stream(keys::last_u64(key).unwrap_or(0), remote)).transpose();
     index.iter().filter_map(stream).collect()
 }
 
@@ -91,7 +95,7 @@ pub(super) fn remove_page(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow) -> A
 }
 
 pub(super) fn change(txn: &mut Txn<'_>, env: &Env, remote: u64, body: &ChangeStream) -> Applied<Progress> {
-    let found = txn.get::<StreamRow>(&keys::stream(body.bucket, remote))?;
+    let found = txn.get::<StreamRow>(&keys::remotes::stream(body.bucket, remote))?;
     let (Some(mut stream), Some(change)) = (found.filter(|stream| stream.generation == body.generation), &body.change)
     else {
         return refuse(Refusal::Replaced, "the replication rules have changed");
@@ -132,8 +136,13 @@ fn destination(remotes: &[RemoteRow], bucket: &BucketRow, name: &str) -> Applied
         );
         return refuse(Refusal::BucketState, why);
     };
-    if remote.is_read_only || remotes.iter().any(|other| other.plan.is_some() && other.overlaps(remote)) {
-        return refuse(Refusal::BucketState, format!("The remote {name} is read-only, or holds backups."));
+    if remote.is_read_only
+        || remotes.iter().any(|other| (other.plan.is_some() || other.has_tier) && other.overlaps(remote))
+    {
+        return refuse(
+            Refusal::BucketState,
+            format!("The remote {name} is read-only, or holds backups or a storage class."),
+        );
     }
     Ok(remote.id)
 }
@@ -146,7 +155,7 @@ fn set_rules(
     remote: u64,
     rules: Vec<ReplicationRule>,
 ) -> Applied {
-    let mut stream = match txn.get::<StreamRow>(&keys::stream(bucket.id, remote))? {
+    let mut stream = match txn.get::<StreamRow>(&keys::remotes::stream(bucket.id, remote))? {
         Some(stream) => stream,
         None => {
             let mut row = registry::row(txn, remote)?;
@@ -155,7 +164,7 @@ fn set_rules(
                 return refuse(Refusal::BucketState, format!("At most {STREAMS_MAX} buckets replicate to one remote."));
             }
             registry::save(txn, &row);
-            txn.put_bytes(keys::stream_of_remote(remote, bucket.id), Vec::new());
+            txn.put_bytes(keys::remotes::stream_of_remote(remote, bucket.id), Vec::new());
             StreamRow { bucket: bucket.id, remote, ..StreamRow::default() }
         }
     };
@@ -257,7 +266,7 @@ fn drop_snapshots(txn: &mut Txn<'_>, env: &Env, stream: &mut StreamRow) -> Appli
 }
 
 fn delete_page(txn: &mut Txn<'_>, stream: &StreamRow) -> Applied<Progress> {
-    let retries = txn.scan_prefix(&keys::retries(stream.bucket, stream.remote), PAGE_ROWS)?;
+    let retries = txn.scan_prefix(&keys::remotes::retries(stream.bucket, stream.remote), PAGE_ROWS)?;
     let (has_more, mut failed_count) = (retries.len() == PAGE_ROWS, stream.failed_count);
     for (key, value) in retries {
         failed_count -= u64::from(RetryRow::from_bytes(&value)?.refused.is_some());
@@ -266,8 +275,8 @@ fn delete_page(txn: &mut Txn<'_>, stream: &StreamRow) -> Applied<Progress> {
     if has_more {
         save(txn, &StreamRow { failed_count, ..stream.clone() });
     } else {
-        txn.delete(keys::stream(stream.bucket, stream.remote));
-        txn.delete(keys::stream_of_remote(stream.remote, stream.bucket));
+        txn.delete(keys::remotes::stream(stream.bucket, stream.remote));
+        txn.delete(keys::remotes::stream_of_remote(stream.remote, stream.bucket));
         let remote = registry::row(txn, stream.remote)?;
         registry::save(txn, &RemoteRow { stream_count: remote.stream_count - 1, ..remote });
     }
@@ -280,9 +289,9 @@ fn take_snapshot(txn: &mut Txn<'_>, env: &Env, bucket: &mut BucketRow, remote: u
 }
 
 fn retry_key(stream: &StreamRow, retry: &RetryRow) -> Vec<u8> {
-    keys::retry(stream.bucket, stream.remote, &retry.key, retry.refused.as_ref().map(|refused| refused.number))
+    keys::remotes::retry(stream.bucket, stream.remote, &retry.key, retry.refused.as_ref().map(|refused| refused.number))
 }
 
 fn save(txn: &mut Txn<'_>, stream: &StreamRow) {
-    txn.put(keys::stream(stream.bucket, stream.remote), stream);
+    txn.put(keys::remotes::stream(stream.bucket, stream.remote), stream);
 }

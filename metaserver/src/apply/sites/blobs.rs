@@ -118,6 +118,7 @@ fn received(
 fn has(row: &BlobRow, offset: u64, wanted: WantedBlob) -> bool {
     let end = offset.saturating_add(wanted.range.len);
     match row.extents.first().zip(row.extents.last()).map(|(first, last)| first.logical..last.logical + last.len) {
+        _ if let Some(place) = row.remote => !wanted.is_for_piece && offset == 0 && end == place.len,
         Some(held) if wanted.is_for_piece => held.start <= offset && end <= held.end,
         Some(held) => offset == 0 && held == (0..end),
         None => !wanted.is_for_piece && offset == 0 && end == row.inline.len() as u64,

@@ -24,6 +24,7 @@ mod removal_impact;
 mod replication;
 mod sites;
 pub(super) mod status;
+mod tiering;
 mod trash;
 mod trees;
 pub(super) mod uploads;

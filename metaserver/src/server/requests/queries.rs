@@ -164,7 +164,9 @@ impl Queries {
                 ask::Health::view(view)
             }
             Ask::Site(ask) => ask::Site::view(Some(Box::new(Box::pin(self.sites.answer(*ask)).await?))),
-            Ask::Remote(ask) => ask::Remote::view(Some(Box::new(Box::pin(remotes::answer(context, *ask)).await?))),
+            Ask::Remote(ask) => {
+                ask::Remote::view(Some(Box::new(Box::pin(remotes::answer(context, backups, *ask)).await?)))
+            }
             Ask::Report(report) => ask::Report::view(Some(self.health.borrow_mut().receive(context, *report))),
             Ask::Safety(ask) => {
                 let judged = Box::pin(safety(context, inventory, &self.removal_count, ask.clone())).await?;

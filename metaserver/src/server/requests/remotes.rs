@@ -5,6 +5,7 @@ use proto::keys::{self, table};
 use proto::remote::archive::Manifest;
 use proto::remote::query::{AskRemote, BackupSource, RemoteHealth, RemoteQuestion, RemoteView};
 use proto::remote::rows::{RemoteRow, SeriesId, SeriesRow};
+use proto::remote::tiering::TierRow;
 use proto::rows::{BucketKind, BucketRow, ClusterRow};
 use proto::service::{class, code};
 use proto::site::content::Description;
@@ -14,13 +15,14 @@ use proto::volume::{SnapshotRow, VolumeRow};
 use tree::rows::{Result, TreeError};
 use tree::{archive, mirror_pages};
 
-use super::replication;
 use super::sites::datasets::{describe_bucket, describe_volume};
+use super::{replication, tiering};
 use crate::apply::bucket_lookup;
 use crate::apply::remotes::{registry, series};
 use crate::apply::sites::{accounts, datasets};
 use crate::apply::trees::{self, inspect};
 use crate::apply::txn::{Row, Txn};
+use crate::server::backups::Backups;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::store::FrozenState;
@@ -29,16 +31,24 @@ use crate::store::FrozenState;
 const PAGE_ROWS: usize = 1024;
 const PAGE_PIECES: usize = 4096;
 
-pub(super) async fn answer(context: &Context, ask: AskRemote) -> std::result::Result<RemoteView, MetaServerError> {
+pub(super) async fn answer(
+    context: &Context,
+    backups: &Backups,
+    ask: AskRemote,
+) -> std::result::Result<RemoteView, MetaServerError> {
     let AskRemote { remote, cursor, question: Some(question) } = ask else {
         return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
     };
     let clock_ms = context.leader_time().await?.clock_ms;
-    let read = move |state: &dyn FrozenState| Ok(read(state, remote, &question, &cursor));
-    let view = match context.replica.store().read_page(&context.platform, read).await? {
+    let read = move |state: &dyn FrozenState| Ok(read(state, remote, &question, &cursor, clock_ms));
+    let mut view = match context.replica.store().read_page(&context.platform, read).await? {
         Err(TreeError::Errno(Errno::NotFound | Errno::Stale)) => RemoteView { is_gone: true, ..RemoteView::default() },
         view => view?,
     };
+    if !view.freed.is_empty() {
+        view.freed = backups.deletable(remote, view.freed).await?;
+    }
+    view.archive.iter_mut().for_each(|state| state.day_ms = context.times.lifecycle_day.as_millis() as u64);
     Ok(RemoteView { clock_ms, ..view })
 }
 
@@ -51,12 +61,19 @@ pub(super) async fn health(context: &Context) -> std::result::Result<Vec<RemoteH
         let read = move |state: &dyn FrozenState| Ok(replication::views(state, id, 0));
         let streams =
             if remote.stream_count == 0 { Vec::new() } else { store.read_page(&context.platform, read).await?? };
-        all.push(RemoteHealth::of(remote, &streams, clock_ms));
+        let tier = Txn::new(store).get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))?;
+        all.push(RemoteHealth { tier, ..RemoteHealth::of(remote, &streams, clock_ms) });
     }
     Ok(all)
 }
 
-fn read(state: &dyn FrozenState, remote: u64, question: &RemoteQuestion, cursor: &[u8]) -> Result<RemoteView> {
+fn read(
+    state: &dyn FrozenState,
+    remote: u64,
+    question: &RemoteQuestion,
+    cursor: &[u8],
+    clock_ms: u64,
+) -> Result<RemoteView> {
     let (txn, mut view, mut next) = (&Txn::new(state), RemoteView::default(), None);
     match *question {
         RemoteQuestion::Remotes(_) => {
@@ -66,14 +83,16 @@ fn read(state: &dyn FrozenState, remote: u64, question: &RemoteQuestion, cursor:
             }
         }
         RemoteQuestion::Jobs(_) => {
-            (view.jobs, _) = page(txn, &keys::of_remote(table::REMOTE_JOB, remote), &[])?;
-            view.restore = txn.get(&keys::of_remote(table::RESTORE, remote))?;
+            (view.jobs, _) = page(txn, &keys::remotes::of_remote(table::REMOTE_JOB, remote), &[])?;
+            view.restore = txn.get(&keys::remotes::of_remote(table::RESTORE, remote))?;
         }
         RemoteQuestion::AllSeries(_) => {
-            (view.series, next) = page(txn, &keys::of_remote(table::SERIES, remote), cursor)?
+            (view.series, next) = page(txn, &keys::remotes::of_remote(table::SERIES, remote), cursor)?
         }
-        RemoteQuestion::Series(id) => view.series.extend(txn.get(&keys::series(remote, id))?),
-        RemoteQuestion::Marks(_) => (view.marks, next) = page(txn, &keys::of_remote(table::PACK_MARK, remote), cursor)?,
+        RemoteQuestion::Series(id) => view.series.extend(txn.get(&keys::remotes::series(remote, id))?),
+        RemoteQuestion::Marks(_) => {
+            (view.marks, next) = page(txn, &keys::remotes::of_remote(table::PACK_MARK, remote), cursor)?
+        }
         RemoteQuestion::Sources(_) => (view.sources, next) = sources(txn, cursor)?,
         RemoteQuestion::Manifest(id) => view.manifest = Some(manifest(state, remote, id)?),
         RemoteQuestion::Versions(diff) => {
@@ -89,11 +108,24 @@ fn read(state: &dyn FrozenState, remote: u64, question: &RemoteQuestion, cursor:
             (view.pieces, next) = in_bucket(state, ask.diff.bucket, read)?;
         }
         RemoteQuestion::Streams(bucket) => view.streams = replication::views(state, remote, bucket)?,
-        RemoteQuestion::Retries(bucket) => (view.retries, next) = page(txn, &keys::retries(bucket, remote), cursor)?,
+        RemoteQuestion::Retries(bucket) => {
+            (view.retries, next) = page(txn, &keys::remotes::retries(bucket, remote), cursor)?
+        }
         RemoteQuestion::History(ref ask) => {
             view.history = in_bucket(state, ask.diff.bucket, |tree| archive::history(tree, ask))?
         }
         RemoteQuestion::Status(ref ask) => view.set_status(replication::status(state, ask)?),
+        RemoteQuestion::Tier(_) => view.tier = tiering::view(txn, remote, clock_ms)?,
+        RemoteQuestion::Moves(_) => {
+            (view.tier_entries, next) = page(txn, &keys::remotes::of_remote(table::TIER_MOVE, remote), cursor)?
+        }
+        RemoteQuestion::Fetches(_) => {
+            (view.tier_entries, next) = page(txn, &keys::remotes::of_remote(table::TIER_FETCH, remote), cursor)?
+        }
+        RemoteQuestion::Freed(_) => {
+            (view.freed, _) = page(txn, &keys::remotes::of_remote(table::TIER_FREED, remote), &[])?
+        }
+        RemoteQuestion::Archive(ref target) => view.archive = tiering::archive_state(txn, target, clock_ms)?,
         RemoteQuestion::AccountRows(_) => (view.account_rows, next) = accounts::page_of_rows(txn, cursor, PAGE_ROWS)?,
     }
     Ok(RemoteView { next: next.map(Into::into), ..view })
@@ -147,8 +179,10 @@ fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Ve
 
 fn manifest(state: &dyn FrozenState, remote: u64, id: SeriesId) -> Result<Manifest> {
     let txn = &Txn::new(state);
-    let pending =
-        txn.get::<SeriesRow>(&keys::series(remote, id))?.and_then(|series| series.pending).ok_or(Errno::NotFound)?;
+    let pending = txn
+        .get::<SeriesRow>(&keys::remotes::series(remote, id))?
+        .and_then(|series| series.pending)
+        .ok_or(Errno::NotFound)?;
     let feature_level = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().feature_level;
     let mut manifest = Manifest { feature_level, taken: pending.taken, ..Manifest::default() };
     let mut description = match id.kind() {

@@ -18,10 +18,12 @@ use crate::store::FrozenState;
 /// Of one bucket, or with 0 of all.
 pub(super) fn views(state: &dyn FrozenState, remote: u64, bucket: u64) -> Result<Vec<StreamView>> {
     let txn = &Txn::new(state);
-    let Some(remote) = txn.get::<RemoteRow>(&keys::of_remote(table::REMOTE, remote))? else { return Ok(Vec::new()) };
+    let Some(remote) = txn.get::<RemoteRow>(&keys::remotes::of_remote(table::REMOTE, remote))? else {
+        return Ok(Vec::new());
+    };
     let rows = match bucket {
         0 => streams::of_remote(txn, remote.id)?,
-        _ => Vec::from_iter(txn.get(&keys::stream(bucket, remote.id))?),
+        _ => Vec::from_iter(txn.get(&keys::remotes::stream(bucket, remote.id))?),
     };
     let mut views = Vec::new();
     for row in rows {
@@ -71,7 +73,7 @@ pub(super) fn status(
         let Some(pair) = found.first().filter(|pair| pair.row.version == *number) else { continue };
         let has_same_tags = pair.before.as_ref().is_none_or(|before| before.meta.tags == pair.row.meta.tags);
         worst = worst.max(match stream.rule_for(&row.name, key, &pair.row, None) {
-            _ if txn.get_bytes(&keys::retry(row.id, stream.remote, key, Some(*number)))?.is_some() => {
+            _ if txn.get_bytes(&keys::remotes::retry(row.id, stream.remote, key, Some(*number)))?.is_some() => {
                 ReplicationStatus::Failed
             }
             None => ReplicationStatus::Unselected,

@@ -204,6 +204,7 @@ async fn source(call: &Call) -> S3Result<CopySource> {
         ObjectError::NoSuchVersion => S3Error::from(error).field("Key", key.as_str()),
         other => other.into(),
     })?;
+    super::restore::require_readable(call.gateway.objects.archive_state(&info).await?, &info)?;
     encryption::unlock(call, &bucket, &mut info, &encryption::request::COPY_SOURCE).await?;
     let conditions = headers::source_conditions(&call.parts.headers)?;
     match conditions.check(&info.meta.etag, info.modified_ms) {

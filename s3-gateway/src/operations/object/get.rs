@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3_client::dates;
 use s3_client::uri::Query;
 
-use super::{object_lock, versioning};
+use super::{object_lock, restore, versioning};
 use crate::authorization::permissions;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
@@ -78,6 +78,10 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
             return Err(kept.fold(unchanged, |answer, (name, value)| answer.header(name, value.clone())));
         }
     }
+    let archive = call.gateway.objects.archive_state(&info).await?;
+    if call.parts.method == Method::GET {
+        restore::require_readable(archive, &info)?;
+    }
     let piece = piece(call, &info)?;
     let mut reply = Reply::empty(piece.status);
     encryption::describe(&mut reply.headers, call, &info.meta);
@@ -85,6 +89,7 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
     replication::status_header(&mut reply.headers, call, &bucket, &info).await?;
     hide_unreadable(call, &bucket, &mut info);
     headers::object_headers(&mut reply.headers, &info);
+    restore::describe(&mut reply.headers, archive);
     if let Some(lock) = &info.meta.lock {
         object_lock::response_headers(&mut reply.headers, call, lock);
     }

@@ -9,6 +9,7 @@ pub mod put;
 
 pub mod acl;
 pub mod object_lock;
+pub mod restore;
 pub mod rewrap;
 pub mod tagging;
 

@@ -14,7 +14,7 @@ const OF_BUCKET: &str = "CreateBucket DeleteBucket DeleteBucketPolicy GetBucketC
 
 /// Asked about an object, under the same name in both.
 const OF_OBJECT: &str = "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectTagging GetObject \
-    GetObjectLegalHold GetObjectRetention GetObjectTagging ListMultipartUploadParts PutObject";
+    GetObjectLegalHold GetObjectRetention GetObjectTagging ListMultipartUploadParts PutObject RestoreObject";
 
 /// MinIO asks about these for a stored object. In an upload's headers they need no more than the right to upload.
 const FREE_IN_UPLOADS: [&str; 2] = ["PutObjectLegalHold", "PutObjectTagging"];
@@ -51,8 +51,7 @@ const UNKNOWN_TO_MINIO: [(&str, Scope, &str); 3] = [
 
 /// Actions of S3 calls that Bixi lacks, or judges by another action.
 const ONLY_IN_MINIO: &str = "ForceDeleteBucket HeadBucket ListenBucketNotification ListenNotification PutObjectFanOut \
-    GetObjectVersionForReplication ReplicateDelete ReplicateObject ReplicateTags ResetBucketReplicationState \
-    RestoreObject";
+    GetObjectVersionForReplication ReplicateDelete ReplicateObject ReplicateTags ResetBucketReplicationState";
 
 /// What MinIO matches against a statement's resources.
 #[derive(Clone, Copy, PartialEq, Eq)]

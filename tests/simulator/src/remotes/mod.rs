@@ -1,8 +1,9 @@
-//! Seeds of a cluster that backs up and replicates to an S3 store which is slow, answers 503, delivers late and pages oddly.
+//! Seeds of a cluster that backs up, replicates and tiers to an S3 store which is slow, answers 503, delivers late and pages oddly.
 //!
 //! The cluster is killed and stalled, and its operator asks for backups, prunes and restores and cancels them at any moment. A
 //! restore must give a state that the dataset had, and no older one than the last complete backup. In the end the repository has
-//! no damage, and the replicas have every version, the newest as the current one.
+//! no damage, and the replicas have every version, the newest as the current one. Every tiered object reads, and the remote
+//! holds exactly the live blobs.
 
 mod operator;
 mod server;
@@ -28,8 +29,16 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Whether only a remote exposes this bug.
 pub fn expose(bug: InjectedBug) -> bool {
-    use InjectedBug::{CheckBeforeExpiry, ReplicasOutOfOrder, UnansweredForgotten};
-    [ReplicasOutOfOrder, UnansweredForgotten, CheckBeforeExpiry].contains(&bug)
+    use InjectedBug::*;
+    [
+        ReplicasOutOfOrder,
+        UnansweredForgotten,
+        CheckBeforeExpiry,
+        MarkedPacksUsed,
+        RemoteNameOfBlob,
+        InventoryIgnoresAttempts,
+    ]
+    .contains(&bug)
 }
 
 pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>) -> Report {

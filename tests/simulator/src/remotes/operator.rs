@@ -16,7 +16,7 @@ use types::names::{BucketName, ROOT_ACCOUNT};
 use types::redundancy::Redundancy;
 
 use super::store::ADDRESS;
-use super::world::{BACKUPS, NAMES, Phase, REPLICAS, REPLICATED, StoredVersion, VOLUME, World};
+use super::world::{BACKUPS, NAMES, Phase, REMOTE_CLASS, REPLICAS, REPLICATED, StoredVersion, TIERED, VOLUME, World};
 use crate::checkers::Checker;
 use crate::slots::{self, Fallible, SLOTS, STRIDE};
 
@@ -56,6 +56,8 @@ impl Operator<'_> {
         create(1, BucketKind::Tree).await?;
         volume::create(&self.volumes.meta, NAMES[VOLUME], SLOTS as u64 * STRIDE, policy, Partition(0), None, None)
             .await?;
+        create(TIERED, BucketKind::Flat).await?;
+        self.place_class(false).await?;
         let replicated = create(REPLICATED, BucketKind::Flat).await?;
         self.objects.set_versioning(&replicated, Versioning::Enabled).await?;
         let rules =
@@ -76,7 +78,9 @@ impl Operator<'_> {
     pub async fn operate(&self) {
         let draw = &self.world.run.draw;
         while self.world.phase.get() == Phase::Faults {
-            let result = match draw.below(10) {
+            let result = match draw.below(12) {
+                10 => self.place_class(draw.chance(0.3)).await,
+                11 => self.read_tiered().await,
                 0..=3 => self.back_up().await,
                 4..=6 => self.run_job(JobKind::Prune).await.map(drop),
                 _ => Box::pin(self.restore(draw.below(REPLICATED as u64) as usize, None)).await,
@@ -97,6 +101,7 @@ impl Operator<'_> {
         if self.world.late_count.get() > 0 || !streams.iter().all(is_settled) {
             return Err(format!("requests are under way, or replication is not done: {streams:?}").into());
         }
+        self.check_tier().await?;
         self.back_up().await?;
         for kind in [JobKind::Prune, JobKind::Check] {
             let job = self.run_job(kind).await?;
@@ -112,6 +117,42 @@ impl Operator<'_> {
         let index = NAMES.iter().position(|name| *name == any.name).ok_or("a backup has an unknown name")?;
         Box::pin(self.restore(index, Some(any.facts.unix_ms))).await?;
         self.check_replicas()
+    }
+
+    async fn place_class(&self, is_local: bool) -> Fallible<()> {
+        let class = proto::class::number(REMOTE_CLASS).ok_or("it is a class")?;
+        Ok(operator::set_class(self.backups, &self.remote(BACKUPS).await?, class, is_local).await?)
+    }
+
+    /// Each slot has what it had at some time during the read.
+    async fn read_tiered(&self) -> Fallible<()> {
+        let log = &self.world.logs[TIERED];
+        let oldest = log.borrow().acknowledged();
+        let state = slots::read_bucket(self.objects, NAMES[TIERED]).await?;
+        if !(0..SLOTS).all(|slot| log.borrow().states[oldest..].iter().any(|then| then[slot] == state[slot])) {
+            self.violated(format!("the remote class reads as {state:?}"));
+        }
+        Ok(())
+    }
+
+    /// Once nothing waits and the inventory has run, the remote holds exactly the live blobs.
+    async fn check_tier(&self) -> Fallible<()> {
+        let remote = self.remote(BACKUPS).await?;
+        let Some(tier) = operator::tier(self.backups, &remote).await?.filter(|tier| !tier.classes.is_empty()) else {
+            self.place_class(false).await?;
+            return Err("the class is on its way to the remote".into());
+        };
+        let is_blob = |(path, versions): &(&String, &Vec<Option<StoredVersion>>)| {
+            path.contains("/blobs/") && versions.last().is_some_and(Option::is_some)
+        };
+        let found = self.world.objects.borrow().iter().filter(is_blob).count() as u64;
+        if tier.needs_maintenance
+            || tier.row.to_move.count + tier.row.to_fetch.count > 0
+            || found != tier.row.stored.count
+        {
+            return Err(format!("the remote has {found} blobs, and the metadata says {tier:?}").into());
+        }
+        self.read_tiered().await
     }
 
     async fn back_up(&self) -> Fallible<()> {

@@ -13,11 +13,11 @@ use node::startup::storage::Storage;
 use platform::Platform;
 use sites::backup::context::BackupContext;
 use sites::backup::worker;
-use sites::replication::RetryTimes;
+use sites::remote::times::RetryTimes;
 
 use super::operator::Operator;
 use super::store::LATE_MAX;
-use super::world::{NAMES, Phase, REPLICATED, VOLUME, World};
+use super::world::{NAMES, Phase, REMOTE_CLASS, REPLICATED, TIERED, VOLUME, World};
 use crate::checkers::Checker;
 use crate::distant;
 use crate::membership::machine::config;
@@ -27,8 +27,11 @@ const PAUSE: Duration = Duration::from_millis(300);
 const WRITE_MEAN: Duration = Duration::from_millis(900);
 /// Backed-up datasets have few different contents, so that backups want blobs again which a prune deletes.
 const CONTENTS: u64 = 7;
-const TIMES: RetryTimes =
-    RetryTimes { request_lifetime: LATE_MAX.saturating_add(Duration::from_secs(5)), refused: Duration::from_secs(10) };
+const TIMES: RetryTimes = RetryTimes {
+    request_lifetime: LATE_MAX.saturating_add(Duration::from_secs(5)),
+    refused: Duration::from_secs(10),
+    inventory: Duration::from_secs(3),
+};
 
 /// Until the process dies or gives up.
 pub async fn run(world: Rc<World>, platform: Platform) {
@@ -50,6 +53,7 @@ async fn serve(world: &Rc<World>, platform: &Platform) -> Result<(), NodeError> 
             ClientStack { meta, chunks, objects }
         });
     near.chunks.spawn_executor(&near.meta);
+    [&near, &far].iter().for_each(|stack| sites::tiering::reading::install(&stack.objects, None));
     let site = second_site::start(&near, "near", None).await;
     let backups = BackupContext::new(&site, None);
     worker::start(&backups, TIMES);
@@ -98,6 +102,10 @@ async fn write(operator: &Operator<'_>, index: usize) -> Fallible<()> {
     while let Some((slot, content)) = next_write(world, index) {
         match &volume {
             Some(volume) => slots::write_volume(volume, slot, content).await?,
+            // Backups read some of theirs from the remote.
+            None if index == TIERED || index == 0 && slot == 0 => {
+                slots::write_in_class(operator.objects, name, slot, content, REMOTE_CLASS).await?
+            }
             None => slots::write_bucket(operator.objects, name, slot, content).await?,
         }
         world.logs[index].borrow_mut().open_slot = None;
@@ -114,9 +122,15 @@ fn next_write(world: &World, index: usize) -> Option<(usize, Option<u64>)> {
     let (mut log, draw) = (world.logs[index].borrow_mut(), &world.run.draw);
     if log.open_slot.is_none() && world.phase.get() == Phase::Faults {
         let (slot, mut state) = (draw.below(SLOTS as u64) as usize, log.states[log.states.len() - 1].clone());
-        state[slot] = draw
-            .chance(0.75)
-            .then(|| if index == REPLICATED { log.states.len() as u64 } else { draw.between(1, CONTENTS) });
+        state[slot] = draw.chance(0.75).then(|| {
+            if index == TIERED {
+                2 * log.states.len() as u64 + 1
+            } else if index == REPLICATED {
+                log.states.len() as u64
+            } else {
+                draw.between(1, CONTENTS)
+            }
+        });
         log.open_slot = Some(slot);
         log.states.push(state);
     }

@@ -12,8 +12,10 @@ use crate::draw::Draw;
 use crate::membership::site::{Machine, Site};
 use crate::slots::{SLOTS, SlotState};
 
-/// The datasets that are backed up: a flat bucket, a tree and a volume. The last one is a bucket that is replicated.
-pub const NAMES: [&str; 4] = ["flat", "tree", "data", "copied"];
+/// The datasets that are backed up: a flat bucket, a tree and a volume. Then a bucket that is replicated, and one of a remote class.
+pub const NAMES: [&str; 5] = ["flat", "tree", "data", "copied", "cold"];
+pub const TIERED: usize = 4;
+pub const REMOTE_CLASS: &str = "STANDARD_IA";
 pub const VOLUME: usize = 2;
 pub const REPLICATED: usize = 3;
 /// The names of the remotes, and of their buckets in the store.

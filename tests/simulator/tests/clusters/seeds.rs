@@ -131,6 +131,12 @@ fn injected_bugs_of_replication_are_found() {
 }
 
 #[test]
+fn injected_bugs_of_tiering_are_found() {
+    is_found(InjectedBug::RemoteNameOfBlob, 40);
+    is_found(InjectedBug::InventoryIgnoresAttempts, 40);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());

@@ -14,6 +14,7 @@ import { bytes, time } from "../../text/format";
 import { t } from "../../text/sentences";
 import { sh } from "../../text/shell";
 import { Replication } from "./Replication";
+import { Tiers } from "./Tiers";
 
 /** The last part of the page's address. */
 export const BACKUPS = "backups";
@@ -25,6 +26,7 @@ export function BackupsLink() {
 
 export function BackupsPage() {
   const query = useAdmin("GET /v1/backups", undefined, POLL_MS);
+  const classes = useAdmin("GET /v1/classes", undefined, POLL_MS);
   const replication = useAdmin("GET /v1/replication", undefined, POLL_MS);
   return (
     <>
@@ -53,6 +55,7 @@ export function BackupsPage() {
           )
         }
       </Loaded>
+      <Loaded query={classes}>{({ tiers }) => <>{tiers && <Tiers tiers={tiers} />}</>}</Loaded>
       <Loaded query={replication}>
         {({ buckets }) => <>{buckets.length > 0 && <Replication buckets={buckets} />}</>}
       </Loaded>

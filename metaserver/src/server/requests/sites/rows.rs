@@ -76,7 +76,7 @@ pub(super) fn maps(state: &dyn FrozenState, ask: &AskMaps) -> Result<SiteView> {
     }
     let named = maps.iter().flat_map(|map| &map.spans).flat_map(|span| &span.extents).map(|extent| extent.chunk);
     let chunks = lookups::chunks(txn, named.collect::<std::collections::BTreeSet<u64>>())?;
-    Ok(SiteView { maps, chunks, ..SiteView::default() })
+    Ok(SiteView { maps, chunks, partition: keys::partition_of(bucket).0.into(), ..SiteView::default() })
 }
 
 pub(super) fn present_blobs(state: &dyn FrozenState, ask: &AskBlobs) -> Result<SiteView> {

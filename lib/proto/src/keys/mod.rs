@@ -66,83 +66,22 @@
 //! | replication of a bucket | `85` bucket u64, remote u64 | StreamRow |
 //! | bucket that replicates to a remote | `86` remote u64, bucket u64 | empty |
 //! | what replication tries again | `87` bucket u64, remote u64, key escaped, a refused version's number u64 | RetryRow |
+//! | blobs of a remote | `88` remote u64 | TierRow |
+//! | blob to move, to fetch | `89` or `8a` remote u64, partition u64, blob u64 | TierEntry |
+//! | name of a blob, of an attempt | `8b` or `8c` remote u64, name u64 | TierEntry |
+//! | name to delete | `8d` remote u64, name u64 | FreedName |
+//! | end of a local copy | `8e` remote u64, cluster clock u64, partition u64, blob u64 | TierEntry |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
 //! keeps the order and lets something follow.
 
+pub mod remotes;
+pub mod table;
+
 use types::ids::{BlobId, ChunkId, DiskId, Partition, PlacementId, SessionId};
 
 use crate::blob_name::{BlobName, BlobRange};
-use crate::remote::rows::SeriesId;
-
-/// First byte of a key.
-pub mod table {
-    pub const CLUSTER: u8 = 0x00;
-    pub const COUNTER: u8 = 0x01;
-    pub const SESSION: u8 = 0x02;
-    pub const OUTCOME: u8 = 0x03;
-    pub const DISK: u8 = 0x04;
-    pub const CHUNK: u8 = 0x05;
-    pub const OPEN_CHUNK: u8 = 0x06;
-    pub const MISSING: u8 = 0x07;
-    pub const DISK_CHUNK: u8 = 0x08;
-    pub const DELETE: u8 = 0x09;
-    pub const CLOCK: u8 = 0x0a;
-    pub const BACKUP: u8 = 0x0b;
-    pub const BUCKET: u8 = 0x10;
-    pub const BUCKET_NUMBER: u8 = 0x11;
-    pub const TRASH: u8 = 0x12;
-    pub const SETTING: u8 = 0x13;
-    pub const USAGE: u8 = 0x14;
-    pub const LIFECYCLE_SCAN: u8 = 0x15;
-    pub const ACCOUNT_USAGE: u8 = 0x16;
-    pub const EVENT_QUEUE: u8 = 0x17;
-    pub const EVENT: u8 = 0x18;
-    pub const CLONE: u8 = 0x19;
-    pub const OBJECT: u8 = 0x20;
-    pub const OLD_VERSION: u8 = 0x21;
-    pub const UPLOAD: u8 = 0x22;
-    pub const PART: u8 = 0x23;
-    pub const TOMBSTONE: u8 = 0x24;
-    pub const BLOB: u8 = 0x30;
-    pub const REFERENCE: u8 = 0x31;
-    pub const QUEUED_BLOB: u8 = 0x32;
-    pub const ACCESS_KEY: u8 = 0x40;
-    pub const ACCOUNT: u8 = 0x41;
-    pub const ENTITY: u8 = 0x42;
-    pub const IAM_KEY: u8 = 0x43;
-    pub const KMS: u8 = 0x44;
-    pub const REVOKED_SESSION: u8 = 0x45;
-    pub const SEALING: u8 = 0x46;
-    pub const EXPORT: u8 = 0x47;
-    pub const EXPORT_INDEX: u8 = 0x48;
-    pub const VOLUME: u8 = 0x50;
-    pub const VOLUME_NUMBER: u8 = 0x51;
-    pub const VOLUME_CHUNK: u8 = 0x52;
-    pub const DELETED_VOLUME: u8 = 0x53;
-    pub const SNAPSHOT: u8 = 0x54;
-    pub const SWEEP: u8 = 0x55;
-    pub const TRASHED_VOLUME: u8 = 0x56;
-    pub const TREE_BUCKET: u8 = 0x60;
-    pub const TREE_ROW: u8 = 0x61;
-    pub const FLAT_WITH_HISTORY: u8 = 0x62;
-    pub const SITE: u8 = 0x70;
-    pub const DATASET: u8 = 0x71;
-    pub const DATASET_OF: u8 = 0x72;
-    pub const MIRROR_SNAPSHOT: u8 = 0x73;
-    pub const RECEIVED_BLOB: u8 = 0x74;
-    pub const HELD_BLOB: u8 = 0x75;
-    pub const REMOTE: u8 = 0x80;
-    pub const SERIES: u8 = 0x81;
-    pub const PACK_MARK: u8 = 0x82;
-    pub const REMOTE_JOB: u8 = 0x83;
-    pub const RESTORE: u8 = 0x84;
-    pub const STREAM: u8 = 0x85;
-    pub const STREAM_OF_REMOTE: u8 = 0x86;
-    pub const RETRY: u8 = 0x87;
-    pub const APPLIED: u8 = 0xf0;
-}
 
 /// Which counter of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -571,44 +510,6 @@ pub fn site() -> Vec<u8> {
 
 pub fn dataset(id: u64) -> Vec<u8> {
     Key::table(table::DATASET).u64(id).0
-}
-
-/// The key of a remote's row in one of the tables from [`table::REMOTE`] on, or the prefix of its rows there.
-pub fn of_remote(table: u8, remote: u64) -> Vec<u8> {
-    Key::table(table).u64(remote).0
-}
-
-pub fn series(remote: u64, id: SeriesId) -> Vec<u8> {
-    Key::table(table::SERIES).u64(remote).bytes(&[id.kind as u8]).u64(id.local).0
-}
-
-pub fn streams(bucket: u64) -> Vec<u8> {
-    Key::table(table::STREAM).u64(bucket).0
-}
-
-pub fn stream(bucket: u64, remote: u64) -> Vec<u8> {
-    Key(streams(bucket)).u64(remote).0
-}
-
-pub fn stream_of_remote(remote: u64, bucket: u64) -> Vec<u8> {
-    Key::table(table::STREAM_OF_REMOTE).u64(remote).u64(bucket).0
-}
-
-pub fn retries(bucket: u64, remote: u64) -> Vec<u8> {
-    Key::table(table::RETRY).u64(bucket).u64(remote).0
-}
-
-/// A key's check comes before its refused versions, and of those the oldest first.
-pub fn retry(bucket: u64, remote: u64, key: &str, refused: Option<u64>) -> Vec<u8> {
-    refused.into_iter().fold(Key(retries(bucket, remote)).escaped(key.as_bytes()), Key::u64).0
-}
-
-pub fn pack_mark(remote: u64, pack: &[u8]) -> Vec<u8> {
-    Key::table(table::PACK_MARK).u64(remote).bytes(pack).0
-}
-
-pub fn remote_job(remote: u64, number: u64) -> Vec<u8> {
-    Key::table(table::REMOTE_JOB).u64(remote).u64(number).0
 }
 
 pub fn dataset_of_bucket(bucket: u64) -> Vec<u8> {

@@ -1,0 +1,345 @@
+//! Moves blobs to a remote and back.
+//!
+//! Invariants:
+//! - each attempt has a name of its own before its first byte is sent, and commits only while it is pending;
+//! - a name is freed only when no blob and no attempt has it, and is never used again.
+
+use platform::injected::InjectedBug;
+use proto::class;
+use proto::keys::{self, Counter, table};
+use proto::outcome::{Outcome, Progress, Registered};
+use proto::refusal::Refusal;
+use proto::remote::rows::RemoteRow;
+use proto::remote::tiering::{
+    BATCH_MAX, FillBlob, FreedName, FreedNames, IssuedNames, RestoreObject, SetClassRemote, TierChange, TierEntry,
+    TierRow,
+};
+use proto::remote_place::{RemoteClass, RemotePlace, RestoredUntil};
+use proto::rows::{BlobRow, ClusterRow, ObjectRow};
+use types::ids::{BlobId, Partition};
+
+use super::registry;
+use crate::apply::context::{Applied, Env, refuse};
+use crate::apply::tier_rows::{self, Queue};
+use crate::apply::txn::{Row, Txn};
+use crate::apply::{objects, references};
+use crate::store::StoreFault;
+
+/// Rows that one command of maintenance reads of each table.
+const PAGE_ROWS: usize = 500;
+
+pub(super) fn set_class(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: RemoteRow, body: &SetClassRemote) -> Applied {
+    if !(1..class::NAMES.len()).contains(&(body.class as usize)) {
+        return refuse(Refusal::Malformed, "no such class");
+    }
+    let (mut cluster, before) = (cluster.clone(), class::remote(cluster, body.class));
+    cluster.remote_classes.retain(|one| one.class != body.class);
+    if !body.is_local {
+        let is_replicated_to = |other: &RemoteRow| other.stream_count > 0 && other.overlaps(&remote);
+        if remote.is_read_only || txn.table::<RemoteRow>(table::REMOTE)?.iter().any(is_replicated_to) {
+            return refuse(
+                Refusal::RemoteState,
+                format!("the remote {} is read-only, or buckets replicate to it", remote.name),
+            );
+        }
+        cluster.remote_classes.push(RemoteClass { class: body.class, remote: remote.id });
+        let key = keys::remotes::of_remote(table::TIER, remote.id);
+        let tier: TierRow = txn.get(&key)?.unwrap_or_default();
+        let sealed_blob_key =
+            if remote.sealed_blob_key.is_empty() { &body.sealed_key } else { &remote.sealed_blob_key }.clone();
+        txn.put(key, &TierRow { scan: Some(vec![table::OBJECT].into()), ..tier });
+        registry::save(txn, &RemoteRow { has_tier: true, sealed_blob_key, ..remote });
+    }
+    if let Some(left) = before.filter(|before| Some(*before) != class::remote(&cluster, body.class)) {
+        tier_rows::update(txn, left, |tier| tier.sweep = Some(0))?;
+    }
+    txn.put(keys::cluster(), &cluster);
+    Ok(())
+}
+
+/// A blob that other versions share stays for the longest of their wishes.
+pub(super) fn restore_object(txn: &mut Txn<'_>, env: &Env, body: &RestoreObject) -> Applied {
+    let (version, partition) = (objects::unchanged(txn, &body.target)?, keys::partition_of(body.target.bucket));
+    let until =
+        RestoredUntil { clock_ms: env.clock_after(body.keep_ms), unix_ms: env.now_ms.saturating_add(body.keep_ms) };
+    for part in &version.row.body.blobs {
+        let key = keys::blob(partition, BlobId(part.blob));
+        let Some(mut blob) = txn.get::<BlobRow>(&key)? else { continue };
+        blob.restored =
+            blob.restored.filter(|other| blob.shares > 0 && other.clock_ms > until.clock_ms).or(Some(until));
+        if let Some(place) = blob.remote {
+            let entry = TierEntry { partition: partition.0.into(), blob: part.blob, place };
+            if blob.extents.is_empty() { Queue::Fetch.add(txn, entry)? } else { note_expiry(txn, entry, &blob) }
+        }
+        txn.put(key, &blob);
+    }
+    Ok(())
+}
+
+pub(super) fn change(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    cluster: &ClusterRow,
+    remote: RemoteRow,
+    change: &TierChange,
+) -> Applied<Outcome> {
+    let id = remote.id;
+    let Some(tier) = txn.get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))? else {
+        return refuse(Refusal::RemoteState, "no class lies in the remote");
+    };
+    let own = |entry: &TierEntry| TierEntry { place: RemotePlace { remote: id, ..entry.place }, ..*entry };
+    Ok(match change {
+        TierChange::BeginMove(entry) => begin_move(txn, cluster, own(entry))?.into(),
+        TierChange::CommitMove(name) => commit_move(txn, env, cluster, id, *name)?.into(),
+        TierChange::GiveUp(name) => give_up(txn, id, *name)?.into(),
+        TierChange::Fill(FillBlob { entry, body }) => fill(txn, env, cluster, own(entry), body.as_ref())?.into(),
+        TierChange::Maintain(_) => maintain(txn, env, cluster, id, &tier)?.into(),
+        TierChange::FreeUnknown(listed) => free_unknown(txn, id, &tier, listed)?.into(),
+        TierChange::NoteDeleted(deleted) => note_deleted(txn, id, deleted)?.into(),
+        TierChange::NoteInventory(_) => {
+            tier_rows::update(txn, id, |tier| tier.inventory_clock_ms = env.clock_ms)?.into()
+        }
+        TierChange::NoteProblem(problem) => tier_rows::update(txn, id, |tier| tier.problem.clone_from(problem))?.into(),
+        TierChange::End(_) => {
+            if !is_empty(txn, id)? || cluster.remote_classes.iter().any(|one| one.remote == id) {
+                return refuse(Refusal::RemoteState, "the remote still has blobs or classes");
+            }
+            txn.delete(keys::remotes::of_remote(table::TIER, id));
+            registry::save(txn, &RemoteRow { has_tier: false, ..remote });
+            ().into()
+        }
+    })
+}
+
+/// Before a remote is removed that no blob lies in: forgets a page of what is still to be deleted there. Returns whether it had any.
+pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &RemoteRow) -> Applied<bool> {
+    let has_blobs = !txn.scan_prefix(&keys::remotes::of_remote(table::TIER_NAME, remote.id), 1)?.is_empty();
+    if has_blobs || cluster.remote_classes.iter().any(|one| one.remote == remote.id) {
+        return refuse(
+            Refusal::RemoteState,
+            format!("objects lie in {}; bring them back first: bixi class set CLASS --local", remote.name),
+        );
+    }
+    for table in
+        [table::TIER, table::TIER_MOVE, table::TIER_FETCH, table::TIER_ATTEMPT, table::TIER_FREED, table::TIER_EXPIRY]
+    {
+        let rows = txn.scan_prefix(&keys::remotes::of_remote(table, remote.id), PAGE_ROWS)?;
+        if !rows.is_empty() {
+            rows.into_iter().for_each(|(key, _)| txn.delete(key));
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+pub(crate) fn is_empty(txn: &Txn<'_>, remote: u64) -> Result<bool, StoreFault> {
+    for table in [
+        table::TIER_MOVE,
+        table::TIER_FETCH,
+        table::TIER_NAME,
+        table::TIER_ATTEMPT,
+        table::TIER_FREED,
+        table::TIER_EXPIRY,
+    ] {
+        if !txn.scan_prefix(&keys::remotes::of_remote(table, remote), 1)?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The local copies whose time may be over, with their keys. Without a class in the remote all are looked at.
+pub(crate) fn due_expiries(
+    txn: &Txn<'_>,
+    remote: u64,
+    clock_ms: u64,
+    max: usize,
+) -> Result<Vec<(Vec<u8>, TierEntry)>, StoreFault> {
+    let has_class = txn
+        .get::<ClusterRow>(&keys::cluster())?
+        .unwrap_or_default()
+        .remote_classes
+        .iter()
+        .any(|one| one.remote == remote);
+    let end = keys::remotes::of_tier(table::TIER_EXPIRY, remote, &[if has_class { clock_ms } else { u64::MAX }]);
+    let rows = txn
+        .scan_prefix(&keys::remotes::of_remote(table::TIER_EXPIRY, remote), max)?
+        .into_iter()
+        .filter(|(key, _)| *key < end);
+    rows.map(|(key, value)| Ok((key, TierEntry::from_bytes(&value)?))).collect()
+}
+
+fn begin_move(txn: &mut Txn<'_>, cluster: &ClusterRow, asked: TierEntry) -> Applied<Registered> {
+    let Some(entry) = txn.get::<TierEntry>(&Queue::Move.key(asked))? else { return Ok(Registered { id: 0 }) };
+    if blob_to_move(txn, cluster, entry)?.is_none() {
+        return Ok(Queue::Move.remove(txn, entry).map(|()| Registered { id: 0 })?);
+    }
+    // These numbers jump at a recovery of the metadata, so none comes twice.
+    let fresh = txn.next(Partition(0), Counter::Blob)?;
+    let name = if txn.injected(InjectedBug::RemoteNameOfBlob) { entry.blob } else { fresh };
+    tier_rows::update(txn, entry.place.remote, |tier| {
+        match tier.issued.last_mut().filter(|names| names.incarnation == cluster.incarnation) {
+            Some(names) => (names.first, names.last) = (names.first.min(name), names.last.max(name)),
+            None => tier.issued.push(IssuedNames { incarnation: cluster.incarnation, first: name, last: name }),
+        }
+    })?;
+    txn.put(
+        keys::remotes::of_tier(table::TIER_ATTEMPT, entry.place.remote, &[name]),
+        &TierEntry { place: RemotePlace { name, ..entry.place }, ..entry },
+    );
+    Ok(Registered { id: name })
+}
+
+fn commit_move(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, name: u64) -> Applied {
+    let key = keys::remotes::of_tier(table::TIER_ATTEMPT, remote, &[name]);
+    let Some(entry) = txn.get::<TierEntry>(&key)? else {
+        return refuse(Refusal::RemoteState, "the attempt was given up");
+    };
+    // The blob may have got another class meanwhile.
+    let Some(queued) = txn.get::<TierEntry>(&Queue::Move.key(entry))? else {
+        return give_up(txn, remote, name).map(drop);
+    };
+    let entry = TierEntry { place: RemotePlace { name, ..queued.place }, ..queued };
+    let Some(blob) = blob_to_move(txn, cluster, entry)? else { return give_up(txn, remote, name).map(drop) };
+    txn.delete(key);
+    Queue::Move.remove(txn, entry)?;
+    txn.put(keys::remotes::of_tier(table::TIER_NAME, remote, &[name]), &entry);
+    tier_rows::update(txn, remote, |tier| tier.stored.add(entry.place.len))?;
+    keep_or_drop_copy(txn, env, entry, BlobRow { remote: Some(entry.place), ..blob })
+}
+
+/// The blob, if it is local and its class still lies in this remote.
+fn blob_to_move(txn: &Txn<'_>, cluster: &ClusterRow, entry: TierEntry) -> Result<Option<BlobRow>, StoreFault> {
+    let is_wanted = class::remote(cluster, entry.place.class) == Some(entry.place.remote);
+    Ok(txn
+        .get::<BlobRow>(&blob_key(entry))?
+        .filter(|blob| is_wanted && blob.remote.is_none() && !blob.extents.is_empty()))
+}
+
+fn give_up(txn: &mut Txn<'_>, remote: u64, name: u64) -> Applied<Progress> {
+    let prefix = keys::remotes::of_tier(table::TIER_ATTEMPT, remote, Some(name).filter(|name| *name != 0).as_slice());
+    let attempts = txn.scan_prefix(&prefix, PAGE_ROWS)?;
+    let has_more = attempts.len() == PAGE_ROWS;
+    for (key, value) in attempts {
+        let place = TierEntry::from_bytes(&value)?.place;
+        txn.delete(key);
+        tier_rows::free(txn, remote, FreedName { name: place.name, piece_count: place.piece_count() });
+    }
+    Ok(Progress { has_more })
+}
+
+fn fill(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    cluster: &ClusterRow,
+    entry: TierEntry,
+    body: Option<&proto::meta::NewBody>,
+) -> Applied {
+    let is_here = |place: &RemotePlace| place.remote == entry.place.remote;
+    let Some((place, mut blob)) =
+        txn.get::<BlobRow>(&blob_key(entry))?.and_then(|blob| Some((blob.remote.filter(is_here)?, blob)))
+    else {
+        return Ok(Queue::Fetch.remove(txn, entry)?);
+    };
+    if blob.extents.is_empty() {
+        // The worker has seen a copy that has expired since.
+        let Some(body) = body.filter(|body| body.size == place.len) else { return Ok(()) };
+        references::refer_all(
+            txn,
+            &Env { partition: Partition(entry.partition as u16), ..*env },
+            BlobId(entry.blob),
+            body,
+        )?;
+        blob.extents.clone_from(&body.extents);
+    }
+    Queue::Fetch.remove(txn, entry)?;
+    let wanted = class::remote(cluster, place.class);
+    if wanted == Some(place.remote) {
+        return keep_or_drop_copy(txn, env, TierEntry { place, ..entry }, blob);
+    }
+    txn.put(blob_key(entry), &BlobRow { remote: None, ..blob });
+    tier_rows::release(txn, place)?;
+    Ok(wanted.into_iter().try_for_each(|remote| {
+        Queue::Move.add(txn, TierEntry { place: RemotePlace { remote, name: 0, ..place }, ..entry })
+    })?)
+}
+
+/// Stores a blob that lies in the remote and here. It stays here only while it is restored.
+fn keep_or_drop_copy(txn: &mut Txn<'_>, env: &Env, entry: TierEntry, mut blob: BlobRow) -> Applied {
+    if blob.restored.is_some_and(|until| until.clock_ms > env.clock_ms) {
+        note_expiry(txn, entry, &blob);
+    } else {
+        blob.restored = None;
+        references::unrefer_all(txn, BlobId(entry.blob), &std::mem::take(&mut blob.extents))?;
+    }
+    txn.put(blob_key(entry), &blob);
+    Ok(())
+}
+
+fn note_expiry(txn: &mut Txn<'_>, entry: TierEntry, blob: &BlobRow) {
+    let clock_ms = blob.restored.map_or(0, |until| until.clock_ms);
+    txn.put(
+        keys::remotes::of_tier(table::TIER_EXPIRY, entry.place.remote, &[clock_ms, entry.partition.into(), entry.blob]),
+        &entry,
+    );
+}
+
+fn maintain(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, tier: &TierRow) -> Applied {
+    let stays = |place: RemotePlace| class::remote(cluster, place.class) == Some(remote);
+    for (key, entry) in due_expiries(txn, remote, env.clock_ms, PAGE_ROWS)? {
+        txn.delete(key);
+        let blob = txn
+            .get::<BlobRow>(&blob_key(entry))?
+            .filter(|blob| blob.remote.is_some_and(|place| place.name == entry.place.name && stays(place)));
+        blob.map_or(Ok(()), |blob| keep_or_drop_copy(txn, env, entry, blob))?;
+    }
+    if let Some(from) = tier.sweep {
+        let rows = txn.scan_prefix_from(
+            &keys::remotes::of_remote(table::TIER_NAME, remote),
+            &keys::remotes::of_tier(table::TIER_NAME, remote, &[from]),
+            PAGE_ROWS,
+        )?;
+        let entries = rows.iter().map(|(_, value)| TierEntry::from_bytes(value)).collect::<Result<Vec<_>, _>>()?;
+        entries.iter().filter(|entry| !stays(entry.place)).try_for_each(|entry| Queue::Fetch.add(txn, *entry))?;
+        tier_rows::update(txn, remote, |tier| tier.sweep = entries.get(PAGE_ROWS - 1).map(|last| last.place.name + 1))?;
+    }
+    if let Some(from) = &tier.scan {
+        let rows = txn.scan_prefix_from(&from[..1], from, PAGE_ROWS)?;
+        for (key, value) in &rows {
+            tier_rows::place(txn, Partition(u16::from_be_bytes([key[1], key[2]])), &ObjectRow::from_bytes(value)?)?;
+        }
+        let next_table = (from[0] == table::OBJECT).then(|| vec![table::OLD_VERSION]);
+        let next = rows.get(PAGE_ROWS - 1).map(|(key, _)| keys::after(key)).or(next_table);
+        tier_rows::update(txn, remote, |tier| tier.scan = next.map(Into::into))?;
+    }
+    Ok(())
+}
+
+fn free_unknown(txn: &mut Txn<'_>, remote: u64, tier: &TierRow, listed: &FreedNames) -> Applied {
+    let is_issued = |one: &&FreedName| tier.issued.iter().any(|names| (names.first..=names.last).contains(&one.name));
+    for one in listed.names.iter().take(BATCH_MAX).filter(is_issued) {
+        let has =
+            |table: u8| txn.get_bytes(&keys::remotes::of_tier(table, remote, &[one.name])).map(|row| row.is_some());
+        let is_pending = has(table::TIER_ATTEMPT)? && !txn.injected(InjectedBug::InventoryIgnoresAttempts);
+        if !is_pending && !has(table::TIER_NAME)? {
+            let known = txn
+                .get::<FreedName>(&keys::remotes::of_tier(table::TIER_FREED, remote, &[one.name]))?
+                .unwrap_or_default();
+            tier_rows::free(txn, remote, FreedName { piece_count: one.piece_count.max(known.piece_count), ..*one });
+        }
+    }
+    Ok(())
+}
+
+fn note_deleted(txn: &mut Txn<'_>, remote: u64, deleted: &FreedNames) -> Applied {
+    deleted
+        .names
+        .iter()
+        .take(BATCH_MAX)
+        .for_each(|one| txn.delete(keys::remotes::of_tier(table::TIER_FREED, remote, &[one.name])));
+    Ok(())
+}
+
+fn blob_key(entry: TierEntry) -> Vec<u8> {
+    keys::blob(Partition(entry.partition as u16), BlobId(entry.blob))
+}

@@ -1,0 +1,105 @@
+//! The queues and names of blobs in remotes, as far as any command that writes or removes an object touches them.
+
+use proto::class;
+use proto::keys::{self, table};
+use proto::remote::tiering::{Amount, FreedName, TierEntry, TierRow};
+use proto::remote_place::RemotePlace;
+use proto::rows::{BlobRow, ClusterRow, ObjectRow};
+use types::ids::{BlobId, Partition};
+
+use super::txn::Txn;
+use crate::store::StoreFault;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Queue {
+    /// Blobs that are to go to the remote.
+    Move,
+    /// Blobs that are to get a local copy, for a while or for good.
+    Fetch,
+}
+
+impl Queue {
+    pub fn table(self) -> u8 {
+        match self {
+            Queue::Move => table::TIER_MOVE,
+            Queue::Fetch => table::TIER_FETCH,
+        }
+    }
+
+    pub fn add(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
+        let key = self.key(entry);
+        if txn.get_bytes(&key)?.is_none() {
+            update(txn, entry.place.remote, |tier| self.amount(tier).add(entry.place.len))?;
+        }
+        txn.put(key, &entry);
+        Ok(())
+    }
+
+    pub fn remove(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
+        let Some(found) = txn.get::<TierEntry>(&self.key(entry))? else { return Ok(()) };
+        txn.delete(self.key(entry));
+        update(txn, entry.place.remote, |tier| self.amount(tier).remove(found.place.len))
+    }
+
+    pub fn key(self, entry: TierEntry) -> Vec<u8> {
+        keys::remotes::of_tier(self.table(), entry.place.remote, &[entry.partition.into(), entry.blob])
+    }
+
+    fn amount(self, tier: &mut TierRow) -> &mut Amount {
+        match self {
+            Queue::Move => &mut tier.to_move,
+            Queue::Fetch => &mut tier.to_fetch,
+        }
+    }
+}
+
+pub(crate) fn update(txn: &mut Txn<'_>, remote: u64, change: impl FnOnce(&mut TierRow)) -> Result<(), StoreFault> {
+    let key = keys::remotes::of_remote(table::TIER, remote);
+    if let Some(mut tier) = txn.get::<TierRow>(&key)? {
+        change(&mut tier);
+        txn.put(key, &tier);
+    }
+    Ok(())
+}
+
+/// Queues the blobs of a version that do not lie where its class says. Bytes inside the metadata stay there.
+pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) -> Result<(), StoreFault> {
+    let Some(class @ 1..) = class::number(&row.meta.storage_class) else { return Ok(()) };
+    let cluster: ClusterRow = txn.get(&keys::cluster())?.unwrap_or_default();
+    let wanted = class::remote(&cluster, class);
+    for part in row.body.blobs.iter().filter(|_| !cluster.remote_classes.is_empty()) {
+        let key = keys::blob(partition, BlobId(part.blob));
+        let Some(blob) = txn.get::<BlobRow>(&key)? else { continue };
+        let entry = |place| TierEntry { partition: partition.0.into(), blob: part.blob, place };
+        // It may still wait for the remote of a warmer class.
+        for other in cluster.remote_classes.iter().filter(|other| other.class < class && Some(other.remote) != wanted) {
+            Queue::Move.remove(txn, entry(RemotePlace { remote: other.remote, ..RemotePlace::default() }))?;
+        }
+        match (blob.remote, wanted) {
+            (None, Some(remote)) if !blob.extents.is_empty() => {
+                Queue::Move.add(txn, entry(RemotePlace { remote, name: 0, len: part.len, class }))?
+            }
+            (Some(place), _) if place.class < class => {
+                let place = RemotePlace { class, ..place };
+                txn.put(key, &BlobRow { remote: Some(place), ..blob });
+                txn.put(keys::remotes::of_tier(table::TIER_NAME, place.remote, &[place.name]), &entry(place));
+                if wanted != Some(place.remote) {
+                    Queue::Fetch.add(txn, entry(place))?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A blob has lost its last reference, or has come back for good.
+pub(super) fn release(txn: &mut Txn<'_>, place: RemotePlace) -> Result<(), StoreFault> {
+    txn.delete(keys::remotes::of_tier(table::TIER_NAME, place.remote, &[place.name]));
+    free(txn, place.remote, FreedName { name: place.name, piece_count: place.piece_count() });
+    update(txn, place.remote, |tier| tier.stored.remove(place.len))
+}
+
+pub(super) fn free(txn: &mut Txn<'_>, remote: u64, freed: FreedName) {
+    txn.put(keys::remotes::of_tier(table::TIER_FREED, remote, &[freed.name]), &freed);
+}

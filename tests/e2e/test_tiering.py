@@ -1,0 +1,206 @@
+"""Storage classes whose objects lie in another Bixi or in real MinIO."""
+
+import pytest
+
+import harness
+from backups import Backup
+from buckets import Bucket, refused
+from minio_rights import Minio
+from remotes import REMOTE, Store, running_source
+from sites import contents, two_sites
+
+MIB = 1 << 20
+CONFLICT = 4
+COLD = "STANDARD_IA"
+BODY = harness.noise("body", MIB)
+
+
+@pytest.fixture
+def far(tmp_path):
+    with running_source(tmp_path / "far") as server:
+        yield server
+
+
+@pytest.fixture
+def store(far, tmp_path):
+    return Store(far.server.access, tmp_path)
+
+
+@pytest.fixture(params=["bixi", pytest.param("minio", marks=pytest.mark.long)])
+def any_store(request, tmp_path):
+    if request.param == "bixi":
+        yield request.getfixturevalue("store")
+        return
+    minio = Minio(tmp_path)
+    try:
+        minio.prepare()
+        yield Store(minio.access, tmp_path)
+    finally:
+        minio.process.kill()
+        minio.process.wait()
+
+
+@pytest.fixture
+def home(tmp_path):
+    with running_source(tmp_path / "home", "--lifecycle-day-seconds", "2") as source:
+        yield source
+
+
+def tier(site, store: Store, *classes: str) -> None:
+    site.bixi("remote", "add", REMOTE, store.url, *store.with_secret)
+    for name in classes:
+        site.bixi("class", "set", name, "--remote", REMOTE)
+
+
+def holds(site, stored_mib: int) -> None:
+    """Until the remote has so much, and nothing waits."""
+
+    def is_so():
+        (row,) = site.bixi("class", "list")["tiers"]
+        return row["stored_bytes"] // MIB == stored_mib and not (row["to_move_bytes"] or row["to_fetch_bytes"] or row["searching"])
+
+    harness.wait_for(f"the remote holds {stored_mib} MiB", is_so, pause=0.2)
+
+
+def test_objects_move_by_rule_or_by_class_read_through_and_come_back(home, any_store):
+    store, bucket, large = any_store, Bucket(home.s3, "Enabled"), harness.noise("large", 20 * MIB)
+    bucket.put("before", BODY, StorageClass=COLD, ServerSideEncryption="AES256")
+    tier(home, store, COLD)
+    bucket.put("large", large, StorageClass=COLD)
+    bucket.upload("rule/parts", large[: 5 * MIB], BODY)
+    bucket.put("warm", BODY)
+    bucket.set_rules({"Filter": {"Prefix": "rule/"}, "Transitions": [{"Days": 0, "StorageClass": COLD}]})
+    bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/large", StorageClass=COLD)
+    holds(home, 27)
+    harness.wait_for("the local bytes are given back", lambda: home.server.status()["live_bytes"] // MIB == 1)
+
+    expected = {"before": BODY, "large": large, "copy": large, "rule/parts": large[: 5 * MIB] + BODY, "warm": BODY}
+    assert contents(home.s3, bucket.name) == expected
+    assert bucket.read("large", Range=f"bytes={16 * MIB - 3}-{16 * MIB + 3}") == large[16 * MIB - 3 : 16 * MIB + 4]
+    assert large[:64] not in store.all_bytes()
+    home.assert_sound()
+
+    assert "--local" in home.refused(CONFLICT, "remote", "remove", REMOTE)
+    home.bixi("class", "set", COLD, "--local")
+    harness.wait_for("it can be removed", lambda: home.command("remote", "remove", REMOTE).returncode == 0, pause=0.5)
+    assert (store.sizes(), contents(home.s3, bucket.name)) == ({}, expected)
+    home.assert_sound()
+
+
+def test_the_remote_copy_goes_with_the_last_reference(home, store):
+    bucket = Bucket(home.s3)
+    tier(home, store, COLD)
+    bucket.put("key", BODY, StorageClass=COLD)
+    home.bixi("bucket", "snapshot", f"{bucket.name}@one")
+    holds(home, 1)
+    bucket.delete_object(Key="key")
+    home.bixi("bucket", "clone", f"{bucket.name}@one", "clone")
+    home.bixi("bucket", "delete", f"{bucket.name}@one")
+    harness.stays("the clone reads", lambda: contents(home.s3, "clone") == {"key": BODY}, 3)
+    home.s3.delete_object(Bucket="clone", Key="key")
+    harness.wait_for("it is deleted there", lambda: not store.sizes("blobs/"), pause=0.3)
+
+
+def test_a_tiered_version_keeps_its_lock_its_key_and_its_quota_through_the_trash(home, store):
+    bucket, key = Bucket(home.s3, ObjectLockEnabledForBucket=True), {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+    tier(home, store, COLD)
+    home.bixi("quota", "set", "--bucket", bucket.name, "--bytes", "1536K")
+    old = bucket.put("key", BODY, StorageClass=COLD, ObjectLockLegalHoldStatus="ON", **key)
+    bucket.put("key", b"new")
+    holds(home, 1)
+    refused("QuotaExceeded", bucket.put, "more", BODY)
+    refused("AccessDenied", bucket.delete_object, Key="key", VersionId=old)
+    bucket.put_object_legal_hold(Key="key", VersionId=old, LegalHold={"Status": "OFF"})
+
+    home.bixi("bucket", "delete", bucket.name, "--with-objects", "--yes")
+    harness.stays("the trash keeps it", lambda: store.sizes("blobs/"), 3)
+    home.bixi("bucket", "restore", bucket.name)
+    refused("InvalidRequest", bucket.read, "key", VersionId=old)
+    assert bucket.read("key", VersionId=old, **key) == BODY
+    home.bixi("bucket", "delete", bucket.name, "--with-objects", "--yes")
+    home.bixi("bucket", "purge", bucket.name, "--yes")
+    harness.wait_for("it is deleted there", lambda: not store.sizes("blobs/"), pause=0.3)
+
+
+def test_an_archived_object_is_read_only_while_it_is_restored(home, store):
+    bucket = Bucket(home.s3)
+    tier(home, store, "GLACIER")
+    bucket.put("key", BODY, StorageClass="GLACIER")
+    bucket.put("warm", BODY)
+
+    def restore(days: int, key: str = "key") -> int:
+        return bucket.restore_object(Key=key, RestoreRequest={"Days": days})["ResponseMetadata"]["HTTPStatusCode"]
+
+    holds(home, 1)
+    refused("InvalidObjectState", bucket.read, "key")
+    refused("InvalidObjectState", bucket.copy_object, Key="copy", CopySource=f"{bucket.name}/key")
+    refused("InvalidObjectState", restore, 1, "warm")
+    refused("InvalidArgument", restore, 0)
+    assert "Restore" not in bucket.head_object(Key="key")
+
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "16K")
+    assert restore(100) == 202
+    assert bucket.head_object(Key="key")["Restore"] == 'ongoing-request="true"'
+    refused("RestoreAlreadyInProgress", restore, 100)
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "0")
+    harness.wait_for("it is restored", lambda: "expiry-date" in bucket.head_object(Key="key")["Restore"], pause=0.2)
+    assert (bucket.read("key"), restore(1)) == (BODY, 200)
+    harness.wait_for("the copy expires", lambda: home.server.status()["live_bytes"] // MIB == 1, pause=0.2)
+    refused("InvalidObjectState", bucket.read, "key")
+    home.assert_sound()
+
+
+def test_a_remote_that_is_down_or_damaged_gives_503_and_no_wrong_byte(home, store, far):
+    bucket = Bucket(home.s3)
+    tier(home, store, COLD)
+    bucket.put("key", BODY, StorageClass=COLD)
+    holds(home, 1)
+    far.server.kill()
+    refused("ServiceUnavailable", bucket.read, "key")
+    assert bucket.head_object(Key="key")["ContentLength"] == MIB and bucket.names() == ["key"]
+    bucket.put("waits", BODY, StorageClass=COLD)
+    assert bucket.read("waits") == BODY
+    home.server.kill()
+    far.server.start()
+    (damaged,) = store.sizes("blobs/")
+    home.server.start()
+    holds(home, 2)
+
+    store.flip_a_byte(damaged)
+    refused("ServiceUnavailable", bucket.read, "key")
+    home.bixi("class", "set", COLD, "--local")
+    harness.wait_for("the finding", lambda: "damaged" in home.findings().get("tiering_stuck", ""), pause=0.5)
+    assert bucket.read("waits") == BODY
+
+
+def test_a_remote_delete_waits_for_the_backup_of_the_metadata(home, store, tmp_path):
+    bucket = Bucket(home.s3)
+    tier(home, store, COLD)
+    bucket.put("key", BODY, StorageClass=COLD)
+    holds(home, 1)
+    with Backup(home.server, tmp_path / "backup"):
+        pass
+    bucket.delete_object(Key="key")
+    harness.stays("it stays there", lambda: store.sizes("blobs/"), 5)
+    home.bixi("meta", "forget-backup", home.server.status()["meta"]["backups"][0]["id"])
+    harness.wait_for("it is deleted there", lambda: not store.sizes("blobs/"), pause=0.3)
+
+
+def test_backups_and_a_standby_get_the_bytes(store, far, tmp_path):
+    with two_sites(tmp_path / "sites") as (east, west):
+        bucket, of_west = Bucket(east.s3), Store(far.server.access, tmp_path)
+        tier(east, store, "GLACIER")
+        bucket.put("key", BODY, StorageClass="GLACIER")
+        holds(east, 1)
+        west.follow(east)
+        west.catch_up("accounts", bucket.name)
+        west.bixi("site", "verify")
+        assert contents(west.s3, bucket.name) == {"key": BODY}
+        tier(west, of_west, "GLACIER")
+        holds(west, 1)
+
+        east.bixi("backup", "set", REMOTE, "--every", "off", *store.with_passphrase)
+        east.bixi("backup", "run")
+        east.bixi("class", "set", "GLACIER", "--local")
+        east.bixi("backup", "restore", REMOTE, bucket.name, "--as", "restored")
+        assert contents(east.s3, "restored") == {"key": BODY}
