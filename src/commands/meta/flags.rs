@@ -79,7 +79,7 @@ pub struct FetchArgs {
     #[command(flatten)]
     pub copy: CopyArgs,
     /// How the result is printed
-    #[arg(long, short, value_enum, default_value = "text")]
+    #[arg(long, short, value_enum, default_value_t = Output::Table)]
     pub output: Output,
 }
 

@@ -20,9 +20,11 @@ pub async fn requested_meta(call: &Call, bucket: &BucketInfo) -> S3Result<Object
     meta.tags = tags::requested(&call.parts.headers)?;
     meta.lock = object_lock::requested(call).await?;
     // An archive class exists only where an operator has made one.
-    let is_archive = class::number(&meta.storage_class).is_some_and(class::is_archive);
-    if is_archive && class::redundancy(&call.gateway.objects.cluster().await?, &meta.storage_class).is_none() {
-        return Err(S3Error::from(Code::InvalidStorageClass).field("StorageClassRequested", meta.storage_class));
+    if let Some(number) = class::number(&meta.storage_class).filter(|number| class::is_archive(*number)) {
+        let cluster = call.gateway.objects.cluster().await?;
+        if class::redundancy(&cluster, &meta.storage_class).is_none() && class::remote(&cluster, number).is_none() {
+            return Err(S3Error::from(Code::InvalidStorageClass).field("StorageClassRequested", meta.storage_class));
+        }
     }
     Ok(meta)
 }
