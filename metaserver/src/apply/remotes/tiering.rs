@@ -84,7 +84,7 @@ pub(super) fn change(
     change: &TierChange,
 ) -> Applied<Outcome> {
     let id = remote.id;
-    let Some(tier) = txn.get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))? else {
+    let Some(tier) = txn.get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))?.filter(|_| remote.has_tier) else {
         return refuse(Refusal::RemoteState, "no class lies in the remote");
     };
     let own = |entry: &TierEntry| TierEntry { place: RemotePlace { remote: id, ..entry.place }, ..*entry };
@@ -104,7 +104,8 @@ pub(super) fn change(
             if !is_empty(txn, id)? || cluster.remote_classes.iter().any(|one| one.remote == id) {
                 return refuse(Refusal::RemoteState, "the remote still has blobs or classes");
             }
-            txn.delete(keys::remotes::of_remote(table::TIER, id));
+            // A late request may still leave a piece, which the inventory of a later class must know as its own.
+            txn.put(keys::remotes::of_remote(table::TIER, id), &TierRow { issued: tier.issued, ..TierRow::default() });
             registry::save(txn, &RemoteRow { has_tier: false, ..remote });
             ().into()
         }

@@ -61,7 +61,8 @@ pub(super) async fn health(context: &Context) -> std::result::Result<Vec<RemoteH
         let read = move |state: &dyn FrozenState| Ok(replication::views(state, id, 0));
         let streams =
             if remote.stream_count == 0 { Vec::new() } else { store.read_page(&context.platform, read).await?? };
-        let tier = Txn::new(store).get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))?;
+        let tier =
+            Txn::new(store).get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))?.filter(|_| remote.has_tier);
         all.push(RemoteHealth { tier, ..RemoteHealth::of(remote, &streams, clock_ms) });
     }
     Ok(all)
