@@ -50,7 +50,7 @@ pub struct RemoteRow {
     /// A restore from it has written some accounts and not ended. Those cannot be taken back, so the next goes on.
     #[prost(bool, tag = "14")]
     pub has_restored_some_accounts: bool,
-    /// It has a [`super::tiering::TierRow`]. Since feature level 23.
+    /// A class or a blob lies in it, so a worker acts on its [`super::tiering::TierRow`]. Since feature level 23.
     #[prost(bool, tag = "15")]
     pub has_tier: bool,
     /// The AES-256 key of its blobs, in hex, sealed. It never changes, so no worker can have another.

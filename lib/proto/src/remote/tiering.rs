@@ -127,7 +127,7 @@ pub enum TierChange {
     NoteInventory(Nothing),
     #[prost(string, tag = "9")]
     NoteProblem(String),
-    /// Deletes the [`TierRow`] if nothing is left.
+    /// Ends the worker if no class and no blob is left. The [`TierRow`] keeps only the names that it has issued.
     #[prost(message, tag = "10")]
     End(Nothing),
 }
