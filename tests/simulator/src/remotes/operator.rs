@@ -142,10 +142,7 @@ impl Operator<'_> {
             self.place_class(false).await?;
             return Err("the class is on its way to the remote".into());
         };
-        let is_blob = |(path, versions): &(&String, &Vec<Option<StoredVersion>>)| {
-            path.contains("/blobs/") && versions.last().is_some_and(Option::is_some)
-        };
-        let found = self.world.objects.borrow().iter().filter(is_blob).count() as u64;
+        let found = self.blobs_in_store();
         if tier.needs_maintenance
             || tier.row.to_move.count + tier.row.to_fetch.count > 0
             || found != tier.row.stored.count
@@ -153,6 +150,26 @@ impl Operator<'_> {
             return Err(format!("the remote has {found} blobs, and the metadata says {tier:?}").into());
         }
         self.read_tiered().await
+    }
+
+    /// Comes last, and is repeated until it has got through: all blobs come back, and nothing is left in the remote.
+    pub async fn check_return(&self) -> Fallible<()> {
+        let remote = self.remote(BACKUPS).await?;
+        let tier = operator::tier(self.backups, &remote).await?;
+        if tier.as_ref().is_some_and(|tier| !tier.classes.is_empty()) {
+            self.place_class(true).await?;
+        }
+        if tier.is_some() || self.blobs_in_store() > 0 {
+            return Err(format!("{} blobs have not come back: {tier:?}", self.blobs_in_store()).into());
+        }
+        self.read_tiered().await
+    }
+
+    fn blobs_in_store(&self) -> u64 {
+        let is_blob = |(path, versions): &(&String, &Vec<Option<StoredVersion>>)| {
+            path.contains("/blobs/") && versions.last().is_some_and(Option::is_some)
+        };
+        self.world.objects.borrow().iter().filter(is_blob).count() as u64
     }
 
     async fn back_up(&self) -> Fallible<()> {

@@ -81,6 +81,10 @@ async fn serve(world: &Rc<World>, platform: &Platform) -> Result<(), NodeError> 
         world.waits_for.replace(error.to_string());
         platform.clock().sleep(PAUSE).await;
     }
+    while let Err(error) = Box::pin(operator.check_return()).await {
+        world.waits_for.replace(error.to_string());
+        platform.clock().sleep(PAUSE).await;
+    }
     world.run.machines[0].has_read_all.set(true);
     std::future::pending().await
 }

@@ -50,6 +50,7 @@ async fn converse(world: Rc<World>, platform: Platform, mut stream: BufReader<St
         let is_head = request.method == "HEAD";
         let misbehaves = world.phase.get() == Phase::Faults && run.draw.chance(world.unreliability);
         let response = match misbehaves.then(|| run.draw.below(5)) {
+            None if is_denied(&world, &request) => error(403, "AccessDenied"),
             None => carry_out(&world, request),
             Some(0) => error(503, "SlowDown"),
             Some(1) => {
@@ -69,6 +70,11 @@ async fn converse(world: Rc<World>, platform: Platform, mut stream: BufReader<St
         let head = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n{headers}\r\n", body.len());
         stream.write_all(&[head.as_bytes(), if is_head { &[] } else { &body }].concat()).await.ok()?;
     }
+}
+
+fn is_denied(world: &World, request: &Request) -> bool {
+    let deletes_index = request.method == "DELETE" && request.path.contains("/index/");
+    deletes_index && world.denies_index_deletes && world.phase.get() == Phase::Faults && world.run.draw.chance(0.5)
 }
 
 async fn read(stream: &mut BufReader<Stream>) -> Option<Request> {
@@ -128,8 +134,8 @@ fn carry_out(world: &World, Request { method, path, query, headers, body }: Requ
 /// A page may be short or empty, and may repeat the end of the last one.
 fn list(world: &World, bucket: &str, query: &Query) -> Response {
     let (objects, draw) = (world.objects.borrow(), &world.run.draw);
-    let (prefix, after) =
-        (query.get("prefix").unwrap_or(""), query.get("continuation-token").map_or("", |token| &token[16..]));
+    let prefix = query.get("prefix").unwrap_or("");
+    let after = query.get("continuation-token").map(|token| &token[16..]).or(query.get("start-after")).unwrap_or("");
     let repeats = draw.chance(0.2);
     let present = objects
         .iter()

@@ -37,6 +37,8 @@ pub struct World {
     pub unreliability: f64,
     /// A second server competes for the remotes.
     pub has_distant_worker: bool,
+    /// The store denies half of the deletes of index files. A prune then fails between marking packs and deleting them.
+    pub denies_index_deletes: bool,
     pub held_until: Cell<Instant>,
     pub down_until: Cell<Instant>,
     /// By `BUCKET/KEY`, the oldest version first. `None` is a delete marker.
@@ -75,6 +77,7 @@ impl World {
             phase: Cell::new(Phase::SettingUp),
             unreliability: *draw.pick(&[0.02, 0.1, 0.3]),
             has_distant_worker: draw.chance(0.6),
+            denies_index_deletes: seed % 4 == 1,
             run: Site::of(simulation, draw, vec![Machine::alone("home", 1)], None),
             held_until: Cell::new(Instant(0)),
             down_until: Cell::new(Instant(0)),

@@ -131,6 +131,11 @@ fn injected_bugs_of_replication_are_found() {
 }
 
 #[test]
+fn a_backup_that_uses_marked_packs_is_found() {
+    is_found(InjectedBug::MarkedPacksUsed, 40);
+}
+
+#[test]
 fn injected_bugs_of_tiering_are_found() {
     is_found(InjectedBug::RemoteNameOfBlob, 40);
     is_found(InjectedBug::InventoryIgnoresAttempts, 40);
