@@ -8,7 +8,7 @@
 //! All is compressed and encrypted by the key of a restic repository in that place. No name gets other bytes, and none is needed
 //! again after its deletion, so late requests do no harm.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -75,6 +75,8 @@ struct CopiedFile {
     /// Of its first bytes.
     hash: Id,
     len: u64,
+    /// The next update may replace its last piece.
+    is_growing: bool,
 }
 
 impl MetadataCopy {
@@ -130,6 +132,7 @@ impl MetadataCopy {
                 name: name.clone(),
                 hash: Id::of(&read(&file, 0..len.min(HEAD_LEN)).await?),
                 len,
+                is_growing: len_max.is_some(),
             });
             opened.push(file);
         }
@@ -190,18 +193,24 @@ impl MetadataCopy {
         let mut list: CopyList = serde_json::from_slice(&self.get(newest).await?).map_err(|_| damaged(newest))?;
         // Without its label a directory is no backup, so a fetch that was cut short is not taken for one.
         list.files.sort_by_key(|file| file.name == "label");
+        // A running backup replaces this piece long before a large snapshot has arrived.
+        let (directory, mut early) = (format!("{DIRECTORY}{:016x}/", list.backup), BTreeMap::new());
+        for (path, _) in
+            list.files.iter().filter(|file| file.is_growing).filter_map(|file| file.pieces(&directory).last())
+        {
+            let bytes = self.get(&path).await?;
+            early.insert(path, bytes);
+        }
         for copied in &list.files {
             if !copied.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
                 return Err(damaged(newest));
             }
             let file = disk.open(&copied.name, Open::CreateNew).await.map_err(unreadable)?;
-            let get =
-                async |(path, range): (String, Range<u64>)| Ok::<_, SiteError>((range.start, self.get(&path).await?));
-            let mut pieces = std::pin::pin!(
-                stream::iter(copied.pieces(&format!("{DIRECTORY}{:016x}/", list.backup)))
-                    .map(get)
-                    .buffered(PIECES_AT_ONCE)
-            );
+            let get = async |(path, range): (String, Range<u64>)| match early.get(&path) {
+                Some(bytes) => Ok((range.start, bytes.clone())),
+                None => self.get(&path).await.map(|bytes| (range.start, bytes)),
+            };
+            let mut pieces = std::pin::pin!(stream::iter(copied.pieces(&directory)).map(get).buffered(PIECES_AT_ONCE));
             while let Some((start, bytes)) = pieces.try_next().await? {
                 let mut buffer = Buffer::stale(bytes.len());
                 buffer.copy_from_slice(&bytes);

@@ -22,6 +22,8 @@ use crate::apply::txn::Txn;
 
 /// A member that is this far behind is not waited for; nor is a backup, if a disk is nearly full.
 const BEHIND: Duration = Duration::from_secs(10);
+/// The same for a backup with a copy in another store. That is updated every five seconds, and counts one update later.
+const BEHIND_WITH_COPY: Duration = Duration::from_secs(60);
 /// How often a backup's progress is written to its row.
 const NOTE_PERIOD_MS: u64 = 60_000;
 /// A request for entries is answered when there are some, or after so many pauses.
@@ -50,6 +52,7 @@ struct Follower {
     goal: Option<Goal>,
     /// Shards were deleted without it, to make room, and it has not caught up since.
     is_given_up: bool,
+    has_copy: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -87,8 +90,12 @@ impl Backups {
         // Fails unless this replica leads, and holds all that earlier leaders have committed.
         let clock_ms = self.context.cluster_clock_ms().await?;
         let goal = Goal { index: replica.applied(), clock_ms };
-        let reached_clock_ms =
-            self.followers.borrow_mut().entry(backup).or_default().advance(copied_index.unwrap_or(index), goal);
+        let reached_clock_ms = {
+            let mut followers = self.followers.borrow_mut();
+            let follower = followers.entry(backup).or_default();
+            follower.has_copy = copied_index.is_some();
+            follower.advance(copied_index.unwrap_or(index), goal)
+        };
         match self.row(backup)? {
             _ if copied_index == Some(0) => {}
             Some(row) if row.is_complete && reached_clock_ms < row.reached_clock_ms + NOTE_PERIOD_MS => {}
@@ -156,19 +163,17 @@ impl Backups {
     /// Stops waiting for the backups that are behind, until they have caught up: a disk needs its room back.
     pub(crate) async fn give_up_slow_ones(&self) -> Result<(), MetaServerError> {
         // A new leader knows only the rows, which are written rarely.
-        let has_led_long = self
-            .context
-            .liveness
-            .borrow()
-            .leading
-            .is_some_and(|(_, since)| self.context.platform.clock().now() > since + BEHIND);
+        let (leading, now) = (self.context.liveness.borrow().leading, self.context.platform.clock().now());
+        let led_for = leading.map_or(Duration::ZERO, |(_, since)| now.saturating_since(since));
         for BackupProgress { name, behind_ms, is_waited_for, .. } in self.progress().await? {
-            if has_led_long && is_waited_for && Duration::from_millis(behind_ms) > BEHIND {
+            let mut followers = self.followers.borrow_mut();
+            let follower = followers.entry(name.backup).or_default();
+            if is_waited_for && follower.is_slow(Duration::from_millis(behind_ms).min(led_for)) {
                 tracing::warn!(
                     place = name.place,
                     "a disk is nearly full, so deletions no longer wait for this backup"
                 );
-                self.followers.borrow_mut().entry(name.backup).or_default().is_given_up = true;
+                follower.is_given_up = true;
             }
         }
         Ok(())
@@ -212,14 +217,28 @@ impl Follower {
                 (self.reached_clock_ms, self.goal) = (goal.clock_ms, Some(now));
             }
         }
-        self.is_given_up &= Duration::from_millis(now.clock_ms.saturating_sub(self.reached_clock_ms)) > BEHIND;
+        self.is_given_up &= self.is_slow(Duration::from_millis(now.clock_ms.saturating_sub(self.reached_clock_ms)));
         self.reached_clock_ms
+    }
+
+    fn is_slow(&self, behind: Duration) -> bool {
+        behind > if self.has_copy { BEHIND_WITH_COPY } else { BEHIND }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Follower, Goal};
+
+    #[test]
+    fn a_backup_whose_copy_is_two_updates_behind_has_caught_up() {
+        for has_copy in [false, true] {
+            let mut follower = Follower { is_given_up: true, has_copy, ..Follower::default() };
+            follower.advance(5, Goal { index: 10, clock_ms: 100_000 });
+            follower.advance(15, Goal { index: 30, clock_ms: 114_000 });
+            assert_eq!(follower.is_given_up, !has_copy);
+        }
+    }
 
     #[test]
     fn a_backup_has_reached_a_time_once_it_holds_all_that_was_applied_then() {
