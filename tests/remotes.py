@@ -54,7 +54,7 @@ class Store:
         body[len(body) // 2] ^= 1
         self.s3.put_object(Bucket=self.bucket, Key=key, Body=bytes(body))
 
-    def restic(self, *argv) -> bytes:
+    def start_restic(self, *argv) -> subprocess.Popen:
         environment = {
             "PATH": os.environ["PATH"],
             "AWS_ACCESS_KEY_ID": self.access.access_key,
@@ -63,9 +63,13 @@ class Store:
             "RESTIC_PASSWORD": PASSPHRASE,
         }
         argv = ["restic", "--no-cache", "--repo", f"s3:{self.url}", *map(str, argv)]
-        done = subprocess.run(argv, env=environment, capture_output=True, timeout=300, check=False)
-        assert done.returncode == 0, (argv, done.stdout[-3000:], done.stderr)
-        return done.stdout
+        return subprocess.Popen(argv, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+    def restic(self, *argv) -> bytes:
+        with self.start_restic(*argv) as process:
+            output, errors = process.communicate()
+        assert process.returncode == 0, (argv, output[-3000:], errors)
+        return output
 
 
 class Source(Site):

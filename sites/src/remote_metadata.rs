@@ -9,6 +9,7 @@ use proto::remote::change::{ChangeRemote, MARKS_MAX, PackMarks, RemoteChange};
 use proto::remote::query::{AskRemote, RemoteQuestion, RemoteView};
 use proto::remote::replication::{ChangeStream, StreamChange, StreamRow};
 use proto::remote::rows::{PackFate, SeriesId, SeriesRow};
+use proto::remote::tiering::{ChangeTier, TierChange, TierView};
 use proto::site::change::Nothing;
 use restic::id::Id;
 use types::ids::Partition;
@@ -59,6 +60,16 @@ impl RemoteMetadata {
         let ask = AskRemote { remote: self.remote, cursor, question: Some(question) };
         let view = self.client.query(ask::Remote(Box::new(ask))).await?.unwrap_or_default();
         if view.is_gone { Err(SiteError::SnapshotGone) } else { Ok(view) }
+    }
+
+    /// With the cluster clock.
+    pub(crate) async fn tier(&self) -> Result<(TierView, u64)> {
+        let view = *self.ask(RemoteQuestion::Tier(Nothing {})).await?;
+        Ok((view.tier.ok_or(SiteError::Outdated)?, view.clock_ms))
+    }
+
+    pub(crate) async fn change_tier(&self, change: TierChange) -> Result<Box<Outcome>> {
+        self.change(RemoteChange::Tier(ChangeTier { change: Some(change) })).await
     }
 
     /// What `part` takes from all pages.

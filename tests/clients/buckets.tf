@@ -1,5 +1,5 @@
 # A bucket with every setting that is not about access; iam.tf has those, and the provider.
-# The server needs a notification target `all` and a key `payroll`.
+# The server needs a notification target `all`, a key `payroll` and a remote `offsite`.
 
 variable "days" {
   default = 1
@@ -124,5 +124,21 @@ resource "aws_s3_bucket_notification" "full" {
     events        = ["s3:ObjectCreated:*", "s3:ObjectRemoved:Delete"]
     filter_prefix = "reports/"
     filter_suffix = ".csv"
+  }
+}
+
+resource "aws_s3_bucket_replication_configuration" "full" {
+  bucket = aws_s3_bucket_versioning.full.bucket
+  role   = "arn:aws:iam::000000000000:role/unused"
+  rule {
+    id       = "reports"
+    priority = var.days
+    status   = "Enabled"
+    filter { prefix = "reports/" }
+    delete_marker_replication { status = "Enabled" }
+    source_selection_criteria {
+      sse_kms_encrypted_objects { status = "Enabled" }
+    }
+    destination { bucket = "arn:aws:s3:::offsite" }
   }
 }

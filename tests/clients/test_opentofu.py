@@ -12,6 +12,7 @@ import pytest
 
 from harness import wait_for
 from identities import Principal, serve
+from remotes import REMOTE, Store, running_source
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif("BIXI_TEST_TOFU" not in os.environ, reason="BIXI_TEST_TOFU is not set")]
 
@@ -19,6 +20,12 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif("BIXI_TEST_TOFU" not in os.en
 @pytest.fixture
 def server(tmp_path):
     yield from serve(tmp_path, "", "--notify", f"all={tmp_path / 'events'}")
+
+
+@pytest.fixture
+def store(tmp_path):
+    with running_source(tmp_path / "far") as far:
+        yield Store(far.server.access, tmp_path, create={"ObjectLockEnabledForBucket": True})
 
 
 @pytest.fixture
@@ -38,9 +45,10 @@ def tofu(server, tmp_path):
     return run
 
 
-def test_opentofu_creates_everything_finds_no_difference_changes_it_and_destroys_it(server, tofu, tmp_path):
+def test_opentofu_creates_everything_finds_no_difference_changes_it_and_destroys_it(server, tofu, store, tmp_path):
     root, key = Principal(server.access), {"Bucket": "full", "Key": "reports/a.csv"}
     assert server.command("kms", "create", "payroll").returncode == 0
+    assert server.command("remote", "add", REMOTE, store.url, *store.with_secret).returncode == 0
     tofu("apply", "-auto-approve")
     tofu("plan", "-detailed-exitcode")
 
@@ -52,6 +60,7 @@ def test_opentofu_creates_everything_finds_no_difference_changes_it_and_destroys
     asked = {"origin": "https://app.example", "access-control-request-method": "PUT"}
     assert root.raw.send("OPTIONS", "/full/any", headers=asked, sign=False).status == 200
     wait_for("the event is delivered", lambda: events.exists() and "a.csv" in events.read_text())
+    wait_for("the replica has arrived", lambda: store.sizes("reports/"))
     wait_for("the access log is written", lambda: root.s3.list_objects_v2(Bucket="logs", Prefix="full/")["KeyCount"])
 
     tofu("apply", "-auto-approve", "-var=days=2")

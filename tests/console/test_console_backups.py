@@ -35,3 +35,21 @@ def test_backups_are_shown_started_and_checked(server, new_server, tab, tmp_path
     expect(tab.row(bucket.name)).to_contain_text("Up to date")
     bucket.delete_bucket_replication()
     bixi(server, "remote", "remove", REMOTE)
+
+
+def test_activity_shows_what_moves_to_a_remote(server, new_server, tab, tmp_path):
+    far = new_server(dirs=1)
+    far.start()
+    store, bucket = Store(far.access, tmp_path), Bucket(server.client())
+    bixi(server, "remote", "add", "cold", store.url, *store.with_secret, "--bandwidth", "16K")
+    bixi(server, "class", "set", "ONEZONE_IA", "--remote", "cold")
+    bucket.put("key", bytes(4 << 20), StorageClass="ONEZONE_IA")
+    tab.go("activity")
+    tab.follow("Backups")
+    expect(tab.row("cold").get_by_role("progressbar")).to_be_visible()
+    bixi(server, "remote", "set", "cold", "--bandwidth", "0")
+    expect(tab.row("cold")).to_contain_text("Up to date")
+    tab.check_appearance()
+    bixi(server, "class", "set", "ONEZONE_IA", "--local")
+    expect(tab.row("cold")).to_have_count(0)
+    bixi(server, "remote", "remove", "cold")

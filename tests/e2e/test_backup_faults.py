@@ -156,13 +156,37 @@ def test_a_backup_and_a_restore_go_on_after_kill_9(home, store):
     for argv in (["run"], ["restore", REMOTE, bucket, "--as", "bucket"], ["restore", REMOTE, volume, "--as", "volume"]):
         home.bixi("remote", "set", REMOTE, "--bandwidth", "64K")
         job = start(home, *argv)
-        harness.wait_for("it is under way", lambda job=job: home.job(job)["activity"], pause=0.2)
+        harness.wait_for("it is under way", lambda job=job: home.job(job)["total_bytes"], pause=0.2)
         restart(home)
         home.bixi("remote", "set", REMOTE, "--bandwidth", "0")
         assert (ended := home.ended(job))["error"] is None and not ended["problem_count"], ended
     assert (contents(home.s3, "bucket"), home.read("volume", 6 * MIB)) == (objects, image)
     home.bixi("backup", "check")
     home.assert_sound()
+
+
+@pytest.mark.long
+def test_a_backup_that_is_killed_does_not_send_again_what_it_has_indexed(home, store):
+    bucket = home.new_bucket(**{f"key{number:02}": harness.noise(str(number), 4 * MIB) for number in range(40)})
+    home.plan(store, "--only", bucket)
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "3M")
+    job = start(home, "run")
+    harness.wait_for("an index file", lambda: store.sizes("index/"), pause=0.3)
+    assert not home.job(job)["ended_ms"]
+    restart(home)
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "0")
+    assert (ended := home.ended(job))["error"] is None and ended["sent_bytes"] < 150 * MIB, ended
+    assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)
+
+
+def test_a_backup_reads_a_part_back_and_so_finds_damage(home, store):
+    bucket = home.new_bucket(key=harness.noise("key", MIB))
+    home.plan(store, "--only", bucket)
+    home.back_up()
+    sizes = store.sizes("data/")
+    store.flip_a_byte(max(sizes, key=sizes.get))
+    # Each run reads one of the few packs.
+    harness.wait_for("the finding", lambda: home.command("backup", "run").returncode == 7 and "backup_damaged" in home.findings())
 
 
 def test_the_metadata_is_recovered_from_its_copy_in_a_remote(home, store, tmp_path):
@@ -210,7 +234,8 @@ def test_a_remote_that_is_down_is_found_and_backups_go_on_by_themselves(home, st
     far.server.kill()
     home.s3.put_object(Bucket=bucket, Key="key", Body=b"new")
     harness.wait_for("both findings", lambda: {"remote_down", "backup_overdue"} <= home.findings().keys(), patience=300, pause=1)
-    assert home.server.metrics()["bixi_remote_up"] == 0
+    metrics = home.server.metrics()
+    assert metrics["bixi_remote_up"] == 0 and metrics["bixi_backup_age_seconds"] > 2
     far.server.start()
     harness.wait_for("they are gone", lambda: not {"remote_down", "backup_overdue"} & home.findings().keys(), patience=300, pause=1)
     assert contents(home.s3, home.restored(bucket)) == {"key": b"new"}
@@ -272,6 +297,21 @@ def test_restic_checks_and_restores_after_backups_and_prunes_that_were_killed(ho
     assert image == home.read(volume, 32 * MIB) + bytes(32 * MIB)
     for key, body in contents(home.s3, bucket).items():
         assert (tmp_path / "out/buckets" / bucket / {"a": "a%%file"}.get(key, key)).read_bytes() == body
+
+
+@pytest.mark.long
+def test_a_prune_waits_for_a_backup_of_restic(home, store):
+    home.new_bucket(key=b"body")
+    home.plan(store)
+    home.back_up()
+    with store.start_restic("backup", "--stdin") as restic:
+        harness.wait_for("its lock", lambda: store.sizes("locks/"))
+        job = start(home, "prune")
+        harness.wait_for("the prune waits", lambda: "restic's lock" in home.job(job)["activity"], pause=0.2)
+        restic.communicate(b"of restic")
+    assert home.ended(job)["error"] is None
+    store.restic("check", "--read-data")
+    assert store.restic("dump", "latest", "--path", "/stdin", "stdin") == b"of restic"
 
 
 @pytest.mark.long

@@ -4,6 +4,7 @@ import datetime
 import json
 import os
 import random
+import subprocess
 import time
 
 import pytest
@@ -331,8 +332,53 @@ def test_a_standby_backs_up_its_copies(store, tmp_path, home):
             east.write(volume, text * 4096)
             west.catch_up("accounts", bucket, volume)
             west.bixi("backup", "run")
+        west.bixi("site", "drill", "start")
+        west.bixi("backup", "run")
         west.assert_sound()
     home.add(store, "--read-only")
+    assert not [backup["name"] for backup in home.backups() if backup["name"].endswith(".drill")]
     home.restore()
     assert (contents(home.s3, bucket), home.read(volume, 3 * 4096)) == ({"key": b"new" * 50_000}, b"new" * 4096)
     home.write(volume, bytes(4096))
+
+
+def test_a_volume_of_several_files_is_restored_also_after_it_has_grown_and_shrunk(home, store):
+    """A backup has a file for each 16 GiB of a volume."""
+    gib, expected = 1 << 30, {}
+    home.bixi("volume", "create", "wide", "--size", "20G")
+    home.plan(store)
+    for size_gib, starts in ((20, [0, 16 * gib - MIB]), (50, [32 * gib - MIB, 50 * gib - 2 * MIB]), (33, [16 * gib - MIB])):
+        with home.attached("wide") as client:
+            for start in [start for start in expected if start >= size_gib * gib]:
+                client.trim(start, len(expected.pop(start)))
+        home.bixi("volume", "resize", "wide", "--size", f"{size_gib}G")
+        for start in starts:
+            expected[start] = harness.noise(f"{size_gib} {start}", 2 * MIB)
+            home.write("wide", expected[start], start)
+        assert home.back_up()["sent_bytes"] < 8 * MIB
+        copy = home.restored("wide")
+        assert home.bixi("volume", "status", copy)["size"] == size_gib * gib
+        with home.attached(copy) as client:
+            assert {start: client.read(start, 2 * MIB) for start in expected} == expected
+            assert client.read(16 * gib + MIB, MIB) == bytes(MIB)
+
+
+def test_a_remote_may_be_virtual_hosted_with_tls_and_a_region(home, tmp_path):
+    certificate, key = tmp_path / "certificate", tmp_path / "key"
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=store -addext basicConstraints=CA:false"
+    names = ["-addext", "subjectAltName=DNS:localhost"]
+    subprocess.run([*request.split(), *names, "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    flags = ("--tls-cert", str(certificate), "--tls-key", str(key), "--s3-domain", "localhost", "--s3-region", "far-1", "--bucket", "store")
+    with running_source(tmp_path / "far", *flags) as far:
+        (secret := tmp_path / "secret").write_text(far.server.access.secret_key)
+        url = f"https://localhost:{far.server.s3.split(':')[1]}/store/prefix"
+        add = ("remote", "add", REMOTE, url, "--virtual-hosted", "--access-key", far.server.access.access_key, "--secret-key-file", secret)
+        region, trust = ("--region", "far-1"), ("--remote-ca-file", certificate)
+        assert "certificate" in home.command(*add, *region).stderr
+        assert "far-1" in home.command(*add, *trust).stderr
+        home.bixi(*add, *region, *trust)
+        bucket = home.new_bucket(key=harness.noise("key", MIB))
+        home.bixi("backup", "set", REMOTE, "--every", "off", "--passphrase-file", secret)
+        home.back_up()
+        home.bixi("backup", "restore", REMOTE, bucket, "--as", "copy")
+        assert contents(home.s3, "copy") == contents(home.s3, bucket)

@@ -609,7 +609,8 @@ def test_cold_data(lab, page):
     far, home = lab.server("--s3-addr 0.0.0.0:9000"), lab.server()
     key, secret = far.run("bixi bucket create store", "echo $access_key $secret_key").split()
     home.run(f"BIXI_REMOTE_SECRET_KEY={secret}", "bixi bucket create photos", "head -c 1M /dev/urandom >old.jpg")
-    home.run("aws s3 cp old.jpg s3://photos/ --storage-class GLACIER", *page.all(URL="http://10.0.0.1:9000/store", KEY=key))
+    home.run(page("bixi remote add", URL="http://10.0.0.1:9000/store", KEY=key), page("bixi class set GLACIER --remote"))
+    home.run("aws s3 cp old.jpg s3://photos/ --storage-class GLACIER", *page.all())
     home.run("bixi object cat s3://photos/old.jpg | cmp - old.jpg")
 
 

@@ -188,6 +188,7 @@ def test_encrypted_objects_stay_encrypted_and_one_with_sse_c_fails_alone(home, s
     (failed,) = home.bixi("remote", "failed", REMOTE, bucket.name)["versions"]
     assert (failed["key"], failed["version_id"]) == ("key", version) and "SSE-C" in failed["why"]
     harness.wait_for("the finding", lambda: "replication_failed" in home.findings())
+    harness.wait_for("the metric", lambda: home.server.metrics().get("bixi_replication_failed_versions") == 1)
 
 
 def test_a_refused_version_is_sent_again_and_the_newest_stays_current(home, store, far):

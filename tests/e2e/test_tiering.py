@@ -1,5 +1,7 @@
 """Storage classes whose objects lie in another Bixi or in real MinIO."""
 
+import json
+
 import pytest
 
 import harness
@@ -72,6 +74,8 @@ def test_objects_move_by_rule_or_by_class_read_through_and_come_back(home, any_s
     bucket.set_rules({"Filter": {"Prefix": "rule/"}, "Transitions": [{"Days": 0, "StorageClass": COLD}]})
     bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/large", StorageClass=COLD)
     holds(home, 27)
+    metrics = home.server.metrics
+    harness.wait_for("the metrics", lambda: (metrics().get("bixi_tier_stored_bytes", 0) // MIB, metrics().get("bixi_tier_waiting_bytes")) == (27, 0))
     harness.wait_for("the local bytes are given back", lambda: home.server.status()["live_bytes"] // MIB == 1)
 
     expected = {"before": BODY, "large": large, "copy": large, "rule/parts": large[: 5 * MIB] + BODY, "warm": BODY}
@@ -204,3 +208,49 @@ def test_backups_and_a_standby_get_the_bytes(store, far, tmp_path):
         east.bixi("class", "set", "GLACIER", "--local")
         east.bixi("backup", "restore", REMOTE, bucket.name, "--as", "restored")
         assert contents(east.s3, "restored") == {"key": BODY}
+
+
+def test_a_restore_does_not_wait_for_a_class_that_comes_back(home, store):
+    bucket = Bucket(home.s3)
+    tier(home, store, COLD, "GLACIER")
+    for number in range(200):
+        bucket.put(str(number), BODY[: MIB // 8], StorageClass=COLD)
+    bucket.put("wanted", BODY[: MIB // 8], StorageClass="GLACIER")
+    holds(home, 25)
+    home.bixi("remote", "set", REMOTE, "--bandwidth", "512K")
+    home.bixi("class", "set", COLD, "--local")
+    harness.wait_for("the bar has begun", lambda: "[#" in home.command("class", "list").stdout, pause=0.2)
+    bucket.restore_object(Key="wanted", RestoreRequest={"Days": 100})
+    harness.wait_for("it is restored", lambda: "expiry-date" in bucket.head_object(Key="wanted")["Restore"], pause=0.2)
+    (row,) = home.bixi("class", "list")["tiers"]
+    assert row["to_fetch_bytes"] > 0 and (row["to_fetch_bytes"] + row["fetched_bytes"]) // MIB == 25
+
+
+def test_a_delete_that_the_remote_refuses_is_found_and_holds_no_other_up(home, store):
+    bucket = Bucket(home.s3)
+    tier(home, store, COLD)
+    for key in ("first", "second"):
+        bucket.put(key, BODY, StorageClass=COLD)
+    holds(home, 2)
+    kept = min(store.sizes("blobs/"))
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": f"arn:aws:s3:::{store.bucket}/{kept}"}
+    store.s3.put_bucket_policy(Bucket=store.bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+    for key in ("first", "second"):
+        bucket.delete_object(Key=key)
+    harness.wait_for("the other is deleted", lambda: list(store.sizes("blobs/")) == [kept], pause=0.3)
+    harness.wait_for("the finding", lambda: "AccessDenied" in home.findings().get("tiering_stuck", ""), pause=0.3)
+    store.s3.delete_bucket_policy(Bucket=store.bucket)
+    harness.wait_for("it is deleted too", lambda: not store.sizes("blobs/") and "tiering_stuck" not in home.findings(), pause=0.3)
+
+
+def test_an_object_that_still_waits_for_its_remote_gets_the_redundancy_of_its_next_class(store, far, tmp_path):
+    with running_source(tmp_path / "home", "--lifecycle-day-seconds", "2", dirs=3) as home:
+        bucket = Bucket(home.s3)
+        tier(home, store, COLD)
+        home.bixi("class", "set", "GLACIER_IR", "--redundancy", "copies:1")
+        far.server.kill()
+        bucket.put("key", BODY * 4, StorageClass=COLD)
+        bucket.set_rules({"Filter": {}, "Transitions": [{"Days": 0, "StorageClass": "GLACIER_IR"}]})
+        harness.wait_for("it has moved", lambda: bucket.head_object(Key="key")["StorageClass"] == "GLACIER_IR", pause=0.2)
+        assert bucket.read("key") == BODY * 4
+        harness.wait_for("it has one copy", lambda: home.server.status()["chunks"]["survives_losses"] == 0, pause=0.2)

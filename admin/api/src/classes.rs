@@ -74,6 +74,8 @@ pub struct Tier {
     pub to_move_bytes: u64,
     /// They wait to come here, for a restore or for good.
     pub to_fetch_bytes: u64,
+    /// They have come here since the last time that none waited to.
+    pub fetched_bytes: u64,
     /// It still looks for more that must move.
     pub searching: bool,
     /// Why some do not move.

@@ -8,8 +8,9 @@ use proto::keys::{self, table};
 use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::outcome::Counted;
 use proto::refusal::Refusal;
-use proto::rows::{ClusterRow, ObjectRow};
+use proto::rows::{BlobRow, ClusterRow, ObjectRow};
 use proto::version::Transition;
+use types::ids::BlobId;
 
 use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
@@ -49,15 +50,23 @@ impl ActiveRules {
     }
 
     /// Whether a transition rewrites the bytes. Between classes without a redundancy of their own only the name changes.
-    pub fn moves_bytes(&self, row: &ObjectRow, to: u32) -> bool {
+    pub fn moves_bytes(&self, txn: &Txn<'_>, row: &ObjectRow, to: u32) -> Result<bool, StoreFault> {
         let has_own = |name| class::redundancy(&self.cluster, name).is_some();
-        // The worker of the remote moves those.
         let is_remote = |class: u32| class::remote(&self.cluster, class).is_some();
-        let leaves_remote = class::number(&row.meta.storage_class).is_some_and(is_remote);
-        row.size > 0
-            && !is_remote(to)
-            && !leaves_remote
-            && (has_own(&row.meta.storage_class) || has_own(class::NAMES[to as usize]))
+        if row.size == 0 || is_remote(to) || !(has_own(&row.meta.storage_class) || has_own(class::NAMES[to as usize])) {
+            return Ok(false);
+        }
+        if !class::number(&row.meta.storage_class).is_some_and(is_remote) {
+            return Ok(true);
+        }
+        // The worker of the remote brings back what lies only there. It rewrites nothing that is here.
+        for part in &row.body.blobs {
+            let blob = txn.get::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(part.blob)))?;
+            if blob.is_some_and(|blob| !blob.extents.is_empty()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -128,7 +137,7 @@ fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Resu
             }
         }
         Some(Due::Expiry) => versions::remove(rows, &key, &version, false)?,
-        Some(Due::Transition(to)) if !rules.moves_bytes(&version.row, to) => {
+        Some(Due::Transition(to)) if !rules.moves_bytes(rows.txn, &version.row, to)? => {
             event.kind = EventKind::Transition;
             rows.rewrite(version, |version| version.row.meta.storage_class = class::NAMES[to as usize].into())?;
         }

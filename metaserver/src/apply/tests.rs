@@ -433,6 +433,7 @@ mod imports;
 mod pages;
 mod sites;
 mod tenants;
+mod tiering;
 mod transcode;
 mod trash;
 mod uploads;

@@ -14,8 +14,10 @@ use crate::store::StoreFault;
 pub(crate) enum Queue {
     /// Blobs that are to go to the remote.
     Move,
-    /// Blobs that are to get a local copy, for a while or for good.
+    /// Blobs that are to come back for good.
     Fetch,
+    /// Blobs that RestoreObject wants here for a while. A client waits for them, so they do not queue behind a whole class.
+    Restore,
 }
 
 impl Queue {
@@ -23,6 +25,7 @@ impl Queue {
         match self {
             Queue::Move => table::TIER_MOVE,
             Queue::Fetch => table::TIER_FETCH,
+            Queue::Restore => table::TIER_RESTORE,
         }
     }
 
@@ -38,7 +41,12 @@ impl Queue {
     pub fn remove(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
         let Some(found) = txn.get::<TierEntry>(&self.key(entry))? else { return Ok(()) };
         txn.delete(self.key(entry));
-        update(txn, entry.place.remote, |tier| self.amount(tier).remove(found.place.len))
+        update(txn, entry.place.remote, |tier| {
+            self.amount(tier).remove(found.place.len);
+            if !matches!(self, Queue::Move) {
+                tier.fetched_bytes = if tier.to_fetch.count == 0 { 0 } else { tier.fetched_bytes + found.place.len };
+            }
+        })
     }
 
     pub fn key(self, entry: TierEntry) -> Vec<u8> {
@@ -48,7 +56,7 @@ impl Queue {
     fn amount(self, tier: &mut TierRow) -> &mut Amount {
         match self {
             Queue::Move => &mut tier.to_move,
-            Queue::Fetch => &mut tier.to_fetch,
+            Queue::Fetch | Queue::Restore => &mut tier.to_fetch,
         }
     }
 }

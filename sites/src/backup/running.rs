@@ -66,6 +66,7 @@ async fn work(
     tally: &Tally,
     count_sent: &dyn Fn(),
 ) -> Result<()> {
+    tally.set_activity("opening the repository");
     let sealed_key =
         row.restore.as_ref().map(|order| &order.sealed_key).or(remote.row.plan.as_ref().map(|plan| &plan.sealed_key));
     let key =

@@ -28,12 +28,18 @@ impl Remote {
             all.borrow_mut().extend(page);
             Ok(())
         };
-        self.for_each_page(directory, add).await.map(|()| all.take())
+        self.for_each_page(directory, None, add).await.map(|()| all.take())
     }
 
-    /// The same without holding them all. An object may be in two pages.
-    pub async fn for_each_page(&self, directory: &str, take: impl AsyncFn(Listing) -> Result<()>) -> Result<()> {
-        let (mut position, mut seen) = (Vec::new(), BTreeSet::new());
+    /// The same without holding them all, and perhaps only those `after` a path. An object may be in two pages.
+    pub async fn for_each_page(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+        take: impl AsyncFn(Listing) -> Result<()>,
+    ) -> Result<()> {
+        let first = after.map(|path| ("start-after", format!("{}{path}", self.location.prefix)));
+        let (mut position, mut seen) = (Vec::from_iter(first), BTreeSet::new());
         loop {
             let page = self.page(directory, ("list-type", "2"), &position, "ListBucketResult").await?;
             let entries = page.all("Contents").filter_map(|entry| self.entry(entry));

@@ -59,16 +59,19 @@ impl Pieces {
         Ok(())
     }
 
-    /// Hands over the names in each page of the listing, with as many pieces as it shows.
-    pub async fn list(&self, take: impl AsyncFn(Vec<FreedName>) -> Result<()>) -> Result<()> {
+    /// Hands over the names in each page of the listing, `from` one on, with as many pieces as it shows.
+    pub async fn list(&self, from: u64, take: impl AsyncFn(Vec<FreedName>) -> Result<()>) -> Result<()> {
         let parse = |path: &String| {
             let (name, index) = path.strip_prefix(&self.directory)?.split_once('-')?;
             let (name, index) =
                 (u64::from_str_radix(name, 16).ok()?, index.parse().ok().filter(|index| *index < PIECES_MAX)?);
             (self.path(name, index) == *path).then_some(FreedName { name, piece_count: index + 1 })
         };
+        let after = (from > 0).then(|| format!("{}{from:016x}", self.directory));
         self.store
-            .for_each_page(&self.directory, async |page| take(page.keys().filter_map(parse).collect()).await)
+            .for_each_page(&self.directory, after.as_deref(), async |page| {
+                take(page.keys().filter_map(parse).collect()).await
+            })
             .await
     }
 

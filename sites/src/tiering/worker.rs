@@ -1,4 +1,4 @@
-//! Moves queued blobs to a remote, fetches others back, and deletes what no blob needs there.
+//! Moves queued blobs to a remote, and fetches others back.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -8,27 +8,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::blob::remote::RemotePiece;
 use crypto::data_key::DataKey;
-use futures_util::future::try_join4;
+use futures_util::future::{try_join, try_join4};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::class;
-use proto::outcome::{Outcome, Progress, Registered};
-use proto::remote::change::RemoteChange;
+use proto::outcome::{Progress, Registered};
 use proto::remote::query::RemoteQuestion;
-use proto::remote::tiering::{BATCH_MAX, ChangeTier, FillBlob, FreedName, FreedNames, TierChange, TierEntry, TierView};
+use proto::remote::tiering::{FillBlob, TierChange, TierEntry};
 use proto::remote_place::RemotePlace;
 use proto::site::change::Nothing;
 use tokio::sync::Semaphore;
 use types::ids::Partition;
 
+use super::cleaning::Cleaner;
 use super::pieces::Pieces;
+use super::{BLOBS_AT_ONCE, PAUSE_AFTER_PROBLEM, PERIOD};
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::remote::store::Remote;
 use crate::remote_metadata::RemoteMetadata;
 
-const PERIOD: Duration = Duration::from_secs(1);
-const PAUSE_AFTER_PROBLEM: Duration = Duration::from_secs(5);
-const BLOBS_AT_ONCE: usize = 16;
 /// Of one blob.
 const PIECES_AT_ONCE: usize = 4;
 /// The pieces in memory, in MiB for each direction. While it is encrypted, a piece takes twice that.
@@ -37,11 +35,17 @@ const MEMORY_MIB: usize = 96;
 struct Mover<'a> {
     site: &'a SiteContext,
     meta: &'a RemoteMetadata,
-    pieces: Pieces,
-    /// For moves and for fetches, so that a restore does not wait for moves.
-    memory: [Semaphore; 2],
-    /// The same: why a blob of the last round has stayed in its queue.
-    problems: [RefCell<String>; 2],
+    pieces: &'a Pieces,
+    /// One for each direction, so that a restore does not wait for moves.
+    move_memory: Semaphore,
+    fetch_memory: Semaphore,
+}
+
+/// A queue of blobs, as its worker sees it.
+struct BlobQueue {
+    question: RemoteQuestion,
+    /// Why a blob of the last round has stayed in the queue.
+    problem: RefCell<String>,
 }
 
 /// Runs until it is dropped. The remote is listed once in `inventory_period`, for what late requests have left.
@@ -67,46 +71,41 @@ async fn work(
     inventory_period: Duration,
 ) -> Result<Infallible> {
     let pieces = Pieces::new(Rc::clone(store), key.clone(), site.cluster());
-    let mover = Mover {
-        site,
-        meta,
-        pieces,
-        memory: [(); 2].map(|()| Semaphore::new(MEMORY_MIB)),
-        problems: Default::default(),
-    };
+    let [move_memory, fetch_memory] = [MEMORY_MIB; 2].map(Semaphore::new);
+    let mover = Mover { site, meta, pieces: &pieces, move_memory, fetch_memory };
+    let cleaner = Cleaner::new(site, meta, &pieces);
+    let queues = [RemoteQuestion::Moves, RemoteQuestion::Fetches, RemoteQuestion::Restores]
+        .map(|question| BlobQueue { question: question(Nothing {}), problem: RefCell::default() });
+    let [moves, fetches, restores] = &queues;
+    let problem = || queues.iter().map(|queue| queue.problem.borrow().clone()).chain(cleaner.problem()).max();
     mover.give_up_attempts().await?;
-    let moves = mover.drain(RemoteQuestion::Moves(Nothing {}), 0, async |entry| mover.move_blob(entry).await);
-    let fetches = mover.drain(RemoteQuestion::Fetches(Nothing {}), 1, async |entry| mover.fetch_blob(entry).await);
-    Ok(try_join4(moves, fetches, mover.maintain(), mover.clean(inventory_period)).await?.0)
-}
-
-/// With the cluster clock.
-async fn view(meta: &RemoteMetadata) -> Result<(TierView, u64)> {
-    let view = *meta.ask(RemoteQuestion::Tier(Nothing {})).await?;
-    Ok((view.tier.ok_or(SiteError::Outdated)?, view.clock_ms))
+    let transfers = try_join4(
+        mover.drain(moves, async |entry| mover.move_blob(entry).await),
+        mover.drain(fetches, async |entry| mover.fetch_blob(entry).await),
+        mover.drain(restores, async |entry| mover.fetch_blob(entry).await),
+        mover.maintain(|| problem().unwrap_or_default()),
+    );
+    Ok(try_join(transfers, cleaner.run(inventory_period)).await?.1)
 }
 
 impl Mover<'_> {
     /// Goes round a queue. A blob that fails stays in it, and holds no other up.
-    async fn drain(
-        &self,
-        queue: RemoteQuestion,
-        side: usize,
-        carry: impl AsyncFn(TierEntry) -> Result<()>,
-    ) -> Result<Infallible> {
+    async fn drain(&self, queue: &BlobQueue, carry: impl AsyncFn(TierEntry) -> Result<()>) -> Result<Infallible> {
         loop {
             let (mut next, mut has_failed) = (Some(Bytes::new()), false);
             let mut failures_in_a_row = 0;
             while let Some(cursor) = next {
-                let page = *self.meta.page(queue.clone(), cursor).await?;
+                let page = *self.meta.page(queue.question.clone(), cursor).await?;
                 let mut results =
                     stream::iter(page.tier_entries).map(|entry| carry(entry)).buffer_unordered(BLOBS_AT_ONCE);
                 while let Some(result) = results.next().await {
-                    failures_in_a_row = if result.is_ok() { 0 } else { failures_in_a_row + 1 };
+                    // Damage concerns one blob, and says nothing about the next.
+                    let is_answered = matches!(result, Ok(()) | Err(SiteError::Damaged(_)));
+                    failures_in_a_row = if is_answered { 0 } else { failures_in_a_row + 1 };
                     match result {
                         Ok(()) => {}
                         Err(error @ SiteError::Outdated) => return Err(error),
-                        Err(error) => (has_failed, *self.problems[side].borrow_mut()) = (true, error.to_string()),
+                        Err(error) => (has_failed, *queue.problem.borrow_mut()) = (true, error.to_string()),
                     }
                     // Each failed move leaves a name to delete.
                     if failures_in_a_row > BLOBS_AT_ONCE {
@@ -116,8 +115,8 @@ impl Mover<'_> {
                 next = page.next;
             }
             if !has_failed {
-                self.problems[side].take();
-            } else if matches!(queue, RemoteQuestion::Moves(_)) {
+                queue.problem.take();
+            } else if matches!(queue.question, RemoteQuestion::Moves(_)) {
                 self.give_up_attempts().await?;
             }
             self.site.clock().sleep(if has_failed { PAUSE_AFTER_PROBLEM } else { PERIOD }).await;
@@ -126,32 +125,32 @@ impl Mover<'_> {
 
     /// Those of an earlier worker, or whose command got no answer. None may be under way.
     async fn give_up_attempts(&self) -> Result<()> {
-        while self.change(TierChange::GiveUp(0)).await?.read::<Progress>().has_more {}
+        while self.meta.change_tier(TierChange::GiveUp(0)).await?.read::<Progress>().has_more {}
         Ok(())
     }
 
     async fn move_blob(&self, entry: TierEntry) -> Result<()> {
-        let name = self.change(TierChange::BeginMove(entry)).await?.read::<Registered>().id;
+        let name = self.meta.change_tier(TierChange::BeginMove(entry)).await?.read::<Registered>().id;
         if name == 0 {
             return Ok(());
         }
         let place = RemotePlace { name, ..entry.place };
         let put = async |index: u64| {
             let (piece, blobs) = (RemotePiece { place, index }, self.site.objects.blobs());
-            let _memory = self.memory[0].acquire_many(mib_of(piece)).await;
+            let _memory = self.move_memory.acquire_many(mib_of(piece)).await;
             self.pieces.put(piece, blobs.read_blob(partition_of(entry), entry.blob, piece.range()).await?).await
         };
         let sent =
             stream::iter(0..place.piece_count()).map(put).buffer_unordered(PIECES_AT_ONCE).try_collect::<()>().await;
         let Err(error) = async {
             sent?;
-            self.change(TierChange::CommitMove(name)).await
+            self.meta.change_tier(TierChange::CommitMove(name)).await
         }
         .await
         else {
             return Ok(());
         };
-        self.change(TierChange::GiveUp(name)).await?;
+        self.meta.change_tier(TierChange::GiveUp(name)).await?;
         let is_gone = self.site.objects.blobs().reader().blob(partition_of(entry), entry.blob).await?.is_none();
         if is_gone { Ok(()) } else { Err(error) }
     }
@@ -170,75 +169,29 @@ impl Mover<'_> {
             let mut writer = objects.writer_in(partition_of(entry), &objects.cluster().await?, class);
             writer.forbid_inline();
             for piece in (0..place.piece_count()).map(|index| RemotePiece { place, index }) {
-                let _memory = self.memory[1].acquire_many(mib_of(piece)).await;
+                let _memory = self.fetch_memory.acquire_many(mib_of(piece)).await;
                 writer.write(self.pieces.read(place, piece.range()).await?).await?;
             }
             let (written, pins) = writer.finish().await?;
             (body, _pins) = (Some(written), pins);
         }
-        self.change(TierChange::Fill(FillBlob { entry, body })).await.map(drop)
+        self.meta.change_tier(TierChange::Fill(FillBlob { entry, body })).await.map(drop)
     }
 
-    async fn maintain(&self) -> Result<Infallible> {
+    async fn maintain(&self, problem: impl Fn() -> String) -> Result<Infallible> {
         loop {
             let (clock, began) = (self.site.clock(), self.site.clock().now());
-            let (tier, _) = view(self.meta).await?;
-            let problem = self.problems.iter().map(|problem| problem.borrow().clone()).max().unwrap_or_default();
+            let (tier, _) = self.meta.tier().await?;
+            let problem = problem();
             if problem.is_empty() != tier.row.problem.is_empty() {
-                self.change(TierChange::NoteProblem(problem)).await?;
+                self.meta.change_tier(TierChange::NoteProblem(problem)).await?;
             }
             if tier.needs_maintenance {
-                self.change(TierChange::Maintain(Nothing {})).await?;
+                self.meta.change_tier(TierChange::Maintain(Nothing {})).await?;
             }
             // Half of the time is left to clients.
             clock.sleep(if tier.needs_maintenance { clock.now().saturating_since(began) } else { PERIOD }).await;
         }
-    }
-
-    /// A remote that is down holds this up, but not the other loops.
-    async fn clean(&self, inventory_period: Duration) -> Result<Infallible> {
-        loop {
-            match self.clean_once(inventory_period).await {
-                Ok(true) => {}
-                Ok(false) => self.site.clock().sleep(PERIOD).await,
-                Err(error @ SiteError::Outdated) => return Err(error),
-                Err(error) => {
-                    tracing::debug!(remote = self.pieces.store.name, %error, "freed blobs stay in the remote for now");
-                    self.site.clock().sleep(PAUSE_AFTER_PROBLEM).await;
-                }
-            }
-        }
-    }
-
-    /// Returns whether it has deleted something.
-    async fn clean_once(&self, inventory_period: Duration) -> Result<bool> {
-        let (tier, clock_ms) = view(self.meta).await?;
-        let is_over = tier.is_empty && tier.classes.is_empty();
-        if is_over || clock_ms >= tier.row.inventory_clock_ms + inventory_period.as_millis() as u64 {
-            let free = async |listed: Vec<FreedName>| {
-                for names in listed.chunks(BATCH_MAX) {
-                    self.change(TierChange::FreeUnknown(FreedNames { names: names.to_vec() })).await?;
-                }
-                Ok(())
-            };
-            self.pieces.list(free).await?;
-            self.change(TierChange::NoteInventory(Nothing {})).await?;
-        }
-        let mut names = self.meta.ask(RemoteQuestion::Freed(Nothing {})).await?.freed;
-        names.truncate(BATCH_MAX);
-        if names.is_empty() {
-            return if is_over { self.change(TierChange::End(Nothing {})).await.map(|_| false) } else { Ok(false) };
-        }
-        stream::iter(&names)
-            .map(|name| self.pieces.delete(*name))
-            .buffer_unordered(BLOBS_AT_ONCE)
-            .try_collect::<()>()
-            .await?;
-        self.change(TierChange::NoteDeleted(FreedNames { names })).await.map(|_| true)
-    }
-
-    async fn change(&self, change: TierChange) -> Result<Box<Outcome>> {
-        self.meta.change(RemoteChange::Tier(ChangeTier { change: Some(change) })).await
     }
 }
 

@@ -91,9 +91,15 @@ fn describe_tier(tier: &Tier) -> String {
     let moves = (tier.to_move_bytes > 0).then(|| {
         format!(" {} {to_move} wait to go there.", gauge(tier.stored_bytes, tier.stored_bytes + tier.to_move_bytes))
     });
+    let fetches = (tier.to_fetch_bytes > 0).then(|| {
+        format!(
+            " {} {to_fetch} wait to come here.",
+            gauge(tier.fetched_bytes, tier.fetched_bytes + tier.to_fetch_bytes)
+        )
+    });
     let more = [
         moves,
-        (tier.to_fetch_bytes > 0).then(|| format!(" {to_fetch} wait to come here.")),
+        fetches,
         tier.searching.then(|| " More is being looked for.".to_owned()),
         tier.problem.as_ref().map(|problem| format!(" It is held up: {problem}.")),
     ];

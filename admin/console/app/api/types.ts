@@ -277,6 +277,7 @@ export interface Tier {
   stored_bytes: number;
   to_move_bytes: number;
   to_fetch_bytes: number;
+  fetched_bytes: number;
   searching: boolean;
   problem: string | null;
 }

@@ -102,6 +102,7 @@ fn describe_tier(remote: &RemoteRow, tier: TierRow) -> Tier {
         stored_bytes: tier.stored.bytes,
         to_move_bytes: tier.to_move.bytes,
         to_fetch_bytes: tier.to_fetch.bytes,
+        fetched_bytes: tier.fetched_bytes,
         searching: tier.scan.is_some() || tier.sweep.is_some(),
         problem: remote
             .outage

@@ -70,4 +70,5 @@ pub const TIER_NAME: u8 = 0x8b;
 pub const TIER_ATTEMPT: u8 = 0x8c;
 pub const TIER_FREED: u8 = 0x8d;
 pub const TIER_EXPIRY: u8 = 0x8e;
+pub const TIER_RESTORE: u8 = 0x8f;
 pub const APPLIED: u8 = 0xf0;

@@ -20,7 +20,7 @@ pub struct AskRemote {
     #[prost(bytes = "bytes", tag = "51")]
     pub cursor: Bytes,
     /// `None` if it is of a newer release.
-    #[prost(oneof = "RemoteQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20")]
+    #[prost(oneof = "RemoteQuestion", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21")]
     pub question: Option<RemoteQuestion>,
 }
 
@@ -77,15 +77,18 @@ pub enum RemoteQuestion {
     /// Answers a page of `tier_entries` that wait to be moved.
     #[prost(message, tag = "17")]
     Moves(Nothing),
-    /// The same of those that wait to be fetched.
+    /// The same of those that wait to come back for good.
     #[prost(message, tag = "18")]
     Fetches(Nothing),
-    /// Answers the first of the `freed` names, if they may be deleted now.
+    /// Answers a page of the `freed` names, if they may be deleted now.
     #[prost(message, tag = "19")]
     Freed(Nothing),
     /// Answers `archive`.
     #[prost(message, tag = "20")]
     Archive(VersionRef),
+    /// Answers a page of the `tier_entries` that RestoreObject waits for.
+    #[prost(message, tag = "21")]
+    Restores(Nothing),
 }
 
 /// Two internal snapshots of a bucket, by their ticks.

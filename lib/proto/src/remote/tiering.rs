@@ -28,11 +28,17 @@ pub struct TierRow {
     /// The name from which the search for blobs of classes that have left it goes on.
     #[prost(uint64, optional, tag = "6")]
     pub sweep: Option<u64>,
-    /// Why a blob could not be moved or fetched; empty if the last round had no such one.
+    /// Why a blob could not be moved, fetched or deleted; empty if the last round had no such one.
     #[prost(string, tag = "7")]
     pub problem: String,
     #[prost(uint64, tag = "8")]
     pub inventory_clock_ms: u64,
+    /// The name from which an interrupted inventory goes on.
+    #[prost(uint64, tag = "9")]
+    pub inventory_from: u64,
+    /// What has left `to_fetch` since that was last empty.
+    #[prost(uint64, tag = "10")]
+    pub fetched_bytes: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -118,7 +124,7 @@ pub enum TierChange {
     /// Does a page of the scan, the sweep and the expiry of local copies.
     #[prost(message, tag = "5")]
     Maintain(Nothing),
-    /// Frees those of the listed names that no blob and no attempt has.
+    /// Frees those of the listed names that no blob and no attempt has, and notes how far the inventory is.
     #[prost(message, tag = "6")]
     FreeUnknown(FreedNames),
     #[prost(message, tag = "7")]

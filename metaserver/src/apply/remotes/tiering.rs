@@ -27,6 +27,18 @@ use crate::store::StoreFault;
 
 /// Rows that one command of maintenance reads of each table.
 const PAGE_ROWS: usize = 500;
+/// After so many blobs or extents it takes no further row of a table. One object can have 10,000 blobs.
+const PAGE_WORK: usize = 4096;
+/// The tables that have a row for each of a remote's blobs or names.
+const BLOB_TABLES: [u8; 7] = [
+    table::TIER_MOVE,
+    table::TIER_FETCH,
+    table::TIER_RESTORE,
+    table::TIER_NAME,
+    table::TIER_ATTEMPT,
+    table::TIER_FREED,
+    table::TIER_EXPIRY,
+];
 
 pub(super) fn set_class(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: RemoteRow, body: &SetClassRemote) -> Applied {
     if !(1..class::NAMES.len()).contains(&(body.class as usize)) {
@@ -69,7 +81,7 @@ pub(super) fn restore_object(txn: &mut Txn<'_>, env: &Env, body: &RestoreObject)
             blob.restored.filter(|other| blob.shares > 0 && other.clock_ms > until.clock_ms).or(Some(until));
         if let Some(place) = blob.remote {
             let entry = TierEntry { partition: partition.0.into(), blob: part.blob, place };
-            if blob.extents.is_empty() { Queue::Fetch.add(txn, entry)? } else { note_expiry(txn, entry, &blob) }
+            if blob.extents.is_empty() { Queue::Restore.add(txn, entry)? } else { note_expiry(txn, entry, &blob) }
         }
         txn.put(key, &blob);
     }
@@ -97,7 +109,8 @@ pub(super) fn change(
         TierChange::FreeUnknown(listed) => free_unknown(txn, id, &tier, listed)?.into(),
         TierChange::NoteDeleted(deleted) => note_deleted(txn, id, deleted)?.into(),
         TierChange::NoteInventory(_) => {
-            tier_rows::update(txn, id, |tier| tier.inventory_clock_ms = env.clock_ms)?.into()
+            tier_rows::update(txn, id, |tier| (tier.inventory_clock_ms, tier.inventory_from) = (env.clock_ms, 0))?
+                .into()
         }
         TierChange::NoteProblem(problem) => tier_rows::update(txn, id, |tier| tier.problem.clone_from(problem))?.into(),
         TierChange::End(_) => {
@@ -121,9 +134,7 @@ pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &Rem
             format!("objects lie in {}; bring them back first: bixi class set CLASS --local", remote.name),
         );
     }
-    for table in
-        [table::TIER, table::TIER_MOVE, table::TIER_FETCH, table::TIER_ATTEMPT, table::TIER_FREED, table::TIER_EXPIRY]
-    {
+    for table in [table::TIER].into_iter().chain(BLOB_TABLES) {
         let rows = txn.scan_prefix(&keys::remotes::of_remote(table, remote.id), PAGE_ROWS)?;
         if !rows.is_empty() {
             rows.into_iter().for_each(|(key, _)| txn.delete(key));
@@ -134,14 +145,7 @@ pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &Rem
 }
 
 pub(crate) fn is_empty(txn: &Txn<'_>, remote: u64) -> Result<bool, StoreFault> {
-    for table in [
-        table::TIER_MOVE,
-        table::TIER_FETCH,
-        table::TIER_NAME,
-        table::TIER_ATTEMPT,
-        table::TIER_FREED,
-        table::TIER_EXPIRY,
-    ] {
+    for table in BLOB_TABLES {
         if !txn.scan_prefix(&keys::remotes::of_remote(table, remote), 1)?.is_empty() {
             return Ok(false);
         }
@@ -240,7 +244,7 @@ fn fill(
     let Some((place, mut blob)) =
         txn.get::<BlobRow>(&blob_key(entry))?.and_then(|blob| Some((blob.remote.filter(is_here)?, blob)))
     else {
-        return Ok(Queue::Fetch.remove(txn, entry)?);
+        return end_fetch(txn, entry);
     };
     if blob.extents.is_empty() {
         // The worker has seen a copy that has expired since.
@@ -253,7 +257,7 @@ fn fill(
         )?;
         blob.extents.clone_from(&body.extents);
     }
-    Queue::Fetch.remove(txn, entry)?;
+    end_fetch(txn, entry)?;
     let wanted = class::remote(cluster, place.class);
     if wanted == Some(place.remote) {
         return keep_or_drop_copy(txn, env, TierEntry { place, ..entry }, blob);
@@ -263,6 +267,10 @@ fn fill(
     Ok(wanted.into_iter().try_for_each(|remote| {
         Queue::Move.add(txn, TierEntry { place: RemotePlace { remote, name: 0, ..place }, ..entry })
     })?)
+}
+
+fn end_fetch(txn: &mut Txn<'_>, entry: TierEntry) -> Applied {
+    Ok([Queue::Fetch, Queue::Restore].into_iter().try_for_each(|queue| queue.remove(txn, entry))?)
 }
 
 /// Stores a blob that lies in the remote and here. It stays here only while it is restored.
@@ -286,34 +294,63 @@ fn note_expiry(txn: &mut Txn<'_>, entry: TierEntry, blob: &BlobRow) {
 }
 
 fn maintain(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, tier: &TierRow) -> Applied {
-    let stays = |place: RemotePlace| class::remote(cluster, place.class) == Some(remote);
+    expire_copies(txn, env, cluster, remote)?;
+    tier.sweep.map_or(Ok(()), |from| sweep(txn, cluster, remote, from))?;
+    tier.scan.as_ref().map_or(Ok(()), |from| scan(txn, remote, from))
+}
+
+fn stays(cluster: &ClusterRow, place: RemotePlace) -> bool {
+    class::remote(cluster, place.class) == Some(place.remote)
+}
+
+fn expire_copies(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64) -> Applied {
+    let mut work = 0;
     for (key, entry) in due_expiries(txn, remote, env.clock_ms, PAGE_ROWS)? {
-        txn.delete(key);
-        let blob = txn
-            .get::<BlobRow>(&blob_key(entry))?
-            .filter(|blob| blob.remote.is_some_and(|place| place.name == entry.place.name && stays(place)));
-        blob.map_or(Ok(()), |blob| keep_or_drop_copy(txn, env, entry, blob))?;
-    }
-    if let Some(from) = tier.sweep {
-        let rows = txn.scan_prefix_from(
-            &keys::remotes::of_remote(table::TIER_NAME, remote),
-            &keys::remotes::of_tier(table::TIER_NAME, remote, &[from]),
-            PAGE_ROWS,
-        )?;
-        let entries = rows.iter().map(|(_, value)| TierEntry::from_bytes(value)).collect::<Result<Vec<_>, _>>()?;
-        entries.iter().filter(|entry| !stays(entry.place)).try_for_each(|entry| Queue::Fetch.add(txn, *entry))?;
-        tier_rows::update(txn, remote, |tier| tier.sweep = entries.get(PAGE_ROWS - 1).map(|last| last.place.name + 1))?;
-    }
-    if let Some(from) = &tier.scan {
-        let rows = txn.scan_prefix_from(&from[..1], from, PAGE_ROWS)?;
-        for (key, value) in &rows {
-            tier_rows::place(txn, Partition(u16::from_be_bytes([key[1], key[2]])), &ObjectRow::from_bytes(value)?)?;
+        if work >= PAGE_WORK {
+            break;
         }
-        let next_table = (from[0] == table::OBJECT).then(|| vec![table::OLD_VERSION]);
-        let next = rows.get(PAGE_ROWS - 1).map(|(key, _)| keys::after(key)).or(next_table);
-        tier_rows::update(txn, remote, |tier| tier.scan = next.map(Into::into))?;
+        txn.delete(key);
+        let Some(blob) = txn.get::<BlobRow>(&blob_key(entry))? else { continue };
+        let Some(place) = blob.remote.filter(|place| place.name == entry.place.name) else { continue };
+        work += blob.extents.len();
+        if stays(cluster, place) {
+            keep_or_drop_copy(txn, env, entry, blob)?;
+        } else {
+            // If its class returns before the sweep has come here, the fetch gives the copy its expiry back.
+            Queue::Fetch.add(txn, TierEntry { place, ..entry })?;
+        }
     }
     Ok(())
+}
+
+/// Queues a page of the blobs whose class has left the remote.
+fn sweep(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: u64, from: u64) -> Applied {
+    let rows = txn.scan_prefix_from(
+        &keys::remotes::of_remote(table::TIER_NAME, remote),
+        &keys::remotes::of_tier(table::TIER_NAME, remote, &[from]),
+        PAGE_ROWS,
+    )?;
+    let entries = rows.iter().map(|(_, value)| TierEntry::from_bytes(value)).collect::<Result<Vec<_>, _>>()?;
+    entries.iter().filter(|entry| !stays(cluster, entry.place)).try_for_each(|entry| Queue::Fetch.add(txn, *entry))?;
+    let next = entries.get(PAGE_ROWS - 1).map(|last| last.place.name + 1);
+    Ok(tier_rows::update(txn, remote, |tier| tier.sweep = next)?)
+}
+
+/// Queues the blobs of a page of versions that do not lie where their class says.
+fn scan(txn: &mut Txn<'_>, remote: u64, from: &[u8]) -> Applied {
+    let rows = txn.scan_prefix_from(&from[..1], from, PAGE_ROWS)?;
+    let next_table = (from[0] == table::OBJECT).then(|| vec![table::OLD_VERSION]);
+    let (mut next, mut work) = (rows.get(PAGE_ROWS - 1).map(|(key, _)| keys::after(key)).or(next_table), 0);
+    for (key, value) in rows {
+        if work >= PAGE_WORK {
+            next = Some(key);
+            break;
+        }
+        let row = ObjectRow::from_bytes(&value)?;
+        work += row.body.blobs.len();
+        tier_rows::place(txn, Partition(u16::from_be_bytes([key[1], key[2]])), &row)?;
+    }
+    Ok(tier_rows::update(txn, remote, |tier| tier.scan = next.map(Into::into))?)
 }
 
 fn free_unknown(txn: &mut Txn<'_>, remote: u64, tier: &TierRow, listed: &FreedNames) -> Applied {
@@ -329,7 +366,8 @@ fn free_unknown(txn: &mut Txn<'_>, remote: u64, tier: &TierRow, listed: &FreedNa
             tier_rows::free(txn, remote, FreedName { piece_count: one.piece_count.max(known.piece_count), ..*one });
         }
     }
-    Ok(())
+    let Some(last) = listed.names.iter().take(BATCH_MAX).next_back() else { return Ok(()) };
+    Ok(tier_rows::update(txn, remote, |tier| tier.inventory_from = last.name)?)
 }
 
 fn note_deleted(txn: &mut Txn<'_>, remote: u64, deleted: &FreedNames) -> Applied {

@@ -146,7 +146,7 @@ impl DuePage {
         let (key, row) = (keys::object_key_of(&place).unwrap_or_default(), ObjectRow::from_bytes(value)?);
         match rules.due(txn, &key, &row)? {
             None => {}
-            Some(Due::Transition(class)) if rules.moves_bytes(&row, class) => {
+            Some(Due::Transition(class)) if rules.moves_bytes(txn, &row, class)? => {
                 let target = VersionRef::of(self.bucket, &key, &row);
                 self.transitions.push(Transition { target, class, day_ms: rules.time.day_ms, bodies: Vec::new() });
             }

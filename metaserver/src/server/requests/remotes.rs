@@ -123,8 +123,11 @@ fn read(
         RemoteQuestion::Fetches(_) => {
             (view.tier_entries, next) = page(txn, &keys::remotes::of_remote(table::TIER_FETCH, remote), cursor)?
         }
+        RemoteQuestion::Restores(_) => {
+            (view.tier_entries, next) = page(txn, &keys::remotes::of_remote(table::TIER_RESTORE, remote), cursor)?
+        }
         RemoteQuestion::Freed(_) => {
-            (view.freed, _) = page(txn, &keys::remotes::of_remote(table::TIER_FREED, remote), &[])?
+            (view.freed, _) = page(txn, &keys::remotes::of_remote(table::TIER_FREED, remote), cursor)?
         }
         RemoteQuestion::Archive(ref target) => view.archive = tiering::archive_state(txn, target, clock_ms)?,
         RemoteQuestion::AccountRows(_) => (view.account_rows, next) = accounts::page_of_rows(txn, cursor, PAGE_ROWS)?,

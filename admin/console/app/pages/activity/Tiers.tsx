@@ -20,9 +20,11 @@ export function Tiers({ tiers }: { tiers: Tier[] }) {
   );
 }
 
-function TierState({ problem, searching, stored_bytes, to_move_bytes, to_fetch_bytes }: Tier) {
+function TierState({ problem, searching, stored_bytes, to_move_bytes, to_fetch_bytes, fetched_bytes }: Tier) {
   if (problem) return <Name of={problem} />;
   if (!searching && !to_move_bytes && !to_fetch_bytes) return <>{t("replication.idle")}</>;
-  const share = to_move_bytes ? stored_bytes / (stored_bytes + to_move_bytes) : undefined;
+  const done = to_move_bytes ? stored_bytes : fetched_bytes;
+  const waiting = to_move_bytes || to_fetch_bytes;
+  const share = waiting ? done / (done + waiting) : undefined;
   return <progress value={share} aria-label={t("activity.under_way")} />;
 }
