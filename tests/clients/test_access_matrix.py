@@ -76,6 +76,7 @@ ROWS = [
     ("GET key?legal-hold", "GetObjectLegalHold", ""),
     ("PUT key?legal-hold", "PutObjectLegalHold", ""),
     ("PUT key?encryption", "UpdateObjectEncryption", ""),
+    ("POST key?restore", "RestoreObject", ""),
     ("PUT new?", "PutObject", "bucket write"),
     ("PUT new? x-amz-acl:public-read", "PutObject PutObjectAcl", "bucket write"),
     ("PUT new? x-amz-tagging:a=b", "PutObject PutObjectTagging", "bucket write"),

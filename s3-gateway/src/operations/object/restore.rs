@@ -19,6 +19,7 @@ const HEADER: &str = "x-amz-restore";
 
 /// `POST /BUCKET/KEY?restore`. All tiers are equally fast.
 pub async fn object(call: &mut Call) -> S3Result<Reply> {
+    let bucket = call.bucket().await?;
     let root = call.document("RestoreRequest", &DOCUMENT).await?;
     if ["Type", "SelectParameters", "OutputLocation"].iter().any(|name| root.child(name).is_some()) {
         return Err(S3Error::new(Code::NotImplemented, "A restore with S3 Select is not implemented"));
@@ -30,7 +31,6 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let Some(days) = u64::try_from(days).ok().filter(|days| (1..=DAYS_MAX).contains(days)) else {
         return Err(invalid_argument("Days", &days.to_string(), "Days must be between 1 and 36,500."));
     };
-    let bucket = call.bucket().await?;
     let object = versioning::target(call, &bucket).await?;
     if !class::number(&object.meta.storage_class).is_some_and(class::is_archive) {
         return Err(S3Error::new(
