@@ -67,7 +67,10 @@ class Store:
 
     def restic(self, *argv) -> bytes:
         with self.start_restic(*argv) as process:
-            output, errors = process.communicate()
+            try:
+                output, errors = process.communicate(timeout=300)
+            finally:
+                process.kill()
         assert process.returncode == 0, (argv, output[-3000:], errors)
         return output
 

@@ -180,13 +180,20 @@ def test_a_backup_that_is_killed_does_not_send_again_what_it_has_indexed(home, s
 
 
 def test_a_backup_reads_a_part_back_and_so_finds_damage(home, store):
-    bucket = home.new_bucket(key=harness.noise("key", MIB))
+    """A run reads one pack at random, and adds a sound one of directories. So each run gets a pack of data to be damaged too."""
+    bucket, damaged = home.new_bucket(), set()
     home.plan(store, "--only", bucket)
-    home.back_up()
-    sizes = store.sizes("data/")
-    store.flip_a_byte(max(sizes, key=sizes.get))
-    # Each run reads one of the few packs.
-    harness.wait_for("the finding", lambda: home.command("backup", "run").returncode == 7 and "backup_damaged" in home.findings())
+
+    def is_found() -> bool:
+        home.s3.put_object(Bucket=bucket, Key=(key := str(len(damaged))), Body=harness.noise(key, MIB))
+        code = home.command("backup", "run").returncode
+        for pack in {pack for pack, size in store.sizes("data/").items() if size >= MIB} - damaged:
+            store.flip_a_byte(pack)
+            damaged.add(pack)
+        return code == 7
+
+    harness.wait_for("a run has a problem", is_found)
+    harness.wait_for("the finding", lambda: "backup_damaged" in home.findings())
 
 
 def test_the_metadata_is_recovered_from_its_copy_in_a_remote(home, store, tmp_path):
