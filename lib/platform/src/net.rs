@@ -4,7 +4,7 @@
 //! on (a delayed small answer costs 40 ms); an accept loop survives a lack of file descriptors.
 //!
 //! On a simulated machine the host part of an address is a process name ("m1:7000"); one call of write is one
-//! unit that is delivered, lost or repeated whole, so frames should be written by one (vectored) write each.
+//! unit that is delivered, lost or repeated whole, so a (vectored) write should have whole frames.
 
 pub mod detached;
 pub(crate) mod simulated;
@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
 use self::simulated::SimListener;
@@ -37,6 +37,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const SILENCE_MS: libc::c_int = 120_000;
 /// The type of the record with which a TLS client begins.
 const TLS_HANDSHAKE: u8 = 22;
+/// Bytes that are read at once below TLS. rustls asks for 4 KiB at a time, which would be a system call each.
+const TLS_READ_BYTES: usize = 32 << 10;
 /// Bytes in flight each way in a [`pair`].
 const PAIR_CAPACITY: usize = 1 << 20;
 
@@ -109,7 +111,7 @@ pub struct Stream {
 pub(crate) enum StreamKind {
     Tcp(TcpStream),
     Local(UnixStream),
-    Tls(Box<tokio_rustls::TlsStream<Stream>>),
+    Tls(Box<tokio_rustls::TlsStream<BufReader<Stream>>>),
     Memory(DuplexStream),
     Simulated(SimStream),
 }
@@ -248,6 +250,11 @@ impl Stream {
         let peer = stream.peer_addr()?.to_string();
         let local = stream.local_addr()?.to_string();
         Ok(Stream { kind: StreamKind::Tcp(stream), peer, local })
+    }
+
+    /// The stream as TLS runs over it.
+    pub(crate) fn buffered(self) -> BufReader<Stream> {
+        BufReader::with_capacity(TLS_READ_BYTES, self)
     }
 
     /// Lets the peer stop reading indefinitely while its machine still responds, as a paused video does. Otherwise a

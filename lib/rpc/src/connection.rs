@@ -17,7 +17,7 @@ use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::call::Reply;
 use crate::handshake;
-use crate::wire::{Outgoing, WireError, read_frame, write_frame};
+use crate::wire::{Outgoing, WireError, read_frame, write_queued};
 
 /// Requests that may wait for the socket.
 const QUEUE_MAX: usize = 1024;
@@ -73,11 +73,8 @@ impl Connection {
         let sender_waiting = Rc::clone(&waiting);
         let send_key = opened.send;
         let sender = platform.tasks().spawn(async move {
-            while let Some(frame) = outgoing.recv().await {
-                if let Err(error) = write_frame(&mut writer, frame, send_key.as_ref()).await {
-                    tracing::debug!(%error, "sending side of a connection ended");
-                    break;
-                }
+            if let Err(error) = write_queued(&mut writer, &mut outgoing, send_key.as_ref()).await {
+                tracing::debug!(%error, "sending side of a connection ended");
             }
             sender_waiting.close();
         });

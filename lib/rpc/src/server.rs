@@ -23,7 +23,7 @@ use crate::budget::Budget;
 use crate::call::{Call, Handler, Reply, run};
 use crate::handshake;
 use crate::incarnation::{Incarnation, superseded};
-use crate::wire::{Incoming, Outgoing, WireError, read_frame, write_frame};
+use crate::wire::{Incoming, Outgoing, WireError, read_frame, write_queued};
 
 /// Settings of a serving side.
 #[derive(Clone)]
@@ -130,11 +130,8 @@ async fn connection(
     let generation = || config.tls.as_ref().map_or(0, MutualTls::generation);
     let mut looked = (platform.clock().now(), generation());
     let sender = platform.tasks().spawn(async move {
-        while let Some(frame) = outgoing.recv().await {
-            if write_frame(&mut writer, frame, send_key.as_ref()).await.is_err() {
-                break;
-            }
-        }
+        // The receiving side notices a broken connection too.
+        let _ = write_queued(&mut writer, &mut outgoing, send_key.as_ref()).await;
     });
     let result = loop {
         let frame = match read_frame(&mut reader, config.cluster, opened.receive.as_ref()).await {

@@ -1,4 +1,4 @@
-//! Frames on a stream: one frame is one write; a reader bounds every length before it allocates.
+//! Frames on a stream: a write has whole frames; a reader bounds every length before it allocates.
 
 use bytes::Bytes;
 use crypto::mac::FrameMac;
@@ -7,6 +7,7 @@ use proto::error::CodecError;
 use proto::frame::{FrameHeader, FrameKind, HEADER_LEN, PROTOCOL_VERSION, payload_checksum, set_mac};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
 use types::checksum::crc64_after;
 use types::ids::{ClusterId, RequestId, StoreId};
 
@@ -51,6 +52,9 @@ pub(crate) struct Incoming {
 /// Frames whose payload is below this are copied into one buffer with the header.
 const COPY_MAX: usize = 16 << 10;
 
+/// A write takes no further frame once it has this many bytes.
+const GATHERED_MAX: usize = 48 << 10;
+
 /// Bytes of a payload that are checked when they have arrived: few enough to be in the processor's cache still.
 const CHECKED_AT_ONCE: usize = 64 << 10;
 
@@ -59,6 +63,33 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
     frame: Outgoing,
     mac: Option<&FrameMac>,
 ) -> Result<(), WireError> {
+    let mut gathered = Vec::new();
+    let payload = encode(frame, mac, &mut gathered);
+    write(stream, gathered, payload).await
+}
+
+/// Writes what is queued until the queue closes. Frames that wait at the same moment share a write; a lone one never waits.
+pub(crate) async fn write_queued<W: AsyncWrite + Unpin>(
+    stream: &mut W,
+    queue: &mut mpsc::Receiver<Outgoing>,
+    mac: Option<&FrameMac>,
+) -> Result<(), WireError> {
+    while let Some(first) = queue.recv().await {
+        let mut gathered = Vec::new();
+        let mut payload = encode(first, mac, &mut gathered);
+        while payload.is_empty()
+            && gathered.len() < GATHERED_MAX
+            && let Ok(next) = queue.try_recv()
+        {
+            payload = encode(next, mac, &mut gathered);
+        }
+        write(stream, gathered, payload).await?;
+    }
+    Ok(())
+}
+
+/// Appends a frame to `out`. Returns its payload if that is too large to be copied: it must be written next.
+fn encode(frame: Outgoing, mac: Option<&FrameMac>, out: &mut Vec<u8>) -> Bytes {
     let header = FrameHeader {
         versions: (PROTOCOL_VERSION, PROTOCOL_VERSION),
         kind: frame.kind,
@@ -77,16 +108,17 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
         let tag = mac.tag(&[&bytes[..64], &frame.message]);
         set_mac(&mut bytes, tag);
     }
-    let mut out = Vec::with_capacity(HEADER_LEN + frame.message.len() + frame.payload.len().min(COPY_MAX));
+    let (copied, left) =
+        if frame.payload.len() <= COPY_MAX { (frame.payload, Bytes::new()) } else { (Bytes::new(), frame.payload) };
+    out.reserve(HEADER_LEN + frame.message.len() + copied.len());
     out.extend_from_slice(&bytes);
     out.extend_from_slice(&frame.message);
-    if frame.payload.len() <= COPY_MAX {
-        out.extend_from_slice(&frame.payload);
-        stream.write_all(&out).await?;
-    } else {
-        let mut parts = bytes::Buf::chain(Bytes::from(out), frame.payload);
-        stream.write_all_buf(&mut parts).await?;
-    }
+    out.extend_from_slice(&copied);
+    left
+}
+
+async fn write<W: AsyncWrite + Unpin>(stream: &mut W, gathered: Vec<u8>, payload: Bytes) -> Result<(), WireError> {
+    stream.write_all_buf(&mut bytes::Buf::chain(gathered.as_slice(), payload)).await?;
     // TLS may hold a part of it back.
     stream.flush().await?;
     Ok(())
@@ -125,4 +157,81 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
         return Err(WireError::Mac);
     }
     Ok(Incoming { header, message, payload })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, IoSlice};
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// Keeps each write apart.
+    #[derive(Default)]
+    struct Writes(Vec<Vec<u8>>);
+
+    impl AsyncWrite for Writes {
+        fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+            self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+        }
+
+        fn poll_write_vectored(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            parts: &[IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            let write: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+            let len = write.len();
+            self.0.push(write);
+            Poll::Ready(Ok(len))
+        }
+
+        fn is_write_vectored(&self) -> bool {
+            true
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[test]
+    fn frames_that_wait_together_share_bounded_writes_and_keep_their_order() {
+        let lens = [0, 100, COPY_MAX + 1, COPY_MAX, COPY_MAX, COPY_MAX, 5, 0];
+        let (queue, mut queued) = mpsc::channel(lens.len());
+        for (call, len) in (0..).zip(lens) {
+            let frame = Outgoing {
+                kind: FrameKind::Request,
+                cluster: ClusterId(1),
+                store: StoreId(0),
+                call,
+                request: RequestId(0),
+                deadline_ms: 0,
+                message: vec![1, 2],
+                payload: vec![call as u8; len].into(),
+            };
+            assert!(queue.try_send(frame).is_ok());
+        }
+        drop(queue);
+        let mut writes = Writes::default();
+        write_queued(&mut writes, &mut queued, None).now_or_never().expect("nothing waits").expect("written");
+        let calls_of = |mut write: &[u8]| {
+            let mut calls = Vec::new();
+            while let Some(Ok(frame)) = read_frame(&mut write, ClusterId(1), None).now_or_never() {
+                let call = frame.header.call;
+                assert_eq!(frame.payload, vec![call as u8; lens[call as usize]]);
+                calls.push(call);
+            }
+            calls
+        };
+        let calls: Vec<Vec<u64>> = writes.0.iter().map(|write| calls_of(write)).collect();
+        assert_eq!(calls, [vec![0, 1, 2], vec![3, 4, 5], vec![6, 7]]);
+    }
 }

@@ -131,7 +131,7 @@ impl MutualTls {
         let server = self.0.configs.lock().server.clone();
         let (peer, local) = (stream.peer.clone(), stream.local.clone());
         let inside = TlsAcceptor::from(server)
-            .accept(stream)
+            .accept(stream.buffered())
             .await
             .map_err(|source| TlsError::Handshake { peer: peer.clone(), source })?;
         let leaf = inside.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -153,7 +153,7 @@ impl MutualTls {
         let (peer, local) = (stream.peer.clone(), stream.local.clone());
         let name = ServerName::try_from(self.0.name.clone()).map_err(|_| TlsError::ServerName(self.0.name.clone()))?;
         let inside = TlsConnector::from(client)
-            .connect(name, stream)
+            .connect(name, stream.buffered())
             .await
             .map_err(|source| TlsError::Handshake { peer: peer.clone(), source })?;
         let leaf = inside.get_ref().1.peer_certificates().and_then(<[_]>::first);
