@@ -157,10 +157,17 @@ fn side_by_side(lanes: &mut [LaneJob<'_>]) {
 
 fn run(state: &mut [[u32; LANES]; 4], blocks: [&[[u8; BLOCK]]; LANES], count: usize) {
     #[cfg(target_arch = "x86_64")]
-    if std::arch::is_x86_feature_detected!("avx2") {
+    if std::arch::is_x86_feature_detected!("avx512vl") {
         // SAFETY: the processor has what the function is compiled for.
-        return unsafe { avx2::run(state, blocks, count) };
+        return unsafe { x86::run_avx512(state, blocks, count) };
+    } else if std::arch::is_x86_feature_detected!("avx2") {
+        // SAFETY: as above.
+        return unsafe { x86::run_avx2(state, blocks, count) };
     }
+    run_plain(state, blocks, count);
+}
+
+fn run_plain(state: &mut [[u32; LANES]; 4], blocks: [&[[u8; BLOCK]]; LANES], count: usize) {
     let mut words = state.map(Plain);
     #[expect(clippy::needless_range_loop, reason = "it counts blocks, of all lanes")]
     for number in 0..count {
@@ -260,11 +267,11 @@ impl Word for Plain {
 }
 
 #[cfg(target_arch = "x86_64")]
-mod avx2 {
+mod x86 {
     use super::{BLOCK, LANES, Word, compress};
     use std::arch::x86_64::*;
 
-    /// A word of each lane. Made only inside [`run`], whose caller has seen that the processor has AVX2.
+    /// A word of each lane. Made only inside a kernel, whose caller has seen that the processor has AVX2.
     #[derive(Clone, Copy)]
     struct Vector(__m256i);
 
@@ -305,24 +312,32 @@ mod avx2 {
         }
     }
 
-    #[target_feature(enable = "avx2")]
-    pub(super) fn run(state: &mut [[u32; LANES]; 4], blocks: [&[[u8; BLOCK]]; LANES], count: usize) {
-        let load = |lanes: &[u32; LANES]| {
-            // SAFETY: 32 bytes, at any address.
-            Vector(unsafe { _mm256_loadu_si256(lanes.as_ptr().cast()) })
+    /// Defines the loop over the blocks, compiled for these instructions.
+    macro_rules! kernel {
+        ($name:ident, $features:literal) => {
+            #[target_feature(enable = $features)]
+            pub(super) fn $name(state: &mut [[u32; LANES]; 4], blocks: [&[[u8; BLOCK]]; LANES], count: usize) {
+                let load = |lanes: &[u32; LANES]| {
+                    // SAFETY: 32 bytes, at any address.
+                    Vector(unsafe { _mm256_loadu_si256(lanes.as_ptr().cast()) })
+                };
+                let mut words = [load(&state[0]), load(&state[1]), load(&state[2]), load(&state[3])];
+                for number in 0..count {
+                    let first = transposed(std::array::from_fn(|lane| &blocks[lane][number]), 0);
+                    let second = transposed(std::array::from_fn(|lane| &blocks[lane][number]), 1);
+                    compress(&mut words, &std::array::from_fn(|word| [first, second][word / 8][word % 8]));
+                }
+                for (lanes, word) in state.iter_mut().zip(words) {
+                    // SAFETY: 32 bytes, at any address.
+                    unsafe { _mm256_storeu_si256(lanes.as_mut_ptr().cast(), word.0) };
+                }
+            }
         };
-        let mut words = [load(&state[0]), load(&state[1]), load(&state[2]), load(&state[3])];
-        #[expect(clippy::needless_range_loop, reason = "it counts blocks, of all lanes")]
-        for number in 0..count {
-            let first = transposed(std::array::from_fn(|lane| &blocks[lane][number]), 0);
-            let second = transposed(std::array::from_fn(|lane| &blocks[lane][number]), 1);
-            compress(&mut words, &std::array::from_fn(|word| [first, second][word / 8][word % 8]));
-        }
-        for (lanes, word) in state.iter_mut().zip(words) {
-            // SAFETY: 32 bytes, at any address.
-            unsafe { _mm256_storeu_si256(lanes.as_mut_ptr().cast(), word.0) };
-        }
     }
+
+    kernel!(run_avx2, "avx2");
+    // On the same registers, AVX-512 has one instruction for a rotation and one for each round's logic.
+    kernel!(run_avx512, "avx512vl");
 
     /// Of half a block (0 or 1) of each lane its eight words, each as a vector of the lanes.
     #[inline]
@@ -356,10 +371,12 @@ mod avx2 {
 #[inline(always)]
 fn compress<W: Word>(state: &mut [W; 4], words: &[W; 16]) {
     let [mut a, mut b, mut c, mut d] = *state;
+    // The compiler adds a constant that it knows last, which makes the chain of each step one addition longer.
+    let sines = std::hint::black_box(&SINES);
     // Unrolled, so that words and rotations are constants.
     macro_rules! step {
         ($round:literal, $step:literal, $a:ident, $b:ident, $c:ident, $d:ident, $index:expr, $mix:expr) => {
-            let known = words[$index($step) % 16].plus(W::of(SINES[$round * 16 + $step]));
+            let known = words[$index($step) % 16].plus(W::of(sines[$round * 16 + $step]));
             let sum = $a.plus(known).plus($mix($b, $c, $d));
             $a = sum.left(SHIFTS[$round][$step % 4]).plus($b);
         };
@@ -429,6 +446,26 @@ mod tests {
                 stream.update(&bytes[cut.min(len)..]);
                 assert_eq!(stream.finish(), md5(&bytes), "{len} {cut}");
             }
+        }
+    }
+
+    #[test]
+    #[cfg(target_arch = "x86_64")]
+    fn each_kernel_that_the_processor_has_agrees_with_the_portable_one() {
+        let messages: [Vec<u8>; LANES] = std::array::from_fn(|lane| noise(lane as u64 + 1, 640));
+        let blocks = messages.each_ref().map(|message| message.as_chunks().0);
+        let start = super::START.map(|word| [word; LANES]);
+        let (mut expected, mut avx2, mut avx512) = (start, start, start);
+        super::run_plain(&mut expected, blocks, 10);
+        if std::arch::is_x86_feature_detected!("avx2") {
+            // SAFETY: the processor has the instructions.
+            unsafe { super::x86::run_avx2(&mut avx2, blocks, 10) };
+            assert_eq!(avx2, expected);
+        }
+        if std::arch::is_x86_feature_detected!("avx512vl") {
+            // SAFETY: as above.
+            unsafe { super::x86::run_avx512(&mut avx512, blocks, 10) };
+            assert_eq!(avx512, expected);
         }
     }
 
