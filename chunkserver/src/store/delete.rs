@@ -10,14 +10,13 @@
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
-use bytes::Bytes;
 use platform::disk::DiskError;
 use platform::injected::InjectedBug;
 use proto::disk::record::{RecordHeader, RecordKind};
 use types::ids::{PlacementId, RequestId};
 
 use super::shard::{PendingDeletion, Shard};
-use super::write::encode;
+use super::payload::Payload;
 use super::{ShardTable, Store, StoreError};
 
 /// The next step of a delete request.
@@ -113,7 +112,7 @@ impl Store {
             deleting.filter_map(|deleting| self.tombstone(&deleting.shard)).collect()
         };
         for (position, header) in &tombstones {
-            let block = encode(self.0.id, header, Bytes::new());
+            let block = Payload::default().record(self.0.id, header);
             match self.0.data.write_at(*position, block).await {
                 // The file cannot have that block, so no record of the shard is there either.
                 Ok(()) | Err(DiskError::TooLarge { .. }) => {}

@@ -13,6 +13,7 @@ pub mod fabricate;
 mod flush;
 mod inventory;
 mod maintain;
+mod payload;
 mod prewrite;
 mod read;
 mod record_lists;

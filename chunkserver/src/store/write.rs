@@ -8,17 +8,16 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use platform::buffer::Buffer;
 use platform::clock::Instant;
 use platform::disk::DiskError;
 use platform::injected::InjectedBug;
 use proto::chunk::ShardState;
 use proto::disk::packed::RecordRef;
-use proto::disk::record::{BLOCK, PAYLOAD_MAX, RecordHeader, RecordKind, is_inline, record_len};
-use types::checksum::crc64;
-use types::ids::{Epoch, PlacementId, RequestId, StoreId};
+use proto::disk::record::{PAYLOAD_MAX, RecordHeader, RecordKind, record_len};
+use types::ids::{Epoch, PlacementId, RequestId};
 
 use super::allocate::Placed;
+use super::payload::Payload;
 use super::shard::{RecordPlace, Refusal, Shard, ShardKey, Verdict};
 use super::shards::Shards;
 use super::slots::Slots;
@@ -91,7 +90,8 @@ impl Store {
             return Err(StoreError::Failed);
         }
         let len = payload.len() as u64;
-        let checksum = crc64(&payload);
+        let payload = Payload::new(payload);
+        let checksum = payload.checksum();
         let epoch = self.injected_epoch(target, epoch);
         let pieces = loop {
             let changed = self.0.changed.notified();
@@ -189,7 +189,7 @@ impl Store {
         epoch: Epoch,
         kind: RecordKind,
         offset: u64,
-        payload: &Bytes,
+        payload: &Payload,
         pieces: &[RecordPlace],
         request: RequestId,
         ticket: u64,
@@ -208,7 +208,6 @@ impl Store {
             if self.with_shard(target, |_| ()).is_err() {
                 break;
             }
-            let part = payload.slice(at..at + piece.len);
             let header = RecordHeader {
                 kind,
                 shard: target.index,
@@ -223,7 +222,7 @@ impl Store {
                 slot_index: piece.slot_index,
                 request,
             };
-            let parts = encode(self.0.id, &header, part);
+            let parts = payload.piece(at..at + piece.len).record(self.0.id, &header);
             written = if purpose.may_use_reserve() {
                 let write = async || self.write_record(is_alone, piece.position, parts.clone()).await;
                 self.0.disk.at_any_rate(record_len(piece.len) as u64, write).await
@@ -443,7 +442,7 @@ impl Store {
             }
             (shard.started(kind, shard.accepted_len(), 0, 0, Vec::new()), shard.accepted_len())
         };
-        let none = Bytes::new();
+        let none = Payload::default();
         self.write_pieces(Purpose::Control, target, epoch, kind, len, &none, &pieces, request, ticket).await?;
         self.settled(target, epoch, ticket).await?;
         if let Some(shard) = self.0.state.borrow_mut().shards.open_mut(target.placement) {
@@ -482,24 +481,4 @@ fn give_back_abandoned(shard: &mut Shard, slots: &mut Slots) {
     if shard.writing == 0 {
         slots.give_back(shard.abandoned.drain(..));
     }
-}
-
-/// The parts of one device write: header block, payload, padding.
-pub(super) fn encode(store: StoreId, header: &RecordHeader, payload: Bytes) -> Vec<Bytes> {
-    let mut block = Buffer::zeroed(BLOCK);
-    header.encode(store, &payload, &mut block);
-    if is_inline(payload.len()) {
-        return vec![block.freeze()];
-    }
-    let whole = payload.len() / BLOCK * BLOCK;
-    let mut parts = vec![block.freeze()];
-    if whole > 0 {
-        parts.push(payload.slice(..whole));
-    }
-    if whole < payload.len() {
-        let mut last = Buffer::zeroed(BLOCK);
-        last[..payload.len() - whole].copy_from_slice(&payload[whole..]);
-        parts.push(last.freeze());
-    }
-    parts
 }

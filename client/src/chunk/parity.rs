@@ -47,7 +47,7 @@ impl Parity {
                 out
             })
             .collect();
-        columns.extend((0..m).map(|_| Buffer::zeroed(len)));
+        columns.extend((0..m).map(|_| Buffer::stale(len)));
         encode(&coder, k, &mut columns);
         let number = self.appends.get();
         self.appends.set(number + 1);

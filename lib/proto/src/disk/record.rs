@@ -101,20 +101,31 @@ pub fn payload_start(len: usize) -> usize {
     if is_inline(len) { HEADER_LEN + 8 * blocks(len) } else { BLOCK }
 }
 
+/// The checksum table of a payload: eight bytes for each block.
+pub fn checksum_table(payload: &[u8]) -> Vec<u8> {
+    let mut table = Vec::with_capacity(8 * blocks(payload.len()));
+    for block in payload.chunks(BLOCK) {
+        table.extend_from_slice(&crc64(block).to_le_bytes());
+    }
+    table
+}
+
 impl RecordHeader {
     /// Writes the header block (exactly [`BLOCK`] zeroed bytes) for `payload`, which lies in it if
     /// it is inline and is written behind it by the caller otherwise.
     pub fn encode(&self, store: StoreId, payload: &[u8], block: &mut [u8]) {
+        self.encode_with_table(store, payload, &checksum_table(payload), block);
+    }
+
+    /// [`RecordHeader::encode`] for a payload whose [`checksum_table`] is known.
+    pub fn encode_with_table(&self, store: StoreId, payload: &[u8], table: &[u8], block: &mut [u8]) {
         assert_eq!(block.len(), BLOCK, "header block");
         assert_eq!(payload.len(), self.payload_len as usize, "payload and header disagree");
         assert!(payload.len() <= PAYLOAD_MAX, "payload too long for a record");
         let inline = is_inline(payload.len());
         let table_end = HEADER_LEN + 8 * blocks(payload.len());
-        for (at, part) in payload.chunks(BLOCK).enumerate() {
-            let at = HEADER_LEN + 8 * at;
-            block[at..at + 8].copy_from_slice(&crc64(part).to_le_bytes());
-        }
-        let table_crc = crc64(&block[HEADER_LEN..table_end]);
+        block[HEADER_LEN..table_end].copy_from_slice(table);
+        let table_crc = crc64(table);
         block[0..4].copy_from_slice(&MAGIC.to_le_bytes());
         block[4..6].copy_from_slice(&VERSION.to_le_bytes());
         block[6] = match self.kind {
