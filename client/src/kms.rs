@@ -8,9 +8,10 @@ use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use futures_util::future::LocalBoxFuture;
 use proto::ask::{self, TypedQuery};
-use proto::encryption::{AskDataKey, ChangeKmsKey, DataKeyView, KmsAction, KmsKeyRow, KmsStatus};
+use proto::encryption::{AskDataKey, ChangeKmsKey, DataKeyView, KmsAction, KmsKeyRow, KmsStatus, ObjectEncryption};
 use proto::operations::Body;
 use proto::refusal::Refusal;
+use proto::rows::ObjectRow;
 use thiserror::Error;
 use types::ids::Partition;
 
@@ -111,6 +112,13 @@ impl KeyService for ClusterKms {
         let answer = self.ask(ask::UnwrapKey(request(by, suite, wrapped)));
         Box::pin(async move { Ok(DataKey { suite, secret: Secret::new(answer.await?) }) })
     }
+}
+
+/// The data key that came with an object's row.
+pub(crate) fn data_key_of(object: &ObjectRow, unwrapped: DataKeyView) -> Option<DataKey> {
+    let secret = Secret::new(unwrapped.key);
+    let stored: ObjectEncryption = proto::decode(&object.meta.encryption).ok()?;
+    Some(DataKey { suite: GcmSuite::of_number(stored.suite)?, secret })
 }
 
 fn request(by: &KeyUse<'_>, suite: GcmSuite, key: &[u8]) -> Box<AskDataKey> {

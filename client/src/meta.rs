@@ -391,7 +391,8 @@ impl MetaClient {
         self.send_query(Query { generations: Some(generations), ..query_of(ask) }, PATIENCE).await
     }
 
-    async fn send_query(&self, query: Query, patience: Duration) -> Result<Box<View>, MetaError> {
+    async fn send_query(&self, mut query: Query, patience: Duration) -> Result<Box<View>, MetaError> {
+        query.follower_terms = self.0.peers.follower_terms().get();
         match self.ask_for(self.0.peers.new_request(), &Request::Query(query), patience).await?.answer {
             Answer::View(view) => Ok(view),
             _ => Err(unexpected_answer()),
@@ -578,5 +579,5 @@ fn outcome_of(reply: Reply) -> Result<Box<Outcome>, MetaError> {
 
 fn query_of(ask: Ask) -> Query {
     let known_level = if matches!(ask, Ask::Cluster(_)) { proto::level::CURRENT } else { 0 };
-    Query { ask: Some(ask), generations: None, known_level }
+    Query { ask: Some(ask), known_level, ..Query::default() }
 }

@@ -103,7 +103,7 @@ impl TransitionWorker {
         let (context, target) = (&self.objects.0, &transition.target);
         let class = *class::NAMES.get(transition.class as usize).ok_or(ObjectError::Replaced)?;
         let (key, version) = (target.key.clone(), Some(target.version));
-        let ask = AskObject { bucket: target.bucket, key, version, blobs_up_to_size: None };
+        let ask = AskObject { bucket: target.bucket, key, version, ..AskObject::default() };
         let view = context.meta.query(ask::Object(ask)).await?;
         let row = view
             .object

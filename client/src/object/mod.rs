@@ -47,7 +47,7 @@ use crate::blob::{BlobConfig, Blobs};
 use crate::chunk::reader::ChunkReader;
 use crate::chunk::writer::ChunkWriter;
 use crate::error::ObjectError;
-use crate::kms::ClusterKms;
+use crate::kms::{self, ClusterKms};
 use crate::level::KnownLevel;
 use crate::lookups::{ChangeCount, LookupCache};
 use crate::meta::MetaClient;
@@ -382,9 +382,27 @@ impl Objects {
         key: &ObjectKey,
         version: Option<u64>,
     ) -> Result<ObjectInfo, ObjectError> {
-        let blobs_up_to_size = Some(self.0.blobs.config().blobs_up_to_size);
-        let ask = ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version, blobs_up_to_size });
-        let view = self.query_in(bucket, ask).await?;
+        self.look_up(bucket, key, AskObject { version, ..AskObject::default() }).await
+    }
+
+    /// [`Objects::head_version`] before a read: the data key comes with the same answer, if the cluster's key service
+    /// can unwrap it. Only a gateway may ask that.
+    #[boxed(?Send)]
+    pub async fn head_with_data_key(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: Option<u64>,
+    ) -> Result<ObjectInfo, ObjectError> {
+        let unwrap_for_origin = Some(bucket.origin.id);
+        self.look_up(bucket, key, AskObject { version, unwrap_for_origin, ..AskObject::default() }).await
+    }
+
+    /// `wanted` has what is asked beyond bucket and key.
+    async fn look_up(&self, bucket: &BucketInfo, key: &ObjectKey, wanted: AskObject) -> Result<ObjectInfo, ObjectError> {
+        let (version, blobs_up_to_size) = (wanted.version, Some(self.0.blobs.config().blobs_up_to_size));
+        let ask = AskObject { bucket: bucket.id, key: key.as_str().to_owned(), blobs_up_to_size, ..wanted };
+        let view = self.query_in(bucket, ask::Object(ask)).await?;
         if view.object.as_ref().is_none_or(|row| row.delete_marker) {
             bucket.authorization.admit(None)?;
         }
@@ -401,7 +419,8 @@ impl Objects {
         };
         let body =
             body.ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;
-        let object = info_of(bucket, key.as_str(), row, body);
+        let data_key = view.data_key.and_then(|unwrapped| kms::data_key_of(&row, *unwrapped));
+        let object = ObjectInfo { data_key, ..info_of(bucket, key.as_str(), row, body) };
         bucket.authorization.admit(Some(&object.meta))?;
         Ok(object)
     }

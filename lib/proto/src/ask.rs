@@ -152,12 +152,13 @@ struct_answers! {
     NumberedVolume(AskNumbered) -> VolumeOrTrashed { volumes: Vec<VolumeRow>, trashed_volumes: Vec<TrashedVolumeRow> }
     Bucket(AskBucket) -> BucketView { bucket: Option<BucketRow>, settings: Vec<SettingEntry> }
     /// An object, its blobs in the order of its body, and the chunks that those name, each once. A file of a tree has
-    /// its first pieces in `tree` in place of `blobs`.
+    /// its first pieces in `tree` in place of `blobs`. A data key comes only on request.
     Object(AskObject) -> ObjectView {
         object: Option<ObjectRow>,
         blobs: Vec<BlobRow>,
         chunks: Vec<ChunkEntry>,
         tree: Option<Box<TreeView>>,
+        data_key: Option<Box<DataKeyView>>,
     }
     /// The blob, unless it is gone, and the chunks that it names.
     Blob(AskBlob) -> BlobView { blobs: Vec<BlobRow>, chunks: Vec<ChunkEntry> }
@@ -193,6 +194,11 @@ impl View {
     /// The answer of a tree, for the leader to take facts out of it.
     pub fn tree_mut(&mut self) -> Option<&mut TreeView> {
         self.tree.as_deref_mut()
+    }
+
+    /// Adds the data key to an answer that has an object.
+    pub fn add_data_key(&mut self, key_of: impl FnOnce(&ObjectRow) -> Option<DataKeyView>) {
+        self.data_key = self.object.as_ref().and_then(key_of).map(Box::new);
     }
 }
 

@@ -28,6 +28,7 @@
 //! | 20 | flat buckets have snapshots; rows are indexed for diffs; buckets are cloned |
 //! | 21 | a second site mirrors buckets, trees, volumes and accounts; volumes form groups |
 //! | 22 | remotes in other S3 stores; backups into them, and restores |
+//! | 23 | storage classes in remotes; the metadata's backup has a copy in one |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.

@@ -257,12 +257,15 @@ operations! {
         /// Only when asking for the cluster's row: the highest feature level that the sender knows.
         #[prost(uint64, tag = "200")]
         pub known_level: u64,
+        /// They can spare the leader its round trip to the followers. Older leaders ignore them.
+        #[prost(message, repeated, tag = "201")]
+        pub follower_terms: Vec<query::FollowerTerm>,
     }
 
     pub enum Ask in ask {
         Bucket(query::AskBucket) = 1 => FIRST, MEMBERS, ALWAYS;
         Buckets(AskAll) = 2 => FIRST, MEMBERS, ALWAYS;
-        Object(query::AskObject) = 3 => FIRST, MEMBERS, ALWAYS;
+        Object(query::AskObject) = 3 as ask => FIRST, if ask.unwrap_for_origin.is_some() { GATEWAY } else { MEMBERS }, ALWAYS;
         Objects(query::AskObjects) = 4 => FIRST, MEMBERS, ALWAYS;
         Uploads(query::AskUploads) = 5 => FIRST, MEMBERS, ALWAYS;
         UnfinishedUploads(AskAll) = 22 => FIRST, MEMBERS, ALWAYS;

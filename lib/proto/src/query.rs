@@ -12,6 +12,15 @@ use crate::rows::{AccessKeyRow, DiskRow, DiskState, PartRow, UploadRow};
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskAll {}
 
+/// The term of a metadata replica in the process that sends a query, read after the query began.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct FollowerTerm {
+    #[prost(uint64, tag = "1")]
+    pub raft_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+}
+
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskBucket {
     #[prost(string, tag = "1")]
@@ -31,6 +40,10 @@ pub struct AskObject {
     /// leaders send them all the same.
     #[prost(uint64, optional, tag = "4")]
     pub blobs_up_to_size: Option<u64>,
+    /// Asks for the object's data key too; the id of the bucket's origin, to which that is bound. No key comes if it
+    /// cannot be unwrapped, or from an older leader.
+    #[prost(uint64, optional, tag = "5")]
+    pub unwrap_for_origin: Option<u64>,
 }
 
 /// A page of a listing.

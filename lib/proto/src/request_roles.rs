@@ -112,6 +112,15 @@ mod tests {
     }
 
     #[test]
+    fn a_chunkserver_is_not_told_the_key_of_an_object() {
+        let callers = |unwrap_for_origin| {
+            Ask::Object(crate::query::AskObject { unwrap_for_origin, ..Default::default() }).rule().callers
+        };
+        assert!(callers(None).meets(Roles::CHUNK));
+        assert_eq!(callers(Some(1)), Roles::GATEWAY);
+    }
+
+    #[test]
     fn a_host_of_volumes_reads_no_keys_and_changes_nothing_but_volumes() {
         let all = crate::query::AskAll {};
         let query = |ask| Request::Query(crate::operations::Query { ask: Some(ask), ..Default::default() }).callers();

@@ -13,6 +13,7 @@
 pub mod budget;
 pub mod call;
 mod connection;
+pub mod follower_terms;
 mod handshake;
 pub mod incarnation;
 pub mod peers;

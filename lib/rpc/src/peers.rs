@@ -20,6 +20,7 @@ use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::call::{Call, CallError, Handler, Reply, run};
 use crate::connection::{Answered, Connection};
+use crate::follower_terms::FollowerTerms;
 use crate::incarnation::{Incarnation, superseded};
 use crate::request;
 
@@ -59,6 +60,7 @@ struct PeersState {
     secret: RefCell<Vec<u8>>,
     tls: Option<MutualTls>,
     incarnation: Incarnation,
+    follower_terms: OnceCell<FollowerTerms>,
     local: RefCell<BTreeMap<String, Handler>>,
     /// Present once the process has several reactors.
     routes: OnceCell<Routes>,
@@ -78,6 +80,7 @@ pub struct SharedPeers {
     secret: Vec<u8>,
     tls: Option<MutualTls>,
     incarnation: Incarnation,
+    follower_terms: FollowerTerms,
     routes: Routes,
 }
 
@@ -86,6 +89,7 @@ impl SharedPeers {
     pub fn on(self, platform: &Platform) -> Peers {
         let peers = Peers::in_incarnation(platform.clone(), self.cluster, self.secret, self.tls, self.incarnation);
         peers.0.routes.get_or_init(|| self.routes);
+        peers.0.follower_terms.get_or_init(|| self.follower_terms);
         peers
     }
 }
@@ -116,6 +120,7 @@ impl Peers {
             secret: RefCell::new(secret),
             tls,
             incarnation,
+            follower_terms: OnceCell::new(),
             local: RefCell::new(BTreeMap::new()),
             routes: OnceCell::new(),
             redirect: RefCell::new(None),
@@ -140,6 +145,10 @@ impl Peers {
 
     pub fn incarnation(&self) -> &Incarnation {
         &self.0.incarnation
+    }
+
+    pub fn follower_terms(&self) -> &FollowerTerms {
+        self.0.follower_terms.get_or_init(FollowerTerms::default)
     }
 
     /// The same number wherever the same authorities are trusted; 0 without TLS.
@@ -179,6 +188,7 @@ impl Peers {
             secret: self.secret(),
             tls: self.0.tls.clone(),
             incarnation: self.0.incarnation.clone(),
+            follower_terms: self.follower_terms().clone(),
             routes: routes.clone(),
         }
     }

@@ -10,7 +10,7 @@ use proto::keys;
 use proto::operations::Command;
 use proto::outcome::Outcome;
 use raft::eraftpb::EntryType;
-use raft::prelude::{Entry, Message};
+use raft::prelude::{Entry, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
 
 use super::local_rows::{applied_key, encode_applied};
@@ -114,7 +114,7 @@ impl Replica {
     /// Feeds the inbox to Raft. Returns the calls that wait for Raft's responses.
     fn take_inputs(&self, core: &mut Core) -> Vec<PendingReply> {
         let mut reads: Vec<ReadWaiter> = std::mem::take(&mut core.early_reads);
-        let mut returns = Vec::new();
+        let (mut proposals, mut returns) = (Vec::new(), Vec::new());
         for input in std::mem::take(&mut core.inbox) {
             match input {
                 Input::Messages(messages, back) => {
@@ -124,25 +124,7 @@ impl Replica {
                     }
                 }
                 Input::Snapshot(message, staged) => self.step_snapshot(core, *message, staged),
-                // A message of this turn may have deposed it. Raft would then forward the command to the new leader,
-                // although it was checked and stamped for this term.
-                Input::Propose(_, waiter) if core.raw.raft.state != StateRole::Leader => {
-                    let _ = waiter.send(Err(ReplicaError::NotLeader(core.raw.raft.leader_id)));
-                }
-                Input::Propose(data, waiter) => {
-                    let number = core.next_proposal;
-                    core.next_proposal += 1;
-                    let mut context = self.0.config.raft_id.to_be_bytes().to_vec();
-                    context.extend_from_slice(&number.to_be_bytes());
-                    match core.raw.propose(context, data) {
-                        Ok(()) => {
-                            core.waiting.insert(number, waiter);
-                        }
-                        Err(_) => {
-                            let _ = waiter.send(Err(ReplicaError::Dropped));
-                        }
-                    }
-                }
+                Input::Propose(data, waiter) => proposals.push((data, waiter)),
                 Input::Read(waiter) => reads.push(waiter),
                 Input::Change(change) => {
                     let context = change.context.clone();
@@ -156,6 +138,9 @@ impl Replica {
                     core.raw.report_snapshot(id, status);
                 }
             }
+        }
+        if !proposals.is_empty() {
+            self.propose_together(core, proposals);
         }
         if !reads.is_empty() {
             self.ask_for_index(core, reads);
@@ -172,6 +157,30 @@ impl Replica {
         }
         if core.leads() != led {
             self.find_old_entries(core);
+        }
+    }
+
+    /// One message to each follower carries all proposals of a turn.
+    fn propose_together(&self, core: &mut Core, proposals: Vec<(Vec<u8>, Waiter)>) {
+        let (first, raft_id) = (core.next_proposal, self.0.config.raft_id);
+        core.next_proposal += proposals.len() as u64;
+        let mut message = Message { from: raft_id, ..Message::default() };
+        message.set_msg_type(MessageType::MsgPropose);
+        let mut waiters = Vec::with_capacity(proposals.len());
+        for (number, (data, waiter)) in (first..).zip(proposals) {
+            let context = [raft_id.to_be_bytes(), number.to_be_bytes()].concat();
+            message.entries.push(Entry { context, data, ..Entry::default() });
+            waiters.push((number, waiter));
+        }
+        // A message of this turn may have deposed it. Raft would then forward the commands to the new leader, although
+        // they were checked and stamped for this term.
+        let proposed = match core.raw.raft.state {
+            StateRole::Leader => core.raw.raft.step(message).map_err(|_| ReplicaError::Dropped),
+            _ => Err(ReplicaError::NotLeader(core.raw.raft.leader_id)),
+        };
+        match proposed {
+            Ok(()) => core.waiting.extend(waiters),
+            Err(error) => waiters.into_iter().for_each(|(_, waiter)| _ = waiter.send(Err(error.clone()))),
         }
     }
 
@@ -307,9 +316,12 @@ impl Replica {
         core.waiting.remove(&u64::from_be_bytes(number.try_into().ok()?))
     }
 
-    /// Ends a turn: finishes recovery, answers reads, records leadership, and fails proposals that were lost.
+    /// Ends a turn: finishes recovery, publishes the term, answers reads, records leadership, and fails proposals that were lost.
     fn after(&self, core: &mut Core) {
         self.end_recovery_if_caught_up(core);
+        // Before this turn's messages leave. A replica that recovers may have voted in a term that it has forgotten.
+        let follows = core.raw.raft.state == StateRole::Follower && core.recovery.is_none();
+        self.0.peers.follower_terms().set(self.0.config.raft_id, follows.then_some(core.raw.raft.term));
         let leads = core.raw.raft.state == StateRole::Leader;
         while core.reads_at.front().is_some_and(|(index, _)| *index <= core.applied) {
             if leads {

@@ -16,6 +16,7 @@ use proto::disk::vote_state::VoteState;
 use proto::operations::Command;
 use proto::outcome::Outcome;
 use proto::plans::{LogEnd, LogEndRequest};
+use proto::query::FollowerTerm;
 use proto::service::{Failure, class, code};
 use raft::eraftpb::ConfChangeV2;
 use raft::prelude::{Message, MessageType};
@@ -319,6 +320,16 @@ impl Replica {
         self.is_leader() && self.0.read_term.get() == self.0.term.get()
     }
 
+    /// Whether this replica leads, and is a majority together with those of `followers` that are in its term. No later
+    /// leader had been elected when their terms were read, so a query that began before needs no read barrier.
+    pub fn is_confirmed_by(&self, followers: &[FollowerTerm]) -> bool {
+        let raft = &self.0.core.borrow().raw.raft;
+        let agreeing = followers.iter().filter(|follower| follower.term == raft.term).map(|follower| follower.raft_id);
+        self.has_read()
+            && raft.state == StateRole::Leader
+            && raft.prs().has_quorum(&agreeing.chain([raft.id]).collect())
+    }
+
     /// Receives messages from another replica (authenticated by the connection). If the caller `takes_answers`, Raft's
     /// responses are returned once what they acknowledge is durable; otherwise the result is empty.
     ///
@@ -551,6 +562,7 @@ impl Replica {
     fn halt(&self, why: String) {
         *self.0.stopped.borrow_mut() = Some(why);
         self.0.leader.set(0);
+        self.0.peers.follower_terms().set(self.0.config.raft_id, None);
         let mut core = self.0.core.borrow_mut();
         core.waiting.clear();
         core.reads.clear();

@@ -1,6 +1,7 @@
 //! A member that is behind catches up from the leader's segments, or by a snapshot.
 
 mod group;
+mod round_trips;
 
 use std::cell::Cell;
 use std::rc::Rc;

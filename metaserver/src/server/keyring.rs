@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use crypto::data_key::WrappingKey;
-use crypto::envelope::RootKey;
+use crypto::envelope::{NAME_LEN, RootKey};
 use crypto::hash::sha256;
 use proto::encryption::{KmsKeyRow, KmsStatus};
 use proto::rows::ClusterRow;
@@ -14,30 +14,39 @@ pub(crate) const VERSION_ID_LEN: usize = 8;
 
 /// The root key that a process was started with, and those that replace or preceded it. Clones share them.
 #[derive(Clone, Default)]
-pub struct Keyring(Rc<RefCell<Vec<RootKey>>>);
+pub struct Keyring(Rc<RefCell<Vec<NamedKey>>>);
+
+/// The name is kept, since it takes a hash and each encrypted request looks for one.
+struct NamedKey {
+    name: [u8; NAME_LEN],
+    root: RootKey,
+}
 
 impl Keyring {
     /// Creates a keyring, with or without a key.
     pub fn new(root: Option<RootKey>) -> Keyring {
-        Keyring(Rc::new(RefCell::new(root.into_iter().collect())))
+        let keyring = Keyring::default();
+        root.into_iter().for_each(|root| keyring.add(root));
+        keyring
     }
 
     /// The key that wraps new keys: the one that the cluster names, or else the first.
     pub fn current(&self, cluster: &ClusterRow) -> Option<RootKey> {
-        if cluster.root_key.is_empty() { self.0.borrow().first().cloned() } else { self.named(&cluster.root_key) }
+        if cluster.root_key.is_empty() { self.all().into_iter().next() } else { self.named(&cluster.root_key) }
     }
 
     pub fn named(&self, name: &[u8]) -> Option<RootKey> {
-        self.0.borrow().iter().find(|root| root.name() == name).cloned()
+        self.0.borrow().iter().find(|key| key.name == name).map(|key| key.root.clone())
     }
 
     pub fn all(&self) -> Vec<RootKey> {
-        self.0.borrow().clone()
+        self.0.borrow().iter().map(|key| key.root.clone()).collect()
     }
 
     pub fn add(&self, root: RootKey) {
-        if self.named(&root.name()).is_none() {
-            self.0.borrow_mut().push(root);
+        let name = root.name();
+        if self.named(&name).is_none() {
+            self.0.borrow_mut().push(NamedKey { name, root });
         }
     }
 }

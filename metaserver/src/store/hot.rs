@@ -60,6 +60,7 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::ACCOUNT_USAGE
                 | table::ACCESS_KEY
                 | table::SEALING
+                | table::KMS
                 | table::VOLUME
                 | table::VOLUME_NUMBER
                 | table::TREE_BUCKET

@@ -11,6 +11,7 @@ const PLACES: &[&str] = &[
     // Between reactors: mailboxes, buffers, certificates, permits and meters.
     "lib/platform/",
     "lib/rpc/src/budget.rs",
+    "lib/rpc/src/follower_terms.rs",
     "lib/rpc/src/incarnation.rs",
     "lib/rpc/src/peers.rs",
     "chunkserver/src/service.rs",

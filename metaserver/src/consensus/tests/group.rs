@@ -10,6 +10,7 @@ use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{DiskImage, SimOptions, Simulation};
 use proto::operations::{Body, Command};
+use proto::query::FollowerTerm;
 use proto::rows::{ClusterRow, DiskRow};
 use proto::service::{Request, class, code};
 use rpc::call::{Call, Reply};
@@ -162,6 +163,11 @@ impl Group {
 
     pub(super) fn replica(&self, raft_id: u64) -> Replica {
         self.running.borrow()[&raft_id].replica().clone()
+    }
+
+    /// What a query from the process of a replica carries.
+    pub(super) fn follower_terms(&self, raft_id: u64) -> Vec<FollowerTerm> {
+        self.replica(raft_id).0.peers.follower_terms().get()
     }
 
     /// Waits for a leader.

@@ -1,7 +1,7 @@
 //! The cluster's key service: wraps and unwraps the data keys of objects for gateways.
 //!
 //! Invariants: a version of a KMS key is derived from the root key and a stored seed, or wrapped by it, and never leaves the leader. Every
-//! use follows a read barrier, so a disabled key stops working at once on all gateways.
+//! use is a linearizable read, so a disabled key stops working at once on all gateways.
 
 use std::rc::Rc;
 
@@ -11,8 +11,10 @@ use crypto::hash::hex_encode;
 use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use proto::encryption::{AskDataKey, ChangeKmsKey, DEFAULT_KEY, DataKeyView, KmsAction, KmsKeyRow, KmsStatus};
+use proto::encryption::{ObjectEncryption, SseKind, key_name, wrapping_context};
 use proto::keys;
 use proto::operations::Body;
+use proto::rows::ObjectRow;
 use proto::service::{class, code};
 
 use crate::apply::txn::{Row, Txn};
@@ -73,6 +75,19 @@ impl Kms {
             let key = DataKey::unwrap(suite, &keyring::version(&root, row, version)?, &ask.context, wrapped);
             key.map(|key| key.secret.expose().clone()).map_err(|_| KmsStatus::Damaged)
         })
+    }
+
+    /// The data key of an object, if it has one that this service can unwrap now. Otherwise the gateway asks for it apart,
+    /// and learns why not.
+    pub(super) fn data_key_of(&self, origin: u64, key: &str, object: &ObjectRow) -> Option<DataKeyView> {
+        let stored = Some(&object.meta.encryption).filter(|stored| !stored.is_empty())?;
+        let ObjectEncryption { method, suite, wrapped } = proto::decode(stored).ok()?;
+        if method.kind() == SseKind::Customer {
+            return None;
+        }
+        let (name, context) = (key_name(&method.key_id).to_owned(), wrapping_context(origin, key, &method));
+        let unwrapped = self.unwrap(&AskDataKey { name, context, suite, key: wrapped, ..AskDataKey::default() });
+        unwrapped.ok().filter(|view| view.status() == KmsStatus::Done)
     }
 
     /// Records a bucket's first use of a key before anything is wrapped, so that a deletion of the key sees it.

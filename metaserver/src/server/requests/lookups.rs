@@ -79,7 +79,7 @@ fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
         blobs.push(txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default());
     }
     let BlobView { blobs, chunks } = with_chunks(txn, blobs)?;
-    Ok(ObjectView { object, blobs, chunks, tree: None })
+    Ok(ObjectView { object, blobs, chunks, ..ObjectView::default() })
 }
 
 fn with_chunks(txn: &Txn<'_>, blobs: Vec<BlobRow>) -> Result<BlobView, StoreFault> {

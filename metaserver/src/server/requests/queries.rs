@@ -79,18 +79,7 @@ impl Queries {
 
     pub(crate) async fn query(&self, query: Query) -> Result<View, MetaServerError> {
         let context = &self.parts.context;
-        // Reports and acknowledgements read no state, so they spare an established leader the round trip.
-        let needs_no_barrier = match &query.ask {
-            Some(Ask::Report(_)) => true,
-            Some(Ask::Tree(ask)) if matches!(ask.question, Some(Question::RenewLease(_))) => {
-                context.platform.injected(InjectedBug::LeaseWithoutBarrier)
-            }
-            Some(Ask::Tree(ask)) => {
-                matches!(ask.question, Some(Question::AcknowledgeRecalls(_) | Question::AcknowledgeRevocations(_)))
-            }
-            _ => false,
-        };
-        if !(needs_no_barrier && context.replica.has_read()) {
+        if self.needs_barrier(&query)? {
             context.replica.read_barrier().await?;
         }
         let txn = Txn::new(context.replica.store());
@@ -98,6 +87,37 @@ impl Queries {
             Some(view) => Ok(view),
             None => self.dispatch(&txn, query).await,
         }
+    }
+
+    fn needs_barrier(&self, query: &Query) -> Result<bool, StoreFault> {
+        let context = &self.parts.context;
+        let Some(ask) = query.ask.as_ref().filter(|_| context.replica.has_read()) else { return Ok(true) };
+        Ok(match ask {
+            // Reports and acknowledgements read no state.
+            Ask::Report(_) => false,
+            Ask::Tree(ask) => match ask.question {
+                Some(Question::AcknowledgeRecalls(_) | Question::AcknowledgeRevocations(_)) => false,
+                Some(Question::RenewLease(_)) => !context.platform.injected(InjectedBug::LeaseWithoutBarrier),
+                _ => true,
+            },
+            // The reads of S3 requests. The terms in a query say only that this replica led when the query began, which
+            // is too early for the leases of a tree.
+            Ask::Object(_)
+            | Ask::Objects(_)
+            | Ask::Versions(_)
+            | Ask::Uploads(_)
+            | Ask::Parts(_)
+            | Ask::Blob(_)
+            | Ask::Chunks(_)
+            | Ask::WrapKey(_)
+            | Ask::UnwrapKey(_)
+                if context.replica.is_confirmed_by(&query.follower_terms) =>
+            {
+                let txn = Txn::new(context.replica.store());
+                lookups::bucket_of(ask).map_or(Ok(false), |bucket| is_tree(&txn, bucket))?
+            }
+            _ => true,
+        })
     }
 
     /// The cluster's row with a feature level that the mount knows. It refuses a higher one, although only servers store what
@@ -119,7 +139,13 @@ impl Queries {
             Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
                 if is_tree(txn, bucket)? =>
             {
-                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations, known_level: 0 })).await?
+                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations, ..Query::default() })).await?
+            }
+            Ask::Object(AskObject { unwrap_for_origin: Some(origin), ref key, .. }) => {
+                let key = key.clone();
+                let mut view = self.look_up(ask, generations).await?;
+                view.add_data_key(|object| self.kms.data_key_of(origin, &key, object));
+                view
             }
             Ask::Object(_)
             | Ask::Objects(_)
@@ -127,15 +153,7 @@ impl Queries {
             | Ask::Uploads(_)
             | Ask::Parts(_)
             | Ask::Blob(_)
-            | Ask::Chunks(_) => {
-                let mirrored = self.if_paired(lookups::bucket_of(&ask));
-                let (query, injected) =
-                    (Query { ask: Some(ask), generations, known_level: 0 }, context.platform.injected_bugs());
-                let answer = move |state: &dyn FrozenState| {
-                    as_of::read(state, mirrored, |state| lookups::answer(state, &query, injected))
-                };
-                context.replica.store().look_up(&context.platform, answer).await?.ok_or_else(as_of::lacks_first_copy)?
-            }
+            | Ask::Chunks(_) => self.look_up(ask, generations).await?,
             Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(unfinished_uploads(context).await?),
             Ask::Usage(_) => ask::Usage::view(Box::pin(usage::all(context)).await?),
             Ask::Events(ask) => {
@@ -215,6 +233,17 @@ impl Queries {
         })
     }
 
+    /// Answers a query about a flat bucket, a blob or chunks.
+    async fn look_up(&self, ask: Ask, generations: Option<Generations>) -> Result<View, MetaServerError> {
+        let context = &self.parts.context;
+        let (mirrored, injected) = (self.if_paired(lookups::bucket_of(&ask)), context.platform.injected_bugs());
+        let query = Query { ask: Some(ask), generations, ..Query::default() };
+        let answer = move |state: &dyn FrozenState| {
+            as_of::read(state, mirrored, |state| lookups::answer(state, &query, injected))
+        };
+        context.replica.store().look_up(&context.platform, answer).await?.ok_or_else(as_of::lacks_first_copy)
+    }
+
     /// The bucket, if the cluster can have standbys.
     fn if_paired(&self, bucket: Option<u64>) -> Option<u64> {
         bucket.filter(|_| self.parts.context.cluster().is_ok_and(|cluster| cluster.has_datasets))
@@ -252,7 +281,7 @@ impl Queries {
             }
             _ => {
                 return self
-                    .look_up_in_tree(bucket, Query { ask: Some(Ask::Tree(ask)), generations, known_level: 0 })
+                    .look_up_in_tree(bucket, Query { ask: Some(Ask::Tree(ask)), generations, ..Query::default() })
                     .await;
             }
         };

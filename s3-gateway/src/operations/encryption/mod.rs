@@ -115,14 +115,17 @@ fn other_than_upload() -> S3Error {
     S3Error::new(Code::InvalidRequest, "The provided encryption parameters did not match the ones used originally.")
 }
 
-/// Gives `object` its data key, so that its bytes can be read. A customer's key is taken from `headers`.
+/// Gives `object` its data key unless it came with one, so that its bytes can be read. A customer's key is taken from `headers`.
 pub async fn unlock(
     call: &Call,
     bucket: &BucketInfo,
     object: &mut ObjectInfo,
     headers: &'static CustomerHeaders,
 ) -> S3Result<()> {
-    object.data_key = Envelope { call, bucket, key: &object.key, headers }.unwrap(&object.meta).await?;
+    // With a customer's key the request must still be refused.
+    if object.data_key.is_none() || headers.key(&call.parts.headers)?.is_some() {
+        object.data_key = Envelope { call, bucket, key: &object.key, headers }.unwrap(&object.meta).await?;
+    }
     Ok(())
 }
 

@@ -55,7 +55,10 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
         }
     };
     encryption::request::check_read(&call.parts.headers)?;
-    let mut info = versioning::target(call, &bucket).await?;
+    let mut info = match call.parts.method {
+        Method::GET => versioning::target_to_read(call, &bucket).await?,
+        _ => versioning::target(call, &bucket).await?,
+    };
     if call.caller.mechanism.is_none() && OVERRIDES.iter().any(|(name, _)| call.target.query.has(name)) {
         let why = "Request specific response headers cannot be used for anonymous GET requests.";
         return Err(S3Error::new(Code::InvalidRequest, why));

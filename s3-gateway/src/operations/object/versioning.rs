@@ -32,11 +32,22 @@ pub fn version(bucket: &BucketInfo, id: Option<&str>) -> S3Result<Option<u64>> {
 pub async fn target(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectInfo> {
     let id = call.target.query.get("versionId");
     let found = call.gateway.objects.head_version(bucket, &call.key()?, version(bucket, id)?).await;
-    found.map_err(|error| match S3Error::from(error) {
+    found.map_err(|error| lookup_error(call, id, error))
+}
+
+/// [`target`] for a request that reads the object's bytes. It may come with its data key.
+pub async fn target_to_read(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectInfo> {
+    let id = call.target.query.get("versionId");
+    let found = call.gateway.objects.head_with_data_key(bucket, &call.key()?, version(bucket, id)?).await;
+    found.map_err(|error| lookup_error(call, id, error))
+}
+
+fn lookup_error(call: &Call, id: Option<&str>, error: ObjectError) -> S3Error {
+    match S3Error::from(error) {
         error if error.code == Code::NoSuchVersion => error.field("VersionId", id.unwrap_or("")),
         error if error.code == Code::MethodNotAllowed => error.field("Method", call.parts.method.as_str()),
         error => error,
-    })
+    }
 }
 
 /// Changes the object or version that the request points at.

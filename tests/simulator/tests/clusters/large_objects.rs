@@ -53,6 +53,7 @@ fn any_range_of_a_large_object_is_read_with_a_lookup_of_its_own_blobs_only() {
             key: "large".into(),
             version: None,
             blobs_up_to_size: Some(PART),
+            unwrap_for_origin: None,
         };
         let view = layers.meta.query(proto::ask::Object(ask)).await.expect("answer");
         assert!(view.object.is_some() && view.blobs.is_empty() && view.chunks.is_empty());

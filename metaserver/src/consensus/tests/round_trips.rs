@@ -1,0 +1,94 @@
+//! The terms of followers in a query take the place of a read barrier, and proposals share messages.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use proto::meta::RegisterSession;
+use proto::operations::{Body, Command};
+use proto::outcome::Registered;
+use proto::query::FollowerTerm;
+use proto::service::Request;
+use raft::prelude::MessageType;
+
+use super::group::{Group, Roles, story};
+use super::{MUCH_LOG, transport};
+
+/// A leader that has passed a read barrier, and a follower.
+async fn established(group: &Group) -> Roles {
+    let roles = group.roles().await;
+    group.replica(roles.leader).read_barrier().await.expect("it leads");
+    roles
+}
+
+#[test]
+fn one_follower_of_two_confirms_a_leader_that_has_read_in_its_term() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = established(group).await;
+        let (replica, terms) = (group.replica(leader), group.follower_terms(follower));
+        assert!(replica.is_confirmed_by(&terms));
+        assert!(!group.replica(follower % 3 + 1).is_confirmed_by(&terms), "it does not lead");
+        let term = replica.term();
+        for (raft_id, term) in [(follower, term - 1), (follower, term + 1), (leader, term), (9, term)] {
+            assert!(!replica.is_confirmed_by(&[FollowerTerm { raft_id, term }]), "{raft_id} in {term}");
+        }
+        assert!(!replica.is_confirmed_by(&[]));
+        replica.0.read_term.set(0);
+        assert!(!replica.is_confirmed_by(&terms), "its state may lack what an earlier leader has committed");
+    });
+}
+
+#[test]
+fn no_follower_confirms_a_leader_that_was_replaced_without_its_knowledge() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = established(group).await;
+        let (old, others) = (group.replica(leader), [follower, follower % 3 + 1]);
+        // As if its process were paused: it neither ticks nor is called.
+        group.crash(leader);
+        let new = group.roles().await.leader;
+        assert!(old.is_leader() && old.has_read() && new != leader);
+        assert!(others.iter().all(|other| !old.is_confirmed_by(&group.follower_terms(*other))));
+    });
+}
+
+#[test]
+fn a_replica_that_has_stopped_or_is_recovering_confirms_nobody() {
+    story(MUCH_LOG, async |group| {
+        let Roles { follower, .. } = established(group).await;
+        group.replica(follower).retire("the test is done with it");
+        assert_eq!(group.follower_terms(follower), []);
+        group.crash(follower);
+        group.refuses.set(|request| matches!(request, Request::LogEnd(_)));
+        group.start(follower).await;
+        group.sleep_ms(1000).await;
+        assert!(group.replica(follower).is_recovering());
+        assert_eq!(group.follower_terms(follower), []);
+        group.refuses.set(|_| false);
+        group.until("it follows again", || !group.follower_terms(follower).is_empty()).await;
+    });
+}
+
+#[test]
+fn proposals_of_one_turn_travel_in_one_message_and_get_their_own_outcomes() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, .. } = established(group).await;
+        let longest = Rc::new(Cell::new(0));
+        let seen = Rc::clone(&longest);
+        group.tamper(move |request, _| {
+            let Request::Raft(bytes) = request else { return };
+            let messages = transport::split(bytes).into_iter().flatten();
+            for append in messages.filter(|message| message.msg_type() == MessageType::MsgAppend) {
+                seen.set(seen.get().max(append.entries.len()));
+            }
+        });
+        let replica = group.replica(leader);
+        let register = |nonce| {
+            let body = Body::RegisterSession(RegisterSession { name: "test".into(), nonce });
+            let (command, replica) = (Command { body: Some(body), ..Command::default() }, &replica);
+            async move { replica.propose(&command).await.expect("applied").read::<Registered>().id }
+        };
+        let sessions = join_all((1..=5).map(register)).await;
+        assert!(sessions.is_sorted_by(|one, next| one < next), "{sessions:?}");
+        assert_eq!(longest.get(), 5);
+    });
+}
