@@ -15,9 +15,9 @@
 #   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
-#   make compare  S3 and files beside the peers on PATH, in turns; with ARGS, S3 alone
+#   make compare  S3 and files beside the peers on PATH, the last release and fio, in turns; with ARGS, S3 alone and no release
 #   make compare-files  everyday programs on a mount, beside MooseFS and the local disk
-#   make compare-volumes  volumes beside other builds, also after random writes
+#   make compare-volumes  volumes beside Ceph RBD if it is installed, the last release and fio
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash
@@ -321,15 +321,20 @@ bench: setup programs build
 	"$(CARGO_TARGET_DIR)/release/reactors"
 	BIXI="$(BIN)" benches/server.sh
 
+# Sets `beside` to the flags that add the newest release as a column. It is built once, in ten minutes.
+BESIDE_RELEASE = release=$$(tests/previous.sh --optimised); beside=($${release:+--beside "$$(basename "$$release")" "$$release/bixi"})
+
 compare: setup build venv
-	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(or $(ARGS),--write)
+	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))
+	"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" "$${beside[@]}" $(or $(ARGS),--write)
 	$(if $(ARGS),,$(MAKE) --no-print-directory compare-files)
 
 compare-files: setup build venv
 	@"$(VENV)/bin/python" benches/compare_files.py --program "$(BIN)" $(or $(ARGS),--write)
 
 compare-volumes: setup build venv
-	@"$(VENV)/bin/python" benches/volumes.py --program "$(BIN)" $(ARGS)
+	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))
+	"$(VENV)/bin/python" benches/volumes.py --program "$(BIN)" "$${beside[@]}" $(or $(ARGS),--write)
 
 compare-sites: setup build venv
 	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/sites.py --program "$(BIN)" $(ARGS)

@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 # Files that are older than the check. Take one off when it passes; add none.
-EXEMPT = {".ci/source_times.py", "benches/compare.py", "benches/volumes.py"}
+EXEMPT = {".ci/source_times.py"}
 
 
 def checked_files() -> list[pathlib.Path]:

@@ -12,7 +12,8 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-from sites import KIB, MIB, Link, Row, Site, rclone_seconds, sites, timed
+from device import KIB, MIB
+from sites import Link, Row, Site, rclone_seconds, sites, timed
 
 PASSPHRASE = "of the benchmark"
 

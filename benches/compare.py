@@ -1,169 +1,274 @@
-"""Measures Bixi beside other builds of it and the S3 stores on PATH, in turns, and prints a table of medians.
+"""Measures S3 in turns: Bixi, other builds of it, the stores on PATH and the machine's limit. Prints tables of medians.
 
-Each store starts afresh for each round, on loopback, and `bixi bench s3` is the client of all. Machines vary within
-minutes, so only figures of one run can be compared.
+Each store starts afresh for each round, as one process and as three, and `bixi bench s3` is the client of all. Machines
+vary within minutes, so only figures of one run can be compared.
 """
 
 import argparse
 import collections
 import contextlib
 import dataclasses
+import functools
 import json
-import os
-import pathlib
 import re
-import secrets
 import shlex
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
+from typing import Any
 
-# Operation, size and concurrency. Reads come first, so that they do not meet the background work that writes cause.
+import device
+import stores
+from device import KIB, MIB
+from stores import Shape, Store
+from tables import number, publish
+
+BIXI, MINIO, LIMIT = "Bixi", "MinIO", "limit"
+ONE, THREE = "one process", "three processes"
+SAFEGUARDS = ("--versioning", "--encrypt")
+
+
+@dataclasses.dataclass(frozen=True)
+class Workload:
+    title: str
+    op: str
+    size: int
+    concurrency: int
+    flags: tuple[str, ...] = ()
+    # Runs this many times as long as the others.
+    length: int = 1
+    # For reads that no cache serves: how many objects are read once each.
+    cold_objects: int = 0
+
+    @property
+    def is_striped(self) -> bool:
+        return self.op == "multipart"
+
+
+GET_ONE = Workload("GET 4K, 1 at once", "get", 4 * KIB, 1)
+GET = Workload("GET 4K, 16 at once", "get", 4 * KIB, 16)
+GET_ENCRYPTED = Workload("GET 4K, 16 at once, versioning and SSE-S3", "get", 4 * KIB, 16, SAFEGUARDS)
+GET_COLD = Workload("GET 4K, 16 at once, not cached", "get", 4 * KIB, 16, cold_objects=4000)
+GET_COLD_LARGE = Workload("GET 1M, 8 at once, not cached", "get", MIB, 8, cold_objects=500)
+PUT_ONE = Workload("PUT 4K, 1 at once", "put", 4 * KIB, 1)
+PUT = Workload("PUT 4K, 16 at once", "put", 4 * KIB, 16)
+PUT_ENCRYPTED = Workload("PUT 4K, 16 at once, versioning and SSE-S3", "put", 4 * KIB, 16, SAFEGUARDS)
+# Long enough for the metadata's flushes and compactions to show in what the device writes.
+PUT_LONG = Workload("PUT 4K, 16 at once, five times as long", "put", 4 * KIB, 16, length=5)
+PUT_LARGE = Workload("PUT 1M, 8 at once", "put", MIB, 8)
+MULTIPART = Workload("multipart 32M in parts of 8M, 8 at once, 4+2", "multipart", 32 * MIB, 8)
+# Reads come first, so that they do not meet the background work that writes cause.
 WORKLOADS = [
-    ("get", "4k", 1),
-    ("get", "4k", 16),
-    ("get", "1m", 8),
-    ("list", "0", 4),
-    ("put", "4k", 1),
-    ("put", "4k", 16),
-    ("put", "1m", 8),
-    ("put", "64m", 1),
+    GET_ONE,
+    GET,
+    GET_ENCRYPTED,
+    Workload("GET 1M, 8 at once", "get", MIB, 8),
+    Workload("LIST 1,000 keys, 4 at once", "list", 0, 4),
+    GET_COLD,
+    GET_COLD_LARGE,
+    PUT_ONE,
+    PUT,
+    PUT_ENCRYPTED,
+    PUT_LONG,
+    PUT_LARGE,
+    Workload("PUT 64M, 1 at once", "put", 64 * MIB, 1),
+    MULTIPART,
 ]
-PAGE = pathlib.Path(__file__).parent.parent / "docs/reference/performance.md"
-START_SECONDS = 60
-ACCESS_KEY, SECRET_KEY = "compare", secrets.token_hex(20)
 
 
-@dataclasses.dataclass
-class Store:
-    """A column of the table. `command` serves S3 on the given port from the working directory."""
+@dataclasses.dataclass(frozen=True)
+class Figure:
+    """Of one run. The costs are for each request."""
 
-    name: str
-    command: Callable[[int], list[str]]
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    rate: float
+    server_us: float = 0
+    written_bytes: float = 0
 
 
-def bixi(name: str, line: str, directories: int, admin_flag: str = "") -> Store:
-    program, *flags = shlex.split(line)
-    start = [os.path.abspath(program), "server", *(f"d{number}" for number in range(directories)), *flags]
-    return Store(name, lambda port: [*start, f"--s3-addr=127.0.0.1:{port}", admin_flag or f"--admin-addr=127.0.0.1:{free_port()}"])
+class Results:
+    """The figures of all rounds, by table, row and column."""
+
+    def __init__(self) -> None:
+        self.runs: dict[tuple[str, Workload, str], list[Figure]] = collections.defaultdict(list)
+
+    def median(self, setup: str, workload: Workload, column: str) -> Figure:
+        """Raises KeyError for what was not measured."""
+        runs = dict(self.runs)[setup, workload, column]
+        return Figure(*map(statistics.median, zip(*map(dataclasses.astuple, runs), strict=True)))
+
+    def rate(self, setup: str, workload: Workload, column: str = BIXI) -> float:
+        return self.median(setup, workload, column).rate
 
 
-def minio(port: int) -> list[str]:
-    return ["minio", "server", "d{0...3}", f"--address=127.0.0.1:{port}", "--certs-dir=certs"]
-
-
-def seaweedfs(port: int) -> list[str]:
-    ports = [f"-{part}.port{kind}={free_port()}" for part in ("master", "volume", "filer") for kind in ("", ".grpc")]
-    s3 = ["-s3", f"-s3.port={port}", f"-s3.port.grpc={free_port()}"]
-    return ["weed", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-volume.max=200", *ports, *s3]
-
-
-def peers() -> list[Store]:
-    known = {"minio": Store("MinIO, EC 2+2", minio), "weed": Store("SeaweedFS, one copy, no flush", seaweedfs)}
-    return [store for program, store in known.items() if shutil.which(program)]
-
-
-@contextlib.contextmanager
-def running(store: Store, client: str, parent: str | None) -> Iterator[tuple[int, list[str]]]:
-    """Yields the process id of a fresh store, and the flags with which the client reaches it."""
-    keys = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY}
-    keys |= {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
-    environment = {**os.environ, **keys, "MINIO_CI_CD": "on", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-    with tempfile.TemporaryDirectory(dir=parent) as name, open(f"{name}/log", "w") as log:
-        folder, port = pathlib.Path(name), free_port()
-        (folder / "credentials").write_text(f"access_key={ACCESS_KEY}\nsecret_key={SECRET_KEY}\n")
-        server = subprocess.Popen(store.command(port), cwd=folder, env=environment, stdout=log, stderr=log)
-        try:
-            yield server.pid, wait_until_ready(server, client, folder, port)
-        finally:
-            server.kill()
-            server.wait()
-    os.sync()
-
-
-def wait_until_ready(server: subprocess.Popen, client: str, folder: pathlib.Path, port: int) -> list[str]:
-    deadline = time.monotonic() + START_SECONDS
-    while server.poll() is None and time.monotonic() < deadline:
-        time.sleep(0.3)
-        # Bixi makes its own root key.
-        credentials = next(folder.glob("d0/credentials"), folder / "credentials")
-        flags = [f"--s3-url=http://127.0.0.1:{port}", f"--credentials={credentials}", f"--admin-addr=127.0.0.1:{free_port()}"]
-        if subprocess.run([client, "bucket", "create", "ready", *flags], capture_output=True, check=False).returncode == 0:
-            return flags
-    sys.exit(f"{shlex.join(server.args)} did not start:\n{(folder / 'log').read_text()[-2000:]}")
-
-
-def processor_seconds(pid: int) -> float:
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def measure(command: list[str], pid: int) -> tuple[float, float]:
-    """Requests a second, and the server's processor time for one in microseconds."""
+def bench(store: Store, workload: Workload, *flags: str) -> tuple[Figure, Any]:
+    """The figure of one run of the client, and its report."""
+    load = [f"--op={workload.op}", f"--size={workload.size}", f"--concurrency={workload.concurrency}", *workload.flags]
+    command = [store.client, "bench", "s3", *load, *flags, *store.flags, "--keep", "--output=json"]
     samples = []
-    with subprocess.Popen([*command, "--keep", "--output=json"], stdout=subprocess.PIPE) as client:
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
         while client.poll() is None:
-            samples.append((time.monotonic(), processor_seconds(pid)))
-            time.sleep(0.05)
-        report = json.load(client.stdout) if client.returncode == 0 else None
+            time.sleep(0.02)
+            samples.append((time.monotonic(), store.processor_seconds(), device.counters(store.folder).written_bytes))
+        report = json.loads(client.communicate()[0] or "null")
     if report is None or report["errors"]:
         sys.exit(f"{shlex.join(command)} failed: {report}")
     # The client prepares first and measures last.
-    end, used = samples[-1]
-    start, used_before = next(sample for sample in samples if sample[0] >= end - report["secs"] * 0.9)
-    rate = report["requests_per_sec"]
-    return rate, (used - used_before) / (end - start) / rate * 1e6
+    rate, last = report["requests_per_sec"], samples[-1]
+    first = max(sample for sample in samples if sample[0] <= last[0] - 0.9 * report["requests"] / rate)
+    requests = (last[0] - first[0]) * rate
+    return Figure(rate, (last[1] - first[1]) / requests * 1e6, (last[2] - first[2]) / requests), report
 
 
-def table(stores: list[Store], figures: dict[str, dict[str, list[tuple[float, float]]]]) -> str:
-    rows = [["requests a second (server's µs each)", *(store.name for store in stores)], ["---"] * (len(stores) + 1)]
-    for title, by_store in figures.items():
-        medians = [map(statistics.median, zip(*by_store[store.name], strict=True)) for store in stores]
-        rows.append([title, *(f"{rate:,.{int(rate < 100)}f} ({cost:,.0f})" for rate, cost in medians)])
-    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+def measure(store: Store, workload: Workload, seconds: int) -> tuple[Figure, Any]:
+    if not workload.cold_objects:
+        return bench(store, workload, f"--secs={seconds * workload.length}")
+    once = ["--cold", f"--objects={workload.cold_objects}"]
+    _, filled = bench(store, workload, *once, "--secs=1")
+    store.restart_without_caches()
+    return bench(store, workload, *once, f"--reuse={filled['bucket']}", "--secs=60")
+
+
+def limit(workload: Workload, report: Any, args: argparse.Namespace) -> Figure:
+    """fio with as many durable copies or shards; for cached reads, a server on loopback that does nothing."""
+    size, depth = min(workload.size, MIB), workload.concurrency
+    if workload.cold_objects:
+        return Figure(device.reads(args.parent, size, depth, args.seconds) / size)
+    if workload.op in ("get", "list"):
+        return Figure(report["limit"]["loopback_http_per_sec"])
+    # One large body is several writes at once.
+    depth = max(depth, min(workload.size // MIB, 4))
+    if workload.is_striped:
+        return Figure(device.durable_writes(args.parent, 6, size // 4, depth, args.seconds) / 1.5 / workload.size)
+    return Figure(device.durable_writes(args.parent, 3, size, depth, args.seconds) / 3 / workload.size)
+
+
+Start = Callable[[], contextlib.AbstractContextManager[Store]]
+
+
+def columns(setup: str, is_striped: bool, args: argparse.Namespace) -> dict[str, Start]:
+    """How each store of a table is started."""
+    processes = 1 if setup == ONE else 3
+    shape = Shape(processes, (6 if is_striped else args.directories) // processes)
+    builds = [(BIXI, shlex.quote(args.program)), *args.beside]
+    starts: dict[str, Start] = {
+        name: functools.partial(stores.bixi, line, shape, args.program, args.parent) for name, line in builds
+    }
+    if shutil.which("minio"):
+        # Its parity is at most half of the drives: 4+2, or else 2+2 in one process and 2+1 in three.
+        drives, parity = (shape, 2) if is_striped else (Shape(1, 4), 2) if setup == ONE else (Shape(3, 1), 1)
+        starts[MINIO] = functools.partial(stores.minio, drives, parity, args.program, args.parent)
+    if shutil.which("weed") and setup == ONE and not is_striped:
+        starts["SeaweedFS, one copy, no flush"] = functools.partial(stores.seaweedfs, args.program, args.parent)
+    return starts
+
+
+def run_round(results: Results, setup: str, workloads: list[Workload], is_reversed: bool, args: argparse.Namespace) -> None:
+    starts, reports = columns(setup, workloads[0].is_striped, args), {}
+    for name in list(starts)[:: -1 if is_reversed else 1]:
+        print(f"  {setup}: {name}", file=sys.stderr)
+        with starts[name]() as store:
+            for workload in workloads:
+                # SeaweedFS is started without a key service.
+                if not (workload.flags and name.startswith("SeaweedFS")):
+                    figure, reports[workload] = measure(store, workload, args.seconds)
+                    results.runs[setup, workload, name].append(figure)
+    for workload in workloads:
+        results.runs[setup, workload, LIMIT].append(limit(workload, reports[workload], args))
+
+
+def publish_rates(results: Results, setup: str, writes: bool) -> None:
+    names = list(dict.fromkeys(name for one, _, name in results.runs if one == setup and name != LIMIT))
+
+    def cell(workload: Workload, name: str) -> str:
+        if (setup, workload, name) not in results.runs:
+            return ""
+        figure = results.median(setup, workload, name)
+        return f"{number(figure.rate)} ({figure.server_us:,.0f})"
+
+    measured = [workload for workload in WORKLOADS if (setup, workload, LIMIT) in results.runs]
+    rows = [[one.title, *(cell(one, name) for name in names), number(results.rate(setup, one, LIMIT))] for one in measured]
+    publish(f"make compare, {setup}", [f"{setup}: requests a second (servers' µs each)", *names, LIMIT], rows, writes)
+
+
+def goals(results: Results, others: list[str]) -> Iterator[tuple[str, Callable[[], float], str]]:
+    """What is compared, its ratio and its goal."""
+    rate, median = results.rate, results.median
+
+    def against(workload: Workload, column: str) -> Callable[[], float]:
+        return lambda: rate(ONE, workload) / rate(ONE, workload, column)
+
+    def of_plain(workload: Workload, plain: Workload) -> Callable[[], float]:
+        return lambda: rate(ONE, workload) / rate(ONE, plain)
+
+    def of_one(workload: Workload) -> Callable[[], float]:
+        return lambda: rate(THREE, workload) / rate(ONE, workload)
+
+    yield f"{PUT.title}, against MinIO", against(PUT, MINIO), "20"
+    yield (
+        "the same: bytes that the device writes for each",
+        lambda: median(ONE, PUT_LONG, BIXI).written_bytes / PUT.size,
+        "at most 6",
+    )
+    yield f"{PUT_ONE.title}, against MinIO", against(PUT_ONE, MINIO), "6"
+    yield f"{PUT_ONE.title}, against the limit", against(PUT_ONE, LIMIT), "0.55"
+    yield "multipart, against the limit", against(MULTIPART, LIMIT), "0.85"
+    yield "PUT 4K with versioning and SSE-S3, against a plain bucket", of_plain(PUT_ENCRYPTED, PUT), "0.9"
+    yield "GET 4K with versioning and SSE-S3, against a plain bucket", of_plain(GET_ENCRYPTED, GET), "0.9"
+    for workload, goal in ((PUT, "0.85"), (GET_ONE, "0.6"), (GET, "0.75")):
+        yield f"{workload.title}, three processes against one", of_one(workload), goal
+    yield (
+        f"{PUT_LARGE.title}, processor time of three processes against one",
+        lambda: median(THREE, PUT_LARGE, BIXI).server_us / median(ONE, PUT_LARGE, BIXI).server_us,
+        "at most 1.5",
+    )
+    yield f"{GET_COLD.title}, against MinIO", against(GET_COLD, MINIO), "1"
+    yield f"{GET_COLD_LARGE.title}, against MinIO", against(GET_COLD_LARGE, MINIO), "1"
+    yield f"{GET_COLD_LARGE.title}, against the limit", against(GET_COLD_LARGE, LIMIT), "0.8"
+    for name in others:
+        ratios = [rate(setup, workload) / rate(setup, workload, name) for setup, workload, one in results.runs if one == name]
+        yield f"the worst row against {name}", functools.partial(min, ratios), "0.95"
+
+
+def publish_goals(results: Results, args: argparse.Namespace) -> None:
+    rows = []
+    for title, ratio, goal in goals(results, [name for name, _ in args.beside]):
+        with contextlib.suppress(KeyError):
+            rows.append([title, number(ratio()), goal])
+    publish("make compare, goals", ["ratio", "measured", "goal"], rows, args.write)
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", required=True, help="the build of bixi to measure; also the client")
     parser.add_argument("--beside", nargs=2, action="append", default=[], metavar=("NAME", "'PROGRAM FLAGS'"))
-    parser.add_argument("--directories", type=int, default=3, help="3 give copies:3, 6 give ec:4+2")
+    parser.add_argument("--directories", type=int, choices=(3, 6), default=3, help="3 give copies:3, 6 give ec:4+2")
+    parser.add_argument("--processes", type=int, choices=(1, 3), help="by default both")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--only", default="", metavar="REGEX", help="rows to measure")
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the stores keep their data")
-    parser.add_argument("--write", action="store_true", help="replace the table in docs/reference/performance.md")
+    parser.add_argument("--write", action="store_true", help="replace the tables in docs/reference/performance.md")
     return parser.parse_args()
 
 
 def main() -> None:
-    args = arguments()
-    builds = [("Bixi", shlex.quote(args.program)), *args.beside]
-    stores = [bixi(name, line, args.directories) for name, line in builds] + peers()
-    figures = collections.defaultdict(lambda: collections.defaultdict(list))
+    args, results = arguments(), Results()
+    chosen = [workload for workload in WORKLOADS if re.search(args.only, workload.title)]
+    if not chosen:
+        sys.exit(f"no row matches {args.only}; there are:\n" + "\n".join(workload.title for workload in WORKLOADS))
+    setups = [setup for processes, setup in ((1, ONE), (3, THREE)) if args.processes in (None, processes)]
     for turn in range(args.rounds):
-        for store in stores[:: -1 if turn % 2 else 1]:
-            print(f"round {turn + 1} of {args.rounds}: {store.name}", file=sys.stderr)
-            with running(store, args.program, args.parent) as (pid, flags):
-                for op, size, count in WORKLOADS:
-                    title = f"{op.upper()} {'1,000 keys' if op == 'list' else size.upper()}, {count} at once"
-                    load = [f"--op={op}", f"--size={size}", f"--concurrency={count}", f"--secs={args.seconds}"]
-                    if re.search(args.only, title):
-                        figures[title][store.name].append(measure([args.program, "bench", "s3", *load, *flags], pid))
-    text = table(stores, figures)
-    print(text, end="")
-    if args.write:
-        PAGE.write_text(re.sub(r"(?<=<!-- make compare -->\n)(\|.*\n)*", lambda _: text, PAGE.read_text(), count=1))
+        print(f"round {turn + 1} of {args.rounds}", file=sys.stderr)
+        for setup in setups:
+            for is_striped in (False, True):
+                if workloads := [workload for workload in chosen if workload.is_striped == is_striped]:
+                    run_round(results, setup, workloads, turn % 2 == 1, args)
+    for setup in setups:
+        publish_rates(results, setup, args.write)
+    publish_goals(results, args)
 
 
 if __name__ == "__main__":

@@ -18,10 +18,10 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from compare import bixi, free_port, running
+from device import KIB, MIB
+from stores import Shape, bixi, free_port
 
 ONE_WAY_SECONDS, INTERVAL_SECONDS = 0.025, 2
-KIB, MIB = 1 << 10, 1 << 20
 VOLUME_SIZE = "256m"
 Row = tuple[str, float, str]
 
@@ -67,11 +67,9 @@ class Site:
     def __init__(self, args: argparse.Namespace, stack: contextlib.ExitStack) -> None:
         self.args, self.nbd, self.link = args, f"127.0.0.1:{free_port()}", Link(free_port(), stack)
         ports = f"--nbd-addr={self.nbd} --site-addr=127.0.0.1:{self.link.target_port} --site-public-addr=127.0.0.1:{self.link.port}"
-        admin = f"--admin-addr=127.0.0.1:{free_port()}"
-        _, flags = stack.enter_context(running(bixi("site", f"{args.program} {ports}", 1, admin), args.program, args.parent))
-        self.s3_port, self.credentials = int(flags[0].rsplit(":", 1)[1]), pathlib.Path(flags[1].split("=", 1)[1])
-        self.flags = [admin, flags[1], "--timeout=600", "--output=json"]
-        self.run("bucket", "delete", "ready")
+        store = stack.enter_context(bixi(f"{args.program} {ports}", Shape(1, 1), args.program, args.parent))
+        self.s3_port, self.credentials = int(store.servers[0].s3.rsplit(":", 1)[1]), store.credentials
+        self.flags = [*store.admin_flags, "--timeout=600", "--output=json"]
 
     def run(self, *words: str) -> Any:
         done = subprocess.run([self.args.program, *words, *self.flags], capture_output=True, text=True, check=False)

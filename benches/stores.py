@@ -83,7 +83,7 @@ class Store:
             process.wait()
 
     def ask(self, *words: str) -> Any:
-        """The answer of the admin API to a command, or None if that fails."""
+        """What a command prints, or None. `status` prints its answer also when it fails for a finding."""
         done = subprocess.run([self.client, *words, *self.admin_flags, "--output=json"], capture_output=True, check=False)
         return json.loads(done.stdout or "null")
 
@@ -97,11 +97,12 @@ class Store:
         sys.exit(f"{shlex.join(self.servers[0].command)}: gave up waiting until {what}:\n{log}")
 
     def wait_until_ready(self) -> None:
-        def takes_writes() -> bool:
-            command = [self.client, "bucket", "create", f"ready-{secrets.token_hex(8)}", *self.flags]
+        def can(verb: str) -> bool:
+            command = [self.client, "bucket", verb, "ready", *self.flags]
             return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
-        self.wait_for("it takes writes", takes_writes)
+        # A create that has failed may still have made the bucket.
+        self.wait_for("it takes writes", lambda: can("create") & can("delete"))
 
     def restart_without_caches(self) -> None:
         """Afterwards neither the servers nor the kernel have any of the store's data in memory."""
@@ -190,7 +191,9 @@ def bixi(line: str, shape: Shape, client: str, parent: str | None) -> Iterator[S
 
 def join_token(store: Store, program: str) -> str:
     store.wait_for("the first node answers", lambda: store.ask("status"))
-    return subprocess.check_output([program, "cluster", "token", *store.admin_flags], text=True, stderr=subprocess.DEVNULL).strip()
+    return subprocess.check_output(
+        [program, "cluster", "token", *store.admin_flags], text=True, stderr=subprocess.DEVNULL
+    ).strip()
 
 
 @contextlib.contextmanager

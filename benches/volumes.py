@@ -1,84 +1,153 @@
-"""Measures volumes beside other builds of Bixi, in turns, and prints a table of medians.
+"""Measures volumes in turns: Bixi, other builds of it, Ceph's RBD if it is installed, and the disk. Prints medians.
 
-One volume is written in order. The other is then overwritten at random, and read in order after a minute without
-writes, in which the server may defragment it. Both are larger than the read cache.
+fio is the client of all, through NBD or librbd. One volume is written in order. Another is then overwritten at random,
+and read in order after a minute without writes, in which the server may defragment it. Both are larger than the read
+cache. Each first fill is of a new volume.
 """
 
 import argparse
 import collections
 import contextlib
-import json
+import dataclasses
+import itertools
+import os
+import pathlib
 import shlex
 import statistics
 import subprocess
 import time
+from collections.abc import Callable
 
-from compare import bixi, free_port, running
+import ceph
+import device
+import stores
+from device import KIB, MIB
+from tables import number, publish
 
-VOLUME_SIZE = "512m"
+VOLUME_BYTES = 512 * MIB
 SCATTER_SECONDS, IDLE_SECONDS = 10, 60
-# Title, volume, operation, size and depth. Writes come last, because they scatter the fresh volume.
-WORKLOADS = [
-    ("read 1M in order, 8 at once", "fresh", "seq-read", "1m", 8),
-    ("the same after random writes", "scattered", "seq-read", "1m", 8),
-    ("read 4K, 1 at once", "fresh", "read", "4k", 1),
-    ("read 4K, 32 at once", "fresh", "read", "4k", 32),
-    ("write 4K, 1 at once", "fresh", "write", "4k", 1),
-    ("write 4K, 32 at once", "fresh", "write", "4k", 32),
-    ("write 1M in order, 8 at once", "fresh", "seq-write", "1m", 8),
+
+
+@dataclasses.dataclass(frozen=True)
+class Workload:
+    title: str
+    # None stands for a new one.
+    volume: str | None
+    pattern: str
+    size: int
+    depth: int
+
+
+FILL = Workload("first fill, 1M in order, 8 at once", None, "write", MIB, 8)
+SCATTER = Workload("write 4K, 32 at once", "scattered", "randwrite", 4 * KIB, 32)
+READS = [
+    Workload("read 1M in order, 8 at once", "fresh", "read", MIB, 8),
+    Workload("the same after random writes", "scattered", "read", MIB, 8),
+    Workload("read 4K, 1 at once", "fresh", "randread", 4 * KIB, 1),
+    Workload("read 4K, 32 at once", "fresh", "randread", 4 * KIB, 32),
+]
+WRITES = [
+    Workload("write 4K, 1 at once", "fresh", "randwrite", 4 * KIB, 1),
+    dataclasses.replace(SCATTER, volume="fresh"),
+    Workload("write 1M in order, 8 at once", "fresh", "write", MIB, 8),
 ]
 
 
-class Server:
-    """A running build with its two volumes."""
+@dataclasses.dataclass
+class Service:
+    """A column of the table."""
 
-    def __init__(self, name: str, line: str, args: argparse.Namespace, stack: contextlib.ExitStack) -> None:
-        self.name, self.client, self.nbd = name, args.program, f"127.0.0.1:{free_port()}"
-        admin = f"--admin-addr=127.0.0.1:{free_port()}"
-        store = bixi(name, f"{line} --nbd-addr={self.nbd}", args.directories, admin)
-        _, flags = stack.enter_context(running(store, args.program, args.parent))
-        self.flags = [admin, *(flag for flag in flags if flag.startswith("--credentials"))]
-        for volume in ("fresh", "scattered"):
-            self.create(volume)
-        self.measure("scattered", "write", "4k", 32, SCATTER_SECONDS)
+    name: str
+    folder: pathlib.Path
+    create: Callable[[str], object]
+    # The options with which fio reaches a volume.
+    engine: Callable[[str], list[str]]
 
-    def run(self, *words: str) -> bytes:
-        return subprocess.check_output([self.client, *words, *self.flags])
+    def fill(self, volume: str) -> float:
+        """Creates a volume and writes it once. Requests a second."""
+        self.create(volume)
+        return self.run(dataclasses.replace(FILL, volume=volume))
 
-    def create(self, volume: str) -> None:
-        """`bench volume` fills the volume that it makes, so that one is kept and renamed."""
-        fill = ["--op=seq-read", "--secs=1", "--keep", f"--volume-size={VOLUME_SIZE}", f"--nbd={self.nbd}"]
-        self.run("bench", "volume", *fill)
-        names = [row["name"] for row in json.loads(self.run("volume", "list", "--output=json"))["volumes"]]
-        self.run("volume", "rename", next(name for name in names if name != "fresh"), volume)
+    def measure(self, workload: Workload, seconds: int) -> float:
+        return self.run(workload, f"--runtime={seconds}", "--time_based", "--randrepeat=0", "--norandommap")
 
-    def measure(self, volume: str, op: str, size: str, depth: int, seconds: int) -> float:
-        load = [f"--op={op}", f"--size={size}", f"--depth={depth}", f"--secs={seconds}", f"--nbd={self.nbd}"]
-        report = self.run("bench", "volume", f"--overwrite={volume}", f"--volume-size={VOLUME_SIZE}", *load, "--output=json")
-        return json.loads(report)["steps"][0]["requests_per_sec"]
+    def run(self, workload: Workload, *options: str) -> float:
+        load = [f"--rw={workload.pattern}", f"--bs={workload.size}", f"--iodepth={workload.depth}", f"--size={VOLUME_BYTES}"]
+        return device.fio(*self.engine(str(workload.volume)), *load, *options) / workload.size
 
 
-def main() -> None:
+def bixi(name: str, line: str, args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
+    nbd, shape = stores.free_address(), stores.Shape(1, args.directories)
+    store = stack.enter_context(stores.bixi(f"{line} --nbd-addr={nbd}", shape, args.program, args.parent))
+
+    def create(volume: str) -> None:
+        # Its own command line, since a newer one may ask for more than an older server knows.
+        words = [store.servers[0].command[0], "volume", "create", volume, f"--size={VOLUME_BYTES}", *store.admin_flags]
+        subprocess.run(words, check=True, capture_output=True)
+
+    return Service(name, store.folder, create, lambda volume: ["--ioengine=nbd", f"--uri=nbd://{nbd}/{volume}"])
+
+
+def rbd(args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
+    running = stack.enter_context(ceph.ceph(args.parent))
+    # librbd finds its settings only through the environment.
+    os.environ["CEPH_CONF"] = str(running.conf)
+    return Service(
+        "Ceph RBD",
+        running.store.folder,
+        lambda volume: running.run("rbd", "create", f"{ceph.POOL}/{volume}", f"--size={VOLUME_BYTES // MIB}M"),
+        lambda volume: ["--ioengine=rbd", f"--pool={ceph.POOL}", f"--rbdname={volume}"],
+    )
+
+
+def limit(workload: Workload, args: argparse.Namespace) -> float:
+    """Requests a second that the disk allows. A write has three durable copies, also where it is striped later."""
+    if "read" in workload.pattern:
+        return device.reads(args.parent, workload.size, workload.depth, args.seconds) / workload.size
+    return device.durable_writes(args.parent, 3, workload.size, workload.depth, args.seconds) / 3 / workload.size
+
+
+def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--program", required=True, help="the build of bixi to measure; also the client")
+    parser.add_argument("--program", required=True, help="the build of bixi to measure")
     parser.add_argument("--beside", nargs=2, action="append", default=[], metavar=("NAME", "'PROGRAM FLAGS'"))
     parser.add_argument("--directories", type=int, default=3, help="3 give copies:3, 6 give ec:4+2")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the stores keep their data")
-    args = parser.parse_args()
-    rates = collections.defaultdict(list)
+    parser.add_argument("--write", action="store_true", help="replace the table in docs/reference/performance.md")
+    return parser.parse_args()
+
+
+def main() -> None:
+    args = arguments()
+    figures: dict[str, dict[str, list[float]]] = collections.defaultdict(lambda: collections.defaultdict(list))
     with contextlib.ExitStack() as stack:
-        servers = [Server(name, line, args, stack) for name, line in [("Bixi", shlex.quote(args.program)), *args.beside]]
+        services = [bixi(name, line, args, stack) for name, line in [("Bixi", shlex.quote(args.program)), *args.beside]]
+        services += [rbd(args, stack)] if ceph.is_installed() else []
+        for turn in range(args.rounds):
+            for service in services:
+                flushes = device.counters(service.folder).flushes
+                figures[FILL.title][service.name].append(service.fill(f"new-{turn}"))
+                flushes = device.counters(service.folder).flushes - flushes
+                figures["the same: the device's flushes a MiB"][service.name].append(flushes / (VOLUME_BYTES / MIB))
+            figures[FILL.title]["limit"].append(limit(FILL, args))
+        for service in services:
+            service.fill("fresh")
+            service.fill("scattered")
+            service.measure(SCATTER, SCATTER_SECONDS)
         time.sleep(IDLE_SECONDS)
-        for group in (WORKLOADS[:4], WORKLOADS[4:]):
-            for _ in range(args.rounds):
-                for title, *load in group:
-                    for server in servers:
-                        rates[title, server.name].append(server.measure(*load, args.seconds))
-    print(f"| requests a second | {' | '.join(server.name for server in servers)} |\n|{'---|' * (len(servers) + 1)}")
-    for title, *_ in WORKLOADS:
-        print(f"| {title} | {' | '.join(f'{statistics.median(rates[title, one.name]):,.0f}' for one in servers)} |")
+        # Writes come last, because they scatter the fresh volume.
+        for group, _ in itertools.product((READS, WRITES), range(args.rounds)):
+            for workload in group:
+                for service in services:
+                    figures[workload.title][service.name].append(service.measure(workload, args.seconds))
+                figures[workload.title]["limit"].append(limit(workload, args))
+    names = [*(service.name for service in services), "limit"]
+    rows = [
+        [title, *(number(statistics.median(row[name])) if row[name] else "" for name in names)] for title, row in figures.items()
+    ]
+    publish("make compare-volumes", ["requests a second", *names], rows, args.write)
 
 
 if __name__ == "__main__":

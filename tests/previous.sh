@@ -2,15 +2,24 @@
 # Builds the released programs (tests/previous-revision, newest first), which the upgrade tests run beside the present one. Once for
 # each revision; what the present build has compiled of others' packages is used again, which takes the same flags for them. Most of
 # the program's own crates are not optimised: its tests ask what it does, not how fast.
+#
+# With `--optimised` it builds only the newest, as it was released, and prints its folder, for the benchmarks.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-$HOME/.cache/bixi-target}
 
 flags=(--config 'profile.release.debug-assertions=false')
 if [ -f .cargo/machine.toml ]; then flags+=(--config "$PWD/.cargo/machine.toml"); fi
-for crate in bixi bixi-client bixi-metaserver bixi-chunkserver bixi-s3-gateway bixi-block-gateway; do
-  flags+=(--config "profile.release.package.$crate.opt-level=0")
-done
+mapfile -t revisions <tests/previous-revision
+if [ "${1:-}" = --optimised ]; then
+  revisions=("${revisions[0]}")
+  folder=$target/previous-optimised
+else
+  folder=$target/previous
+  for crate in bixi bixi-client bixi-metaserver bixi-chunkserver bixi-s3-gateway bixi-block-gateway; do
+    flags+=(--config "profile.release.package.$crate.opt-level=0")
+  done
+fi
 
 build() {
   local revision=$1 home=$2
@@ -27,14 +36,14 @@ build() {
   rm -rf "$home/build" "$home/tree"
 }
 
-mapfile -t revisions <tests/previous-revision
 for revision in "${revisions[@]}"; do
-  home=$target/previous/${revision:0:7}
-  if [ -x "$home/bixi" ]; then
-    continue
-  elif git cat-file -e "$revision^{commit}" 2>/dev/null; then
+  home=$folder/${revision:0:7}
+  if [ ! -x "$home/bixi" ]; then
+    if ! git cat-file -e "$revision^{commit}" 2>/dev/null; then
+      echo "the history here does not reach back to $revision: nothing is run beside it" >&2
+      continue
+    fi
     build "$revision" "$home"
-  else
-    echo "the history here does not reach back to $revision: upgrades from it are not tested" >&2
   fi
+  if [ "${1:-}" = --optimised ]; then echo "$home"; fi
 done

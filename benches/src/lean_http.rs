@@ -17,6 +17,8 @@ pub struct LeanHttp {
     stream: Stream,
     buffer: Vec<u8>,
     filled: usize,
+    /// Of the last response.
+    head: Vec<u8>,
 }
 
 /// A response, its body read to the end.
@@ -28,7 +30,7 @@ pub struct ResponseSummary {
 /// The connection broke or the server violated the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("lost the connection of the bench: {0}")]
-pub struct LeanHttpError(String);
+pub struct LeanHttpError(pub(crate) String);
 
 impl From<std::io::Error> for LeanHttpError {
     fn from(error: std::io::Error) -> LeanHttpError {
@@ -39,7 +41,7 @@ impl From<std::io::Error> for LeanHttpError {
 impl LeanHttp {
     pub async fn open(platform: &Platform, addr: &str) -> Result<LeanHttp, LeanHttpError> {
         let stream = platform.net().connect(addr).await.map_err(|error| LeanHttpError(error.to_string()))?;
-        Ok(LeanHttp { stream, buffer: vec![0; BUFFER_LEN], filled: 0 })
+        Ok(LeanHttp { stream, buffer: vec![0; BUFFER_LEN], filled: 0, head: Vec::new() })
     }
 
     /// Sends a request and reads its response; `see` is shown the body's bytes.
@@ -69,6 +71,7 @@ impl LeanHttp {
             }
             self.fill().await?;
         };
+        self.buffer[..head_len].clone_into(&mut self.head);
         let mut left = len;
         let mut start = head_len;
         loop {
@@ -85,6 +88,11 @@ impl LeanHttp {
         self.buffer.copy_within(start..self.filled, 0);
         self.filled -= start;
         Ok(ResponseSummary { status, len })
+    }
+
+    /// A header of the last response.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        header_in(std::str::from_utf8(&self.head).ok()?, name)
     }
 
     async fn fill(&mut self) -> Result<(), LeanHttpError> {
@@ -109,7 +117,7 @@ pub fn request_head(signer: &Signer, request: &Unsigned<'_>, len: usize, now_ms:
     for (name, value) in signer.sign(request, now_ms) {
         head.extend([&name, ": ", &value, "\r\n"]);
     }
-    if request.method == "PUT" {
+    if matches!(request.method, "PUT" | "POST") {
         head.extend(["content-length: ", &len.to_string(), "\r\n"]);
     }
     head.push_str("\r\n");
@@ -123,15 +131,18 @@ fn parse_head(bytes: &[u8]) -> Option<Result<(u16, u64, usize), LeanHttpError>> 
     let parse = || {
         let head = std::str::from_utf8(&bytes[..end]).ok()?;
         let status: u16 = head.get(9..12)?.parse().ok()?;
-        let mut lines = head.split("\r\n").filter_map(|line| line.split_once(':'));
-        let len = lines.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
-        let len = match len {
-            Some((_, value)) => value.trim().parse().ok()?,
+        let len = match header_in(head, "content-length") {
+            Some(value) => value.parse().ok()?,
             None => 0,
         };
         Some((status, len, end))
     };
     Some(parse().ok_or_else(bad))
+}
+
+fn header_in<'a>(head: &'a str, wanted: &str) -> Option<&'a str> {
+    let mut lines = head.split("\r\n").filter_map(|line| line.split_once(':'));
+    lines.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 //! Latencies are of whole requests.
 //!
 //! Reads are hot (a working set, over and over: the server's cache has it soon) or cold (each object once: writes fill
-//! no cache, and data files are read past the page cache where the file system lets them).
+//! no cache, and data files are read past the page cache where the file system lets them). Objects that are stored in the
+//! metadata are cold only after a restart of the server.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -30,6 +31,9 @@ const OBJECTS_MAX: u64 = 1_000;
 /// Bytes that are read once when reads are cold, at most; and the most objects.
 const COLD_SET: u64 = 1 << 30;
 const COLD_OBJECTS_MAX: u64 = 50_000;
+/// Cold reads step through the objects by this prime, which is above any count of them: each comes once, and not after
+/// its neighbour on the disk.
+const COLD_STRIDE: u64 = 2_654_435_761;
 /// Keys a list is measured over.
 const LIST_KEYS: u64 = 5_000;
 /// The upper bound of the latency histogram.
@@ -44,6 +48,14 @@ pub enum BenchOperation {
     Get,
     /// List a bucket in pages of 1000 keys
     List,
+    /// Write objects by multipart uploads, one part after the other
+    Multipart,
+}
+
+impl BenchOperation {
+    pub fn is_write(self) -> bool {
+        matches!(self, BenchOperation::Put | BenchOperation::Multipart)
+    }
 }
 
 pub struct S3Bench<'a> {
@@ -51,12 +63,15 @@ pub struct S3Bench<'a> {
     pub addr: &'a str,
     /// Makes the signer of one worker.
     pub signer: &'a dyn Fn() -> Signer,
-    /// An empty bucket.
     pub bucket: &'a str,
+    /// The bucket has the objects that are read or listed already. Otherwise it is empty.
+    pub is_filled: bool,
     /// A directory on the server's disk, where the machine's limits are measured.
     pub disk: &'a Path,
     pub op: BenchOperation,
     pub size: u64,
+    /// Of a multipart upload; not 0.
+    pub part_size: u64,
     pub concurrency: u32,
     pub secs: u64,
     /// Each object is read once.
@@ -70,6 +85,7 @@ struct Load {
     addr: String,
     bucket: String,
     body: Bytes,
+    part_len: usize,
     objects: u64,
     /// Objects read so far; each once.
     cold: Option<Cell<u64>>,
@@ -86,7 +102,7 @@ impl Load {
 
     fn next_object(&self) -> u64 {
         match &self.cold {
-            Some(read) => read.replace(read.get() + 1),
+            Some(read) => read.replace(read.get() + 1) * COLD_STRIDE % self.objects,
             None => self.platform.random().below(self.objects),
         }
     }
@@ -107,7 +123,7 @@ pub async fn measure(platform: &Platform, args: &S3Bench<'_>) -> Result<Value, B
     let mut body = vec![0; if args.op == BenchOperation::List { 0 } else { size }];
     platform.random().fill(&mut body);
     let objects = match args.op {
-        BenchOperation::Put => 0,
+        BenchOperation::Put | BenchOperation::Multipart => 0,
         BenchOperation::Get if args.cold => (COLD_SET / args.size.max(1)).clamp(OBJECTS_MIN, COLD_OBJECTS_MAX),
         BenchOperation::Get => (WORKING_SET / args.size.max(1)).clamp(OBJECTS_MIN, OBJECTS_MAX),
         BenchOperation::List => LIST_KEYS,
@@ -119,6 +135,7 @@ pub async fn measure(platform: &Platform, args: &S3Bench<'_>) -> Result<Value, B
             addr: args.addr.to_owned(),
             bucket: args.bucket.to_owned(),
             body: Bytes::from(body.clone()),
+            part_len: args.part_size.min(args.size).max(1) as usize,
             objects,
             cold: args.cold.then(Cell::default),
             end,
@@ -133,10 +150,10 @@ pub async fn measure(platform: &Platform, args: &S3Bench<'_>) -> Result<Value, B
             }),
         })
     };
-    if objects > 0 {
+    if objects > 0 && !args.is_filled {
         fill(args, &load(Instant(u64::MAX), BenchOperation::Put)).await?;
     }
-    let upload = args.op == BenchOperation::Put;
+    let upload = args.op.is_write();
     let limit_size = if args.op == BenchOperation::List { 250 << 10 } else { size };
     let mut limit = limits::measure(platform, limit_size, args.concurrency, args.disk, upload).await;
     if args.cold {
@@ -160,6 +177,7 @@ fn report(figures: &Figures, args: &S3Bench<'_>, seconds: f64, limit: Value) -> 
         BenchOperation::Put => "put",
         BenchOperation::Get => "get",
         BenchOperation::List => "list",
+        BenchOperation::Multipart => "multipart",
     };
     let rounded = |value: f64| (value * 10.0).round() / 10.0;
     // For listings, count keys and not pages.
@@ -167,6 +185,7 @@ fn report(figures: &Figures, args: &S3Bench<'_>, seconds: f64, limit: Value) -> 
     json!({
         "schema": 1,
         "op": op,
+        "bucket": args.bucket,
         "cold": args.cold,
         "size_bytes": args.size,
         "concurrency": args.concurrency,
@@ -186,7 +205,11 @@ fn report(figures: &Figures, args: &S3Bench<'_>, seconds: f64, limit: Value) -> 
 /// A report as lines for people.
 pub fn as_text(report: &Value) -> String {
     let number = |name: &str| report[name].as_f64().unwrap_or(0.0);
-    let unit = if report["op"] == "list" { "keys" } else { "requests" };
+    let unit = match report["op"].as_str() {
+        Some("list") => "keys",
+        Some("multipart") => "uploads",
+        _ => "requests",
+    };
     format!(
         "{}{} of {} at concurrency {}: {:.0} {unit}/s, {:.1} MiB/s, p50 {} us, p99 {} us, {} errors\nlimit: {}",
         if report["cold"] == true { "cold " } else { "" },
@@ -221,11 +244,11 @@ async fn work(load: Rc<Load>, signer: Signer, worker: u32) {
             }
         };
         let start = load.platform.clock().now();
+        number += 1;
+        let new_key = || format!("{worker:04}-{number:010}");
         let outcome = match load.op {
-            BenchOperation::Put => {
-                number += 1;
-                put(&load, &signer, &mut connection, format!("{worker:04}-{number:010}")).await
-            }
+            BenchOperation::Put => put(&load, &signer, &mut connection, new_key()).await,
+            BenchOperation::Multipart => upload(&load, &signer, &mut connection, new_key()).await,
             BenchOperation::Get => get(&load, &signer, &mut connection).await,
             BenchOperation::List => list(&load, &signer, &mut connection, &mut token).await,
         };
@@ -264,6 +287,52 @@ async fn put(load: &Load, signer: &Signer, lean: &mut LeanHttp, key: String) -> 
     Ok(heard)
 }
 
+/// A whole multipart upload. Ends with the first response that is not a 200.
+async fn upload(load: &Load, signer: &Signer, lean: &mut LeanHttp, key: String) -> Outcome {
+    let path = format!("/{}/{key}", load.bucket);
+    let (heard, text) = post(load, signer, lean, &path, ("uploads".to_owned(), String::new()), String::new()).await?;
+    let Some(id) = element(&text, "UploadId") else { return lacks(heard, "UploadId") };
+    let (upload, mut parts) = (("uploadId".to_owned(), s3_client::uri::encode(id)), String::new());
+    for (number, start) in (1u32..).zip((0..load.body.len().max(1)).step_by(load.part_len)) {
+        let part = load.body.slice(start..load.body.len().min(start + load.part_len));
+        let query = [("partNumber".to_owned(), number.to_string()), upload.clone()];
+        let heard = lean.exchange(&head(load, signer, "PUT", &path, &query, part.len()), &part, &mut |_| {}).await?;
+        let Some(etag) = lean.header("etag") else { return lacks(heard, "ETag") };
+        parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+    }
+    let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+    let (heard, text) = post(load, signer, lean, &path, upload, document).await?;
+    // A completion can fail with status 200.
+    match element(&text, "ETag") {
+        Some(_) => Ok(ResponseSummary { len: load.body.len() as u64, ..heard }),
+        None => lacks(heard, "ETag"),
+    }
+}
+
+/// Returns the response with its text.
+async fn post(
+    load: &Load,
+    signer: &Signer,
+    lean: &mut LeanHttp,
+    path: &str,
+    parameter: (String, String),
+    document: String,
+) -> Result<(ResponseSummary, String), LeanHttpError> {
+    let (head, mut text) = (head(load, signer, "POST", path, &[parameter], document.len()), Vec::new());
+    let heard = lean.exchange(&head, &document.into(), &mut |bytes| text.extend_from_slice(bytes)).await?;
+    Ok((heard, String::from_utf8_lossy(&text).into_owned()))
+}
+
+/// A refusal is counted by its status; a success without what it must have is an error.
+fn lacks(heard: ResponseSummary, what: &str) -> Outcome {
+    if heard.status == 200 { Err(LeanHttpError(format!("a response has no {what}"))) } else { Ok(heard) }
+}
+
+/// The text of the first element of this name.
+fn element<'a>(document: &'a str, name: &str) -> Option<&'a str> {
+    Some(document.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+}
+
 async fn get(load: &Load, signer: &Signer, lean: &mut LeanHttp) -> Outcome {
     let key = key_of(load.next_object());
     let head = head(load, signer, "GET", &format!("/{}/{key}", load.bucket), &[], 0);
@@ -284,8 +353,7 @@ async fn list(load: &Load, signer: &Signer, lean: &mut LeanHttp, token: &mut Opt
     let heard = lean.exchange(&head, &Bytes::new(), &mut |bytes| page.extend_from_slice(bytes)).await?;
     let text = String::from_utf8_lossy(&page);
     load.result.borrow_mut().keys += text.matches("<Key>").count() as u64;
-    let after = text.split_once("<NextContinuationToken>").and_then(|(_, rest)| rest.split_once('<'));
-    *token = after.map(|(token, _)| token.to_owned());
+    *token = element(&text, "NextContinuationToken").map(str::to_owned);
     Ok(heard)
 }
 

@@ -95,6 +95,39 @@ def test_bench_prints_its_figures_beside_the_limit(server):
         assert {"op", "size_bytes", "concurrency", "p50_us", "p99_us", "mib_per_sec", "limit"} <= figures.keys()
 
 
+def bench(server, *flags) -> dict:
+    done = server.command("bench", "s3", "-c", "2", "--secs", "1", *flags, "--output", "json")
+    assert (done.returncode, done.stderr) == (0, b""), done
+    figures = json.loads(done.stdout)
+    assert figures["errors"] == 0 and figures["requests"] > 0, figures
+    return figures
+
+
+def test_bench_uploads_in_parts(server):
+    figures, s3 = bench(server, "--op", "multipart", "--size", "11m", "--part-size", "5m", "--keep"), server.client()
+    rows = s3.list_objects_v2(Bucket=figures["bucket"])["Contents"]
+    assert [(row["Size"], row["ETag"][-3:]) for row in rows] == [(11 << 20, '-3"')] * figures["requests"]
+    assert server.command("bench", "s3", "--op", "multipart", "--part-size", "1m").returncode == 2
+
+
+def test_bench_measures_versioned_and_encrypted_buckets_and_removes_them(server):
+    s3, what = server.client(), ["--op", "get", "--objects", "20", "--versioning", "--encrypt"]
+    kept, removed = bench(server, *what, "--keep")["bucket"], bench(server, *what)["bucket"]
+    head = s3.head_object(Bucket=kept, Key="set-0000000019")
+    assert head["ServerSideEncryption"] == "AES256" and head["VersionId"] != "null"
+    assert removed not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+
+def test_bench_reads_a_kept_bucket_again_and_changes_nothing_in_it(server):
+    s3, what = server.client(), ["--op", "get", "--objects", "20", "--cold"]
+    bucket = bench(server, *what, "--keep")["bucket"]
+    before = s3.list_objects_v2(Bucket=bucket)["Contents"]
+    assert bench(server, *what, "--reuse", bucket)["requests"] == 20
+    assert server.command("bench", "s3", "--op", "put", "--reuse", bucket).returncode == 2
+    assert server.command("bench", "s3", *what, "--reuse", "no-such-bucket").returncode == 3
+    assert s3.list_objects_v2(Bucket=bucket)["Contents"] == before
+
+
 def test_cold_reads_read_each_object_once(server):
     what = ["--op", "get", "--size", "1M", "-c", "4", "--objects", "30", "--cold", "--secs", "50"]
     figures = json.loads(server.command("bench", "s3", *what, "--output", "json").stdout)

@@ -142,7 +142,7 @@ def test_dist_takes_back_every_exception_of_release():
 def test_new_python_outside_tests_needs_annotations(project):
     mypy = ("make", "--old-file=venv", "mypy", f"VENV={sys.prefix}")
     untyped, typed = "def twice(n):\n    return 2 * n\n", "def twice(n: int) -> int:\n    return 2 * n\n"
-    for name, text in {"tests/new.py": untyped, "benches/compare.py": untyped, "deploy/new.py": typed}.items():
+    for name, text in {"tests/new.py": untyped, ".ci/source_times.py": untyped, "deploy/new.py": typed}.items():
         project.write(name, text)
     project.run(*mypy)
     for name in ("benches/new.py", ".ci/new.py"):

@@ -15,8 +15,8 @@ use platform::injected::InjectedBug;
 use proto::disk::record::{RecordHeader, RecordKind};
 use types::ids::{PlacementId, RequestId};
 
-use super::shard::{PendingDeletion, Shard};
 use super::payload::Payload;
+use super::shard::{PendingDeletion, Shard};
 use super::{ShardTable, Store, StoreError};
 
 /// The next step of a delete request.

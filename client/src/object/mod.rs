@@ -399,7 +399,12 @@ impl Objects {
     }
 
     /// `wanted` has what is asked beyond bucket and key.
-    async fn look_up(&self, bucket: &BucketInfo, key: &ObjectKey, wanted: AskObject) -> Result<ObjectInfo, ObjectError> {
+    async fn look_up(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        wanted: AskObject,
+    ) -> Result<ObjectInfo, ObjectError> {
         let (version, blobs_up_to_size) = (wanted.version, Some(self.0.blobs.config().blobs_up_to_size));
         let ask = AskObject { bucket: bucket.id, key: key.as_str().to_owned(), blobs_up_to_size, ..wanted };
         let view = self.query_in(bucket, ask::Object(ask)).await?;

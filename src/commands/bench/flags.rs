@@ -39,22 +39,34 @@ pub struct BenchS3Args {
     /// Bytes of an object
     #[arg(long, default_value = "4k", value_parser = parse_size)]
     pub size: u64,
+    /// Of multipart: bytes of a part
+    #[arg(long, default_value = "8m", value_parser = parse_part_size)]
+    pub part_size: u64,
     /// Requests in flight
     #[arg(long, short, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub concurrency: u32,
     /// How long
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub secs: u64,
-    /// Of get: read each object once, the first time since it was written, so that no cache of
-    /// Bixi or of the kernel has it (a disk's own cache may); ends when all have been read
+    /// Of get: read each object once, and end when all have been read. Objects of up to 8 KiB are
+    /// in a cache all the same, unless the server has restarted since: see --reuse
     #[arg(long)]
     pub cold: bool,
     /// Objects that are read or listed; by default as many as make a fair set of their size
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub objects: Option<u64>,
+    /// Measure in a bucket with versioning
+    #[arg(long)]
+    pub versioning: bool,
+    /// Measure in a bucket that encrypts by SSE-S3
+    #[arg(long)]
+    pub encrypt: bool,
     /// Leave the objects of the measurement in place
     #[arg(long)]
     pub keep: bool,
+    /// Of get and list: read the bucket that a run with --keep and the same --size and --objects has left
+    #[arg(long, value_name = "BUCKET", conflicts_with_all = ["versioning", "encrypt"])]
+    pub reuse: Option<String>,
     /// Where the server is.
     #[command(flatten)]
     pub access: Access,
@@ -110,6 +122,11 @@ pub struct BenchVolumeArgs {
 fn parse_request_size(text: &str) -> Result<u64, String> {
     let size = parse_size(text)?;
     if (1..=32 << 20).contains(&size) { Ok(size) } else { Err("a request has 1 byte to 32 MiB".to_owned()) }
+}
+
+fn parse_part_size(text: &str) -> Result<u64, String> {
+    let size = parse_size(text)?;
+    if (5 << 20..=5 << 30).contains(&size) { Ok(size) } else { Err("a part has 5 MiB to 5 GiB".to_owned()) }
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {

@@ -166,10 +166,19 @@ async fn remove(platform: &Platform, target: &str, recursive: bool, change: &Cha
 
 /// Deletes up to 1,000 keys in one request. Returns, for each that was not removed, its name and why.
 pub async fn delete_page(s3: &S3, bucket: &str, keys: &[String]) -> Result<Vec<String>, Failure> {
+    delete_versions(s3, bucket, &Vec::from_iter(keys.iter().map(|key| (key.as_str(), None)))).await
+}
+
+/// [`delete_page`] for keys that may have a version id.
+pub async fn delete_versions(s3: &S3, bucket: &str, keys: &[(&str, Option<&str>)]) -> Result<Vec<String>, Failure> {
     let mut document = Writer::with_root("Delete", keys.len() * 64).exact();
     document.boolean("Quiet", true);
-    for key in keys {
-        document.open("Object").text("Key", key).close("Object");
+    for (key, version) in keys {
+        document.open("Object").text("Key", key);
+        if let Some(version) = version {
+            document.text("VersionId", version);
+        }
+        document.close("Object");
     }
     let body = Bytes::from(document.finish("Delete"));
     let md5 = crypto::hash::base64_encode(&crypto::hash::md5(&body));

@@ -139,7 +139,8 @@ impl Queries {
             Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
                 if is_tree(txn, bucket)? =>
             {
-                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations, ..Query::default() })).await?
+                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations, ..Query::default() }))
+                    .await?
             }
             Ask::Object(AskObject { unwrap_for_origin: Some(origin), ref key, .. }) => {
                 let key = key.clone();
