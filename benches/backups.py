@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterator
 
 from device import KIB, MIB
+
 from sites import Link, Row, Site, rclone_seconds, sites, timed
 
 PASSPHRASE = "of the benchmark"

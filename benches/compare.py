@@ -105,6 +105,7 @@ class Results:
 
 def bench(store: Store, workload: Workload, *flags: str) -> tuple[Figure, Any]:
     """The figure of one run of the client, and its report."""
+    store.choose_entry()
     load = [f"--op={workload.op}", f"--size={workload.size}", f"--concurrency={workload.concurrency}", *workload.flags]
     command = [store.client, "bench", "s3", *load, *flags, *store.flags, "--keep", "--output=json"]
     samples = []
@@ -140,7 +141,7 @@ def limit(workload: Workload, report: Any, args: argparse.Namespace) -> Figure:
         return Figure(report["limit"]["loopback_http_per_sec"])
     # One large body is several writes at once.
     depth = max(depth, min(workload.size // MIB, 4))
-    if workload.is_striped:
+    if workload.is_striped or (args.directories == 6 and workload.size >= MIB):
         return Figure(device.durable_writes(args.parent, 6, size // 4, depth, args.seconds) / 1.5 / workload.size)
     return Figure(device.durable_writes(args.parent, 3, size, depth, args.seconds) / 3 / workload.size)
 
@@ -236,7 +237,7 @@ def publish_goals(results: Results, args: argparse.Namespace) -> None:
     rows = []
     for title, ratio, goal in goals(results, [name for name, _ in args.beside]):
         with contextlib.suppress(KeyError):
-            rows.append([title, number(ratio()), goal])
+            rows.append([title, number(ratio()) if ratio() else "not counted here", goal])
     publish("make compare, goals", ["ratio", "measured", "goal"], rows, args.write)
 
 

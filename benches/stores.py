@@ -104,6 +104,9 @@ class Store:
         # A create that has failed may still have made the bucket.
         self.wait_for("it takes writes", lambda: can("create") & can("delete"))
 
+    def choose_entry(self) -> None:
+        """Call it before each load. All servers are alike here."""
+
     def restart_without_caches(self) -> None:
         """Afterwards neither the servers nor the kernel have any of the store's data in memory."""
         for process in self.processes:
@@ -136,13 +139,16 @@ class BixiCluster(Store):
 
         self.wait_for("every node votes", has_all_voters)
         super().wait_until_ready()
+
+    def choose_entry(self) -> None:
+        self.wait_for("there is a leader", lambda: (status := self.ask("status")) and status["meta"]["leader"])
         self.entry = 1 if self.ask("status")["meta"]["leader"] == "n0" else 0
 
 
 @contextlib.contextmanager
 def fresh(kind: type[Store], client: str, parent: str | None) -> Iterator[Store]:
     with tempfile.TemporaryDirectory(dir=parent) as folder:
-        store = kind(pathlib.Path(folder), client)
+        store = kind(pathlib.Path(folder).resolve(), client)
         try:
             yield store
         finally:

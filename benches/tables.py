@@ -2,6 +2,7 @@
 
 import pathlib
 import re
+import sys
 
 PAGE = pathlib.Path(__file__).parent.parent / "docs/reference/performance.md"
 
@@ -15,4 +16,7 @@ def publish(mark: str, head: list[str], rows: list[list[str]], writes: bool) -> 
     text = "".join(f"| {' | '.join(row)} |\n" for row in [head, ["---"] * len(head), *rows])
     print(text)
     if writes:
-        PAGE.write_text(re.sub(rf"(?<=<!-- {re.escape(mark)} -->\n)(\|.*\n)*", lambda _: text, PAGE.read_text(), count=1))
+        page, found = re.subn(rf"(?<=<!-- {re.escape(mark)} -->\n)(\|.*\n)*", lambda _: text, PAGE.read_text(), count=1)
+        if not found:
+            sys.exit(f"{PAGE} lacks the line <!-- {mark} -->")
+        PAGE.write_text(page)

@@ -130,7 +130,8 @@ def main() -> None:
                 flushes = device.counters(service.folder).flushes
                 figures[FILL.title][service.name].append(service.fill(f"new-{turn}"))
                 flushes = device.counters(service.folder).flushes - flushes
-                figures["the same: the device's flushes a MiB"][service.name].append(flushes / (VOLUME_BYTES / MIB))
+                if flushes:
+                    figures["the same: the device's flushes a MiB"][service.name].append(flushes / (VOLUME_BYTES / MIB))
             figures[FILL.title]["limit"].append(limit(FILL, args))
         for service in services:
             service.fill("fresh")

@@ -24,7 +24,7 @@ pub struct Shares {
 }
 
 const MIB: u64 = 1 << 20;
-/// Bytes of a connection's buffers: the request head, raw and parsed.
+/// Bytes of a connection's buffers: the request head, raw and parsed, and what TLS has read ahead.
 const CONNECTION: u64 = 256 << 10;
 
 pub fn shares() -> Shares {

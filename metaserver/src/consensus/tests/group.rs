@@ -6,10 +6,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{DiskImage, SimOptions, Simulation};
-use proto::operations::{Body, Command};
+use proto::operations::{Body, Command, Query};
 use proto::query::FollowerTerm;
 use proto::rows::{ClusterRow, DiskRow};
 use proto::service::{Request, class, code};
@@ -163,6 +164,13 @@ impl Group {
 
     pub(super) fn replica(&self, raft_id: u64) -> Replica {
         self.running.borrow()[&raft_id].replica().clone()
+    }
+
+    /// Whether a replica answers a query within 100 ms, which is before it would notice that it has lost its majority.
+    pub(super) async fn answers_at_once(&self, raft_id: u64, query: Query) -> bool {
+        let (peers, address) = (self.replica(raft_id).0.peers.clone(), address(raft_id));
+        let (request, timeout) = (peers.new_request(), Duration::from_millis(100));
+        peers.call(&address, StoreId(0), request, Request::Query(query), Bytes::new(), timeout).await.is_ok()
     }
 
     /// What a query from the process of a replica carries.

@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use proto::meta::RegisterSession;
-use proto::operations::{Body, Command};
+use proto::meta::{CreateBucket, RegisterSession};
+use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::Registered;
-use proto::query::FollowerTerm;
+use proto::query::{AskAll, AskObject, FollowerTerm};
+use proto::rows::BucketKind;
 use proto::service::Request;
 use raft::prelude::MessageType;
 
@@ -35,6 +36,31 @@ fn one_follower_of_two_confirms_a_leader_that_has_read_in_its_term() {
         assert!(!replica.is_confirmed_by(&[]));
         replica.0.read_term.set(0);
         assert!(!replica.is_confirmed_by(&terms), "its state may lack what an earlier leader has committed");
+    });
+}
+
+#[test]
+fn only_confirmed_reads_of_flat_buckets_are_answered_without_the_followers() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = established(group).await;
+        let create = async |name: &str, kind: BucketKind| {
+            let body =
+                CreateBucket { name: name.into(), owner: "u".into(), kind: kind.into(), ..CreateBucket::default() };
+            let command = Command { body: Some(Body::CreateBucket(body)), ..Command::default() };
+            let bucket = group.replica(leader).propose(&command).await.expect("applied").bucket.expect("made").id;
+            Ask::Object(AskObject { bucket, key: "k".into(), ..AskObject::default() })
+        };
+        let (flat, tree) = (create("flat", BucketKind::Flat).await, create("tree", BucketKind::Tree).await);
+        let answers = async |ask: &Ask, follower_terms| {
+            group.answers_at_once(leader, Query { ask: Some(ask.clone()), follower_terms, ..Query::default() }).await
+        };
+        let (terms, cluster) = (group.follower_terms(follower), Ask::Cluster(AskAll {}));
+        assert!(answers(&flat, Vec::new()).await && answers(&cluster, Vec::new()).await);
+        group.refuses.set(|request| matches!(request, Request::Raft(_)));
+        assert!(!answers(&flat, Vec::new()).await);
+        assert!(!answers(&tree, terms.clone()).await);
+        assert!(!answers(&cluster, terms.clone()).await);
+        assert!(answers(&flat, terms).await);
     });
 }
 
