@@ -13,8 +13,8 @@ use super::range_locks::RangeGuard;
 use crate::volume::error::VolumeError;
 use crate::volume::index::mapped::PagePin;
 
-/// Records in flight at once.
-const DEPTH: usize = 4;
+/// Records in flight at once. Those that are written together share a flush.
+const DEPTH: usize = 8;
 /// With so many bytes waiting, the next record begins although others are in flight.
 const MERGE: usize = 128 << 10;
 /// The most bytes queued for a record; further writes wait.
