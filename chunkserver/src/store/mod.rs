@@ -181,6 +181,7 @@ pub(crate) struct OpenStore {
     writing: Cell<usize>,
     /// Payload bytes of those that may use the reserve. The file system does not count them yet.
     writing_from_reserve: Cell<u64>,
+    recent_writes: prewrite::RecentWrites,
     failed: Cell<bool>,
     rot_found: Cell<u64>,
     reads: Meter,

@@ -1,5 +1,6 @@
 //! Keeps some free slots filled with zeros, because overwriting allocated blocks makes flushes faster.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +15,29 @@ const PERIOD: Duration = Duration::from_millis(250);
 const STEP: usize = 128 << 10;
 /// The longest pause between two writes; see `pause_between_steps`.
 const STEP_PAUSE: Duration = Duration::from_millis(16);
+/// An append of this many bytes waits for the disk's bandwidth rather than for its flush.
+const LARGE_APPEND: usize = 256 << 10;
+/// So many bytes of large appends between two steps are a stream.
+const STREAM_BYTES: usize = 1 << 20;
+
+/// Counts the bytes of large appends. A stream of them gains nothing from zeros, and loses the bandwidth that they take.
+#[derive(Default)]
+pub(super) struct RecentWrites {
+    large_bytes: Cell<usize>,
+}
+
+impl RecentWrites {
+    pub(super) fn note(&self, len: usize) {
+        if len >= LARGE_APPEND {
+            self.large_bytes.update(|bytes| bytes.saturating_add(len));
+        }
+    }
+
+    /// Whether there was a stream since this was last asked.
+    fn take_stream(&self) -> bool {
+        self.large_bytes.take() >= STREAM_BYTES
+    }
+}
 
 pub(super) struct SlotPrewriter {
     store: Store,
@@ -42,6 +66,7 @@ impl Worker for SlotPrewriter {
         }
         let sequence = self.store.0.state.borrow().slots.next_sequence();
         if let Some(last_sequence) = self.last_sequence.replace(sequence)
+            && !self.store.0.recent_writes.take_stream()
             && let Err(error) = self.store.write_ahead(last_sequence).await
         {
             self.store.note_failure(&error, "writing slots ahead failed");
@@ -115,6 +140,27 @@ mod tests {
     use super::super::config::StoreConfig;
     use super::super::tests::{append, config, simulated};
     use super::Store;
+
+    #[test]
+    fn no_slot_is_prewritten_beside_a_stream_of_large_appends() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let disk = platform.open_disk(Path::new("/d")).expect("disk");
+            let config = StoreConfig { prewritten_slots: 4, ..config() };
+            let store = Store::open(platform.clone(), disk, StoreId(7), config).await.expect("open");
+            store.start_maintenance();
+            let ready = || store.0.state.borrow().slots.written_count();
+            for (placement, len, most_ready) in [(1, 512 << 10, 0), (2, 4 << 10, 4)] {
+                let (bytes, mut seen) = (vec![7; len], 0);
+                for number in 0..60 {
+                    append(&platform, &store, placement, 1, (number * len) as u64, &bytes).await.expect("append");
+                    platform.clock().sleep(Duration::from_millis(50)).await;
+                    seen = seen.max(ready());
+                }
+                assert_eq!(seen, most_ready, "appends of {len} bytes");
+            }
+        });
+    }
 
     #[test]
     fn slots_freed_on_a_full_disk_are_not_prewritten() {

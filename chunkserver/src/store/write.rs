@@ -200,6 +200,7 @@ impl Store {
         let is_alone = pieces.len() == 1 && self.0.writing.get() == 0 && self.0.flusher.is_idle();
         let is_alone = is_alone && !self.0.platform.injected(InjectedBug::AckBeforeFlush);
         self.0.writing.set(self.0.writing.get() + 1);
+        self.0.recent_writes.note(payload.len());
         let from_reserve = if purpose.may_use_reserve() { payload.len() as u64 } else { 0 };
         self.0.writing_from_reserve.update(|bytes| bytes + from_reserve);
         let mut written = Ok(());

@@ -80,6 +80,7 @@ impl Store {
             flusher: Default::default(),
             writing: Cell::new(0),
             writing_from_reserve: Cell::new(0),
+            recent_writes: Default::default(),
             failed: Cell::new(false),
             reads: Default::default(),
             appends: Default::default(),
