@@ -1,5 +1,8 @@
 //! The replica's event loop. Each turn feeds the inbox to Raft, handles its `Ready`, and applies committed entries. A
 //! turn is synchronous; it queues its writes for `persist`.
+//!
+//! A follower learns of a commit with the next entries. It starts their write first and applies while the disk works,
+//! since the leader waits only for the write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,6 +90,7 @@ impl Replica {
 
     fn turn(&self) -> Result<(), StoreFault> {
         let core = &mut *self.0.core.borrow_mut();
+        self.apply_deferred(core)?;
         let returns = self.take_inputs(core);
         self.maintain_transfers(core);
         let mut outgoing: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
@@ -202,6 +206,7 @@ impl Replica {
     }
 
     fn handle_ready(&self, core: &mut Core, outgoing: &mut BTreeMap<u64, Vec<Message>>) -> Result<(), StoreFault> {
+        self.apply_deferred(core)?;
         let mut ready = core.raw.ready();
         for message in ready.take_messages() {
             outgoing.entry(message.to).or_default().push(message);
@@ -244,7 +249,18 @@ impl Replica {
             core.raw.on_persist_ready(number);
             core.raw.advance_apply_to(installed);
         }
+        let starts_write = !entries.is_empty() && self.0.writing.get().is_none();
+        let is_plain = committed.iter().all(|entry| entry.entry_type() == EntryType::EntryNormal);
+        if starts_write && is_plain && core.raw.raft.state == StateRole::Follower && core.recovery.is_none() {
+            core.deferred = committed;
+            return Ok(());
+        }
         self.apply_entries(core, committed)
+    }
+
+    fn apply_deferred(&self, core: &mut Core) -> Result<(), StoreFault> {
+        let deferred = std::mem::take(&mut core.deferred);
+        self.apply_entries(core, deferred)
     }
 
     fn apply_entries(&self, core: &mut Core, entries: Vec<Entry>) -> Result<(), StoreFault> {

@@ -116,7 +116,12 @@ impl Replica {
         }
         if !nothing {
             let writing = writer.append(group.vote, group.cut, &group.entries);
-            let under_way = async { self.0.platform.cover("log write under way") };
+            let under_way = async {
+                self.0.platform.cover("log write under way");
+                if !self.0.core.borrow().deferred.is_empty() {
+                    self.0.work.notify_one();
+                }
+            };
             join(writing, under_way).await.0?;
         }
         if self.0.kept.get() != Some(vote_state) {

@@ -132,6 +132,7 @@ impl Replica {
             early_reads: Vec::new(),
             next_read: 1,
             queue: VecDeque::new(),
+            deferred: Vec::new(),
             applied: applied.0,
             applied_term: applied.1,
             flushed: applied.0,

@@ -1,4 +1,5 @@
-//! The terms of followers in a query take the place of a read barrier, and proposals share messages.
+//! The terms of followers in a query take the place of a read barrier, proposals share messages, and a commit does not
+//! wait for a follower's apply.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -116,5 +117,28 @@ fn proposals_of_one_turn_travel_in_one_message_and_get_their_own_outcomes() {
         let sessions = join_all((1..=5).map(register)).await;
         assert!(sessions.is_sorted_by(|one, next| one < next), "{sessions:?}");
         assert_eq!(longest.get(), 5);
+    });
+}
+
+#[test]
+fn a_follower_applies_earlier_entries_while_it_writes_the_next() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = established(group).await;
+        let (follower, during_write) = (group.replica(follower), Rc::new(Cell::new(0)));
+        let (state, count) = (Rc::downgrade(&follower.0), Rc::clone(&during_write));
+        follower.observe_applied(Box::new(move |_, _, _| {
+            let is_writing = state.upgrade().is_some_and(|state| state.writing.get().is_some());
+            count.update(|count| count + u32::from(is_writing));
+        }));
+        for nonce in 1..=20 {
+            while follower.0.writing.get().is_some() {
+                group.sleep_ms(1).await;
+            }
+            let body = Some(Body::RegisterSession(RegisterSession { name: "test".into(), nonce }));
+            group.replica(leader).propose(&Command { body, ..Command::default() }).await.expect("applied");
+        }
+        // Heartbeats bring the other commits.
+        assert!(during_write.get() >= 10, "{}", during_write.get());
+        group.until("it has applied all", || follower.applied() == group.replica(leader).applied()).await;
     });
 }
