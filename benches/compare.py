@@ -1,7 +1,7 @@
 """Measures S3 in turns: Bixi, other builds of it, the stores on PATH and the machine's limit. Prints tables of medians.
 
-Each store starts afresh for each round, as one process and as three, and `bixi bench s3` is the client of all. Machines
-vary within minutes, so only figures of one run can be compared.
+Each store runs as one process and as three, and `bixi bench s3` is the client of all. Machines vary within a minute, so
+all stores are up together and take turns at each row, and only figures of one run can be compared.
 """
 
 import argparse
@@ -106,7 +106,7 @@ class Results:
 def bench(store: Store, workload: Workload, *flags: str) -> tuple[Figure, Any]:
     """The figure of one run of the client, and its report."""
     store.choose_entry()
-    load = [f"--op={workload.op}", f"--size={workload.size}", f"--concurrency={workload.concurrency}", *workload.flags]
+    load = [f"--op={workload.op}", f"--size={workload.size}", f"--concurrency={workload.concurrency}"]
     command = [store.client, "bench", "s3", *load, *flags, *store.flags, "--keep", "--output=json"]
     samples = []
     with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
@@ -117,19 +117,30 @@ def bench(store: Store, workload: Workload, *flags: str) -> tuple[Figure, Any]:
     if report is None or report["errors"]:
         sys.exit(f"{shlex.join(command)} failed: {report}")
     # The client prepares first and measures last.
-    rate, last = report["requests_per_sec"], samples[-1]
+    # The report's rates have one decimal.
+    rate = report["mib_per_sec"] * MIB / workload.size if workload.size > MIB else report["requests_per_sec"]
+    last = samples[-1]
     first = max(sample for sample in samples if sample[0] <= last[0] - 0.9 * report["requests"] / rate)
     requests = (last[0] - first[0]) * rate
     return Figure(rate, (last[1] - first[1]) / requests * 1e6, (last[2] - first[2]) / requests), report
 
 
-def measure(store: Store, workload: Workload, seconds: int) -> tuple[Figure, Any]:
-    if not workload.cold_objects:
-        return bench(store, workload, f"--secs={seconds * workload.length}")
-    once = ["--cold", f"--objects={workload.cold_objects}"]
-    _, filled = bench(store, workload, *once, "--secs=1")
-    store.restart_without_caches()
-    return bench(store, workload, *once, f"--reuse={filled['bucket']}", "--secs=60")
+class Turns:
+    """The runs of one store at one row. Reads share a bucket, which the first run fills."""
+
+    def __init__(self, store: Store, workload: Workload, seconds: int) -> None:
+        self.store, self.workload = store, workload
+        self.flags = [*workload.flags, f"--secs={seconds * workload.length}"]
+        if workload.op in ("get", "list"):
+            objects = ["--cold", f"--objects={workload.cold_objects}"] if workload.cold_objects else []
+            _, filled = bench(store, workload, *workload.flags, *objects, "--secs=1")
+            self.flags = [*objects, f"--reuse={filled['bucket']}", f"--secs={60 if objects else seconds}"]
+
+    def take(self, all_stores: list[Store]) -> tuple[Figure, Any]:
+        if self.workload.cold_objects:
+            self.store.restart_without_caches()
+        stores.wait_until_quiet(all_stores)
+        return bench(self.store, self.workload, *self.flags)
 
 
 def limit(workload: Workload, report: Any, args: argparse.Namespace) -> Figure:
@@ -166,18 +177,27 @@ def columns(setup: str, is_striped: bool, args: argparse.Namespace) -> dict[str,
     return starts
 
 
-def run_round(results: Results, setup: str, workloads: list[Workload], is_reversed: bool, args: argparse.Namespace) -> None:
-    starts, reports = columns(setup, workloads[0].is_striped, args), {}
-    for name in list(starts)[:: -1 if is_reversed else 1]:
-        print(f"  {setup}: {name}", file=sys.stderr)
-        with starts[name]() as store:
-            for workload in workloads:
-                # SeaweedFS is started without a key service.
-                if not (workload.flags and name.startswith("SeaweedFS")):
-                    figure, reports[workload] = measure(store, workload, args.seconds)
+def run_rows(results: Results, setups: list[str], workloads: list[Workload], args: argparse.Namespace) -> None:
+    """Measures rows that need the same stores."""
+    with contextlib.ExitStack() as stack:
+        running = {
+            (setup, name): stack.enter_context(start())
+            for setup in setups
+            for name, start in columns(setup, workloads[0].is_striped, args).items()
+        }
+        for workload in workloads:
+            # SeaweedFS is started without a key service.
+            places = [(setup, name) for setup, name in running if not (workload.flags and name.startswith("SeaweedFS"))]
+            turns = {place: Turns(running[place], workload, args.seconds) for place in places}
+            for turn in range(args.rounds):
+                for setup, name in places[:: -1 if turn % 2 else 1]:
+                    figure, report = turns[setup, name].take(list(running.values()))
                     results.runs[setup, workload, name].append(figure)
-    for workload in workloads:
-        results.runs[setup, workload, LIMIT].append(limit(workload, reports[workload], args))
+                    print(f"{workload.title}; {setup}, {name}: {number(figure.rate)}", file=sys.stderr)
+                stores.wait_until_quiet(list(running.values()))
+                figure = limit(workload, report, args)
+                for setup in setups:
+                    results.runs[setup, workload, LIMIT].append(figure)
 
 
 def publish_rates(results: Results, setup: str, writes: bool) -> None:
@@ -260,13 +280,11 @@ def main() -> None:
     chosen = [workload for workload in WORKLOADS if re.search(args.only, workload.title)]
     if not chosen:
         sys.exit(f"no row matches {args.only}; there are:\n" + "\n".join(workload.title for workload in WORKLOADS))
+    stores.isolate()
     setups = [setup for processes, setup in ((1, ONE), (3, THREE)) if args.processes in (None, processes)]
-    for turn in range(args.rounds):
-        print(f"round {turn + 1} of {args.rounds}", file=sys.stderr)
-        for setup in setups:
-            for is_striped in (False, True):
-                if workloads := [workload for workload in chosen if workload.is_striped == is_striped]:
-                    run_round(results, setup, workloads, turn % 2 == 1, args)
+    for is_striped in (False, True):
+        if workloads := [workload for workload in chosen if workload.is_striped == is_striped]:
+            run_rows(results, setups, workloads, args)
     for setup in setups:
         publish_rates(results, setup, args.write)
     publish_goals(results, args)

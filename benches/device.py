@@ -45,6 +45,8 @@ class Counters:
 
     written_bytes: int
     flushes: int
+    # Also with discards, which go on for a while after files are deleted.
+    busy_seconds: float
 
 
 def counters(folder: pathlib.Path) -> Counters:
@@ -52,7 +54,8 @@ def counters(folder: pathlib.Path) -> Counters:
     number = folder.stat().st_dev
     device = pathlib.Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
     if not device.exists():
-        return Counters(0, 0)
+        return Counters(0, 0, 0)
     # Only a whole disk counts flushes.
     whole = device.resolve().parent if (device / "partition").exists() else device
-    return Counters(int((device / "stat").read_text().split()[6]) * 512, int((whole / "stat").read_text().split()[15]))
+    own, of_whole = ((one / "stat").read_text().split() for one in (device, whole))
+    return Counters(int(own[6]) * 512, int(of_whole[15]), int(own[9]) / 1000)

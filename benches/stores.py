@@ -15,7 +15,10 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import device
+
 START_SECONDS = 90
+QUIET_LOOKS, QUIET_SECONDS = 25, 0.2
 ACCESS_KEY, SECRET_KEY = "compare", secrets.token_hex(20)
 PEER_SETTINGS = {
     "AWS_ACCESS_KEY_ID": ACCESS_KEY,
@@ -26,7 +29,21 @@ PEER_SETTINGS = {
     "MINIO_CI_CD": "on",
     "MINIO_BROWSER": "off",
     "MINIO_UPDATE": "off",
+    # It would run during the turns of the others.
+    "MINIO_SCANNER_SPEED": "slowest",
 }
+# Set by `isolate`: a further address of the loopback device. In a container, distributed MinIO refuses peers at 127.0.0.1.
+PEER_HOST_VARIABLE, PEER_HOST = "BIXI_BENCH_PEER_HOST", "192.0.2.1"
+
+
+def isolate() -> None:
+    """Starts this script again in a network namespace of its own, if the system allows one."""
+    unshare = ["unshare", "--net", *(["--map-root-user"] if os.geteuid() else [])]
+    prepare = f"ip link set lo up && ip address add {PEER_HOST}/32 dev lo"
+    if PEER_HOST_VARIABLE in os.environ or subprocess.run([*unshare, "sh", "-c", prepare], check=False).returncode:
+        return
+    command = [*unshare, "sh", "-c", f'{prepare} && exec "$@"', "sh", sys.executable, *sys.argv]
+    os.execvpe(command[0], command, os.environ | {PEER_HOST_VARIABLE: PEER_HOST})
 
 
 def free_port() -> int:
@@ -145,6 +162,20 @@ class BixiCluster(Store):
         self.entry = 1 if self.ask("status")["meta"]["leader"] == "n0" else 0
 
 
+def wait_until_quiet(running: list[Store]) -> None:
+    """Lets the work that a load has left behind end, so that the next does not meet it. Gives up after some seconds."""
+
+    def busy_seconds() -> float:
+        return sum(store.processor_seconds() for store in running) + device.counters(running[0].folder).busy_seconds
+
+    os.sync()
+    for _ in range(QUIET_LOOKS):
+        before = busy_seconds()
+        time.sleep(QUIET_SECONDS)
+        if busy_seconds() - before < QUIET_SECONDS / 3:
+            return
+
+
 @contextlib.contextmanager
 def fresh(kind: type[Store], client: str, parent: str | None) -> Iterator[Store]:
     with tempfile.TemporaryDirectory(dir=parent) as folder:
@@ -204,7 +235,8 @@ def join_token(store: Store, program: str) -> str:
 
 @contextlib.contextmanager
 def minio(shape: Shape, parity: int, client: str, parent: str | None) -> Iterator[Store]:
-    addresses = [free_address() for _ in range(shape.processes)]
+    host = os.environ.get(PEER_HOST_VARIABLE, "127.0.0.1")
+    addresses = [f"{host}:{free_port()}" for _ in range(shape.processes)]
     with fresh(Store, client, parent) as store:
         drives = []
         for node, address in enumerate(addresses):

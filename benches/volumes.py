@@ -11,12 +11,11 @@ import contextlib
 import dataclasses
 import itertools
 import os
-import pathlib
 import shlex
 import statistics
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import ceph
 import device
@@ -58,7 +57,7 @@ class Service:
     """A column of the table."""
 
     name: str
-    folder: pathlib.Path
+    store: stores.Store
     create: Callable[[str], object]
     # The options with which fio reaches a volume.
     engine: Callable[[str], list[str]]
@@ -85,7 +84,7 @@ def bixi(name: str, line: str, args: argparse.Namespace, stack: contextlib.ExitS
         words = [store.servers[0].command[0], "volume", "create", volume, f"--size={VOLUME_BYTES}", *store.admin_flags]
         subprocess.run(words, check=True, capture_output=True)
 
-    return Service(name, store.folder, create, lambda volume: ["--ioengine=nbd", f"--uri=nbd://{nbd}/{volume}"])
+    return Service(name, store, create, lambda volume: ["--ioengine=nbd", f"--uri=nbd://{nbd}/{volume}"])
 
 
 def rbd(args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
@@ -94,7 +93,7 @@ def rbd(args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
     os.environ["CEPH_CONF"] = str(running.conf)
     return Service(
         "Ceph RBD",
-        running.store.folder,
+        running.store,
         lambda volume: running.run("rbd", "create", f"{ceph.POOL}/{volume}", f"--size={VOLUME_BYTES // MIB}M"),
         lambda volume: ["--ioengine=rbd", f"--pool={ceph.POOL}", f"--rbdname={volume}"],
     )
@@ -105,6 +104,14 @@ def limit(workload: Workload, args: argparse.Namespace) -> float:
     if "read" in workload.pattern:
         return device.reads(args.parent, workload.size, workload.depth, args.seconds) / workload.size
     return device.durable_writes(args.parent, 3, workload.size, workload.depth, args.seconds) / 3 / workload.size
+
+
+def in_turns(services: list[Service], turn: int) -> Iterator[Service]:
+    """Every other round is in reverse. The machine is quiet before each, and after the last."""
+    for service in services[:: -1 if turn % 2 else 1]:
+        stores.wait_until_quiet([one.store for one in services])
+        yield service
+    stores.wait_until_quiet([one.store for one in services])
 
 
 def arguments() -> argparse.Namespace:
@@ -126,10 +133,10 @@ def main() -> None:
         services = [bixi(name, line, args, stack) for name, line in [("Bixi", shlex.quote(args.program)), *args.beside]]
         services += [rbd(args, stack)] if ceph.is_installed() else []
         for turn in range(args.rounds):
-            for service in services:
-                flushes = device.counters(service.folder).flushes
+            for service in in_turns(services, turn):
+                flushes = device.counters(service.store.folder).flushes
                 figures[FILL.title][service.name].append(service.fill(f"new-{turn}"))
-                flushes = device.counters(service.folder).flushes - flushes
+                flushes = device.counters(service.store.folder).flushes - flushes
                 if flushes:
                     figures["the same: the device's flushes a MiB"][service.name].append(flushes / (VOLUME_BYTES / MIB))
             figures[FILL.title]["limit"].append(limit(FILL, args))
@@ -139,9 +146,9 @@ def main() -> None:
             service.measure(SCATTER, SCATTER_SECONDS)
         time.sleep(IDLE_SECONDS)
         # Writes come last, because they scatter the fresh volume.
-        for group, _ in itertools.product((READS, WRITES), range(args.rounds)):
+        for group, turn in itertools.product((READS, WRITES), range(args.rounds)):
             for workload in group:
-                for service in services:
+                for service in in_turns(services, turn):
                     figures[workload.title][service.name].append(service.measure(workload, args.seconds))
                 figures[workload.title]["limit"].append(limit(workload, args))
     names = [*(service.name for service in services), "limit"]
