@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::meta::MetaClient;
 use platform::clock::Instant;
-use proto::service::{class, code};
+use proto::service::{Request, class, code};
 use rpc::call::{Call, CallError, Handler, Reply};
 use rpc::peers::Peers;
 
@@ -25,6 +25,8 @@ pub trait Distance {
     /// Its calls wait until then.
     fn held_until(&self) -> Instant;
     fn has_faults(&self) -> bool;
+    /// Sees each call first, and may begin a hold with it.
+    fn observe(&self, _request: &Request) {}
 }
 
 /// A client of the same metadata as `near`, with a session of its own. `stores` is the address of the site's disks.
@@ -64,6 +66,7 @@ fn late(distance: &Rc<dyn Distance>, peers: &Peers, address: &str, chance: f64) 
         Box::pin(async move {
             let clock = peers.platform().clock();
             let timeout = deadline.saturating_since(clock.now());
+            distance.observe(&body);
             clock.sleep(distance.held_until().saturating_since(distance.run().simulation.now())).await;
             let reply = peers.call(&address, store, request, body, payload, timeout).await;
             if distance.has_faults() && distance.run().draw.chance(chance) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use block_gateway::nvme::command::{BLOCK_SIZE, Status};
 use block_gateway::nvme::initiator::{HostPath, HostQueue};
 use block_gateway::nvme::names;
+use futures_util::future::join_all;
 
 use super::site::{NODES, NVME_PORT, Site};
 use crate::checkers::Checker;
@@ -20,11 +21,16 @@ const FAULTS: usize = 8;
 /// After the last fault: longer than any delay and any keep-alive timeout.
 const CALM: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(100);
+/// The longest that the network holds something back.
+const DELAY_MAX_MS: u64 = 30_000;
 
 pub async fn tell(site: Rc<Site>) {
     let host = Host::connect(&site).await;
     let has_faults = Rc::new(Cell::new(true));
     site.driver.tasks().spawn(work(Rc::clone(&host), Rc::clone(&has_faults)));
+    if site.draw.chance(0.5) {
+        move_away_and_back(&site, &host).await;
+    }
     for _ in 0..FAULTS {
         site.sleep(site.draw.millis(0, 8000)).await;
         site.suffer_aimed_fault().await;
@@ -38,13 +44,35 @@ pub async fn tell(site: Rc<Site>) {
     }
 }
 
+/// While the network holds a write back, the volume goes to another node, and returns to the one that the write is for.
+async fn move_away_and_back(site: &Site, host: &Host) {
+    host.loses_next_write.set(true);
+    while host.loses_next_write.get() {
+        site.sleep(POLL).await;
+    }
+    let owner = site.owner().await;
+    let Some(first) = NODES.into_iter().find(|name| *name == owner) else { return };
+    site.cluster.fault("fault of a gateway", &format!("{first} is paused until another node serves the host"));
+    site.cluster.simulation.pause(first);
+    let (clock, operations) = (site.driver.clock(), &site.cluster.counts.operations);
+    let (deadline, wanted) = (clock.now() + CALM, operations.get() + 4 * BLOCKS as u64);
+    while operations.get() < wanted && clock.now() < deadline {
+        site.sleep(POLL).await;
+    }
+    site.cluster.simulation.resume(first);
+    let others = || NODES.into_iter().filter(|name| *name != first);
+    join_all(others().map(|name| site.stop(name))).await;
+    site.sleep(Duration::from_millis(DELAY_MAX_MS)).await;
+    join_all(others().map(|name| site.start(name))).await;
+}
+
 async fn work(host: Rc<Host>, has_faults: Rc<Cell<bool>>) {
     let (site, mut written, mut count) = (&host.site, [0; BLOCKS], 0);
     loop {
         let block = site.draw.below(BLOCKS as u64) as usize;
         if site.draw.chance(0.5) {
             count += 1;
-            if has_faults.get() && site.draw.chance(0.03) {
+            if host.loses_next_write.get() || has_faults.get() && site.draw.chance(0.03) {
                 host.lose_write(block, count).await;
             }
             host.write(block, count).await;
@@ -67,6 +95,8 @@ pub struct Host {
     paths: [Path; 3],
     keep_alive: Duration,
     timeout: Duration,
+    /// The first copy of its next write is held back for as long as can be.
+    loses_next_write: Cell<bool>,
 }
 
 #[derive(Default)]
@@ -84,7 +114,8 @@ impl Host {
     pub async fn connect(site: &Rc<Site>) -> Rc<Host> {
         let (nqn, keep_alive) = (names::nqn(&site.export().await.1), Duration::from_secs(*site.draw.pick(&[0, 5, 30])));
         let timeout = site.draw.millis(1500, 4000);
-        let host = Rc::new(Host { site: Rc::clone(site), paths: Default::default(), keep_alive, timeout });
+        let (paths, loses_next_write) = Default::default();
+        let host = Rc::new(Host { site: Rc::clone(site), paths, keep_alive, timeout, loses_next_write });
         for index in 0..NODES.len() {
             site.driver.tasks().spawn(Rc::clone(&host).keep_path(index, nqn.clone()));
         }
@@ -116,7 +147,7 @@ impl Host {
     fn give_up(&self, path: &Path) {
         path.generation.update(|generation| generation + 1);
         path.is_optimized.set(false);
-        path.delay.set(self.site.draw.millis(0, *self.site.draw.pick(&[100, 100, 3000, 30_000])));
+        path.delay.set(self.site.draw.millis(0, *self.site.draw.pick(&[100, 100, 3000, DELAY_MAX_MS])));
         if let Some(queue) = path.idle.take() {
             self.close_later(path, queue);
         }
@@ -149,6 +180,9 @@ impl Host {
         let (path, mut queue) = self.take_queue().await;
         submit_write(&mut queue, block, number);
         self.give_up(path);
+        if self.loses_next_write.take() {
+            path.delay.set(Duration::from_millis(DELAY_MAX_MS));
+        }
         self.close_later(path, queue);
     }
 

@@ -107,10 +107,9 @@ async fn keep_running(pair: Rc<Pair>, side: usize) {
 async fn inject_fault(pair: &Pair) {
     let (run, side) = (&pair.run, pair.run.draw.below(2) as usize);
     let (one, other) = (&run.machines[side], &run.machines[1 - side]);
+    // Other faults would keep the distant workers from sending the pages at which they are held.
     if pair.shape.has_many_holds && run.draw.chance(0.85) {
-        // In between they get datasets again.
-        let is_back = |side: &usize| pair.held_until[*side].get() + Duration::from_secs(2) < run.simulation.now();
-        return (0..2).filter(is_back).for_each(|side| hold(pair, side, run.draw.millis(6000, 9000)));
+        return;
     }
     match run.draw.below(13) {
         0 => run.cut_power(one),
@@ -129,16 +128,11 @@ async fn inject_fault(pair: &Pair) {
             run.simulation.partition(&one.name, &other.name, run.draw.chance(0.7));
         }
         6..=8 if pair.shape.has_distant_workers || pair.shape.has_distant_owner => {
-            hold(pair, side, run.draw.millis(2000, 10_000));
+            pair.hold(side, run.draw.millis(2000, 10_000));
         }
         _ => {
             run.log("the link is whole");
             run.simulation.heal_all();
         }
     }
-}
-
-fn hold(pair: &Pair, side: usize, time: Duration) {
-    pair.run.fault(format!("the distant server of {} is held up", pair.run.machines[side].name));
-    pair.held_until[side].set(pair.run.simulation.now() + time);
 }

@@ -3,10 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
+use proto::operations::Body;
+use proto::service::Request;
+use proto::site::change::{Receive, ReceiveStep, SiteChange};
 use proto::site::rows::Role;
 
 use super::datasets::ALL;
@@ -81,6 +85,12 @@ impl Pair {
         let index = (0..ALL.len()).find(|index| !is_settled(index))?;
         Some(format!("{} is {:?} at east and {:?} at west", ALL[index].name, east.get(index), west.get(index)))
     }
+
+    /// Holds up the calls of a site's distant server.
+    pub fn hold(&self, side: usize, time: Duration) {
+        self.run.fault(format!("the distant server of {} is held up", self.run.machines[side].name));
+        self.held_until[side].set(self.run.simulation.now() + time);
+    }
 }
 
 /// One of the two sites, by its index.
@@ -98,4 +108,21 @@ impl Distance for PairSide {
     fn has_faults(&self) -> bool {
         self.0.phase.get() == Phase::Faults
     }
+
+    fn observe(&self, request: &Request) {
+        let PairSide(pair, side) = self;
+        let is_free = self.held_until() < pair.run.simulation.now();
+        if pair.shape.has_many_holds && self.has_faults() && is_free && is_page_of_rows(request) {
+            pair.hold(*side, pair.run.draw.millis(6000, 9000));
+        }
+    }
+}
+
+fn is_page_of_rows(request: &Request) -> bool {
+    let Request::Propose(command) = request else { return false };
+    let Some(Body::ChangeSite(body)) = &command.body else { return false };
+    let Some(SiteChange::Receive(Receive { step: Some(ReceiveStep::Page(page)), .. })) = &body.change else {
+        return false;
+    };
+    !page.rows.is_empty()
 }

@@ -12,7 +12,7 @@ pub struct Shape {
     pub has_broken_switchovers: bool,
     /// Each site also runs the workers of a distant server.
     pub has_distant_workers: bool,
-    /// Most faults hold those workers up, for so long that the others take their datasets.
+    /// Those workers are held up whenever they send a page, for so long that the others take their datasets.
     pub has_many_holds: bool,
     /// That server owns one of the group's two volumes.
     pub has_distant_owner: bool,
