@@ -60,23 +60,25 @@ PUT_ENCRYPTED = Workload("PUT 4K, 16 at once, versioning and SSE-S3", "put", 4 *
 PUT_LONG = Workload("PUT 4K, 16 at once, five times as long", "put", 4 * KIB, 16, length=5)
 PUT_LARGE = Workload("PUT 1M, 8 at once", "put", MIB, 8)
 MULTIPART = Workload("multipart 32M in parts of 8M, 8 at once, 4+2", "multipart", 32 * MIB, 8)
-# Reads come first, so that they do not meet the background work that writes cause.
-WORKLOADS = [
-    GET_ONE,
-    GET,
-    GET_ENCRYPTED,
-    Workload("GET 1M, 8 at once", "get", MIB, 8),
-    Workload("LIST 1,000 keys, 4 at once", "list", 0, 4),
-    GET_COLD,
-    GET_COLD_LARGE,
-    PUT_ONE,
-    PUT,
-    PUT_ENCRYPTED,
-    PUT_LONG,
-    PUT_LARGE,
-    Workload("PUT 64M, 1 at once", "put", 64 * MIB, 1),
-    MULTIPART,
+# Each series has stores of its own, so that large writes do not add up on the disk. Rows of one group take turns,
+# since they are compared. Reads come first, so that they do not meet the background work that writes cause.
+SERIES = [
+    [
+        [GET_ONE],
+        [GET, GET_ENCRYPTED],
+        [Workload("GET 1M, 8 at once", "get", MIB, 8)],
+        [Workload("LIST 1,000 keys, 4 at once", "list", 0, 4)],
+        [GET_COLD],
+        [GET_COLD_LARGE],
+        [PUT_ONE],
+        [PUT, PUT_ENCRYPTED],
+        [PUT_LONG],
+    ],
+    [[PUT_LARGE]],
+    [[Workload("PUT 64M, 1 at once", "put", 64 * MIB, 1)]],
+    [[MULTIPART]],
 ]
+WORKLOADS = [workload for series in SERIES for group in series for workload in group]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -119,7 +121,8 @@ def bench(store: Store, workload: Workload, *flags: str) -> tuple[Figure, Any]:
     # The client prepares first and measures last.
     # The report's rates have one decimal.
     rate = report["mib_per_sec"] * MIB / workload.size if workload.size > MIB else report["requests_per_sec"]
-    last = samples[-1]
+    # The client had ended by the last sample.
+    last = samples[-2]
     first = max(sample for sample in samples if sample[0] <= last[0] - 0.9 * report["requests"] / rate)
     requests = (last[0] - first[0]) * rate
     return Figure(rate, (last[1] - first[1]) / requests * 1e6, (last[2] - first[2]) / requests), report
@@ -177,27 +180,35 @@ def columns(setup: str, is_striped: bool, args: argparse.Namespace) -> dict[str,
     return starts
 
 
-def run_rows(results: Results, setups: list[str], workloads: list[Workload], args: argparse.Namespace) -> None:
-    """Measures rows that need the same stores."""
+def run_series(results: Results, setups: list[str], series: list[list[Workload]], args: argparse.Namespace) -> None:
     with contextlib.ExitStack() as stack:
         running = {
             (setup, name): stack.enter_context(start())
             for setup in setups
-            for name, start in columns(setup, workloads[0].is_striped, args).items()
+            for name, start in columns(setup, series[0][0].is_striped, args).items()
         }
-        for workload in workloads:
-            # SeaweedFS is started without a key service.
-            places = [(setup, name) for setup, name in running if not (workload.flags and name.startswith("SeaweedFS"))]
-            turns = {place: Turns(running[place], workload, args.seconds) for place in places}
-            for turn in range(args.rounds):
-                for setup, name in places[:: -1 if turn % 2 else 1]:
-                    figure, report = turns[setup, name].take(list(running.values()))
-                    results.runs[setup, workload, name].append(figure)
-                    print(f"{workload.title}; {setup}, {name}: {number(figure.rate)}", file=sys.stderr)
-                stores.wait_until_quiet(list(running.values()))
-                figure = limit(workload, report, args)
-                for setup in setups:
-                    results.runs[setup, workload, LIMIT].append(figure)
+        for group in series:
+            run_group(results, running, group, args)
+
+
+def run_group(results: Results, running: dict[tuple[str, str], Store], group: list[Workload], args: argparse.Namespace) -> None:
+    turns = {
+        (setup, workload, name): Turns(store, workload, args.seconds)
+        for (setup, name), store in running.items()
+        for workload in group
+        # SeaweedFS is started without a key service.
+        if not (workload.flags and name.startswith("SeaweedFS"))
+    }
+    for turn in range(args.rounds):
+        for setup, workload, name in list(turns)[:: -1 if turn % 2 else 1]:
+            figure, report = turns[setup, workload, name].take(list(running.values()))
+            results.runs[setup, workload, name].append(figure)
+            print(f"{workload.title}; {setup}, {name}: {number(figure.rate)}", file=sys.stderr)
+        stores.wait_until_quiet(list(running.values()))
+        # The rows of a group differ only in the settings of their buckets.
+        figure = limit(group[0], report, args)
+        for setup, workload in {place[:2] for place in turns}:
+            results.runs[setup, workload, LIMIT].append(figure)
 
 
 def publish_rates(results: Results, setup: str, writes: bool) -> None:
@@ -282,9 +293,10 @@ def main() -> None:
         sys.exit(f"no row matches {args.only}; there are:\n" + "\n".join(workload.title for workload in WORKLOADS))
     stores.isolate()
     setups = [setup for processes, setup in ((1, ONE), (3, THREE)) if args.processes in (None, processes)]
-    for is_striped in (False, True):
-        if workloads := [workload for workload in chosen if workload.is_striped == is_striped]:
-            run_rows(results, setups, workloads, args)
+    for series in SERIES:
+        groups = [[workload for workload in group if workload in chosen] for group in series]
+        if any(groups):
+            run_series(results, setups, list(filter(None, groups)), args)
     for setup in setups:
         publish_rates(results, setup, args.write)
     publish_goals(results, args)
