@@ -18,6 +18,8 @@ from typing import Any
 import device
 
 START_SECONDS = 90
+# Each is given out once. They lie below those that Linux picks for connections, which could take one before its server does.
+UNUSED_PORTS = iter(range(20_000 + secrets.randbelow(10_000), 32_768))
 QUIET_LOOKS, QUIET_SECONDS = 25, 0.2
 ACCESS_KEY, SECRET_KEY = "compare", secrets.token_hex(20)
 PEER_SETTINGS = {
@@ -47,8 +49,10 @@ def isolate() -> None:
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    for port in UNUSED_PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    sys.exit("no port is free")
 
 
 def free_address() -> str:
