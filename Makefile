@@ -1,8 +1,8 @@
 # Bixi: the few commands a person needs. Everything works twice in a row.
 #
 #   make run      install what is lacking, build, start the all-in-one server on ./data
-#   make test     install what is lacking, then what every change must pass, in a quarter of an hour: the same as .ci/run
-#   make test-long  every test there is, in about two hours
+#   make test     install what is lacking, then what every change must pass, in 40 minutes on two cores: the same as .ci/run
+#   make test-long  every test there is, in three to four hours on two cores
 #   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi; PROFILE=dist builds it as it is shipped
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
