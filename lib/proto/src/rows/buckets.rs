@@ -1,0 +1,103 @@
+//! Rows of buckets.
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
+
+/// How a bucket keeps its keys; fixed when it is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum BucketKind {
+    /// A sorted list of objects.
+    Flat = 0,
+    /// A file system.
+    Tree = 1,
+}
+
+/// Whether a bucket keeps replaced and deleted objects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum Versioning {
+    /// It never did.
+    Unversioned = 0,
+    Enabled = 1,
+    /// It keeps the versions it has; new objects replace the null version.
+    Suspended = 2,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BucketRow {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(string, tag = "3")]
+    pub owner: String,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub created_ms: u64,
+    /// 0 flat, 1 tree.
+    #[prost(enumeration = "BucketKind", tag = "5")]
+    pub kind: i32,
+    /// 0 unversioned, 1 enabled, 2 suspended.
+    #[prost(enumeration = "Versioning", tag = "6")]
+    pub versioning: i32,
+    /// Rises with every change of its settings.
+    #[prost(uint64, tag = "7")]
+    pub generation: u64,
+    /// Object lock is enabled, for good.
+    #[prost(bool, tag = "8")]
+    pub has_lock: bool,
+    /// A flat bucket that has had a snapshot or a schedule, so its rows record when they were written. Since feature level 20.
+    #[prost(bool, tag = "9")]
+    pub has_history: bool,
+    /// Of a clone; see [`BucketRow::origin`].
+    #[prost(message, optional, tag = "10")]
+    pub inherited_origin: Option<BucketOrigin>,
+    /// Its version numbers begin with it, so that two sites never give out the same. 0 = it was never mirrored. This and the
+    /// next since feature level 21.
+    #[prost(uint64, tag = "11")]
+    pub epoch: u64,
+    /// A drill has made it, and deletes it despite its locks.
+    #[prost(bool, tag = "12")]
+    pub is_of_drill: bool,
+}
+
+impl BucketRow {
+    /// What its version ids and wrapped data keys are bound to. A clone has that of its source, so both hold there.
+    pub fn origin(&self) -> BucketOrigin {
+        self.inherited_origin.unwrap_or(BucketOrigin { id: self.id, created_ms: self.created_ms })
+    }
+}
+
+/// The bucket in which a line of clones began.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct BucketOrigin {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub created_ms: u64,
+}
+
+/// A bucket in the trash. Objects and uploads stay under its number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TrashRow {
+    /// The bucket, with the name it had.
+    #[prost(message, required, tag = "1")]
+    pub bucket: BucketRow,
+    /// When it came here, milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub trashed_ms: u64,
+    /// Until when it can be restored, milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub keep_until_ms: u64,
+    /// It was purged: what it holds is being removed.
+    #[prost(bool, tag = "4")]
+    pub purging: bool,
+    /// Keys of objects and uploads below this one are gone.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub purged_upto: Bytes,
+    /// The same by the cluster clock, which decides; 0 = trashed before there was one.
+    #[prost(uint64, tag = "6")]
+    pub keep_until_clock_ms: u64,
+    /// A clone that was never complete: its versions go despite their locks. Since feature level 20.
+    #[prost(bool, tag = "7")]
+    pub ignores_locks: bool,
+}

@@ -1,0 +1,126 @@
+//! Rows of the cluster itself: its settings, sessions, keys and counters.
+
+use prost::Message;
+use prost::bytes::Bytes;
+
+use super::{DeviceClass, RedundancyRow};
+use crate::remote_place::RemoteClass;
+
+/// A session: one process start that may hold grants and send commands.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SessionRow {
+    /// Process name, for display.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Commands at or below are acknowledged by the client.
+    #[prost(uint64, tag = "2")]
+    pub floor: u64,
+    #[prost(bool, tag = "3")]
+    pub ended: bool,
+}
+
+/// The outcome of a command, kept until the client has acknowledged it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OutcomeRow {
+    /// CRC-64 of the command's body.
+    #[prost(uint64, tag = "1")]
+    pub body_hash: u64,
+    /// The encoded outcome.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub outcome: Bytes,
+}
+
+/// An access key. The secret is sealed with a key derived from the cluster secret.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AccessKeyRow {
+    #[prost(string, tag = "1")]
+    pub user: String,
+    /// nonce (12 bytes) and AES-256-GCM ciphertext.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub sealed_secret: Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_root: bool,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub created_ms: u64,
+    /// It was mirrored, and is a root key of this other cluster; 0 = no. Since feature level 21.
+    #[prost(fixed64, tag = "5")]
+    pub root_of: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CounterRow {
+    /// The last number given out.
+    #[prost(uint64, tag = "1")]
+    pub last: u64,
+}
+
+/// What the cluster is; written by its first command.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ClusterRow {
+    #[prost(uint64, tag = "1")]
+    pub cluster: u64,
+    /// Decides which commands and fields may be written.
+    #[prost(uint64, tag = "2")]
+    pub feature_level: u64,
+    /// Logical partitions, fixed.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    /// Default policy.
+    #[prost(message, required, tag = "4")]
+    pub redundancy: RedundancyRow,
+    /// Logical bytes of a chunk.
+    #[prost(uint64, tag = "5")]
+    pub chunk_capacity: u64,
+    #[prost(uint64, tag = "6")]
+    pub cell_size: u64,
+    /// When the feature level rose last, milliseconds since 1970; 0 = not since level 9.
+    #[prost(uint64, tag = "7")]
+    pub raised_ms: u64,
+    /// The storage classes that have a redundancy of their own.
+    #[prost(message, repeated, tag = "8")]
+    pub classes: Vec<ClassRow>,
+    /// How many replicas of the metadata an operator wants; absent: by the number of nodes.
+    #[prost(uint32, optional, tag = "9")]
+    pub voters: Option<u32>,
+    /// How often the metadata was recovered, or more.
+    #[prost(uint64, tag = "10")]
+    pub incarnation: u64,
+    /// After a recovery no shard is deleted until this reading of the cluster clock.
+    #[prost(uint64, optional, tag = "11")]
+    pub keeps_shards_until_clock_ms: Option<u64>,
+    /// How long a silent disk is waited for, if an operator has set it.
+    #[prost(uint64, optional, tag = "12")]
+    pub rebuild_delay_s: Option<u64>,
+    /// The name of the root encryption key; empty if it was never replaced.
+    #[prost(bytes = "vec", tag = "13")]
+    pub root_key: Vec<u8>,
+    /// Present while keys may be wrapped by an earlier root key. It rises whenever another such key may have come.
+    #[prost(uint64, optional, tag = "14")]
+    pub rewrap_round: Option<u64>,
+    /// It has been paired, so commands ask for the role of what they change. Since feature level 21.
+    #[prost(bool, tag = "15")]
+    pub has_datasets: bool,
+    /// Since feature level 23.
+    #[prost(message, repeated, tag = "16")]
+    pub remote_classes: Vec<RemoteClass>,
+}
+
+/// The redundancy of a storage class, and the disks that it prefers.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ClassRow {
+    #[prost(uint32, tag = "1")]
+    pub class: u32,
+    #[prost(message, required, tag = "2")]
+    pub redundancy: RedundancyRow,
+    #[prost(enumeration = "DeviceClass", tag = "3")]
+    pub device: i32,
+}
+
+/// The cluster clock, as last stored.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ClockRow {
+    /// It begins at the wall clock and stands still while there is no leader.
+    #[prost(uint64, tag = "1")]
+    pub clock_ms: u64,
+}
