@@ -1,11 +1,11 @@
 //! The bytes of an append with the checksums of their blocks, which are computed once.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
 use proto::disk::record::{BLOCK, RecordHeader, blocks, checksum_table, is_inline};
-use types::checksum::crc64;
 use types::ids::StoreId;
 
 #[derive(Default)]
@@ -24,9 +24,12 @@ impl Payload {
         self.bytes.len()
     }
 
-    /// Tells a retry from another append at the same offset.
+    /// Tells a retry from another append at the same offset. It is never stored.
     pub(super) fn checksum(&self) -> u64 {
-        crc64(&self.table)
+        // In a CRC of CRCs, one flipped bit in each of two blocks could cancel out.
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&self.table);
+        hasher.finish()
     }
 
     /// What one record holds of it. Payloads are split only between blocks.
@@ -60,6 +63,8 @@ impl Payload {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::{BLOCK, Bytes, Payload, checksum_table};
 
     #[test]
@@ -69,5 +74,12 @@ mod tests {
         for range in [0..BLOCK, BLOCK..bytes.len(), 3 * BLOCK..bytes.len()] {
             assert_eq!(whole.piece(range.clone()).table, checksum_table(&bytes[range]));
         }
+    }
+
+    #[test]
+    fn payloads_that_differ_in_two_bits_have_different_checksums() {
+        let with_bit_at = |at: usize| Payload::new((0..2 * BLOCK).map(|byte| u8::from(byte == at)).collect());
+        let checksums: BTreeSet<u64> = (0..2 * BLOCK).map(|at| with_bit_at(at).checksum()).collect();
+        assert_eq!(checksums.len(), 2 * BLOCK);
     }
 }
