@@ -2,6 +2,9 @@
 //!
 //! The threads start with the first job and end with the last handle. A simulated pool calls inline. A job once queued
 //! runs even if its caller stops waiting.
+//!
+//! One thread is woken at a time, and it wakes the next if jobs are left when it takes its own. So a burst of short jobs
+//! costs the reactor one wake-up, and a job that blocks holds up no other.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -34,26 +37,28 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Closes the queue when the last handle goes, which ends the threads.
 struct Owner {
     queue: Arc<Queue>,
-    threads_max: usize,
 }
 
 struct Queue {
     state: Mutex<QueueState>,
     changed: Condvar,
+    threads_max: usize,
 }
 
 struct QueueState {
     jobs: VecDeque<Job>,
     threads: usize,
     idle: usize,
+    /// A thread was woken or started, and has not looked at the queue yet.
+    is_waking: bool,
     closed: bool,
 }
 
 impl BlockingPool {
     pub(crate) fn real(threads_max: usize) -> BlockingPool {
-        let state = QueueState { jobs: VecDeque::new(), threads: 0, idle: 0, closed: false };
-        let queue = Arc::new(Queue { state: Mutex::new(state), changed: Condvar::new() });
-        BlockingPool { kind: Kind::Real(Rc::new(Owner { queue, threads_max })) }
+        let state = QueueState { jobs: VecDeque::new(), threads: 0, idle: 0, is_waking: false, closed: false };
+        let queue = Arc::new(Queue { state: Mutex::new(state), changed: Condvar::new(), threads_max });
+        BlockingPool { kind: Kind::Real(Rc::new(Owner { queue })) }
     }
 
     pub(crate) fn simulated(process: Rc<Process>) -> BlockingPool {
@@ -65,7 +70,7 @@ impl BlockingPool {
         match &self.kind {
             Kind::Real(owner) => {
                 let (answer, wait) = tokio::sync::oneshot::channel();
-                owner.push(Box::new(move || {
+                owner.queue.push(Box::new(move || {
                     // The caller may have stopped waiting.
                     let _ = answer.send(job());
                 }));
@@ -101,23 +106,6 @@ impl BlockingPool {
     }
 }
 
-impl Owner {
-    fn push(&self, job: Job) {
-        let mut state = self.queue.lock();
-        state.jobs.push_back(job);
-        if state.idle < state.jobs.len() && state.threads < self.threads_max {
-            state.threads += 1;
-            let queue = self.queue.clone();
-            std::thread::Builder::new()
-                .name("blocking-pool".to_owned())
-                .spawn(move || queue.work())
-                .expect("the operating system refuses a thread");
-        } else {
-            self.queue.changed.notify_one();
-        }
-    }
-}
-
 impl Drop for Owner {
     fn drop(&mut self) {
         self.queue.lock().closed = true;
@@ -131,13 +119,41 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn push(self: &Arc<Self>, job: Job) {
+        let mut state = self.lock();
+        state.jobs.push_back(job);
+        self.unlock_and_wake(state);
+    }
+
+    /// Wakes or starts a thread if jobs wait and none is on its way to them.
+    fn unlock_and_wake(self: &Arc<Self>, mut state: MutexGuard<'_, QueueState>) {
+        if state.jobs.is_empty() || state.is_waking {
+            return;
+        }
+        if state.idle > 0 {
+            state.is_waking = true;
+            drop(state);
+            self.changed.notify_one();
+        } else if state.threads < self.threads_max {
+            state.is_waking = true;
+            state.threads += 1;
+            drop(state);
+            let queue = Arc::clone(self);
+            std::thread::Builder::new()
+                .name("blocking-pool".to_owned())
+                .spawn(move || queue.work())
+                .expect("the operating system refuses a thread");
+        }
+    }
+
     /// A thread's main loop. Jobs queued before the close still run: they may be writes.
-    fn work(&self) {
+    fn work(self: Arc<Self>) {
         let bomb = AbortWhenDropped;
         let mut state = self.lock();
+        state.is_waking = false;
         loop {
             if let Some(job) = state.jobs.pop_front() {
-                drop(state);
+                self.unlock_and_wake(state);
                 job();
                 state = self.lock();
             } else if state.closed {
@@ -146,6 +162,7 @@ impl Queue {
                 state.idle += 1;
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
                 state.idle -= 1;
+                state.is_waking = false;
             }
         }
         std::mem::forget(bomb);
@@ -169,5 +186,22 @@ mod tests {
             sum
         });
         assert_eq!(sum, 9900);
+    }
+
+    #[test]
+    fn every_thread_takes_a_job_of_a_burst_although_the_first_ones_block() {
+        crate::run(|platform| async move {
+            // The first round starts the threads, and the others wake them.
+            for _ in 0..200 {
+                let all_run = std::sync::Arc::new(std::sync::Barrier::new(super::LOOKUP_THREADS));
+                let jobs = (0..super::LOOKUP_THREADS).map(|_| {
+                    let all_run = all_run.clone();
+                    platform.lookup_pool().run(move || all_run.wait().is_leader())
+                });
+                let all_answer = futures_util::future::join_all(jobs);
+                let answers = platform.clock().timeout(std::time::Duration::from_secs(60), all_answer).await;
+                assert_eq!(answers.expect("a job got no thread").len(), super::LOOKUP_THREADS);
+            }
+        });
     }
 }
