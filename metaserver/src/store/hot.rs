@@ -36,7 +36,7 @@ impl Default for HotRows {
     }
 }
 
-fn is_of_object(key: &[u8]) -> bool {
+pub(super) fn is_of_object(key: &[u8]) -> bool {
     matches!(key.first(), Some(&(table::OBJECT | table::BLOB)))
 }
 

@@ -7,6 +7,7 @@
 pub mod cache;
 pub mod database;
 mod directory;
+mod misses;
 mod staging;
 mod tombstones;
 
@@ -21,6 +22,7 @@ use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
 
 use self::database::{Tuning, write};
 use self::directory::StateDirectory;
+use self::misses::MissStreak;
 use self::staging::RocksStaging;
 use self::tombstones::{Reports, Tombstones, scan};
 use super::hot::{self, HotRows};
@@ -37,6 +39,7 @@ pub struct RocksStore {
     /// Reads may not go to the disk just now, and whether one would have had to.
     is_cache_only: Cell<bool>,
     has_missed: Cell<bool>,
+    object_misses: MissStreak,
     /// Kept, because making them costs about as much as a read.
     cache_only: ReadOptions,
 }
@@ -73,6 +76,7 @@ impl RocksStore {
             rows_read: Cell::default(),
             is_cache_only: Cell::new(false),
             has_missed: Cell::new(false),
+            object_misses: MissStreak::default(),
             cache_only: cache_only(),
         }
     }
@@ -88,6 +92,15 @@ impl RocksStore {
 
     fn db(&self) -> Result<Arc<DB>, StoreFault> {
         self.directory.db()
+    }
+
+    /// Fails, and sets `has_missed`, if the row would have to be read from the disk or is likely to.
+    fn get_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        if hot::is_of_object(key) && !self.object_misses.ask_to_try() {
+            self.has_missed.set(true);
+            return Err(StoreFault::of("get", "the cache was not tried"));
+        }
+        self.db()?.get_opt(key, &self.cache_only).map_err(|error| self.fault("get", &error))
     }
 
     fn fault(&self, what: &str, error: &rocksdb::Error) -> StoreFault {
@@ -114,9 +127,11 @@ impl DiskStore for RocksStore {
         if hot && let Some(known) = self.directory.hot.borrow_mut().get(key) {
             return Ok(known);
         }
-        let db = self.db()?;
-        let value = if self.is_cache_only.get() { db.get_opt(key, &self.cache_only) } else { db.get(key) };
-        let value = value.map_err(|error| self.fault("get", &error))?;
+        let value = if self.is_cache_only.get() {
+            self.get_cached(key)?
+        } else {
+            self.db()?.get(key).map_err(|error| StoreFault::of("get", error))?
+        };
         if hot {
             self.directory.hot.borrow_mut().learn(key, &value);
         }
@@ -142,7 +157,9 @@ impl DiskStore for RocksStore {
         self.is_cache_only.set(true);
         read();
         self.is_cache_only.set(false);
-        !self.has_missed.take()
+        let is_hit = !self.has_missed.take();
+        self.object_misses.end_lookup(is_hit);
+        is_hit
     }
 
     fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault> {

@@ -28,13 +28,9 @@ pub(super) fn refusal(txn: &Txn<'_>, query: &Query) -> Result<Option<View>, Stor
     }
 }
 
-/// Answers a query about a flat bucket, a blob or chunks.
+/// Answers a query about a flat bucket, a blob or chunks. The caller looks for a [`refusal`], before and after.
 pub(super) fn answer(state: &dyn FrozenState, query: &Query, injected: InjectedBugs) -> Result<View, StoreFault> {
     let txn = &Txn::new(state);
-    // The bucket may have gone since the reactor looked.
-    if let Some(view) = refusal(txn, query)? {
-        return Ok(view);
-    }
     Ok(match &query.ask {
         Some(Ask::Object(ask)) => ask::Object::view(object(txn, ask)?),
         Some(Ask::Objects(ask)) => {

@@ -238,11 +238,20 @@ impl Queries {
     async fn look_up(&self, ask: Ask, generations: Option<Generations>) -> Result<View, MetaServerError> {
         let context = &self.parts.context;
         let (mirrored, injected) = (self.if_paired(lookups::bucket_of(&ask)), context.platform.injected_bugs());
-        let query = Query { ask: Some(ask), generations, ..Query::default() };
+        let query = Arc::new(Query { ask: Some(ask), generations, ..Query::default() });
+        let asked = Arc::clone(&query);
         let answer = move |state: &dyn FrozenState| {
-            as_of::read(state, mirrored, |state| lookups::answer(state, &query, injected))
+            as_of::read(state, mirrored, |state| lookups::answer(state, &asked, injected))
         };
-        context.replica.store().look_up(&context.platform, answer).await?.ok_or_else(as_of::lacks_first_copy)
+        let found = context.replica.store().look_up(&context.platform, answer).await?;
+        // Generations only rise, and a bucket that has lost rows never returns. So what held before the lookup and holds
+        // after it has held for it. Here those rows are in memory; another thread would have to ask RocksDB.
+        if let Some(refusal) = lookups::refusal(&Txn::new(context.replica.store()), &query)? {
+            // A replica that has dropped its state meanwhile must not say that the bucket is gone.
+            Box::pin(context.replica.read_barrier()).await?;
+            return Ok(refusal);
+        }
+        found.ok_or_else(as_of::lacks_first_copy)
     }
 
     /// The bucket, if the cluster can have standbys.
