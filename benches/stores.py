@@ -178,6 +178,7 @@ def wait_until_quiet(running: list[Store]) -> None:
         time.sleep(QUIET_SECONDS)
         if busy_seconds() - before < QUIET_SECONDS / 3:
             return
+    print("the machine is still busy, and the next figure may be too low", file=sys.stderr)
 
 
 @contextlib.contextmanager

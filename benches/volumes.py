@@ -1,21 +1,23 @@
 """Measures volumes in turns: Bixi, other builds of it, Ceph's RBD if it is installed, and the disk. Prints medians.
 
-fio is the client of all, through NBD or librbd. One volume is written in order. Another is then overwritten at random,
-and read in order after a minute without writes, in which the server may defragment it. Both are larger than the read
-cache. Each first fill is of a new volume.
+fio is the client of all, through NBD or librbd. Each round of writes gets a new store. Reads are of two volumes: one
+was written in order, the other was then overwritten at random and has had a minute in which the server may defragment
+it. Both are larger than the read cache.
 """
 
 import argparse
 import collections
 import contextlib
 import dataclasses
+import functools
 import itertools
 import os
 import shlex
 import statistics
 import subprocess
+import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import ceph
 import device
@@ -30,14 +32,13 @@ SCATTER_SECONDS, IDLE_SECONDS = 10, 60
 @dataclasses.dataclass(frozen=True)
 class Workload:
     title: str
-    # None stands for a new one.
-    volume: str | None
+    volume: str
     pattern: str
     size: int
     depth: int
 
 
-FILL = Workload("first fill, 1M in order, 8 at once", None, "write", MIB, 8)
+FILL = Workload("first fill, 1M in order, 8 at once", "fresh", "write", MIB, 8)
 SCATTER = Workload("write 4K, 32 at once", "scattered", "randwrite", 4 * KIB, 32)
 READS = [
     Workload("read 1M in order, 8 at once", "fresh", "read", MIB, 8),
@@ -72,7 +73,7 @@ class Service:
 
     def run(self, workload: Workload, *options: str) -> float:
         load = [f"--rw={workload.pattern}", f"--bs={workload.size}", f"--iodepth={workload.depth}", f"--size={VOLUME_BYTES}"]
-        return device.fio(*self.engine(str(workload.volume)), *load, *options) / workload.size
+        return device.fio(*self.engine(workload.volume), *load, *options) / workload.size
 
 
 def bixi(name: str, line: str, args: argparse.Namespace, stack: contextlib.ExitStack) -> Service:
@@ -106,12 +107,49 @@ def limit(workload: Workload, args: argparse.Namespace) -> float:
     return device.durable_writes(args.parent, 3, workload.size, workload.depth, args.seconds) / 3 / workload.size
 
 
-def in_turns(services: list[Service], turn: int) -> Iterator[Service]:
-    """Every other round is in reverse. The machine is quiet before each, and after the last."""
-    for service in services[:: -1 if turn % 2 else 1]:
-        stores.wait_until_quiet([one.store for one in services])
-        yield service
-    stores.wait_until_quiet([one.store for one in services])
+Start = Callable[[contextlib.ExitStack], Service]
+# The runs, by row and column.
+Figures = dict[str, dict[str, list[float]]]
+
+
+def record(figures: Figures, row: str, column: str, figure: float) -> None:
+    figures[row][column].append(figure)
+    print(f"{row}; {column}: {number(figure)}", file=sys.stderr)
+
+
+def measure_writes(figures: Figures, starts: list[Start], args: argparse.Namespace) -> None:
+    """Each store runs alone: soon after random writes Bixi defragments, which would slow whoever is next."""
+    for turn in range(args.rounds):
+        for start in starts[:: -1 if turn % 2 else 1]:
+            with contextlib.ExitStack() as stack:
+                service = start(stack)
+                stores.wait_until_quiet([service.store])
+                flushes = device.counters(service.store.folder).flushes
+                record(figures, FILL.title, service.name, service.fill("fresh"))
+                flushes = device.counters(service.store.folder).flushes - flushes
+                if flushes:
+                    record(figures, "the same: the device's flushes a MiB", service.name, flushes / (VOLUME_BYTES / MIB))
+                stores.wait_until_quiet([service.store])
+                for workload in WRITES:
+                    record(figures, workload.title, service.name, service.measure(workload, args.seconds))
+        for workload in (FILL, *WRITES):
+            record(figures, workload.title, "limit", limit(workload, args))
+
+
+def measure_reads(figures: Figures, starts: list[Start], args: argparse.Namespace) -> None:
+    """All stores are up together and take turns at each row."""
+    with contextlib.ExitStack() as stack:
+        services = [start(stack) for start in starts]
+        for service in services:
+            service.fill("fresh")
+            service.fill("scattered")
+            service.measure(SCATTER, SCATTER_SECONDS)
+        time.sleep(IDLE_SECONDS)
+        for turn, workload in itertools.product(range(args.rounds), READS):
+            for service in services[:: -1 if turn % 2 else 1]:
+                stores.wait_until_quiet([one.store for one in services])
+                record(figures, workload.title, service.name, service.measure(workload, args.seconds))
+            record(figures, workload.title, "limit", limit(workload, args))
 
 
 def arguments() -> argparse.Namespace:
@@ -128,30 +166,13 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     args = arguments()
-    figures: dict[str, dict[str, list[float]]] = collections.defaultdict(lambda: collections.defaultdict(list))
-    with contextlib.ExitStack() as stack:
-        services = [bixi(name, line, args, stack) for name, line in [("Bixi", shlex.quote(args.program)), *args.beside]]
-        services += [rbd(args, stack)] if ceph.is_installed() else []
-        for turn in range(args.rounds):
-            for service in in_turns(services, turn):
-                flushes = device.counters(service.store.folder).flushes
-                figures[FILL.title][service.name].append(service.fill(f"new-{turn}"))
-                flushes = device.counters(service.store.folder).flushes - flushes
-                if flushes:
-                    figures["the same: the device's flushes a MiB"][service.name].append(flushes / (VOLUME_BYTES / MIB))
-            figures[FILL.title]["limit"].append(limit(FILL, args))
-        for service in services:
-            service.fill("fresh")
-            service.fill("scattered")
-            service.measure(SCATTER, SCATTER_SECONDS)
-        time.sleep(IDLE_SECONDS)
-        # Writes come last, because they scatter the fresh volume.
-        for group, turn in itertools.product((READS, WRITES), range(args.rounds)):
-            for workload in group:
-                for service in in_turns(services, turn):
-                    figures[workload.title][service.name].append(service.measure(workload, args.seconds))
-                figures[workload.title]["limit"].append(limit(workload, args))
-    names = [*(service.name for service in services), "limit"]
+    builds = [("Bixi", shlex.quote(args.program)), *args.beside]
+    starts: list[Start] = [functools.partial(bixi, name, line, args) for name, line in builds]
+    starts += [functools.partial(rbd, args)] if ceph.is_installed() else []
+    figures: Figures = collections.defaultdict(lambda: collections.defaultdict(list))
+    measure_writes(figures, starts, args)
+    measure_reads(figures, starts, args)
+    names = list(figures[FILL.title])
     rows = [
         [title, *(number(statistics.median(row[name])) if row[name] else "" for name in names)] for title, row in figures.items()
     ]
