@@ -204,6 +204,7 @@ impl MetaClient {
     }
 
     /// The reply, and how many attempts failed before it.
+    #[boxed(?Send)]
     async fn ask_counting(
         &self,
         request: RequestId,
@@ -393,7 +394,7 @@ impl MetaClient {
 
     async fn send_query(&self, mut query: Query, patience: Duration) -> Result<Box<View>, MetaError> {
         query.follower_terms = self.0.peers.follower_terms().get();
-        match self.ask_for(self.0.peers.new_request(), &Request::Query(query), patience).await?.answer {
+        match self.ask_for(self.0.peers.new_request(), &Request::Query(Box::new(query)), patience).await?.answer {
             Answer::View(view) => Ok(view),
             _ => Err(unexpected_answer()),
         }

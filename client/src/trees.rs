@@ -464,7 +464,7 @@ impl TreeClient {
             (Some(pending), Err(MetaError::Refused { .. } | MetaError::SessionEnded)) => pending.decided(&[]),
             (unknown, _) => drop(unknown),
         }
-        Ok(result.map_err(classify)?.changed.unwrap_or_default())
+        Ok(*result.map_err(classify)?.changed.unwrap_or_default())
     }
 }
 

@@ -85,7 +85,9 @@ impl Store {
     /// retired.
     pub fn start_maintenance(&self) {
         self.0.platform.spawn_worker(Maintenance { store: self.clone(), rounds: 0, free_min: u64::MAX, to_punch: 0 });
-        self.0.platform.spawn_worker(SlotPrewriter::new(self.clone()));
+        if self.0.disk.gains_from_prewriting() {
+            self.0.platform.spawn_worker(SlotPrewriter::new(self.clone()));
+        }
         self.0.platform.spawn_worker(BaseRewriter(self.clone()));
     }
 

@@ -73,9 +73,9 @@ struct ObjectContext {
 pub struct Objects(Rc<ObjectContext>);
 
 /// The object in the outcome of a write.
-fn committed(bucket: &BucketInfo, key: &ObjectKey, row: Option<ObjectRow>) -> Result<ObjectInfo, ObjectError> {
+fn committed(bucket: &BucketInfo, key: &ObjectKey, row: Option<Box<ObjectRow>>) -> Result<ObjectInfo, ObjectError> {
     let row = row.ok_or_else(|| ObjectError::Unavailable("outcome without an object".into()))?;
-    Ok(info_of(bucket, key.as_str(), row, Body::default()))
+    Ok(info_of(bucket, key.as_str(), *row, Body::default()))
 }
 
 fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> ObjectInfo {
@@ -224,7 +224,7 @@ impl Objects {
         self.bucket_changed(name.as_str());
         outcome?
             .bucket
-            .and_then(|row| self.bucket_info(row))
+            .and_then(|row| self.bucket_info(*row))
             .ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
     }
 

@@ -40,7 +40,7 @@ impl Objects {
         });
         let UploadCreated { id, row } = self.command_in(bucket, body).await?.read();
         let row = row.ok_or_else(|| ObjectError::Unavailable("outcome without an upload".into()))?;
-        Ok(upload(ListedUpload { upload: id, row }))
+        Ok(upload(ListedUpload { upload: id, row: *row }))
     }
 
     /// The upload's own row.
@@ -88,7 +88,7 @@ impl Objects {
         let outcome = self.command_in(bucket, command).await;
         drop(pins);
         let row = outcome?.part.ok_or_else(|| ObjectError::Unavailable("outcome without a part".into()))?;
-        Ok(part(ListedPart { number, row }))
+        Ok(part(ListedPart { number, row: *row }))
     }
 
     /// Parts with numbers above `after`, at most `max`.

@@ -30,7 +30,8 @@ fn trashed(entry: TrashEntry) -> TrashedBucket {
 
 /// The bucket of an outcome; its object counts are zero.
 fn trashed_now(outcome: Box<Outcome>) -> Result<TrashedBucket, ObjectError> {
-    let row = outcome.trashed.ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
+    let row =
+        outcome.trashed.map(|row| *row).ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
     Ok(trashed(TrashEntry { row, ..TrashEntry::default() }))
 }
 
@@ -92,7 +93,10 @@ impl Objects {
         let name = name.map(|name| name.as_str().to_owned()).unwrap_or_default();
         let body = CommandBody::RestoreBucket(RestoreBucket { bucket: id, name, settings });
         let outcome = self.0.meta.command(partition_of(id), body).await?;
-        let row = outcome.bucket.ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
+        let row = outcome
+            .bucket
+            .map(|row| *row)
+            .ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
         self.bucket_changed(&row.name);
         Ok(convert::bucket(row))
     }

@@ -128,7 +128,7 @@ impl Volume {
             match self.0.meta.command(partition_of(self.0.id), Body::ResizeVolume(body)).await {
                 Ok(outcome) => {
                     let missing = || VolumeError::Damaged("a volume was resized, but the reply has no row".into());
-                    let row = outcome.volume.ok_or_else(missing)?;
+                    let row = outcome.volume.map(|row| *row).ok_or_else(missing)?;
                     self.0.size_guard.apply_row(&row);
                     return Ok(row);
                 }
@@ -182,7 +182,10 @@ async fn want_size(
 ) -> Result<VolumeRow, VolumeError> {
     let body = Body::WantSize(WantSize { name: name.into(), wanted, epoch });
     let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("another size is wanted, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("another size is wanted, but the reply has no row".into()))
 }
 
 /// Changes the size of a volume, attaching it briefly if necessary. Shrinking requires `discard` if data is stored past

@@ -5,10 +5,10 @@
 
 use std::future::Future;
 use std::ops::{Add, Sub};
-use std::pin::pin;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::OnceLock;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use crate::world::Process;
@@ -108,18 +108,49 @@ impl Clock {
     }
 
     /// Runs `future`, but drops it after `duration`.
-    pub async fn timeout<F: Future>(&self, duration: Duration, future: F) -> Result<F::Output, Elapsed> {
-        match &self.kind {
-            Kind::Real { .. } => tokio::time::timeout(duration, future).await.map_err(|_| Elapsed(duration)),
-            Kind::Simulated(process) => {
-                let mut future = pin!(future);
-                let mut sleep = pin!(process.sleep_ns(nanoseconds(duration)));
-                std::future::poll_fn(|cx| match future.as_mut().poll(cx) {
-                    Poll::Ready(output) => Poll::Ready(Ok(output)),
-                    Poll::Pending => sleep.as_mut().poll(cx).map(|()| Err(Elapsed(duration))),
-                })
-                .await
-            }
+    pub fn timeout<F: Future>(
+        &self,
+        duration: Duration,
+        future: F,
+    ) -> impl Future<Output = Result<F::Output, Elapsed>> {
+        Timeout { timer: Timer { clock: self, duration, sleep: None }, future }
+    }
+}
+
+/// Written by hand, because an async function would hold `future` twice and compile the timer's code for each caller.
+struct Timeout<'a, F> {
+    timer: Timer<'a>,
+    future: F,
+}
+
+impl<F: Future> Future for Timeout<'_, F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // SAFETY: `future` is only ever reached through this pin, and nothing moves it; `timer` is not pinned.
+        let this = unsafe { self.get_unchecked_mut() };
+        // SAFETY: as above.
+        match unsafe { Pin::new_unchecked(&mut this.future) }.poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => this.timer.poll(cx).map(Err),
         }
+    }
+}
+
+/// The time limit of a [`Timeout`]. It starts when the future first has to wait.
+struct Timer<'a> {
+    clock: &'a Clock,
+    duration: Duration,
+    sleep: Option<Pin<Box<dyn Future<Output = ()>>>>,
+}
+
+impl Timer<'_> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Elapsed> {
+        let sleep = self.sleep.get_or_insert_with(|| match &self.clock.kind {
+            // A future that uses up tokio's budget of each poll must not keep its own timer from expiring.
+            Kind::Real { .. } => Box::pin(tokio::task::coop::unconstrained(tokio::time::sleep(self.duration))),
+            Kind::Simulated(process) => Box::pin(process.sleep_ns(nanoseconds(self.duration))),
+        });
+        sleep.as_mut().poll(cx).map(|()| Elapsed(self.duration))
     }
 }

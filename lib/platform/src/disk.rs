@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use real::{RealDisk, RealFile};
 use reserve::Reserve;
@@ -177,6 +178,7 @@ impl Disk {
     }
 
     /// Opens a file for reading and writing. A creation is durable before this returns; it may take from the reserve.
+    #[boxed(?Send)]
     pub async fn open(&self, name: &str, mode: Open) -> Result<File, DiskError> {
         self.at_any_rate(0, async || self.open_once(name, mode).await).await
     }
@@ -186,11 +188,13 @@ impl Disk {
     }
 
     /// Names of the files, sorted; without `lock` and names that start with a dot.
+    #[boxed(?Send)]
     pub async fn list(&self) -> Result<Vec<String>, DiskError> {
         inside!(DiskKind, self, disk => disk.list().await)
     }
 
     /// Removes a file, durably. Handles on it stay usable.
+    #[boxed(?Send)]
     pub async fn remove(&self, name: &str) -> Result<(), DiskError> {
         inside!(DiskKind, self, disk => disk.remove(name).await)
     }
@@ -212,17 +216,20 @@ impl Disk {
     }
 
     /// Renames a file, durably and atomically; replaces `to` if it is there. It may take from the reserve.
+    #[boxed(?Send)]
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.at_any_rate(0, async || inside!(DiskKind, self, disk => disk.rename(from, to).await)).await
     }
 
     /// The whole of a small file; `None` if it is absent.
+    #[boxed(?Send)]
     pub async fn read_file(&self, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
         inside!(DiskKind, self, disk => disk.read_file(name).await)
     }
 
     /// Replaces a small file by `bytes`, atomically and durably: a crash leaves the old content or the new. It may take
     /// from the reserve.
+    #[boxed(?Send)]
     pub async fn write_file(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let write = async || inside!(DiskKind, self, disk => disk.write_file(name, bytes).await);
         self.at_any_rate(bytes.len() as u64, write).await
@@ -247,6 +254,12 @@ impl Disk {
     /// Room on the device.
     pub fn space(&self) -> Result<Space, DiskError> {
         inside!(DiskKind, self, disk => disk.space())
+    }
+
+    /// Whether blocks that were written before flush faster than new ones. In a file system in memory they do not, and
+    /// zeros that are written ahead would only take memory.
+    pub fn gains_from_prewriting(&self) -> bool {
+        !matches!(&self.kind, DiskKind::Real(disk) if disk.is_in_memory())
     }
 }
 
@@ -294,12 +307,14 @@ impl File {
     }
 
     /// Length in bytes.
+    #[boxed(?Send)]
     pub async fn len(&self) -> Result<u64, DiskError> {
         inside!(FileKind, self, file => file.len().await)
     }
 
     /// The ranges that take space, from first to last; everything between them reads as zeros. Where a file system
     /// cannot tell it is the whole file.
+    #[boxed(?Send)]
     pub async fn written(&self) -> Result<Vec<Range<u64>>, DiskError> {
         inside!(FileKind, self, file => file.written().await)
     }
@@ -312,6 +327,7 @@ impl File {
     ///
     /// # Panics
     /// If `offset` or `len` is no multiple of [`BLOCK`].
+    #[boxed(?Send)]
     pub async fn punch(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         let block = BLOCK as u64;
         assert!(offset.is_multiple_of(block) && len.is_multiple_of(block), "hole of {len} at {offset}");
@@ -319,6 +335,7 @@ impl File {
     }
 
     /// Cuts, or grows by zeros whose space is reserved on the device. Durable with the next flush.
+    #[boxed(?Send)]
     pub async fn set_len(&self, len: u64) -> Result<(), DiskError> {
         inside!(FileKind, self, file => file.set_len(len).await)
     }

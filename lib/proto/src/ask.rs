@@ -37,6 +37,33 @@ pub trait TypedQuery: Into<Ask> {
     fn answer(view: View) -> Self::Answer;
 }
 
+/// A field of [`View`] that carries a part of an answer. The view has its rows in boxes, so that the fields of other queries
+/// take little room.
+trait Carries<Part> {
+    fn carry(part: Part) -> Self;
+    fn unload(self) -> Part;
+}
+
+impl<Part> Carries<Part> for Part {
+    fn carry(part: Part) -> Part {
+        part
+    }
+
+    fn unload(self) -> Part {
+        self
+    }
+}
+
+impl<Row> Carries<Option<Row>> for Option<Box<Row>> {
+    fn carry(row: Option<Row>) -> Self {
+        row.map(Box::new)
+    }
+
+    fn unload(self) -> Option<Row> {
+        self.map(|row| *row)
+    }
+}
+
 /// Defines the type of a query, named like its variant of [`Ask`].
 macro_rules! query {
     ($name:ident) => {
@@ -59,6 +86,9 @@ macro_rules! query {
     };
 }
 
+// The two macros below change fields of a view and never take it apart. Otherwise the code of each query would drop all other
+// fields one by one.
+
 /// Queries whose answer is one field of the view.
 macro_rules! single_answers {
     ($($name:ident $(($message:ty))? -> $field:ident: $kind:ty;)*) => {$(
@@ -68,11 +98,13 @@ macro_rules! single_answers {
             type Answer = $kind;
 
             fn view($field: $kind) -> View {
-                View { $field, ..View::default() }
+                let mut view = View::default();
+                view.$field = Carries::carry($field);
+                view
             }
 
-            fn answer(view: View) -> $kind {
-                view.$field
+            fn answer(mut view: View) -> $kind {
+                std::mem::take(&mut view.$field).unload()
             }
         }
     )*};
@@ -93,11 +125,13 @@ macro_rules! struct_answers {
             type Answer = $answer;
 
             fn view(answer: $answer) -> View {
-                View { $($field: answer.$field,)* ..View::default() }
+                let mut view = View::default();
+                $(view.$field = Carries::carry(answer.$field);)*
+                view
             }
 
-            fn answer(view: View) -> $answer {
-                $answer { $($field: view.$field,)* }
+            fn answer(mut view: View) -> $answer {
+                $answer { $($field: std::mem::take(&mut view.$field).unload(),)* }
             }
         }
     )*};
@@ -198,19 +232,19 @@ impl View {
 
     /// Adds the data key to an answer that has an object.
     pub fn add_data_key(&mut self, key_of: impl FnOnce(&ObjectRow) -> Option<DataKeyView>) {
-        self.data_key = self.object.as_ref().and_then(key_of).map(Box::new);
+        self.data_key = self.object.as_deref().and_then(key_of).map(Box::new);
     }
 }
 
 /// The answer to any query, as it is sent.
 #[derive(Clone, PartialEq, Message)]
 pub struct View {
-    #[prost(message, optional, tag = "1")]
-    bucket: Option<BucketRow>,
+    #[prost(message, optional, boxed, tag = "1")]
+    bucket: Option<Box<BucketRow>>,
     #[prost(message, repeated, tag = "2")]
     buckets: Vec<BucketRow>,
-    #[prost(message, optional, tag = "3")]
-    object: Option<ObjectRow>,
+    #[prost(message, optional, boxed, tag = "3")]
+    object: Option<Box<ObjectRow>>,
     #[prost(message, repeated, tag = "4")]
     blobs: Vec<BlobRow>,
     #[prost(message, repeated, tag = "5")]
@@ -229,20 +263,20 @@ pub struct View {
     parts: Vec<ListedPart>,
     #[prost(message, repeated, tag = "12")]
     access_keys: Vec<ListedAccessKey>,
-    #[prost(message, optional, tag = "60")]
-    account: Option<AccountPage>,
-    #[prost(message, optional, tag = "61")]
-    iam_key: Option<IamKeyRow>,
+    #[prost(message, optional, boxed, tag = "60")]
+    account: Option<Box<AccountPage>>,
+    #[prost(message, optional, boxed, tag = "61")]
+    iam_key: Option<Box<IamKeyRow>>,
     #[prost(message, repeated, tag = "13")]
     disks: Vec<DiskEntry>,
-    #[prost(message, optional, tag = "14")]
-    status: Option<StatusView>,
-    #[prost(message, optional, tag = "15")]
-    cluster: Option<ClusterRow>,
-    #[prost(message, optional, tag = "16")]
-    safety: Option<members::Safety>,
-    #[prost(message, optional, tag = "17")]
-    plan: Option<PlanView>,
+    #[prost(message, optional, boxed, tag = "14")]
+    status: Option<Box<StatusView>>,
+    #[prost(message, optional, boxed, tag = "15")]
+    cluster: Option<Box<ClusterRow>>,
+    #[prost(message, optional, boxed, tag = "16")]
+    safety: Option<Box<members::Safety>>,
+    #[prost(message, optional, boxed, tag = "17")]
+    plan: Option<Box<PlanView>>,
     #[prost(message, repeated, tag = "20")]
     trash: Vec<TrashEntry>,
     /// There is no bucket of the number that was asked for.
@@ -275,14 +309,14 @@ pub struct View {
     account_quotas: Vec<AccountQuota>,
     #[prost(message, repeated, tag = "56")]
     account_storage: Vec<AccountStorage>,
-    #[prost(message, optional, tag = "64")]
-    sealing: Option<SealingRow>,
+    #[prost(message, optional, boxed, tag = "64")]
+    sealing: Option<Box<SealingRow>>,
     #[prost(message, repeated, tag = "90")]
     exports: Vec<ListedExport>,
     #[prost(uint64, repeated, tag = "91")]
     deleted_exports: Vec<u64>,
-    #[prost(message, optional, tag = "92")]
-    export_totals: Option<ExportTotals>,
+    #[prost(message, optional, boxed, tag = "92")]
+    export_totals: Option<Box<ExportTotals>>,
     #[prost(message, repeated, tag = "93")]
     nvme_ports: Vec<NvmePort>,
     #[prost(uint64, repeated, tag = "94")]
@@ -303,12 +337,12 @@ pub struct View {
     kms_keys: Vec<KmsKeyRow>,
     #[prost(message, optional, boxed, tag = "71")]
     data_key: Option<Box<DataKeyView>>,
-    #[prost(message, optional, tag = "55")]
-    check: Option<CheckReport>,
+    #[prost(message, optional, boxed, tag = "55")]
+    check: Option<Box<CheckReport>>,
     #[prost(message, repeated, tag = "58")]
     events: Vec<EventRow>,
-    #[prost(message, optional, tag = "59")]
-    event_queue: Option<EventQueueRow>,
+    #[prost(message, optional, boxed, tag = "59")]
+    event_queue: Option<Box<EventQueueRow>>,
     #[prost(message, optional, boxed, tag = "80")]
     health: Option<Box<HealthView>>,
 }

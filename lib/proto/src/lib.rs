@@ -11,6 +11,7 @@ pub mod bucket;
 pub mod bucket_snapshot;
 pub mod chunk;
 pub mod class;
+pub mod codec;
 pub mod disk;
 pub mod encryption;
 pub mod error;
@@ -49,26 +50,62 @@ pub mod version;
 pub mod volume;
 pub mod volume_index;
 
+use bytes::Bytes;
+
+use self::codec::buffers::{Sink, Source};
+use self::error::CodecError;
+
 /// The largest message part of a frame, bytes; protects a receiver before it allocates.
 pub const MESSAGE_LEN_MAX: usize = 16 << 20;
 /// The largest payload of a frame, bytes.
 pub const PAYLOAD_LEN_MAX: usize = 4 << 20;
 
-/// A message or row, for code that is generic over them without naming prost.
-pub trait Encodable: prost::Message + Default {}
+/// A message or row that is encoded on its own. Other crates call the functions below instead of its methods.
+#[diagnostic::on_unimplemented(note = "add the message to the list in lib/proto/src/codec/messages.rs")]
+pub trait Encodable: Default {
+    /// The length of its encoding.
+    fn len_bytes(&self) -> usize;
 
-impl<M: prost::Message + Default> Encodable for M {}
+    fn write_to(&self, sink: &mut Sink);
 
-/// Encodes a prost message to bytes.
-pub fn encode<M: prost::Message>(message: &M) -> Vec<u8> {
-    message.encode_to_vec()
+    /// Sets the fields that `source` has.
+    ///
+    /// # Errors
+    /// `CodecError::Message` for anything that is not such a message.
+    fn fill_from(&mut self, source: Source<'_>) -> Result<(), CodecError>;
 }
 
-/// Decodes a prost message.
+/// Encodes a message to bytes.
+pub fn encode<M: Encodable>(message: &M) -> Vec<u8> {
+    let mut sink = Sink::keeping(message.len_bytes());
+    message.write_to(&mut sink);
+    sink.into_bytes()
+}
+
+/// The CRC-64 of what [`encode`] returns. Fields of bytes are not copied for it.
+pub fn checksum<M: Encodable>(message: &M) -> u64 {
+    let mut sink = Sink::summing();
+    message.write_to(&mut sink);
+    sink.into_checksum()
+}
+
+/// Decodes a message.
 ///
 /// # Errors
 /// `CodecError::Message` for anything that is not one.
-pub fn decode<M: prost::Message + Default>(bytes: &[u8]) -> Result<M, error::CodecError> {
-    M::decode(bytes)
-        .map_err(|source| error::CodecError::Message { what: std::any::type_name::<M>(), text: source.to_string() })
+pub fn decode<M: Encodable>(bytes: &[u8]) -> Result<M, CodecError> {
+    let mut message = M::default();
+    message.fill_from(Source::copying(bytes))?;
+    Ok(message)
+}
+
+/// [`decode`] without a copy of the message's fields of bytes. Each of them keeps all of `bytes` in memory, so this is for
+/// messages that are dropped soon.
+///
+/// # Errors
+/// As there.
+pub fn decode_shared<M: Encodable>(bytes: &Bytes) -> Result<M, CodecError> {
+    let mut message = M::default();
+    message.fill_from(Source::sharing(bytes))?;
+    Ok(message)
 }

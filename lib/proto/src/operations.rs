@@ -63,9 +63,19 @@ macro_rules! operations {
             pub $field: Option<$kind>,
         }
 
-        #[derive(Clone, PartialEq, Oneof)]
+        #[derive(PartialEq, Oneof)]
         pub enum $kind {
             $(#[prost(message, tag = $tag)] $name($message),)*
+        }
+
+        // A derived `clone` would be compiled again in each crate that calls it, with those of all messages.
+        impl Clone for $kind {
+            #[inline(never)]
+            fn clone(&self) -> $kind {
+                match self {
+                    $($kind::$name(message) => $kind::$name(Clone::clone(message)),)*
+                }
+            }
         }
 
         impl $kind {

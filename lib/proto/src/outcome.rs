@@ -15,7 +15,8 @@ use crate::tree::change::Changed;
 use crate::tree::lease::{UnitFacts, Units};
 use crate::volume::{SnapshotRow, VolumeRow};
 
-/// The result of any command. Rows are as the command has left them.
+/// The result of any command. Rows are as the command has left them. They are boxed, because an outcome has one or two of
+/// them and is moved often.
 #[derive(Clone, PartialEq, Message)]
 pub struct Outcome {
     #[prost(uint32, tag = "1")]
@@ -24,29 +25,29 @@ pub struct Outcome {
     text: String,
     #[prost(uint64, tag = "3")]
     number: u64,
-    #[prost(message, optional, tag = "4")]
-    pub object: Option<ObjectRow>,
+    #[prost(message, optional, boxed, tag = "4")]
+    pub object: Option<Box<ObjectRow>>,
     #[prost(message, repeated, tag = "5")]
     pub chunks: Vec<ChunkEntry>,
-    #[prost(message, optional, tag = "6")]
-    pub bucket: Option<BucketRow>,
-    #[prost(message, optional, tag = "7")]
-    pub part: Option<PartRow>,
-    #[prost(message, optional, tag = "8")]
-    upload: Option<UploadRow>,
+    #[prost(message, optional, boxed, tag = "6")]
+    pub bucket: Option<Box<BucketRow>>,
+    #[prost(message, optional, boxed, tag = "7")]
+    pub part: Option<Box<PartRow>>,
+    #[prost(message, optional, boxed, tag = "8")]
+    upload: Option<Box<UploadRow>>,
     #[prost(bool, tag = "9")]
     flag: bool,
-    #[prost(message, optional, tag = "20")]
-    pub trashed: Option<TrashRow>,
-    #[prost(message, optional, tag = "21")]
-    pub trashed_volume: Option<TrashedVolumeRow>,
-    #[prost(message, optional, tag = "30")]
-    pub volume: Option<VolumeRow>,
-    #[prost(message, optional, tag = "31")]
-    pub snapshot: Option<SnapshotRow>,
+    #[prost(message, optional, boxed, tag = "20")]
+    pub trashed: Option<Box<TrashRow>>,
+    #[prost(message, optional, boxed, tag = "21")]
+    pub trashed_volume: Option<Box<TrashedVolumeRow>>,
+    #[prost(message, optional, boxed, tag = "30")]
+    pub volume: Option<Box<VolumeRow>>,
+    #[prost(message, optional, boxed, tag = "31")]
+    pub snapshot: Option<Box<SnapshotRow>>,
     /// Of an operation on a tree.
-    #[prost(message, optional, tag = "40")]
-    pub changed: Option<Changed>,
+    #[prost(message, optional, boxed, tag = "40")]
+    pub changed: Option<Box<Changed>>,
     /// With [`Refusal::NotRecalled`]: the units that the command would change.
     #[prost(message, optional, tag = "41")]
     pub to_recall: Option<Units>,
@@ -115,9 +116,9 @@ results! {
     QueueApplied { is_near_quota: bool => flag }
     EpochRaised { epoch: u64 => number, chunks: Vec<ChunkEntry> => chunks }
     MoveStarted { id: u64 => number, chunks: Vec<ChunkEntry> => chunks }
-    UploadCreated { id: u64 => number, row: Option<UploadRow> => upload }
+    UploadCreated { id: u64 => number, row: Option<Box<UploadRow>> => upload }
     /// `marker` is the delete marker that was added or removed.
-    ObjectDeleted { existed: bool => flag, marker: Option<ObjectRow> => object }
+    ObjectDeleted { existed: bool => flag, marker: Option<Box<ObjectRow>> => object }
 }
 
 /// Lets a row be the whole result of a command, with the fields of [`Outcome`] that it fills.
@@ -135,14 +136,14 @@ rows! {
     (): () => {}
     entry: ChunkEntry => { chunks: vec![entry] }
     granted: Vec<ChunkEntry> => { chunks: granted }
-    row: ObjectRow => { object: Some(row) }
-    row: PartRow => { part: Some(row) }
-    row: BucketRow => { number: row.id, bucket: Some(row) }
-    row: TrashRow => { number: row.bucket.id, trashed: Some(row) }
-    row: VolumeRow => { number: row.epoch, volume: Some(row) }
-    row: TrashedVolumeRow => { number: row.volume.id, trashed_volume: Some(row) }
+    row: ObjectRow => { object: Some(Box::new(row)) }
+    row: PartRow => { part: Some(Box::new(row)) }
+    row: BucketRow => { number: row.id, bucket: Some(Box::new(row)) }
+    row: TrashRow => { number: row.bucket.id, trashed: Some(Box::new(row)) }
+    row: VolumeRow => { number: row.epoch, volume: Some(Box::new(row)) }
+    row: TrashedVolumeRow => { number: row.volume.id, trashed_volume: Some(Box::new(row)) }
     (volume, snapshot): (VolumeRow, SnapshotRow)
-        => { number: snapshot.number, volume: Some(volume), snapshot: Some(snapshot) }
-    changed: Changed => { changed: Some(changed) }
+        => { number: snapshot.number, volume: Some(Box::new(volume)), snapshot: Some(Box::new(snapshot)) }
+    changed: Changed => { changed: Some(Box::new(changed)) }
     row: DatasetRow => { dataset: Some(Box::new(row)) }
 }

@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn a_host_of_volumes_reads_no_keys_and_changes_nothing_but_volumes() {
         let all = crate::query::AskAll {};
-        let query = |ask| Request::Query(crate::operations::Query { ask: Some(ask), ..Default::default() }).callers();
+        let query =
+            |ask| Request::Query(Box::new(crate::operations::Query { ask: Some(ask), ..Default::default() })).callers();
         assert!(!query(Ask::AccessKeys(all)).meets(Roles::VOLUME.and(Roles::CHUNK).and(Roles::META)));
         assert!(!query(Ask::Buckets(all)).meets(Roles::VOLUME) && query(Ask::Disks(all)).meets(Roles::VOLUME));
         let propose = |body| Request::Propose(Box::new(Command { body: Some(body), ..Command::default() })).callers();

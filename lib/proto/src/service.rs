@@ -33,7 +33,7 @@ pub enum Request {
     Propose(Box<operations::Command>),
     /// To the leader: a linearizable read.
     #[prost(message, tag = "21")]
-    Query(operations::Query),
+    Query(Box<operations::Query>),
     /// To the leader: a heartbeat of disks and sessions.
     #[prost(message, tag = "22")]
     Heartbeat(plans::Heartbeat),

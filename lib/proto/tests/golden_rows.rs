@@ -17,11 +17,20 @@ use proto::volume::{
 };
 
 #[track_caller]
-fn assert_golden<M: prost::Message + Default + PartialEq + std::fmt::Debug>(message: M, hex: &str) {
+fn assert_golden<M: proto::Encodable + PartialEq + std::fmt::Debug>(message: M, hex: &str) {
     let bytes = proto::encode(&message);
     let found: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(found, hex);
     assert_eq!(proto::decode::<M>(&bytes), Ok(message));
+}
+
+/// The same for a message that only travels inside another.
+#[track_caller]
+fn assert_golden_part<M: prost::Message + Default + PartialEq + std::fmt::Debug>(message: M, hex: &str) {
+    let bytes = message.encode_to_vec();
+    let found: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(found, hex);
+    assert_eq!(M::decode(bytes.as_slice()), Ok(message));
 }
 
 const EXTENT: ExtentRow = ExtentRow { logical: 10, chunk: 0x102, offset: 4096, len: 5000 };
@@ -167,8 +176,8 @@ fn golden_bytes_of_the_other_rows() {
     assert_golden(disk.clone(), hex);
     let removed = DiskRow { draining: true, removed: true, replica: "m:1".into(), ..disk };
     assert_golden(removed, &format!("{hex}380140014a036d3a31"));
-    assert_golden(DrainDisks { disks: vec![3, 300], draining: true }, "0a0303ac021001");
-    assert_golden(RemoveDisk { disk: 4, lost: true }, "08041001");
+    assert_golden_part(DrainDisks { disks: vec![3, 300], draining: true }, "0a0303ac021001");
+    assert_golden_part(RemoveDisk { disk: 4, lost: true }, "08041001");
     let bucket = BucketRow {
         id: 4,
         name: "b".into(),
@@ -189,12 +198,15 @@ fn golden_bytes_of_the_other_rows() {
         ..TrashRow::default()
     };
     assert_golden(trashed, &format!("0a16{hex}1080d095ffbc311880d095ffbc3120012a022000"));
-    assert_golden(TrashBucket { name: "b".into(), keep_ms: 300 }, "0a016210ac02");
-    assert_golden(RestoreBucket { bucket: 4, name: "c".into(), settings: Vec::new() }, "0804120163");
+    assert_golden_part(TrashBucket { name: "b".into(), keep_ms: 300 }, "0a016210ac02");
+    assert_golden_part(RestoreBucket { bucket: 4, name: "c".into(), settings: Vec::new() }, "0804120163");
     let bindings = proto::bucket::SettingEntry::new(proto::bucket::SettingKind::PolicyBindings, "{}");
-    assert_golden(RestoreBucket { bucket: 4, name: String::new(), settings: vec![bindings] }, "08041a06080c12027b7d");
-    assert_golden(proto::account::ConsoleSession { expires_ms: 1, nonce: 2 }, "08011002");
-    assert_golden(PurgePage { bucket: 4 }, "0804");
+    assert_golden_part(
+        RestoreBucket { bucket: 4, name: String::new(), settings: vec![bindings] },
+        "08041a06080c12027b7d",
+    );
+    assert_golden_part(proto::account::ConsoleSession { expires_ms: 1, nonce: 2 }, "08011002");
+    assert_golden_part(PurgePage { bucket: 4 }, "0804");
     let key = AccessKeyRow {
         user: "anna".into(),
         sealed_secret: (0..12).collect::<Vec<u8>>().into(),
@@ -328,21 +340,21 @@ fn golden_bytes_of_volumes_in_the_trash() {
         TrashedVolumeRow { volume, trashed_ms: 5, keep_until_ms: 9, ..TrashedVolumeRow::default() },
         "0a070801120176220010051809",
     );
-    assert_golden(TrashVolume { name: "v".into(), keep_ms: 7, ..Default::default() }, "0a01761007");
-    assert_golden(RestoreVolume { volume: 1, name: "w".into() }, "0801120177");
-    assert_golden(GiveUpVolume { volume: 1, only_if_due: true }, "08011001");
+    assert_golden_part(TrashVolume { name: "v".into(), keep_ms: 7, ..Default::default() }, "0a01761007");
+    assert_golden_part(RestoreVolume { volume: 1, name: "w".into() }, "0801120177");
+    assert_golden_part(GiveUpVolume { volume: 1, only_if_due: true }, "08011001");
 }
 
 #[test]
 fn golden_bytes_of_a_clone_that_is_flattened() {
     let volume = VolumeRow { is_flattening: true, is_alone: true, borrowed: 5, ..VolumeRow::default() };
     assert_golden(volume, "2200c80101d00101d80105");
-    assert_golden(FlattenVolume { name: "v".into(), stop: true }, "0a01761001");
+    assert_golden_part(FlattenVolume { name: "v".into(), stop: true }, "0a01761001");
 }
 
 #[test]
 fn golden_bytes_of_a_wanted_size() {
     let wanted = Some(WantedSize { size: 7, discard: true, is_begun: true, stored: 9 });
-    assert_golden(WantSize { name: "v".into(), wanted, epoch: 3 }, "0a0176120808071001180120091803");
+    assert_golden_part(WantSize { name: "v".into(), wanted, epoch: 3 }, "0a0176120808071001180120091803");
     assert_golden(VolumeRow { wanted_size: wanted, ..VolumeRow::default() }, "2200c201080807100118012009");
 }

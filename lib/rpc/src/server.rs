@@ -169,7 +169,7 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
     let Some(_share) = config.budget.take(frame.payload.len()) else {
         return Reply::failed(class::RETRY, code::BUSY, "memory budget of the process is used up");
     };
-    let (body, incarnation) = match proto::decode::<RequestMessage>(&frame.message) {
+    let (body, incarnation) = match proto::decode_shared::<RequestMessage>(&Bytes::from(frame.message)) {
         Ok(RequestMessage { body: Some(body), incarnation }) => (body, incarnation),
         Ok(RequestMessage { body: None, .. }) => {
             return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "request is unknown to this version");

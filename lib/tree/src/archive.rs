@@ -142,9 +142,9 @@ impl ArchivedFile {
         let of_table = |table: u8| rows.iter().find(|row| keys::table(&row.key) == table);
         let InodeRow { parent, name, node } = proto::decode(&of_table(keys::INODE)?.value).ok()?;
         let Some(dentry) = of_table(keys::DENTRY) else {
-            return Some(ArchivedFile { node: node?, is_main_name: true });
+            return Some(ArchivedFile { node: *node?, is_main_name: true });
         };
-        let node = node.or(proto::decode::<DentryRow>(&dentry.value).ok()?.node)?;
+        let node = *node.or(proto::decode::<DentryRow>(&dentry.value).ok()?.node)?;
         Some(ArchivedFile { is_main_name: dentry.key == keys::dentry(parent, &name, node.attributes.mode), node })
     }
 
@@ -186,7 +186,7 @@ pub fn count_names(tree: &mut Tree<'_>, inode: u64) -> Result<()> {
     }
     // An empty file stands in, so that the directories count right.
     let attributes = Attributes { mode: mode::FILE, links: links.len() as u32, ..Attributes::default() };
-    let stand_in = InodeRow { node: Some(Node { attributes, ..Node::default() }), ..InodeRow::default() };
+    let stand_in = InodeRow { node: Some(Box::new(Node { attributes, ..Node::default() })), ..InodeRow::default() };
     for (index, link) in links.iter().enumerate() {
         if index == 0 {
             tree.put(&keys::of(keys::INODE, &[inode]), &stand_in)?;

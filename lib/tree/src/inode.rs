@@ -37,7 +37,8 @@ pub(crate) struct Inode {
     /// The directory in whose usage it counts; 0 = none.
     pub parent: u64,
     pub name: Bytes,
-    pub node: Node,
+    /// Boxed as in the rows, because one operation loads and moves dozens of inodes.
+    pub node: Box<Node>,
     /// `node` is stored in the dentry, not in the inode's row.
     pub is_embedded: bool,
 }
@@ -111,7 +112,7 @@ impl Inode {
             ..self.node.attributes
         };
         let node = Node { attributes, security: self.node.security.clone(), ..Node::default() };
-        Inode { parent: self.number(), name: Bytes::new(), node, is_embedded: false }
+        Inode { parent: self.number(), name: Bytes::new(), node: Box::new(node), is_embedded: false }
     }
 
     /// Writes the row that holds `node`.

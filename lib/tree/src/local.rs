@@ -128,7 +128,7 @@ impl KnownRows {
 fn top_directory(number: u64) -> Inode {
     let attributes = Attributes { inode: number, mode: mode::DIRECTORY, links: 2, ..Attributes::default() };
     let node = Node { attributes, directory: Some(Directory::default()), ..Node::default() };
-    Inode { parent: 0, name: Bytes::new(), node, is_embedded: false }
+    Inode { parent: 0, name: Bytes::new(), node: Box::new(node), is_embedded: false }
 }
 
 fn enter(tree: &mut Tree<'_>, Known { fact, unit, changes, is_empty, name }: &Known) -> Result<()> {
@@ -149,7 +149,7 @@ fn enter(tree: &mut Tree<'_>, Known { fact, unit, changes, is_empty, name }: &Kn
     };
     // No real name is empty.
     let name = name.as_ref().map(|at| at.name.clone()).unwrap_or_default();
-    let inode = Inode { parent, name, node, is_embedded: !is_directory };
+    let inode = Inode { parent, name, node: Box::new(node), is_embedded: !is_directory };
     inode.save_row(tree)?;
     inode.save_dentry(tree, parent, &inode.name)?;
     if mode::is_file(attributes.mode) && attributes.size > 0 {

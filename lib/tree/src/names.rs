@@ -18,7 +18,7 @@ const DIRECTORY_SIZE: u64 = 4096;
 
 /// A name about to be changed: its directory, and what it stands for now.
 struct Slot {
-    directory: Node,
+    directory: Box<Node>,
     occupant: Option<Inode>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn allocate(tree: &mut Tree<'_>, owner: &Caller, mode: u32) -> Result
         ..Attributes::default()
     };
     let node = Node { attributes, directory: is_directory.then(Directory::default), ..Node::default() };
-    Ok(Inode { parent: 0, name: Bytes::new(), node, is_embedded: !is_directory })
+    Ok(Inode { parent: 0, name: Bytes::new(), node: Box::new(node), is_embedded: !is_directory })
 }
 
 pub(crate) fn create(tree: &mut Tree<'_>, caller: &Caller, create: &Create) -> Result<Inode> {

@@ -39,7 +39,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     if let Some(row) = txn.get::<BucketRow>(&key)? {
         let refusal = if row.owner == body.owner { Refusal::BucketYours } else { Refusal::BucketExists };
         let mut outcome = Outcome::refused(refusal, "bucket exists");
-        outcome.bucket = Some(row);
+        outcome.bucket = Some(Box::new(row));
         return Ok(outcome);
     }
     if txn.get_bytes(&keys::clone(&body.name))?.is_some() {

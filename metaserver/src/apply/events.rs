@@ -91,7 +91,7 @@ impl ObjectEvent<'_> {
 /// Queues the event of a command that has succeeded.
 pub(super) fn record(txn: &mut Txn<'_>, env: &Env, command: &Command, outcome: &Outcome) -> Result<(), StoreFault> {
     let origin = command.origin.as_deref();
-    event_of(command, outcome).map_or(Ok(()), |event| event.enqueue(txn, env, outcome.object.as_ref(), origin))
+    event_of(command, outcome).map_or(Ok(()), |event| event.enqueue(txn, env, outcome.object.as_deref(), origin))
 }
 
 pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applied {

@@ -57,7 +57,6 @@ use proto::refusal::Refusal;
 use proto::rows::{ClockRow, ClusterRow, OutcomeRow, SessionRow};
 use proto::tree::change::Change;
 use proto::volume::{CreateVolume, Encryption};
-use types::checksum::crc64;
 use types::ids::{Partition, SessionId};
 
 use self::changed_units::ChangedUnits;
@@ -191,7 +190,7 @@ fn body_hash(command: &Command) -> u64 {
             create.masked_bits = 0;
         }
     }
-    crc64(&proto::encode(&bare))
+    proto::checksum(&bare)
 }
 
 fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {

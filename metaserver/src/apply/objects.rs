@@ -140,7 +140,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
         let meta = MetaRow { owner: bucket.owner.clone(), ..MetaRow::default() };
         let marker = ObjectRow { delete_marker: true, meta, ..ObjectRow::default() };
         let marker = BucketRows::change(txn, env, &bucket, |rows| imports::insert(rows, &body.key, marker, imported))?;
-        return Ok(ObjectDeleted { existed: false, marker: Some(brief_outcome(marker)) });
+        return Ok(ObjectDeleted { existed: false, marker: Some(Box::new(brief_outcome(marker))) });
     }
     imports::note_delete(txn, env, &bucket, &body.key, body.version)?;
     if bucket.kind() == BucketKind::Tree && body.version() == NULL {
@@ -167,7 +167,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
             Ok(Some(old.row).filter(|row| row.delete_marker))
         }
     })?;
-    Ok(ObjectDeleted { existed, marker })
+    Ok(ObjectDeleted { existed, marker: marker.map(Box::new) })
 }
 
 /// Checks the key and the conditions of a write; returns the bucket and the object that it replaces.

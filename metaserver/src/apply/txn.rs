@@ -1,5 +1,6 @@
 //! A transaction over the state store: reads see its own writes; it ends as one batch.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -77,16 +78,20 @@ impl<'a> Txn<'a> {
     }
 
     pub fn get<R: Row>(&self, key: &[u8]) -> Result<Option<R>, StoreFault> {
-        match self.get_bytes(key)? {
+        match self.read(key)? {
             Some(bytes) => R::from_bytes(&bytes).map(Some),
             None => Ok(None),
         }
     }
 
     pub fn get_bytes(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        Ok(self.read(key)?.map(Cow::into_owned))
+    }
+
+    fn read(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, StoreFault> {
         match self.changes.get(key) {
-            Some(change) => Ok(change.clone()),
-            None => self.store.get(key),
+            Some(change) => Ok(change.as_deref().map(Cow::Borrowed)),
+            None => Ok(self.store.get(key)?.map(Cow::Owned)),
         }
     }
 

@@ -64,7 +64,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
     };
     let place = keys::upload(env.partition, body.bucket, &body.key, upload);
     History::of(&bucket, env).put(txn, env, place, proto::encode(&row))?;
-    Ok(UploadCreated { id: upload, row: Some(row) })
+    Ok(UploadCreated { id: upload, row: Some(Box::new(row)) })
 }
 
 pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied<PartRow> {

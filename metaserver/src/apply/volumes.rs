@@ -327,7 +327,7 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     if !is_free {
         let text = format!("volume {} is attached by {}", row.name, row.owner);
         let mut outcome = Outcome::refused(Refusal::VolumeBusy, text);
-        outcome.volume = Some(row);
+        outcome.volume = Some(Box::new(row));
         return Ok(outcome);
     }
     if env.level >= level::SNAPSHOTS && body.only_epoch > 0 && !row.can_resume(body.only_epoch) {

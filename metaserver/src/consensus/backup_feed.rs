@@ -48,7 +48,7 @@ impl Replica {
             if let Some(skipped) = after_index.checked_sub(mem.truncated.0) {
                 (feed.segment, feed.is_after_snapshot) = (None, false);
                 let applied = mem.entries.range(skipped as usize..).take_while(|entry| entry.index <= core.applied);
-                return Ok(batch_of(after_index, applied.cloned()));
+                return Ok(batch_of(after_index, applied.map(|entry| Entry::clone(entry))));
             }
             (feed.segment.clone(), mem.old.readable_from..mem.truncated.0 + 1)
         };

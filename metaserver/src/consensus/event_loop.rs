@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use platform::injected::InjectedBug;
-use prost_old::Message as _;
 use proto::keys;
 use proto::operations::Command;
 use proto::outcome::Outcome;
@@ -19,6 +19,7 @@ use raft::{SnapshotStatus, StateRole};
 use super::local_rows::{applied_key, encode_applied};
 use super::log::LogEntry;
 use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter};
+use super::storage::SharedEntry;
 use crate::apply::apply;
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
@@ -215,7 +216,7 @@ impl Replica {
         if snapshot.get_metadata().index > 0 {
             self.install(core, &snapshot)?;
         }
-        let entries = ready.take_entries();
+        let entries = SharedEntry::all(ready.take_entries());
         let cut = core.mem.0.borrow_mut().append(&entries);
         if let Some(hs) = ready.hs() {
             core.mem.0.borrow_mut().hard_state = hs.clone();
@@ -284,8 +285,8 @@ impl Replica {
             match entry.entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => {}
                 EntryType::EntryNormal => {
-                    let mut command: Command =
-                        proto::decode(&entry.data).map_err(|error| StoreFault(error.to_string()))?;
+                    let mut command: Command = proto::decode_shared(&Bytes::from(entry.data))
+                        .map_err(|error| StoreFault(error.to_string()))?;
                     if injected.has(InjectedBug::ApplyLooksAtClock) {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
@@ -377,8 +378,8 @@ impl Replica {
     }
 }
 
-fn log_entry(entry: &Entry) -> LogEntry {
-    LogEntry { index: entry.index, term: entry.term, kind: 0, data: entry.encode_to_vec() }
+fn log_entry(entry: &SharedEntry) -> LogEntry<SharedEntry> {
+    LogEntry { index: entry.index, term: entry.term, kind: 0, data: entry.clone() }
 }
 
 /// A sole voter never steps down. It would only elect itself again, with log entries that are not yet durable, which

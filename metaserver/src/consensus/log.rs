@@ -19,7 +19,7 @@ use bytes::Bytes;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::{InjectedBug, InjectedBugs};
-use proto::disk::log_record::{LogKind, LogRecord, record_len};
+use proto::disk::log_record::{LogKind, LogRecord, RecordData, record_len};
 use thiserror::Error;
 use types::ids::StoreId;
 
@@ -56,12 +56,12 @@ pub enum LogError {
 
 /// An entry as the log keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogEntry {
+pub struct LogEntry<Data = Vec<u8>> {
     pub index: u64,
     pub term: u64,
     /// Raft's entry type as a number.
     pub kind: u64,
-    pub data: Vec<u8>,
+    pub data: Data,
 }
 
 /// Raft's hard state, and the snapshot that the entries follow.
@@ -251,12 +251,17 @@ impl LogWriter {
     ///
     /// # Errors
     /// The disk failed: the replica must stop.
-    pub async fn append(&mut self, vote: Option<Vote>, cut: Option<u64>, entries: &[LogEntry]) -> Result<(), LogError> {
+    pub async fn append(
+        &mut self,
+        vote: Option<Vote>,
+        cut: Option<u64>,
+        entries: &[LogEntry<impl RecordData>],
+    ) -> Result<(), LogError> {
         if self.position >= self.segment_size {
             self.roll().await?;
         }
-        let bytes = entries.iter().map(|entry| record_len(entry.data.len())).sum::<usize>();
-        let mut out = Vec::with_capacity(BLOCK + bytes);
+        let bytes = entries.iter().map(|entry| record_len(entry.data.len_bytes())).sum::<usize>();
+        let mut out = Buffer::with_capacity(BLOCK + bytes);
         if let Some(vote) = vote {
             self.vote = vote;
         }
@@ -271,12 +276,11 @@ impl LogWriter {
             self.last_index = cut.saturating_sub(1);
         }
         for entry in entries {
-            self.encode(&mut out, LogKind::Entry, (entry.index, entry.term, entry.kind), entry.data.clone());
+            self.encode(&mut out, LogKind::Entry, (entry.index, entry.term, entry.kind), &entry.data);
             self.last_index = entry.index;
         }
-        let mut buffer = Buffer::zeroed(out.len().next_multiple_of(BLOCK));
-        buffer[..out.len()].copy_from_slice(&out);
-        let bytes: Bytes = buffer.freeze();
+        out.resize(out.len().next_multiple_of(BLOCK));
+        let bytes: Bytes = out.freeze();
         let len = bytes.len() as u64;
         let write = async || match self.unflushed {
             true => self.file.write_at(self.position, vec![bytes.clone()]).await,
@@ -295,9 +299,11 @@ impl LogWriter {
         Ok(())
     }
 
-    fn encode(&mut self, out: &mut Vec<u8>, kind: LogKind, fields: (u64, u64, u64), data: Vec<u8>) {
+    fn encode(&mut self, out: &mut Buffer, kind: LogKind, fields: (u64, u64, u64), data: impl RecordData) {
         self.sequence += 1;
         let (index, term, extra) = fields;
+        let start = out.len();
+        out.resize(start + record_len(data.len_bytes()));
         LogRecord {
             kind,
             store: self.store,
@@ -309,7 +315,7 @@ impl LogWriter {
             sequence: self.sequence,
             data,
         }
-        .encode(out);
+        .encode_over_zeros(&mut out[start..]);
     }
 
     async fn roll(&mut self) -> Result<(), LogError> {

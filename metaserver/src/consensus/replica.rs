@@ -34,7 +34,7 @@ use super::recovery::Recovering;
 use super::snapshot_receiver::Fetch;
 use super::snapshot_sender::Transfers;
 use super::state_hash::{Hashed, Hashing};
-use super::storage::SharedMem;
+use super::storage::{SharedEntry, SharedMem};
 use super::transport;
 use crate::store::staged::StagedState;
 use crate::store::{StateStore, StoreFault};
@@ -162,7 +162,7 @@ pub(super) struct ToPersist {
     /// Voids all entries before it.
     pub(super) has_snapshot: bool,
     pub(super) cut: Option<u64>,
-    pub(super) entries: Vec<LogEntry>,
+    pub(super) entries: Vec<LogEntry<SharedEntry>>,
     pub(super) messages: Vec<Message>,
     /// Calls that are answered when this is written.
     pub(super) returns: Vec<PendingReply>,
@@ -343,7 +343,7 @@ impl Replica {
         let (sender, receiver) = oneshot::channel();
         let malformed = || Failure::new(class::GIVE_UP, code::BAD_REQUEST, "not a raft message");
         for offer in self.enqueue(bytes, takes_answers.then_some(sender)).ok_or_else(malformed)? {
-            self.take_offer(offer).await?;
+            Box::pin(self.take_offer(offer)).await?;
         }
         // The sender is dropped if there is no response. Responses after the timeout travel as a separate call.
         let answers = self.0.platform.clock().timeout(ANSWER_MAX, receiver).await;
@@ -368,11 +368,10 @@ impl Replica {
         if !messages.iter().all(known) {
             self.0.saw_unknown_sender.set(true);
         }
-        let (snapshots, others): (Vec<Message>, Vec<Message>) =
-            messages.into_iter().partition(|message| message.msg_type() == MessageType::MsgSnapshot);
-        let asking = others.iter().find(|message| transport::is_answered(message.msg_type()));
+        let snapshots = messages.extract_if(.., |message| message.msg_type() == MessageType::MsgSnapshot).collect();
+        let asking = messages.iter().find(|message| transport::is_answered(message.msg_type()));
         let back = asking.zip(answers).map(|(message, messages)| PendingReply { to: message.from, messages });
-        self.0.core.borrow_mut().inbox.push_back(Input::Messages(others, back));
+        self.0.core.borrow_mut().inbox.push_back(Input::Messages(messages, back));
         self.0.work.notify_one();
         Some(snapshots)
     }

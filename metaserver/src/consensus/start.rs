@@ -40,7 +40,7 @@ use super::persist::{StateFlush, VOTE_STATE};
 use super::recovery::Recovering;
 use super::replica::{Core, Replica, ReplicaConfig, ReplicaShared, StartError};
 use super::snapshot_sender::Transfers;
-use super::storage::SharedMem;
+use super::storage::{SharedEntry, SharedMem};
 use crate::store::{StateStore, StoreFault};
 
 /// A start that replays more entries than this is followed by a flush.
@@ -113,7 +113,7 @@ impl Replica {
             mem.truncated = applied;
             mem.old.begin_at(applied.0, applied.1, snapshot);
             mem.conf_state = conf;
-            mem.append(&entries);
+            mem.append(&SharedEntry::all(entries));
             mem.hard_state = hard_state;
         }
         let raw = raw_node(&platform, &config, applied.0, mem.clone())?;
@@ -198,7 +198,7 @@ impl Replica {
         if self.is_recovering() {
             tasks.spawn(self.clone().resolve_recovery());
         }
-        if inner.config.segment_size >= WRITE_AHEAD_MIN {
+        if inner.config.segment_size >= WRITE_AHEAD_MIN && inner.disk.gains_from_prewriting() {
             start_prewriting(&inner.platform, inner.disk.clone(), ahead, inner.config.segment_size);
         }
         Ok(())

@@ -2,12 +2,43 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Deref;
 use std::rc::Rc;
 
+use prost_old::Message as _;
+use proto::disk::log_record::RecordData;
 use raft::prelude::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::old_entries::OldEntries;
+
+/// An entry that [`Mem`] and a write of the log hold at once, so that neither needs a copy of its command.
+#[derive(Clone)]
+pub(super) struct SharedEntry(Rc<Entry>);
+
+impl SharedEntry {
+    pub fn all(entries: Vec<Entry>) -> Vec<SharedEntry> {
+        entries.into_iter().map(|entry| SharedEntry(Rc::new(entry))).collect()
+    }
+}
+
+impl Deref for SharedEntry {
+    type Target = Entry;
+
+    fn deref(&self) -> &Entry {
+        &self.0
+    }
+}
+
+impl RecordData for SharedEntry {
+    fn len_bytes(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn write_to(&self, mut out: &mut [u8]) {
+        self.0.encode(&mut out).expect("the log has made room for the entry");
+    }
+}
 
 /// Entries and configuration of one replica.
 #[derive(Default)]
@@ -16,7 +47,7 @@ pub(super) struct Mem {
     pub conf_state: ConfState,
     /// Index and term of the entry before the first one kept.
     pub truncated: (u64, u64),
-    pub entries: VecDeque<Entry>,
+    pub entries: VecDeque<SharedEntry>,
     /// Bytes of the entries kept.
     pub bytes: usize,
     /// The entries up to `truncated` that the segments still hold.
@@ -46,7 +77,7 @@ impl Mem {
     }
 
     /// Appends entries, replacing what they contradict. Returns the first void index, if any.
-    pub fn append(&mut self, entries: &[Entry]) -> Option<u64> {
+    pub fn append(&mut self, entries: &[SharedEntry]) -> Option<u64> {
         let first = entries.first()?.index;
         assert!(first > self.truncated.0 && first <= self.last_index() + 1, "entries with a gap");
         let cut = (first <= self.last_index()).then_some(first);
@@ -119,7 +150,7 @@ impl Storage for SharedMem {
             if !out.is_empty() && size > max {
                 break;
             }
-            out.push(entry.clone());
+            out.push(Entry::clone(entry));
         }
         Ok(out)
     }

@@ -1,5 +1,6 @@
 //! The wire format of Raft messages: opaque bytes, several per call.
 
+use bytes::Bytes;
 use prost_old::Message as _;
 use raft::prelude::{Message, MessageType};
 
@@ -11,43 +12,41 @@ pub(super) fn is_answered(kind: MessageType) -> bool {
 
 /// Joins messages into one string of bytes, each prefixed by its length (u32, little-endian).
 pub(super) fn join(messages: &[Message]) -> Vec<u8> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(messages.iter().map(|message| 4 + message.encoded_len()).sum());
     for message in messages {
-        let bytes = message.encode_to_vec();
-        out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-        out.extend_from_slice(&bytes);
+        out.extend_from_slice(&(message.encoded_len() as u32).to_le_bytes());
+        message.encode(&mut out).expect("a vector has room for any message");
     }
     out
 }
 
 /// Reverses [`join`]; `None` if the bytes are malformed.
-pub(super) fn split(mut bytes: &[u8]) -> Option<Vec<Message>> {
+pub(super) fn split(joined: &Bytes) -> Option<Vec<Message>> {
+    let mut bytes: &[u8] = joined;
     let mut out = Vec::new();
     while !bytes.is_empty() {
         let (len, rest) = bytes.split_first_chunk::<4>()?;
-        let len = u32::from_le_bytes(*len) as usize;
-        if rest.len() < len {
-            return None;
-        }
-        out.push(Message::decode(&rest[..len]).ok()?);
-        bytes = &rest[len..];
+        let (message, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        // From a plain slice, prost would copy each command twice.
+        out.push(Message::decode(joined.slice_ref(message)).ok()?);
+        bytes = rest;
     }
     Some(out)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Message, join, split};
+    use super::{Bytes, Message, join, split};
 
     #[test]
     fn messages_round_trip_and_rubbish_is_refused() {
         let message = Message { to: 3, term: 7, ..Message::default() };
-        let bytes = join(&[message.clone(), Message::default()]);
+        let bytes = Bytes::from(join(&[message.clone(), Message::default()]));
         assert_eq!(split(&bytes), Some(vec![message, Message::default()]));
         for len in 1..bytes.len() {
-            let _ = split(&bytes[..len]);
+            let _ = split(&bytes.slice(..len));
         }
-        assert_eq!(split(&[9, 0, 0, 0, 1]), None);
+        assert_eq!(split(&Bytes::from_static(&[9, 0, 0, 0, 1])), None);
     }
 
     #[test]

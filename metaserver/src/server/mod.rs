@@ -34,6 +34,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
+use futures_util::future::LocalBoxFuture;
 use platform::Platform;
 use platform::disk::Disk;
 use proto::rows::DiskRow;
@@ -81,9 +82,8 @@ impl MetaServer {
     }
 
     /// Carries out one request; `None` if it is not meant for a metaserver.
-    #[boxed(?Send)]
-    pub async fn handle(&self, call: Call) -> Option<Reply> {
-        self.requests.handle(call).await
+    pub fn handle(&self, call: Call) -> LocalBoxFuture<'_, Option<Reply>> {
+        self.requests.handle(call)
     }
 
     /// The cluster's feature level in the applied state; 0 before its first command.

@@ -353,6 +353,7 @@ fn workers_are_listed_until_the_replica_stops() {
 mod deletion;
 mod disk_failure;
 mod drain;
+mod future_sizes;
 mod large;
 mod level;
 mod lost_state;

@@ -51,7 +51,10 @@ pub async fn create(
     let body =
         CreateVolume { name: name.into(), size, redundancy: RedundancyRow::from(redundancy), encryption, provisioning };
     let outcome = meta.command(partition, Body::CreateVolume(body)).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was made, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a volume was made, but the reply has no row".into()))
 }
 
 /// All volumes, by name.
@@ -87,7 +90,10 @@ pub(crate) async fn grow(meta: &MetaClient, name: &str, size: u64) -> Result<Vol
     let row = named(meta, name).await?;
     let body = Body::ResizeVolume(ResizeVolume { name: name.into(), size, epoch: 0 });
     let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was resized, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a volume was resized, but the reply has no row".into()))
 }
 
 /// Makes a volume that reads as a snapshot does. Size 0: the snapshot's; no redundancy: the volume's.
@@ -119,7 +125,10 @@ pub async fn clone(
 #[boxed(?Send)]
 pub async fn clone_of(meta: &MetaClient, source: u64, body: CloneVolume) -> Result<VolumeRow, VolumeError> {
     let outcome = meta.command(partition_of(source), Body::CloneVolume(body)).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was cloned, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a volume was cloned, but the reply has no row".into()))
 }
 
 /// Requests that a clone be flattened, or with `stop` cancels that. The owner then copies the data that the clone
@@ -132,7 +141,10 @@ pub async fn flatten(meta: &MetaClient, name: &str, stop: bool) -> Result<Volume
     let row = named(meta, name).await?;
     let body = Body::FlattenVolume(FlattenVolume { name: name.into(), stop });
     let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a clone is flattened, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a clone is flattened, but the reply has no row".into()))
 }
 
 /// Renames a detached volume.
@@ -154,7 +166,10 @@ pub async fn set_qos(meta: &MetaClient, name: &str, qos: Option<Qos>) -> Result<
     let row = named(meta, name).await?;
     let body = Body::SetQos(SetQos { name: name.into(), qos });
     let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("limits were set, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("limits were set, but the reply has no row".into()))
 }
 
 /// Deletes a snapshot; space that only it held is reclaimed in the background.
@@ -178,7 +193,10 @@ pub(crate) async fn want_snapshot(
 ) -> Result<VolumeRow, VolumeError> {
     let body = Body::WantSnapshot(WantSnapshot { name: name.into(), snapshot: snapshot.into(), withdraw });
     let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a snapshot is wanted, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a snapshot is wanted, but the reply has no row".into()))
 }
 
 /// The snapshots of a volume, by number; also hidden ones, which only clones need.

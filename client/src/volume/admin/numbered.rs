@@ -36,7 +36,10 @@ pub async fn with_snapshot(meta: &MetaClient, snapshot: &str) -> Result<Vec<u64>
 pub async fn note_format(meta: &MetaClient, volume: u64, format: Format) -> Result<VolumeRow, VolumeError> {
     let body = Body::NoteFormat(NoteFormat { volume, format: format.into() });
     let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a format was noted, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a format was noted, but the reply has no row".into()))
 }
 
 #[boxed(?Send)]

@@ -49,6 +49,7 @@ async fn put_in(meta: &MetaClient, body: TrashVolume) -> Result<TrashedVolumeRow
     let outcome = meta.command(partition_of(row.id), Body::TrashVolume(body)).await.map_err(meta_error)?;
     outcome
         .trashed_volume
+        .map(|row| *row)
         .ok_or_else(|| VolumeError::Damaged("a volume is in the trash, but the reply has no row".into()))
 }
 
@@ -65,7 +66,10 @@ pub async fn discarded(meta: &MetaClient) -> Result<Vec<TrashedVolumeRow>, Volum
 pub async fn restore(meta: &MetaClient, volume: u64, name: Option<&str>) -> Result<VolumeRow, VolumeError> {
     let body = Body::RestoreVolume(RestoreVolume { volume, name: name.unwrap_or_default().into() });
     let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was restored, but the reply has no row".into()))
+    outcome
+        .volume
+        .map(|row| *row)
+        .ok_or_else(|| VolumeError::Damaged("a volume was restored, but the reply has no row".into()))
 }
 
 /// Permanently deletes a volume in the trash; its space is reclaimed in the background.

@@ -205,6 +205,7 @@ impl Volume {
     ///
     /// # Errors
     /// The volume is no longer served all the same, and must be attached again.
+    #[boxed(?Send)]
     pub async fn step_down(&self) -> Result<(), VolumeError> {
         self.release(u64::MAX, false).await
     }

@@ -144,6 +144,7 @@ impl Volume {
     /// Takes a volume over, see [`Volume::attach`].
     ///
     /// # Errors No such volume, its owner is alive, its chunks cannot be sealed or read.
+    #[boxed(?Send)]
     pub async fn attach_as(context: &VolumeContext, name: &str, options: AttachOptions) -> Result<Volume, VolumeError> {
         let meta = &context.meta;
         let taken = become_owner(context, name, &options).await?;
@@ -287,7 +288,8 @@ async fn become_owner(
         };
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {
-                let row = outcome.volume.ok_or_else(|| VolumeError::Damaged("attached to nothing".into()))?;
+                let row =
+                    outcome.volume.map(|row| *row).ok_or_else(|| VolumeError::Damaged("attached to nothing".into()))?;
                 // The name may refer to another volume by now.
                 let key_number = |row: &VolumeRow| row.encryption.as_ref().map(|encryption| encryption.number.clone());
                 let is_same = key_number(&row) == key_number(&before);

@@ -80,7 +80,10 @@ impl Volume {
         self.0.checkpointer.end_snapshot(moment.sequence);
         let outcome = taken.map_err(meta_error)?;
         self.0.platform.cover("volume snapshot is taken");
-        outcome.snapshot.ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()))
+        outcome
+            .snapshot
+            .map(|row| *row)
+            .ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()))
     }
 
     /// Stores an index that is newer than the last failed record. If this owner dies before a snapshot's index is
@@ -152,6 +155,7 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
             Ok(outcome) => {
                 return outcome
                     .snapshot
+                    .map(|row| *row)
                     .ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()));
             }
             // Attached since.

@@ -17,6 +17,8 @@ pub(crate) struct Abilities {
     pub(crate) direct: bool,
     /// Writes that are durable when they are answered. Without them a flush follows.
     pub(crate) durable_writes: bool,
+    /// It is a tmpfs, which has nothing to flush.
+    pub(crate) is_in_memory: bool,
 }
 
 impl Abilities {
@@ -26,8 +28,9 @@ impl Abilities {
         let path = directory.join(format!(".abilities.{}.tmp", std::process::id()));
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
-        let mut found = Abilities { direct: true, durable_writes: true };
+        let mut found = Abilities { direct: true, durable_writes: true, is_in_memory: false };
         if let Ok(file) = options.open(&path) {
+            found.is_in_memory = is_on_tmpfs(&file);
             set_flag(&file, libc::O_DIRECT, true);
             if is_refused(&write(&file, Durability::Later)) {
                 set_flag(&file, libc::O_DIRECT, false);
@@ -41,6 +44,14 @@ impl Abilities {
         }
         found
     }
+}
+
+fn is_on_tmpfs(file: &File) -> bool {
+    // SAFETY: an all-zero statfs is a valid one, and the call fills it.
+    let mut status: libc::statfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the descriptor is open and status outlives the call.
+    let has_answered = unsafe { libc::fstatfs(file.as_raw_fd(), &mut status) } == 0;
+    has_answered && status.f_type == libc::TMPFS_MAGIC
 }
 
 fn write(file: &File, durability: Durability) -> io::Result<usize> {

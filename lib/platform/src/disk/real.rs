@@ -256,6 +256,10 @@ impl RealDisk {
         hasher.finish().max(1)
     }
 
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.abilities.get().is_in_memory
+    }
+
     pub(crate) fn space(&self) -> Result<Space, DiskError> {
         let directory = self.directory()?;
         // SAFETY: an all-zero statvfs is a valid one, and the call fills it.
@@ -651,7 +655,7 @@ mod tests {
             async move {
                 let disk = platform.open_disk(&path).unwrap();
                 let DiskKind::Real(inner) = &disk.kind else { panic!("a real disk") };
-                inner.abilities.set(Abilities { direct: false, durable_writes: false });
+                inner.abilities.set(Abilities { direct: false, durable_writes: false, is_in_memory: false });
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
                 let FileKind::Real(opened) = &file.kind else { panic!("a real file") };
                 // SAFETY: fcntl on an open descriptor touches no memory.

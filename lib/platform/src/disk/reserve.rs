@@ -4,6 +4,8 @@
 //! the write retried, so that deleting data works on a completely full file system. The file grows again when there is
 //! space.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Disk, DiskError, Open, Space};
 use crate::buffer::BLOCK;
 use crate::shared::Shared;
@@ -39,6 +41,7 @@ impl Disk {
 
     /// Brings the reserve nearer to `wanted` bytes, by a step at a time, as long as others have `beyond` bytes left.
     /// The first call finds what an earlier process kept.
+    #[boxed(?Send)]
     pub async fn fill_reserve(&self, wanted: u64, beyond: u64) -> Result<(), DiskError> {
         let _one = self.reserve.changing.lock().await;
         let len = self.reserve_len().await?;
@@ -56,6 +59,7 @@ impl Disk {
     }
 
     /// Gives up as much of the reserve as it takes to have `bytes` available, or all of it.
+    #[boxed(?Send)]
     pub async fn make_room(&self, bytes: u64) -> Result<(), DiskError> {
         let lacking = bytes.saturating_sub(self.space()?.available);
         if lacking > 0 {
@@ -84,6 +88,7 @@ impl Disk {
     }
 
     /// Returns whether there was anything to give up.
+    #[boxed(?Send)]
     async fn give_up(&self, bytes: u64) -> Result<bool, DiskError> {
         let _one = self.reserve.changing.lock().await;
         let len = self.reserve_len().await?;

@@ -80,7 +80,7 @@ pub struct Checkpoint {
 
 impl Checkpoint {
     pub fn encode_file(&self) -> Vec<u8> {
-        let body = self.encode_to_vec();
+        let body = crate::encode(self);
         let mut out = Vec::with_capacity(16 + body.len());
         out.extend_from_slice(&MAGIC.to_le_bytes());
         out.extend_from_slice(&1u32.to_le_bytes());

@@ -43,7 +43,7 @@ pub enum LogKind {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LogRecord {
+pub struct LogRecord<Data = Vec<u8>> {
     pub kind: LogKind,
     pub store: StoreId,
     /// Sequence number of the segment.
@@ -56,7 +56,35 @@ pub struct LogRecord {
     /// Sequence of the last record known flushed when this was written.
     pub durable_sequence: u64,
     pub sequence: u64,
-    pub data: Vec<u8>,
+    pub data: Data,
+}
+
+/// The data of a record that is being written. It may be a message that encodes itself straight into the log's buffer.
+pub trait RecordData {
+    fn len_bytes(&self) -> usize;
+
+    /// Fills `out`, which has [`RecordData::len_bytes`] bytes.
+    fn write_to(&self, out: &mut [u8]);
+}
+
+impl RecordData for Vec<u8> {
+    fn len_bytes(&self) -> usize {
+        self.len()
+    }
+
+    fn write_to(&self, out: &mut [u8]) {
+        out.copy_from_slice(self);
+    }
+}
+
+impl<Data: RecordData> RecordData for &Data {
+    fn len_bytes(&self) -> usize {
+        Data::len_bytes(self)
+    }
+
+    fn write_to(&self, out: &mut [u8]) {
+        Data::write_to(self, out);
+    }
 }
 
 /// Bytes a record with `len` bytes of data takes.
@@ -88,12 +116,19 @@ pub fn span(bytes: &[u8]) -> Option<usize> {
     (len <= DATA_MAX).then(|| record_len(len))
 }
 
-impl LogRecord {
+impl<Data: RecordData> LogRecord<Data> {
     /// Appends the record to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        assert!(self.data.len() <= DATA_MAX, "log record too long");
         let start = out.len();
-        let mut header = [0u8; HEADER_LEN];
+        out.resize(start + record_len(self.data.len_bytes()), 0);
+        self.encode_over_zeros(&mut out[start..]);
+    }
+
+    /// Writes the record over `zeros`, which has [`record_len`] bytes.
+    pub fn encode_over_zeros(&self, zeros: &mut [u8]) {
+        let len = self.data.len_bytes();
+        assert!(len <= DATA_MAX, "log record too long");
+        let (header, padded) = zeros.split_at_mut(HEADER_LEN);
         header[0..4].copy_from_slice(&MAGIC.to_le_bytes());
         header[4] = 1;
         header[5] = match self.kind {
@@ -112,16 +147,17 @@ impl LogRecord {
         ] {
             header[at..at + 8].copy_from_slice(&value.to_le_bytes());
         }
-        header[64..68].copy_from_slice(&(self.data.len() as u32).to_le_bytes());
-        let check = header_check(&header);
+        header[64..68].copy_from_slice(&(len as u32).to_le_bytes());
+        let check = header_check(header);
         header[68..72].copy_from_slice(&check.to_le_bytes());
-        out.extend_from_slice(&header);
-        out.extend_from_slice(&self.data);
-        out.resize(start + record_len(self.data.len()), 0);
-        let crc = checksum(&out[start..start + HEADER_LEN], &self.data);
-        out[start + 72..start + 80].copy_from_slice(&crc.to_le_bytes());
+        let data = &mut padded[..len];
+        self.data.write_to(data);
+        let crc = checksum(header, data);
+        header[72..80].copy_from_slice(&crc.to_le_bytes());
     }
+}
 
+impl LogRecord {
     /// Reads the record at the start of `bytes` and returns it with its length.
     ///
     /// # Errors

@@ -134,7 +134,7 @@ pub struct JournalRecord {
 
 impl JournalRecord {
     pub fn encode_frame(&self, id: FrameId) -> Vec<u8> {
-        RECORD.encode(id, &self.encode_to_vec())
+        RECORD.encode(id, &crate::encode(self))
     }
 
     /// Reads the frame at the start of `bytes`.
@@ -154,7 +154,7 @@ impl JournalRecord {
 
 impl BasePage {
     pub fn encode_frame(&self, id: FrameId) -> Vec<u8> {
-        PAGE.encode(id, &self.encode_to_vec())
+        PAGE.encode(id, &crate::encode(self))
     }
 
     /// # Errors

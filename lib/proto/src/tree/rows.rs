@@ -221,8 +221,8 @@ pub struct DentryRow {
     #[prost(uint64, tag = "1")]
     pub inode: u64,
     /// Present for a file that has only ever had one name at a time, so that a listing is one scan.
-    #[prost(message, optional, tag = "2")]
-    pub node: Option<Node>,
+    #[prost(message, optional, boxed, tag = "2")]
+    pub node: Option<Box<Node>>,
 }
 
 /// An inode by its number.
@@ -234,8 +234,8 @@ pub struct InodeRow {
     #[prost(bytes = "bytes", tag = "2")]
     pub name: Bytes,
     /// Absent if the dentry holds it.
-    #[prost(message, optional, tag = "3")]
-    pub node: Option<Node>,
+    #[prost(message, optional, boxed, tag = "3")]
+    pub node: Option<Box<Node>>,
 }
 
 /// An inode and its file type: the value of a cookie row.

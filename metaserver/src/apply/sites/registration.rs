@@ -20,10 +20,10 @@ const PAGE: usize = 256;
 pub(crate) fn follow(txn: &mut Txn<'_>, env: &Env, body: &Body, outcome: &Outcome) -> Applied {
     let (bucket, volume) = match body {
         _ if outcome.refusal().is_some() => return Ok(()),
-        Body::CreateBucket(_) | Body::RestoreBucket(_) => (outcome.bucket.clone(), None),
+        Body::CreateBucket(_) | Body::RestoreBucket(_) => (outcome.bucket.as_deref().cloned(), None),
         Body::FillClone(fill) => (txn.get(&keys::bucket(&fill.name))?, None),
         Body::CreateVolume(_) | Body::CloneVolume(_) | Body::RestoreVolume(_) | Body::RenameVolume(_) => {
-            (None, outcome.volume.as_ref())
+            (None, outcome.volume.as_deref())
         }
         _ => return accounts::follow(txn, env, body),
     };

@@ -145,7 +145,7 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
         versioning: 0,
         ..BucketRow::default()
     };
-    assert_eq!((restored.refusal(), restored.bucket), (None, Some(row)));
+    assert_eq!((restored.refusal(), restored.bucket), (None, Some(Box::new(row))));
     assert_eq!(world.restore(bucket, "more").refusal(), Some(Refusal::NoBucket), "it is out already");
     assert_eq!(world.count(keys::table::TRASH), 0);
     let completed = world.command(1, complete(bucket, upload));

@@ -18,7 +18,7 @@ impl World {
         let redundancy = RedundancyRow::from(Redundancy::Copies(2));
         let body =
             CreateVolume { name: name.into(), size: 1 << 30, redundancy, encryption: None, ..Default::default() };
-        self.command(1, Body::CreateVolume(body)).volume.expect("made")
+        *self.command(1, Body::CreateVolume(body)).volume.expect("made")
     }
 
     fn attach(&mut self, name: &str, take_over: bool) -> Outcome {
@@ -640,12 +640,12 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
     journal.world.take(&clone, epoch, own);
     let snapshot = |journal: &mut Journal, name: &str, sequence| {
         let body = TakeSnapshot { name: "c".into(), snapshot: name.into(), epoch, sequence, request: 0 };
-        journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken")
+        *journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken")
     };
     let checkpoint = |journal: &mut Journal, sequence, is_alone, borrowed| {
         let root = vec![ExtentRow { logical: 0, chunk: own, offset: 0, len: 10 }];
         let body = Checkpoint { volume: clone.id, epoch, root, sequence, is_alone, borrowed, ..Checkpoint::default() };
-        journal.world.command(1, Body::Checkpoint(body)).volume.expect("kept")
+        *journal.world.command(1, Body::Checkpoint(body)).volume.expect("kept")
     };
     checkpoint(&mut journal, 2, false, 70);
     snapshot(&mut journal, "before", 2);

@@ -11,6 +11,8 @@ use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
 
+const NO_ENTRIES: &[LogEntry] = &[];
+
 fn entry(index: u64) -> LogEntry {
     LogEntry { index, term: 1, kind: 0, data: vec![index as u8; 100] }
 }
@@ -198,7 +200,7 @@ fn entries_before_a_snapshot_are_void() {
         let indexes = |found: &[LogEntry]| found.iter().map(|entry| entry.index).collect::<Vec<_>>();
         let (mut log, _) = LogWriter::open(disk(), config(64 << 10)).await.expect("open");
         log.append(Some(vote(Some(0))), None, &[entry(2), entry(3)]).await.expect("append");
-        log.append(Some(vote(Some(2))), None, &[]).await.expect("append");
+        log.append(Some(vote(Some(2))), None, NO_ENTRIES).await.expect("append");
         sim.crash("n");
         let (mut log, found) = LogWriter::open(disk(), config(64 << 10)).await.expect("open");
         assert_eq!((found.vote.snapshot, indexes(&found.entries)), (Some(2), vec![]));
@@ -208,7 +210,7 @@ fn entries_before_a_snapshot_are_void() {
         assert_eq!(indexes(&found.entries), [3, 4]);
         // Entries appended by a release that does not record snapshots stay valid.
         log.append(Some(vote(None)), None, &[entry(5), entry(6)]).await.expect("append");
-        log.append(Some(vote(Some(4))), None, &[]).await.expect("append");
+        log.append(Some(vote(Some(4))), None, NO_ENTRIES).await.expect("append");
         sim.crash("n");
         let (_, found) = LogWriter::open(disk(), config(64 << 10)).await.expect("open");
         assert_eq!((found.vote.snapshot, indexes(&found.entries)), (Some(4), vec![5, 6]));
@@ -223,7 +225,7 @@ fn segments_that_are_not_needed_any_more_are_written_ahead_again() {
         let disk = platform.open_disk(Path::new("/d")).expect("disk");
         let (mut log, _) = LogWriter::open(disk.clone(), config(LEN)).await.expect("open");
         let vote = Vote { term: 1, vote: 1, commit: 0, snapshot: Some(0) };
-        log.append(Some(vote), None, &[]).await.expect("append");
+        log.append(Some(vote), None, NO_ENTRIES).await.expect("append");
         start_prewriting(&platform, disk.clone(), log.ahead(), LEN);
         let mut reused = 0;
         for round in 0..12 {
@@ -277,7 +279,7 @@ fn power_cut_while_an_old_segment_is_written_over_loses_nothing() {
             start_prewriting(&platform, disk.clone(), log.ahead(), LEN);
             machine.clock().sleep(Duration::from_secs(1)).await;
             let vote = Vote { term: 1, vote: 1, commit: 0, snapshot: Some(0) };
-            log.append(Some(vote), None, &[]).await.expect("append");
+            log.append(Some(vote), None, NO_ENTRIES).await.expect("append");
             for index in 1..=40 {
                 log.append(None, None, &[entry(index)]).await.expect("append");
             }

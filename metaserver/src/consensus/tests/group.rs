@@ -170,7 +170,7 @@ impl Group {
     pub(super) async fn answers_at_once(&self, raft_id: u64, query: Query) -> bool {
         let (peers, address) = (self.replica(raft_id).0.peers.clone(), address(raft_id));
         let (request, timeout) = (peers.new_request(), Duration::from_millis(100));
-        peers.call(&address, StoreId(0), request, Request::Query(query), Bytes::new(), timeout).await.is_ok()
+        peers.call(&address, StoreId(0), request, Request::Query(Box::new(query)), Bytes::new(), timeout).await.is_ok()
     }
 
     /// What a query from the process of a replica carries.

@@ -99,7 +99,7 @@ impl Commands {
             // proposal: an executor that asks during it would rebuild the queue from the old state.
             scheduler.retry_all();
         }
-        if let Some(volume) = outcome.volume.as_ref().or(outcome.trashed_volume.as_ref().map(|row| &row.volume)) {
+        if let Some(volume) = outcome.volume.as_deref().or(outcome.trashed_volume.as_ref().map(|row| &row.volume)) {
             self.volume_watch.notify(&volume.name);
         }
         if registers_disk && outcome.refusal().is_none() {
@@ -173,11 +173,11 @@ impl Commands {
         match &mut command.body {
             Some(Body::DrainDisks(body)) => can_drain(context, allocator, body)?,
             Some(Body::RemoveDisk(body)) => {
-                can_remove(context, &self.removal_count, body).await?;
-                wait_until_drain_is_backed_up(context, backups, body).await?;
+                Box::pin(can_remove(context, &self.removal_count, body)).await?;
+                Box::pin(wait_until_drain_is_backed_up(context, backups, body)).await?;
             }
             Some(Body::SetRedundancy(body)) => can_set_redundancy(context, allocator, body)?,
-            Some(Body::RaiseLevel(body)) => can_raise_level(context, body.level).await?,
+            Some(Body::RaiseLevel(body)) => Box::pin(can_raise_level(context, body.level)).await?,
             Some(Body::SetClass(body)) => can_set_class(context, allocator, body)?,
             Some(Body::ConfigureDisks(ConfigureDisks { disks, is_metadata_only: Some(true), .. })) => {
                 can_drain(context, allocator, &DrainDisks { disks: disks.clone(), draining: true })?;
@@ -187,7 +187,7 @@ impl Commands {
                 row.set_detected_device(DeviceClass::Unknown);
             }
             Some(Body::ApplyQueued(body)) if is_full.get() => context.tree_leases.end_delegations(body.bucket),
-            Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
+            Some(Body::CreateVolume(body)) => Box::pin(self.volume_keys.generate_key(body)).await?,
             Some(Body::ChangeKmsKey(body)) => self.kms.prepare(body)?,
             Some(Body::AttachVolume(body)) => {
                 if context.level() < level::SAME_VOLUME {

@@ -36,6 +36,8 @@ mod volumes;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use proto::ask::View;
 use proto::operations::Ask;
 use proto::plans::{ChunkList, LogEnd, LogEndRequest};
 use proto::roles::Roles;
@@ -81,20 +83,32 @@ impl Requests {
     }
 
     /// Carries out one request; `None` if it is not meant for a metaserver.
-    pub(super) async fn handle(&self, call: Call) -> Option<Reply> {
-        let Parts { context, allocator, scheduler, sealer, inventory, backups, .. } = &*self.parts;
-        let reply = match call.body {
-            Request::Propose(command) => {
-                self.commands.propose(command).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
-            }
+    ///
+    /// A future is as large as its largest branch, and is copied when it is boxed. So each frequent kind has its own.
+    pub(super) fn handle(&self, call: Call) -> LocalBoxFuture<'_, Option<Reply>> {
+        match call.body {
+            Request::Propose(command) => Box::pin(async move {
+                let outcome = self.commands.propose(command).await;
+                Some(outcome.map_or_else(refusal, |outcome| Reply::of(Answer::Outcome(outcome))))
+            }),
             Request::Query(query) if call.roles == Roles::MOUNT && matches!(query.ask, Some(Ask::Cluster(_))) => {
-                Box::pin(self.queries.cluster_for_mount(query))
-                    .await
-                    .map(|view| Reply::of(Answer::View(Box::new(view))))
+                Box::pin(async move { Some(reply_of_view(self.queries.cluster_for_mount(*query).await)) })
             }
-            Request::Query(query) => {
-                self.queries.query(query).await.map(|view| Reply::of(Answer::View(Box::new(view))))
+            Request::Query(query) => Box::pin(async move { Some(reply_of_view(self.queries.query(*query).await)) }),
+            Request::Raft(bytes) => {
+                let takes_answers = !call.payload.is_empty();
+                Box::pin(async move {
+                    let answers = self.parts.context.replica.receive(&bytes, takes_answers).await;
+                    Some(reply_of(answers.map(|payload| (Answer::Done(Done::default()), payload))))
+                })
             }
+            request => Box::pin(self.handle_rare(request)),
+        }
+    }
+
+    async fn handle_rare(&self, request: Request) -> Option<Reply> {
+        let Parts { context, allocator, scheduler, sealer, inventory, backups, .. } = &*self.parts;
+        let reply = match request {
             Request::Heartbeat(beat) => {
                 heartbeat::receive(context, beat).await.map(|ack| Reply::of(Answer::HeartbeatAck(ack)))
             }
@@ -113,10 +127,6 @@ impl Requests {
             }
             Request::VolumeKey(ask) => {
                 self.volume_keys.volume_key(ask.volume).await.map(|key| Reply::of(Answer::VolumeKey(key)))
-            }
-            Request::Raft(bytes) => {
-                let answers = context.replica.receive(&bytes, !call.payload.is_empty()).await;
-                Ok(reply_of(answers.map(|payload| (Answer::Done(Done::default()), payload))))
             }
             Request::SnapshotPage(ask) => {
                 let page = context.replica.snapshot_page(ask).await;
@@ -140,8 +150,16 @@ impl Requests {
             }
             _ => return None,
         };
-        Some(reply.unwrap_or_else(|error| Reply::of(Answer::Failed(error.failure()))))
+        Some(reply.unwrap_or_else(refusal))
     }
+}
+
+fn refusal(error: MetaServerError) -> Reply {
+    Reply::of(Answer::Failed(error.failure()))
+}
+
+fn reply_of_view(view: Result<View, MetaServerError>) -> Reply {
+    view.map_or_else(refusal, |view| Reply::of(Answer::View(Box::new(view))))
 }
 
 fn reply_of(result: Result<(Answer, Bytes), Failure>) -> Reply {

@@ -155,7 +155,7 @@ impl Queries {
             | Ask::Parts(_)
             | Ask::Blob(_)
             | Ask::Chunks(_) => self.look_up(ask, generations).await?,
-            Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(unfinished_uploads(context).await?),
+            Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(Box::pin(unfinished_uploads(context)).await?),
             Ask::Usage(_) => ask::Usage::view(Box::pin(usage::all(context)).await?),
             Ask::Events(ask) => {
                 ask::Events::view(self.event_leases.answer(txn, &ask, context.platform.clock().now())?)
@@ -192,7 +192,7 @@ impl Queries {
                 ask::Safety::view(Some(Box::pin(unless_backup_lacks_drain(context, backups, &ask, judged)).await?))
             }
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
-            Ask::Trash(_) => ask::Trash::view(list_trash(context).await?),
+            Ask::Trash(_) => ask::Trash::view(Box::pin(list_trash(context)).await?),
             Ask::TrashedSettings(ask) => {
                 let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket))?;
                 let settings = row.map(|row| settings::all(txn, &row.bucket)).transpose()?;
@@ -219,7 +219,7 @@ impl Queries {
             Ask::Volume(ask) => {
                 ask::Volume::view(volumes::view(txn, Vec::from_iter(txn.get(&keys::volume(&ask.name))?))?)
             }
-            Ask::WatchVolume(ask) => ask::WatchVolume::view(self.volume_watch.wait(context, &ask).await?),
+            Ask::WatchVolume(ask) => ask::WatchVolume::view(Box::pin(self.volume_watch.wait(context, &ask)).await?),
             Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume, ask.after)?),
             Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume, ask.after)?),
             Ask::Exports(ask) => ask::Exports::view(Box::pin(self.exports.list(context, ask)).await?),

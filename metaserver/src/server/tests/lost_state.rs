@@ -16,7 +16,7 @@ use types::ids::{ClusterId, DiskId};
 
 use super::{founder, two_copies};
 use crate::apply::txn::Txn;
-use crate::consensus::log::{LogConfig, LogWriter, Vote};
+use crate::consensus::log::{LogConfig, LogEntry, LogWriter, Vote};
 use crate::consensus::replica::ReplicaConfig;
 use crate::server::MetaServer;
 use crate::server::keyring::Keyring;
@@ -155,7 +155,9 @@ fn log_of_a_release_that_named_no_snapshot_does_so_at_once() {
         let config = || LogConfig { store, first_segment: 0, segment_size, injected };
         let disk = || world.node("m1").open_disk(Path::new("/m")).expect("disk");
         let (mut log, _) = LogWriter::open(disk(), config()).await.expect("log");
-        log.append(Some(Vote { term: 1, vote: 2, commit: 1, snapshot: None }), None, &[]).await.expect("append");
+        log.append(Some(Vote { term: 1, vote: 2, commit: 1, snapshot: None }), None, &[] as &[LogEntry])
+            .await
+            .expect("append");
         drop(log);
         let group = Group {
             simulation: Rc::clone(&world),

@@ -30,6 +30,8 @@ const SYNC_BYTES: u64 = 512 << 10;
 /// Level-0 files, one memtable each, that trigger a compaction. Level 1 has their combined size; if it were larger,
 /// each compaction would rewrite more old rows than new ones.
 const MERGED_FILES: i32 = 8;
+/// The header of a write batch takes this much, and the tag and lengths of a row no more.
+const BATCH_FRAMING_BYTES: usize = 12;
 
 /// What the databases of a store may use.
 #[derive(Clone)]
@@ -119,8 +121,13 @@ fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
 }
 
 /// Writes puts (Some) and deletes (None) as one batch.
-pub(super) fn write<'a>(db: &DB, rows: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Result<(), StoreFault> {
-    let mut rocks = WriteBatch::default();
+pub(super) fn write<'a>(
+    db: &DB,
+    rows: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+) -> Result<(), StoreFault> {
+    // A batch that has to grow copies all its rows.
+    let row_bytes = rows.clone().map(|(key, value)| BATCH_FRAMING_BYTES + key.len() + value.map_or(0, <[u8]>::len));
+    let mut rocks = WriteBatch::with_capacity_bytes(BATCH_FRAMING_BYTES + row_bytes.sum::<usize>());
     for (key, value) in rows {
         match value {
             Some(value) => rocks.put(key, value),
