@@ -1,41 +1,77 @@
-//! Injected bugs: for each, how many seeds it takes until a checker finds it.
+//! Injected bugs: for each, how many seeds with aimed faults it takes until a checker finds it, and how often ordinary seeds do.
 
 #![allow(clippy::disallowed_methods, reason = "it runs seeds on threads")]
 
 use std::fmt::Write as _;
+use std::str::FromStr;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use platform::injected::InjectedBug;
 
 use crate::checkers::Checker;
 use crate::seed::{self, Options};
 
+/// The seeds that each bug gets.
+#[derive(Clone, Copy)]
+pub struct Search {
+    pub first_seed: u64,
+    /// Seeds with aimed faults; the search ends at the first one that finds the bug.
+    pub seeds_max: u64,
+    /// Ordinary seeds, all of which run.
+    pub unaimed_seeds: u64,
+}
+
+/// One of several equal shares of the bugs, so that a long search can run in parts.
+#[derive(Clone, Copy)]
+pub struct Share {
+    index: usize,
+    count: usize,
+}
+
+impl Share {
+    pub fn of(self, bugs: &[InjectedBug]) -> Vec<InjectedBug> {
+        bugs.iter().copied().skip(self.index).step_by(self.count).collect()
+    }
+}
+
+impl FromStr for Share {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Share, Self::Err> {
+        match text.split_once('/').map(|(number, count)| (number.parse::<usize>(), count.parse())) {
+            Some((Ok(number), Ok(count))) if (1..=count).contains(&number) => Ok(Share { index: number - 1, count }),
+            _ => Err("a share is written as 1/3, 2/3 or 3/3"),
+        }
+    }
+}
+
 /// The result of the search for one bug.
 struct Hunt {
     bug: InjectedBug,
-    /// Seeds tried, the last of which found it, and the checker and message that reported it.
-    found: Option<(u64, Checker, String)>,
-    /// The same seed and faults without the bug pass.
-    without_bug: bool,
+    found: Option<Finding>,
+    /// How many of the ordinary seeds failed.
+    unaimed_count: usize,
 }
 
-/// Searches for every bug in at most `seeds_max` seeds each, on `jobs` threads. Returns the report, and whether all
-/// were found by seeds that pass without the bug.
-pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, bool) {
+/// The first seed with aimed faults that failed.
+struct Finding {
+    seed: u64,
+    checker: Checker,
+    passes_without_bug: bool,
+}
+
+/// Searches for every bug, on `jobs` threads. Returns the report, and whether all were found by seeds that pass without
+/// the bug.
+pub fn hunt_all(bugs: &[InjectedBug], search: Search, jobs: usize) -> (String, bool) {
     let hunts: Mutex<Vec<Hunt>> = Mutex::default();
     let next = AtomicUsize::new(0);
-    let tried = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
-                while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let hunt = hunt(*bug, seeds_max, &tried);
-                    let what = match &hunt.found {
-                        Some((seeds, checker, _)) => format!("found by {checker:?} after {seeds} seeds"),
-                        None => format!("not found in {seeds_max} seeds"),
-                    };
-                    println!("{}: {what}{}", bug.name(), if hunt.without_bug { "" } else { "; FAILS WITHOUT IT TOO" });
+                while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let hunt = Hunt { bug, found: find(bug, search), unaimed_count: count_unaimed(bug, search) };
+                    println!("{}: {}", bug.name(), verdict(&hunt, search));
                     hunts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(hunt);
                 }
             });
@@ -43,50 +79,104 @@ pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, b
     });
     let mut hunts = hunts.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     hunts.sort_by_key(|hunt| hunt.bug);
-    let good = hunts.iter().all(|hunt| hunt.found.is_some() && hunt.without_bug);
-    (report(&hunts, seeds_max), good)
+    let good = hunts.iter().all(|hunt| hunt.found.as_ref().is_some_and(|found| found.passes_without_bug));
+    (report(&hunts, search), good)
 }
 
-fn hunt(bug: InjectedBug, seeds_max: u64, tried: &AtomicU64) -> Hunt {
-    for seed in 1..=seeds_max {
-        tried.fetch_add(1, Ordering::Relaxed);
-        let report = seed::run(seed, &Options::injected(bug));
-        let Some(first) = report.violations.first() else { continue };
+fn find(bug: InjectedBug, search: Search) -> Option<Finding> {
+    (search.first_seed..search.first_seed.saturating_add(search.seeds_max)).find_map(|seed| {
+        let checker = seed::run(seed, &Options::injected(bug)).violations.first()?.checker;
         let without_bug = Options { injected: Vec::new(), ..Options::injected(bug) };
-        let without_bug = seed::run(seed, &without_bug).violations.is_empty();
-        return Hunt { bug, found: Some((seed, first.checker, first.what.clone())), without_bug };
-    }
-    Hunt { bug, found: None, without_bug: true }
+        Some(Finding { seed, checker, passes_without_bug: seed::run(seed, &without_bug).violations.is_empty() })
+    })
 }
 
-fn report(hunts: &[Hunt], seeds_max: u64) -> String {
-    let mut out = String::from(
-        "# Injected bugs\n\nBugs that the simulator injects on purpose, to show that its checkers find \
-         them. Written by \
-         `make sim-mutants`;\neach switch belongs to the simulated machine (`platform::injected`) and is off on a real \
-         one. Each bug is searched for with\nthe faults that uncover it (`tests/simulator/src/uncover.rs`); the \
-         seed that finds it must \
-         pass without it.\n\n| bug | what is wrong | found by | seeds |\n|---|---|---|---|\n",
-    );
-    for hunt in hunts {
-        let (checker, seeds) = match &hunt.found {
-            Some((seeds, checker, _)) => (format!("{checker:?}"), seeds.to_string()),
-            None => ("**not found**".to_owned(), format!("{seeds_max} without success")),
-        };
-        let note = if hunt.without_bug { "" } else { " (fails without it too)" };
-        let _ = writeln!(out, "| `{}` | {} | {checker}{note} | {seeds} |", hunt.bug.name(), hunt.bug.about());
+fn count_unaimed(bug: InjectedBug, search: Search) -> usize {
+    let seeds = search.first_seed..search.first_seed.saturating_add(search.unaimed_seeds);
+    seeds.filter(|seed| !seed::run(*seed, &Options::unaimed(bug)).violations.is_empty()).count()
+}
+
+fn verdict(hunt: &Hunt, search: Search) -> String {
+    match &hunt.found {
+        Some(Finding { seed, checker, passes_without_bug: true }) => format!("found by {checker:?} in seed {seed}"),
+        Some(Finding { seed, .. }) => {
+            format!("FAILS WITHOUT IT TOO; replay it with: make seed SEED={seed} ARGS='--profile {}'", hunt.bug.name())
+        }
+        None => format!("not found in {} seeds from {}", search.seeds_max, search.first_seed),
     }
+}
+
+const INTRODUCTION: &str = "\
+# Injected bugs
+
+Bugs that the simulator injects on purpose, to show that its checkers find them. Written by `make sim-mutants`;
+each switch belongs to the simulated machine (`platform::injected`) and is off on a real one.
+
+- **Aimed seeds** have the faults that uncover the bug (`tests/simulator/src/uncover.rs`). The column says how many it took to find
+  the bug. The seed that finds it must pass without it.
+- **Ordinary seeds** have the workload that runs the bug's code, and the faults of any other seed. The column says how many of them
+  found the bug, which shows how soon `make sim` would find a mistake of that kind that is not known yet.
+  `make sim ARGS='--injected BUG --unaimed'` counts over more seeds.
+
+| bug | what is wrong | found by | aimed seeds | ordinary seeds |
+|---|---|---|---|---|
+";
+
+fn row(hunt: &Hunt, search: Search) -> String {
+    let aimed = match &hunt.found {
+        Some(found) => {
+            let note = if found.passes_without_bug { "" } else { " (fails without it too)" };
+            format!("{:?}{note} | {}", found.checker, found.seed - search.first_seed + 1)
+        }
+        None => format!("**not found** | {} without success", search.seeds_max),
+    };
+    let unaimed = match search.unaimed_seeds {
+        0 => "not run".to_owned(),
+        seeds => format!("{} of {seeds}", hunt.unaimed_count),
+    };
+    format!("| `{}` | {} | {aimed} | {unaimed} |\n", hunt.bug.name(), hunt.bug.about())
+}
+
+fn report(hunts: &[Hunt], search: Search) -> String {
+    let Search { seeds_max, unaimed_seeds, .. } = search;
+    let mut out = String::from(INTRODUCTION);
+    out.extend(hunts.iter().map(|hunt| row(hunt, search)));
     let found = hunts.iter().filter(|hunt| hunt.found.is_some()).count();
-    let _ = writeln!(out, "\n{found} of {} are found, each within {seeds_max} seeds.", hunts.len());
+    let _ = writeln!(out, "\n{found} of {} are found, each within {seeds_max} aimed seeds.", hunts.len());
+    if unaimed_seeds > 0 {
+        let found = hunts.iter().filter(|hunt| hunt.unaimed_count > 0).count();
+        let _ = writeln!(out, "{found} are also found within {unaimed_seeds} ordinary seeds.");
+    }
     out.push_str("\n## Checkers\n\nWhich injected bugs each checker was the first to find:\n\n");
     for checker in Checker::ALL {
         let by: Vec<String> = hunts
             .iter()
-            .filter(|hunt| hunt.found.as_ref().is_some_and(|(_, by, _)| *by == checker))
+            .filter(|hunt| hunt.found.as_ref().is_some_and(|found| found.checker == checker))
             .map(|hunt| format!("`{}`", hunt.bug.name()))
             .collect();
         let by = if by.is_empty() { "none; see its tests".to_owned() } else { by.join(", ") };
         let _ = writeln!(out, "- {checker:?}: {by}");
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_hold_every_bug_once() {
+        let shares = ["1/3", "2/3", "3/3"].map(|text| text.parse::<Share>().expect("a share").of(InjectedBug::ALL));
+        let mut bugs = shares.concat();
+        bugs.sort();
+        assert_eq!(bugs, InjectedBug::ALL);
+        assert!(["0/3", "4/3", "1/0", "1", "a/b"].iter().all(|text| text.parse::<Share>().is_err()));
+    }
+
+    #[test]
+    fn a_bug_that_needs_no_fault_is_found_by_aimed_and_by_ordinary_seeds() {
+        let search = Search { first_seed: 3, seeds_max: 1, unaimed_seeds: 1 };
+        let (report, is_good) = hunt_all(&[InjectedBug::ApplyLooksAtClock], search, 1);
+        assert!(is_good && report.contains("| 1 | 1 of 1 |"), "{report}");
+    }
 }

@@ -18,7 +18,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
 use crate::checkers::Report;
-use crate::mutants;
+use crate::mutants::{self, Search, Share};
 use crate::previous::REVISION;
 use crate::seed::{self, Options};
 
@@ -35,7 +35,7 @@ struct Args {
     /// Replay this seed and print what happens. With --seeds above 1: the first of so many.
     #[arg(long)]
     seed: Option<u64>,
-    /// The first seed of many; drawn from the clock if not given.
+    /// The first seed of many; drawn from the clock if not given, but 1 for --mutants and 0 for --model.
     #[arg(long)]
     from: Option<u64>,
     /// Seeds at once, each on a thread of its own.
@@ -44,6 +44,10 @@ struct Args {
     /// Inject a bug, by its name in docs/internals/injected-bugs.md.
     #[arg(long, alias = "planted", value_parser = injected)]
     injected: Vec<InjectedBug>,
+    /// Inject it into ordinary seeds, without the faults that are aimed at it. Without a flag for a workload, they have the
+    /// one that runs the bug's code.
+    #[arg(long, requires = "injected", conflicts_with_all = ["profile", "mutants"])]
+    unaimed: bool,
     /// Turn up the faults that expose this bug, without injecting it.
     #[arg(long, value_parser = injected)]
     profile: Option<InjectedBug>,
@@ -81,6 +85,12 @@ struct Args {
     /// Search for every injectable bug (or those of --injected) in at most this many seeds each.
     #[arg(long)]
     mutants: Option<u64>,
+    /// With --mutants: also count how many of so many ordinary seeds find each bug.
+    #[arg(long, default_value_t = 0, requires = "mutants")]
+    unaimed_seeds: u64,
+    /// With --mutants: search only for this share of the bugs, such as 1/3 for the first of three shares.
+    #[arg(long, default_value = "1/1", requires = "mutants")]
+    share: Share,
     /// Write the table of --mutants to this file.
     #[arg(long)]
     report: Option<PathBuf>,
@@ -108,7 +118,11 @@ fn injected(text: &str) -> Result<InjectedBug, String> {
 
 impl Args {
     fn options(&self, trace_events: usize) -> Options {
-        let profile = self.profile.or(self.injected.first().copied());
+        let first_bug = self.injected.first().copied();
+        if let Some(bug) = first_bug.filter(|_| self.unaimed && self.workload_variables().is_empty()) {
+            return Options { injected: self.injected.clone(), trace_events, ..Options::unaimed(bug) };
+        }
+        let profile = self.profile.or(first_bug).filter(|_| !self.unaimed);
         Options {
             injected: self.injected.clone(),
             profile,
@@ -123,6 +137,32 @@ impl Args {
             sites: self.sites,
             remotes: self.remotes,
         }
+    }
+
+    /// The chosen workloads, as `make` takes them.
+    fn workload_variables(&self) -> String {
+        let workloads = [
+            (self.volumes, " VOLUMES=1"),
+            (self.files, " FILES=1"),
+            (self.versions, " VERSIONS=1"),
+            (self.reactors, " REACTORS=1"),
+            (self.nodes, " NODES=1"),
+            (self.recovery, " RECOVERY=1"),
+            (self.hosts, " HOSTS=1"),
+            (self.sites, " SITES=1"),
+            (self.remotes, " REMOTES=1"),
+        ];
+        workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect()
+    }
+
+    /// The command that runs one of these seeds again.
+    fn replay_command(&self, seed: u64) -> String {
+        let mut flags: Vec<String> = self.injected.iter().map(|bug| format!("--injected {}", bug.name())).collect();
+        flags.extend(self.profile.map(|bug| format!("--profile {}", bug.name())));
+        flags.extend(self.unaimed.then(|| "--unaimed".to_owned()));
+        let flags = if flags.is_empty() { String::new() } else { format!(" ARGS='{}'", flags.join(" ")) };
+        let target = if REVISION.get().is_some() { "sim-mixed" } else { "seed" };
+        format!("make {target} SEED={seed}{}{flags}", self.workload_variables())
     }
 }
 
@@ -174,7 +214,8 @@ pub fn main() -> ! {
 fn hunt(args: &Args, seeds_max: u64) -> i32 {
     std::panic::set_hook(Box::new(|_| {}));
     let bugs = if args.injected.is_empty() { InjectedBug::ALL.to_vec() } else { args.injected.clone() };
-    let (report, good) = mutants::hunt_all(&bugs, seeds_max, args.jobs);
+    let search = Search { first_seed: args.from.unwrap_or(1), seeds_max, unaimed_seeds: args.unaimed_seeds };
+    let (report, good) = mutants::hunt_all(&args.share.of(&bugs), search, args.jobs);
     if let Some(path) = &args.report
         && let Err(error) = std::fs::write(path, &report)
     {
@@ -303,23 +344,7 @@ fn many(args: &Args) -> i32 {
 }
 
 fn print_failure(report: &Report, args: &Args) {
-    let workloads = [
-        (args.volumes, " VOLUMES=1"),
-        (args.files, " FILES=1"),
-        (args.versions, " VERSIONS=1"),
-        (args.reactors, " REACTORS=1"),
-        (args.nodes, " NODES=1"),
-        (args.recovery, " RECOVERY=1"),
-        (args.hosts, " HOSTS=1"),
-        (args.sites, " SITES=1"),
-        (args.remotes, " REMOTES=1"),
-    ];
-    let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
-    let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };
-    println!("seed {} failed; replay it with: make {target} SEEDS=1 SEED={}{more}", report.seed, report.seed);
-    if !args.injected.is_empty() {
-        println!("  (with the injected bugs {:?})", args.injected);
-    }
+    println!("seed {} failed; replay it with: {}", report.seed, args.replay_command(report.seed));
     println!("  drawn: {}", report.summary);
     for violation in report.violations.iter().take(6) {
         println!("  {violation}");
@@ -393,4 +418,39 @@ fn print_situations(sum: &Sum) -> usize {
 fn append(path: &Path, line: &str) -> std::io::Result<()> {
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path)?;
     file.write_all(line.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn args(line: &str) -> Args {
+        Args::try_parse_from(["bixi-sim"].into_iter().chain(line.split(' '))).expect("valid flags")
+    }
+
+    #[test]
+    fn faults_are_aimed_at_an_injected_bug_unless_that_is_switched_off() {
+        for bug in InjectedBug::ALL {
+            assert_eq!(args(&format!("--injected {}", bug.name())).options(0).profile, Some(*bug));
+            for flags in ["--unaimed", "--unaimed --volumes"] {
+                let options = args(&format!("--injected {} {flags}", bug.name())).options(0);
+                assert_eq!((options.injected, options.profile), (vec![*bug], None));
+            }
+        }
+    }
+
+    #[test]
+    fn an_unaimed_bug_gets_the_workload_of_its_code_unless_another_is_chosen() {
+        assert!(args("--injected recall-not-awaited --unaimed").options(0).files);
+        assert!(args("--injected step-not-checked --unaimed").options(0).sites);
+        let chosen = args("--injected recall-not-awaited --unaimed --volumes").options(0);
+        assert!(chosen.volumes && !chosen.files);
+    }
+
+    #[test]
+    fn the_command_of_a_replay_has_all_that_shapes_the_seed() {
+        assert_eq!(args("--files").replay_command(7), "make seed SEED=7 FILES=1");
+        let command = args("--injected stale-read --unaimed").replay_command(7);
+        assert_eq!(command, "make seed SEED=7 ARGS='--injected stale-read --unaimed'");
+    }
 }

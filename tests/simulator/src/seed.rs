@@ -61,6 +61,21 @@ impl Options {
         Options { injected: vec![bug], profile: Some(bug), ..Options::default() }
     }
 
+    /// Injects a bug into ordinary seeds. They have the workload that runs the bug's code, but no fault is aimed at it.
+    pub fn unaimed(bug: InjectedBug) -> Options {
+        let work = Shape::draw(0, &[], Some(bug), 0).work;
+        Options {
+            injected: vec![bug],
+            files: work.files,
+            versions: work.versions,
+            recovery: Options::injected(bug).has_recovery(),
+            hosts: Story::of_bug(bug).is_some(),
+            sites: crate::sites::expose(bug),
+            remotes: crate::remotes::expose(bug),
+            ..Options::default()
+        }
+    }
+
     fn has_recovery(&self) -> bool {
         use InjectedBug::{DeleteBeforeBackup, DrainedBeforeBackup, IncarnationIgnored, NumbersNotJumped};
         self.recovery
