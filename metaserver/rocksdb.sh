@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Compiles RocksDB, out of the sources that the crate librocksdb-sys brings, into a static library for the crate to link:
-# some three minutes on two cores where the crate's own build takes eleven. Most of that time goes into reading the same
-# headers for each of 343 sources, so several sources are compiled as one.
+# Compiles RocksDB, out of the sources that the crate librocksdb-sys brings, into a static library for the crate to link, in a
+# fraction of the time of the crate's own build. Most of that goes into the same headers and templates for each of some 350 sources,
+# so many sources are compiled as one. rocksdb-sources.txt names those that Bixi does not link or never runs.
 #
 #   rocksdb.sh DIR      makes DIR/VERSION/librocksdb.a, if it is not there, and tells cargo of it in .cargo/machine.toml
 #
@@ -21,8 +21,8 @@ use() { # DIR: written only when it differs, for cargo runs a build script again
   if [ "$text" != "$(cat .cargo/machine.toml 2>/dev/null)" ]; then printf '%s\n' "$text" >.cargo/machine.toml; fi
 }
 
-# As the crate's build script has them.
-flags=(-std=c++20 -O2 -fPIC -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
+# As the crate's build script has them. With a section for each function, the linker drops those that call unused sources.
+flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
   -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT
   -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)
 case $(uname -m) in
@@ -31,8 +31,9 @@ case $(uname -m) in
 esac
 
 mkdir -p "$1"
-# Other flags make another library.
-out=$(cd "$1" && pwd)/$(version_of librocksdb-sys)-$(echo "${flags[@]}" | sha256sum | head -c 8)
+rules=$(grep -E '^(plain|unused) ' metaserver/rocksdb-sources.txt)
+# Other flags or rules make another library.
+out=$(cd "$1" && pwd)/$(version_of librocksdb-sys)-$(echo "${flags[@]}" "$rules" | sha256sum | head -c 8)
 if [ -f "$out/librocksdb.a" ]; then
   use "$out"
   exit
@@ -42,27 +43,40 @@ compiler=$(command -v clang++ || command -v g++) || { echo "rocksdb: no C++ comp
 cargo fetch --quiet --locked
 rocksdb=$(source_of librocksdb-sys) lz4=$(source_of lz4-sys)
 if [ ! -f "$rocksdb/rocksdb_lib_sources.txt" ] || [ ! -d "$lz4/liblz4/lib" ]; then
-  echo "rocksdb: cargo keeps its sources elsewhere, so it compiles RocksDB by itself (eleven minutes on two cores)" >&2
+  echo "rocksdb: cargo keeps its sources elsewhere, so it compiles RocksDB by itself, which takes several times as long" >&2
   exit 0
 fi
 
 flags+=("-I$rocksdb/rocksdb/include" "-I$rocksdb/rocksdb" "-I$rocksdb" "-I$lz4/liblz4/lib")
 
-# A compiler takes up to 900 MB for one of these units, so a machine of little memory runs fewer at a time.
-jobs=$(nproc) by_memory=$(awk '/^MemAvailable/ { print int($2 / 1000000) }' /proc/meminfo)
+# A compiler takes up to 1.5 GB for one of these units, so a machine of little memory runs fewer at a time.
+jobs=$(nproc) by_memory=$(awk '/^MemAvailable/ { print int($2 / 1600000) }' /proc/meminfo)
 if [ "$by_memory" -lt "$jobs" ]; then jobs=$((by_memory > 0 ? by_memory : 1)); fi
-units=$((jobs > 2 ? 4 * jobs : 8))
+units=$((jobs > 2 ? 2 * jobs : 2))
 
-echo "rocksdb: compiling it once, $jobs at a time (some three minutes on two cores)"
+echo "rocksdb: compiling it once, $jobs at a time"
 work=$(mktemp -d "$1/work.XXXXXX")
 trap 'rm -rf -- "$work"; [ -f "$out/librocksdb.a" ] || rm -f .cargo/machine.toml' EXIT
 use "$out"
-grep -v '^util/build_version.cc$' "$rocksdb/rocksdb_lib_sources.txt" >"$work/sources"
-each=$((($(wc -l <"$work/sources") + units - 1) / units))
-split --lines="$each" --numeric-suffixes --suffix-length=3 --additional-suffix=.cc "$work/sources" "$work/unit"
-sed -i -e '/./!d' -e "s|.*|#include \"$rocksdb/rocksdb/&\"|" "$work"/unit*.cc
-cp "$rocksdb/build_version.cc" "$work/"
-find "$work" -name '*.cc' -print0 | sort -z | xargs -0 -P "$jobs" -I{} "$compiler" "${flags[@]}" -c {} -o {}.o
-ar crs "$work/librocksdb.a" "$work"/*.o
+kind_of() { # SOURCE
+  local kind pattern
+  while read -r kind pattern; do
+    if [[ $1 == $pattern ]]; then echo "$kind" && return; fi
+  done <<<"$rules"
+  echo optimised
+}
+for source in $(cat "$rocksdb/rocksdb_lib_sources.txt"); do
+  echo "#include \"$rocksdb/rocksdb/$source\"" >>"$work/$(kind_of "$source")"
+done
+echo "#include \"$rocksdb/build_version.cc\"" >>"$work/plain"
+(
+  cd "$work"
+  split --number="l/$units" --numeric-suffixes --suffix-length=3 --additional-suffix=.cc optimised optimised
+  mv plain plain.cc
+  printf '%s\n' optimised*.cc '-O0 plain.cc' | xargs -L 1 -P "$jobs" "$compiler" "${flags[@]}" -c
+  # Of an inline function that several units have, the first copy is kept. That must be an optimised one.
+  ld --relocatable --output=rocksdb.o optimised*.o plain.o
+  ar crs librocksdb.a rocksdb.o
+)
 mkdir -p "$out"
 mv "$work/librocksdb.a" "$out/"

@@ -9,13 +9,14 @@ cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-$HOME/.cache/bixi-target}
 
 flags=(--config 'profile.release.debug-assertions=false')
-if [ -f .cargo/machine.toml ]; then flags+=(--config "$PWD/.cargo/machine.toml"); fi
 mapfile -t revisions <tests/previous-revision
 if [ "${1:-}" = --optimised ]; then
   revisions=("${revisions[0]}")
   folder=$target/previous-optimised
 else
   folder=$target/previous
+  flags+=(--config 'profile.release.codegen-units=1')
+  if [ -f .cargo/machine.toml ]; then flags+=(--config "$PWD/.cargo/machine.toml"); fi
   for crate in bixi bixi-client bixi-metaserver bixi-chunkserver bixi-s3-gateway bixi-block-gateway; do
     flags+=(--config "profile.release.package.$crate.opt-level=0")
   done
@@ -26,6 +27,8 @@ build() {
   rm -rf "$home"
   mkdir -p "$home/tree" "$home/build/release"
   git archive "$revision" | tar -x -C "$home/tree"
+  # A program that is measured links RocksDB as its release compiled it.
+  if [ "$folder" = "$target/previous-optimised" ]; then "$home/tree/metaserver/rocksdb.sh" "$target/rocksdb" >&2; fi
   for part in build deps .fingerprint; do
     if [ -d "$target/release/$part" ]; then
       cp -a "$target/release/$part" "$home/build/release/"
