@@ -1,16 +1,20 @@
 # Bixi: the few commands a person needs. Everything works twice in a row.
 #
 #   make run      install what is lacking, build, start the all-in-one server on ./data
-#   make test     install what is lacking, then what every change must pass, in 40 minutes on two cores: the same as .ci/run
-#   make test-long  every test there is, in three to four hours on two cores
+#   make test     install what is lacking, then what every change must pass: the same as .ci/run
+#   make test-long  all other tests, in parts; goes on with those that have not passed on this tree. PART=files runs one, CHANGED=REV those that a change touches, LIST=1 shows them, AGAIN=1 repeats
+#   make unit     CRATE=metaserver runs the unit tests of one crate on the quick build; TEST=word only those with that in their name
+#   make e2e      TEST=tests/e2e/test_trash.py::NAME runs one test, or a file, against the quick build of the program
+#   make seed     SEED=s replays one seed of the simulator on the quick build; takes the workloads of `make sim`
+#   make test-times  writes the times of the last `make test` to tests/times.txt, whose sum has a budget
 #   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi; PROFILE=dist builds it as it is shipped
-#   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
+#   make quick    the quick build of the program, incremental and not optimised, at $(CARGO_TARGET_DIR)/quick/release/bixi
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
 #   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
-#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/internals/injected-bugs.md
+#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, and writes docs/internals/injected-bugs.md
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
 #   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
@@ -38,8 +42,21 @@ PROFILE = release
 deb tarball: PROFILE = dist
 BIN = $(CARGO_TARGET_DIR)/$(PROFILE)/bixi
 # Around each build: cargo knows the times of files, not their contents, and several checkouts build into one directory.
-RESTORE := python3 .ci/source_times.py restore "$(CARGO_TARGET_DIR)"
-RECORD := python3 .ci/source_times.py record "$(CARGO_TARGET_DIR)"
+RESTORE = "$(PYTHON)" .ci/source_times.py restore "$(CARGO_TARGET_DIR)"
+RECORD = "$(PYTHON)" .ci/source_times.py record "$(CARGO_TARGET_DIR)"
+# The compilers are quicker on huge pages, which most systems give only to a program that asks. rustc has jemalloc, and the C
+# compilers have glibc's allocator.
+HUGE_PAGES := MALLOC_CONF=thp:always GLIBC_TUNABLES=glibc.malloc.hugetlb=1
+CARGO := $(HUGE_PAGES) cargo
+# A package is compiled with the features that the selected packages ask for. Every build selects the program, and every quick one
+# also `bixi-tests`, which asks for what unit tests do. So nothing is compiled again for other features.
+OPTIMISED := --release --package bixi
+# The quick build shares what is compiled with the optimised one, and has a folder of its own for its programs.
+QUICK := --release --package bixi --package bixi-tests --config .cargo/quick.toml \
+         --config 'build.build-dir="$(abspath $(CARGO_TARGET_DIR))"' --target-dir "$(CARGO_TARGET_DIR)/quick"
+QUICK_PROGRAMS := $(CARGO_TARGET_DIR)/quick/release
+# The JUnit reports of the last `make test`.
+REPORTS := $(CARGO_TARGET_DIR)/reports
 BIN_SIM := $(CARGO_TARGET_DIR)/release/bixi-sim
 BIN_SCALE := $(CARGO_TARGET_DIR)/release/bixi-scale
 BIN_FUZZ := $(CARGO_TARGET_DIR)/release/bixi-fuzz
@@ -55,14 +72,27 @@ SEEDS ?= 100
 SEED ?=
 SIM_SECONDS ?= 30
 MUTANT_SEEDS ?= 200
+UNAIMED_SEEDS ?= 10
 FUZZ_SECONDS ?= 60
 HOURS ?= 1
 # What a change must pass always runs the same seeds; `make sim` and `make fuzz` draw new ones.
 FIRST_SEED ?= 1
 FUZZ_SMOKE_SECONDS ?= 5
-TEST_WORKERS ?= 3
-# What `make test` may take before it warns.
-TEST_SECONDS ?= 900
+# Most tests wait more than they work. xtask/time_budget.py reckons with this number.
+TEST_WORKERS ?= 6
+LONG_TEST_WORKERS ?= 3
+# These narrow a run, so they come from the command line only and never from the environment.
+export TEST :=
+export CRATE :=
+PART :=
+CHANGED :=
+LIST :=
+
+# With a cache outside the checkout, so that not every worker compiles all tests anew.
+PYTEST := PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(abspath $(CARGO_TARGET_DIR))/python" "$(VENV)/bin/pytest" -c tests/pytest.ini
+BY_FILE := --dist loadfile --no-loadscope-reorder
+WORKLOADS = $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) \
+            $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(SITES),--sites) $(if $(REMOTES),--remotes)
 
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
@@ -70,10 +100,10 @@ PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 pyt
 TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei
 deb: PACKAGES += dpkg-dev
-test: PACKAGES += $(TEST_PACKAGES)
-test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
+test e2e: PACKAGES += $(TEST_PACKAGES)
+clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sites compare-backups
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sites compare-backups
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -111,25 +141,25 @@ setup:
 # from there. The times of the sources are settled before that run: a later change of them would discard what it compiled.
 rocksdb:
 	@if compgen -G "$(CARGO_TARGET_DIR)/rocksdb/*/librocksdb.a" >/dev/null; then
-	  exec metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb"
+	  $(HUGE_PAGES) exec metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb"
 	fi
 	$(RESTORE)
-	metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb" &
+	$(HUGE_PAGES) metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb" &
 	while kill -0 $$! 2>/dev/null && [ ! -f .cargo/machine.toml ]; do sleep 0.1; done
 	if [ -f .cargo/machine.toml ]; then
-	  cargo build --profile $(PROFILE) --package bixi --keep-going 2>&1 | grep --line-buffered -E '^ +(Downloaded|Compiling) ' || true
+	  $(CARGO) build --profile $(PROFILE) --package bixi --keep-going 2>&1 | grep --line-buffered -E '^ +(Downloaded|Compiling) ' || true
 	fi
 	wait $$!
 
-# The program alone. Its packages have the features that the whole workspace asks for, so nothing is compiled twice.
+# The program alone.
 build: rocksdb
 	@$(RESTORE)
-	cargo build --profile $(PROFILE) --package bixi
+	$(CARGO) build --profile $(PROFILE) --package bixi
 	$(RECORD)
 
 quick: rocksdb
 	@$(RESTORE)
-	CARGO_INCREMENTAL=1 cargo build --profile $(PROFILE) --package bixi
+	$(CARGO) build $(QUICK) --bin bixi
 	$(RECORD)
 
 run: setup build
@@ -144,46 +174,82 @@ tarball: setup static
 # Only the program's own crate is compiled again. The second build puts the usual program back in its place.
 static: rocksdb
 	@$(RESTORE)
-	cargo rustc --profile $(PROFILE) --package bixi --bin bixi -- -C target-feature=+crt-static -C linker=deploy/link-static.sh
+	$(CARGO) rustc --profile $(PROFILE) --package bixi --bin bixi -- -C target-feature=+crt-static -C linker=deploy/link-static.sh
 	cp --remove-destination "$(BIN)" "$(BIN)-static"
-	cargo build --profile $(PROFILE) --package bixi
+	$(CARGO) build --profile $(PROFILE) --package bixi
 	$(RECORD)
 
 # What is quick comes first. Each step is timed, and the tests print their 20 slowest.
 test: setup
 	@report=()
-	step() { local since=$$SECONDS; $(MAKE) --no-print-directory "$$1"; report+=("$$(printf '%5d s  %s' $$((SECONDS - since)) "$$1")"); }
-	for one in rocksdb guest check ruff mypy console collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
+	step() { local since=$$SECONDS; $(MAKE) --no-print-directory "$$1" TEST= CRATE=; report+=("$$(printf '%5d s  %s' $$((SECONDS - since)) "$$1")"); }
+	rm -rf "$(REPORTS)"
+	for one in rocksdb guest check ruff mypy console collect programs test-programs unit clusters fuzz-smoke sim-smoke \
+	           e2e-parallel e2e-alone budget; do step "$$one"; done
 	printf '%s\n' "$${report[@]}"
-	if [ "$$SECONDS" -gt "$(TEST_SECONDS)" ]; then
-	  echo "make test: WARNING: took $$SECONDS s, $(TEST_SECONDS) s are allowed: mark the slowest tests \`long\`, or make them quicker"
-	fi
-	echo "make test: all good"
+	echo "make test: all good, in $$SECONDS s"
 
-test-long: setup
-	@for one in rocksdb guest check ruff mypy console collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
-	$(MAKE) --no-print-directory sim-smoke SIM_SECONDS=300
-	$(MAKE) --no-print-directory e2e-long
-	echo "make test-long: all good"
+budget:
+	@"$(PYTHON)" xtask/time_budget.py check "$(REPORTS)"
+
+test-times:
+	@"$(PYTHON)" xtask/time_budget.py record "$(REPORTS)"
+
+test-long: $(if $(LIST),,setup)
+	@"$(PYTHON)" xtask/long_tests.py "$(CARGO_TARGET_DIR)/test-long" --part="$(PART)" --changed="$(CHANGED)" \
+	  $(if $(AGAIN),--again) $(if $(LIST),--list)
 
 check: rocksdb
 	@$(RESTORE)
-	cargo xtask check
+	$(CARGO) xtask check
 	$(RECORD)
 
-# Programs and tests are compiled together: apart, one half would wait for the last package of the other.
+# The programs that tests run. They use the optimised crates of `make build`.
 programs: rocksdb
 	@$(RESTORE)
-	cargo build --release --workspace --all-targets
+	$(CARGO) build $(OPTIMISED) --package=bixi-{simulator,fuzz,metaserver,benches} --bin={bixi,bixi-sim,bixi-fuzz,bixi-state,fabricate}
 	$(RECORD)
 
-# `tidy` refuses `#[ignore]`; a test that is ignored in another way runs all the same.
-unit: programs
-	@if cargo nextest --version >/dev/null 2>&1; then
-	  cargo nextest run --release --workspace --no-fail-fast --status-level slow --run-ignored all
-	else
-	  cargo test --release --workspace --no-fail-fast -- --include-ignored
-	fi
+bench-programs: rocksdb
+	@$(RESTORE)
+	$(CARGO) build $(OPTIMISED) --package=bixi-{simulator,benches} --bins
+	$(RECORD)
+
+# Unit tests take longer to optimise than to run. Whole simulated clusters do not.
+UNIT_TESTS := $(QUICK) $(if $(CRATE),,--workspace --exclude bixi-simulator)
+CLUSTER_TESTS := $(OPTIMISED) --package bixi-simulator --lib --test clusters
+define build_tests
+$(RESTORE)
+$(HUGE_PAGES) xtask/rust_tests.sh build $(1)
+$(RECORD)
+endef
+# Only a whole stage that has passed leaves a report.
+REPORT = $(if $(CRATE)$(TEST),,REPORT="$(REPORTS)/$@.xml")
+
+test-programs: rocksdb
+	@$(call build_tests,$(UNIT_TESTS))
+	$(call build_tests,$(CLUSTER_TESTS))
+
+unit: rocksdb
+	@$(call build_tests,$(UNIT_TESTS))
+	$(REPORT) xtask/rust_tests.sh usual $(UNIT_TESTS)
+
+clusters: rocksdb
+	@$(call build_tests,$(CLUSTER_TESTS))
+	$(REPORT) xtask/rust_tests.sh usual $(CLUSTER_TESTS)
+
+LONG_UNIT_TESTS = $(OPTIMISED) $(shell awk '/^bixi/ && !/^bixi-simulator/ { print "--package=" $$1 }' tests/long-rust.txt | sort -u) \
+                  --lib --test '*'
+
+long-test-programs: rocksdb
+	@$(call build_tests,$(LONG_UNIT_TESTS))
+
+unit-long: long-test-programs
+	@xtask/rust_tests.sh long $(LONG_UNIT_TESTS)
+
+clusters-long: rocksdb
+	@$(call build_tests,$(CLUSTER_TESTS))
+	xtask/rust_tests.sh long $(CLUSTER_TESTS)
 
 fuzz-smoke: programs
 	"$(BIN_FUZZ)" --seed $(FIRST_SEED) --seconds $(FUZZ_SMOKE_SECONDS)
@@ -195,6 +261,10 @@ sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --hosts
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --sites
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --remotes
+
+# The simulator of `make test` with any flags, for parts of `make test-long`.
+sim-run: programs
+	"$(BIN_SIM)" $(ARGS)
 
 # Disks that fail on demand, for tests as root. Outside the workspace, see its Cargo.toml.
 faultdev:
@@ -212,35 +282,63 @@ ruff: venv
 	@"$(VENV)/bin/ruff" check --no-cache --quiet .
 
 mypy: venv
-	@"$(VENV)/bin/python" .ci/check_types.py
+	@MYPY_CACHE_DIR="$(CARGO_TARGET_DIR)/mypy" "$(VENV)/bin/python" .ci/check_types.py
 
-# Installs the console's tools when their pins change, and checks its sources.
-console:
+# Installs the console's tools when their pins change.
+console-tools:
 	@cd admin/console
 	cmp -s package-lock.json node_modules/.installed || { npm ci --loglevel=error && cp package-lock.json node_modules/.installed; }
+
+console: console-tools
+	@cd admin/console
 	npm run --silent check
 
 # A test file that cannot even be loaded is reported before anything is built.
 collect: venv
-	@"$(VENV)/bin/pytest" -c tests/pytest.ini --collect-only --quiet tests >"$(VENV)/collected" || { cat "$(VENV)/collected"; exit 1; }
+	@$(PYTEST) --collect-only --quiet tests >"$(VENV)/collected" || { cat "$(VENV)/collected"; exit 1; }
 
-# Real clients against the real program, and real faults below it. Most tests wait more than they
-# work: their files are shared by two processes. Those that bound a time, or load the machine, come after
-# them, one by one.
-e2e: programs faultdev console venv guest
-	@"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone and not long" tests
-	"$(VENV)/bin/pytest" -c tests/pytest.ini -m "alone and not long" tests
+# Real clients against the real program, and real faults below it. With TEST, against its quick build.
+ifeq ($(TEST),)
+e2e: setup e2e-parallel e2e-alone
+else
+e2e: setup faultdev venv guest rocksdb
+	@$(RESTORE)
+	$(CARGO) build $(QUICK) --package=bixi-{metaserver,benches} --bin={bixi,bixi-state,fabricate}
+	$(RECORD)
+	$(FIND_CLIENTS)
+	read -r -a tests <<<"$$TEST"
+	BIXI_TEST_PROGRAMS="$(QUICK_PROGRAMS)" $(PYTEST) --durations=3 $(ARGS) "$${tests[@]}"
+endif
 
-# Those marked `long` too. The released programs are built for them, to be upgraded and to go back to.
-e2e-long: programs faultdev posix-suites console venv guest previous clients static
-	@export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"
-	[ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
-	"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
-	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
+e2e-needs: programs faultdev console-tools venv guest
+
+e2e-parallel: e2e-needs
+	@$(PYTEST) -n $(TEST_WORKERS) $(BY_FILE) -m "not alone and not long" --junitxml="$(REPORTS)/unfinished.xml" tests
+	mv "$(REPORTS)/unfinished.xml" "$(REPORTS)/parallel.xml"
+
+# Those that bound a time, or load the machine, run one by one.
+e2e-alone: e2e-needs
+	@$(PYTEST) -m "alone and not long" --junitxml="$(REPORTS)/unfinished.xml" tests
+	mv "$(REPORTS)/unfinished.xml" "$(REPORTS)/alone.xml"
+
+define FIND_CLIENTS
+export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"
+[ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
+endef
+
+# The tests marked `long` in the files TEST. Their part in tests/parts.toml names what else they need; without TEST, all run.
+# pytest ends with 5 if the files have no test of a kind.
+e2e-long: e2e-needs $(if $(TEST),,posix-suites previous clients static)
+	@$(FIND_CLIENTS)
+	failed=0
+	run() { $(PYTEST) "$$@" $(or $(TEST),tests) || [ $$? = 5 ] || failed=1; }
+	run -n $(LONG_TEST_WORKERS) $(BY_FILE) -m "long and not alone" --junitxml="$(REPORTS)/long-parallel.xml"
+	run -m "long and alone" --junitxml="$(REPORTS)/long-alone.xml"
+	exit $$failed
 
 # The released programs, for tests/e2e/test_upgrade.py and test_rolling_upgrade.py: some minutes each, once.
 previous: rocksdb
-	@tests/previous.sh
+	@$(HUGE_PAGES) tests/previous.sh
 
 # Every variant of every fault, over and over, with another seed each time.
 soak: setup programs faultdev venv previous
@@ -248,7 +346,7 @@ soak: setup programs faultdev venv previous
 
 # What `make test` only tries or prints, because the figures need an otherwise idle machine.
 figures: setup programs faultdev venv
-	run() { "$(VENV)/bin/pytest" -c tests/pytest.ini -s "$$@"; }
+	run() { $(PYTEST) --on-disk -s "$$@"; }
 	BIXI_TEST_KILLS=20 BIXI_TEST_READY_SECONDS=5 run tests/clients/test_kill.py
 	BIXI_TEST_NODE_MIB=4000 run tests/faults/test_node_of_seven.py
 	BIXI_TEST_OVERLOAD=20 run tests/faults/test_overload.py
@@ -298,25 +396,35 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(SITES),--sites) $(if $(REMOTES),--remotes)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(WORKLOADS) $(ARGS)
+
+seed: rocksdb
+	@[ -n "$(SEED)" ] || { echo "seed: name one, as in: make seed SEED=7" >&2; exit 2; }
+	$(RESTORE)
+	$(CARGO) build $(QUICK) --package bixi-simulator --bin bixi-sim
+	$(RECORD)
+	"$(QUICK_PROGRAMS)/bixi-sim" --seed $(SEED) $(WORKLOADS) $(ARGS)
 
 # Compiles the engines of two revisions: some minutes, once for each.
-sim-mixed: setup rocksdb
-	@program=$$(tests/mixed/build.sh)
-	"$$program" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(ARGS)
+mixed-program: setup rocksdb
+	@$(HUGE_PAGES) tests/mixed/build.sh
+
+sim-mixed: mixed-program
+	@"$(CARGO_TARGET_DIR)/mixed/target/release/bixi-sim-mixed" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(WORKLOADS) $(ARGS)
 
 sim-mutants: setup programs
-	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/internals/injected-bugs.md $(if $(BUG),--injected $(BUG))
+	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --unaimed-seeds $(UNAIMED_SEEDS) \
+	  $(if $(BUG),--injected $(BUG),--report docs/internals/injected-bugs.md)
 
 # The machine must do nothing else. SEED=s draws other placements for the planning, and ARGS go to it;
 # CLUSTER_ARGS go to benches/scale/run.py, whose --help lists the sizes.
-scale: setup programs faultdev venv
+scale: setup programs bench-programs faultdev venv
 	@report=(--report docs/internals/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
 	"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) "$${report[@]}" $(ARGS)
 	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" --faultdev "$(CARGO_TARGET_DIR)/faultdev/release/faultdev" \
 	  "$${report[@]}" $(CLUSTER_ARGS)
 
-bench: setup programs build
+bench: setup bench-programs build
 	@"$(CARGO_TARGET_DIR)/release/erasure"
 	"$(CARGO_TARGET_DIR)/release/reactors"
 	BIXI="$(BIN)" benches/server.sh

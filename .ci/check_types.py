@@ -17,13 +17,19 @@ def checked_files() -> list[pathlib.Path]:
     return [file for file in files if file.suffix == ".py" and file.parts[0] != "tests" and str(file) not in EXEMPT]
 
 
+def check(folder: pathlib.Path, files: list[str]) -> int:
+    """Each folder has its own cache, which knows scripts by their names."""
+    caches = os.environ.get("MYPY_CACHE_DIR")
+    cache = os.path.join(caches, folder) if caches else os.devnull
+    return subprocess.run([sys.executable, "-m", "mypy", "--cache-dir", cache, "--no-error-summary", *files], check=False).returncode
+
+
 def main() -> int:
     # One run for each folder, because mypy refuses two scripts of the same name in one run.
     by_folder = collections.defaultdict(list)
     for file in checked_files():
         by_folder[file.parent].append(str(file))
-    mypy = [sys.executable, "-m", "mypy", "--cache-dir", os.devnull, "--no-error-summary"]
-    return max(subprocess.run(mypy + files, check=False).returncode for files in by_folder.values())
+    return max(check(folder, files) for folder, files in by_folder.items())
 
 
 if __name__ == "__main__":

@@ -44,21 +44,29 @@ def target_dir() -> pathlib.Path:
 
 
 def program(name: str = "bixi") -> str:
-    """Path of the program under test, or of another one that is built beside it."""
+    """Path of the program under test, or of another one that is built beside it. `make e2e TEST=` names their folder."""
     if name == "bixi" and "BIXI_TEST_PROGRAM" in os.environ:
         return os.environ["BIXI_TEST_PROGRAM"]
-    return str(target_dir() / "release" / name)
+    return os.path.join(os.environ.get("BIXI_TEST_PROGRAMS", target_dir() / "release"), name)
 
 
 # The released revisions, newest first.
 RELEASES = [revision[:7] for revision in pathlib.Path(__file__).with_name("previous-revision").read_text().split()]
+# For tests that need what this release did or lacked. Other tests take each release in turn.
+LEVEL_12 = "9eb4c76"
+SINCE_LEVEL_12 = RELEASES[: RELEASES.index(LEVEL_12) + 1]
 
 
-def previous_program(release: str = RELEASES[0]) -> str:
+def previous_program(release: str) -> str:
     """Path of a released program, which `make previous` builds. BIXI_PREVIOUS_PROGRAM names another build of the newest."""
     if release == RELEASES[0] and "BIXI_PREVIOUS_PROGRAM" in os.environ:
         return os.environ["BIXI_PREVIOUS_PROGRAM"]
     return str(target_dir() / "previous" / release / "bixi")
+
+
+def feature_level(path: str) -> int:
+    """The highest feature level that a program knows: the minor number of its version. The first two releases say 0.1.0."""
+    return int(subprocess.check_output([path, "--version"], text=True).split(".")[1])
 
 
 def client_path(name: str) -> str:

@@ -1,6 +1,7 @@
 """Makes a skipped test fail unless skips.toml allows it, so that a missing tool cannot pass for a green run.
 
-Tests marked `long` are not part of `make test`, and may skip where `make clients` could not install their peer."""
+Tests marked `long` are not part of `make test`, and may skip where `make clients` could not install their peer. `make test-long`
+then does not count their part as passed."""
 
 import ctypes
 import errno

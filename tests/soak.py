@@ -195,7 +195,7 @@ def run(part: Part, folder: pathlib.Path, seed: int, seconds: float, tally: Tall
     rng = random.Random(seed)
     drawn = {name: rng.choice(value) if isinstance(value, (list, range)) else value for name, value in part.settings.items()}
     settings = {name: str(value) for name, value in {"BIXI_TEST_LONG": 1, "BIXI_TEST_SEED": seed, **drawn}.items()}
-    words = [sys.executable, "-m", "pytest", "-c", str(ROOT / "pytest.ini")]
+    words = [sys.executable, "-m", "pytest", "-c", str(ROOT / "pytest.ini"), "--on-disk"]
     again = shlex.join(["env", *(f"{name}={value}" for name, value in settings.items()), *words])
     report = folder / "report.xml"
     # A short name, because the paths of sockets below it are limited in length.

@@ -33,6 +33,7 @@ def test_put_get_list_copy_and_delete(aws, bucket, make_file, tmp_path):
     assert [entry["Key"] for entry in keys] == ["moved"]
 
 
+@pytest.mark.long
 def test_multipart(aws, bucket, make_file, tmp_path):
     # Above its threshold of 8 MiB.
     path = make_file("large.bin", 21 * 1024 * 1024 + 5)
@@ -50,6 +51,7 @@ def test_standard_input_and_output(aws, bucket):
     assert aws("s3", "cp", f"s3://{bucket}/piped", "-") == b"from a pipe"
 
 
+@pytest.mark.long
 def test_presign(aws, run, bucket, make_file):
     # For an endpoint that is not AWS's it would fall back to SigV2.
     run("aws", "configure", "set", "default.s3.signature_version", "s3v4")
@@ -59,6 +61,7 @@ def test_presign(aws, run, bucket, make_file):
     assert requests.get(url, proxies={"http": None}).content == path.read_bytes()
 
 
+@pytest.mark.long
 def test_sync_there_and_back(aws, bucket, make_file, tmp_path):
     for number in range(40):
         make_file(f"tree/d{number % 4}/f{number}", number * 1000)
@@ -73,6 +76,7 @@ def test_sync_there_and_back(aws, bucket, make_file, tmp_path):
     assert remaining.split() == [b"None"]
 
 
+@pytest.mark.long
 def test_buckets(aws, bucket):
     name = f"{bucket[:50]}-x"
     aws("s3", "mb", f"s3://{name}")

@@ -25,6 +25,7 @@ def attempt(call):
         return error.response["ResponseMetadata"]["HTTPStatusCode"]
 
 
+@pytest.mark.long
 def test_exactly_one_of_32_racing_creators_wins_each_key(writers, s3, bucket):
     barrier = threading.Barrier(WRITERS)
 

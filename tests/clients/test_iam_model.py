@@ -11,6 +11,7 @@ import botocore.session
 import pytest
 
 from buckets import refused
+from cases import long_except
 from identities import new_account, policy, serve, statement
 from shapes import checked
 
@@ -93,7 +94,7 @@ def out_of_bounds(name: str, shape) -> list:
     return too_long + (["not allowed"] if "enum" in bounds or name.endswith(("Name", "Path", "VersionId")) else [])
 
 
-@pytest.mark.parametrize("operation", [pytest.param(name, marks=[] if name in SMOKE else pytest.mark.long) for name in OPERATIONS])
+@pytest.mark.parametrize("operation", long_except(SMOKE, OPERATIONS))
 def test_each_parameter_is_taken_within_its_bounds_and_refused_outside(server, operation, subtests):
     scene = Scene(server, operation)
     model = scene.client.meta.service_model.operation_model(operation)

@@ -15,6 +15,7 @@ import botocore.config
 import botocore.exceptions
 import pytest
 
+from cases import long_except_first
 from harness import Server, boto3_client, noise, wait_for
 
 KILLS = int(os.environ.get("BIXI_TEST_KILLS", "5"))
@@ -23,7 +24,7 @@ READY_SECONDS_MAX = float(os.environ.get("BIXI_TEST_READY_SECONDS", "60"))
 WRITERS = 8
 SIZES = [100, 3_000, 5_000, 40_000, 300_000, 2_500_000]
 
-pytestmark = pytest.mark.timeout(300 + 10 * KILLS)
+pytestmark = [pytest.mark.disk, pytest.mark.timeout(300 + 10 * KILLS)]
 
 
 class Load:
@@ -166,7 +167,7 @@ def test_kill_while_starting_loses_nothing_acked(server):
     tell(1 + KILLS, load)
 
 
-@pytest.mark.parametrize("wiped", [0, 1, 2])
+@pytest.mark.parametrize("wiped", long_except_first([0, 1, 2]))
 def test_one_of_three_dirs_wiped_while_down_loses_nothing_acked(server, wiped):
     load = Load(server)
     load.run_until(lambda: (time.sleep(2), kill(server)))

@@ -12,6 +12,7 @@ import botocore.session
 import pytest
 
 from buckets import refused
+from cases import long_except
 from harness import boto3_client
 from identities import serve
 from s3_scene import BODY, CUSTOMER_KEY, EVERYBODY, FUTURE, TAGS, Scene, documents
@@ -304,7 +305,7 @@ def client(server):
     return s3
 
 
-@pytest.mark.parametrize("operation", [pytest.param(name, marks=[] if name in SMOKE else pytest.mark.long) for name in OPERATIONS])
+@pytest.mark.parametrize("operation", long_except(SMOKE, OPERATIONS))
 def test_each_parameter_is_honoured_or_refused(client, operation, subtests):
     for name in client.meta.service_model.operation_model(operation).input_shape.members:
         with subtests.test(name):

@@ -1,5 +1,6 @@
 """The page of backups."""
 
+import pytest
 from playwright.sync_api import expect
 
 from browser_tab import bixi
@@ -37,6 +38,7 @@ def test_backups_are_shown_started_and_checked(server, new_server, tab, tmp_path
     bixi(server, "remote", "remove", REMOTE)
 
 
+@pytest.mark.long
 def test_activity_shows_what_moves_to_a_remote(server, new_server, tab, tmp_path):
     far = new_server(dirs=1)
     far.start()

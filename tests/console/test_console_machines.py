@@ -42,6 +42,7 @@ def test_a_machine_goes_into_maintenance_is_drained_and_is_used_again(open_conso
         expect(tab.row("birch")).to_contain_text("works")
 
 
+@pytest.mark.long
 def test_no_disk_works_on_a_machine_that_does_not_answer_or_while_nothing_is_known(server, tab):
     (machine,) = api(server, "/v1/machines")["machines"]
     tab.go("machines")

@@ -57,6 +57,7 @@ def restart(source) -> None:
     source.server.start()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_lost", [False, True], ids=["changed", "lost"])
 def test_damage_is_named_the_rest_is_restored_and_the_next_backup_mends_it(home, store, is_lost):
     bucket = home.new_bucket(first=harness.noise("first", MIB))
@@ -111,6 +112,7 @@ def test_a_tree_is_restored_without_a_lost_directory_and_stays_consistent(home, 
         harness.wait_for("it is consistent", lambda: home.command("fsck").returncode == 0, pause=0.5)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 def test_a_change_of_a_file_with_many_names_reaches_them_all(home, store):
     with Tree(home.server) as tree:
@@ -148,6 +150,7 @@ def test_a_prune_deletes_nothing_while_a_needed_pack_is_missing(home, store):
     assert old.keys() <= store.sizes("data/").keys()
 
 
+@pytest.mark.long
 def test_a_backup_and_a_restore_go_on_after_kill_9(home, store):
     objects = {f"key{number}": harness.noise(str(number), MIB) for number in range(6)}
     bucket, volume = home.new_bucket(**objects), home.new_volume()
@@ -217,6 +220,7 @@ def test_the_metadata_is_recovered_from_its_copy_in_a_remote(home, store, tmp_pa
     assert contents(home.server.client(), bucket) == expected
 
 
+@pytest.mark.long
 def test_a_cancelled_restore_leaves_nothing(home, store):
     bucket = home.new_bucket(key=harness.noise("key", 8 * MIB))
     home.plan(store)

@@ -157,6 +157,7 @@ def test_an_erased_cluster_comes_back_from_the_remote_and_the_passphrase(home, s
         new.bixi("backup", "check")
 
 
+@pytest.mark.long
 def test_the_remote_gets_each_byte_once_compressed_and_encrypted(home, store):
     body, text = harness.noise("body", 12 * MIB), b"a secret text " * MIB
     bucket = home.new_bucket(one=body, same=body, text=text)
@@ -175,6 +176,7 @@ def test_the_remote_gets_each_byte_once_compressed_and_encrypted(home, store):
     assert home.back_up()["sent_bytes"] < 6 * MIB
 
 
+@pytest.mark.long
 @needs_root
 @pytest.mark.parametrize("seed", harness.variants([0], [1, 2, 3]))
 def test_each_backup_of_random_changes_restores_what_was_there(home, store, seed):
@@ -321,6 +323,7 @@ def test_what_an_attacker_has_deleted_is_restored_from_the_versions_of_the_remot
     assert contents(home.s3, home.restored(bucket, "--as-of", before.strftime("%FT%TZ"))) == contents(home.s3, bucket)
 
 
+@pytest.mark.long
 def test_a_standby_backs_up_its_copies(store, tmp_path, home):
     with two_sites(tmp_path / "sites") as (east, west):
         bucket, volume = east.new_bucket(key=b"old"), east.new_volume()
@@ -342,6 +345,7 @@ def test_a_standby_backs_up_its_copies(store, tmp_path, home):
     home.write(volume, bytes(4096))
 
 
+@pytest.mark.long
 def test_a_volume_of_several_files_is_restored_also_after_it_has_grown_and_shrunk(home, store):
     """A backup has a file for each 16 GiB of a volume."""
     gib, expected = 1 << 30, {}

@@ -83,6 +83,7 @@ def test_a_clone_of_a_snapshot_brings_back_what_was_deleted_and_outlives_its_sou
     assert_sound(server)
 
 
+@pytest.mark.long
 def test_a_diff_of_many_keys_names_each_once_and_shows_them_as_text(root):
     bucket, s3 = new_bucket(root), root.principal.s3
     root.bixi("bucket", "snapshot", f"{bucket}@start")
@@ -232,6 +233,7 @@ def test_bad_input_is_refused_with_its_reason_and_changes_nothing(root, kind):
     refused("404", root.principal.s3.head_bucket, Bucket="new-bucket")
 
 
+@pytest.mark.long
 def test_a_clone_goes_on_after_kill_9(tmp_path):
     for server in serve(tmp_path):
         root = Caller(server, Principal(server.access, "root"))
@@ -266,6 +268,7 @@ def test_a_diff_and_a_clone_have_what_a_mount_with_write_back_has_completed(serv
     assert_sound(server)
 
 
+@pytest.mark.long
 def test_an_upgraded_cluster_compares_and_clones_its_old_snapshots_once_it_is_finalized(tmp_path):
     with tree_of_old_store(tmp_path, 12) as tree:
         root = Caller(tree.server, Principal(tree.server.access, "root"))

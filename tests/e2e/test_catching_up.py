@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import Cluster, noise, previous_program, program, wait_for
+from harness import SINCE_LEVEL_12, Cluster, noise, previous_program, program, wait_for
 
 METAS = ("meta-1", "meta-2", "meta-3")
 # Such objects lie in the metadata as a whole.
@@ -68,6 +68,7 @@ def cluster(tmp_path):
     cluster.stop()
 
 
+@pytest.mark.long
 @pytest.mark.alone
 def test_a_replica_that_was_down_needs_no_snapshot_and_a_wiped_one_is_filled_in_pages(cluster):
     """Only the leader keeps old entries, and on a starved machine leaders change."""
@@ -91,12 +92,13 @@ def test_a_replica_that_was_down_needs_no_snapshot_and_a_wiped_one_is_filled_in_
 
 
 @pytest.mark.long
-def test_snapshots_pass_between_this_program_and_the_released_one(cluster):
-    cluster.argv[0] = previous_program()
+@pytest.mark.parametrize("release", SINCE_LEVEL_12)
+def test_snapshots_pass_between_this_program_and_the_released_one(cluster, release):
+    cluster.argv[0] = previous_program(release)
     group = Group(cluster.start())
     group.put_batch()
     # The first gets its snapshot from the released program.
     for name in METAS:
         group.refill(name, program())
-    group.refill(METAS[0], previous_program())
+    group.refill(METAS[0], previous_program(release))
     group.check_without(METAS[1])

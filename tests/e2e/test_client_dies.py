@@ -6,6 +6,7 @@ import struct
 
 import pytest
 
+from cases import long_except_first
 from harness import Server, noise, wait_for
 from raw import UNSIGNED, Raw, quoted
 
@@ -49,7 +50,7 @@ def comes_back(server, before: int) -> None:
     wait_for("its space comes back", lambda: taken(server) <= before + CHUNK + 16 * MIB, pause=0.2)
 
 
-@pytest.mark.parametrize("what", ["an object", "a part"])
+@pytest.mark.parametrize("what", long_except_first(["an object", "a part"]))
 def test_the_space_of_a_half_sent_upload_comes_back(server, what):
     client = server.client()
     client.create_bucket(Bucket="half")

@@ -118,6 +118,7 @@ def test_bench_measures_versioned_and_encrypted_buckets_and_removes_them(server)
     assert removed not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
 
 
+@pytest.mark.long
 def test_bench_reads_a_kept_bucket_again_and_changes_nothing_in_it(server):
     s3, what = server.client(), ["--op", "get", "--objects", "20", "--cold"]
     bucket = bench(server, *what, "--keep")["bucket"]
@@ -128,6 +129,7 @@ def test_bench_reads_a_kept_bucket_again_and_changes_nothing_in_it(server):
     assert s3.list_objects_v2(Bucket=bucket)["Contents"] == before
 
 
+@pytest.mark.long
 def test_cold_reads_read_each_object_once(server):
     what = ["--op", "get", "--size", "1M", "-c", "4", "--objects", "30", "--cold", "--secs", "50"]
     figures = json.loads(server.command("bench", "s3", *what, "--output", "json").stdout)

@@ -10,6 +10,8 @@ from signs import Admin, running
 from test_nodes import Node, run, told, voters
 from test_recovery import small_file_system
 
+pytestmark = pytest.mark.disk
+
 MIB = 1 << 20
 
 
@@ -55,6 +57,7 @@ def put_and_seal(server, key: str, **more) -> None:
             server.client().put_object(Bucket="bucket", Key=key, Body=noise(key, 20 * MIB), **more)
 
 
+@pytest.mark.long
 def test_large_objects_lie_on_hard_disks_unless_their_class_names_ssds(mixed):
     put_and_seal(mixed, "cold")
     wait_for("it is on hard disks", lambda: (held_mib(mixed, mixed.ssds), held_mib(mixed, mixed.hdds) >= 40) == (0, True))

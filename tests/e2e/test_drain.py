@@ -242,6 +242,7 @@ def test_directories_are_added_and_replaced_without_a_restart(server):
     check(server, load.acked)
 
 
+@pytest.mark.long
 def test_kills_while_a_directory_is_added_leave_it_in_the_pool_or_out_of_it(server):
     keys = [f"kept/{number}" for number in range(10)]
     for key in keys:
@@ -274,6 +275,7 @@ def test_kills_while_a_directory_is_added_leave_it_in_the_pool_or_out_of_it(serv
     check(server, keys)
 
 
+@pytest.mark.long
 def test_a_metadata_replica_goes_elsewhere_when_its_directory_is_removed(server):
     load = Load(server)
     try:

@@ -17,6 +17,8 @@ sys.path.append(str(SCALE))
 
 from cluster import FABRICATED, Setup, new_cluster, port_range
 
+pytestmark = pytest.mark.disk
+
 CHUNKS, OBJECTS = 20_000, 2_000
 DISKS_PER_NODE = 2
 
@@ -43,6 +45,7 @@ def counted(cluster) -> int:
     return sum(counts.get(kind, 0) for kind in ("healthy", "crowded", "degraded", "lost"))
 
 
+@pytest.mark.long
 @pytest.mark.alone
 def test_chunks_are_counted_and_spread_evenly(cluster):
     wait_for("the chunks are counted", lambda: counted(cluster) >= CHUNKS, pause=0.3)
@@ -50,6 +53,7 @@ def test_chunks_are_counted_and_spread_evenly(cluster):
     assert all(abs(disk["shards"] - share) < share / 100 for disk in cluster.first.get("status")["disks"])
 
 
+@pytest.mark.long
 @pytest.mark.alone
 def test_the_stores_hold_what_the_metadata_places_on_them(cluster):
     cluster.first.command("fsck")
@@ -67,6 +71,7 @@ def rows_read(cluster) -> float:
     return count
 
 
+@pytest.mark.long
 @pytest.mark.alone
 def test_no_request_reads_a_table_on_the_reactor(cluster):
     node, repeats = cluster.first, 10
@@ -85,6 +90,7 @@ def test_no_request_reads_a_table_on_the_reactor(cluster):
     assert cluster.term() == term
 
 
+@pytest.mark.long
 @pytest.mark.alone
 def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
     def read(node):
@@ -101,6 +107,7 @@ def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
     cluster.wait_until_whole()
 
 
+@pytest.mark.long
 def test_a_large_state_takes_only_the_smallest_bodies(tmp_path):
     def goes_to_chunks(size: int) -> bool:
         before = server.status()["live_bytes"]
@@ -118,6 +125,7 @@ def test_a_large_state_takes_only_the_smallest_bodies(tmp_path):
         assert not goes_to_chunks(256)
 
 
+@pytest.mark.long
 def test_the_tool_refuses_what_it_could_damage(tmp_path):
     server = Server(tmp_path / "server")
 

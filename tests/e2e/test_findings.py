@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import Cluster, is_ready, noise, wait_for
+from harness import Cluster, feature_level, is_ready, noise, stays, wait_for
 from signs import Admin, Nodes, assert_same_words, frozen, running
 
 pytestmark = pytest.mark.long
@@ -69,4 +69,7 @@ def test_an_older_program_is_noticed_as_a_member_and_as_the_leader(tmp_path, old
             cluster.described(name)["argv"][0] = present
             cluster.restart(name)
         wait_for("the gateway is ready", lambda: is_ready(cluster.description["admin"]))
-        assert_same_words(cluster, Admin(cluster).finding("mixed_versions"))
+        if feature_level(released) < feature_level(present):
+            assert_same_words(cluster, Admin(cluster).finding("mixed_versions"))
+        else:
+            stays("one version is not called mixed", lambda: "mixed_versions" not in str(Admin(cluster)("overview")), 5)

@@ -16,7 +16,7 @@ from harness import Server, free_port, noise, wait_for
 from mounts import Tree, delegated, sync
 from nbd import ENOSPC, Nbd, NbdError
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a loop device")
+pytestmark = [pytest.mark.disk, pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a loop device")]
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def body(number: int) -> bytes:
 @pytest.mark.parametrize(
     "kept",
     [
-        pytest.param(lambda place, count: place >= count * 2 // 3, id="last third"),
+        pytest.param(lambda place, count: place >= count * 2 // 3, id="last third", marks=pytest.mark.long),
         pytest.param(lambda place, count: place % 10 == 0, id="every tenth"),
     ],
 )
@@ -80,6 +80,7 @@ def test_reads_and_deletes_go_on_when_the_disk_is_full(small_disk, tmp_path, kep
         server.stop()
 
 
+@pytest.mark.long
 def test_a_volume_on_a_full_disk_is_read_and_trimmed_and_then_written_again(small_disk, tmp_path):
     mib = 1 << 20
     nbd = f"127.0.0.1:{free_port()}"
@@ -143,6 +144,7 @@ def fill_up(mount):
     assert shutil.disk_usage(mount).free < 1 << 20
 
 
+@pytest.mark.long
 def test_a_neighbour_takes_the_last_byte_and_what_gives_space_back_still_works(small_disk, tmp_path):
     mib, nbd = 1 << 20, f"127.0.0.1:{free_port()}"
     server = Server(tmp_path / "server", [small_disk / "data"], extra=("--nbd-addr", nbd))
@@ -196,6 +198,7 @@ def test_a_neighbour_takes_the_last_byte_and_what_gives_space_back_still_works(s
         server.stop()
 
 
+@pytest.mark.long
 def test_chunks_that_fill_up_together_leave_the_reserve_alone(small_disk, tmp_path):
     """Without a neighbour: each open chunk has space on the disk that it has hardly written to."""
     mib, nbd, count = 1 << 20, f"127.0.0.1:{free_port()}", 40
@@ -249,6 +252,7 @@ def test_write_to_a_mount_fails_when_the_disk_is_full_and_space_comes_back(small
 
 
 # A mount queues changes only while the pool has more than 1 GiB.
+@pytest.mark.long
 @pytest.mark.parametrize("small_disk", [3 << 30], indirect=True)
 def test_write_back_reports_a_disk_that_runs_full_and_keeps_what_was_synced(small_disk, tmp_path):
     server = Server(tmp_path / "server", [small_disk / "data"])

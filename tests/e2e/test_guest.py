@@ -130,6 +130,7 @@ def wait_until_it_goes_on(guest: Machine, before: dict) -> None:
     guest.wait_for("it goes on", lambda lines: all(machine.durable(lines, one) > before[one] + CHANGES_MIN for one in SYSTEMS))
 
 
+@pytest.mark.long
 def test_guest_over_nbd_sees_nothing_of_a_server_that_is_killed(tmp_path):
     server, guest, ledger = GuestServer(tmp_path / "server", "nbd", reconnect_delay_s=120), None, Ledger()
     server.start()

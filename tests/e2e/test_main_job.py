@@ -28,6 +28,8 @@ import pytest
 
 from harness import Access, Cluster, boto3_client, client_path, noise, wait_for
 
+pytestmark = pytest.mark.disk
+
 FILES = int(os.environ.get("BIXI_TEST_JOB_FILES", "240"))
 TREE_MIB = int(os.environ.get("BIXI_TEST_JOB_MIB", "8"))
 BIG_MIB = int(os.environ.get("BIXI_TEST_JOB_BIG_MIB", "40"))

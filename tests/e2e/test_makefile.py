@@ -85,6 +85,7 @@ def test_the_first_build_compiles_a_library_once(project):
     assert project.compiled("build") == ["bixi-types", "bixi"]
 
 
+@pytest.mark.long
 def test_a_build_continues_one_that_failed(project):
     project.write("src/main.rs", "broken")
     assert project.compiled("build", good=False).count("bixi-types") == 1
@@ -92,6 +93,7 @@ def test_a_build_continues_one_that_failed(project):
     assert project.compiled("build") == ["bixi"]
 
 
+@pytest.mark.long
 def test_the_version_names_the_commit_of_a_clone_and_of_a_worktree(project):
     first = project.commit()
     project.run("make", "build")
@@ -137,6 +139,15 @@ def test_dist_takes_back_every_exception_of_release():
     for package in release["package"]:
         settings = release | dist | release["package"][package] | dist["package"].get(package, {})
         assert (settings["opt-level"], settings["debug-assertions"]) == (3, False), package
+
+
+def test_the_quick_build_optimises_only_the_crates_that_every_byte_passes():
+    def table(path) -> dict:
+        return tomllib.loads((CHECKOUT / path).read_text())
+
+    ours = {table(f"{folder}/Cargo.toml")["package"]["name"] for folder in [".", *table("Cargo.toml")["workspace"]["members"]]}
+    quick = table(".cargo/quick.toml")["profile"]["release"]["package"]
+    assert ours ^ set(quick) == {"bixi-types", "bixi-erasure", "bixi-crypto", "bixi-restic"}
 
 
 def test_new_python_outside_tests_needs_annotations(project):

@@ -150,7 +150,7 @@ def test_copies_and_writes_after_the_switch_do_not_hold_a_policy_back(new, old):
 def test_a_node_of_the_previous_release_is_refused_before_anything_changes(old, tmp_path, monkeypatch):
     server, source = Server(tmp_path, 1), Bucket(boto3_client(old))
     with monkeypatch.context() as patch:
-        patch.setattr(harness, "program", lambda name="bixi": harness.previous_program())
+        patch.setattr(harness, "program", lambda name="bixi": harness.previous_program(harness.LEVEL_12))
         server.start()
     try:
         keys = ("--access-key", old.access_key, "--secret-key", old.secret_key)
@@ -245,7 +245,7 @@ def test_a_following_is_shown_until_it_is_ended(new, old):
 def test_before_the_upgrade_is_finalized_a_key_that_would_be_hidden_is_refused(old, tmp_path, monkeypatch):
     server, source = Server(tmp_path, 1), with_histories(old, "Enabled")
     with monkeypatch.context() as patch:
-        patch.setattr(harness, "program", lambda name="bixi": harness.previous_program())
+        patch.setattr(harness, "program", lambda name="bixi": harness.previous_program(harness.LEVEL_12))
         server.start()
         server.stop()
     server.start()

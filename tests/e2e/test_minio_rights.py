@@ -236,7 +236,7 @@ def test_a_rerun_translates_the_policies_that_the_previous_release_copied(minio,
     new = Server(tmp_path / "new", 1)
     try:
         with monkeypatch.context() as patch:
-            patch.setattr(harness, "program", lambda name="bixi": harness.previous_program())
+            patch.setattr(harness, "program", lambda name="bixi": harness.previous_program(harness.LEVEL_12))
             new.start()
             migrate(new, minio.access, export)
             new.stop()

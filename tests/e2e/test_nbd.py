@@ -493,6 +493,7 @@ def test_space_comes_back_of_what_was_trimmed_here_and_there(tmp_path):
         server.kill()
 
 
+@pytest.mark.long
 def test_full_chunks_become_stripes_and_read_the_same(tmp_path):
     server = Nbdserver(tmp_path / "stripes")
     server.start()

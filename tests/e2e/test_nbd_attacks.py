@@ -575,6 +575,7 @@ def test_small_requests_without_number_and_without_reading(server):
     deaf.close()
 
 
+@pytest.mark.long
 def test_one_cookie_for_many_requests(server):
     client = ready(server, "simple")
     for number in range(200):

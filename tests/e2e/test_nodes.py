@@ -192,6 +192,7 @@ def test_one_machine_becomes_three_then_more_and_one_again(tmp_path):
             node.kill()
 
 
+@pytest.mark.long
 def test_copies_on_two_nodes_are_spread_over_a_third(tmp_path):
     """Two nodes cannot have a copy each of three; what was written then survives the loss of any two of three later."""
     nodes = [Node(tmp_path, "a", dirs=2), Node(tmp_path, "b"), Node(tmp_path, "c")]
@@ -248,6 +249,7 @@ def test_what_is_no_token_or_of_another_cluster_is_refused(tmp_path):
         one.kill()
 
 
+@pytest.mark.long
 def test_a_damaged_copy_of_what_a_node_knows_of_itself_is_replaced(tmp_path):
     """One bit of an address, of a certificate's end: it would still be JSON."""
     node = Node(tmp_path, "a", dirs=2)

@@ -316,6 +316,7 @@ def test_connect_says_what_is_lacking_and_leaves_no_export(tmp_path):
         assert "not connected" in server.run("volume", "disconnect", "db") and server.ask("export", "list")["exports"] == []
 
 
+@pytest.mark.long
 def test_the_benchmark_compares_both_protocols(server):
     flags = ("--nbd", server.nbd, "--volume-size", "8M", "--secs", "1", "--op", "write", "--size", "128k", "--depth", "4")
     (step,) = server.ask("bench", "volume", *flags)["steps"]

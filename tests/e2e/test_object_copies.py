@@ -108,6 +108,7 @@ def test_what_cannot_be_a_file_is_named_and_the_rest_is_copied(server, bucket, t
     assert "cannot be a file" in said and "same file" in said and "n" * 300 in said
 
 
+@pytest.mark.long
 def test_removing_goes_on_past_what_is_refused(server, bucket):
     client = server.client()
     for number in range(1_100):
@@ -146,6 +147,7 @@ class Line:
             pass
 
 
+@pytest.mark.long
 def test_a_slow_line_is_not_a_silent_one(server, bucket, tmp_path):
     """Twelve megabytes at two a second: longer than the time for an answer, both ways."""
     line, text = Line(server.s3, 2e6), noise("slow", 12 << 20)

@@ -47,6 +47,7 @@ def test_a_download_goes_on_after_a_pause(tmp_path):
         server.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [{"connections": 4}, {"budget": 20 * MIB}], ids=["connections", "memory"])
 def test_the_longest_paused_downloads_are_evicted(tmp_path, limit):
     server = server_with(tmp_path, **limit)

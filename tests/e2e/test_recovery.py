@@ -268,6 +268,7 @@ def test_damaged_and_foreign_backups_are_refused_and_change_nothing(server, tmp_
     check(server, "old")
 
 
+@pytest.mark.long
 def test_a_backup_whose_directory_is_full_stops_and_stays_whole(server, tmp_path):
     put(server, "old")
     client = server.client()
@@ -283,6 +284,7 @@ def test_a_backup_whose_directory_is_full_stops_and_stays_whole(server, tmp_path
     check(server, "old")
 
 
+@pytest.mark.long
 def test_deletions_wait_for_a_backup_until_it_is_forgotten(server, tmp_path):
     def disks_waiting() -> int:
         states = " ".join(task["state"] for task in Admin(server)("tasks")["tasks"])
@@ -323,6 +325,7 @@ def test_fsck_lists_what_was_deleted_after_the_end_of_the_backup(server, tmp_pat
     check(server, "old")
 
 
+@pytest.mark.long
 def test_a_full_pool_frees_space_although_its_backup_is_dead(tmp_path):
     def takes(key: str) -> bool:
         try:

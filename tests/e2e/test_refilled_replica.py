@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from cases import long_except_first
 from harness import Server, wait_for
 
 
@@ -52,7 +53,7 @@ DAMAGES = {
 }
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.parametrize("damage", long_except_first(DAMAGES))
 def test_a_damaged_replica_is_filled_by_the_others_and_counts_again(server, damage):
     bodies = {f"key{n}": noise(f"{damage}{n}", 3000 * (n + 1)) for n in range(12)}
     client = server.client()

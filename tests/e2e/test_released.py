@@ -12,6 +12,8 @@ sys.path.insert(0, str(RELEASED))
 
 import collect
 
+pytestmark = pytest.mark.disk
+
 
 @pytest.fixture(scope="module")
 def present(tmp_path_factory):

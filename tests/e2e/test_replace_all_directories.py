@@ -193,6 +193,7 @@ def test_a_directory_that_was_not_mounted_once_leaves_no_replica_behind(tmp_path
         server.kill()
 
 
+@pytest.mark.long
 def test_a_drain_that_is_taken_back_leaves_one_replica_that_can_move_again(tmp_path):
     server = Server(tmp_path, dirs=2)
     server.start()
@@ -219,6 +220,7 @@ def test_a_drain_that_is_taken_back_leaves_one_replica_that_can_move_again(tmp_p
         server.kill()
 
 
+@pytest.mark.long
 def test_directories_that_are_removed_at_once_take_no_majority_along(tmp_path):
     server = Server(tmp_path, dirs=3)
     server.start()

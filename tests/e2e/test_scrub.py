@@ -107,6 +107,7 @@ def test_rot_at_rest_is_found_and_repaired_on_every_disk_in_turn(server):
     check(server.client(), sums)
 
 
+@pytest.mark.long
 def test_a_disk_that_came_back_with_old_content_is_repaired(server, tmp_path):
     client = server.client()
     client.create_bucket(Bucket="rot")

@@ -85,6 +85,7 @@ def test_a_switchover_names_attached_volumes_and_detaches_them_if_asked(pair):
 
 
 # The switchover must begin within ten seconds of the write, which the link is too slow to carry.
+@pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.parametrize("ending", ["the link is back", "failover"])
 def test_a_switchover_whose_link_breaks_leaves_both_sites_read_only_until(pair, ending):
@@ -159,6 +160,7 @@ def test_rules_quotas_and_events_act_at_a_site_once_it_is_primary_and_its_audit_
         assert records >= {("s3:PutObject", "AccessDenied"), ("admin:SwitchOver", "")}
 
 
+@pytest.mark.long
 def test_a_cut_off_primary_that_deletes_a_bucket_does_not_break_its_upload_at_the_other_site(pair):
     east, west, bucket, _, _ = pair
     upload = {"Bucket": bucket, "Key": "large"}
@@ -225,6 +227,7 @@ def test_writes_that_a_failover_misses_are_kept_and_listed_after_the_rejoin(pair
     assert_sound_and_equal(west, east)
 
 
+@pytest.mark.long
 def test_a_stalled_primary_is_fenced_when_it_wakes_and_a_locked_version_is_not_discarded(pair):
     east, west, _, _, volume = pair
     locked, client = Bucket(east.s3, ObjectLockEnabledForBucket=True), Nbd(east.nbd_address).go(volume)
@@ -292,6 +295,7 @@ def test_failover_to_an_earlier_time_brings_back_names_and_quotas_and_refuses_th
     assert contents(west.s3, bucket) == {"old": BODY, "after": b"after"}
 
 
+@pytest.mark.long
 def test_a_switchover_does_not_wait_for_a_long_interval(pair):
     east, west, bucket, _, _ = pair
     west.bixi("site", "set", "--every", "1h", "--max-lag", "3h")
@@ -306,6 +310,7 @@ def test_a_switchover_does_not_wait_for_a_long_interval(pair):
     assert contents(west.s3, bucket) == {"old": BODY, "new": b"new"}
 
 
+@pytest.mark.long
 def test_diverged_writes_outlive_a_deletion_a_namesake_and_their_legal_hold(apart):
     east, west = apart
     held, gone = Bucket(east.s3, ObjectLockEnabledForBucket=True), east.new_bucket()
@@ -369,6 +374,7 @@ def test_a_failover_before_the_first_copy_is_complete_names_what_stays_unavailab
     assert west.datasets()[large]["role"] == "standby"
 
 
+@pytest.mark.long
 def test_sites_without_a_common_snapshot_become_equal_again(pair):
     """An unpaired primary lets go of its snapshots after the length of its history."""
     east, west, bucket, tree, volume = pair
@@ -428,6 +434,7 @@ def test_a_time_that_the_history_of_one_dataset_does_not_reach_is_refused(pair):
     west.bixi("site", "failover", "--yes", "--at", before, bucket)
 
 
+@pytest.mark.long
 def test_a_group_rejoins_with_its_list_of_diverged_writes_after_the_new_primary_has_deleted_a_member(pair):
     east, west, _, _, volume = pair
     deleted = east.new_volume()
@@ -445,6 +452,7 @@ def test_a_group_rejoins_with_its_list_of_diverged_writes_after_the_new_primary_
     assert east.bixi("site", "diverged", volume)["changes"] == [{"start": 2 * MIB, "length": 4096, "trimmed": False}]
 
 
+@pytest.mark.long
 def test_sites_that_pair_again_after_a_failover_list_what_has_diverged(pair):
     east, west, bucket, _, _ = pair
     west.bixi("site", "unpair")

@@ -190,6 +190,7 @@ def test_rollback(server, name):
     assert whole(server, name) == now
 
 
+@pytest.mark.long
 def test_snapshots_and_clones_in_numbers(server, name):
     client = Nbd(server.nbd)
     client.upgrade(EXTENDED)
@@ -346,6 +347,7 @@ def test_export_and_import(server, name, tmp_path):
     volume(server, "status", "bad", code=3)
 
 
+@pytest.mark.long
 def test_export_of_scattered_changes_moves_little_more_than_they_are(server, name, tmp_path):
     client = Nbd(server.nbd)
     client.upgrade(EXTENDED)
@@ -462,6 +464,7 @@ def test_a_flat_clone_needs_nothing_of_what_it_was_made_of(tmp_path):
     assert server.stop() == 0
 
 
+@pytest.mark.long
 def test_flattening_ends_when_it_is_not_wanted_and_older_snapshots_keep_the_base(server, name):
     written = Written(server, name)
     was = written.some(100)

@@ -16,6 +16,8 @@ from identities import new_account
 from nbd import Nbd
 from test_nbd import MIB, Nbdserver
 
+pytestmark = pytest.mark.disk
+
 # From four on, stores and volumes leave the first reactor.
 THREADS = 4
 SIZES = [0, 3000, 70_000, (3 << 20) + 5]
@@ -121,6 +123,7 @@ def stopped(pid: int, thread_name: str):
         assert ptrace(detach, thread, None, None) == 0
 
 
+@pytest.mark.long
 def test_a_reactor_that_hangs_silences_only_its_disks(server):
     def alive() -> int:
         return sum(disk["state"] == "in" for disk in server.status()["disks"])

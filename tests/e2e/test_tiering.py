@@ -210,6 +210,7 @@ def test_backups_and_a_standby_get_the_bytes(store, far, tmp_path):
         assert contents(east.s3, "restored") == {"key": BODY}
 
 
+@pytest.mark.long
 def test_a_restore_does_not_wait_for_a_class_that_comes_back(home, store):
     bucket = Bucket(home.s3)
     tier(home, store, COLD, "GLACIER")

@@ -198,6 +198,7 @@ def test_the_space_comes_back_when_it_is_purged_or_its_time_is_over(server):
     assert server.command("fsck").returncode == 0
 
 
+@pytest.mark.long
 def test_a_purge_goes_on_after_kill_9_in_the_middle(tmp_path):
     server = Server(tmp_path, dirs=3)
     server.start()

@@ -143,15 +143,20 @@ def test_two_versions_side_by_side_and_back(tmp_path, monkeypatch, released):
         run_by("s3", newer)
         wait_for("the gateway is ready", lambda: cluster.command("status").returncode == 0)
         before, known = upgrade(cluster)
-        assert before < known
+        is_older = harness.feature_level(released) < known
+        assert (before < known) == is_older
         done = cluster.command("cluster", "finalize")
         assert done.returncode == 0, done
         check(cluster, load.acked)
         wait_for("the directory says so", lambda: identity(cluster.data("chunk-2"))[32] == known)
         cluster.kill("chunk-2")
-        spec = cluster.described("chunk-2")["argv"][1:]
-        refused = subprocess.run([released, *spec], capture_output=True, text=True, timeout=60)
-        assert refused.returncode != 0 and "version" in refused.stderr, refused
+        if is_older:
+            spec = cluster.described("chunk-2")["argv"][1:]
+            refused = subprocess.run([released, *spec], capture_output=True, text=True, timeout=60)
+            assert refused.returncode != 0 and "version" in refused.stderr, refused
+        else:
+            # The level has not risen, so the release still opens the directory.
+            cluster.described("chunk-2")["argv"][0] = released
         cluster.restart("chunk-2")
         cluster.wait_whole()
         check(cluster, load.acked)

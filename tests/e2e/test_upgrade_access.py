@@ -1,4 +1,4 @@
-"""Policies, keys and sessions of the last release, before and after `bixi cluster finalize`."""
+"""Policies, keys and sessions of the release of feature level 12, before and after `bixi cluster finalize`."""
 
 import contextlib
 import json
@@ -40,7 +40,7 @@ def create_again(root, user):
 
 
 def test_stored_policies_keep_their_holders_and_bind_no_successor(tmp_path):
-    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
+    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(harness.LEVEL_12), harness.program()
     with running(server, released) as root:
         bucket, ann, bob = Bucket(root.s3), create(root, "ann"), create(root, "bob")
         guarded = Bucket(root.s3)
@@ -65,7 +65,7 @@ def test_stored_policies_keep_their_holders_and_bind_no_successor(tmp_path):
 
 
 def test_before_finalize_the_last_release_reads_what_this_one_stores(tmp_path):
-    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
+    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(harness.LEVEL_12), harness.program()
     with running(server, released) as root:
         bucket, ann = Bucket(root.s3), create(root, "ann")
     with running(server, present) as root:
@@ -79,7 +79,7 @@ def test_before_finalize_the_last_release_reads_what_this_one_stores(tmp_path):
 
 
 def test_keys_sessions_and_volumes_of_the_last_release_hold_when_accounts_begin_to_own_volumes(tmp_path):
-    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
+    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(harness.LEVEL_12), harness.program()
     with running(server, released) as root:
         anna, user = Caller(server, new_account(server)), root.new_user(statement("s3:*"), statement("bixi:ConnectDirect"))
         session = user.holder(user.sts.get_session_token()["Credentials"])

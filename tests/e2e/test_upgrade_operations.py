@@ -18,6 +18,7 @@ def server(tmp_path):
         yield server
 
 
+@pytest.mark.long
 def test_maintenance_the_rebuild_delay_and_a_new_root_encryption_key_wait_for_finalize(server, tmp_path):
     node = server.disks()[0]["node"]
     lines = [["cluster", "set-rebuild-delay", "1h"], ["node", "maintenance", node, "--for", "1h"], ["kms", "rotate-root-key"]]

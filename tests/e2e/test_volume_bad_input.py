@@ -241,6 +241,7 @@ class Attached:
         self.process.wait(30)
 
 
+@pytest.mark.long
 def test_attaching_twice(server, tmp_path):
     server.make("mine", MIB)
     one, two = tmp_path / "one", tmp_path / "two"
@@ -321,6 +322,7 @@ def test_images_with_a_false_header(server, image, tmp_path, field):
     refused(server, "import", str(tmp_path / "bad"), "imported", code=(FAILED, USAGE))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["plain", "packed"])
 def test_images_that_are_cut_or_damaged(server, image, tmp_path, kind):
     """A clear refusal, or a volume: never half of one, never a crash."""

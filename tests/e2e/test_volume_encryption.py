@@ -12,6 +12,7 @@ import subprocess
 
 import pytest
 
+from cases import long_except_first
 from harness import Cluster, Server, free_port, noise, program, wait_for
 from nbd import EXTENDED, Nbd, NbdError
 from test_nbd import Nbdserver
@@ -101,7 +102,7 @@ def whole(server, name, size=SIZE) -> bytes:
     return data
 
 
-@pytest.mark.parametrize("policy", ["copies:3", "ec:2+1"])
+@pytest.mark.parametrize("policy", long_except_first(["copies:3", "ec:2+1"]))
 def test_no_disk_holds_what_was_written(policy, tmp_path):
     server = Nbdserver(tmp_path)
     server.start()
@@ -154,6 +155,7 @@ def test_no_disk_holds_what_was_written(policy, tmp_path):
     assert server.stop() == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cipher", ["aes-256-xts", "sm4-xts"])
 def test_an_encrypted_volume_does_what_others_do(cipher, tmp_path):
     server = Nbdserver(tmp_path)
@@ -391,6 +393,7 @@ def test_nodes_that_join_can_serve_it_and_so_can_a_host(tmp_path):
     assert holders(tmp_path, b" and a host") == []
 
 
+@pytest.mark.long
 def test_a_cluster_of_processes_encrypts_in_the_gateway(tmp_path):
     cluster = Cluster(tmp_path / "cluster", chunk=3, redundancy="copies:3").start()
     try:

@@ -48,6 +48,7 @@ def restarted(server: Server, ledger: Ledger) -> None:
     ledger.promises().check(server.client(read_timeout=60))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("redundancy, what, disk", variants(SMOKE, [case for case in ALL if case not in SMOKE]))
 def test_a_disk_that_answers_errors_is_not_noticed_by_clients(stack, what, disk):
     devices, server = stack
@@ -116,6 +117,7 @@ class Times:
         return f"median {self.ms[len(self.ms) // 2]:.1f} ms, p99 {self.p99():.1f} ms, slowest {self.ms[-1]:.0f} ms"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("redundancy", variants(["copies:3"], ["ec:2+1"]))
 def test_a_slow_disk_is_left_out_of_new_chunks(stack):
     devices, server = stack
@@ -152,6 +154,7 @@ def redundancy_of(server: Server) -> str:
     return server.extra[server.extra.index("--redundancy") + 1]
 
 
+@pytest.mark.long
 def test_a_volume_goes_on_beside_a_slow_disk(tmp_path):
     """One disk of six takes 50 ms longer for everything. Prints how long writes take before and after; that they pass
     the disk by is not asserted: where no other chunk is granted soon a volume keeps using the one it has."""

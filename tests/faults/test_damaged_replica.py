@@ -72,6 +72,7 @@ def test_rot_in_the_middle_of_the_raft_log_costs_nothing(server, victim):
     print("count of rot injections: 1")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim", variants([2], [0, 1]))
 def test_rot_in_the_state_of_a_replica_costs_nothing(server, victim):
     ledger = Ledger()
@@ -92,6 +93,7 @@ def test_rot_in_the_state_of_a_replica_costs_nothing(server, victim):
     print("count of rot injections: 1")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim", variants([0], [1, 2]))
 def test_a_directory_that_comes_back_as_it_was_before_resurrects_nothing(server, victim, tmp_path):
     ledger = Ledger()
@@ -196,6 +198,7 @@ def test_a_snapshot_of_a_directory_in_use_takes_back_no_write_to_a_volume(victim
         server.kill()
 
 
+@pytest.mark.long
 def test_only_the_raft_log_rolled_back_is_outvoted(server, tmp_path):
     """Term and vote of one replica are those of long ago; its peers' are not."""
     ledger = Ledger()
@@ -245,6 +248,7 @@ def test_a_wiped_directory_joins_again_and_is_filled(server, victim):
 SMALL, COUNT = 8_000, 2_000
 
 
+@pytest.mark.long
 def test_kills_while_a_replica_is_filled_leave_one_that_counts(tmp_path):
     rng = random.Random(int(os.environ.get("BIXI_TEST_SEED", "28")))
     environment = {"BIXI_LOG": "warn,metaserver=info"}

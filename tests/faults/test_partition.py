@@ -49,6 +49,7 @@ def through(net, fault, name: str, seconds: float = 4.0, healed=None):
     return load, ledger, client
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", variants(["cut_off"], ["deafen", "silence"]))
 def test_a_leader_that_is_cut_off_is_replaced_without_an_error(net, how):
     old = net.leader()
@@ -79,6 +80,7 @@ def test_lost_packets_change_nothing(net, percent):
     assert check(client, ledger) > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", variants(["all"], ["delay", "cut", "damage"]))
 def test_wires_that_delay_cut_and_change_bytes_do_no_harm(net, how):
     spoils = {"delay": 0.01, "cut": 0.001, "damage": 0.001}

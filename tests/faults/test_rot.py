@@ -82,6 +82,7 @@ def test_a_flipped_bit_in_every_block_of_a_disk_is_never_served(server, victim):
     print("count of rot injections: 1")
 
 
+@pytest.mark.long
 def test_blocks_that_were_written_to_the_wrong_place_are_never_served(server):
     ledger = fill(server)
     server.stop()
@@ -96,6 +97,7 @@ def test_blocks_that_were_written_to_the_wrong_place_are_never_served(server):
     assert_right(server, ledger)
 
 
+@pytest.mark.long
 def test_writes_that_a_drive_lost_are_never_missed(server):
     """Of what was written lately every second block is as it was before."""
     first = fill(server)

@@ -18,6 +18,7 @@ LIMIT = MemoryLimit(256 << 20)
 pytestmark = pytest.mark.alone
 
 
+@pytest.mark.long
 @pytest.mark.skipif(bool(LIMIT.lacking()), reason=LIMIT.lacking() or "never")
 def test_256_mb_are_enough_and_overload_is_refused(tmp_path):
     with LIMIT as limit:

@@ -55,6 +55,7 @@ def until_whole(cluster: Cluster) -> list:
     return seen
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("second", variants(["is lost too"], ["comes back"]))
 def test_a_second_node_dies_while_the_first_is_rebuilt(tmp_path, second):
     cluster = Cluster(tmp_path / "cluster", chunk=5, redundancy="copies:3")

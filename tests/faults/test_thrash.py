@@ -81,6 +81,7 @@ def is_sound(server) -> bool:
     return json.loads(server.command("fsck", "--output", "json").stdout)["sound"]
 
 
+@pytest.mark.long
 def test_clients_notice_nothing_of_what_is_done_to_their_chunks(tmp_path):
     server = Server(tmp_path / "server", 5, ("--redundancy", "ec:2+1", "--scrub-days", SCRUB_DAYS))
     server.start()

@@ -174,6 +174,7 @@ def test_take_over_from_an_owner_that_is_paused(tmp_path, under):
         server.kill()
 
 
+@pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.parametrize("count", [3, pytest.param(4, marks=pytest.mark.long)])
 def test_a_node_dies_and_no_client_sees_it(tmp_path, count):
@@ -259,6 +260,7 @@ def test_a_chunkserver_dies_under_fio(tmp_path):
         assert max(longest.values()) < 2.0
 
 
+@pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.parametrize("how", ["dies", pytest.param("is paused", marks=pytest.mark.long)])
 def test_the_leader_goes_and_nothing_stalls(tmp_path, how):

@@ -9,7 +9,7 @@ import pytest
 
 import test_one_mount as programs
 import test_posix_suites as suites
-from harness import previous_program
+from harness import LEVEL_12, previous_program
 from mounts import tree_of_old_store
 from nfs import FILE_SYNC, Client, NfsServer
 
@@ -76,7 +76,7 @@ def other_writers(tree, released):
 def test_workload_passes_beside_other_writers(tmp_path, workload, options):
     with tree_of_old_store(tmp_path, level=12, kind=NfsServer) as tree:
         tree.run("cluster", "finalize")
-        released = tree.mount(binary=previous_program()).path
+        released = tree.mount(binary=previous_program(LEVEL_12)).path
         tree.options = options
         with other_writers(tree, released):
             WORKLOADS[workload](tree, tmp_path)

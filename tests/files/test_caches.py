@@ -9,7 +9,8 @@ import time
 
 import pytest
 
-from harness import noise, previous_program, wait_for
+from cases import long_except_first
+from harness import LEVEL_12, SINCE_LEVEL_12, noise, previous_program, wait_for
 from mounts import finishes, race, stopped, tree_of_old_store
 
 # A kernel keeps nothing of a directory that was recalled lately, so each case has a directory that nobody has cached yet.
@@ -87,14 +88,14 @@ def assert_sees_every_change(reader: pathlib.Path, writer: pathlib.Path, uncache
 each_kind_of_cache = pytest.mark.parametrize("options", [(), ("strict",), ("cache=8k",)], ids=["default", "strict", "tiny"])
 
 
-@pytest.mark.parametrize("writer", ["itself", "caching", "cache=0"])
+@pytest.mark.parametrize("writer", long_except_first(["caching", "itself", "cache=0"]))
 @each_kind_of_cache
 def test_next_call_sees_every_kind_of_change(tree, writer, options):
     places = {"itself": tree.mount(*options).path, "caching": tree.mount().path, "cache=0": tree.mount("cache=0").path}
     assert_sees_every_change(places["itself"], places[writer], places["cache=0"])
 
 
-@pytest.mark.parametrize("reader", ["itself", "writeback", "cache=0"])
+@pytest.mark.parametrize("reader", long_except_first(["writeback", "itself", "cache=0"]))
 def test_next_call_sees_every_kind_of_change_under_a_delegation(tree, reader):
     writer, uncached = tree.mount("writeback").path, tree.mount("cache=0").path
     place = {"itself": writer, "writeback": tree.mount("writeback").path, "cache=0": uncached}[reader]
@@ -108,15 +109,16 @@ def test_next_call_sees_every_kind_of_change_under_a_delegation(tree, reader):
 @pytest.mark.parametrize(
     "options", [(), ("strict",), ("cache=8k",), ("writeback",)], ids=["default", "strict", "tiny", "writeback"]
 )
-def test_next_call_sees_every_change_by_a_released_mount(tmp_path, options):
+@pytest.mark.parametrize("release", SINCE_LEVEL_12)
+def test_next_call_sees_every_change_by_a_released_mount(tmp_path, options, release):
     """One released mount is from before the cluster was finalized, and one from after."""
     with tree_of_old_store(tmp_path, level=12) as tree:
-        released = tree.mount(binary=previous_program()).path
+        released = tree.mount(binary=previous_program(LEVEL_12)).path
         tree.run("cluster", "finalize")
         reader = tree.mount(*options).path
         (released / "file").touch()
         wait_for("the mount caches", lambda: is_cached(tree, reader / "file"))
-        assert_sees_every_change(reader, tree.mount(binary=previous_program()).path, uncached=released)
+        assert_sees_every_change(reader, tree.mount(binary=previous_program(release)).path, uncached=released)
         for name, change in CHANGES.items():
             populate(reader / "own" / name)
             change(reader / "own" / name)

@@ -231,6 +231,7 @@ def test_bench_measures_three_file_systems_and_cleans_up(tree, tmp_path):
     assert os.listdir(place) == os.listdir(tmp_path) == []
 
 
+@pytest.mark.long
 def test_bench_times_everyday_programs_and_cleans_up(tree, tmp_path):
     place = tree.mount().path
     results = tree.run("bench", "file", place, "--programs", "--local", tmp_path, "--files", "4", "--size", "1M")["results"]

@@ -96,6 +96,7 @@ def test_operators_keep_their_snapshots_while_snapdir_is_off(server, tree, s3):
     assert [one["name"] for one in tree.run("fs", "snapshots", tree.name, "--delete", "mon")["snapshots"]] == ["tue"]
 
 
+@pytest.mark.long
 def test_snapdir_cannot_be_switched_off_before_the_cluster_is_finalized(tmp_path):
     subprocess.run(["tar", "-C", tmp_path, "-xzf", pathlib.Path(__file__).parents[1] / "corpus/v12.tar.gz"], check=True)
     with NfsServer(tmp_path, dirs=[tmp_path / f"d{number}" for number in (1, 2, 3)]) as server:

@@ -15,6 +15,8 @@ from harness import noise, program, wait_for
 from mounts import Tree, errno_of, in_both_modes, is_mounted, shell, stopped
 from nfs import EXCLUSIVE, GUARDED, Client, NfsServer, Op, sattr, status, u64
 
+pytestmark = pytest.mark.disk
+
 MIB = 1 << 20
 HELPER = pathlib.Path(__file__).parents[2] / "deploy/mount.bixi"
 libc = ctypes.CDLL(None, use_errno=True)

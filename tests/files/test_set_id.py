@@ -11,6 +11,8 @@ import pytest
 from mounts import Tree
 from nfs import UNCHECKED, Client, NfsServer
 
+pytestmark = pytest.mark.disk
+
 OWNER, GROUP = 1000, 2000
 MODES = [0o4777, 0o2777, 0o2767, 0o6666]
 # The flags of setpriv(1) for each writer.
@@ -124,6 +126,7 @@ def test_bits_that_another_mount_set_after_the_open_are_cleared(tree, change):
     assert (writer.returncode, mode_of(there / "file")) == (0, "0o777")
 
 
+@pytest.mark.long
 def test_appends_clear_set_id_bits_before_the_cluster_is_finalized(tmp_path, ext4):
     subprocess.run(["tar", "-C", tmp_path, "-xzf", pathlib.Path(__file__).parents[1] / "corpus/v12.tar.gz"], check=True)
     with NfsServer(tmp_path, dirs=[tmp_path / f"d{number}" for number in (1, 2, 3)]) as server, Tree(server) as tree:

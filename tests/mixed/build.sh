@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds `bixi-sim-mixed` in $CARGO_TARGET_DIR/mixed: the present crates and those of the newest release above one
-# `platform` and one `types`, to whose current names renames.sed adapts the older sources. Prints the program's path.
+# `platform` and one `types`, to whose current names renames.sed adapts the older sources.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 here=$PWD
@@ -19,11 +19,10 @@ if [ "$(cat "$home/revision" 2>/dev/null)" != "$stamp" ]; then
   find "$home/before" -name '*.rs' -exec sed -i -E -f tests/mixed/renames.sed {} +
   # Two packages of one name must differ by their version.
   sed -i -e 's/^version = "[0-9.]*"$/version = "0.0.1"/' \
-    -e "s|^platform = { path = \"platform\"|platform = { path = \"$here/lib/platform\"|" \
-    -e "s|^types = { path = \"types\"|types = { path = \"$here/lib/types\"|" "$home/before/Cargo.toml"
+    -e "s|^platform = { path = \"lib/platform\"|platform = { path = \"$here/lib/platform\"|" \
+    -e "s|^types = { path = \"lib/types\"|types = { path = \"$here/lib/types\"|" "$home/before/Cargo.toml"
   echo "$stamp" >"$home/revision"
 fi
 sed -e "s|\.\./\.\./|$here/|" -e "s|^path = \"src/|path = \"$here/tests/mixed/src/|" tests/mixed/Cargo.toml >"$home/Cargo.toml"
 [ -f "$home/Cargo.lock" ] || cp Cargo.lock "$home/Cargo.lock"
-cargo build --release --quiet --manifest-path "$home/Cargo.toml" --target-dir "$home/target" >&2
-echo "$home/target/release/bixi-sim-mixed"
+cargo build --release --manifest-path "$home/Cargo.toml" --target-dir "$home/target"

@@ -1,4 +1,4 @@
-"""The Debian package, the tarball and `cargo install`, on systems that have no checkout."""
+"""The Debian package and the tarball, on systems that have no checkout."""
 
 import gzip
 import os
@@ -12,7 +12,7 @@ import pytest
 from playwright.sync_api import expect
 
 from browser_tab import Tab, chromium_path, launched, new_context
-from fresh_root import CHECKOUT, ENVIRONMENT, System, booted, fresh_root, package, shell
+from fresh_root import CHECKOUT, System, booted, fresh_root, package, shell
 from harness import program
 
 FSTAB_LINE = re.search(r"^    (files /mnt/files bixi .*)", (CHECKOUT / "docs/start/install.md").read_text(), re.MULTILINE)[1]
@@ -131,27 +131,6 @@ def test_the_tarball_runs_on_glibc_2_31(tmp_path):
     shutil.copy(package("tarball", tmp_path, "bixi-static"), root / "bixi.tar.gz")
     assert shell(isolated(root), "getconf GNU_LIBC_VERSION") == "glibc 2.31\n"
     shell(isolated(root), "tar -C /usr/local --strip-components=1 -xf /bixi.tar.gz" + MAIN_JOB)
-
-
-@pytest.mark.long
-@pytest.mark.alone
-@pytest.mark.timeout(3600)
-def test_cargo_installs_from_a_clone(tmp_path):
-    """The root gets the packages that docs/start/install.md names, and this machine's Rust and downloaded crates.
-
-    RocksDB and most crates are not optimised here: that needs no other package, and would take most of the time."""
-    manual = (CHECKOUT / "docs/start/install.md").read_text()
-    needed = re.search(r"apt install (.*libclang-dev.*)", manual)[1]
-    root = fresh_root(tmp_path, "bookworm", needed.replace(" ", ","))
-    subprocess.run(["git", "clone", "--quiet", CHECKOUT, root / "clone"], check=True)
-    sources = subprocess.check_output(["cargo", "vendor", "--locked", "--respect-source-config", root / "vendor"], cwd=CHECKOUT)
-    (root / "cargo").mkdir()
-    (root / "cargo/config.toml").write_bytes(sources.replace(bytes(root), b""))
-    toolchain = subprocess.check_output(["rustc", "--print", "sysroot"], text=True).strip()
-    subprocess.run(["cp", "-a", f"{toolchain}/bin", f"{toolchain}/lib", root / "usr/local"], check=True)
-    install = re.search(r"cargo install .*", manual)[0].replace("/path/to", "") + " --root /usr/local; rm -r /clone /cargo /vendor"
-    settings = {"CARGO_HOME": "/cargo", "CARGO_PROFILE_DIST_OPT_LEVEL": "0", "CARGO_PROFILE_DIST_LTO": "off"}
-    shell(isolated(root), install + MAIN_JOB, ENVIRONMENT | settings)
 
 
 def test_the_fstab_line_of_the_manual_waits_for_the_server_and_outlives_its_restart(tmp_path):

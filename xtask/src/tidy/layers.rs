@@ -23,9 +23,9 @@ const LAYERS: [&[&str]; 10] = [
         "tests",
         "tests/faultdev",
         "xtask",
-        "tests/mixed/before/simulator",
+        "tests/mixed/before/tests/simulator",
         "tests/mixed/before/metaserver",
-        "tests/mixed/before/proto",
+        "tests/mixed/before/lib/proto",
     ],
     &["tests/mixed"],
 ];

@@ -1,0 +1,170 @@
+"""`make test-long`: its runner on a tiny project, and the real table of parts."""
+
+import pathlib
+import re
+import subprocess
+import sys
+import tomllib
+
+import pytest
+
+CHECKOUT = pathlib.Path(__file__).parents[2]
+sys.path.insert(0, str(CHECKOUT / "xtask"))
+
+import long_tests
+
+PROJECT = {
+    "tests/parts.toml": """
+        short = { about = "", make = ["short"], sources = ["*.md"], always = true }
+        seeds = { about = "", make = ["seeds", "FROM={seed}"], sources = ["simulator/*"] }
+        files = { about = "", tests = ["files/test_*.py"], sources = ["gateway/*"] }
+    """,
+    # A file `during-GOAL` beside the project holds what happens while that goal runs.
+    "Makefile": "short seeds e2e-long:\n\t@echo ran $@ $(FROM) $(TEST) $(SEED); [ ! -e ../during-$@ ] || sh ../during-$@\n"
+    f"test-long:\n\t@{sys.executable} {CHECKOUT}/xtask/long_tests.py ../notes $(FLAGS)\n",
+    "tests/files/test_one.py": "",
+    "gateway/mount.rs": "fn mount() {}",
+    ".gitignore": "ignored",
+}
+ALL = ["short", "seeds", "e2e-long"]
+
+
+class Project:
+    def __init__(self, folder):
+        self.root = folder / "checkout"
+        for name, text in PROJECT.items():
+            self.write(name, text)
+        self.git("init")
+        self.commit()
+
+    def write(self, name, text="changed"):
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_text(text)
+
+    def git(self, *arguments):
+        subprocess.run(["git", "-c", "user.name=t", "-c", "user.email=t@example.com", *arguments], cwd=self.root, check=True)
+
+    def commit(self):
+        self.git("add", "--all")
+        self.git("commit", "--message=t")
+
+    def ran(self, flags="", *variables, good=True):
+        argv = ["make", "test-long", f"FLAGS={flags}", *variables]
+        done = subprocess.run(argv, cwd=self.root, capture_output=True, text=True, check=False, start_new_session=True)
+        self.said = done.stdout + done.stderr
+        assert (done.returncode == 0) == good, self.said
+        return re.findall(r"^ran (\S+)", done.stdout, re.MULTILINE)
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path)
+
+
+def test_a_run_goes_on_with_the_parts_that_have_not_passed(project):
+    assert project.ran("--part files") == ["e2e-long"]
+    assert "ran e2e-long tests/files/test_one.py" in project.said and "1 of 3 parts" in project.said
+    project.write("../during-short", "false")
+    assert project.ran(good=False) == ["short", "seeds"] and "NOT PASSED: short" in project.said
+    project.write("../during-short", "true")
+    assert project.ran("--list") == [] and project.said.count("due") == 1
+    assert project.ran() == ["short"]
+    assert project.ran() == [] and "3 of 3 parts" in project.said
+
+
+def test_a_killed_run_keeps_what_has_passed(project):
+    project.write("../during-seeds", "kill -KILL 0")
+    assert project.ran(good=False) == ["short", "seeds"]
+    project.write("../during-seeds", "true")
+    assert project.ran() == ["seeds", "e2e-long"]
+
+
+def test_a_pass_belongs_to_the_content_of_the_files(project):
+    assert project.ran() == ALL
+    project.write("new file")
+    assert project.ran() == ALL
+    project.commit()
+    project.write("ignored")
+    assert project.ran() == []
+
+
+def test_a_part_during_which_files_change_has_not_passed(project):
+    project.write("../during-short", "touch edited")
+    assert project.ran(good=False) == ["short"]
+    (project.root / "edited").unlink()
+    project.write("../during-short", "true")
+    assert project.ran() == ALL
+
+
+def test_a_repeated_part_has_new_seeds_and_loses_its_pass_if_it_fails(project):
+    project.ran("--part seeds")
+    first = re.search(r"ran seeds \d+", project.said)[0]
+    project.write("../during-seeds", "false")
+    assert project.ran("--part seeds --again", good=False) == ["seeds"]
+    assert first not in project.said and "0 of 3 parts" in project.said
+
+
+def test_a_variable_that_would_narrow_a_part_does_not_reach_it(project, monkeypatch):
+    monkeypatch.setenv("SEED", "narrow")
+    assert project.ran("--part short", "TEST=narrow", "FROM:=narrow") == ["short"] and "narrow" not in project.said
+
+
+def test_a_part_that_has_skipped_a_test_has_not_passed(project):
+    project.write("../during-e2e-long", 'mkdir -p "$REPORTS"; echo "<testcase><skipped/></testcase>" >"$REPORTS/long-alone.xml"')
+    assert project.ran(good=False) == ALL and "SKIPPED 1" in project.said
+    project.write("../during-e2e-long", "true")
+    assert project.ran() == ["e2e-long"]
+
+
+def test_only_the_parts_that_a_change_touches_run(project):
+    assert project.ran("--changed HEAD") == []
+    project.write("README.md")
+    assert project.ran("--changed HEAD") == ["short"]
+    project.git("mv", "gateway/mount.rs", "mount.md")
+    project.commit()
+    assert project.ran("--changed HEAD~") == ["short", "e2e-long"]
+    project.write("named by no part.rs")
+    assert project.ran("--changed HEAD") == ALL
+
+
+@pytest.mark.parametrize(("flags", "said"), [("--part file", "short, seeds, files"), ("--changed nothing", "bad revision")])
+def test_a_misspelt_name_runs_nothing_and_fails(project, flags, said):
+    assert project.ran(flags, good=False) == [] and said in project.said
+
+
+@pytest.fixture
+def parts(monkeypatch):
+    monkeypatch.chdir(CHECKOUT)
+    return long_tests.read_parts()
+
+
+def test_every_file_of_tests_belongs_to_exactly_one_part(parts):
+    files = sorted(str(path) for path in pathlib.Path("tests").rglob("test_*.py"))
+    assert sorted(file for part in parts for file in part.test_files()) == files
+
+
+def test_the_parts_name_files_and_targets_that_exist(parts):
+    makefile = pathlib.Path("Makefile").read_text()
+    for part in parts:
+        assert bool(part.tests) != bool(part.make), part.name
+        for pattern in part.sources + [f"tests/{pattern}" for pattern in part.tests]:
+            assert list(CHECKOUT.glob(pattern)), pattern
+        for target in part.needs + part.make[:1]:
+            assert f"\n{target}:" in makefile, target
+
+
+def test_each_long_test_of_rust_is_in_the_package_that_the_list_names():
+    """In another package, `make test` would skip it and `make test-long` would not build it."""
+    members = tomllib.loads((CHECKOUT / "Cargo.toml").read_text())["workspace"]["members"]
+    folders = {tomllib.loads((CHECKOUT / folder / "Cargo.toml").read_text())["package"]["name"]: folder for folder in members}
+    found = subprocess.check_output(["grep", "-rIoE", "--include=*.rs", r"fn \w+\(", "src", *members], cwd=CHECKOUT, text=True)
+    files = {}
+    for path, function in re.findall(r"(.*):fn (\w+)", found):
+        files.setdefault(function, []).append(path)
+    for package, test in re.findall(r"^(\w\S*) (.*)", (CHECKOUT / "tests/long-rust.txt").read_text(), re.MULTILINE):
+        assert all(path.startswith(f"{folders[package]}/") for path in files[test.split("::")[-1]]), test
+
+
+def test_a_changed_test_touches_the_parts_that_import_it(parts):
+    touched = long_tests.touched(parts, long_tests.with_importers({"tests/files/test_one_mount.py"}))
+    assert {"short", "files", "file-suites"} <= {part.name for part in touched} and touched != parts
