@@ -27,8 +27,8 @@ mapfile -t long < <(awk '/^bixi/ { print $2 }' tests/long-rust.txt)
 profile=default
 case $kind in
   build) exec cargo test --no-run "${flags[@]}" ;;
-  usual) filter=(--exact) && for name in "${long[@]}"; do filter+=(--skip "$name"); done ;;
-  long) filter=(--exact "${long[@]}") profile=long ;;
+  usual) filter=() && for name in "${long[@]}"; do filter+=(--skip "$name"); done ;;
+  long) filter=("${long[@]}") profile=long ;;
 esac
 [ -z "${TEST:-}" ] || filter=("$TEST") profile=long
 

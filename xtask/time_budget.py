@@ -20,8 +20,8 @@ HEADER = """\
 # The time of each test of `make test` on two cores, written by `make test-times`; xtask/time_budget.py adds them up.
 # stage, seconds, cases, test
 """
-# Of the twelve minutes of `make test`, two are for the linters, the fuzzers and the simulator's seeds.
-BUDGET_SECONDS = 1000
+# In seconds of the slow machine of docs/decisions/building.md. The linters, the fuzzers and the seeds come on top.
+BUDGET_SECONDS = 1020
 # The stages run one after the other. This is how many tests of each run at once on two cores.
 AT_ONCE = {"unit": 2, "clusters": 2, "parallel": 6, "alone": 1}
 # A test that takes this much longer than its record, as a factor and in seconds, is pointed out.

@@ -76,6 +76,7 @@ def test_an_object_shows_its_metadata_and_the_beginning_of_its_text_and_its_tags
     assert s3.get_object_tagging(**note)["TagSet"] == []
 
 
+@pytest.mark.long
 def test_metadata_is_changed_and_all_else_of_the_object_stays(server, tab):
     s3, note = server.client(), {"Bucket": "described", "Key": "a b+ü?"}
     s3.create_bucket(Bucket="described")

@@ -103,6 +103,7 @@ def answers(server: Server) -> dict:
     return {int(status): int(count) for status, count in found}
 
 
+@pytest.mark.long
 def test_goodput_stays_under_overload_and_all_is_as_usual_soon_after(tmp_path):
     server = Server(tmp_path / "server", 3)
     server.start()

@@ -63,6 +63,7 @@ def test_a_leader_that_is_cut_off_is_replaced_without_an_error(net, how):
     assert net.status()["meta"]["term"] == term, "elections without end"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", variants(["deafen"], ["cut_off", "silence"]))
 def test_a_chunkserver_that_is_cut_off_is_not_noticed(net, how):
     load, ledger, client = through(net, lambda: getattr(net, how)("chunk-2"), f"chunk-{how}")

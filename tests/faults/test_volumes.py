@@ -111,6 +111,7 @@ class Zombie:
         return told
 
 
+@pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.parametrize("under", [pytest.param("load", marks=pytest.mark.long), "reads"])
 def test_take_over_from_an_owner_that_is_paused(tmp_path, under):
