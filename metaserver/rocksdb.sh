@@ -31,7 +31,7 @@ case $(uname -m) in
 esac
 
 mkdir -p "$1"
-rules=$(grep -E '^(plain|unused) ' metaserver/rocksdb-sources.txt)
+rules=$(grep -E '^(optimised|plain|unused) ' metaserver/rocksdb-sources.txt)
 # Other flags or rules make another library.
 out=$(cd "$1" && pwd)/$(version_of librocksdb-sys)-$(echo "${flags[@]}" "$rules" | sha256sum | head -c 8)
 if [ -f "$out/librocksdb.a" ]; then
