@@ -6,6 +6,7 @@
 //! - `sharing`: threads share state only through the types that are made for it;
 //! - `words`: files and types carry standard terms;
 //! - `bindings`: each `let` binds one value;
+//! - `counters`: counters in rows change only through the functions that check them;
 //! - `references`: comments point to no project page outside the repository;
 //! - `sources`: every file opens with a module header, holds no unfinished code, is not too long;
 //! - `reach`: every source file is reached from a program or a library.
@@ -27,6 +28,8 @@ mod sharing;
 mod words;
 
 mod bindings;
+
+mod counters;
 
 mod references;
 
@@ -93,6 +96,7 @@ pub fn run(root: &Path) -> Result<Report, workspace::LoadError> {
     sharing::check(&workspace, &mut findings);
     words::check(&workspace, &mut findings);
     bindings::check(&workspace, &mut findings);
+    counters::check(&workspace, &mut findings);
     references::check(&workspace, &mut findings);
     sources::check(&workspace, &mut findings);
     reach::check(&workspace, &mut findings);

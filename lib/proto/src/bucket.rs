@@ -182,25 +182,16 @@ pub struct AccountQuota {
 impl Usage {
     /// Current and old versions, without delete markers.
     pub fn versions(self) -> u64 {
-        self.objects + self.old_versions
+        self.objects.saturating_add(self.old_versions)
     }
 
     #[must_use]
     pub fn plus(self, other: Usage) -> Usage {
-        self.combine(other, u64::saturating_add)
-    }
-
-    #[must_use]
-    pub fn minus(self, other: Usage) -> Usage {
-        self.combine(other, u64::saturating_sub)
-    }
-
-    fn combine(self, other: Usage, by: fn(u64, u64) -> u64) -> Usage {
         Usage {
-            bytes: by(self.bytes, other.bytes),
-            objects: by(self.objects, other.objects),
-            old_versions: by(self.old_versions, other.old_versions),
-            delete_markers: by(self.delete_markers, other.delete_markers),
+            bytes: self.bytes.saturating_add(other.bytes),
+            objects: self.objects.saturating_add(other.objects),
+            old_versions: self.old_versions.saturating_add(other.old_versions),
+            delete_markers: self.delete_markers.saturating_add(other.delete_markers),
         }
     }
 }

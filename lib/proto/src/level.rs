@@ -30,10 +30,11 @@
 //! | 22 | remotes in other S3 stores; backups into them, and restores |
 //! | 23 | storage classes in remotes; the metadata's backup has a copy in one |
 //! | 24 | a copy of a bucket keeps the restrictions of its source; a drill knows its clones by their rows, not by their names; counters saturate |
+//! | 25 | all counters in rows saturate in both directions, and the cluster's row records each of them |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 24;
+pub const CURRENT: u64 = 25;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -124,7 +125,9 @@ pub const TIERING: u64 = 23;
 pub const BUCKET_COPIES: u64 = 24;
 /// From this level on a drill clones datasets of any name, and a name that ends in `.drill` is mirrored as any other.
 pub const DRILL_NAMES: u64 = 24;
-/// From this level on no stored counter wraps, and the cluster's row records one that has saturated.
+/// From this level on no stored counter wraps below zero, and the cluster's row records some of those that have saturated.
 pub const SATURATING_COUNTERS: u64 = 24;
+/// From this level on no stored counter wraps at all, and the cluster's row records any that has saturated.
+pub const ALL_COUNTERS_CHECKED: u64 = 25;
 /// The level of the one release whose mounts do not say which level they know.
 pub const OF_FIRST_MOUNTS: u64 = 12;

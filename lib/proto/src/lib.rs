@@ -14,6 +14,7 @@ pub mod chunk;
 pub mod class;
 pub mod codec;
 pub mod command_checksum;
+pub mod counter;
 pub mod disk;
 pub mod drill_names;
 pub mod effects;

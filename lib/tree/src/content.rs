@@ -12,6 +12,7 @@
 
 use std::ops::Range;
 
+use proto::counter::StoredCounter;
 use proto::level;
 use proto::meta::NewBody;
 use proto::tree::change::{Allocate, Caller, Changed, Rewrite, Write};
@@ -167,7 +168,8 @@ pub(crate) fn new_piece(tree: &mut Tree<'_>, start: u64, body: &NewBody) -> Resu
 
 /// Adds a piece where the file has none.
 pub(crate) fn insert(tree: &mut Tree<'_>, file: &mut Inode, piece: &Piece) -> Result<()> {
-    file.node.attributes.stored_bytes += piece.len;
+    file.node.attributes.stored_bytes =
+        tree.rows.raised(StoredCounter::FileBytes, file.node.attributes.stored_bytes, piece.len);
     tree.put(&key_of(file.number(), piece), piece)
 }
 
@@ -235,7 +237,7 @@ pub(crate) fn punch(tree: &mut Tree<'_>, file: &mut Inode, range: Range<u64>, ma
     let count = found.len();
     let removed = cut_out(tree, file.number(), found, range)?;
     file.node.attributes.stored_bytes =
-        tree.rows.lowered("stored bytes of a file", file.node.attributes.stored_bytes, removed);
+        tree.rows.lowered(StoredCounter::FileBytes, file.node.attributes.stored_bytes, removed);
     Ok(count)
 }
 

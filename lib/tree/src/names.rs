@@ -1,6 +1,7 @@
 //! Changing directories: create, link, remove and rename.
 
 use bytes::Bytes;
+use proto::counter::StoredCounter;
 use proto::tree::change::{Caller, Create, Dentry, Link, Remove, Rename, RenameMode};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, DentryRow, Directory, InodeRef, Node, Usage};
@@ -160,7 +161,8 @@ pub(crate) fn link(tree: &mut Tree<'_>, caller: &Caller, link: &Link) -> Result<
         inode.save_dentry(tree, inode.parent, &inode.name)?;
         tree.put(&keys::named(keys::LINK, &[link.inode, inode.parent], &inode.name), &())?;
     }
-    inode.node.attributes.links += 1;
+    inode.node.attributes.links =
+        tree.rows.raised(StoredCounter::FileNames, inode.node.attributes.links.into(), 1) as u32;
     inode.mark_changed(tree);
     add_name(tree, &link.at, &mut inode)?;
     Ok(inode)
@@ -281,7 +283,7 @@ pub(crate) fn unlink(tree: &mut Tree<'_>, at: &Dentry, mut inode: Inode) -> Resu
     inode.node.attributes.links = if inode.is_directory() {
         0
     } else {
-        tree.rows.lowered("names of a file", inode.node.attributes.links.into(), 1) as u32
+        tree.rows.lowered(StoredCounter::FileNames, inode.node.attributes.links.into(), 1) as u32
     };
     if inode.has_entries() {
         tree.put(&inode.key(keys::REMOVAL), &())?;
@@ -338,9 +340,10 @@ fn count_entry(tree: &mut Tree<'_>, at: &Dentry, child: &Inode, step: i32, delta
     }
     let mut parent = Inode::load(tree, at.parent)?;
     let directory = parent.node.directory.as_mut().ok_or(Errno::Io)?;
-    directory.entries = directory.entries.saturating_add_signed(step.into());
+    directory.entries = tree.rows.changed(StoredCounter::DirectoryEntries, directory.entries, step.into());
     if child.is_directory() {
-        parent.node.attributes.links = parent.node.attributes.links.saturating_add_signed(step);
+        let links = &mut parent.node.attributes.links;
+        *links = tree.rows.changed(StoredCounter::Subdirectories, (*links).into(), step.into()) as u32;
     }
     parent.mark_modified(tree);
     usage::charge(tree, parent, delta)

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use proto::counter::StoredCounter;
 use proto::tree::query::Poll;
 use proto::tree::rows::{OrphanRow, Piece};
 
@@ -78,7 +79,8 @@ pub(crate) fn purge(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
         } else if orphan.row.snapshot_bytes > 0 {
             let found = (tree.head.snapshot_bytes - held_before).min(orphan.row.snapshot_bytes);
             tree.release_bytes(found);
-            tree.put(&orphan.key, &OrphanRow { snapshot_bytes: orphan.row.snapshot_bytes - found, ..orphan.row })?;
+            let snapshot_bytes = tree.rows.lowered(StoredCounter::SnapshotBytes, orphan.row.snapshot_bytes, found);
+            tree.put(&orphan.key, &OrphanRow { snapshot_bytes, ..orphan.row })?;
         }
     }
     Ok(left < budget)

@@ -1,6 +1,7 @@
 //! What a tree needs of the place that keeps it.
 
 use proto::bucket::SettingEntry;
+use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
 use proto::refusal::Refusal;
 use proto::rows::{ExtentRow, Versioning};
@@ -103,9 +104,22 @@ pub trait Rows {
     /// The result of the operation depends on this unit.
     fn note_read(&self, _unit: u64) {}
 
-    /// A stored counter less `amount`, and never below zero. The metaserver reports one that would fall below under its name.
-    fn lowered(&self, _name: &'static str, value: u64, amount: u64) -> u64 {
-        value.saturating_sub(amount)
+    /// Returns a stored counter after it is raised or lowered by `amount`. The metaserver also reports one that reaches a bound.
+    fn counted(&self, counter: StoredCounter, direction: Direction, value: u64, amount: u64) -> u64 {
+        counter.step(direction, value, amount, self.feature_level()).value
+    }
+
+    fn raised(&self, counter: StoredCounter, value: u64, amount: u64) -> u64 {
+        self.counted(counter, Direction::Up, value, amount)
+    }
+
+    fn lowered(&self, counter: StoredCounter, value: u64, amount: u64) -> u64 {
+        self.counted(counter, Direction::Down, value, amount)
+    }
+
+    /// Raises a counter by a positive `change`, and lowers it by a negative one.
+    fn changed(&self, counter: StoredCounter, value: u64, change: i64) -> u64 {
+        self.counted(counter, if change < 0 { Direction::Down } else { Direction::Up }, value, change.unsigned_abs())
     }
 }
 

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use proto::counter::StoredCounter;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{OldRow, Piece, SnapshotRow, TreeRow, Usage};
 use proto::{Encodable, level};
@@ -266,13 +267,13 @@ impl Tree<'_> {
     /// Counts bytes that stay only for snapshots. Returns what the caller stores and later passes to [`Tree::release_bytes`].
     pub(crate) fn hold_bytes(&mut self, bytes: u64) -> u64 {
         let counted = if self.rows.feature_level() >= level::TENANTS { bytes } else { 0 };
-        self.head.snapshot_bytes = self.head.snapshot_bytes.saturating_add(counted);
+        self.head.snapshot_bytes = self.rows.raised(StoredCounter::SnapshotBytes, self.head.snapshot_bytes, counted);
         self.grown_bytes = self.grown_bytes.saturating_add_unsigned(counted);
         counted
     }
 
     pub(crate) fn release_bytes(&mut self, bytes: u64) {
-        self.head.snapshot_bytes = self.head.snapshot_bytes.saturating_sub(bytes);
+        self.head.snapshot_bytes = self.rows.lowered(StoredCounter::SnapshotBytes, self.head.snapshot_bytes, bytes);
         self.grown_bytes = self.grown_bytes.saturating_sub_unsigned(bytes);
     }
 

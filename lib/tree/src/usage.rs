@@ -1,5 +1,6 @@
 //! Usage and quotas. Every directory holds the totals of its subtree, so `du` is one lookup and a change costs its depth.
 
+use proto::counter::StoredCounter;
 use proto::tree::change::SetQuota;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Usage;
@@ -35,10 +36,15 @@ pub(crate) fn charge(tree: &mut Tree<'_>, mut inode: Inode, delta: Usage) -> Res
             tree.charged.entry(number).or_insert(directory.usage);
         }
         // Sparse files can add up to more than 2^63 bytes.
-        directory.usage.bytes = directory.usage.bytes.checked_add(delta.bytes).ok_or(Errno::NoSpace)?;
-        directory.usage.files += delta.files;
-        directory.usage.directories += delta.directories;
-        directory.usage.hole_bytes += delta.hole_bytes;
+        directory.usage.bytes.checked_add(delta.bytes).ok_or(Errno::NoSpace)?;
+        let changed =
+            |value: i64, change| tree.rows.changed(StoredCounter::DirectoryUsage, value as u64, change) as i64;
+        directory.usage = Usage {
+            bytes: changed(directory.usage.bytes, delta.bytes),
+            files: changed(directory.usage.files, delta.files),
+            directories: changed(directory.usage.directories, delta.directories),
+            hole_bytes: changed(directory.usage.hole_bytes, delta.hole_bytes),
+        };
         inode.save_counters(tree)?;
         if number == ROOT {
             tree.grown_bytes = tree.grown_bytes.saturating_add(delta.bytes);

@@ -1,6 +1,7 @@
 //! Extended attributes.
 
 use bytes::Bytes;
+use proto::counter::StoredCounter;
 use proto::level;
 use proto::tree::change::SetXattr;
 use proto::tree::errno::Errno;
@@ -77,7 +78,9 @@ pub(crate) fn put(tree: &mut Tree<'_>, inode: &mut Inode, name: &[u8], value: By
     require(!name.contains(&0), Errno::Invalid)?;
     require(value.len() <= LEN_MAX, Errno::ValueTooLarge)?;
     if get(tree, inode, name)?.is_none() {
-        inode.node.xattr_name_bytes += name.len() as u32 + 1;
+        inode.node.xattr_name_bytes =
+            tree.rows.raised(StoredCounter::XattrBytes, inode.node.xattr_name_bytes.into(), name.len() as u64 + 1)
+                as u32;
         require(inode.node.xattr_name_bytes as usize <= LEN_MAX, Errno::NoSpace)?;
     }
     tree.put(&key_of(inode, name), &XattrRow { value })
@@ -87,7 +90,7 @@ pub(crate) fn put(tree: &mut Tree<'_>, inode: &mut Inode, name: &[u8], value: By
 pub(crate) fn remove(tree: &mut Tree<'_>, inode: &mut Inode, name: &[u8]) -> Result<()> {
     let listed_bytes = inode.node.xattr_name_bytes.into();
     inode.node.xattr_name_bytes =
-        tree.rows.lowered("extended attributes of a file", listed_bytes, name.len() as u64 + 1) as u32;
+        tree.rows.lowered(StoredCounter::XattrBytes, listed_bytes, name.len() as u64 + 1) as u32;
     tree.delete(&key_of(inode, name))
 }
 

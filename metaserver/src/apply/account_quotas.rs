@@ -4,6 +4,7 @@
 //! account's flat buckets and, for a tenant, of its trees and volumes.
 
 use proto::bucket::{Usage, UsageRow};
+use proto::counter::StoredCounter;
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::volume::VolumeRow;
@@ -11,6 +12,7 @@ use tree::rows::OwnerQuota;
 use types::volume::account_of;
 
 use super::context::{Applied, refuse};
+use super::counters::Counters;
 use super::txn::Txn;
 use crate::store::StoreFault;
 
@@ -31,13 +33,16 @@ pub(super) fn of_owner(txn: &Txn<'_>, account: &str) -> Result<Option<OwnerQuota
 
 /// Counts a change of a flat bucket.
 pub(super) fn change_flat(txn: &mut Txn<'_>, account: &str, before: Usage, after: Usage) -> Result<Fit, StoreFault> {
-    change(txn, account, |row| row.usage = row.usage.plus(after).minus(before))
+    change(txn, account, |row, counters| {
+        row.usage = counters.replaced_usage(StoredCounter::AccountUsage, row.usage, before, after);
+    })
 }
 
 /// Counts that something in a tree or volume has `after` bytes in place of `before`.
 pub(super) fn change_other(txn: &mut Txn<'_>, account: &str, before: u64, after: u64) -> Result<Fit, StoreFault> {
-    change(txn, account, |row| {
-        row.other_bytes = row.other_bytes.map(|bytes| bytes.saturating_add(after).saturating_sub(before));
+    change(txn, account, |row, counters| {
+        row.other_bytes =
+            row.other_bytes.map(|bytes| counters.replaced(StoredCounter::AccountUsage, bytes, before, after));
     })
 }
 
@@ -76,11 +81,11 @@ pub(super) fn admit_snapshot(txn: &Txn<'_>, volume: &str) -> Applied {
     Ok(())
 }
 
-fn change(txn: &mut Txn<'_>, account: &str, edit: impl FnOnce(&mut UsageRow)) -> Result<Fit, StoreFault> {
+fn change(txn: &mut Txn<'_>, account: &str, edit: impl FnOnce(&mut UsageRow, &Counters)) -> Result<Fit, StoreFault> {
     let key = keys::account_usage(account);
     let Some(mut row) = txn.get::<UsageRow>(&key)? else { return Ok(Fit::Within) };
     let before = row.limited_usage();
-    edit(&mut row);
+    edit(&mut row, &txn.counters);
     txn.put(key, &row);
     Ok(if row.quota.allows(before, row.limited_usage()) { Fit::Within } else { Fit::Beyond })
 }

@@ -3,6 +3,7 @@
 //! Blobs beyond the bound wait in a queue, from which the leader has them released page by page. A queued blob keeps its
 //! row, its references and its count, as if the deleted row still named it.
 
+use proto::counter::StoredCounter;
 use proto::meta::ReleaseBlobs;
 use proto::rows::{BodyRow, QueuedBlobRow};
 use proto::{keys, level};
@@ -35,7 +36,8 @@ impl Releases {
         if self.is_spent() && env.level >= level::BOUNDED_DELETES {
             let key = keys::queued_blob(env.partition, blob);
             let queued: QueuedBlobRow = txn.get(&key)?.unwrap_or_default();
-            txn.put(key, &QueuedBlobRow { references: queued.references + 1 });
+            let references = txn.counters.raised(StoredCounter::BlobReferences, queued.references, 1);
+            txn.put(key, &QueuedBlobRow { references });
             return Ok(1);
         }
         let extent_count = release_blob(txn, env, blob)?;

@@ -6,6 +6,7 @@
 
 use platform::injected::InjectedBug;
 use proto::bucket::{Usage, UsageRow};
+use proto::counter::StoredCounter;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
 use proto::{keys, level};
@@ -131,10 +132,11 @@ impl<'a, 'store> BucketRows<'a, 'store> {
     /// Adds a row at a free place.
     pub fn insert(&mut self, version: &StoredVersion) -> Applied {
         if self.is_counted(&version.place) {
-            self.totals.usage = self.totals.usage.plus(version.usage());
+            self.count_usage(Usage::default(), version.usage());
         }
         if let Some(lock) = &version.row.meta.lock {
-            self.totals.holds += u64::from(lock.is_held());
+            self.totals.holds =
+                self.txn.counters.raised(StoredCounter::Holds, self.totals.holds, lock.is_held().into());
             self.totals.locked_until_clock_ms = self.totals.locked_until_clock_ms.max(lock.retention.until_clock_ms);
         }
         if self.bucket.kind() == BucketKind::Flat {
@@ -179,7 +181,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
     /// Adds a part at a free place; `upload` is the key of its upload's row.
     pub fn insert_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Applied {
         if self.is_counted(upload) {
-            self.totals.usage.bytes = self.totals.usage.bytes.saturating_add(part.size);
+            self.count_usage(Usage::default(), Usage { bytes: part.size, ..Usage::default() });
         }
         self.history.put(self.txn, self.env, place, proto::encode(part))
     }
@@ -187,7 +189,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
     /// Removes a part's row. Its blobs pass to the caller.
     pub fn take_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Applied {
         if self.is_counted(upload) {
-            self.totals.usage.bytes = self.totals.usage.bytes.saturating_sub(part.size);
+            self.count_usage(Usage { bytes: part.size, ..Usage::default() }, Usage::default());
         }
         if self.history.delete(self.txn, self.env, place)? == Fate::Kept {
             references::share(self.txn, self.env, &part.body)?;
@@ -208,9 +210,17 @@ impl<'a, 'store> BucketRows<'a, 'store> {
 
     /// Adds what the first count has found before `next`, or up to the end.
     pub fn note_counted(&mut self, found: Usage, next: Option<Vec<u8>>) {
-        self.totals.usage = self.totals.usage.plus(found);
+        self.count_usage(Usage::default(), found);
         self.totals.is_counted = next.is_none();
         self.totals.counted_upto = next.unwrap_or_default().into();
+    }
+
+    fn count_usage(&mut self, removed: Usage, added: Usage) {
+        // At a feature level without a usage row, the totals start from zero for each command and are not stored.
+        if self.settled.is_some() {
+            self.totals.usage =
+                self.txn.counters.replaced_usage(StoredCounter::BucketUsage, self.totals.usage, removed, added);
+        }
     }
 
     fn is_counted(&self, place: &[u8]) -> bool {
@@ -219,10 +229,10 @@ impl<'a, 'store> BucketRows<'a, 'store> {
 
     fn take_out(&mut self, version: &StoredVersion) -> Applied<Fate> {
         if self.is_counted(&version.place) {
-            self.totals.usage = self.totals.usage.minus(version.usage());
+            self.count_usage(version.usage(), Usage::default());
         }
         let removed = u64::from(version.row.meta.lock.is_some_and(|lock| lock.is_held()));
-        self.totals.holds = self.txn.counters.lowered_since_upgrade("holds in a bucket", self.totals.holds, removed);
+        self.totals.holds = self.txn.counters.lowered(StoredCounter::Holds, self.totals.holds, removed);
         self.history.delete(self.txn, self.env, version.place.clone())
     }
 

@@ -219,10 +219,10 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>>
         sites::registration::follow(txn, env, mirrored, &outcome)?;
     }
     events::record(txn, env, command, &outcome)?;
-    if let Some(name) = txn.counters.saturated()
+    if let Some(counter) = txn.counters.saturated()
         && let Some(cluster) = txn.get::<ClusterRow>(&keys::cluster())?
     {
-        let saturated_counter = Some(Box::new(SaturatedCounter { name: name.into(), unix_ms: env.now_ms }));
+        let saturated_counter = Some(Box::new(SaturatedCounter { name: counter.name().into(), unix_ms: env.now_ms }));
         txn.put(keys::cluster(), &ClusterRow { saturated_counter, ..cluster });
     }
     Ok(outcome)

@@ -1,6 +1,7 @@
 //! References from blobs to chunks: they appear and go in the same batch as what needs them.
 
 use platform::injected::InjectedBug;
+use proto::counter::StoredCounter;
 use proto::keys::{self, Counter};
 use proto::meta::{MoveExtents, NewBody};
 use proto::outcome::Counted;
@@ -52,7 +53,8 @@ pub(super) fn share(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<(), 
 pub(super) fn share_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<(), Stop> {
     let key = keys::blob(env.partition, blob);
     let Some(row) = txn.get::<BlobRow>(&key)? else { return refuse(Refusal::Chunk, "a blob is missing") };
-    txn.put(key, &BlobRow { shares: row.shares + 1, ..row });
+    let shares = txn.counters.raised(StoredCounter::BlobReferences, row.shares, 1);
+    txn.put(key, &BlobRow { shares, ..row });
     Ok(())
 }
 
@@ -123,7 +125,7 @@ fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Resu
         return refuse(Refusal::Chunk, format!("chunk {chunk} cannot be referred to by this session at {end}"));
     }
     row.committed_len = row.committed_len.max(end);
-    row.live_bytes = row.live_bytes.saturating_add(extent.len);
+    row.live_bytes = txn.counters.raised(StoredCounter::ChunkBytes, row.live_bytes, extent.len);
     txn.put(keys::chunk(chunk), &row);
     txn.put_bytes(keys::reference(chunk, extent.offset, blob), Vec::new());
     Ok(())
@@ -134,7 +136,7 @@ fn unrefer(txn: &mut Txn<'_>, blob: BlobId, extent: &ExtentRow) -> Result<(), St
     let chunk = ChunkId(extent.chunk);
     txn.delete(keys::reference(chunk, extent.offset, blob));
     let mut row = chunk_row(txn, extent.chunk)?;
-    row.live_bytes = txn.counters.lowered("live bytes of a chunk", row.live_bytes, extent.len);
+    row.live_bytes = txn.counters.lowered(StoredCounter::ChunkBytes, row.live_bytes, extent.len);
     settle(txn, chunk, row)?;
     Ok(())
 }
@@ -185,7 +187,8 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
         return Ok(0);
     };
     if row.shares > 0 {
-        txn.put(key, &BlobRow { shares: row.shares - 1, ..row });
+        let shares = txn.counters.lowered(StoredCounter::BlobReferences, row.shares, 1);
+        txn.put(key, &BlobRow { shares, ..row });
         return Ok(0);
     }
     txn.delete(key);

@@ -6,6 +6,7 @@
 //! creation and the moment its index was stored. A clone keeps its base snapshot, nameless if that was deleted, and a
 //! deleted volume keeps the chunks of such snapshots.
 
+use proto::counter::StoredCounter;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::outcome::PageDone;
@@ -305,7 +306,7 @@ pub(super) fn note_held(txn: &mut Txn<'_>, env: &Env, body: &NoteHeldBytes) -> A
 
 /// Counts that a snapshot holds `after` bytes in place of `before`, even beyond the quota.
 fn count_held(txn: &mut Txn<'_>, row: &mut VolumeRow, before: u64, after: u64) -> Applied {
-    row.snapshot_bytes = row.snapshot_bytes.saturating_add(after).saturating_sub(before);
+    row.snapshot_bytes = txn.counters.replaced(StoredCounter::SnapshotBytes, row.snapshot_bytes, before, after);
     account_quotas::change_other(txn, account_of(&row.name), before, after)?;
     Ok(())
 }
@@ -346,7 +347,7 @@ pub(super) fn make_clone(
     mut snapshot: SnapshotRow,
     row: VolumeRow,
 ) -> Applied<VolumeRow> {
-    snapshot.clones += 1;
+    snapshot.clones = txn.counters.raised(StoredCounter::SnapshotClones, snapshot.clones.into(), 1) as u32;
     txn.put(keys::snapshot(parent.id, snapshot.number), &snapshot);
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
     let name = if snapshot.is_internal() { parent.name.clone() } else { format!("{}@{}", parent.name, snapshot.name) };
@@ -391,7 +392,7 @@ pub(super) fn let_go(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow) -> Resul
     (row.is_alone, row.is_flattening, row.borrowed) = (false, false, 0);
     let key = keys::snapshot(base.volume, base.snapshot);
     let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else { return Ok(()) };
-    snapshot.clones = txn.counters.lowered("clones of a snapshot", snapshot.clones.into(), 1) as u32;
+    snapshot.clones = txn.counters.lowered(StoredCounter::SnapshotClones, snapshot.clones.into(), 1) as u32;
     if snapshot.hidden && !snapshot.is_needed() {
         txn.delete(key);
         has_to_sweep(txn, env, base.volume)?;

@@ -1,12 +1,14 @@
 //! The queues and names of blobs in remotes, as far as any command that writes or removes an object touches them.
 
 use proto::class;
+use proto::counter::StoredCounter;
 use proto::keys::{self, table};
 use proto::remote::tiering::{Amount, FreedName, TierEntry, TierRow};
 use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRow, ClusterRow, ObjectRow};
 use types::ids::{BlobId, Partition};
 
+use super::counters::Counters;
 use super::txn::Txn;
 use crate::store::StoreFault;
 
@@ -32,7 +34,9 @@ impl Queue {
     pub fn add(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
         let key = self.key(entry);
         if txn.get_bytes(&key)?.is_none() {
-            update(txn, entry.place.remote, |tier| self.amount(tier).add(entry.place.len))?;
+            update_counters(txn, entry.place.remote, |tier, counters| {
+                counters.add_blob(self.amount(tier), entry.place.len)
+            })?;
         }
         txn.put(key, &entry);
         Ok(())
@@ -41,10 +45,14 @@ impl Queue {
     pub fn remove(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
         let Some(found) = txn.get::<TierEntry>(&self.key(entry))? else { return Ok(()) };
         txn.delete(self.key(entry));
-        update(txn, entry.place.remote, |tier| {
-            self.amount(tier).remove(found.place.len);
+        update_counters(txn, entry.place.remote, |tier, counters| {
+            counters.remove_blob(self.amount(tier), found.place.len);
             if !matches!(self, Queue::Move) {
-                tier.fetched_bytes = if tier.to_fetch.count == 0 { 0 } else { tier.fetched_bytes + found.place.len };
+                tier.fetched_bytes = if tier.to_fetch.count == 0 {
+                    0
+                } else {
+                    counters.raised(StoredCounter::ColdData, tier.fetched_bytes, found.place.len)
+                };
             }
         })
     }
@@ -62,9 +70,18 @@ impl Queue {
 }
 
 pub(crate) fn update(txn: &mut Txn<'_>, remote: u64, change: impl FnOnce(&mut TierRow)) -> Result<(), StoreFault> {
+    update_counters(txn, remote, |tier, _| change(tier))
+}
+
+/// Like [`update`], for a change of the tier's counters.
+pub(super) fn update_counters(
+    txn: &mut Txn<'_>,
+    remote: u64,
+    change: impl FnOnce(&mut TierRow, &Counters),
+) -> Result<(), StoreFault> {
     let key = keys::remotes::of_remote(table::TIER, remote);
     if let Some(mut tier) = txn.get::<TierRow>(&key)? {
-        change(&mut tier);
+        change(&mut tier, &txn.counters);
         txn.put(key, &tier);
     }
     Ok(())
@@ -105,7 +122,7 @@ pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) ->
 pub(super) fn release(txn: &mut Txn<'_>, place: RemotePlace) -> Result<(), StoreFault> {
     txn.delete(keys::remotes::of_tier(table::TIER_NAME, place.remote, &[place.name]));
     free(txn, place.remote, FreedName { name: place.name, piece_count: place.piece_count() });
-    update(txn, place.remote, |tier| tier.stored.remove(place.len))
+    update_counters(txn, place.remote, |tier, counters| counters.remove_blob(&mut tier.stored, place.len))
 }
 
 pub(super) fn free(txn: &mut Txn<'_>, remote: u64, freed: FreedName) {

@@ -2,6 +2,7 @@
 
 use platform::injected::InjectedBug;
 use proto::bucket::UsageRow;
+use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BucketKind, ExtentRow};
@@ -115,8 +116,8 @@ impl Rows for TreeRows<'_, '_> {
         self.txn.injected(InjectedBug::KeptRowUnindexed)
     }
 
-    fn lowered(&self, name: &'static str, value: u64, amount: u64) -> u64 {
-        self.txn.counters.lowered_since_upgrade(name, value, amount)
+    fn counted(&self, counter: StoredCounter, direction: Direction, value: u64, amount: u64) -> u64 {
+        self.txn.counters.checked(counter, direction, value, amount)
     }
 
     fn note_read(&self, unit: u64) {

@@ -1,5 +1,6 @@
 //! Finds, checks and stores the rows of volumes, for the commands on volumes and on their snapshots.
 
+use proto::counter::StoredCounter;
 use proto::keys;
 use proto::level;
 use proto::refusal::Refusal;
@@ -100,7 +101,7 @@ pub(super) fn give_back(txn: &mut Txn<'_>, volume: u64, id: ChunkId) -> Result<(
     };
     txn.delete(key);
     let mut row = chunk_row(txn, id.0)?;
-    row.live_bytes = row.live_bytes.saturating_sub(taken.bytes);
+    row.live_bytes = txn.counters.lowered(StoredCounter::JournalBytes, row.live_bytes, taken.bytes);
     settle(txn, id, row)?;
     Ok(())
 }

@@ -330,7 +330,9 @@ pub fn references_with_copies(meta: &impl Metadata, bucket: u64) -> Vec<String> 
     let mut out = without_parent(meta);
     for (_, value) in rows(meta, keys::cluster()[0]).into_iter().filter(|(key, _)| *key == keys::cluster()) {
         let cluster: ClusterRow = proto::decode(&value).expect("the cluster's row");
-        out.extend(cluster.saturated_counter.map(|counter| format!("the count of {} fell below zero", counter.name)));
+        out.extend(
+            cluster.saturated_counter.map(|counter| format!("the count of {} has left its range", counter.name)),
+        );
     }
     // A blob's number is unique in its partition: the key after the table byte.
     let blobs: BTreeMap<Vec<u8>, BlobRow> = rows(meta, table::BLOB)

@@ -345,3 +345,29 @@ fn a_let_may_not_pack_several_values() {
         assert_eq!(tree.findings(), Vec::<String>::new(), "{code}");
     }
 }
+
+#[test]
+fn a_stored_counter_changes_only_through_its_checks() {
+    let tree = Tree::new("counters");
+    let row =
+        "struct Row { #[prost(uint64, tag = \"1\")] pub holds: u64, #[prost(uint64, tag = \"2\")] pub epoch: u64 }";
+    tree.write("lib/proto/src/lib.rs", &format!("//! P.\n{row}\n"));
+    let is_refused = |code: &str| {
+        let checked = "counters.lowered(StoredCounter::Holds, self.row.holds.into(), 1);";
+        tree.write("metaserver/src/apply/mod.rs", &format!("//! A.\nfn f() {{ {checked} {code} }}\n"));
+        tree.findings().iter().any(|finding| finding.contains("is changed unchecked"))
+    };
+    for code in [
+        "row.holds -= 1;",
+        "row.holds += 1;",
+        "row.epoch -= 1;",
+        "self.row.holds = self.row.holds.saturating_sub(1);",
+        "put(Row { holds: row.holds + 1, ..row });",
+        "let holds = row.holds - 1;",
+    ] {
+        assert!(is_refused(code), "{code}");
+    }
+    for code in ["row.epoch += 1;", "let left = row.holds - 1;", "self.budget -= 1;", "row.holds = 0;"] {
+        assert!(!is_refused(code), "{code}");
+    }
+}

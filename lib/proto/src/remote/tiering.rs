@@ -171,16 +171,6 @@ pub struct ArchiveState {
     pub day_ms: u64,
 }
 
-impl Amount {
-    pub fn add(&mut self, bytes: u64) {
-        (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
-    }
-
-    pub fn remove(&mut self, bytes: u64) {
-        (self.count, self.bytes) = (self.count.saturating_sub(1), self.bytes.saturating_sub(bytes));
-    }
-}
-
 impl ArchiveState {
     pub fn is_readable(self) -> bool {
         self.until_ms.is_some() && !self.is_ongoing

@@ -104,7 +104,7 @@ pub struct ClusterRow {
     /// Since feature level 23.
     #[prost(message, repeated, tag = "16")]
     pub remote_classes: Vec<RemoteClass>,
-    /// The last counter that would have fallen below zero. Since feature level 24.
+    /// The last counter that would have left its range. Since feature level 24.
     #[prost(message, optional, boxed, tag = "17")]
     pub saturated_counter: Option<Box<SaturatedCounter>>,
 }

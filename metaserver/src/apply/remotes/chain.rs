@@ -1,5 +1,6 @@
 //! The backups of one dataset: the internal snapshot of the last one, that of the one under way, and their commit.
 
+use proto::counter::StoredCounter;
 use proto::keys::{self, table};
 use proto::refusal::Refusal;
 use proto::remote::change::{BeginBackup, CommitBackup, SaveCheckpoint};
@@ -162,7 +163,8 @@ fn hold(txn: &mut Txn<'_>, env: &Env, remote: u64, chain: &ChainRow, request: u6
             };
             volume_rows::save(txn, env, &mut volume);
             let number = snapshot.number;
-            txn.put(keys::snapshot(volume.id, number), &SnapshotRow { backups: snapshot.backups + 1, ..snapshot });
+            let backups = txn.counters.raised(StoredCounter::SnapshotBackups, snapshot.backups.into(), 1) as u32;
+            txn.put(keys::snapshot(volume.id, number), &SnapshotRow { backups, ..snapshot });
             Ok(number)
         }
         DatasetKind::Bucket | DatasetKind::Tree => {
@@ -187,7 +189,8 @@ pub(super) fn release(txn: &mut Txn<'_>, env: &Env, remote: u64, id: ChainId, sn
         let key = keys::snapshot(id.local, snapshot);
         let Some(row) = txn.get::<SnapshotRow>(&key)? else { return Ok(()) };
         let pin = row.pin();
-        txn.put(key, &SnapshotRow { backups: row.backups.saturating_sub(1), ..row });
+        let backups = txn.counters.lowered(StoredCounter::SnapshotBackups, row.backups.into(), 1) as u32;
+        txn.put(key, &SnapshotRow { backups, ..row });
         return snapshots::set_pin(txn, env, id.local, snapshot, pin);
     }
     let is_in_trash = txn.get::<TrashRow>(&keys::trash(env.partition, id.local))?.is_some_and(|row| !row.purging);

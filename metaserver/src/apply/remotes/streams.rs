@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use proto::bucket::{ConfigureBucket, SettingKind};
+use proto::counter::StoredCounter;
 use proto::keys::{self, table};
 use proto::level;
 use proto::outcome::Progress;
@@ -111,18 +112,16 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, remote: u64, body: &ChangeStr
             let key = retry_key(&stream, retry);
             let retry = RetryRow { noted_clock_ms: env.clock_ms, ..retry.clone() };
             let due_ms = retry.due_clock_ms(&stream);
-            stream.failed_count += u64::from(retry.refused.is_some() && txn.get_bytes(&key)?.is_none());
+            let is_new_failure = retry.refused.is_some() && txn.get_bytes(&key)?.is_none();
+            stream.failed_count =
+                txn.counters.raised(StoredCounter::FailedVersions, stream.failed_count, is_new_failure.into());
             stream.retry_clock_ms = Some(stream.retry_clock_ms.map_or(due_ms, |known_ms| known_ms.min(due_ms)));
             txn.put(key, &retry);
         }
         StreamChange::ClearRetry(retry) => {
             let key = retry_key(&stream, retry);
             let removed = u64::from(retry.refused.is_some() && txn.get_bytes(&key)?.is_some());
-            stream.failed_count = txn.counters.lowered_since_upgrade(
-                "versions whose replication has failed",
-                stream.failed_count,
-                removed,
-            );
+            stream.failed_count = txn.counters.lowered(StoredCounter::FailedVersions, stream.failed_count, removed);
             txn.delete(key);
         }
         StreamChange::ScheduleRetries(clock_ms) => {
@@ -166,7 +165,7 @@ fn set_rules(
         Some(stream) => stream,
         None => {
             let mut row = registry::row(txn, remote)?;
-            row.stream_count += 1;
+            row.stream_count = txn.counters.raised(StoredCounter::Streams, row.stream_count, 1);
             if row.stream_count > STREAMS_MAX {
                 return refuse(Refusal::BucketState, format!("At most {STREAMS_MAX} buckets replicate to one remote."));
             }
@@ -277,8 +276,7 @@ fn delete_page(txn: &mut Txn<'_>, stream: &StreamRow) -> Applied<Progress> {
     let mut failed_count = stream.failed_count;
     for (key, value) in retries {
         let removed = u64::from(RetryRow::from_bytes(&value)?.refused.is_some());
-        failed_count =
-            txn.counters.lowered_since_upgrade("versions whose replication has failed", failed_count, removed);
+        failed_count = txn.counters.lowered(StoredCounter::FailedVersions, failed_count, removed);
         txn.delete(key);
     }
     if has_more {
@@ -287,8 +285,7 @@ fn delete_page(txn: &mut Txn<'_>, stream: &StreamRow) -> Applied<Progress> {
         txn.delete(keys::remotes::stream(stream.bucket, stream.remote));
         txn.delete(keys::remotes::stream_of_remote(stream.remote, stream.bucket));
         let remote = registry::row(txn, stream.remote)?;
-        let stream_count =
-            txn.counters.lowered_since_upgrade("buckets that replicate to a remote", remote.stream_count, 1);
+        let stream_count = txn.counters.lowered(StoredCounter::Streams, remote.stream_count, 1);
         registry::save(txn, &RemoteRow { stream_count, ..remote });
     }
     Ok(Progress { has_more })

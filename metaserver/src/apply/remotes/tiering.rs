@@ -211,7 +211,7 @@ fn commit_move(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, 
     txn.delete(key);
     Queue::Move.remove(txn, entry)?;
     txn.put(keys::remotes::of_tier(table::TIER_NAME, remote, &[name]), &entry);
-    tier_rows::update(txn, remote, |tier| tier.stored.add(entry.place.len))?;
+    tier_rows::update_counters(txn, remote, |tier, counters| counters.add_blob(&mut tier.stored, entry.place.len))?;
     keep_or_drop_copy(txn, env, entry, BlobRow { remote: Some(entry.place), ..blob })
 }
 

@@ -56,7 +56,7 @@ impl PlainAccount {
         let after = bucket.usage();
         let total = self.usage();
         let is_over_own = is_counted && exceeds(bucket.quota, before, after);
-        let is_over_total = is_counted && exceeds(self.quota, total, total.plus(after).minus(before));
+        let is_over_total = is_counted && exceeds(self.quota, total, without(total.plus(after), before));
         self.note(is_over_own, "bucket quota");
         self.note(is_over_total && !is_over_own, "account quota");
         require(!is_over_own && !is_over_total, Refusal::Quota)?;
@@ -73,6 +73,15 @@ impl PlainAccount {
 }
 
 /// Only growth is refused.
+fn without(total: Usage, part: Usage) -> Usage {
+    Usage {
+        bytes: total.bytes - part.bytes,
+        objects: total.objects - part.objects,
+        old_versions: total.old_versions - part.old_versions,
+        delete_markers: total.delete_markers - part.delete_markers,
+    }
+}
+
 fn exceeds(quota: Quota, before: Usage, after: Usage) -> bool {
     let limits = [(quota.bytes, before.bytes, after.bytes), (quota.objects, before.versions(), after.versions())];
     limits.into_iter().any(|(limit, before, after)| limit > 0 && after > before && after > limit)
