@@ -2,6 +2,8 @@
 //!
 //! One server has the lease of a remote, and does all work on it. Each folder imports only those below it in this list.
 
+pub mod leasing;
+
 pub mod backup;
 
 mod replication;
@@ -9,6 +11,8 @@ mod replication;
 pub mod tiering;
 
 pub mod metadata_copy;
+
+mod lease;
 
 mod remote_metadata;
 

@@ -15,10 +15,10 @@ use crate::remote::secrets::{RemoteSecrets, cannot_open};
 use crate::remote_metadata::RemoteMetadata;
 
 pub struct BackupContext {
-    pub(super) site: Rc<SiteContext>,
-    pub(super) secrets: RemoteSecrets,
+    pub(crate) site: Rc<SiteContext>,
+    pub(crate) secrets: RemoteSecrets,
     /// Makes this process's worker look at the remotes at once.
-    pub(super) changed: Notify,
+    pub(crate) changed: Notify,
 }
 
 impl BackupContext {
@@ -28,15 +28,15 @@ impl BackupContext {
         Rc::new(BackupContext { site: Rc::clone(site), secrets, changed: Notify::new() })
     }
 
-    pub(super) fn metadata(&self, remote: u64) -> RemoteMetadata {
+    pub(crate) fn metadata(&self, remote: u64) -> RemoteMetadata {
         RemoteMetadata { client: self.site.meta.0.clone(), remote, lease: 0 }
     }
 
-    pub(super) async fn remotes(&self) -> Result<RemoteList> {
+    pub(crate) async fn remotes(&self) -> Result<RemoteList> {
         self.metadata(0).ask(questions::Remotes).await
     }
 
-    pub(super) fn owner_of(&self, remote: &RemoteRow) -> RemoteOwner {
+    pub(crate) fn owner_of(&self, remote: &RemoteRow) -> RemoteOwner {
         RemoteOwner { cluster: self.site.cluster(), remote: remote.id }
     }
 

@@ -8,7 +8,7 @@
 
 pub mod operator;
 
-pub mod worker;
+pub(crate) mod worker;
 
 mod running;
 

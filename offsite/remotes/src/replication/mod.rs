@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use mirror::context::SiteContext;
 use platform::tasks::TaskHandle;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::remote::questions;
@@ -22,8 +21,7 @@ use proto::site::change::Nothing;
 
 use self::replica::Destination;
 use crate::error::Result;
-use crate::remote::store::Remote;
-use crate::remote::times::RetryTimes;
+use crate::lease::Lease;
 use crate::remote_metadata::RemoteMetadata;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -41,19 +39,26 @@ impl Drop for StreamTask {
 
 /// Sends the versions of all buckets that replicate to one remote. It keeps a task for each stream that has work.
 pub(crate) struct Replicator {
-    remote_name: String,
-    destination: Rc<Destination>,
+    lease: Rc<Lease>,
+    /// The first step that succeeds opens it.
+    destination: Option<Rc<Destination>>,
     /// By bucket.
     tasks: BTreeMap<u64, StreamTask>,
 }
 
 impl Replicator {
-    pub fn new(site: Rc<SiteContext>, meta: RemoteMetadata, store: Rc<Remote>, times: RetryTimes) -> Replicator {
-        Replicator {
-            remote_name: store.name.clone(),
-            destination: Rc::new(Destination::new(site, meta, store, times)),
-            tasks: BTreeMap::new(),
+    pub fn new(lease: &Rc<Lease>) -> Replicator {
+        Replicator { lease: Rc::clone(lease), destination: None, tasks: BTreeMap::new() }
+    }
+
+    async fn destination(&mut self) -> Result<Rc<Destination>> {
+        if let Some(destination) = &self.destination {
+            return Ok(Rc::clone(destination));
         }
+        let Lease { site, meta, times, .. } = &*self.lease;
+        let store = self.lease.open(&self.lease.row()).await?;
+        let destination = Destination::new(Rc::clone(site), meta.clone(), store, *times);
+        Ok(Rc::clone(self.destination.insert(Rc::new(destination))))
     }
 }
 
@@ -63,17 +68,19 @@ impl Worker for Replicator {
     }
 
     fn state(&self) -> String {
-        format!("remote {}: sending {} buckets", self.remote_name, self.tasks.len())
+        format!("remote {}: sending {} buckets", self.lease.row().name, self.tasks.len())
     }
 
     async fn step(&mut self) -> StepResult {
-        let listed = self.destination.meta.ask(questions::Streams(0)).await;
+        let destination =
+            self.destination().await.map_err(|error| Problem::new("the remote cannot be opened", error, PERIOD))?;
+        let listed = destination.meta.ask(questions::Streams(0)).await;
         let list = listed.map_err(|error| Problem::new("the replicated buckets could not be listed", error, PERIOD))?;
         let generations = BTreeMap::from_iter(list.streams.iter().map(|one| (one.row.bucket, one.row.generation)));
         self.tasks
             .retain(|bucket, task| !task.handle.is_finished() && generations.get(bucket) == Some(&task.generation));
         for one in list.streams.into_iter().filter(|one| stream::has_work(one, list.clock_ms)) {
-            self.tasks.entry(one.row.bucket).or_insert_with(|| start(&self.destination, one, list.clock_ms));
+            self.tasks.entry(one.row.bucket).or_insert_with(|| start(&destination, one, list.clock_ms));
         }
         Ok(Next::After(PERIOD))
     }

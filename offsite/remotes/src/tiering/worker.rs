@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::blob::remote::RemotePiece;
-use crypto::data_key::DataKey;
 use futures_util::future::{LocalBoxFuture, try_join, try_join4};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::context::SiteContext;
-use platform::clock::Clock;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::class;
 use proto::outcome::{Progress, Registered};
@@ -27,7 +25,7 @@ use super::cleaning::Cleaner;
 use super::pieces::Pieces;
 use super::{BLOBS_AT_ONCE, PAUSE_AFTER_PROBLEM, PERIOD};
 use crate::error::{RemoteError, Result};
-use crate::remote::store::Remote;
+use crate::lease::Lease;
 use crate::remote_metadata::RemoteMetadata;
 
 /// Of one blob.
@@ -49,9 +47,7 @@ const STEP_TIME: Duration = Duration::from_secs(60);
 
 /// Moves blobs to one remote and back, and deletes there what is no longer needed.
 pub(crate) struct Tiering {
-    remote_name: String,
-    clock: Clock,
-    begin: Box<dyn Fn() -> Transfers>,
+    lease: Rc<Lease>,
     /// The transfers run until one of them fails, over many steps.
     running: Option<Transfers>,
 }
@@ -59,21 +55,8 @@ pub(crate) struct Tiering {
 type Transfers = LocalBoxFuture<'static, Result<Infallible>>;
 
 impl Tiering {
-    pub fn new(
-        site: Rc<SiteContext>,
-        meta: RemoteMetadata,
-        store: Rc<Remote>,
-        key: DataKey,
-        inventory_period: Duration,
-    ) -> Tiering {
-        Tiering {
-            remote_name: store.name.clone(),
-            clock: site.clock().clone(),
-            begin: Box::new(move || {
-                Box::pin(work(site.clone(), meta.clone(), store.clone(), key.clone(), inventory_period))
-            }),
-            running: None,
-        }
+    pub fn new(lease: &Rc<Lease>) -> Tiering {
+        Tiering { lease: Rc::clone(lease), running: None }
     }
 }
 
@@ -83,28 +66,25 @@ impl Worker for Tiering {
     }
 
     fn state(&self) -> String {
-        format!("remote {}", self.remote_name)
+        format!("remote {}", self.lease.row().name)
     }
 
     async fn step(&mut self) -> StepResult {
-        let transfers = self.running.get_or_insert_with(&self.begin);
-        let Ok(Err(error)) = self.clock.timeout(STEP_TIME, transfers).await else { return Ok(Next::Now) };
+        let transfers = self.running.get_or_insert_with(|| Box::pin(work(Rc::clone(&self.lease))));
+        let Ok(Err(error)) = self.lease.site.clock().timeout(STEP_TIME, transfers).await else { return Ok(Next::Now) };
         self.running = None;
         Err(Problem::new("the transfers have stopped", error, PAUSE_AFTER_PROBLEM))
     }
 }
 
-async fn work(
-    site: Rc<SiteContext>,
-    meta: RemoteMetadata,
-    store: Rc<Remote>,
-    key: DataKey,
-    inventory_period: Duration,
-) -> Result<Infallible> {
-    let pieces = Pieces::new(store, key, site.cluster());
+async fn work(lease: Rc<Lease>) -> Result<Infallible> {
+    let Lease { site, secrets, meta, times, .. } = &*lease;
+    let row = lease.row();
+    let pieces =
+        Pieces::new(lease.open(&row).await?, secrets.open_data_key(&row.sealed_blob_key).await?, site.cluster());
     let [move_memory, fetch_memory] = [MEMORY_MIB; 2].map(Semaphore::new);
-    let mover = Mover { site: &site, meta: &meta, pieces: &pieces, move_memory, fetch_memory };
-    let cleaner = Cleaner::new(&site, &meta, &pieces);
+    let mover = Mover { site, meta, pieces: &pieces, move_memory, fetch_memory };
+    let cleaner = Cleaner::new(site, meta, &pieces);
     let problems: [RefCell<String>; 3] = Default::default();
     let [moves, fetches, restores] = &problems;
     let problem = || problems.iter().map(|problem| problem.borrow().clone()).chain(cleaner.problem()).max();
@@ -115,7 +95,7 @@ async fn work(
         mover.drain(questions::Restores, restores, async |entry| mover.fetch_blob(entry).await),
         mover.maintain(|| problem().unwrap_or_default()),
     );
-    Ok(try_join(transfers, cleaner.run(inventory_period)).await?.1)
+    Ok(try_join(transfers, cleaner.run(times.inventory)).await?.1)
 }
 
 impl Mover<'_> {

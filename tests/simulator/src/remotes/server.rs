@@ -12,7 +12,7 @@ use node::startup::local_node::LocalNode;
 use node::startup::storage::Storage;
 use platform::Platform;
 use remotes::backup::context::BackupContext;
-use remotes::backup::worker;
+use remotes::leasing;
 use remotes::remote::times::RetryTimes;
 
 use super::operator::Operator;
@@ -56,11 +56,11 @@ async fn serve(world: &Rc<World>, platform: &Platform) -> Result<(), NodeError> 
     [&near, &far].iter().for_each(|stack| remotes::tiering::reading::install(&stack.objects, None));
     let site = second_site::start(&near, "near", None).await;
     let backups = BackupContext::new(&site, None);
-    worker::start(&backups, TIMES);
+    leasing::start(&backups, TIMES);
     // The operator's commands wake only their own server's worker, which then gets the remotes.
     let commanded = if world.has_distant_worker {
         let far = BackupContext::new(&second_site::start(&far, "far", None).await, None);
-        worker::start(&far, TIMES);
+        leasing::start(&far, TIMES);
         far
     } else {
         backups
