@@ -21,6 +21,7 @@ mod export;
 mod fs;
 mod fsck;
 mod iam;
+mod job;
 mod kms;
 mod meta;
 mod object;
@@ -62,6 +63,7 @@ use self::fs::flags::FsCommand;
 use self::fs::mount::MountArgs;
 use self::iam::flags::{InAccount, PolicyCommand, UserCommand};
 use self::iam::key::KeyCommand;
+use self::job::JobCommand;
 use self::kms::KmsCommand;
 use self::meta::flags::MetaCommand;
 use self::object::flags::ObjectCommand;
@@ -151,6 +153,9 @@ pub enum Command {
     /// List and verify the audit log
     #[command(subcommand)]
     Audit(AuditCommand),
+    /// Show how far long jobs are
+    #[command(subcommand)]
+    Job(JobCommand),
     /// List the background workers of a server process
     #[command(subcommand)]
     Task(TaskCommand),
@@ -241,6 +246,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Export(command) => with_platform(|platform| export::run(platform, command)),
         Command::Csi(command) => with_platform(|platform| csi::run(platform, command)),
         Command::Audit(command) => with_platform(|platform| audit::run(platform, command)),
+        Command::Job(command) => with_platform(|platform| job::run(platform, command)),
         Command::Task(command) => with_platform(|platform| task::run(platform, command)),
         Command::Plan(args) => with_platform(|platform| cluster::plan::run(platform, args)),
         Command::Durability(args) => with_platform(|platform| cluster::durability::run(platform, args)),
@@ -323,6 +329,7 @@ mod tests {
             "bixi disk remove 3",
             "bixi disk remove 3 --lost --yes",
             "bixi task list --output json",
+            "bixi job list --output json",
             "bixi node list",
             "bixi node drain n",
             "bixi node undrain n",

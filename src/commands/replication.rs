@@ -47,7 +47,7 @@ fn state(one: &BucketReplication) -> String {
         (ReplicationState::InTrash, ..) => "waits: the bucket is in the trash".to_owned(),
         (ReplicationState::Standby, ..) => "waits: this site is the standby".to_owned(),
         (_, Some(problem), _) => format!("stands still, {} behind: {problem}", period(one.lag_ms)),
-        (_, None, Some(total_bytes)) => bar(one.done_bytes, total_bytes, one.done_bytes / (one.lag_ms / 1000).max(1)),
+        (_, None, Some(_)) => bar(&one.progress()),
         (ReplicationState::Idle, ..) => "up to date".to_owned(),
         _ => format!("sending, {} behind", period(one.lag_ms)),
     }

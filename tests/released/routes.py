@@ -183,6 +183,7 @@ def backups(folder: pathlib.Path) -> dict:
         s3.put_object(Bucket="saved", Key="secret", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
         harness.wait_for("its failure", lambda: call("POST /v1/replication/failed", {**named, "bucket": "saved"})["versions"])
         call("GET /v1/replication")
+        call("GET /v1/jobs")
         s3.delete_bucket_replication(Bucket="saved")
         call("POST /v1/remotes/remove", {"name": "offsite"})
         call("POST /v1/remotes", {"name": "cold", "url": f"{far.endpoint}/store/cold", "settings": settings})

@@ -8,6 +8,8 @@
 
 pub mod routes;
 
+pub mod jobs;
+
 pub mod audit;
 pub mod bucket_snapshots;
 pub mod buckets;

@@ -7,7 +7,8 @@ use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{
-    audit, backups, classes, history, machines, metadata, migration, overview, remotes, replication, rights, usage,
+    audit, backups, classes, history, jobs, machines, metadata, migration, overview, remotes, replication, rights,
+    usage,
 };
 use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, status};
 use crate::{exports, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
@@ -146,6 +147,8 @@ routes! {
     Public GET "/metrics" process::GetMetrics => 200 Text;
     /// List the background workers of this process.
     Root GET "/v1/tasks" process::ListTasks => 200 process::TaskList;
+    /// List the long jobs that have not ended: first copies, backups, restores, clones, migrations, cold data and replication.
+    Root GET "/v1/jobs" jobs::ListJobs => 200 jobs::JobList;
     /// Show the state of the cluster.
     AnyKey GET "/v1/status" status::GetStatus => 200 status::Status;
     /// Answer whether the cluster is safe, fast and full, and list what needs attention.

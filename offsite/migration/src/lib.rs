@@ -274,9 +274,8 @@ impl Migration {
         let [mut pause, pause_max] = POLL;
         loop {
             let now = self.admin.call(request).await?.body;
-            bar.expect(now.listed_bytes.saturating_sub(before.listed_bytes));
             (before.copied..now.copied).for_each(|_| bar.file_done(&request.bucket));
-            bar.add(now.transferred_bytes.saturating_add(now.skipped_bytes).saturating_sub(bar.bytes()));
+            bar.follow(&now.progress());
             if now.is_finished {
                 bar.finish();
                 return Ok(now);

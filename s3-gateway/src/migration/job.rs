@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::jobs::JobProgress;
 use admin_api::migration::{Expiry, MigrationProgress, ObjectCount};
 use client::object::api::BucketInfo;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
@@ -29,6 +30,8 @@ const ERRORS_MAX: usize = 100;
 
 pub struct JobRequest {
     pub bucket: BucketInfo,
+    /// The address of the other store.
+    pub url: String,
     /// The bucket there.
     pub source: Source,
     /// Names one run of the command.
@@ -37,6 +40,13 @@ pub struct JobRequest {
     pub expiries: Vec<Expiry>,
     /// What clients write from this time on, they write under the source's rules.
     pub since_ms: u64,
+}
+
+pub struct RunningMigration {
+    pub bucket: String,
+    /// The address of the other store.
+    pub url: String,
+    pub progress: JobProgress,
 }
 
 /// The jobs of this process, by bucket.
@@ -56,16 +66,28 @@ impl MigrationJobs {
         let id = request.bucket.id;
         if let Some(job) = jobs.get(&id).filter(|job| job.request.run == request.run) {
             job.watched.set(job.watched.get().and(Some(now)));
-            return MigrationProgress { transferred_bytes: job.transferred.get(), ..job.progress.borrow().clone() };
+            return job.report();
         }
         let (progress, transferred) = Default::default();
         let watched = Cell::new(Some(now));
-        let job = Rc::new(MigrationJob { gateway: gateway.clone(), request, watched, progress, transferred });
+        let job =
+            Rc::new(MigrationJob { gateway: gateway.clone(), request, began: now, watched, progress, transferred });
         if let Some(earlier) = jobs.insert(id, job.clone()) {
             earlier.watched.set(None);
         }
         gateway.platform.tasks().spawn(async move { job.run().await }).detach();
         MigrationProgress::default()
+    }
+
+    /// Lists the jobs that have not ended. That does not keep them running, as a poll does.
+    pub fn running(&self, now: Instant) -> Vec<RunningMigration> {
+        let jobs = self.0.borrow();
+        let running = jobs.values().filter(|job| !job.progress.borrow().is_finished).map(|job| RunningMigration {
+            bucket: job.request.bucket.name.clone(),
+            url: job.request.url.clone(),
+            progress: job.report().progress().with_age(now.saturating_since(job.began).as_millis() as u64),
+        });
+        running.collect()
     }
 
     /// Makes the bucket's job begin no further version.
@@ -79,6 +101,7 @@ impl MigrationJobs {
 struct MigrationJob {
     gateway: Rc<Gateway>,
     request: JobRequest,
+    began: Instant,
     /// When it was last asked about; none once it is stopped, or another run has taken over.
     watched: Cell<Option<Instant>>,
     progress: RefCell<MigrationProgress>,
@@ -86,6 +109,10 @@ struct MigrationJob {
 }
 
 impl MigrationJob {
+    fn report(&self) -> MigrationProgress {
+        MigrationProgress { transferred_bytes: self.transferred.get(), ..self.progress.borrow().clone() }
+    }
+
     async fn run(&self) {
         // The count only serves the progress bar, so its errors end nothing.
         let counting = async {

@@ -50,7 +50,6 @@ pub async fn follow(
     let progress = Progress::start(platform);
     let mut pause = POLL_FIRST;
     let mut heard = clock.now();
-    let mut expected_bytes = 0;
     let mut activity = String::new();
     let job = loop {
         clock.sleep(pause).await;
@@ -66,9 +65,7 @@ pub async fn follow(
         if job.ended_ms.is_some() {
             break job;
         }
-        progress.expect(job.total_bytes.saturating_sub(expected_bytes));
-        expected_bytes = expected_bytes.max(job.total_bytes);
-        progress.add(job.done_bytes.saturating_sub(progress.bytes()));
+        progress.follow(&job.progress(status.now_ms));
         if std::mem::replace(&mut activity, job.activity) != activity {
             progress.show(&activity);
         }
@@ -134,10 +131,7 @@ fn state(job: &BackupJob, now_ms: u64) -> String {
     match (job.began_ms, job.ended_ms) {
         (_, Some(_)) => result(job),
         (None, None) => "waits".to_owned(),
-        (Some(began_ms), None) => {
-            let bytes_per_second = job.done_bytes / (now_ms.saturating_sub(began_ms) / 1000).max(1);
-            format!("{} {}", bar(job.done_bytes, job.total_bytes, bytes_per_second), job.activity)
-        }
+        (Some(_), None) => format!("{} {}", bar(&job.progress(now_ms)), job.activity),
     }
 }
 

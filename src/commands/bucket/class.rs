@@ -5,7 +5,7 @@ use clap::Subcommand;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, Output, ReadArgs};
-use cli::output::progress::gauge;
+use cli::output::progress::bar;
 use cli::output::{print_bytes, print_change, print_json, printable, table};
 use platform::Platform;
 use types::size::format_size;
@@ -86,16 +86,9 @@ async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
 }
 
 fn describe_tier(tier: &Tier) -> String {
-    let [stored, to_move, to_fetch] = [tier.stored_bytes, tier.to_move_bytes, tier.to_fetch_bytes].map(format_size);
-    let moves = (tier.to_move_bytes > 0).then(|| {
-        format!(" {} {to_move} wait to go there.", gauge(tier.stored_bytes, tier.stored_bytes + tier.to_move_bytes))
-    });
-    let fetches = (tier.to_fetch_bytes > 0).then(|| {
-        format!(
-            " {} {to_fetch} wait to come here.",
-            gauge(tier.fetched_bytes, tier.fetched_bytes + tier.to_fetch_bytes)
-        )
-    });
+    let stored = format_size(tier.stored_bytes);
+    let moves = tier.moves().map(|moves| format!(" On the way there: {}.", bar(&moves)));
+    let fetches = tier.fetches().map(|fetches| format!(" On the way back: {}.", bar(&fetches)));
     let more = [
         moves,
         fetches,

@@ -145,10 +145,8 @@ pub async fn clone(platform: &Platform, args: &CloneArgs) -> Result<(), Failure>
         return print_result(change.output, &result("filling"), &text);
     }
     let progress = Progress::start(platform);
-    let total_bytes = clone.bytes;
-    progress.expect(total_bytes);
     while !clone.done {
-        progress.add(((total_bytes as f64 * clone.share) as u64).saturating_sub(progress.bytes()));
+        progress.follow(&clone.progress());
         platform.clock().sleep(CLONE_POLL).await;
         match admin.call(&GetBucketClone { bucket: bucket.clone(), name: name.clone(), id: clone.id.clone() }).await {
             Ok(answer) => clone = answer.body,

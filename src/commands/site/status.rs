@@ -164,7 +164,7 @@ fn notes(dataset: &Dataset) -> String {
         dataset.group.as_ref().map(|group| format!("in group {group}")),
         dataset.deleted.then(|| "deleted at the primary".to_owned()),
         dataset.changing.then(|| "changing its role".to_owned()),
-        dataset.first_copy.as_ref().map(|copy| bar(copy.copied_bytes, copy.total_bytes, copy.bytes_per_second)),
+        dataset.first_copy.as_ref().map(|copy| bar(&copy.progress())),
         if dataset.name_taken { Some("name taken".to_owned()) } else { dataset.problem.clone() },
         dataset.verification.running.then(|| "being verified".to_owned()),
         (differences > 0).then(|| format!("differences: {differences}")),

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use admin_api::jobs::JobProgress;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use platform::Platform;
 use platform::clock::Instant;
@@ -65,6 +66,12 @@ impl Progress {
         }
     }
 
+    /// Moves on to what a server has reported of a job. Neither figure falls.
+    pub fn follow(&self, job: &JobProgress) {
+        self.expect(job.total_bytes.unwrap_or(0).saturating_sub(self.bytes_in_all.get()));
+        self.add(job.done_bytes.saturating_sub(self.bytes.get()));
+    }
+
     /// The progress as text; without a known total, only the bytes done.
     fn line(&self) -> String {
         let done = self.bytes.get();
@@ -116,18 +123,16 @@ impl Progress {
     }
 }
 
-/// A bar as text, for a table.
-pub fn bar(done_bytes: u64, total_bytes: u64, bytes_per_second: u64) -> String {
-    let left_s = total_bytes.saturating_sub(done_bytes).checked_div(bytes_per_second);
+/// Draws a job in one line, for a table: a bar, the figures that are known, and the time that is left. The caller shows its problem.
+pub fn bar(job: &JobProgress) -> String {
+    let done = format_size(job.done_bytes);
+    let rate = job.bytes_per_second.map(|rate| format!(", {}/s", format_size(rate))).unwrap_or_default();
+    let Some(total_bytes) = job.total_bytes else { return format!("{done} done{rate}") };
+    let left_s = job.bytes_per_second.and_then(|rate| total_bytes.saturating_sub(job.done_bytes).checked_div(rate));
     let left = left_s.map(|seconds| format!(", {} left", period(seconds.saturating_mul(1000)))).unwrap_or_default();
-    let [done, total, rate] = [done_bytes, total_bytes, bytes_per_second].map(format_size);
-    format!("{} {done} of {total}, {rate}/s{left}", gauge(done_bytes, total_bytes))
-}
-
-/// The same without figures.
-pub fn gauge(done_bytes: u64, total_bytes: u64) -> String {
-    let filled = (done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
-    format!("[{:.<width$}]", "#".repeat(filled), width = BAR_WIDTH as usize)
+    let filled = (job.done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH) as usize;
+    let width = BAR_WIDTH as usize;
+    format!("[{:.<width$}] {done} of {}{rate}{left}", "#".repeat(filled), format_size(total_bytes))
 }
 
 pub fn period(ms: u64) -> String {
@@ -139,9 +144,19 @@ pub fn period(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::{JobProgress, bar};
+
     #[test]
     fn a_first_copy_has_a_bar_with_its_rate_and_the_time_left() {
-        let text = super::bar(1 << 30, 4 << 30, 8 << 20);
+        let job = JobProgress {
+            done_bytes: 1 << 30,
+            total_bytes: Some(4 << 30),
+            bytes_per_second: Some(8 << 20),
+            problem: None,
+        };
+        let text = bar(&job);
         assert!(text.starts_with("[#####...............] ") && text.ends_with("MiB/s, 6.4 min left"), "{text}");
+        assert!(!bar(&JobProgress { bytes_per_second: Some(0), ..job.clone() }).contains("left"));
+        assert!(bar(&JobProgress { total_bytes: None, bytes_per_second: None, ..job }).ends_with("GiB done"));
     }
 }

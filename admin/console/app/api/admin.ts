@@ -16,6 +16,7 @@ export interface ReadRoutes {
   "GET /v1/trees": { trees: api.Tree[] };
   "GET /v1/exports": { exports: api.Export[] };
   "GET /v1/backups": { remotes: api.RemoteBackups[] };
+  "GET /v1/jobs": { jobs: api.Job[] };
   "GET /v1/replication": { buckets: api.BucketReplication[] };
   "GET /v1/classes": { tiers?: api.Tier[] };
   "GET /v1/access": { keys: api.KeyAccess[] };

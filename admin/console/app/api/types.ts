@@ -246,6 +246,21 @@ export interface RemoteBackups {
   jobs: BackupJob[];
 }
 
+export interface JobProgress {
+  done_bytes: number;
+  total_bytes: number | null;
+  bytes_per_second?: number | null;
+  problem?: string | null;
+}
+
+export interface Job {
+  type: string;
+  name: string;
+  other: string | null;
+  waiting: boolean;
+  progress: JobProgress;
+}
+
 export interface BackupJob {
   number: number;
   kind: "backup" | "prune" | "check" | "quick_check" | "restore" | "other";

@@ -44,7 +44,9 @@ impl Handle<MigrateBucket> for AdminCall {
             source.check_is_another(gateway).await?;
         }
         if !follow {
-            return Ok(self.migrations.poll(gateway, JobRequest { bucket, source, run, expiries, since_ms }));
+            return Ok(self
+                .migrations
+                .poll(gateway, JobRequest { bucket, url: row.url, source, run, expiries, since_ms }));
         }
 
         objects

@@ -14,6 +14,7 @@ mod classes;
 mod cluster;
 mod disks;
 mod exports;
+mod jobs;
 mod keys;
 mod kms;
 mod maintenance;
@@ -126,10 +127,11 @@ impl AdminParts {
         platform.spawn_worker(self.credentials.clone());
         platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
         let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
-        ::remotes::backup::worker::start(&backups, ::remotes::remote::times::RetryTimes::default());
+        ::remotes::leasing::start(&backups, ::remotes::remote::times::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let parts = Rc::new(self);
         let migrations = Rc::default();
+        let cold_rates = Rc::default();
         let restorer = Rc::default();
         let log_readers = LogReaders::default();
         let last_reports = Rc::default();
@@ -138,6 +140,7 @@ impl AdminParts {
                 parts: Rc::clone(&parts),
                 backups: Rc::clone(&backups),
                 migrations: Rc::clone(&migrations),
+                cold_rates: Rc::clone(&cold_rates),
                 restorer: Rc::clone(&restorer),
                 log_readers: log_readers.clone(),
                 last_reports: Rc::clone(&last_reports),
@@ -180,6 +183,7 @@ struct AdminCall {
     parts: Rc<AdminParts>,
     backups: Rc<BackupContext>,
     migrations: Rc<MigrationJobs>,
+    cold_rates: Rc<jobs::ObservedRates>,
     restorer: Rc<TreeRestorer>,
     log_readers: LogReaders,
     /// What each of the other reactors reported last.

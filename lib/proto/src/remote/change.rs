@@ -6,7 +6,7 @@ use prost::{Message, Oneof};
 use super::archive::{ArchivedRow, Manifest};
 use super::replication::{ChangeStream, StreamChange};
 use super::rows::{
-    BackupCheckpoint, BackupPlan, ChainId, CommittedBackup, JobProgress, JobRow, PackMark, RemoteAccess, RemoteRow,
+    BackupCheckpoint, BackupPlan, ChainId, CommittedBackup, JobCounters, JobRow, PackMark, RemoteAccess, RemoteRow,
     RestoredCopy,
 };
 use super::tiering::{ChangeTier, RestoreObject, SetClassRemote, TierChange};
@@ -94,7 +94,7 @@ pub struct JobReport {
     #[prost(uint64, tag = "1")]
     pub job: u64,
     #[prost(message, required, tag = "2")]
-    pub progress: JobProgress,
+    pub progress: JobCounters,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -301,7 +301,7 @@ pub struct JobRow {
     #[prost(message, optional, tag = "5")]
     pub began: Option<Moment>,
     #[prost(message, required, tag = "6")]
-    pub progress: JobProgress,
+    pub progress: JobCounters,
     /// The path of the last dataset that a restore has finished. It takes them in that order.
     #[prost(string, tag = "7")]
     pub restored_upto: String,
@@ -337,7 +337,7 @@ pub struct RestoreOrder {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct JobProgress {
+pub struct JobCounters {
     /// The dataset or the step that it is at.
     #[prost(string, tag = "1")]
     pub activity: String,

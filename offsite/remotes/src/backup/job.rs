@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mirror::context::SiteContext;
 use proto::remote::change::{JobReport, NoteFindings, RemoteChange};
-use proto::remote::rows::{BackupPlan, JobNote, JobProgress, JobRow, NOTES_MAX, PackFate, RemoteRow};
+use proto::remote::rows::{BackupPlan, JobCounters, JobNote, JobRow, NOTES_MAX, PackFate, RemoteRow};
 use proto::site::rows::Moment;
 use restic::key::MasterKey;
 
@@ -34,7 +34,7 @@ pub(super) struct Job<'a> {
 /// How far a job is, and what it has to say.
 #[derive(Default)]
 pub(super) struct JobReporter {
-    progress: RefCell<JobProgress>,
+    progress: RefCell<JobCounters>,
     /// Why a backup lacks a dataset.
     failure: RefCell<Option<String>>,
     /// A backup has dealt with all its datasets, so a later error does not make it incomplete.
@@ -44,11 +44,11 @@ pub(super) struct JobReporter {
 }
 
 impl JobReporter {
-    pub fn resuming(progress: JobProgress) -> JobReporter {
+    pub fn resuming(progress: JobCounters) -> JobReporter {
         JobReporter { progress: RefCell::new(progress), ..JobReporter::default() }
     }
 
-    pub fn update(&self, change: impl FnOnce(&mut JobProgress)) {
+    pub fn update(&self, change: impl FnOnce(&mut JobCounters)) {
         change(&mut self.progress.borrow_mut());
     }
 
@@ -100,7 +100,7 @@ impl JobReporter {
             text: text[..text.floor_char_boundary(NOTE_LEN_MAX)].to_owned(),
             is_problem,
         };
-        let JobProgress { notes, problem_count, .. } = &mut *self.progress.borrow_mut();
+        let JobCounters { notes, problem_count, .. } = &mut *self.progress.borrow_mut();
         if notes.contains(&note) {
             return;
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use proto::remote::change::{EndJob, RemoteChange};
-use proto::remote::rows::{JobKind, JobProgress, JobRow, RemoteRow};
+use proto::remote::rows::{JobCounters, JobKind, JobRow, RemoteRow};
 use proto::site::change::Nothing;
 
 use super::context::BackupContext;
@@ -34,7 +34,7 @@ pub(super) async fn run(context: &BackupContext, remote: &LeasedRemote, row: &Jo
     let reporter = JobReporter::resuming(if row.kind() == JobKind::Restore {
         row.progress.clone()
     } else {
-        JobProgress::default()
+        JobCounters::default()
     });
     let sent_before = remote.store.sent_bytes();
     let count_sent = || reporter.update(|progress| progress.sent_bytes = remote.store.sent_bytes() - sent_before);

@@ -10,6 +10,7 @@ import { AuditLog } from "./AuditLog";
 import { BACKUPS, BackupsLink, BackupsPage } from "./BackupsPage";
 import { EventList } from "./EventList";
 import { Graphs } from "./Graphs";
+import { Jobs } from "./Jobs";
 
 export function ActivityPage({ path }: { path: string[] }) {
   if (path[0] === BACKUPS) return <BackupsPage />;
@@ -21,6 +22,7 @@ export function ActivityPage({ path }: { path: string[] }) {
       {may("POST /v1/events") && (
         <>
           <WorkUnderWay />
+          {may("GET /v1/jobs") && <Jobs />}
           <Graphs />
           <Events />
         </>

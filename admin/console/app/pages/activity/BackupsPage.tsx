@@ -5,6 +5,7 @@ import { Command } from "../../components/Command";
 import { Facts, type Fact } from "../../components/Facts";
 import { Loaded } from "../../components/Failure";
 import { Heading, Section } from "../../components/Heading";
+import { JobBar } from "../../components/JobBar";
 import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { may } from "../../state/connection";
@@ -110,10 +111,10 @@ function factsOf({ remote, plan, last_complete_ms, overdue, failure, damage }: R
 }
 
 function kindOf({ kind }: BackupJob): string {
-  if (kind === "backup") return t("backups.kind.backup");
-  if (kind === "prune") return t("backups.kind.prune");
-  if (kind === "restore") return t("backups.kind.restore");
-  return kind === "other" ? "–" : t("backups.kind.check");
+  if (kind === "backup") return t("jobs.type.backup");
+  if (kind === "prune") return t("jobs.type.prune");
+  if (kind === "restore") return t("jobs.type.restore");
+  return kind === "other" ? "–" : t("jobs.type.check");
 }
 
 function JobState({ began_ms, ended_ms, done_bytes, total_bytes, activity, error, problem_count, notes }: BackupJob) {
@@ -121,8 +122,7 @@ function JobState({ began_ms, ended_ms, done_bytes, total_bytes, activity, error
   if (ended_ms === null) {
     return (
       <>
-        <progress value={done_bytes / Math.max(total_bytes, done_bytes, 1)} aria-label={t("activity.under_way")} />
-        <Name of={activity} />
+        <JobBar done_bytes={done_bytes} total_bytes={total_bytes} /> <Name of={activity} />
       </>
     );
   }

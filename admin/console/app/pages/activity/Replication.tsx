@@ -1,6 +1,7 @@
 import type { BucketReplication } from "../../api/types";
 import { Command } from "../../components/Command";
 import { Section } from "../../components/Heading";
+import { JobBar } from "../../components/JobBar";
 import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { count } from "../../text/format";
@@ -27,6 +28,6 @@ function StreamState({ state, problem, lag_ms, done_bytes, total_bytes }: Bucket
   if (state === "in_trash") return <>{t("replication.in_trash")}</>;
   if (state === "standby") return <>{t("replication.standby")}</>;
   if (problem) return <Name of={problem} />;
-  if (total_bytes) return <progress value={done_bytes / total_bytes} aria-label={t("activity.under_way")} />;
+  if (total_bytes) return <JobBar done_bytes={done_bytes} total_bytes={total_bytes} />;
   return <>{state === "idle" ? t("replication.idle") : t("replication.sending", { lag: lag_ms / 1000 })}</>;
 }

@@ -1,5 +1,6 @@
 import type { Tier } from "../../api/types";
 import { Section } from "../../components/Heading";
+import { JobBar } from "../../components/JobBar";
 import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { bytes } from "../../text/format";
@@ -25,6 +26,5 @@ function TierState({ problem, searching, stored_bytes, to_move_bytes, to_fetch_b
   if (!searching && !to_move_bytes && !to_fetch_bytes) return <>{t("replication.idle")}</>;
   const done = to_move_bytes ? stored_bytes : fetched_bytes;
   const waiting = to_move_bytes || to_fetch_bytes;
-  const share = waiting ? done / (done + waiting) : undefined;
-  return <progress value={share} aria-label={t("activity.under_way")} />;
+  return <JobBar done_bytes={done} total_bytes={waiting ? done + waiting : null} />;
 }
