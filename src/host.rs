@@ -14,7 +14,7 @@ use node::membership::service::cluster_of;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::tls::MutualTls;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::roles::member_name;
 use rpc::incarnation::Incarnation;
 use rpc::peers::Peers;
@@ -163,6 +163,9 @@ impl Worker for CredentialRenewal {
             }
             Err(failure) => {
                 tracing::warn!(why = failure.message, "no new certificate yet");
+                return Err(
+                    Problem::new("the certificate is not renewed", failure.message, self.pause).without_backoff()
+                );
             }
         }
         Ok(Next::After(self.pause))

@@ -3,7 +3,8 @@
 //! Every node looks for them. It attaches the volume as a client would, which succeeds if the owner is silent and seals the journal.
 //! The new owner then confirms. An owner that answers the leader and still does not confirm loses the volume by force.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::volume::{AttachOptions, Ownership, VolumeError, named};
@@ -23,29 +24,31 @@ const FORCE_AFTER: Duration = Duration::from_secs(30);
 pub struct ExportFencing {
     registries: Registries,
     /// By export: who had the volume when this node first saw it closing, and when that was.
-    waiting: BTreeMap<u64, (Ownership, Instant)>,
+    waiting: RefCell<BTreeMap<u64, (Ownership, Instant)>>,
 }
 
 impl ExportFencing {
     pub fn new(registries: &Registries) -> ExportFencing {
-        ExportFencing { registries: registries.clone(), waiting: BTreeMap::new() }
+        ExportFencing { registries: registries.clone(), waiting: RefCell::default() }
     }
 
-    /// Returns what to remember of the export.
-    async fn fence(&self, export: &ListedExport) -> Result<(Ownership, Instant), VolumeError> {
+    /// Takes the next step towards the end of a deleted export. Its owner gets one period to end it by itself.
+    async fn fence(&self, export: &ListedExport) -> Result<(), VolumeError> {
         let meta = self.registries.meta();
         let row = named(meta, &export.name).await?;
         let now = meta.platform().clock().now();
         let owner = Ownership { volume: row.id, epoch: row.epoch };
-        let Some((_, since)) = self.waiting.get(&export.row.id).filter(|(known, _)| *known == owner) else {
-            return Ok((owner, now));
+        let known = self.waiting.borrow().get(&export.row.id).copied();
+        let Some((_, since)) = known.filter(|(known, _)| *known == owner) else {
+            self.waiting.borrow_mut().insert(export.row.id, (owner, now));
+            return Ok(());
         };
         if row.clean || row.is_held_back {
             // There is nobody to wait for, and deleting it again notices that.
             let deleted = self.registries.exports().delete(export.row.id).await;
             deleted.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
         } else if row.closing_exports.contains(&export.row.id) {
-            let force = now.saturating_since(*since) >= FORCE_AFTER;
+            let force = now.saturating_since(since) >= FORCE_AFTER;
             let take = async move |registry: Registry, name: String| {
                 if force {
                     tracing::warn!(
@@ -59,11 +62,9 @@ impl ExportFencing {
                     AttachOptions { since: Some(owner), patience: Duration::ZERO, ..AttachOptions::default() };
                 registry.attach(&name, options).await.map(drop)
             };
-            if let Err(error) = self.registries.on(&export.name, take).await {
-                tracing::debug!(volume = export.name, %error, "a deleted export is not fenced yet");
-            }
+            self.registries.on(&export.name, take).await?;
         }
-        Ok((owner, *since))
+        Ok(())
     }
 }
 
@@ -73,7 +74,7 @@ impl Worker for ExportFencing {
     }
 
     fn state(&self) -> String {
-        format!("{} exports are closing", self.waiting.len())
+        format!("{} exports are closing", self.waiting.borrow().len())
     }
 
     async fn step(&mut self) -> StepResult {
@@ -81,8 +82,12 @@ impl Worker for ExportFencing {
         let closing = closing.map_err(|error| {
             Problem::new("the deleted exports could not be listed", error, PERIOD).without_backoff()
         })?;
-        let fenced = closing.iter().map(async |export| Some((export.row.id, self.fence(export).await.ok()?)));
-        self.waiting = join_all(fenced).await.into_iter().flatten().collect();
+        let ids = BTreeSet::from_iter(closing.iter().map(|export| export.row.id));
+        self.waiting.get_mut().retain(|id, _| ids.contains(id));
+        for fenced in join_all(closing.iter().map(|export| self.fence(export))).await {
+            fenced
+                .map_err(|error| Problem::new("a deleted export is not fenced yet", error, PERIOD).without_backoff())?;
+        }
         Ok(Next::After(PERIOD))
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use types::redundancy::Redundancy;
 
@@ -35,9 +35,10 @@ impl Worker for Poller {
 
     async fn step(&mut self) -> StepResult {
         let _ = self.meta.platform().clock().timeout(PERIOD, self.meta.redundancy_changed()).await;
-        if let Ok(cluster) = self.meta.query(ask::Cluster).await
-            && let Some(policy) = cluster.and_then(|row| row.redundancy.policy())
-        {
+        let cluster = self.meta.query(ask::Cluster).await.map_err(|error| {
+            Problem::new("the cluster's redundancy is not known", error, Duration::ZERO).without_backoff()
+        })?;
+        if let Some(policy) = cluster.and_then(|row| row.redundancy.policy()) {
             self.last = Some(policy);
             (self.apply)(policy);
         }

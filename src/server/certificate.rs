@@ -7,7 +7,7 @@ use std::time::Duration;
 use admin_server::listener::tls::AdminTls;
 use node::NodeError;
 use platform::tls::{ServerTls, TlsError};
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use platform::{Platform, text_file};
 
 use super::flags::{AdminTlsMode, ServerArgs};
@@ -66,7 +66,7 @@ impl Certificate {
     pub fn spawn_reload(self, platform: &Platform) {
         let Some(files) = self.files else { return };
         let listeners = self.s3.into_iter().chain(self.nbd).collect();
-        platform.spawn_worker(Reload { platform: platform.clone(), files, listeners });
+        platform.spawn_worker(Reload { platform: platform.clone(), files, listeners, refusal: None });
     }
 }
 
@@ -74,6 +74,8 @@ struct Reload {
     platform: Platform,
     files: CertificateFiles,
     listeners: Vec<ServerTls>,
+    /// Why the files that were read last cannot be used.
+    refusal: Option<Problem>,
 }
 
 impl Worker for Reload {
@@ -91,21 +93,26 @@ impl Worker for Reload {
         let CertificateFiles { cert, key, last_read } = &mut self.files;
         match read(&self.platform, cert, key).await {
             Ok(found) if found != *last_read => *last_read = found,
-            Ok(_) => return Ok(Next::Now),
+            Ok(_) => return self.refusal.clone().map_or(Ok(Next::Now), Err),
             Err(error) => {
                 tracing::warn!(%error, "the certificate's files cannot be read; the one in use stays");
-                return Ok(Next::Now);
+                return Err(
+                    Problem::new("the certificate's files cannot be read", error, Duration::ZERO).without_backoff()
+                );
             }
         }
+        self.refusal = None;
         match self.listeners.iter().try_for_each(|tls| tls.renew(&last_read.0, &last_read.1)) {
             Ok(()) => tracing::info!(file = %cert.display(), "a renewed certificate is shown to clients"),
             // Certificate and key are often written one after the other: the next check finds both.
             Err(error) => {
                 let why = with_cause(&error);
                 tracing::warn!(file = %cert.display(), why, "the new certificate cannot be used; the old one stays");
+                self.refusal =
+                    Some(Problem::new("the new certificate cannot be used", why, Duration::ZERO).without_backoff());
             }
         }
-        Ok(Next::Now)
+        self.refusal.clone().map_or(Ok(Next::Now), Err)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin_api::exports::RevealExport;
 use cli::nvme_host::paths::{self, PATHS};
 use cli::nvme_host::sysfs::{self, Subsystem};
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 
 use super::cluster::Cluster;
 use super::ids::VolumeId;
@@ -66,6 +66,7 @@ impl Worker for PathRepair {
     }
 
     async fn step(&mut self) -> StepResult {
+        let mut result = Ok(Next::After(PERIOD));
         for subsystem in sysfs::subsystems().iter().filter(|subsystem| self.needs_repair(subsystem)) {
             if let Err(status) = self.repair(subsystem).await {
                 tracing::warn!(
@@ -73,9 +74,12 @@ impl Worker for PathRepair {
                     why = status.message,
                     "the paths of a volume are not repaired"
                 );
+                result =
+                    Err(Problem::new("the paths of a volume are not repaired", status.message, PERIOD)
+                        .without_backoff());
             }
         }
         self.rounds += 1;
-        Ok(Next::After(PERIOD))
+        result
     }
 }

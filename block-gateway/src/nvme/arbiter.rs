@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use client::volume::{AttachOptions, Ownership, VolumeError, named};
 use platform::injected::InjectedBug;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use proto::export::VolumeTarget;
 use proto::volume::{AskWatch, VolumeRow};
@@ -207,11 +207,11 @@ impl Arbiter {
         Ok(Attempt::Got(Lease::of_volume(held)))
     }
 
-    /// Returns whether to go on without a pause.
-    async fn serve(&mut self, next: &Controller) -> bool {
+    /// Tries to get the volume for the controller whose turn it is.
+    async fn serve(&mut self, next: &Controller) -> Result<(), VolumeError> {
         let attempt = self.get_volume(next.subsystem.export.id).await;
         match &attempt {
-            Ok(Attempt::Interrupted) => return true,
+            Ok(Attempt::Interrupted) => return Ok(()),
             Ok(Attempt::Got(lease)) if self.is_next(next) => {
                 tracing::info!(volume = self.name, controller = next.id, "an NVMe controller is optimized");
                 next.optimize(lease.clone());
@@ -220,10 +220,10 @@ impl Arbiter {
             Ok(Attempt::OwnedElsewhere) => self.controllers().iter().for_each(|one| one.judged.begin()),
             // The host connects again, and finds a renamed volume so.
             Err(VolumeError::NotFound(why)) => next.close(why),
-            Err(error) => tracing::debug!(volume = self.name, %error, "a volume is not attached for its NVMe host yet"),
+            Err(_) => {}
         }
         next.judged.begin();
-        attempt.is_ok()
+        attempt.map(drop)
     }
 }
 
@@ -250,15 +250,17 @@ impl Worker for Arbiter {
             return Ok(Next::Done);
         }
         self.check_optimized().await;
+        let mut result = Ok(Next::Now);
         match self.controllers().into_iter().find(|controller| self.is_next(controller)) {
             Some(next) => {
-                if self.serve(&next).await {
-                    return Ok(Next::Now);
-                }
+                let Err(error) = self.serve(&next).await else { return result };
+                result =
+                    Err(Problem::new("the volume is not attached for its host", error, Duration::ZERO)
+                        .without_backoff());
             }
             None => self.controllers().iter().for_each(|one| one.judged.begin()),
         }
         let _ = self.registry().meta().platform().clock().timeout(PERIOD, self.controllers.news.notified()).await;
-        Ok(Next::Now)
+        result
     }
 }

@@ -1,11 +1,12 @@
 //! Background maintenance of a store: checkpoints, the space reserve, and hole punching.
 
+use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
 use platform::disk::{DiskError, Space};
 use platform::injected::InjectedBug;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 
 use super::checkpoint::rewrite::BaseRewriter;
 use super::prewrite::SlotPrewriter;
@@ -49,8 +50,12 @@ impl Worker for Maintenance {
         if store.is_failed() {
             return Ok(Next::Done);
         }
+        let problem = |what, error: &dyn Display| Err(Problem::new(what, error, PERIOD).without_backoff());
+        let mut result = Ok(Next::After(PERIOD));
         if self.rounds.is_multiple_of(4) {
-            store.fill_reserve().await;
+            if let Err(error) = store.fill_reserve().await {
+                result = problem("the reserve does not grow", &error);
+            }
             store.refresh_space();
         }
         self.rounds += 1;
@@ -64,6 +69,7 @@ impl Worker for Maintenance {
         let due = fresh * factor >= store.0.config.checkpoint_records || (pending_free > 0 && wanted);
         if due && let Err(error) = store.checkpoint().await {
             store.note_failure(&error, "checkpoint failed");
+            result = problem("no checkpoint is written", &error);
         }
         self.free_min = self.free_min.min(store.0.state.borrow().slots.free_count());
         if self.rounds.is_multiple_of(IDLE_ROUNDS) {
@@ -75,8 +81,9 @@ impl Worker for Maintenance {
             && let Err(error) = store.punch(some as usize).await
         {
             tracing::warn!(store = %store.0.id, %error, "giving space back failed");
+            result = problem("free space is not given back", &error);
         }
-        Ok(Next::After(PERIOD))
+        result
     }
 }
 
@@ -100,10 +107,8 @@ impl Store {
         kept.saturating_sub(lacking.div_ceil(self.0.config.slot_size))
     }
 
-    pub(super) async fn fill_reserve(&self) {
-        if let Err(error) = self.0.disk.fill_reserve(self.0.config.own_reserve(), LEFT_TO_OTHERS).await {
-            tracing::debug!(store = %self.0.id, %error, "the reserve does not grow");
-        }
+    pub(super) async fn fill_reserve(&self) -> Result<(), DiskError> {
+        self.0.disk.fill_reserve(self.0.config.own_reserve(), LEFT_TO_OTHERS).await
     }
 
     pub(super) fn refresh_space(&self) {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::buffer::{BLOCK, Buffer};
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 
 use super::{Purpose, Store, StoreError};
 
@@ -70,6 +70,7 @@ impl Worker for SlotPrewriter {
             && let Err(error) = self.store.write_ahead(last_sequence).await
         {
             self.store.note_failure(&error, "writing slots ahead failed");
+            return Err(Problem::new("no slots are written ahead", error, PERIOD).without_backoff());
         }
         Ok(Next::After(PERIOD))
     }

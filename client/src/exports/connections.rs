@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use platform::stop::Stop;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use proto::export::{ExportConnection, NvmePath, NvmePort, ReportConnections};
 
@@ -109,10 +109,15 @@ impl Worker for Reporter {
         let connections = self.open().iter().map(|connection| connection.report.borrow().clone()).collect();
         let nvme_port = self.state.nvme_port.borrow().clone();
         let report = ask::ExportConnections(ReportConnections { reporter: self.id, connections, nvme_port });
-        let deleted = self.state.meta.query(report).await.unwrap_or_default();
+        let answer = self.state.meta.query(report).await;
+        let deleted = answer.as_deref().unwrap_or_default();
         self.open().iter().filter(|one| deleted.contains(&one.export)).for_each(|one| one.deleted.begin());
         let has_any = !self.state.open.borrow().is_empty() || self.state.nvme_port.borrow().is_some();
         self.state.is_reporting.set(has_any);
-        Ok(if has_any { Next::After(PERIOD) } else { Next::Done })
+        if !has_any {
+            return Ok(Next::Done);
+        }
+        answer.map_err(|error| Problem::new("the connections are not reported", error, PERIOD).without_backoff())?;
+        Ok(Next::After(PERIOD))
     }
 }

@@ -98,7 +98,8 @@ impl Mount {
     /// Ends a mount that is finished. Without it, orphans and snapshots wait for this mount until its session ends.
     #[boxed(?Send)]
     pub async fn unregister(&self) -> Result<()> {
-        Reservations { tree: self.tree().clone(), files: Rc::clone(&self.files) }.give_back(|_| true).await;
+        // Locks that are not given back end with the session.
+        _ = Reservations { tree: self.tree().clone(), files: Rc::clone(&self.files) }.give_back(|_| true).await;
         self.workers.iter().for_each(TaskHandle::abort);
         end_lease(self.tree()).await;
         match self.tree().change(&Caller::default(), Change::Report(Report { mount: None })).await {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
+use proto::tree::errno::Errno;
 
 use super::locks::is_delegated;
 use super::open_files::{OpenFile, OpenFiles};
@@ -25,13 +26,13 @@ pub(super) struct Reservations {
 
 impl Reservations {
     /// A failure leaves a reservation for the next round.
-    pub async fn give_back(&self, is_due: impl Fn(&OpenFile) -> bool) {
+    pub async fn give_back(&self, is_due: impl Fn(&OpenFile) -> bool) -> Result<(), Errno> {
+        let mut result = Ok(());
         for file in self.files.with_reservation().into_iter().filter(|file| is_due(file)) {
             let _turn = file.locks.turn.lock().await;
-            if let Err(error) = file.locks.return_reservation(&self.tree, file.inode).await {
-                tracing::debug!(inode = file.inode, ?error, "reserved locks are not given back");
-            }
+            result = result.and(file.locks.return_reservation(&self.tree, file.inode).await.map_err(Errno::from));
         }
+        result
     }
 }
 
@@ -41,7 +42,7 @@ impl DelegatedFiles for Reservations {
     }
 
     fn return_locks(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
-        async move { self.give_back(|file| !is_delegated(&self.tree, file.inode)).await }.boxed_local()
+        async move { _ = self.give_back(|file| !is_delegated(&self.tree, file.inode)).await }.boxed_local()
     }
 }
 
@@ -56,7 +57,10 @@ impl Worker for Reservations {
 
     async fn step(&mut self) -> StepResult {
         let now = self.tree.meta().platform().clock().now();
-        self.give_back(|file| file.locks.reserved_at().is_some_and(|used_at| used_at + IDLE_AFTER <= now)).await;
+        let is_idle = |file: &OpenFile| file.locks.reserved_at().is_some_and(|used_at| used_at + IDLE_AFTER <= now);
+        self.give_back(is_idle)
+            .await
+            .map_err(|error| Problem::new("reserved locks are not given back", error, IDLE_AFTER).without_backoff())?;
         Ok(Next::After(IDLE_AFTER))
     }
 }

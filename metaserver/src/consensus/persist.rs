@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join;
 use platform::injected::InjectedBug;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::disk::vote_state::{Phase, VoteState};
 use proto::service::Request;
 use raft::prelude::{Message, MessageType};
@@ -295,9 +295,7 @@ impl Worker for StateFlush {
         if self.rounds.is_multiple_of(MARK_ROUNDS) {
             replica.mark();
         }
-        if let Err(fault) = replica.0.store.tidy(&replica.0.platform) {
-            tracing::debug!(%fault, "deleted rows of the state stay for now");
-        }
+        let tidied = replica.0.store.tidy(&replica.0.platform);
         if let Err(error) = replica.finish_joining().await {
             replica.stop(error.to_string());
             return Ok(Next::Done);
@@ -324,6 +322,8 @@ impl Worker for StateFlush {
             replica.stop(error.to_string());
             return Ok(Next::Done);
         }
+        tidied
+            .map_err(|fault| Problem::new("deleted rows stay in the state", fault, FLUSH_PERIOD).without_backoff())?;
         Ok(Next::After(FLUSH_PERIOD))
     }
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use client::accounts::Accounts;
 use client::accounts::keys::AccessKey;
+use client::error::ObjectError;
 use platform::disk::Disk;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 
 use crate::NodeError;
 use crate::certificates::identity_files::CREDENTIALS;
@@ -55,17 +56,18 @@ impl CredentialsFiles {
     }
 
     /// If the key in the files has been deleted, writes the root user's newest.
-    pub async fn replace_if_deleted(&self) {
+    pub async fn replace_if_deleted(&self) -> Result<(), NodeError> {
+        let failed = |error: ObjectError| NodeError::new(error.to_string());
         let access_key = self.access_key.borrow().clone();
-        if let Ok(None) = self.accounts.access_key(&access_key).await
-            && let Ok(root) = self.accounts.root_key().await
-            && self.write(&root).await.is_ok()
-        {
+        if self.accounts.access_key(&access_key).await.map_err(failed)?.is_none() {
+            let root = self.accounts.root_key().await.map_err(failed)?;
+            self.write(&root).await?;
             tracing::info!(
                 access_key = root.access_key,
                 "the file `credentials` has another key, since its own was deleted"
             );
         }
+        Ok(())
     }
 }
 
@@ -79,7 +81,9 @@ impl Worker for CredentialsFiles {
     }
 
     async fn step(&mut self) -> StepResult {
-        self.replace_if_deleted().await;
+        self.replace_if_deleted().await.map_err(|error| {
+            Problem::new("the key in the file is not checked or replaced", error, PERIOD).without_backoff()
+        })?;
         Ok(Next::After(PERIOD))
     }
 }

@@ -17,7 +17,7 @@ use client::meta::{MetaClient, MetaError};
 use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
 use metaserver::server::keyring::Keyring;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use proto::operations::Body;
 use proto::root_key::{AddRootKey, UseRootKey};
@@ -85,7 +85,8 @@ impl RootKeys {
             ask.is_dry_run = false;
             self.add_everywhere(others, &ask).await?;
             self.meta.command(Partition(0), Body::UseRootKey(UseRootKey { name: ask.name })).await.map_err(failed)?;
-            self.follow(&new).await;
+            // The worker `root-key` tries again, and reports a directory that fails.
+            _ = self.follow(&new).await;
             self.wait_until_rewrapped().await?;
         }
         Ok(Rotated { name: hex_encode(&new.name()), previous: hex_encode(&previous.name()) })
@@ -164,17 +165,14 @@ impl RootKeys {
         Ok(())
     }
 
-    /// Makes `current` the `root-key` of every directory. Returns whether all have it.
-    pub(super) async fn follow(&self, current: &RootKey) -> bool {
-        let mut have_all = true;
+    /// Makes `current` the `root-key` of every directory. One that fails does not hold the others up.
+    pub(super) async fn follow(&self, current: &RootKey) -> Result<(), NodeError> {
+        let mut result = Ok(());
         for data_dir in self.directories.data_dirs().into_iter().filter(|_| self.given.is_none()) {
             let _one = self.directories.changing().await;
-            if let Err(error) = root_key::replace(&data_dir.disk, &self.keyring.all(), current).await {
-                tracing::debug!(%error, "this directory has an earlier root encryption key");
-                have_all = false;
-            }
+            result = result.and(root_key::replace(&data_dir.disk, &self.keyring.all(), current).await);
         }
-        have_all
+        result
     }
 
     async fn wait_until_rewrapped(&self) -> Result<(), NodeError> {
@@ -237,7 +235,10 @@ impl Worker for RootKeyFollower {
             let paths =
                 self.keys.directories.data_dirs().iter().map(|data_dir| data_dir.disk.path().to_owned()).collect();
             let wanted = Some((hex_encode(&current.name()), paths));
-            if self.written != wanted && self.keys.follow(&current).await {
+            if self.written != wanted {
+                self.keys.follow(&current).await.map_err(|error| {
+                    Problem::new("a directory has an earlier root encryption key", error, FOLLOW_PERIOD)
+                })?;
                 self.written = wanted;
             }
         }

@@ -380,7 +380,7 @@ impl NodeService {
                     // Store the root key first: a node with the authority but no root key would generate a new one.
                     if let Some(root) = root_key_of(&joined)?.filter(|_| lacks_root) {
                         self.root_keys.keep(&root).await?;
-                        self.root_keys.follow(&root).await;
+                        _ = self.root_keys.follow(&root).await;
                     }
                     if let Some(authority) = authority_of(&joined)? {
                         identity_files::put(&data_dirs, AUTHORITY_FILE, &authority).await?;

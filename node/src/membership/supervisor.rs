@@ -18,7 +18,7 @@ use metaserver::store::StateStore;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBugs;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::level;
 use proto::service::{class, code};
 use rpc::call::{Handler, Reply};
@@ -148,6 +148,7 @@ impl SupervisedReplica {
             pause: RESTART_PAUSE,
             started: platform.clock().now(),
             is_restart_due: false,
+            start_error: None,
         });
         Ok(kept)
     }
@@ -201,6 +202,18 @@ struct ReplicaSupervisor {
     /// The time of the last attempt to start.
     started: Instant,
     is_restart_due: bool,
+    /// Why the last attempt to start the replica again has failed.
+    start_error: Option<String>,
+}
+
+impl ReplicaSupervisor {
+    /// The steps between two attempts count as failed too, so that the time of the failure adds up.
+    fn next_after(&self, pause: Duration) -> StepResult {
+        match &self.start_error {
+            Some(error) => Err(Problem::new("the replica does not start", error, pause).without_backoff()),
+            None => Ok(Next::After(pause)),
+        }
+    }
 }
 
 impl Worker for ReplicaSupervisor {
@@ -229,25 +242,29 @@ impl Worker for ReplicaSupervisor {
                 self.pause = RESTART_PAUSE;
             }
             self.is_restart_due = true;
-            return Ok(Next::After(self.pause));
+            return self.next_after(self.pause);
         }
         // A state that is still open cannot be opened again, and would be taken for damaged.
         if !server.replica().let_go() {
-            return Ok(Next::After(CLOSE_POLL));
+            return self.next_after(CLOSE_POLL);
         }
         self.is_restart_due = false;
         self.pause = (self.pause * 2).min(RESTART_PAUSE_MAX);
         let distrust = server.replica().stopped().filter(|_| server.replica().must_rejoin());
         match start_once(&shared.start, distrust).await {
             Ok(again) => {
+                self.start_error = None;
                 tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
                 *shared.server.borrow_mut() = again;
                 shared.start.platform.cover("replica that stopped is started again");
             }
-            Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
+            Err(error) => {
+                tracing::warn!(%error, "a metaserver replica that has stopped does not start yet");
+                self.start_error = Some(error.to_string());
+            }
         }
         self.started = clock.now();
-        Ok(Next::After(CHECK_PERIOD))
+        self.next_after(CHECK_PERIOD)
     }
 }
 
@@ -314,10 +331,11 @@ impl Worker for FeatureLevelSync {
     }
 
     async fn step(&mut self) -> StepResult {
-        match identity::raised(self.data_dir.clone(), self.replica.server().level()).await {
-            Ok(raised) => self.data_dir = raised,
-            Err(error) => tracing::warn!(%error, "the new feature level was not written to the directory"),
-        }
+        let raised = identity::raised(self.data_dir.clone(), self.replica.server().level()).await;
+        self.data_dir = raised.map_err(|error| {
+            tracing::warn!(%error, "the new feature level was not written to the directory");
+            Problem::new("the new feature level is not written to the directory", error, LEVEL_PERIOD)
+        })?;
         Ok(Next::After(LEVEL_PERIOD))
     }
 }

@@ -60,7 +60,8 @@ impl Handle<DeleteKey> for AdminCall {
             ));
         }
         self.objects().accounts().delete_access_key(&access_key).await.map_err(object_error)?;
-        self.parts.credentials.replace_if_deleted().await;
+        // The worker `credentials-file` tries again, and reports a failure.
+        _ = self.parts.credentials.replace_if_deleted().await;
         Ok(NoContent)
     }
 }

@@ -13,7 +13,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::hardware::{self, Drive};
 use platform::tls::MutualTls;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
 use proto::query::health::{FailingWorker, ProcessReport, RequestCounts, ServerReport, StoreReport};
 use s3_gateway::gateway::Gateway;
@@ -130,8 +130,10 @@ impl Worker for Reporter {
         let requests = RequestCounts::of([meters.s3.histogram(), volumes, meters.files.histogram()]);
         let report = ProcessReport { process: self.process, requests, server: self.server_report().await };
         let sent_ms = clock.unix_ms();
-        let answer = self.meta.query(ask::Report(Box::new(report))).await.ok().flatten();
-        self.clock_ahead_ms = answer.map(|leader| clock_ahead_ms(sent_ms, leader.now_ms, clock.unix_ms()));
+        let answer = self.meta.query(ask::Report(Box::new(report))).await;
+        let leader = answer.as_ref().ok().and_then(Option::as_ref);
+        self.clock_ahead_ms = leader.map(|leader| clock_ahead_ms(sent_ms, leader.now_ms, clock.unix_ms()));
+        answer.map_err(|error| Problem::new("the leader has not got the report", error, PERIOD).without_backoff())?;
         Ok(Next::After(PERIOD))
     }
 }

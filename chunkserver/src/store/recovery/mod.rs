@@ -99,7 +99,8 @@ impl Store {
             let data = &store.0.data;
             data.write_at(data.slot_start(slot), vec![Buffer::zeros(BLOCK)]).await.map_err(Rc::new)?;
         }
-        store.fill_reserve().await;
+        // The maintenance worker tries again, and reports a failure.
+        _ = store.fill_reserve().await;
         store.refresh_space();
         Ok(store)
     }

@@ -44,19 +44,16 @@ impl Maintenance {
     }
 
     /// Runs a round of defragmentation if one is due. Returns whether another should follow.
-    async fn defragment(&mut self, volume: &Volume) -> bool {
+    async fn defragment(&mut self, volume: &Volume) -> Result<bool, VolumeError> {
         if self.defrag_pause > 0 {
             self.defrag_pause -= 1;
-            return false;
+            return Ok(false);
         }
-        match volume.defragment().await {
-            Ok(Round::More) => return true,
-            Ok(Round::Done) => return false,
-            Ok(Round::NoRoom) => tracing::debug!(volume = %self.name, "disks are too full to defragment the volume"),
-            Err(error) => tracing::debug!(volume = %self.name, %error, "volume is not defragmented"),
+        let round = volume.defragment().await;
+        if matches!(round, Ok(Round::NoRoom) | Err(_)) {
+            self.defrag_pause = DEFRAG_PAUSE;
         }
-        self.defrag_pause = DEFRAG_PAUSE;
-        false
+        Ok(matches!(round?, Round::More))
     }
 
     fn is_checkpoint_due(&self, volume: &VolumeState) -> bool {
@@ -102,7 +99,12 @@ impl Worker for Maintenance {
             }
         }
         // Compaction waits for the end of the pass: it would copy data that is about to be moved anyway.
-        let is_defragmenting = self.defragment(&volume).await;
+        let is_defragmenting = self.defragment(&volume).await.unwrap_or_else(|error| {
+            if volume.ended().is_none() {
+                note("volume is not defragmented", error);
+            }
+            false
+        });
         if !is_defragmenting
             && let Err(error) = volume.compact().await
             && volume.ended().is_none()

@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use platform::clock::Instant;
-use platform::worker::{Next, StepResult, Worker};
+use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::level;
 use proto::volume::VolumeRow;
 
@@ -57,7 +57,9 @@ impl Worker for IdleMaintenance {
 
     async fn step(&mut self) -> StepResult {
         if std::mem::replace(&mut self.is_started, true) {
-            self.maintain_one().await;
+            self.maintain_one().await.map_err(|error| {
+                Problem::new("a detached volume is not maintained", error, self.config.idle).without_backoff()
+            })?;
         }
         Ok(Next::After(self.config.idle))
     }
@@ -65,15 +67,9 @@ impl Worker for IdleMaintenance {
 
 impl IdleMaintenance {
     /// Picks a volume that needs maintenance, if there is one, and maintains it.
-    async fn maintain_one(&mut self) {
+    async fn maintain_one(&mut self) -> Result<(), VolumeError> {
         let clock = self.context.meta.platform().clock().clone();
-        let mut rows = match list(&self.context.meta).await {
-            Ok(rows) => rows,
-            Err(error) => {
-                tracing::debug!(%error, "volumes could not be listed for maintenance");
-                return;
-            }
-        };
+        let mut rows = list(&self.context.meta).await?;
         let in_use = rows.iter().filter(|row| row.has_owner() && !row.is_maintained).map(|row| row.id).collect();
         let was_in_use = std::mem::replace(&mut self.in_use, in_use);
         rows.retain(|row| !was_in_use.contains(&row.id));
@@ -85,7 +81,7 @@ impl IdleMaintenance {
         self.postponed.retain(|_, (_, since)| clock.now().saturating_since(*since) < patience);
         rows.retain(|row| self.postponed.get(&row.id).is_none_or(|(revision, _)| *revision != row.revision));
         if rows.is_empty() {
-            return;
+            return Ok(());
         }
         // Pick at random, because other processes do the same work.
         let chosen = self.context.meta.platform().random().below(rows.len() as u64) as usize;
@@ -97,8 +93,10 @@ impl IdleMaintenance {
             Err(error) => {
                 tracing::warn!(volume = %row.name, %error, "maintenance of a detached volume failed");
                 self.postponed.insert(row.id, (row.revision, clock.now()));
+                return Err(error);
             }
         }
+        Ok(())
     }
 
     /// Returns the row's revision if there is still something to do that cannot be done now.

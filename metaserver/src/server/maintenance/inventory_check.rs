@@ -71,12 +71,8 @@ impl Periodic for InventoryCheck {
         }
         let due = rounds.due(&live, now);
         let visits = live.iter().map(|disk| self.visit(context, *disk, &disks, due.contains(disk)));
-        for visited in futures_util::future::join_all(visits).await {
-            if let Err(error) = visited {
-                tracing::debug!(text = %error.failure().text, "a disk was not compared");
-            }
-        }
-        Ok(())
+        // A disk that fails holds no other up: all are visited before its error is returned.
+        futures_util::future::join_all(visits).await.into_iter().collect()
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::rows::ChunkRow;
+use proto::service::Failure;
 
 use super::periodic::{Periodic, RunsOn};
 use crate::server::allocator::Allocator;
@@ -52,11 +53,13 @@ impl Periodic for OrphanedChunks {
                 let sealed = sealer.seal_chunk(chunk, false).await;
                 queue.borrow_mut().ended(chunk, sealed.is_ok(), clock.now());
                 if let Err(error) = sealed {
-                    tracing::debug!(text = %error.failure().text, "an orphaned chunk is not sealed yet");
+                    queue.borrow_mut().last_failure = Some((chunk, error.failure()));
                 }
             });
         }
-        Ok(())
+        let mut queue = self.queue.borrow_mut();
+        queue.last_failure.take_if(|(chunk, _)| due.binary_search(chunk).is_err());
+        queue.last_failure.as_ref().map_or(Ok(()), |(_, failure)| Err(MetaServerError::Failure(failure.clone())))
     }
 }
 
@@ -124,6 +127,8 @@ struct SealQueue {
     pauses: BTreeMap<u64, Duration>,
     /// Since when a chunk has had needlessly co-located shards.
     colocated: BTreeMap<u64, Instant>,
+    /// The chunk whose seal has failed last, and why. The worker reports it for as long as the chunk is open.
+    last_failure: Option<(u64, Failure)>,
 }
 
 impl SealQueue {

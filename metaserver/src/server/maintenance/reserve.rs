@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use platform::disk::Disk;
+use proto::service::{class, code};
 
 use super::periodic::{Periodic, RunsOn};
 use crate::server::context::Context;
@@ -37,14 +38,14 @@ impl Periodic for Reserve {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        if let Err(error) = self.disk.fill_reserve(RESERVE_BYTES, AVAILABLE_BYTES_MIN).await {
-            tracing::debug!(%error, "the reserve does not grow");
-        }
+        let filled = self.disk.fill_reserve(RESERVE_BYTES, AVAILABLE_BYTES_MIN).await;
         if let Ok(space) = self.disk.space() {
             self.is_full.set(space.available < AVAILABLE_BYTES_MIN);
             let large_bytes = LARGE_STATE_BYTES.min(space.total / LARGE_STATE_SHARE);
             context.is_state_large.set(context.replica.store().size_bytes() > large_bytes);
         }
-        Ok(())
+        filled.map_err(|error| {
+            MetaServerError::new(class::RETRY, code::OTHER, format!("the reserve does not grow: {error}"))
+        })
     }
 }

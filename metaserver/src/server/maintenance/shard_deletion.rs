@@ -14,7 +14,7 @@ use proto::keys;
 use proto::meta::Deleted;
 use proto::operations::Body;
 use proto::rows::{DiskRow, DiskState};
-use proto::service::Request;
+use proto::service::{Request, class, code};
 use types::ids::{DiskId, StoreId};
 
 use super::periodic::{Periodic, RunsOn};
@@ -77,14 +77,18 @@ impl Periodic for ShardDeletion {
             |batch: &Batch| batch.index <= backed_up || context.platform.injected(InjectedBug::DeleteBeforeBackup);
         let due = self.waiting.extract_if(.., |_, batch| is_due(batch));
         let asks: Vec<_> = due.map(|(disk, batch)| delete_on(context, disk, &disks[&disk], batch.placements)).collect();
+        let mut result = Ok(());
         for call in futures_util::future::join_all(asks).await {
-            let DeleteCall { disk, count, took, is_done } = call?;
-            self.deleted += if is_done { count } else { 0 };
+            let DeleteCall { disk, count, took, failure } = call?;
+            match failure {
+                None => self.deleted += count,
+                Some(text) => result = Err(MetaServerError::new(class::RETRY, code::OTHER, text)),
+            }
             if count >= BATCH_MIN {
                 self.sizes.insert(disk, next_size(count, took));
             }
         }
-        Ok(())
+        result
     }
 }
 
@@ -129,7 +133,8 @@ struct DeleteCall {
     disk: u64,
     count: usize,
     took: Duration,
-    is_done: bool,
+    /// Why the shards are not deleted.
+    failure: Option<String>,
 }
 
 async fn delete_on(
@@ -145,11 +150,11 @@ async fn delete_on(
     let began = clock.now();
     let called = context.peers.call(&row.address, StoreId(row.store), id, request, Bytes::new(), DELETE_TIMEOUT).await;
     let took = clock.now().saturating_since(began);
-    match &called {
-        Ok(_) => drop(context.propose_own(Body::Deleted(Deleted { disk, placements })).await?),
-        Err(error) => tracing::debug!(disk, %error, "shards are not deleted yet"),
+    let failure = called.err().map(|error| format!("disk {disk} has not deleted its shards: {error}"));
+    if failure.is_none() {
+        context.propose_own(Body::Deleted(Deleted { disk, placements })).await?;
     }
-    Ok(DeleteCall { disk, count, took, is_done: called.is_ok() })
+    Ok(DeleteCall { disk, count, took, failure })
 }
 
 #[cfg(test)]
