@@ -119,7 +119,7 @@ impl Reader {
         items.join(self.language.pick(", ", "、")) + self.language.pick(" and ", " 和 ") + &last
     }
 
-    /// What the reader's clock shows, at most the end of the year 9999.
+    /// Converts a Unix time to the reader's time zone. The result is capped at the end of the year 9999.
     fn local(&self, unix_ms: u64) -> UtcDateTime {
         let local_s = (unix_ms / 1000) as i64 + i64::from(self.utc_offset_s.unwrap_or(0));
         UtcDateTime::from_unix_timestamp(local_s).unwrap_or(UtcDateTime::MAX)
@@ -136,7 +136,7 @@ fn text(value: &Value) -> Option<String> {
     value.as_str().map(printable).or_else(|| value.as_number().map(ToString::to_string))
 }
 
-/// At most one decimal below 10, whole numbers in groups of three above.
+/// Formats a number: with at most one decimal if it is below 10, otherwise as a whole number with thousands separators.
 fn count(number: f64) -> String {
     if number < 10.0 {
         return ((number * 10.0).round() / 10.0).to_string();

@@ -92,7 +92,7 @@ impl Acl {
         Some(acl)
     }
 
-    /// Reads stored bytes. Damaged ones grant nothing.
+    /// Decodes a stored ACL. Damaged bytes give an ACL that grants nothing.
     pub fn decode(bytes: &[u8], owner: &str) -> Acl {
         if bytes.is_empty() { Acl::private(owner) } else { serde_json::from_slice(bytes).unwrap_or_default() }
     }

@@ -1,8 +1,9 @@
-//! The actions that a bucket policy may name. Those of features that Bixi lacks are valid and never asked for.
+//! The actions that a bucket policy may name. Actions of features that Bixi lacks are accepted too, but no request ever
+//! needs them.
 
 use crate::pattern::Pattern;
 
-/// Each exists with `Get` and with `Put` before it.
+/// Each of these names gives two actions: one with the prefix `Get`, and one with the prefix `Put`.
 const READ_AND_WRITTEN: &str = "AccelerateConfiguration AnalyticsConfiguration BucketAbac BucketAcl BucketCORS \
     BucketLogging BucketNotification BucketObjectLockConfiguration BucketOwnershipControls BucketPolicy \
     BucketPublicAccessBlock BucketRequestPayment BucketTagging BucketVersioning BucketWebsite EncryptionConfiguration \

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The first generation of an account, at which no name can have been given up yet.
+/// The first generation of an account. No user or role can have been deleted or renamed by then, so this value marks a
+/// name without a previous holder.
 pub const NEVER_HELD: u64 = 1;
 
 /// The bindings of one policy, by ARN. Stored as JSON beside the policy's text.
@@ -18,11 +19,12 @@ pub type Bindings = BTreeMap<String, Binding>;
 pub enum Binding {
     /// The user or role with this unique id, under whatever name.
     Id(String),
-    /// The name had no known holder at this generation of its account: it stands for its first holder from then on.
+    /// No user or role was known to have the name at this generation of its account. The ARN stands for the first one
+    /// that gets the name afterwards.
     FirstSince(u64),
 }
 
-/// What tells a user or role from others that have had its name.
+/// Distinguishes a user or role from others that had the same name at another time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
     pub id: String,
@@ -34,10 +36,12 @@ pub struct Holder {
 impl Binding {
     /// Whichever entity has the name.
     pub(crate) const BY_NAME: Binding = Binding::FirstSince(u64::MAX);
-    /// Of a policy that was stored before there were bindings: the entity that had the name when they were introduced.
+    /// The binding for a policy that was stored before bindings existed. The ARN stands for the entity that had the
+    /// name when bindings were introduced.
     pub(crate) const UNRECORDED: Binding = Binding::FirstSince(0);
 
-    /// Whether it stands for `holder`, which has the ARN now or does not.
+    /// Whether this binding refers to the user or role `holder`. `has_arn` says whether `holder` currently has the
+    /// bound ARN.
     pub(crate) fn means(&self, holder: &Holder, has_arn: bool) -> bool {
         match self {
             Binding::Id(id) => *id == holder.id,

@@ -89,7 +89,7 @@ impl Condition {
         self.operator.needs_all || self.operator.if_exists || wants_absence
     }
 
-    /// Its own key, and those of the variables that its operands need.
+    /// The key that the condition tests, and the keys of the policy variables that its operands need.
     pub fn keys(&self) -> impl Iterator<Item = &ConditionKey> {
         let patterns = self.operands.iter().filter_map(|operand| match operand {
             Operand::Text(pattern) | Operand::TextOfAnyCase(pattern) => Some(pattern),
@@ -103,7 +103,8 @@ impl Condition {
         let Operator { is_negated, needs_all, if_exists, .. } = self.operator;
         let is_fixed = |operand: &Operand| match operand {
             Operand::Text(pattern) | Operand::TextOfAnyCase(pattern) => {
-                // Unsigned requests have this user id and account.
+                // Unsigned requests have `anonymous` as their user id and account, so this value does not confine the
+                // statement.
                 pattern.is_fixed() && !pattern.matches_name("anonymous")
             }
             Operand::Network(network) => !network.is_broad(),

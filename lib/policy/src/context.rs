@@ -68,7 +68,7 @@ impl Context for Vec<(ConditionKey, String)> {
 pub struct ConditionKey {
     /// In lower case, up to and including the first slash.
     pub name: String,
-    /// What follows the slash.
+    /// The part of the key after the first slash, such as the name of a tag.
     pub tag: String,
 }
 
@@ -91,7 +91,7 @@ const S3_KEYS: &str = "accessgrantsinstancearn accesspointnetworkorigin authtype
     x-amz-object-ownership x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
     x-amz-server-side-encryption-customer-algorithm x-amz-storage-class x-amz-website-redirect-location";
 
-/// Keys that, compared with a fixed value, keep a statement for everybody from being public.
+/// A statement that allows everybody does not count as public if it compares one of these keys with a fixed value.
 const CONFINING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalorgid aws:principalorgpaths \
     aws:sourceaccount aws:sourcearn aws:sourceip aws:sourceorgid aws:sourceowner aws:sourcevpc aws:sourcevpce \
     aws:userid s3:dataaccesspointaccount s3:dataaccesspointarn";

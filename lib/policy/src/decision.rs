@@ -11,7 +11,7 @@ use crate::principal::{AccountId, Caller, PrincipalMatch};
 /// The policies that come with a caller.
 #[derive(Clone, Debug, Default)]
 pub struct CallerPolicies {
-    /// Those of the user and its groups, or of the role.
+    /// The identity policies: those attached to the user and its groups, or to the role.
     pub identity: Vec<Rc<Policy>>,
     /// The permissions boundary, which limits and never grants.
     pub boundary: Option<Rc<Policy>>,
@@ -24,7 +24,7 @@ pub struct CallerPolicies {
 pub struct ResourcePolicies<'a> {
     /// The bucket policy and the bucket's owner. It can deny, but not allow, access to another account's object.
     pub policy: Option<(&'a Policy, AccountId)>,
-    /// The ACL and the permission that would do, unless ACLs are disabled.
+    /// The resource's ACL, and the permission in it that would allow the request. `None` if ACLs are disabled.
     pub acl: Option<(&'a Acl, Permission)>,
     /// The bucket's public access block.
     pub public_block: PublicAccessBlock,
@@ -54,7 +54,8 @@ pub enum Decision {
     ImplicitDeny,
 }
 
-/// The owner's root can always do these, so that no policy locks it out for good.
+/// The root user of the bucket's owner may always perform these actions, so that a bucket policy cannot lock it out
+/// permanently.
 const POLICY_REPAIR: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
 
 pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &ResourcePolicies<'_>) -> Decision {
@@ -80,7 +81,8 @@ pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &Resourc
     let account_allows = (is_root || identity != Verdict::Silent) && within_limits;
     let is_allowed = match attached {
         _ if resource.shuts_out(request.caller) => false,
-        // A session that a user has narrowed still bears the user's ARN, and must stay narrow.
+        // A user's session with session policies has the same ARN as the user. A grant to that ARN must not bypass the
+        // session policies.
         Verdict::Allow(PrincipalMatch::Direct) if is_own => is_role_session || session_allows,
         Verdict::Allow(PrincipalMatch::Group) if is_own => within_limits,
         // The ACL does not count within the account, because the default one names the whole account.

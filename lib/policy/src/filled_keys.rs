@@ -26,7 +26,7 @@ const OF_EVERY_REQUEST: &str = "aws:currenttime aws:epochtime aws:federatedprovi
 const OF_ENTITIES: &str = "aws:requesttag/ aws:resourcetag/ aws:tagkeys iam:resourcetag/";
 const OF_IAM: &str = "iam:permissionsboundary iam:policyarn";
 const OF_STS: &str = "sts:externalid sts:rolesessionname sts:transitivetagkeys";
-/// All other keys of S3 are filled.
+/// The S3 condition keys for access points and access grants, which Bixi never sets. It sets all other S3 keys.
 const OF_ACCESS_POINTS: &str =
     "s3:accessgrantsinstancearn s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn";
 
@@ -37,7 +37,8 @@ const OF_STORED_OBJECTS: &str = "GetObject GetObjectAcl GetObjectLegalHold GetOb
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging DeleteObjectTagging DeleteObjectVersionTagging \
     UpdateObjectEncryption RestoreObject BypassGovernanceRetention";
 const OF_LISTINGS: &str = "ListBucket ListBucketMultipartUploads ListBucketVersions";
-/// The beginnings of the keys that only some of S3's actions have, and those actions.
+/// Pairs of a key prefix and a list of S3 actions. Only requests for these actions have condition keys with that
+/// prefix.
 const BY_ACTION: [(&str, &str); 6] = [
     ("s3:existingobjecttag/", OF_STORED_OBJECTS),
     ("s3:requestobjecttag", OF_NEW_OBJECTS),
@@ -51,14 +52,14 @@ const BY_ACTION: [(&str, &str); 6] = [
 const SESSION_CLAIMS: [&str; 2] = ["sub", "aud"];
 /// The claims that only the role's trust policy sees.
 pub const TRUST_CLAIMS: [&str; 4] = ["amr", "azp", "email", "groups"];
-/// Prefixes of keys that look like a provider's name and are not.
+/// The condition keys that are specific to requests for exports.
 const OF_EXPORTS: &str = "bixi:path bixi:readonly";
 const NO_PROVIDERS: &str = "aws iam jwt ldap s3 saml sts";
 
 impl Service {
     pub const ALL: [Service; 4] = [Service::S3, Service::Iam, Service::Sts, Service::Bixi];
 
-    /// What its actions begin with.
+    /// The prefix of this service's action names, such as `s3:`.
     pub fn prefix(self) -> &'static str {
         match self {
             Service::S3 => "s3:",
@@ -88,7 +89,8 @@ pub fn can_hold(element: &Value, action: &str) -> bool {
     lacking(&conditions.unwrap_or_default(), |name| action.matches_name(name)).is_none()
 }
 
-/// A key that a condition needs, and that none of the actions which `is_selected` accepts has.
+/// Finds a key that one of the conditions needs, but that no request has for any of the actions that `is_selected`
+/// accepts.
 pub(crate) fn lacking(conditions: &[Condition], is_selected: impl Fn(&str) -> bool) -> Option<&ConditionKey> {
     let mut needed = conditions.iter().filter(|condition| !condition.holds_if_absent()).map(|condition| &condition.key);
     needed.find(|key| {

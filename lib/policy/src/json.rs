@@ -24,10 +24,11 @@ pub(crate) fn object(text: &str) -> Result<Map<String, Value>, Malformed> {
     Ok(object)
 }
 
-/// Says where the text stops being JSON, and names what editors and people most often put there.
+/// Builds the message for text that is not valid JSON. It gives the position, and names the mistakes that editors and
+/// people make most often.
 fn not_json(text: &str, error: &serde_json::Error) -> Malformed {
     let line = text.split('\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
-    // The parser counts bytes, an editor characters.
+    // The parser counts columns in bytes, but the message must count characters, as an editor does.
     let (before, rest) = line.split_at(line.floor_char_boundary(error.column().saturating_sub(1)));
     let message = error.to_string();
     let cause = match rest.chars().next() {

@@ -9,7 +9,8 @@ use crate::context::{ConditionKey, Context};
 /// Steps of matching that one policy may take for one request: a few milliseconds.
 const STEPS_MAX: usize = 500_000;
 
-/// One evaluation of one policy. Patterns and texts both come from clients, and the work is their product.
+/// One evaluation of one policy, with a limit on its work. Clients supply both patterns and texts, and matching takes
+/// time proportional to the product of their lengths.
 pub(crate) struct Evaluation<'a> {
     pub context: &'a dyn Context,
     steps_left: Cell<usize>,
@@ -20,7 +21,8 @@ impl Evaluation<'_> {
         Evaluation { context, steps_left: Cell::new(STEPS_MAX) }
     }
 
-    /// If so, matches have failed for lack of steps and the result means nothing.
+    /// Whether the budget of matching steps is used up. If so, matches may have failed for that reason alone, and the
+    /// result is invalid.
     pub fn is_exhausted(&self) -> bool {
         self.steps_left.get() == 0
     }
@@ -38,7 +40,7 @@ pub struct Pattern(Vec<Token>);
 #[derive(Clone, Copy)]
 pub(crate) struct Syntax {
     pub wildcards: bool,
-    /// Policies of version 2008-10-17 have none.
+    /// Whether `${...}` is a policy variable. Policies of version 2008-10-17 have no variables.
     pub variables: bool,
 }
 
@@ -145,7 +147,8 @@ fn variable(text: &str) -> Token {
     Token::Variable { key: ConditionKey::new(key.trim()), default }
 }
 
-/// After a mismatch, only the latest `*` needs to take one more character.
+/// Matches `text` against a pattern with wildcards. After a mismatch it backtracks only to the latest `*`, which takes
+/// one more character.
 fn glob(mut tokens: &[Token], mut text: &str, equal: impl Fn(&str, &str) -> bool, may_step: impl Fn() -> bool) -> bool {
     let mut latest_star = None;
     while may_step() {

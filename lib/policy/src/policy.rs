@@ -36,7 +36,7 @@ pub struct Request<'a> {
 pub enum PolicyKind {
     /// A user, group, role or session: resources, but no principals.
     Identity,
-    /// A bucket: both.
+    /// A bucket policy, which names both principals and resources.
     Bucket,
     /// Says who may assume a role: principals, but no resources.
     Trust,
@@ -82,7 +82,7 @@ struct Grammar<'a> {
 }
 
 impl Policy {
-    /// Parses a document as every release has accepted it.
+    /// Parses a document by the rules that every release has accepted, so that stored policies stay readable.
     pub fn parse(text: &str, kind: PolicyKind) -> Result<Policy, Malformed> {
         Policy::read(text, kind, None)
     }
@@ -143,12 +143,14 @@ impl Policy {
         self.statements.iter().any(|statement| statement.allows && selects(statement))
     }
 
-    /// The same, but only by an `Action` that spells out the service. Neither `*` nor a `NotAction` does.
+    /// Like [`Policy::may_allow`], but counts only statements whose `Action` names the service explicitly. `*` and
+    /// `NotAction` do not count.
     pub fn may_allow_by_name(&self, action: &str) -> bool {
         self.statements.iter().any(|statement| statement.allows && statement.spells_out(action))
     }
 
-    /// Whether such a statement allows this request. Denials are left to [`Policy::evaluate`].
+    /// Whether a statement whose `Action` names the service explicitly allows this request. Denials are left to
+    /// [`Policy::evaluate`].
     pub fn allows_by_name(&self, request: &Request<'_>) -> bool {
         let evaluation = Evaluation::new(request.context);
         let mut naming = self.statements.iter().filter(|statement| statement.spells_out(request.action));
@@ -248,7 +250,7 @@ impl Statement {
         })
     }
 
-    /// A key that it needs and that none of the requests which it covers can have.
+    /// Finds a condition key that this statement needs, but that none of the requests it covers can have.
     fn unfilled_key(&self, kind: PolicyKind) -> Option<&ConditionKey> {
         let services = Vec::from_iter(Service::ALL.into_iter().filter(|service| self.covers(*service, kind)));
         let variables = self.resources.members.iter().flat_map(Pattern::required_keys);
@@ -256,7 +258,8 @@ impl Statement {
         let unfilled = keys.find(|key| {
             !services.is_empty() && !services.iter().any(|service| service.fills(key, kind == PolicyKind::Trust))
         });
-        // An Allow that never applies is noticed at once. A Deny that never applies is not.
+        // Only a Deny gets the stricter check by action. Users notice at once if an Allow never applies, but not if a
+        // Deny never does.
         let is_selected = |name: &str| self.actions.selects(|action| action.matches_name(name));
         let is_deny_here = !self.allows && !services.is_empty();
         unfilled.or_else(|| filled_keys::lacking(&self.conditions, is_selected).filter(|_| is_deny_here))
@@ -283,7 +286,8 @@ impl<T> Selector<T> {
         self.members.iter().any(matches) != self.is_negated
     }
 
-    /// Whether it can select something of a class, given the members that reach into that class.
+    /// Whether this element can select any value of some class. `reaches` says whether one member of the element can
+    /// match such a value.
     fn may_select(&self, reaches: impl Fn(&T) -> bool) -> bool {
         self.is_negated || self.members.iter().any(reaches)
     }

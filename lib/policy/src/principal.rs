@@ -88,9 +88,9 @@ impl Caller {
 /// How closely a statement names a caller, loosest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PrincipalMatch {
-    /// Its account, which passes the right on by its own policies.
+    /// The statement names the caller's account, which must pass the right on to the caller by its own policies.
     Account,
-    /// Its role, or everybody.
+    /// The statement names the caller's role, or everybody.
     Group,
     /// This very user or session.
     Direct,
@@ -158,7 +158,8 @@ impl Principal {
 
     pub fn names(&self, caller: &Caller) -> Option<PrincipalMatch> {
         match (self, caller) {
-            // A provider's tokens count only where the provider is named.
+            // `*` does not match the holder of an identity provider's token. A statement must name the provider
+            // explicitly.
             (Principal::Everybody, Caller::Federated(_)) => None,
             (Principal::Everybody, _) => Some(PrincipalMatch::Group),
             (Principal::Account(account), _) if caller.account() == Some(*account) => Some(PrincipalMatch::Account),

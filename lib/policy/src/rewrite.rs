@@ -1,4 +1,5 @@
-//! A stored policy's text after something that it names has got another name. Text without such a name is not touched.
+//! Rewrites the text of a stored policy after a bucket or principal that it names has been renamed. Text without such a
+//! name is not touched.
 
 use serde_json::Value;
 
@@ -7,7 +8,8 @@ use crate::principal::Principal;
 
 const S3: &str = "arn:aws:s3:::";
 
-/// The text with other spellings for the users, roles and sessions that `new_name` gives one, by their ARN.
+/// Replaces the ARNs of users, roles and sessions in a policy's text. `new_name` returns the replacement for an ARN, or
+/// `None` to keep it.
 pub fn principals(text: &str, new_name: impl Fn(&str) -> Option<String>) -> Option<String> {
     statements(text, |statement| {
         for path in ["/Principal/AWS", "/NotPrincipal/AWS"] {
@@ -37,7 +39,8 @@ pub fn bucket(text: &str, old: &str, new: &str) -> Option<String> {
     })
 }
 
-/// The text without the statements that allow; `None` if no other is left. A text that is no policy denies everything, and stays.
+/// Removes the Allow statements from a policy's text, and returns `None` if no statement is left. Text that is not a
+/// valid policy denies everything, and is returned unchanged.
 pub fn denials(text: &str) -> Option<String> {
     let Ok(mut document) = json::object(text) else { return Some(text.to_owned()) };
     let Some(statements) = document.get_mut("Statement") else { return Some(text.to_owned()) };
@@ -50,7 +53,8 @@ pub fn denials(text: &str) -> Option<String> {
     Some(Value::Object(document).to_string())
 }
 
-/// The patterns that select in `new` what `resource` selects in `old`; `None` if it does so itself, or selects nothing.
+/// Translates a resource pattern from the bucket `old` to the bucket `new`. Returns `None` if the pattern already
+/// selects the same in `new`, or selects nothing in `old`.
 fn moved(resource: &str, old: &str, new: &str) -> Option<Vec<String>> {
     let rests = rests_after(resource, &format!("{S3}{old}"));
     let is_affected = !rests.is_empty() && rests != rests_after(resource, &format!("{S3}{new}"));
@@ -68,7 +72,8 @@ fn rests_after<'a>(pattern: &'a str, bucket_arn: &str) -> Vec<&'a str> {
         rests.sort_unstable();
         rests.dedup();
     }
-    // Only the end of the ARN or a key can follow, and `*x` selects all that `x` does.
+    // A bucket's ARN either ends here or continues with an object key. The remainder `*x` selects everything that `x`
+    // does.
     let can_follow = |rest: &&str| rest.is_empty() || rest.starts_with(['/', '*', '?']);
     let is_covered = |rest: &str| rests.iter().any(|other| other.strip_prefix('*') == Some(rest));
     rests.iter().copied().filter(can_follow).filter(|rest| !is_covered(rest)).collect()

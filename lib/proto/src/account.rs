@@ -87,7 +87,8 @@ pub struct AccountPage {
     pub truncated: bool,
 }
 
-/// The state by which a gateway has allowed a request. If it has changed, nothing is told or done.
+/// The generations of the bucket and the account on which a gateway based its authorization of a request. If either has
+/// changed since, the query is not answered and the command is not applied.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Generations {
     #[prost(string, tag = "1")]
@@ -109,7 +110,7 @@ pub struct ConsoleSession {
     /// When it ends by itself, milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub expires_ms: u64,
-    /// Drawn when it began.
+    /// A random number that was chosen when the session began.
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
 }

@@ -142,7 +142,7 @@ macro_rules! struct_answers {
 single_answers! {
     Buckets -> buckets: Vec<BucketRow>;
     UnfinishedUploads -> unfinished_uploads: Vec<query::UnfinishedUploads>;
-    // Those that are due, without bodies, for the caller to carry out.
+    // The lifecycle transitions that are due, without the objects' bodies. The caller carries them out.
     Transitions -> transitions: Vec<Transition>;
     // `None` until the check has ended.
     CheckObjects(AskCheck) -> check: Option<CheckReport>;
@@ -217,7 +217,7 @@ struct_answers! {
     Parts(AskParts) -> PartListing { uploads: Vec<ListedUpload>, parts: Vec<ListedPart>, truncated: bool }
     Usage -> UsageView { usage: Vec<BucketUsage>, account_quotas: Vec<AccountQuota>, account_storage: Vec<AccountStorage> }
     Events(AskEvents) -> EventPage { events: Vec<EventRow>, event_queue: Option<EventQueueRow> }
-    /// All that a monitor judges.
+    /// The state of the cluster from which the health monitor derives its findings.
     Health(AskHealth) -> ClusterView {
         cluster: Option<ClusterRow>,
         status: Option<StatusView>,
@@ -227,7 +227,7 @@ struct_answers! {
 }
 
 impl View {
-    /// The answer of a tree, for the leader to take facts out of it.
+    /// The part of the view that answers a query on a tree. It is mutable so that the leader can take facts out of it.
     pub fn tree_mut(&mut self) -> Option<&mut TreeView> {
         self.tree.as_deref_mut()
     }

@@ -49,7 +49,8 @@ pub struct FollowLog {
     pub name: BackupName,
     #[prost(uint64, tag = "2")]
     pub index: u64,
-    /// How far its copy in another store reaches, if it has one. Then that is what counts as flushed. Since feature level 23.
+    /// If the backup is copied to another S3 store: the log index that this copy has reached. It then counts as the
+    /// flushed index in place of `index`. Since feature level 23.
     #[prost(uint64, optional, tag = "3")]
     pub copied_index: Option<u64>,
 }
@@ -108,7 +109,8 @@ pub struct BackupLabel {
 pub struct BackupRow {
     #[prost(message, required, tag = "1")]
     pub name: BackupName,
-    /// The cluster clock up to which it held all commands when the row was written; before that, when it first asked.
+    /// When this row was written, the backup held all commands up to this time of the cluster clock. Until it first
+    /// catches up, this is the time of its first request.
     #[prost(uint64, tag = "2")]
     pub reached_clock_ms: u64,
     /// It has a whole snapshot.
@@ -135,7 +137,8 @@ pub struct BackupProgress {
     /// How long ago it was last known to hold everything.
     #[prost(uint64, tag = "2")]
     pub behind_ms: u64,
-    /// Shards are deleted only when it has the command that freed them.
+    /// Whether deletions wait for this backup: a shard is deleted only after the backup holds the command that freed
+    /// it.
     #[prost(bool, tag = "3")]
     pub is_waited_for: bool,
     #[prost(bool, tag = "4")]

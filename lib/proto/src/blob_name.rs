@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-/// A blob as the site that first stored its bytes knows it.
+/// Identifies a blob across sites, by its ids in the cluster that first stored its bytes.
 #[derive(PartialOrd, Ord, Clone, Copy, PartialEq, Eq, Message)]
 pub struct BlobName {
     #[prost(fixed64, tag = "1")]
@@ -11,7 +11,8 @@ pub struct BlobName {
     pub partition: u32,
     #[prost(uint64, tag = "3")]
     pub blob: u64,
-    /// Only that cluster can compute it, so a peer cannot name a blob that it was not sent.
+    /// A check value that only the originating cluster can compute, so that a peer cannot forge the name of a blob that
+    /// it was not sent.
     #[prost(fixed64, tag = "4")]
     pub check: u64,
 }

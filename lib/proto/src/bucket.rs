@@ -5,7 +5,7 @@ use prost::{Enumeration, Message};
 
 use crate::rows::{BucketRow, Versioning};
 
-/// A setting of a bucket. The format of those without a comment is the gateway's.
+/// The kinds of bucket settings. Where a variant has no comment, the gateway defines the format of its value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
 pub enum SettingKind {
     /// A [`crate::lifecycle::Lifecycle`].
@@ -66,7 +66,7 @@ pub struct ConfigureBucket {
 /// What a bucket or an account holds. Copies count in full.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Usage {
-    /// Of all versions and of the parts of unfinished uploads.
+    /// The total size of all object versions and of the parts of unfinished uploads.
     #[prost(uint64, tag = "1")]
     pub bytes: u64,
     /// Current versions.
@@ -98,10 +98,11 @@ pub struct UsageRow {
     /// All rows are counted. Otherwise the bucket is older than this table, and its quota does not bind yet.
     #[prost(bool, tag = "3")]
     pub is_counted: bool,
-    /// Until then, rows with smaller keys are counted. A part goes by the key of its upload.
+    /// While counting is incomplete, only rows with keys below this one are included. A part is ordered by the key of
+    /// its upload.
     #[prost(bytes = "bytes", tag = "4")]
     pub counted_upto: Bytes,
-    /// No retention in the bucket ends later.
+    /// An upper bound, by the cluster clock, on the end of every object lock retention in the bucket.
     #[prost(uint64, tag = "5")]
     pub locked_until_clock_ms: u64,
     /// Versions with a legal hold or an event hold.
@@ -130,7 +131,7 @@ pub struct AccountStorage {
     /// The sizes of volumes.
     #[prost(uint64, tag = "3")]
     pub volume_bytes: u64,
-    /// What only snapshots hold: of those, and of flat buckets.
+    /// Bytes that only snapshots still hold, summed over trees, volumes and flat buckets.
     #[prost(uint64, tag = "4")]
     pub snapshot_bytes: u64,
 }

@@ -18,9 +18,10 @@ pub const SOURCES_MAX: usize = 256;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InCopy {
     Kept,
-    /// It decides who has access, so the copy gets the value that the source has now, never an older one.
+    /// The setting controls access, so the copy gets the source's current value, never an older one.
     Rights,
-    /// It would expire what the copy is meant to bring back, or make the copy send or fetch data.
+    /// The setting is not copied, because it would expire the data that the copy is meant to restore, or make the copy
+    /// send or fetch data.
     Dropped,
 }
 

@@ -53,10 +53,10 @@ pub struct CloneRow {
     /// The snapshot that was asked for, if any. It may be deleted by now.
     #[prost(string, optional, tag = "3")]
     pub snapshot: Option<String>,
-    /// Of the internal snapshot that it is filled from.
+    /// The tick of the internal snapshot from which the clone is filled.
     #[prost(uint32, tag = "4")]
     pub tick: u32,
-    /// What it will hold.
+    /// The totals that the clone will have when it is complete.
     #[prost(message, required, tag = "5")]
     pub totals: Totals,
     #[prost(uint64, tag = "6")]
@@ -64,7 +64,8 @@ pub struct CloneRow {
     /// The source's key at which the next page begins.
     #[prost(bytes = "bytes", tag = "7")]
     pub next: Bytes,
-    /// It is of an earlier state, and withholds what the source has deleted or changed since. Since feature level 24.
+    /// The clone is made from an earlier state of the source, and withholds the objects that the source has deleted or
+    /// changed since. Since feature level 24.
     #[prost(bool, tag = "8")]
     pub withholds: bool,
 }
@@ -115,7 +116,7 @@ pub struct DiffPage {
     /// Why there is no answer.
     #[prost(enumeration = "Errno", optional, tag = "1")]
     pub errno: Option<i32>,
-    /// It can be empty although more follows.
+    /// This page's differences. The list can be empty even though more pages follow.
     #[prost(message, repeated, tag = "2")]
     pub differences: Vec<Difference>,
     /// Absent on the last page.
@@ -167,6 +168,6 @@ pub enum Subject {
     File = 2,
     Directory = 3,
     Setting = 4,
-    /// A user, policy, key or quota, in what has diverged of the accounts.
+    /// A user, policy, key or quota. Occurs in the diff of account changes that have diverged between two sites.
     Account = 5,
 }

@@ -85,7 +85,8 @@ pub struct ShardState {
     pub len: u64,
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// It cut a tail at a restart, or the fence created it: the length is "at least".
+    /// The shard lost an unflushed tail at a restart, or was created by the fence. Its length is then only a lower
+    /// bound.
     #[prost(bool, tag = "3")]
     pub cut: bool,
     #[prost(bool, tag = "4")]
@@ -119,7 +120,7 @@ pub struct Inventory {
     /// Chunks above this one.
     #[prost(uint64, tag = "1")]
     pub after: u64,
-    /// Up to and with this one; nothing is listed if it is not above `after`.
+    /// The last chunk to list, inclusive. Nothing is listed if it is not above `after`.
     #[prost(uint64, tag = "2")]
     pub upto: u64,
 }
@@ -140,7 +141,7 @@ pub struct InventoryPage {
     /// The shards of chunks up to `upto`, by chunk.
     #[prost(message, repeated, tag = "1")]
     pub shards: Vec<HeldShard>,
-    /// How far the list reaches: what was asked, or less if that would be too much.
+    /// The last chunk that this page covers. It is below the requested one if the page would otherwise be too large.
     #[prost(uint64, tag = "2")]
     pub upto: u64,
     /// Shards with bytes that failed their checksum or could not be read.
@@ -152,7 +153,7 @@ pub struct InventoryPage {
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ScrubState {
-    /// Time for all of it, seconds; 0 = it does not run.
+    /// The duration of one whole scrub round, in seconds; 0 if the scrub does not run.
     #[prost(uint64, tag = "1")]
     pub cycle_s: u64,
     /// Bytes of this round read so far.

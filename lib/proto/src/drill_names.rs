@@ -43,8 +43,8 @@ impl BucketRow {
 }
 
 impl VolumeRow {
-    /// Whether the end of the drill deletes it. An operator keeps a clone by renaming it, which left the flag set below feature
-    /// level 24.
+    /// Whether this is a drill's clone, which is deleted when the drill ends. An operator keeps a clone by renaming it.
+    /// Below feature level 24 a rename left the flag set, so the flag alone does not decide.
     pub fn is_drill_clone(&self) -> bool {
         self.is_of_drill && self.name.ends_with(SUFFIX)
     }

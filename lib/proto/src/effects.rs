@@ -1,5 +1,5 @@
-//! What a command does to datasets, which is the last column of its row. A standby refuses commands by it, and a primary learns from
-//! it what it must mirror.
+//! The effects of a command on datasets, given in the last column of the table in `operations`. A standby site uses
+//! them to refuse commands, and a primary site to learn what it must mirror.
 
 use crate::account::ChangeAccount;
 use crate::snapshot_request::SetVolumeGroup;
@@ -19,14 +19,14 @@ pub enum Changes<'a> {
     Volumes(&'a [u64]),
     /// The old and the new members of a group.
     Group(&'a SetVolumeGroup),
-    /// It gives a volume to the mirror or to maintenance, which run at a standby too.
+    /// The command attaches a volume for the mirror or for maintenance. Both also run at a standby site.
     BackgroundOwner(&'a AttachVolume),
     Accounts,
     /// The accounts, unless this access key is one of the site's own root keys.
     AccountsUnlessRootKey(&'a str),
 }
 
-/// What a command removes. A site does not let go of writes that have diverged.
+/// What a command removes. A site refuses to remove data that holds diverged writes, which the other site lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Removal<'a> {
     /// It deletes the dataset, or moves it to the trash.

@@ -15,9 +15,9 @@ pub fn is_key_name(name: &str) -> bool {
 pub enum SseKind {
     /// SSE-S3: the default KMS key wraps the data key.
     S3 = 0,
-    /// SSE-KMS: a named key does.
+    /// SSE-KMS: a named KMS key wraps the data key.
     Kms = 1,
-    /// SSE-C: a key that comes with each request does.
+    /// SSE-C: a key that the client sends with each request wraps the data key.
     Customer = 2,
 }
 
@@ -52,7 +52,7 @@ pub struct ObjectEncryption {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BucketEncryption {
-    /// For writes that ask for none.
+    /// The encryption for writes that do not request one themselves.
     #[prost(message, optional, tag = "1")]
     pub default: Option<SseMethod>,
     /// The bucket key flag of SSE-KMS writes that do not set it.
@@ -74,7 +74,7 @@ pub struct BlobEncryption {
     /// The first 8 bytes of its salt, big-endian.
     #[prost(fixed64, tag = "3")]
     pub salt_high: u64,
-    /// The other 8.
+    /// The last 8 bytes of the salt.
     #[prost(fixed64, tag = "4")]
     pub salt_low: u64,
 }
@@ -97,10 +97,12 @@ pub struct KmsKeyRow {
     /// `seeds`, and are empty in answers too.
     #[prost(bytes = "vec", repeated, tag = "6")]
     pub wrapped_versions: Vec<Vec<u8>>,
-    /// The accounts of the other site have had it. This and the next since feature level 21.
+    /// The key has been part of the accounts that are mirrored between the two sites. This field and the next exist
+    /// since feature level 21.
     #[prost(bool, tag = "7")]
     pub is_mirrored: bool,
-    /// When a standby learnt of its deletion, by the cluster clock. It then serves only to go back in the history.
+    /// When a standby site learnt that the key was deleted, by the cluster clock. From then on the key is kept only for
+    /// going back to earlier states.
     #[prost(uint64, optional, tag = "8")]
     pub retired_clock_ms: Option<u64>,
 }

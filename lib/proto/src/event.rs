@@ -43,7 +43,7 @@ pub const EVENT_NAMES: [&str; 13] = [
 pub struct Notifications {
     #[prost(message, repeated, tag = "1")]
     pub rules: Vec<NotificationRule>,
-    /// As clients read it back.
+    /// The configuration document, in the form that is returned to clients.
     #[prost(string, tag = "2")]
     pub document: String,
 }
@@ -119,10 +119,10 @@ pub struct EventQueueRow {
     /// The sequence number of the oldest event.
     #[prost(uint64, tag = "1")]
     pub first: u64,
-    /// That of the next one to come.
+    /// The sequence number that the next event will get.
     #[prost(uint64, tag = "2")]
     pub next: u64,
-    /// Events that found the queue full.
+    /// The number of events that were dropped because the queue was full.
     #[prost(uint64, tag = "3")]
     pub dropped: u64,
 }
@@ -142,7 +142,7 @@ pub struct AskEvents {
 pub struct AcknowledgeEvents {
     #[prost(string, tag = "1")]
     pub target: String,
-    /// Those with lower sequence numbers.
+    /// Events with a sequence number below this one are removed.
     #[prost(uint64, tag = "2")]
     pub before: u64,
 }

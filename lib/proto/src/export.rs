@@ -32,13 +32,13 @@ pub struct ExportRow {
     pub is_read_only: bool,
     #[prost(uint64, tag = "7")]
     pub created_ms: u64,
-    /// The ARN of whoever made it.
+    /// The ARN of the caller that created the export.
     #[prost(string, tag = "8")]
     pub created_by: String,
     /// When it expires by the wall clock, for people; 0 = never.
     #[prost(uint64, tag = "9")]
     pub expires_ms: u64,
-    /// The same by the cluster clock, which decides.
+    /// When the export expires by the cluster clock. This time is the one that is enforced.
     #[prost(uint64, tag = "10")]
     pub expires_clock_ms: u64,
     /// It is deleted, but the volume's owner may not have finished its writes.
@@ -136,7 +136,7 @@ pub struct CloseExports {
     pub exports: Vec<u64>,
 }
 
-/// Gives an export the directory that has replaced its own.
+/// Points an export at a new directory, which has replaced the one that it exported.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MoveExport {
     #[prost(uint64, tag = "1")]
@@ -222,7 +222,7 @@ pub struct NvmePort {
 /// their exports that are deleted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReportConnections {
-    /// Drawn at random by the reporter.
+    /// A random number that identifies the reporter.
     #[prost(uint64, tag = "1")]
     pub reporter: u64,
     #[prost(message, repeated, tag = "2")]
@@ -243,7 +243,7 @@ pub struct ExportTotals {
     pub optimized_paths: u64,
     #[prost(uint64, tag = "5")]
     pub inaccessible_paths: u64,
-    /// Pairs of an NVMe host and an export with paths, none of which is optimized.
+    /// The number of (NVMe host, export) pairs in which the host has paths, but no optimized one.
     #[prost(uint64, tag = "6")]
     pub waiting_hosts: u64,
 }

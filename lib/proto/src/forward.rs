@@ -26,7 +26,7 @@ pub struct ForwardVolume {
 
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Operation {
-    /// A new client, of the node with this name.
+    /// Opens a link for a new client. The value is the name of the forwarding node.
     #[prost(string, tag = "4")]
     Open(String),
     #[prost(message, tag = "5")]
@@ -37,7 +37,7 @@ pub enum Operation {
     Close(Close),
     #[prost(message, tag = "8")]
     Read(Range),
-    /// At this byte.
+    /// Writes the frame's payload at this byte offset of the volume.
     #[prost(uint64, tag = "9")]
     Write(u64),
     #[prost(message, tag = "10")]
@@ -75,7 +75,7 @@ pub struct KeepAlive {
     /// Repeats [`Forwarded::roll_call`] of the last keep-alive, which proves that the node has run since.
     #[prost(uint64, tag = "1")]
     pub roll_call: u64,
-    /// The client has disconnected, and changes of it are still in flight.
+    /// The client has disconnected, but some of its writes are still in flight.
     #[prost(bool, tag = "2")]
     pub is_draining: bool,
 }
@@ -114,7 +114,7 @@ pub struct Forwarded {
     pub epoch: u64,
     #[prost(uint64, tag = "3")]
     pub size: u64,
-    /// Rises whenever the owner wants to hear from all links.
+    /// A counter that the volume's owner raises when it wants every link to prove that it is still alive.
     #[prost(uint64, tag = "4")]
     pub roll_call: u64,
     #[prost(message, repeated, tag = "5")]
@@ -130,7 +130,7 @@ pub struct Forwarded {
 pub struct ScannedRun {
     #[prost(uint64, tag = "1")]
     pub len: u64,
-    /// It is allocated, or has changed.
+    /// Whether the run is allocated (in a status scan) or has changed (in a scan for changes).
     #[prost(bool, tag = "2")]
     pub is_set: bool,
 }

@@ -88,10 +88,8 @@ impl FrameHeader {
         out
     }
 
-    /// Reads a header; lengths are bounded, checksums are checked by [`FrameHeader::verify`].
-    ///
-    /// # Errors
-    /// `CodecError`, never a panic, for any bytes.
+    /// Decodes a header and checks the bounds of its lengths. The checksums are left to [`FrameHeader::verify`].
+    /// Invalid bytes of any kind give an error, never a panic.
     pub fn decode(bytes: &[u8; HEADER_LEN]) -> Result<FrameHeader, CodecError> {
         if u32_at(bytes, 0) != MAGIC {
             return Err(CodecError::Magic { what: WHAT });
@@ -130,10 +128,8 @@ impl FrameHeader {
         })
     }
 
-    /// Checks the header's and message's CRC, and the payload's, which is `payload_crc` ([`payload_checksum`]).
-    ///
-    /// # Errors
-    /// `CodecError::Checksum`.
+    /// Verifies the CRC of header and message, and compares the header's payload checksum with `payload_crc`, which the
+    /// caller computes by [`payload_checksum`]. Fails with `CodecError::Checksum` on a mismatch.
     pub fn verify(bytes: &[u8; HEADER_LEN], message: &[u8], payload_crc: u64) -> Result<(), CodecError> {
         let mut bare = *bytes;
         bare[52..56].fill(0);

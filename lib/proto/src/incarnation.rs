@@ -4,7 +4,7 @@
 //! one supersedes the other when they meet.
 
 const COUNT_BITS: u32 = 8;
-/// Each recovery takes a range of numbers, and those of chunks have 48 bits.
+/// The number of recoveries is limited because each one uses up a range of ids, and chunk ids have only 48 bits.
 pub const RECOVERIES_MAX: u64 = 200;
 
 /// How many recoveries have led to an incarnation.

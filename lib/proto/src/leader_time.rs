@@ -19,7 +19,8 @@ impl LeaderTime {
         LeaderTime { clock_ms: self.clock_ms.saturating_add(time.as_millis() as u64), ..self }
     }
 
-    /// `None` across a change of the leader, since the clock stands still meanwhile.
+    /// Milliseconds since `earlier`. `None` if the leader has changed in between, because the cluster clock stands
+    /// still during the change.
     pub fn ms_since(self, earlier: LeaderTime) -> Option<u64> {
         (self.term == earlier.term).then(|| self.clock_ms.saturating_sub(earlier.clock_ms))
     }

@@ -53,7 +53,7 @@ pub const NO_GRANT_ON_DRAINED: u64 = 6;
 pub const UPLOADS_GO_ALONG: u64 = 7;
 /// From this level on objects keep the checksums of their parts.
 pub const PART_CHECKSUMS: u64 = 7;
-/// From this level on a write can be made unless the object has a certain ETag.
+/// From this level on a write can have the condition that the object's ETag differs from a given one.
 pub const OTHER_ETAG: u64 = 7;
 /// From this level on a disk is not lost at once when another store registers at its node and path.
 pub const KEEPS_REPLACED: u64 = 7;
@@ -129,5 +129,5 @@ pub const DRILL_NAMES: u64 = 24;
 pub const SATURATING_COUNTERS: u64 = 24;
 /// From this level on no stored counter wraps at all, and the cluster's row records any that has saturated.
 pub const ALL_COUNTERS_CHECKED: u64 = 25;
-/// The level of the one release whose mounts do not say which level they know.
+/// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

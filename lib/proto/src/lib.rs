@@ -75,10 +75,8 @@ pub trait Encodable: Default {
 
     fn write_to(&self, sink: &mut Sink);
 
-    /// Sets the fields that `source` has.
-    ///
-    /// # Errors
-    /// `CodecError::Message` for anything that is not such a message.
+    /// Sets the fields that `source` has. Fails with `CodecError::Message` if `source` is not an encoding of this
+    /// message.
     fn fill_from(&mut self, source: Source<'_>) -> Result<(), CodecError>;
 }
 
@@ -89,21 +87,15 @@ pub fn encode<M: Encodable>(message: &M) -> Vec<u8> {
     sink.into_bytes()
 }
 
-/// Decodes a message.
-///
-/// # Errors
-/// `CodecError::Message` for anything that is not one.
+/// Decodes a message. Fails with `CodecError::Message` if `bytes` is not an encoding of it.
 pub fn decode<M: Encodable>(bytes: &[u8]) -> Result<M, CodecError> {
     let mut message = M::default();
     message.fill_from(Source::copying(bytes))?;
     Ok(message)
 }
 
-/// [`decode`] without a copy of the message's fields of bytes. Each of them keeps all of `bytes` in memory, so this is for
-/// messages that are dropped soon.
-///
-/// # Errors
-/// As there.
+/// Like [`decode`], and with the same errors, but byte fields share the memory of `bytes` instead of being copied. Each
+/// such field keeps all of `bytes` in memory, so this is for messages that are dropped soon.
 pub fn decode_shared<M: Encodable>(bytes: &Bytes) -> Result<M, CodecError> {
     let mut message = M::default();
     message.fill_from(Source::sharing(bytes))?;

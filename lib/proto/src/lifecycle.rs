@@ -15,7 +15,7 @@ const TRANSITION_SIZE_MIN: u64 = 128 << 10;
 /// The lifecycle configuration of a bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Lifecycle {
-    /// The enabled ones.
+    /// The rules that are enabled.
     #[prost(message, repeated, tag = "1")]
     pub rules: Vec<LifecycleRule>,
     /// All rules, as clients read them back.
@@ -26,7 +26,7 @@ pub struct Lifecycle {
     pub archives_small: bool,
 }
 
-/// A filter, all of which must hold, and actions.
+/// A lifecycle rule: filter conditions, which must all hold, and the actions to take on the objects that match.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LifecycleRule {
     #[prost(string, tag = "1")]
@@ -77,10 +77,10 @@ pub struct LifecycleScanRow {
     /// When the last scan began, by the cluster clock.
     #[prost(uint64, tag = "2")]
     pub began_clock_ms: u64,
-    /// The same by the wall clock.
+    /// When the last scan began, by the wall clock.
     #[prost(uint64, tag = "3")]
     pub began_ms: u64,
-    /// Wall clocks were past this date when each of the last two scans began.
+    /// A date that the wall clock had already passed at the start of each of the last two scans.
     #[prost(uint64, tag = "4")]
     pub passed_ms: u64,
 }
@@ -90,7 +90,7 @@ pub struct LifecycleScanRow {
 pub struct RunLifecycle {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
-    /// Of the settings that the scan went by.
+    /// The generation of the bucket's settings that the scan used.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// The length of a lifecycle day.
@@ -103,7 +103,7 @@ pub struct RunLifecycle {
     pub scan: LifecycleScanRow,
 }
 
-/// Does nothing but carry a reading of the cluster clock, while no other command does.
+/// A command that only stores the current reading of the cluster clock. It is sent while no other commands do so.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct StoreClock {}
 
@@ -127,7 +127,8 @@ impl LifecycleTime {
     /// Whether `days` have passed for a row. Real days end at the following midnight UTC, as S3 announces them.
     fn is_over(&self, days: u32, written_ms: u64, written_clock_ms: u64) -> bool {
         let rounding = if self.day_ms == DAY_MS { DAY_MS - written_ms % DAY_MS } else { 0 };
-        // The cluster clock began at the wall clock, so rows from before it go by their date.
+        // Rows that are older than the cluster clock have no reading of it. Their wall-clock time is used instead,
+        // since the cluster clock started from the wall clock.
         let since = if written_clock_ms == 0 { written_ms } else { written_clock_ms };
         self.clock_ms >= since.saturating_add(rounding).saturating_add(self.day_ms.saturating_mul(days.into()))
     }
@@ -173,7 +174,7 @@ impl Lifecycle {
         rules.filter_map(of_rule).max()
     }
 
-    /// The rule that aborts uploads to a key first.
+    /// The rule that aborts unfinished uploads to this key after the shortest time.
     pub fn abort_rule(&self, key: &str) -> Option<&LifecycleRule> {
         let rules = self.rules.iter().filter(|rule| rule.abort_days.is_some() && key.starts_with(&rule.prefix));
         rules.min_by_key(|rule| rule.abort_days)

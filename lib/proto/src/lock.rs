@@ -125,7 +125,8 @@ impl Retention {
         }
         let shortens_hold = self.event_hold() && new.event_ms() < self.event_ms();
         let weakens = new.mode != self.mode || new.until_ms < self.until_ms || shortens_hold;
-        // A later date from a client whose clock runs ahead may mean an earlier end.
+        // Keeps the later end by the cluster clock. If the client's clock runs ahead, a later date can otherwise give
+        // an earlier end.
         (!weakens).then_some(Retention { until_clock_ms: new.until_clock_ms.max(self.until_clock_ms), ..new })
     }
 

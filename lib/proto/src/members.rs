@@ -9,7 +9,7 @@ use crate::rows::{DeviceClass, RedundancyRow};
 pub struct DrainDisks {
     #[prost(uint64, repeated, tag = "1")]
     pub disks: Vec<u64>,
-    /// Drain, else take back into use.
+    /// True starts the drain. False cancels it and puts the disks back into use.
     #[prost(bool, tag = "2")]
     pub draining: bool,
 }
@@ -45,7 +45,7 @@ pub struct NamedDisk {
 pub struct SetMaintenance {
     #[prost(uint64, repeated, tag = "1")]
     pub disks: Vec<u64>,
-    /// From now on. Absent: it ends.
+    /// How long the maintenance lasts, counted from now. `None` ends it.
     #[prost(uint64, optional, tag = "2")]
     pub period_ms: Option<u64>,
 }
@@ -62,25 +62,26 @@ pub struct SetRebuildDelay {
 pub struct RemoveDisk {
     #[prost(uint64, tag = "1")]
     pub disk: u64,
-    /// Even if it holds shards that are needed: it will not come back.
+    /// The disk will not come back, so it is removed even if it holds shards that are still needed.
     #[prost(bool, tag = "2")]
     pub lost: bool,
 }
 
-/// A replica leaves the group for good: another one votes in its place, or its node goes.
+/// Removes a replica from the Raft group permanently, because another one votes in its place or its node is being
+/// removed.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaveReplica {
     #[prost(uint64, tag = "1")]
     pub raft_id: u64,
 }
 
-/// A machine asks to become a node, or a node for its next certificate.
+/// A machine asks to join the cluster as a node, or an existing node asks to renew its certificate.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct JoinNode {
     /// Its name: unique, and for people.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// It is one already.
+    /// The sender is already a node, and only renews its certificate.
     #[prost(bool, tag = "2")]
     pub renews: bool,
 }
@@ -107,11 +108,11 @@ impl std::fmt::Debug for ExchangeAuthority {
 pub mod exchange {
     /// Checks that the node can take part; changes nothing.
     pub const ASK: u32 = 0;
-    /// Trust the new one besides the present one.
+    /// The node trusts the new authority in addition to the current one.
     pub const TRUST: u32 = 1;
-    /// Show a certificate that the new one signed.
+    /// The node presents a certificate that the new authority has signed.
     pub const SIGN: u32 = 2;
-    /// Trust the new one alone.
+    /// The node trusts only the new authority.
     pub const FORGET: u32 = 3;
 }
 
@@ -187,7 +188,8 @@ pub struct Safety {
     pub chunks_degraded: u64,
     #[prost(uint64, tag = "6")]
     pub bytes_to_repair: u64,
-    /// Metaserver replicas that answer and would stay, of how many, and how many a majority is.
+    /// The number of responding metaserver replicas that would remain. The next fields give the total, and the size of
+    /// a majority.
     #[prost(uint64, tag = "7")]
     pub replicas_left: u64,
     #[prost(uint64, tag = "8")]
@@ -266,7 +268,7 @@ pub struct PlanTotal {
     pub moves: u64,
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// Of these, moves that no disk can take now.
+    /// How many of these moves cannot begin because no disk can take their shards now.
     #[prost(uint64, tag = "4")]
     pub blocked: u64,
 }

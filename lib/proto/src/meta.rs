@@ -52,7 +52,7 @@ pub struct LoseDisk {
 pub struct DropShards {
     #[prost(uint64, tag = "1")]
     pub disk: u64,
-    /// Chunks at most.
+    /// The largest number of chunks that this command changes.
     #[prost(uint32, tag = "2")]
     pub most: u32,
     /// The disk has no chunk below this one left. Without it each page would step over all rows that earlier ones deleted.
@@ -155,8 +155,8 @@ pub struct Deleted {
     pub placements: Vec<u64>,
 }
 
-/// Shards of one disk. Marked bad, they are replaced; dropped as unknown, they are deleted if no
-/// chunk names them.
+/// A list of shards on one disk, used by two commands. One marks them as bad, so that they are replaced. The other
+/// drops them as unknown, so that they are deleted if no chunk names them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DiskShards {
     #[prost(uint64, tag = "1")]
@@ -263,7 +263,7 @@ pub struct DeleteObject {
     /// Removes this version for good; 0 = the null version.
     #[prost(uint64, optional, tag = "4")]
     pub version: Option<u64>,
-    /// The gateway has checked the right to.
+    /// Bypasses governance retention. The gateway has checked that the caller is allowed to.
     #[prost(bool, tag = "5")]
     pub bypass_governance: bool,
     /// Another store replicates a delete marker. Since feature level 22.

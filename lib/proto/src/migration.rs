@@ -42,10 +42,11 @@ pub struct SourceRow {
     /// Empty = the authorities that the machine trusts.
     #[prost(string, tag = "5")]
     pub ca_pem: String,
-    /// When the bucket began to follow it; 0 = unknown.
+    /// When the migration of the bucket from this source began; 0 if unknown.
     #[prost(uint64, tag = "6")]
     pub since_ms: u64,
-    /// Its name there, since a bucket can leave the trash under another one. Empty = the same as here.
+    /// The bucket's name in the source store; empty if it equals the local name. The two differ if the local bucket was
+    /// restored from the trash under another name.
     #[prost(string, tag = "7")]
     pub bucket: String,
 }

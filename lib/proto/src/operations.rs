@@ -44,7 +44,7 @@ operations! {
         /// The leader's reading of the cluster clock, by which periods begin and end; 0 below feature level 11.
         #[prost(uint64, tag = "9")]
         pub clock_ms: u64,
-        /// What the gateway has authorized it by.
+        /// The generations of bucket and account on which the gateway based its authorization of this command.
         #[prost(message, optional, tag = "6")]
         pub generations: Option<account::Generations>,
         /// Absent in the log if the leader was of a release without read leases.
@@ -208,7 +208,8 @@ operations! {
         ManageTree(change::ManageTree) = 81 as body
             => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS, effects_of_managing(body);
         MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS, NoDataset;
-        // Its changes have been acknowledged to programs. A full disk ends the delegations instead.
+        // A mount has already acknowledged these changes to applications, so they are accepted even if the metadata's
+        // disk is full. A full disk ends the delegations instead.
         ApplyQueued(ApplyQueued) = 83 as body => level::WRITE_BACK, MOUNTS, ALWAYS, Bucket(body.bucket);
     }
 }
@@ -216,13 +217,14 @@ operations! {
 operations! {
     /// A linearizable read. [`crate::ask`] says what each one answers.
     pub struct Query {
-        /// What the gateway has authorized it by.
+        /// The generations of bucket and account on which the gateway based its authorization of this query.
         #[prost(message, optional, tag = "59")]
         pub generations: Option<account::Generations>,
         /// Only when asking for the cluster's row: the highest feature level that the sender knows.
         #[prost(uint64, tag = "200")]
         pub known_level: u64,
-        /// They can spare the leader its round trip to the followers. Older leaders ignore them.
+        /// Terms that followers have reported. They can save the leader its own round trip to the followers before it
+        /// answers. Older leaders ignore them.
         #[prost(message, repeated, tag = "201")]
         pub follower_terms: Vec<query::FollowerTerm>,
     }
@@ -277,7 +279,7 @@ operations! {
         NvmePorts(AskAll) = 83 => level::EXPORTS, GATEWAY;
         NumberedVolume(volume::AskNumbered) = 84 => level::PROVISIONING, GATEWAY;
         SnapshotsNamed(query::AskBucket) = 85 => level::PROVISIONING, GATEWAY;
-        // Some answers hold keys in the open.
+        // Some answers hold unencrypted keys.
         Site(Box<site::questions::AskSite>) = 100 => level::SITES, GATEWAY;
         Remote(Box<remote::questions::AskRemote>) = 110 => level::REMOTES, GATEWAY;
         Tree(Box<AskTree>) = 40 => level::TREES, MOUNTS;

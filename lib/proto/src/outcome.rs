@@ -45,7 +45,7 @@ pub struct Outcome {
     pub volume: Option<Box<VolumeRow>>,
     #[prost(message, optional, boxed, tag = "31")]
     pub snapshot: Option<Box<SnapshotRow>>,
-    /// Of an operation on a tree.
+    /// The result of an operation on a tree.
     #[prost(message, optional, boxed, tag = "40")]
     pub changed: Option<Box<Changed>>,
     /// With [`Refusal::NotRecalled`]: the units that the command would change.

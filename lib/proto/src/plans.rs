@@ -132,7 +132,7 @@ pub struct SealRequest {
 pub struct LeaseJobRequest {
     #[prost(string, tag = "1")]
     pub executor: String,
-    /// The move last worked on: finished well or not.
+    /// The move that the executor worked on last, and whether it succeeded.
     #[prost(message, optional, tag = "2")]
     pub done: Option<FinishMove>,
     /// The chunk whose live extents were moved last, 0 = none.
@@ -141,10 +141,11 @@ pub struct LeaseJobRequest {
     /// The executor can run several jobs at once. One that cannot asks only while it runs none.
     #[prost(bool, tag = "4")]
     pub is_parallel: bool,
-    /// Its jobs that are not reported yet. All others that it was given are aborted.
+    /// The executor's jobs whose results it has not reported yet. The leader aborts all other jobs that it gave to this
+    /// executor.
     #[prost(message, repeated, tag = "5")]
     pub running: Vec<RunningJob>,
-    /// Disks that its jobs use have served clients a moment ago.
+    /// The disks that the executor's jobs use have recently served client requests.
     #[prost(bool, tag = "6")]
     pub serves_clients: bool,
 }
@@ -161,9 +162,9 @@ pub struct RunningJob {
     pub steps: u64,
 }
 
-/// What an executor is to do. With a pending move in the row: build its shards from the others (of
-/// another policy, if the move says so).
-/// With extents: store their bytes elsewhere and have them moved.
+/// A background job for an executor. If the chunk's row has a pending move, the executor builds the move's shards from
+/// the existing ones, with another redundancy if the move says so. If the job lists extents, the executor stores their
+/// bytes elsewhere and has the metadata point to the copies.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Job {
     /// None = nothing to do.
@@ -175,7 +176,8 @@ pub struct Job {
     /// Further jobs of the same answer.
     #[prost(message, repeated, tag = "3")]
     pub more: Vec<Job>,
-    /// The leader reads `LeaseJobRequest::running`. An older one aborts an executor's job when that asks again.
+    /// The leader supports parallel jobs: it reads `LeaseJobRequest::running`. An older leader aborts an executor's job
+    /// as soon as the executor asks for another.
     #[prost(bool, tag = "4")]
     pub is_parallel: bool,
 }
@@ -192,7 +194,7 @@ pub struct LiveExtent {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MetaStateRequest {}
 
-/// What any replica says of itself.
+/// The status that a metaserver replica, leader or not, reports about itself.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaState {
     #[prost(uint64, tag = "1")]
@@ -309,7 +311,7 @@ pub struct Difference {
     /// See [`difference`].
     #[prost(uint32, tag = "2")]
     pub kind: u32,
-    /// Bytes there are, and bytes there should be (short shards).
+    /// For a short shard: the length that the disk holds. The next field is the length that it should hold.
     #[prost(uint64, tag = "3")]
     pub have: u64,
     #[prost(uint64, tag = "4")]
@@ -328,7 +330,7 @@ pub struct LogEndRequest {
     pub last_index: u64,
 }
 
-/// How far a replica's log goes, what is not durable yet included.
+/// The end of a replica's log, including entries that are not durable yet.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LogEnd {
     /// The answering replica.

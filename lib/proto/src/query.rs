@@ -36,12 +36,13 @@ pub struct AskObject {
     /// Absent for the latest, 0 for the null version.
     #[prost(uint64, optional, tag = "3")]
     pub version: Option<u64>,
-    /// An object of more bytes comes without its blobs and chunks; the reader asks for each blob as it gets there. Older
-    /// leaders send them all the same.
+    /// If the object is larger than this, the answer omits its blobs and chunks, and the reader asks for each blob when
+    /// it reaches it. Older leaders ignore this field and always send them.
     #[prost(uint64, optional, tag = "4")]
     pub blobs_up_to_size: Option<u64>,
-    /// Asks for the object's data key too; the id of the bucket's origin, to which that is bound. No key comes if it
-    /// cannot be unwrapped, or from an older leader.
+    /// If present, the answer also has the object's unwrapped data key. The value is the id of the bucket's origin, to
+    /// which the wrapped key is bound. The key is omitted if it cannot be unwrapped, or if the leader is of an older
+    /// release.
     #[prost(uint64, optional, tag = "5")]
     pub unwrap_for_origin: Option<u64>,
 }
@@ -118,7 +119,7 @@ pub struct UnfinishedUploads {
     pub bucket: u64,
     #[prost(uint64, tag = "2")]
     pub uploads: u64,
-    /// Of their parts.
+    /// The total size of the uploads' parts.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
     /// Not all were counted.
@@ -230,7 +231,8 @@ pub struct DiskEntry {
     /// For how much longer it is in maintenance.
     #[prost(uint64, optional, tag = "11")]
     pub maintenance_left_ms: Option<u64>,
-    /// It has failed, or was silent for longer than it is waited for. It may be kept in use all the same.
+    /// The disk has failed, or has been silent for longer than the cluster waits for it. It may be kept in use
+    /// nevertheless.
     #[prost(bool, tag = "12")]
     pub is_overdue: bool,
 }
@@ -271,7 +273,7 @@ pub struct StatusView {
     /// Hash of the applied state (asked only by tests; 0 otherwise).
     #[prost(uint64, tag = "10")]
     pub state_hash: u64,
-    /// Fewest further losses of disks any chunk survives now (255 = no chunk).
+    /// The number of further disk losses that every chunk survives; 255 if there are no chunks.
     #[prost(uint32, tag = "11")]
     pub survives: u32,
     #[prost(uint64, tag = "12")]
@@ -329,7 +331,7 @@ pub struct StatusView {
 }
 
 impl AskObjects {
-    /// What a key is rolled up to in this listing.
+    /// The common prefix under which this listing groups the key, if any.
     pub fn common_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
         common_prefix(key, &self.prefix, &self.delimiter)
     }

@@ -24,7 +24,8 @@ macro_rules! refusals {
         }
 
         impl Refusal {
-            /// The number and the text of an outcome. Values take the place of the text.
+            /// Encodes the refusal as the code and the text of an outcome. A refusal that carries values stores them in
+            /// place of `text`.
             pub(crate) fn encode(self, text: String) -> (u32, String) {
                 match self {
                     $(Refusal::$name => ($code, text),)*
@@ -77,7 +78,7 @@ refusals! {
     NotInitialised = 21,
     NoDisk = 22,
     NoBackup = 23,
-    /// A bucket or volume in the trash is not in a state for it.
+    /// The state of a bucket or volume in the trash does not allow this command.
     Trash = 30,
     NoVolume = 40,
     /// Attached by another session.
@@ -92,7 +93,7 @@ refusals! {
     BucketState = 52,
     /// The version was replaced or deleted since the sender read it.
     Replaced = 53,
-    /// The account or the bucket settings that the sender went by have changed.
+    /// The account or the bucket settings have changed since the sender read them to authorize the request.
     OldGeneration = 60,
     NoKmsKey = 70,
     /// The KMS key may not be changed in this way.
@@ -101,10 +102,10 @@ refusals! {
     NotRecalled = 80,
     /// The bucket, the volume or the accounts are mirrored, and this site is not their primary.
     NotPrimary = 90,
-    /// The pair or the dataset is not in a state for it.
+    /// The state of the pair of sites or of the dataset does not allow this command.
     SiteState = 91,
     NoDataset = 92,
     NoRemote = 95,
-    /// The remote, its plan or its job is not in a state for it.
+    /// The state of the remote, of its backup plan or of its job does not allow this command.
     RemoteState = 96,
 }

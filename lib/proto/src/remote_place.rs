@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-/// A blob lies in the remote in objects of this many of its bytes, so that no upload has parts.
+/// A blob is stored in the remote as S3 objects of this size, so that no multipart upload is needed.
 pub const PIECE_LEN: u64 = 16 << 20;
 
 /// A storage class whose objects move to a remote.
@@ -19,12 +19,13 @@ pub struct RemoteClass {
 pub struct RemotePlace {
     #[prost(fixed64, tag = "1")]
     pub remote: u64,
-    /// No two attempts have the same, so a late request can harm nothing. It is also the salt of the cipher.
+    /// The blob's name in the remote. Each upload attempt gets a new one, so a delayed request of an earlier attempt
+    /// does no harm. It is also the cipher's salt.
     #[prost(uint64, tag = "2")]
     pub name: u64,
     #[prost(uint64, tag = "3")]
     pub len: u64,
-    /// The coldest of the objects that name the blob. It decides whether the blob stays there.
+    /// The coldest storage class among the objects that use the blob. It decides whether the blob stays in the remote.
     #[prost(uint32, tag = "4")]
     pub class: u32,
 }

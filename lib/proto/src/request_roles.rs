@@ -40,7 +40,7 @@ impl Request {
             // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
             Request::ForwardVolume(_) => Roles::GATEWAY,
-            // The holder of a token can ask for nothing else.
+            // The certificate in a pairing token allows only the request to pair.
             Request::Site(request) if matches!(request.question, Some(PeerQuestion::Pair(_))) => Roles::JOIN,
             Request::Site(_) => Roles::SITE,
         }

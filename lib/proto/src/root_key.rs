@@ -45,7 +45,8 @@ pub struct RewrapKeys {
     pub volumes: Vec<RewrappedVolume>,
     #[prost(message, repeated, tag = "3")]
     pub kms_keys: Vec<RewrappedKmsKey>,
-    /// The leader found no key of an earlier root key in this round of the cluster's row.
+    /// Present if the leader found no key that an earlier root key still wraps. The value is the `rewrap_round` of the
+    /// cluster's row in which it searched.
     #[prost(uint64, optional, tag = "4")]
     pub ends_round: Option<u64>,
 }

@@ -4,7 +4,7 @@
 use crate::effects::{Changes, Effects};
 use crate::roles::Roles;
 
-/// What holds for a command.
+/// The properties of a command: its feature level, the roles that may send it, and its effects.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandRule<'a> {
     /// The feature level since which the cluster knows it. Some of its fields may need a higher one.
@@ -29,7 +29,7 @@ impl<'a, E: Into<Effects<'a>>> From<(u64, Roles, bool, E)> for CommandRule<'a> {
     }
 }
 
-/// What holds for a query.
+/// The properties of a query: its feature level and the roles that may send it.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryRule {
     /// The feature level since which the cluster knows it.
@@ -50,7 +50,7 @@ pub(crate) const LEADER: Roles = Roles::NONE;
 pub(crate) const GATEWAY: Roles = Roles::GATEWAY;
 /// Servers that store data or pass it on.
 pub(crate) const MEMBERS: Roles = Roles::CHUNK.and(Roles::GATEWAY);
-/// These, and hosts of virtual machines, which may do to volumes what a device does and nothing else.
+/// The roles in `MEMBERS`, and hosts of virtual machines. Such a host may only do to volumes what a block device needs.
 pub(crate) const AND_HOSTS: Roles = MEMBERS.and(Roles::VOLUME);
 /// Gateways, and hosts that mount tree buckets.
 pub(crate) const MOUNTS: Roles = GATEWAY.and(Roles::MOUNT);

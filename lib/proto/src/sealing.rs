@@ -2,7 +2,8 @@
 
 use prost::Message;
 
-/// For how long after an upgrade is finalized the tokens of the derived key are still taken.
+/// For this long after an upgrade is finalized, session tokens that were sealed by the old, derived key are still
+/// accepted.
 const OLD_TOKENS_MS: u64 = 36 * 3_600_000;
 
 /// Since feature level 18.

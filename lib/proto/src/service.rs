@@ -259,7 +259,8 @@ pub struct Failure {
     pub code: u32,
     #[prost(string, tag = "3")]
     pub text: String,
-    /// Leader hint: raft id; wrong offset or fenced: the stored number; no room for a snapshot: the bytes that lack.
+    /// A number whose meaning depends on the code: the Raft id of the likely leader; the stored offset or epoch, for a
+    /// wrong offset or a fenced append; or the missing bytes, if there is no room for a snapshot.
     #[prost(uint64, tag = "4")]
     pub hint: u64,
 }

@@ -16,7 +16,7 @@ pub const GROUP_MAX: usize = 64;
 /// The one request that a volume has at a time. The next one deletes its snapshot, unless that was put to use.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SnapshotRequest {
-    /// Drawn by its sender.
+    /// A random id, chosen by the sender of the request.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     #[prost(uint64, tag = "2")]
@@ -66,7 +66,7 @@ pub enum RequestStep {
     /// Sent by the owner of the one volume.
     #[prost(message, tag = "3")]
     Confirm(OwnerEpoch),
-    /// Makes users' snapshots of them.
+    /// Gives the requested snapshots a name, which turns them into users' snapshots.
     #[prost(message, tag = "4")]
     Name(GivenName),
 }
@@ -103,7 +103,7 @@ pub struct OwnerProgress {
     /// The last record that it has completed.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
-    /// That was not read before this time. Absent in its first watch.
+    /// The owner read `sequence` no earlier than this time. Absent in the owner's first watch request.
     #[prost(message, optional, tag = "3")]
     pub made: Option<LeaderTime>,
 }

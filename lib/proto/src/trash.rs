@@ -78,7 +78,8 @@ pub struct TrashedVolumeRow {
     /// When its retention ends.
     #[prost(uint64, tag = "3")]
     pub keep_until_ms: u64,
-    /// The same by the cluster clock, which decides; 0 = trashed before there was one.
+    /// When the retention ends by the cluster clock. This time is the one that is enforced. It is 0 if the volume was
+    /// trashed before the cluster clock existed.
     #[prost(uint64, tag = "4")]
     pub keep_until_clock_ms: u64,
     /// Its retention does not end while it has snapshots. Since feature level 19.

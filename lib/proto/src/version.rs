@@ -15,7 +15,7 @@ pub const NULL: u64 = 0;
 /// The most blobs of an object that is copied by reference.
 pub const SHARED_BLOBS_MAX: usize = 1024;
 
-/// A version as its reader saw it. A command is refused if other bytes lie there by now.
+/// Identifies an object version as the sender read it. The command is refused if the version has other content by now.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VersionRef {
     #[prost(uint64, tag = "1")]
@@ -66,7 +66,7 @@ pub struct ObjectUpdate {
     pub retention: Option<Retention>,
     #[prost(bool, optional, tag = "5")]
     pub legal_hold: Option<bool>,
-    /// The gateway has checked the right to.
+    /// Bypasses governance retention. The gateway has checked that the caller is allowed to.
     #[prost(bool, tag = "6")]
     pub bypass_governance: bool,
 }

@@ -2,8 +2,8 @@
 
 use prost::Message;
 
-/// A page of a volume's index: where the bytes of 4 MiB lie. Extents in order, none overlapping; the lists are
-/// equally long, but that the last two may be empty.
+/// A page of a volume's index, which maps 4 MiB of the volume to chunks. The lists describe extents in order, without
+/// overlaps. They are equally long, except that the last two may be empty.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct IndexPage {
     /// First bytes, counted from the page's first.
@@ -38,7 +38,7 @@ pub struct PageRow {
     pub len: u32,
 }
 
-/// What of a chunk is alive.
+/// How much of a chunk the volume's index still refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LiveRow {
     #[prost(uint64, tag = "1")]

@@ -24,7 +24,7 @@ fn assert_golden<M: proto::Encodable + PartialEq + std::fmt::Debug>(message: M, 
     assert_eq!(proto::decode::<M>(&bytes), Ok(message));
 }
 
-/// The same for a message that only travels inside another.
+/// Checks the pinned bytes of a message that is only ever encoded inside another message.
 #[track_caller]
 fn assert_golden_part<M: prost::Message + Default + PartialEq + std::fmt::Debug>(message: M, hex: &str) {
     let bytes = message.encode_to_vec();

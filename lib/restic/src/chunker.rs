@@ -22,12 +22,13 @@ impl Chunk {
     }
 }
 
-/// The chunks of bytes that end here.
+/// Cuts the last bytes of a stream into chunks, leaving no remainder.
 pub fn cut_all(bytes: &Bytes) -> Vec<Chunk> {
     pieces(bytes).into_iter().map(Chunk::of).collect()
 }
 
-/// The chunks of bytes that go on, and the rest, which belongs in front of what follows.
+/// Cuts bytes from the middle of a stream into chunks. Also returns the remainder, which the caller must put in front
+/// of the next bytes.
 pub fn cut_some(bytes: &Bytes) -> (Vec<Chunk>, Bytes) {
     let mut pieces = pieces(bytes);
     let rest = pieces.pop().unwrap_or_default();

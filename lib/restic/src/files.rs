@@ -83,13 +83,13 @@ pub struct SnapshotFile {
 #[serde(default)]
 pub struct SnapshotFacts {
     pub unix_ms: u64,
-    /// Of the dataset, about.
+    /// The approximate size of the dataset.
     pub bytes: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
     /// Shared by the backups of a group's volumes that are of one instant.
     pub instant: u64,
-    /// How many have it when all are done.
+    /// The number of backups that share this instant once all volumes of the group are saved.
     pub member_count: u32,
     /// The dataset was deleted or renamed. The tree is that of its last backup.
     pub is_last_of_name: bool,
@@ -131,7 +131,7 @@ pub struct IndexedBlob {
     #[serde(rename = "type")]
     pub kind: BlobKind,
     pub offset: u32,
-    /// Of its sealed bytes.
+    /// The length of the blob's encrypted bytes.
     pub length: u32,
     /// Present if it is compressed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

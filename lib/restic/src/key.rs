@@ -75,7 +75,8 @@ impl MasterKey {
         Some(MasterKey::new(hex_decode(hex)?.try_into().ok()?))
     }
 
-    /// The bytes of a file in `keys/`. This and the next take a part of a second.
+    /// Returns the bytes of a key file for `keys/`. This function and the next derive a key from the passphrase, which
+    /// takes a fraction of a second.
     pub fn to_key_file(&self, passphrase: &str, salt: [u8; 64], nonce: Nonce, now_ms: u64) -> Vec<u8> {
         let bytes = self.0.0.expose();
         let ScryptCosts { n, r, p } = COSTS;
@@ -113,7 +114,7 @@ impl MasterKey {
         self.seal(nonce, &[&[COMPRESSED][..], &compress(&to_json(content))].concat())
     }
 
-    /// Opens the config too.
+    /// Decrypts and parses an index, snapshot, lock or config file.
     pub fn open_file<T: DeserializeOwned>(&self, sealed: &[u8]) -> Result<T, Damaged> {
         let plain = self.open(sealed)?;
         let json = match plain.split_first() {

@@ -28,7 +28,7 @@ impl PackBuilder {
         self.blobs.len()
     }
 
-    /// It copies nothing. The caller ends a pack long before 4 GiB.
+    /// Adds a blob to the pack without copying its bytes. The caller must finish the pack long before it reaches 4 GiB.
     pub fn add(&mut self, kind: BlobKind, id: Id, SealedBlob { bytes, plain_len }: SealedBlob) {
         let offset = u32::try_from(self.len_bytes()).expect("a pack is shorter than 4 GiB");
         self.blobs.push(IndexedBlob { id, kind, offset, length: bytes.len() as u32, uncompressed_length: plain_len });

@@ -65,7 +65,7 @@ pub struct Node {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DirectoryPart {
-    /// It has the names from this one up to that of the next part.
+    /// This part holds the directory's names from this one up to the first name of the next part.
     #[serde(with = "crate::base64")]
     pub from: Vec<u8>,
 }
@@ -103,7 +103,7 @@ impl Node {
         self.content.as_deref().unwrap_or_default()
     }
 
-    /// About its bytes in a tree.
+    /// The approximate number of bytes that the node takes in an encoded tree.
     pub fn weight(&self) -> usize {
         let attributes: usize = self.extended_attributes.iter().map(|one| 32 + one.name.len() + one.value.len()).sum();
         256 + self.name.len() + self.linktarget.len() + (self.bixi.len() + attributes) * 4 / 3 + self.blobs().len() * 67

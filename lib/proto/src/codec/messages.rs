@@ -32,7 +32,7 @@ macro_rules! encodable {
 }
 
 encodable! {
-    // The value of a row whose key says all.
+    // The empty value of a row whose key holds all its information.
     (),
     account::AccountRow,
     account::IamKeyRow,

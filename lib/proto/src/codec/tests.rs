@@ -1,4 +1,5 @@
-//! Our buffers give what prost's own give, and messages that travel by value stay small.
+//! Tests that our buffer types give the same results as prost's own, and that messages which are passed by value stay
+//! small.
 
 use bytes::Bytes;
 use prost::Message;

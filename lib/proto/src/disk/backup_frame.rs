@@ -27,10 +27,7 @@ pub fn encode(backup: u64, message: &impl Encodable) -> Vec<u8> {
     out
 }
 
-/// The bytes of the frame that begins here, with its padding.
-///
-/// # Errors
-/// No frame begins here.
+/// Returns the length, including padding, of the frame at the start of `bytes`. Fails if no frame begins there.
 pub fn len_of(bytes: &[u8]) -> Result<usize, CodecError> {
     if bytes.len() < HEADER_LEN {
         return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: HEADER_LEN });
@@ -44,8 +41,7 @@ pub fn len_of(bytes: &[u8]) -> Result<usize, CodecError> {
     }
 }
 
-/// # Errors
-/// The frame is damaged, cut short, or of another backup.
+/// Decodes the message in a frame. Fails if the frame is damaged, truncated, or belongs to another backup.
 pub fn decode<M: Encodable>(backup: u64, bytes: &[u8]) -> Result<M, CodecError> {
     let need = len_of(bytes)?;
     let frame = bytes.get(..need).ok_or(CodecError::Short { what: WHAT, have: bytes.len(), need })?;

@@ -16,7 +16,7 @@ pub struct SlotEntry {
     /// Position in the data file, counted in slots.
     #[prost(uint64, tag = "1")]
     pub slot: u64,
-    /// Occupancy number.
+    /// The sequence number of this use of the slot. It tells the current content from that of earlier uses.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
 }
@@ -60,7 +60,7 @@ pub struct Checkpoint {
     pub next_slot_sequence: u64,
     #[prost(message, repeated, tag = "2")]
     pub shards: Vec<ShardEntry>,
-    /// The shard that was scrubbed last: the scrub goes on behind it.
+    /// The shard that was scrubbed last. The scrub resumes with the next one.
     #[prost(uint64, tag = "3")]
     pub scrubbed: u64,
     /// When that round of the scrub began, milliseconds since 1970; 0 = none did yet.
@@ -89,10 +89,7 @@ impl Checkpoint {
         out
     }
 
-    /// Reads the file.
-    ///
-    /// # Errors
-    /// `CodecError` for damaged bytes: recovery then reads every slot.
+    /// Decodes the checkpoint file. Fails if it is damaged, in which case recovery reads every slot.
     pub fn decode_file(bytes: &[u8]) -> Result<Checkpoint, CodecError> {
         if bytes.len() < 16 {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: 16 });

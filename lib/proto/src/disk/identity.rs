@@ -68,10 +68,8 @@ impl Identity {
         out
     }
 
-    /// Reads the file.
-    ///
-    /// # Errors
-    /// `CodecError` for damaged or foreign bytes: the store must not be opened then.
+    /// Decodes the identity file. Fails if the bytes are damaged or are not such a file, in which case the store must
+    /// not be opened.
     pub fn decode(bytes: &[u8]) -> Result<Identity, CodecError> {
         if bytes.len() != LEN {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: LEN });

@@ -34,7 +34,7 @@ pub const ENTRIES_MAX: usize = 4096;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Its bytes lie behind the entries, those of earlier entries before them.
+    /// The range is written. Its data follows the list of entries, after the data of all earlier entries.
     Write = 1,
     /// It reads as zeroes.
     Clear = 2,
@@ -53,8 +53,8 @@ pub struct Entry {
 pub mod record_kind {
     /// Changes by clients.
     pub const CHANGES: u8 = 1;
-    /// Bytes that are copied out of a chunk that goes: an entry holds only where the index still
-    /// named that chunk when the record was carried out.
+    /// Data that is copied out of a chunk which is being emptied. An entry takes effect only where the index still
+    /// pointed to that chunk when the record was applied.
     pub const MOVED: u8 = 2;
     /// Pages of the index or a piece of its root: nothing to replay.
     pub const INDEX: u8 = 3;
@@ -78,8 +78,8 @@ pub struct Head {
     pub data_sum: u32,
 }
 
-/// The sum of a record's data: its CRC-32, but never 0. What a chunk's own checksums cannot tell is whether a record that
-/// was cut by a seal is whole.
+/// The checksum of a record's data: its CRC-32, but never 0. It shows whether a record that a seal may have truncated
+/// is complete, which the chunk's own checksums cannot tell.
 pub fn data_sum(data: &[u8]) -> u32 {
     crc32(data).max(1)
 }
@@ -114,10 +114,8 @@ pub fn encode_head(head: &Head, entries: &[Entry]) -> Vec<u8> {
     out
 }
 
-/// The head at the beginning of `bytes`, its checksum not looked at: it says how many entries there are.
-///
-/// # Errors
-/// Too short, or not a record.
+/// Reads the head at the start of `bytes` without verifying its checksum, to learn how many entries follow. Fails if
+/// `bytes` is too short or does not begin with a record.
 pub fn peek_head(bytes: &[u8]) -> Result<Head, CodecError> {
     if bytes.len() < HEAD_LEN {
         return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: HEAD_LEN });
@@ -144,10 +142,8 @@ pub fn peek_head(bytes: &[u8]) -> Result<Head, CodecError> {
     Ok(head)
 }
 
-/// Head and entries at the beginning of `bytes`, checked.
-///
-/// # Errors
-/// Too short, or not a record.
+/// Reads the head and the entries at the start of `bytes`, and verifies their checksum. Fails if `bytes` is too short
+/// or does not begin with a valid record.
 pub fn decode_head(bytes: &[u8]) -> Result<(Head, Vec<Entry>), CodecError> {
     let head = peek_head(bytes)?;
     let need = HEAD_LEN + usize::from(head.entries) * ENTRY_LEN;

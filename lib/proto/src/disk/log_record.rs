@@ -102,7 +102,7 @@ pub fn resembles(bytes: &[u8], store: StoreId, segment: u64) -> bool {
     right.into_iter().filter(|right| *right).count() >= 2
 }
 
-/// Bytes that the record at the start of `bytes` takes, by its header alone; `None` if that is none or
+/// The length of the record at the start of `bytes`, according to its header alone. `None` if there is no header or it
 /// is damaged.
 pub fn span(bytes: &[u8]) -> Option<usize> {
     if bytes.len() < HEADER_LEN || u32_at(bytes, 0) != MAGIC || bytes[4] != 1 {
@@ -158,10 +158,8 @@ impl<Data: RecordData> LogRecord<Data> {
 }
 
 impl LogRecord {
-    /// Reads the record at the start of `bytes` and returns it with its length.
-    ///
-    /// # Errors
-    /// `CodecError`, never a panic, for any bytes.
+    /// Reads the record at the start of `bytes` and returns it with its length. Invalid bytes of any kind give an
+    /// error, never a panic.
     pub fn decode(bytes: &[u8]) -> Result<(LogRecord, usize), CodecError> {
         if bytes.len() < HEADER_LEN {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: HEADER_LEN });
@@ -178,7 +176,8 @@ impl LogRecord {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: total });
         }
         let data = &bytes[HEADER_LEN..HEADER_LEN + len];
-        // `crc` alone lets through a bit of the data and the same bit of the header that lies as far from its end.
+        // The header's own checksum is verified too, because `crc` misses two flipped bits that lie equally far from
+        // the ends of the data and of the header.
         let check = u32_at(bytes, 68);
         if u64_at(bytes, 72) != checksum(&bytes[..HEADER_LEN], data) || check != 0 && check != header_check(bytes) {
             return Err(CodecError::Checksum { what: WHAT });
@@ -287,7 +286,7 @@ mod tests {
             // The record's own checksum is no part of the header's.
             assert_eq!(super::span(&bad).is_none(), at < 72, "byte {at}");
         }
-        // As older versions wrote it.
+        // Zeroes the header's checksum, as in the records of older versions.
         bytes[68..72].fill(0);
         assert_eq!(super::span(&bytes), Some(bytes.len()));
     }

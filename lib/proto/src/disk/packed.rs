@@ -34,7 +34,7 @@ pub struct RecordRef {
 }
 
 impl RecordRef {
-    /// The shard byte behind its last.
+    /// The offset in the shard just after this record's last byte.
     pub fn end_offset(self) -> u64 {
         self.offset.saturating_add(u64::from(self.len))
     }
@@ -64,8 +64,8 @@ impl RecordList {
         RecordList(out.into())
     }
 
-    /// # Errors
-    /// `CodecError` if the bytes end within a record, or name one that no store writes.
+    /// Decodes a packed list. Fails if the bytes end in the middle of a record, or describe a record that no store
+    /// would write.
     pub fn decode(bytes: &[u8]) -> Result<RecordList, CodecError> {
         let malformed = || CodecError::Bounds { what: "record list", field: "length", value: bytes.len() as u64 };
         let mut rest = bytes;
@@ -126,8 +126,8 @@ impl SlotList {
         SlotList(out.into())
     }
 
-    /// # Errors
-    /// `CodecError` if the bytes end within an entry, or a slot is not below [`SLOTS_MAX`].
+    /// Decodes a packed list. Fails if the bytes end in the middle of an entry, or if a slot is not below
+    /// [`SLOTS_MAX`].
     pub fn decode(bytes: &[u8]) -> Result<SlotList, CodecError> {
         let malformed = || CodecError::Bounds { what: "slot list", field: "length", value: bytes.len() as u64 };
         let mut rest = bytes;

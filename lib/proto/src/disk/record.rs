@@ -62,7 +62,7 @@ pub struct RecordHeader {
     /// Which shard of the chunk.
     pub shard: ShardIndex,
     pub chunk: ChunkId,
-    /// The shard's home.
+    /// The id of this shard's placement on this disk.
     pub placement: PlacementId,
     /// The epoch it was written under.
     pub epoch: Epoch,
@@ -73,7 +73,7 @@ pub struct RecordHeader {
     pub cut: bool,
     /// Shard bytes known to be flushed when this record was written.
     pub durable_len: u64,
-    /// Occupancy number of the slot.
+    /// The sequence number of this use of the slot. It tells the current content from that of earlier uses.
     pub slot_sequence: u64,
     /// Which slot of the shard.
     pub slot_index: u32,
@@ -154,10 +154,8 @@ impl RecordHeader {
         }
     }
 
-    /// Reads a header block; checks magic, version, both checksums and bounds, not the payload.
-    ///
-    /// # Errors
-    /// `CodecError`, never a panic, for any bytes.
+    /// Decodes a header block. Checks the magic, the version, both checksums and the bounds, but not the payload.
+    /// Invalid bytes of any kind give an error, never a panic.
     pub fn decode(block: &[u8], store: StoreId) -> Result<RecordHeader, CodecError> {
         let header = RecordHeader::decode_name(block, store)?;
         let table_end = HEADER_LEN + 8 * blocks(header.payload_len as usize);
@@ -167,11 +165,8 @@ impl RecordHeader {
         Ok(header)
     }
 
-    /// [`RecordHeader::decode`] of a block whose checksum table may be damaged: which record it
-    /// was meant to be.
-    ///
-    /// # Errors
-    /// `CodecError`, never a panic, for any bytes.
+    /// Like [`RecordHeader::decode`], but accepts a damaged checksum table, so that a damaged record can still be
+    /// identified. Invalid bytes of any kind give an error, never a panic.
     pub fn decode_name(block: &[u8], store: StoreId) -> Result<RecordHeader, CodecError> {
         if block.len() < BLOCK {
             return Err(CodecError::Short { what: WHAT, have: block.len(), need: BLOCK });
@@ -239,11 +234,8 @@ pub fn table_len(payload_len: usize) -> usize {
     HEADER_LEN + 8 * blocks(payload_len)
 }
 
-/// Checks blocks `first..` of a payload against the table of its header block. `bytes` begins at
-/// payload byte `first * BLOCK`. Returns the index of the first bad block.
-///
-/// # Errors
-/// The block index that does not fit its checksum.
+/// Verifies blocks `first..` of a payload against the checksum table in its header block. `bytes` begins at payload
+/// byte `first * BLOCK`. Fails with the index of the first block that does not match its checksum.
 pub fn verify_blocks(header_block: &[u8], payload_len: usize, first: usize, bytes: &[u8]) -> Result<(), usize> {
     for (step, part) in bytes.chunks(BLOCK).enumerate() {
         let index = first + step;

@@ -11,7 +11,7 @@ pub const CHECKPOINT: &str = "checkpoint";
 pub struct FurtherFile {
     /// Counts from 1.
     pub number: u32,
-    /// The slot at its byte 0.
+    /// The number of the first slot in this file.
     pub first_slot: u64,
 }
 

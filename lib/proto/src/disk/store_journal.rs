@@ -29,7 +29,7 @@ const RECORD: FrameKind = FrameKind { magic: *b"BXJ1", what: "record of a store'
 const PAGE: FrameKind = FrameKind { magic: *b"BXP1", what: "page of a store's base" };
 const MARK: FrameKind = FrameKind { magic: *b"BXM1", what: "mark of a store's journal" };
 
-/// Where a frame belongs. A sound frame from anywhere else is refused.
+/// Identifies the place where a frame belongs. A frame that is intact but was written for another place is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FrameId {
     pub store: StoreId,
@@ -37,7 +37,7 @@ pub struct FrameId {
     pub number: u64,
 }
 
-/// Bytes of the base.
+/// A byte range in the checkpoint's base file.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FileRange {
     #[prost(uint64, tag = "1")]
@@ -110,7 +110,7 @@ pub struct JournalRecord {
     /// Slots taken with this sequence or a later one are in no shard's entry yet.
     #[prost(uint64, tag = "1")]
     pub next_slot_sequence: u64,
-    /// All slots that may be taken while this record is the last.
+    /// The only slots that the store may allocate until it writes the next journal record.
     #[prost(uint64, repeated, tag = "2")]
     pub named_slots: Vec<u64>,
     /// Deleted placements. They are applied before `shards`.
@@ -137,10 +137,7 @@ impl JournalRecord {
         RECORD.encode(id, &crate::encode(self))
     }
 
-    /// Reads the frame at the start of `bytes`.
-    ///
-    /// # Errors
-    /// `CodecError` for damaged bytes, and for another frame than `id`.
+    /// Decodes the frame at the start of `bytes`. Fails if it is damaged, or is not the frame that `id` names.
     pub fn decode_frame(bytes: &[u8], id: FrameId) -> Result<JournalRecord, CodecError> {
         crate::decode(RECORD.body_of(bytes, id)?)
     }
@@ -157,8 +154,7 @@ impl BasePage {
         PAGE.encode(id, &crate::encode(self))
     }
 
-    /// # Errors
-    /// As [`JournalRecord::decode_frame`].
+    /// Decodes an index page. Fails if the frame is damaged, or is not the frame that `id` names.
     pub fn decode_frame(bytes: &[u8], id: FrameId) -> Result<BasePage, CodecError> {
         crate::decode(PAGE.body_of(bytes, id)?)
     }
@@ -169,9 +165,9 @@ impl BasePage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalMark {
     pub generation: u64,
-    /// The store relies on so many records of the journal.
+    /// The journal must hold at least this many records, because the store relies on them.
     pub records: u64,
-    /// Data files behind the first.
+    /// The number of data files in addition to the first.
     pub further_files: u32,
 }
 
@@ -181,8 +177,7 @@ impl JournalMark {
         MARK.encode(id, &self.further_files.to_le_bytes())
     }
 
-    /// # Errors
-    /// `CodecError` for damaged bytes, and for the zeros of a store that has no journal.
+    /// Decodes the mark. Fails if the bytes are damaged, or are all zeros, as in a store that has no journal.
     pub fn decode(bytes: &[u8], store: StoreId) -> Result<JournalMark, CodecError> {
         let (id, body) = MARK.decode(bytes, store)?;
         let further_files =
@@ -201,8 +196,7 @@ pub fn encode_list(list: &RecordList, store: StoreId, placement: PlacementId) ->
     [&crc.to_le_bytes(), list.bytes()].concat()
 }
 
-/// # Errors
-/// `CodecError` for damaged bytes, and for the list of another shard.
+/// Decodes a record list from the base. Fails if the bytes are damaged, or if the list belongs to another shard.
 pub fn decode_list(bytes: &[u8], store: StoreId, placement: PlacementId) -> Result<RecordList, CodecError> {
     const WHAT: &str = "record list";
     let (crc, list) = bytes.split_first_chunk().ok_or(CodecError::Short { what: WHAT, have: bytes.len(), need: 8 })?;

@@ -31,7 +31,7 @@ const WHAT: &str = "ballot file";
 pub enum Phase {
     /// It is a member, and its log counts.
     Member,
-    /// It asks to be let in.
+    /// The replica is asking to be added to the Raft group.
     Joining,
 }
 
@@ -39,9 +39,9 @@ pub enum Phase {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Recovery {
     None,
-    /// A torn tail: only writes that a disk which honours flushes never acknowledged.
+    /// The log ended with a torn write. If the disk honours flushes, only unacknowledged writes were lost.
     Torn,
-    /// Votes, or entries that it acknowledged.
+    /// The replica may have lost votes, or entries that it had acknowledged.
     Forgot,
 }
 
@@ -58,7 +58,7 @@ pub struct VoteState {
     pub store: StoreId,
     /// The first log segment of this incarnation.
     pub first_segment: u64,
-    /// In whose place it joins.
+    /// The Raft id of the replica that this one replaces; 0 for none.
     pub replaces: u64,
     pub term: u64,
     /// The replica it voted for in that term, 0 = none.
@@ -91,10 +91,8 @@ impl VoteState {
         out
     }
 
-    /// Reads the file.
-    ///
-    /// # Errors
-    /// `CodecError` for damaged or foreign bytes: the replica's identity is lost.
+    /// Decodes the file. Fails if the bytes are damaged or are not such a file, which means that the replica's identity
+    /// is lost.
     pub fn decode(bytes: &[u8]) -> Result<VoteState, CodecError> {
         if bytes.len() != LEN {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: LEN });

@@ -184,7 +184,8 @@ pub fn outcomes(partition: Partition, session: SessionId) -> Vec<u8> {
     Key::table(table::OUTCOME).u16(partition.0).u64(session.0).0
 }
 
-/// The session that a nonce has registered. These rows are the outcomes of session 0.
+/// The key of the row that maps a nonce to the session registered with it. These rows are stored as outcomes of session
+/// 0.
 pub fn registration(nonce: u64) -> Vec<u8> {
     Key(registrations()).u64(nonce).0
 }
@@ -377,7 +378,7 @@ pub fn event(target: &str, sequence: u64) -> Vec<u8> {
     Key::table(table::EVENT).escaped(target.as_bytes()).u64(sequence).0
 }
 
-/// The smallest key behind this one.
+/// The smallest key that sorts after this one.
 pub fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
@@ -483,7 +484,7 @@ pub enum ExportIndex {
     Bucket = 1,
     /// By the cluster clock.
     Expiry = 2,
-    /// Those that are being closed, all under the number 0.
+    /// The exports that are being closed. All are indexed under the number 0.
     Closing = 3,
 }
 
@@ -528,7 +529,7 @@ pub fn mirror_snapshot(dataset: u64, local: u64) -> Vec<u8> {
     Key(mirror_snapshots(dataset)).u64(local).0
 }
 
-/// The prefix of the blobs here that hold ranges of a blob of another site.
+/// The key prefix of the local blobs that hold ranges of the named blob from another site.
 pub fn received_blobs(partition: Partition, name: BlobName) -> Vec<u8> {
     Key::table(table::RECEIVED_BLOB).u16(partition.0).u64(name.cluster).u32(name.partition).u64(name.blob).0
 }
@@ -558,7 +559,8 @@ pub fn revoked_session(expires_ms: u64, nonce: u64) -> Vec<u8> {
     Key::table(table::REVOKED_SESSION).u64(expires_ms).u64(nonce).0
 }
 
-/// The last 8 bytes of a key as a number: chunk of `disk_chunk`, `open_chunk`, `missing`; placement of `delete`; disk of `disk`; bucket of `trash`.
+/// Reads the last 8 bytes of a key as a number. This is the chunk in keys of `disk_chunk`, `open_chunk` and `missing`,
+/// the placement in keys of `delete`, the disk in keys of `disk`, and the bucket in keys of `trash`.
 pub fn last_u64(key: &[u8]) -> Option<u64> {
     upload_of(key)
 }

@@ -33,7 +33,8 @@ pub fn retries(bucket: u64, remote: u64) -> Vec<u8> {
     Key::table(table::RETRY).u64(bucket).u64(remote).0
 }
 
-/// A key's check comes before its refused versions, and of those the oldest first.
+/// The key of a replication retry. For one object key, the row that asks to check it again sorts first, then its
+/// refused versions, oldest first.
 pub fn retry(bucket: u64, remote: u64, key: &str, refused: Option<u64>) -> Vec<u8> {
     refused.into_iter().fold(Key(retries(bucket, remote)).escaped(key.as_bytes()), Key::u64).0
 }

@@ -8,7 +8,7 @@ use types::latency::Histogram;
 /// What a process tells the leader every second.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ProcessReport {
-    /// A random number of this start.
+    /// A random number that identifies this run of the process.
     #[prost(uint64, tag = "1")]
     pub process: u64,
     /// Its clients' requests since the start.
@@ -96,7 +96,7 @@ pub struct StoreReport {
     pub serial: String,
     #[prost(string, tag = "5")]
     pub model: String,
-    /// Of the last minute.
+    /// The 99th percentile of read latency over the last minute.
     #[prost(uint64, tag = "6")]
     pub read_p99_us: u64,
     /// The median of the last seconds in which there were reads.
@@ -131,7 +131,7 @@ pub struct HealthView {
     /// The voters.
     #[prost(message, repeated, tag = "5")]
     pub replicas: Vec<ReplicaProgress>,
-    /// Of the last minutes.
+    /// The access keys that were used in the last few minutes.
     #[prost(message, repeated, tag = "6")]
     pub key_uses: Vec<KeyUse>,
     /// A disk has had no time yet to send this leader a heartbeat, so it must not be judged.
@@ -192,10 +192,10 @@ pub struct KeyUse {
 /// Which failures the readable chunks survive, judged by where their shards are.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Exposure {
-    /// Arbitrary file systems.
+    /// The number of file systems that may fail, whichever they are, without making a chunk unreadable.
     #[prost(uint64, tag = "1")]
     pub filesystems: u64,
-    /// Arbitrary nodes.
+    /// The number of nodes that may fail, whichever they are, without making a chunk unreadable.
     #[prost(uint64, tag = "2")]
     pub nodes: u64,
     /// Nodes without which a chunk is unreadable.

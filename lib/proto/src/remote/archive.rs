@@ -12,12 +12,14 @@ use crate::volume::VolumeKey;
 /// What a dataset has beside its rows and bytes. It lies in the node of its kind, in the root of a backup.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Manifest {
-    /// A cluster of a lower level would drop fields of the rows.
+    /// The feature level of the cluster that made the backup. A cluster at a lower level would drop fields of the rows
+    /// when restoring them.
     #[prost(uint64, tag = "1")]
     pub feature_level: u64,
     #[prost(message, required, tag = "2")]
     pub description: Description,
-    /// The ages and locks in the rows go by this cluster clock.
+    /// When the backup's snapshot was taken. Ages and object locks in the rows are relative to this reading of the
+    /// cluster clock.
     #[prost(message, required, tag = "3")]
     pub taken: Moment,
     #[prost(message, repeated, tag = "4")]

@@ -31,18 +31,19 @@ operations! {
         pub lease: u64,
     }
 
-    /// Those from number 20 on need the lease.
+    /// The commands about a remote. Those with a number of 20 or above are accepted only from the worker that holds the
+    /// remote's lease.
     pub enum RemoteChange in change -> CommandRule<'_> {
         Add(RemoteRow) = 1 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         SetAccess(RemoteAccess) = 2 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        /// It works by pages.
+        /// Removes the remote. Each command deletes one page of its rows.
         Remove(Nothing) = 3 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         SetPlan(BackupPlan) = 4 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        /// Lets go of the snapshots of a page of the datasets, and ends the plan after the last.
+        /// Releases the internal snapshots of one page of datasets. After the last page it ends the backup plan.
         EndPlan(Nothing) = 5 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Answers the job's number.
         AskJob(JobRow) = 6 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        /// Of all jobs that have not ended.
+        /// Cancels all of the remote's jobs that have not ended.
         Cancel(Nothing) = 7 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Answers the lease's number.
         TakeLease(TakeLease) = 8 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
@@ -52,12 +53,12 @@ operations! {
         /// Begins a job or says how far it is. Refused if it is cancelled.
         Report(JobReport) = 21 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         EndJob(EndJob) = 22 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        /// Takes snapshots of one instant.
+        /// Begins a backup by taking snapshots of the given datasets at the same instant.
         BeginBackup(BeginBackup) = 23 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         SaveCheckpoint(SaveCheckpoint) = 24 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         CommitBackup(CommitBackup) = 25 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         NoteWritten(ChainId) = 26 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        /// The next backup of the dataset reads everything.
+        /// Drops the dataset's internal snapshots, so that its next backup reads everything.
         DropSnapshots(ChainId) = 27 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         DropChain(ChainId) = 28 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         Mark(PackMarks) = 29 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
@@ -101,13 +102,14 @@ pub struct JobReport {
 pub struct EndJob {
     #[prost(message, required, tag = "1")]
     pub report: JobReport,
-    /// Empty if it has reached its end.
+    /// Why the job stopped early; empty if it ran to its end.
     #[prost(string, tag = "2")]
     pub error: String,
     /// Of a backup: why it lacks a dataset; empty if it has all.
     #[prost(string, tag = "3")]
     pub failure: String,
-    /// The oldest of the earlier backups that it has counted instead of making another.
+    /// A job may count an earlier backup of a dataset instead of making a new one. This is the time of the oldest such
+    /// backup.
     #[prost(message, optional, tag = "4")]
     pub oldest_counted: Option<Moment>,
 }
@@ -143,7 +145,8 @@ pub struct CommitBackup {
     pub chain: ChainId,
     #[prost(message, required, tag = "2")]
     pub backup: CommittedBackup,
-    /// The pending snapshot, unless the backup only ends a name.
+    /// The internal snapshot of the pending backup. Not set if this backup only records that no dataset has this name
+    /// any more.
     #[prost(uint64, tag = "3")]
     pub snapshot: u64,
 }
@@ -168,7 +171,7 @@ pub struct NoteFindings {
 pub struct BeginRestore {
     #[prost(uint64, tag = "1")]
     pub job: u64,
-    /// As the dataset is to be, and without keys: no command has one in the open.
+    /// Describes the dataset as it is to be restored. It has no keys, because commands never carry unencrypted keys.
     #[prost(message, required, tag = "2")]
     pub manifest: Manifest,
     /// The volume's key, wrapped by this cluster's root key.
@@ -183,7 +186,7 @@ pub struct BeginRestore {
 pub struct RestoreRows {
     #[prost(message, repeated, tag = "1")]
     pub items: Vec<RestoreItem>,
-    /// What the clock of the cluster that wrote the rows would say now.
+    /// What the clock of the cluster that wrote the backup would read now.
     #[prost(uint64, tag = "2")]
     pub clock_ms: u64,
     /// The number of the bucket.
@@ -210,7 +213,8 @@ pub enum RestoreAction {
     /// Removes all names of a file or directory whose content is lost.
     #[prost(uint64, tag = "4")]
     Omit(u64),
-    /// Follows the loss of some of a file's names. Without the one that brings its rows, the others go too.
+    /// Sets the link count of a file after some of its names could not be restored. If the name that carries the file's
+    /// rows is among the lost ones, the other names are removed too.
     #[prost(uint64, tag = "5")]
     CountNames(u64),
 }
@@ -225,7 +229,7 @@ pub struct FinishRestore {
     /// A volume joins its group when it is complete.
     #[prost(string, tag = "3")]
     pub group: String,
-    /// Its limits begin then too.
+    /// The volume's rate limits. They also take effect only when the restore is complete.
     #[prost(message, optional, tag = "4")]
     pub qos: Option<crate::volume::Qos>,
 }

@@ -13,7 +13,7 @@ use super::tiering::{ArchiveState, FreedName, TierEntry, TierRow, TierView};
 pub struct BackupDiff {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
-    /// 0 = all rows of the newer one.
+    /// The tick of the older snapshot. With 0 the diff has all rows of the newer one.
     #[prost(uint32, tag = "2")]
     pub from: u32,
     #[prost(uint32, tag = "3")]
@@ -39,7 +39,8 @@ pub struct BackupSource {
     pub group: String,
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// It receives diffs here, so a backup has its newest complete snapshot.
+    /// This site is the dataset's standby, so a backup is made from the newest snapshot that it has received
+    /// completely.
     #[prost(bool, tag = "5")]
     pub is_standby: bool,
 }
@@ -59,10 +60,10 @@ pub struct VersionChange {
 pub struct FilePage {
     #[prost(message, repeated, tag = "1")]
     pub changes: Vec<FileChange>,
-    /// Of the directories above those, in the newer snapshot.
+    /// The locations, in the newer snapshot, of the directories above the changed names.
     #[prost(message, repeated, tag = "2")]
     pub places: Vec<InodePlace>,
-    /// Of the same inodes and those above them, in the older one.
+    /// The locations, in the older snapshot, of the inodes in `places` and of the directories above them.
     #[prost(message, repeated, tag = "3")]
     pub former_places: Vec<InodePlace>,
 }
@@ -136,7 +137,7 @@ pub struct RemoteView {
     pub(super) files: FilePage,
     #[prost(message, repeated, tag = "14")]
     pub(super) pieces: Vec<PieceRange>,
-    /// As a second site would copy them.
+    /// The rows of the accounts, in the form in which they are mirrored to a second site.
     #[prost(message, repeated, tag = "15")]
     pub(super) account_rows: Vec<ArchivedRow>,
     #[prost(message, repeated, tag = "16")]
@@ -199,7 +200,7 @@ impl RemoteHealth {
         self.clock_ms.saturating_sub(since_ms)
     }
 
-    /// A backup may take as long as its interval.
+    /// Whether a backup is overdue. The check allows each backup to run for as long as the plan's interval.
     pub fn is_overdue(&self) -> bool {
         const SLACK_MS: u64 = 10_000;
         let every_ms = self.every_ms.filter(|every_ms| *every_ms != 0);
@@ -214,7 +215,7 @@ pub struct AskHistory {
     pub diff: BackupDiff,
     #[prost(string, tag = "2")]
     pub key: String,
-    /// Only lower numbers.
+    /// Only versions with a number below this one are returned.
     #[prost(uint64, tag = "3")]
     pub below: u64,
     #[prost(uint32, tag = "4")]

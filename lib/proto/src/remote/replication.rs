@@ -12,16 +12,16 @@ use crate::rule::{ALWAYS, CommandRule, GATEWAY, GROWS, operations};
 use crate::site::change::Nothing;
 use crate::site::rows::Moment;
 
-/// Buckets that replicate to one remote.
+/// The largest number of buckets that may replicate to one remote.
 pub const STREAMS_MAX: u64 = 1000;
 /// The user metadata of a replica; see [`replica_mark`].
 pub const REPLICA_FIELD: &str = "bixi-replica";
-/// A delete marker is replicated with it too.
+/// The header form of [`REPLICA_FIELD`]. It is also sent when a delete marker is replicated.
 pub const REPLICA_HEADER: &str = "x-amz-meta-bixi-replica";
 /// Only replication sends this header. No response has it, so a client that copies an object's metadata does not copy it.
 pub const REPLICATION_HEADER: &str = "x-bixi-replication";
 pub const REPLICA_MARK_LEN_MAX: usize = 49;
-/// Keys below it belong to the remote itself.
+/// Keys with this prefix are reserved for Bixi's own files in the remote.
 pub const RESERVED_PREFIX: &str = ".bixi/";
 
 /// The value of a bucket's setting.
@@ -54,7 +54,7 @@ pub struct ReplicationRule {
     /// Also the versions with SSE-KMS.
     #[prost(bool, tag = "7")]
     pub sends_kms: bool,
-    /// Of replicas; empty = the remote's default.
+    /// The storage class of the replicated objects; empty for the remote's default.
     #[prost(string, tag = "8")]
     pub storage_class: String,
     /// The remote's key for replicas of versions with SSE-KMS; empty = SSE-S3.
@@ -72,7 +72,7 @@ pub struct StreamRow {
     /// Rises when anything but its worker changes it.
     #[prost(uint64, tag = "3")]
     pub generation: u64,
-    /// None once it has ended. Its worker then deletes it.
+    /// The replication rules. The list is empty once replication has ended, and the worker then deletes this row.
     #[prost(message, repeated, tag = "4")]
     pub rules: Vec<StreamRule>,
     /// The tick of the internal snapshot that was sent last; 0 = it was given up.
@@ -86,7 +86,7 @@ pub struct StreamRow {
     /// Its [`RetryRow`]s of refused versions.
     #[prost(uint64, tag = "8")]
     pub failed_count: u64,
-    /// None of its [`RetryRow`]s is due before.
+    /// No [`RetryRow`] of this stream is due before this time of the cluster clock.
     #[prost(uint64, optional, tag = "9")]
     pub retry_clock_ms: Option<u64>,
     /// When the rules were stored. Versions that were refused before are due at once.
@@ -95,12 +95,13 @@ pub struct StreamRow {
     /// Why the round does not go on; empty if it does.
     #[prost(string, tag = "11")]
     pub problem: String,
-    /// Rules that were replaced since the last scan. That does not send again what they have sent.
+    /// Rules that were replaced since the last full scan. The next scan skips the versions that these rules have
+    /// already sent.
     #[prost(message, repeated, tag = "12")]
     pub former_rules: Vec<StreamRule>,
 }
 
-/// The numbers here are those of the bucket's versions.
+/// A replication rule and its progress. The numbers in it are version numbers of the bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StreamRule {
     #[prost(message, required, tag = "1")]
@@ -108,7 +109,7 @@ pub struct StreamRule {
     /// Higher versions are newer than the rule.
     #[prost(uint64, tag = "2")]
     pub added_at: u64,
-    /// It has dealt with all lower versions; 0 = no round with it has ended.
+    /// The rule has processed all versions with a lower number; 0 if no round with this rule has ended yet.
     #[prost(uint64, tag = "3")]
     pub sent_below: u64,
 }
@@ -121,14 +122,14 @@ pub struct Round {
     /// It looks at all versions, not only at the diff from the base.
     #[prost(bool, tag = "2")]
     pub scans: bool,
-    /// Its versions are lower.
+    /// All versions in the round's snapshot have a number below this one.
     #[prost(uint64, tag = "3")]
     pub below: u64,
     #[prost(message, required, tag = "4")]
     pub began: Moment,
     #[prost(bytes = "bytes", tag = "5")]
     pub cursor: Bytes,
-    /// Of the versions that it has looked at.
+    /// The total size of the versions that the round has examined so far.
     #[prost(uint64, tag = "6")]
     pub done_bytes: u64,
 }
@@ -142,7 +143,7 @@ pub struct RetryRow {
     pub refused: Option<RefusedVersion>,
     #[prost(uint64, tag = "3")]
     pub noted_clock_ms: u64,
-    /// It is due so long after that.
+    /// The retry is due this long after `noted_clock_ms`.
     #[prost(uint64, tag = "4")]
     pub wait_ms: u64,
 }
@@ -172,7 +173,7 @@ operations! {
         /// Sets [`StreamRow::retry_clock_ms`]; 0 = none.
         ScheduleRetries[uint64 u64] = 5 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         NoteProblem[string String] = 6 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
-        /// The next round scans.
+        /// Drops the stream's internal snapshots, so that the next round scans all versions.
         DropSnapshots(Nothing) = 7 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Deletes a page of the rows of a stream that has ended.
         Delete(Nothing) = 8 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
@@ -234,7 +235,7 @@ pub struct AskStatus {
     pub number: u64,
 }
 
-/// Of several remotes the highest counts.
+/// The replication status of a version. If it is replicated to several remotes, the highest of their statuses counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
 pub enum ReplicationStatus {
     Unselected = 0,
@@ -248,7 +249,7 @@ pub enum ReplicationStatus {
 pub struct ReplicationHealth {
     #[prost(uint64, tag = "1")]
     pub failed_count: u64,
-    /// One that has a refused version.
+    /// The name of a bucket that has a version which the remote has refused.
     #[prost(string, tag = "2")]
     pub failed_bucket: String,
     /// The age of the oldest round. A scan that goes on does not count.
@@ -256,7 +257,7 @@ pub struct ReplicationHealth {
     pub lag_ms: u64,
     #[prost(string, tag = "4")]
     pub lagging_bucket: String,
-    /// What holds that up, if it is known.
+    /// What is delaying the oldest round, if that is known.
     #[prost(string, tag = "5")]
     pub problem: String,
 }
@@ -287,7 +288,8 @@ impl StreamRow {
         let rule = known.and_then(|known| {
             choose(self.rules.iter().filter(is_done), bucket, key, known).or(choose(former, bucket, key, known))
         });
-        // Without the base, it may have got its tags since, or have been imported with a low number.
+        // Without the base snapshot, the version may not have been sent after all: it may have got its tags since, or
+        // have been imported with a low number.
         rule.is_some_and(|rule| self.base != 0 || rule.tags.is_empty() && !(1..IMPORTED_BELOW).contains(&row.version))
     }
 }
@@ -317,7 +319,8 @@ fn choose<'a>(
         .filter(|rule| if row.delete_marker { rule.sends_markers } else { rule.sends_kms || !has_kms() })
 }
 
-/// Names a replica's source version, and its own place. A copy of it under another key is then no replica.
+/// The metadata value that marks a replicated object. It names the source version and the replica's own bucket and key,
+/// so a copy under another key does not count as a replica.
 pub fn replica_mark(version_id: &str, bucket: &str, key: &str) -> String {
     format!("{version_id}{}", place_check(bucket, key))
 }

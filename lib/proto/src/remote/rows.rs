@@ -13,7 +13,7 @@ pub const NOTES_MAX: usize = 200;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RemoteRow {
-    /// Drawn when it is added. It also holds the remote's internal snapshots.
+    /// A random id, chosen when the remote is added. It is also the holder id of the remote's internal snapshots.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     #[prost(string, tag = "2")]
@@ -44,10 +44,11 @@ pub struct RemoteRow {
     /// All jobs up to this number have ended.
     #[prost(uint64, tag = "12")]
     pub ended_job: u64,
-    /// Its [`super::replication::StreamRow`]s.
+    /// The number of the remote's [`super::replication::StreamRow`]s.
     #[prost(uint64, tag = "13")]
     pub stream_count: u64,
-    /// A restore from it has written some accounts and not ended. Those cannot be taken back, so the next goes on.
+    /// An unfinished restore from this remote has already written some accounts. That cannot be undone, so the next
+    /// restore continues it.
     #[prost(bool, tag = "14")]
     pub has_restored_some_accounts: bool,
     /// A class or a blob lies in it, so a worker acts on its [`super::tiering::TierRow`]. Since feature level 23.
@@ -91,7 +92,7 @@ pub struct RemoteAccess {
     pub accounts: Vec<String>,
 }
 
-/// The one worker whose commands count.
+/// The lease of a remote. Only the worker that holds it may send the workers' commands.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RemoteLease {
     /// Rises whenever a worker takes it.
@@ -100,7 +101,7 @@ pub struct RemoteLease {
     /// It is free once this session has ended.
     #[prost(uint64, tag = "2")]
     pub session: u64,
-    /// The worker's server. After a restart that takes it at once.
+    /// The server on which the worker runs. After a restart, that server may take the lease again without waiting.
     #[prost(string, tag = "3")]
     pub server: String,
 }
@@ -137,7 +138,8 @@ impl BackupPlan {
     }
 }
 
-/// How many backups of a dataset stay: the last ones, and the newest of each of so many periods that have one.
+/// Which backups of a dataset are kept: a number of the most recent ones, and for each kind of period the newest backup
+/// in each of the last periods that have one.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct KeepRules {
     #[prost(uint32, tag = "1")]
@@ -166,12 +168,12 @@ pub struct BackupRecord {
     /// When the last backup ended, with any result.
     #[prost(uint64, tag = "3")]
     pub attempt_clock_ms: u64,
-    /// Why that was not complete; empty if it was.
+    /// Why the last backup was incomplete; empty if it was complete.
     #[prost(string, tag = "4")]
     pub failure: String,
     #[prost(uint64, tag = "5")]
     pub pruned_clock_ms: u64,
-    /// Backups have expired since then.
+    /// Backups have expired since the last prune.
     #[prost(bool, tag = "6")]
     pub has_garbage: bool,
     /// What was found damaged. A check of all data that finds nothing clears it.
@@ -200,7 +202,7 @@ pub struct ChainRow {
     pub base: u64,
     #[prost(message, optional, tag = "4")]
     pub pending: Option<PendingBackup>,
-    /// Of a mirrored dataset, when the last backup began.
+    /// For a mirrored dataset: its epoch when the last backup began.
     #[prost(uint64, tag = "5")]
     pub epoch: u64,
 }
@@ -219,7 +221,7 @@ pub struct CommittedBackup {
     /// That file's bytes, until they are known to be in the repository.
     #[prost(bytes = "bytes", tag = "4")]
     pub unwritten: Bytes,
-    /// It repeats the one before, to say that no dataset has this name any more.
+    /// This backup repeats the previous one, only to record that no dataset has this name any more.
     #[prost(bool, tag = "5")]
     pub is_last_of_name: bool,
     /// When its snapshot was taken.
@@ -238,17 +240,17 @@ pub struct PendingBackup {
     /// The job that took the snapshot.
     #[prost(uint64, tag = "3")]
     pub job: u64,
-    /// Shared by the volumes of a group.
+    /// Identifies the instant of the snapshot. All volumes of a group that were captured together have the same value.
     #[prost(fixed64, tag = "4")]
     pub instant: u64,
-    /// How many have it.
+    /// The number of volumes that share `instant`.
     #[prost(uint32, tag = "5")]
     pub member_count: u32,
     #[prost(message, optional, tag = "6")]
     pub checkpoint: Option<BackupCheckpoint>,
 }
 
-/// Where a broken backup goes on. Prune keeps its tree.
+/// The point from which an interrupted backup resumes. A prune keeps the tree that it names.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupCheckpoint {
     #[prost(bytes = "bytes", tag = "1")]
@@ -331,7 +333,7 @@ pub struct RestoreOrder {
     /// No later backup is used.
     #[prost(uint64, tag = "4")]
     pub at_ms: u64,
-    /// The repository is read as it was then, from the versions in its bucket.
+    /// If present, the repository is read as it was at this time, using the old object versions in its S3 bucket.
     #[prost(uint64, optional, tag = "5")]
     pub as_of_ms: Option<u64>,
 }
@@ -343,7 +345,7 @@ pub struct JobCounters {
     pub activity: String,
     #[prost(uint64, tag = "2")]
     pub done_bytes: u64,
-    /// About; the size of a diff is not known ahead.
+    /// An estimate of the bytes to process, since the size of a diff is not known in advance.
     #[prost(uint64, tag = "3")]
     pub total_bytes: u64,
     #[prost(uint64, tag = "4")]
@@ -361,7 +363,7 @@ pub struct JobCounters {
     /// At most [`NOTES_MAX`].
     #[prost(message, repeated, tag = "9")]
     pub notes: Vec<JobNote>,
-    /// Also those that have no note.
+    /// The number of problems found, including those beyond the limit of `notes`.
     #[prost(uint64, tag = "10")]
     pub problem_count: u64,
 }
@@ -382,7 +384,7 @@ pub struct JobNote {
 pub struct RestoreRow {
     #[prost(message, required, tag = "1")]
     pub id: ChainId,
-    /// Its name when it is complete. Until then a volume has another.
+    /// The name that the dataset gets when the restore is complete. Until then a volume has a temporary name.
     #[prost(string, tag = "2")]
     pub name: String,
     #[prost(message, optional, tag = "3")]

@@ -16,7 +16,8 @@ pub const BATCH_MAX: usize = 1000;
 /// The blobs of one remote.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TierRow {
-    /// The names that this history of the metadata has given out. After a recovery, others may be in use elsewhere.
+    /// The blob names that this history of the metadata has issued. After a recovery, other names may be in use by
+    /// another incarnation of the cluster.
     #[prost(message, repeated, tag = "1")]
     pub issued: Vec<IssuedNames>,
     #[prost(message, required, tag = "2")]
@@ -25,10 +26,11 @@ pub struct TierRow {
     pub to_move: Amount,
     #[prost(message, required, tag = "4")]
     pub to_fetch: Amount,
-    /// Where the search for the objects of its classes goes on.
+    /// The position at which the scan resumes that looks for objects in this remote's storage classes.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub scan: Option<Bytes>,
-    /// The name from which the search for blobs of classes that have left it goes on.
+    /// The blob name at which the sweep resumes. The sweep looks for blobs whose storage class no longer lies in this
+    /// remote.
     #[prost(uint64, optional, tag = "6")]
     pub sweep: Option<u64>,
     /// Why a blob could not be moved, fetched or deleted; empty if the last round had no such one.
@@ -39,7 +41,7 @@ pub struct TierRow {
     /// The name from which an interrupted inventory goes on.
     #[prost(uint64, tag = "9")]
     pub inventory_from: u64,
-    /// What has left `to_fetch` since that was last empty.
+    /// The bytes that have been taken off `to_fetch` since it was last empty.
     #[prost(uint64, tag = "10")]
     pub fetched_bytes: u64,
 }
@@ -113,7 +115,7 @@ operations! {
         BeginMove(TierEntry) = 1 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// All pieces of this name are in the remote.
         CommitMove[uint64 u64] = 2 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
-        /// Gives the attempt of this name up, or with 0 a page of all.
+        /// Abandons the upload attempt with this name. With 0 it abandons one page of all attempts.
         GiveUp[uint64 u64] = 3 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
         Fill(FillBlob) = 4 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
         /// Does a page of the scan, the sweep and the expiry of local copies.
@@ -158,7 +160,8 @@ pub struct TierView {
     pub is_empty: bool,
 }
 
-/// Of an object in a remote class that must be restored before it is read.
+/// The restore state of an object whose storage class lies in a remote, and which must be restored before it can be
+/// read.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ArchiveState {
     /// Present while it is restored, or being restored.

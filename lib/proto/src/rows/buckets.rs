@@ -51,11 +51,11 @@ pub struct BucketRow {
     /// Of a clone; see [`BucketRow::origin`].
     #[prost(message, optional, tag = "10")]
     pub inherited_origin: Option<BucketOrigin>,
-    /// Its version numbers begin with it, so that two sites never give out the same. 0 = it was never mirrored. This and the
-    /// next since feature level 21.
+    /// The mirroring epoch; 0 if the bucket was never mirrored. It forms the high bits of version numbers, so that two
+    /// sites never issue the same number. This field and the next exist since feature level 21.
     #[prost(uint64, tag = "11")]
     pub epoch: u64,
-    /// A drill has made it, and deletes it despite its locks.
+    /// The bucket was created by a drill, and is deleted with the drill regardless of object locks.
     #[prost(bool, tag = "12")]
     pub is_of_drill: bool,
     /// The name on the drill's port, for a bucket with a hashed name (`drill_names`). Since feature level 24.
@@ -64,7 +64,8 @@ pub struct BucketRow {
 }
 
 impl BucketRow {
-    /// What its version ids and wrapped data keys are bound to. A clone has that of its source, so both hold there.
+    /// The bucket identity to which version ids and wrapped data keys are bound. A clone keeps the origin of its
+    /// source, so that both stay valid in the clone.
     pub fn origin(&self) -> BucketOrigin {
         self.inherited_origin.unwrap_or(BucketOrigin { id: self.id, created_ms: self.created_ms })
     }
@@ -97,7 +98,8 @@ pub struct TrashRow {
     /// Keys of objects and uploads below this one are gone.
     #[prost(bytes = "bytes", tag = "5")]
     pub purged_upto: Bytes,
-    /// The same by the cluster clock, which decides; 0 = trashed before there was one.
+    /// Until when the bucket can be restored, by the cluster clock. This time is the one that is enforced. It is 0 if
+    /// the bucket was trashed before the cluster clock existed.
     #[prost(uint64, tag = "6")]
     pub keep_until_clock_ms: u64,
     /// A clone that was never complete: its versions go despite their locks. Since feature level 20.

@@ -109,7 +109,7 @@ pub struct MoveRow {
     /// The chunk is transcoded: all its shards are replaced by these, of this policy.
     #[prost(message, optional, tag = "3")]
     pub target_redundancy: Option<RedundancyRow>,
-    /// Bytes of each of them then.
+    /// The length of each new shard after the transcode.
     #[prost(uint64, tag = "4")]
     pub sealed_len: u64,
 }
@@ -161,7 +161,7 @@ pub struct ChunkRow {
     /// At most one move.
     #[prost(message, optional, tag = "12")]
     pub pending_move: Option<MoveRow>,
-    /// The policy it is to have in the end, if that is another one.
+    /// The redundancy to which the chunk is to be transcoded, if that differs from its current one.
     #[prost(message, optional, tag = "13")]
     pub target_redundancy: Option<RedundancyRow>,
     /// It is in a volume's journal: its redundancy is the volume's, whatever the cluster's is.

@@ -83,7 +83,7 @@ pub struct ClusterRow {
     /// How many replicas of the metadata an operator wants; absent: by the number of nodes.
     #[prost(uint32, optional, tag = "9")]
     pub voters: Option<u32>,
-    /// How often the metadata was recovered, or more.
+    /// The cluster's incarnation: 0 at first, and raised by every recovery of the metadata.
     #[prost(uint64, tag = "10")]
     pub incarnation: u64,
     /// After a recovery no shard is deleted until this reading of the cluster clock.
@@ -95,10 +95,12 @@ pub struct ClusterRow {
     /// The name of the root encryption key; empty if it was never replaced.
     #[prost(bytes = "vec", tag = "13")]
     pub root_key: Vec<u8>,
-    /// Present while keys may be wrapped by an earlier root key. It rises whenever another such key may have come.
+    /// Present while some keys may still be wrapped by an earlier root key. It rises whenever another such key may have
+    /// been stored.
     #[prost(uint64, optional, tag = "14")]
     pub rewrap_round: Option<u64>,
-    /// It has been paired, so commands ask for the role of what they change. Since feature level 21.
+    /// The cluster has been paired with a second site, so apply checks this site's role for each dataset that a command
+    /// changes. Since feature level 21.
     #[prost(bool, tag = "15")]
     pub has_datasets: bool,
     /// Since feature level 23.

@@ -52,7 +52,7 @@ pub struct DiskRow {
     /// Address of the process for frames; empty when it is in this process.
     #[prost(string, tag = "4")]
     pub address: String,
-    /// The directory, for display and for "same place, other store".
+    /// The directory's path. It is shown to operators, and reveals when a different store appears at the same path.
     #[prost(string, tag = "5")]
     pub path: String,
     /// 0 in use, 1 lost.
@@ -67,7 +67,7 @@ pub struct DiskRow {
     /// Address of the metaserver replica that lives in the same directory; empty = none.
     #[prost(string, tag = "9")]
     pub replica: String,
-    /// What its node has found out, and what an operator has said instead; see [`DiskRow::device`].
+    /// The device class that the node has detected. The next field is an operator's override; see [`DiskRow::device`].
     #[prost(enumeration = "DeviceClass", tag = "10")]
     pub detected_device: i32,
     #[prost(enumeration = "DeviceClass", tag = "11")]

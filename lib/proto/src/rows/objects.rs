@@ -9,7 +9,8 @@ use crate::encryption::BlobEncryption;
 use crate::lock::LockRow;
 use crate::remote_place::{RemotePlace, RestoredUntil};
 
-/// A blob that deleted rows have named, and that still counts them.
+/// A blob that is queued for release: rows that named it have been deleted, but its reference count still includes
+/// them.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct QueuedBlobRow {
     /// How many such rows.
@@ -99,10 +100,12 @@ pub struct BlobRow {
     /// How many rows name it besides the first: copies of an object.
     #[prost(uint64, tag = "3")]
     pub shares: u64,
-    /// Present if it came from another site: what its bytes from logical offset 0 on are there. Since feature level 21.
+    /// Present if the blob came from another site: the range of that site's blob which this one holds from logical
+    /// offset 0 on. Since feature level 21.
     #[prost(message, optional, tag = "4")]
     pub origin: Option<BlobRange>,
-    /// Then it has extents only while it is restored, or on its way back. This and the next since feature level 23.
+    /// Present if the blob's bytes lie in a remote. The blob then has extents only while it is restored or being
+    /// fetched back. This field and the next exist since feature level 23.
     #[prost(message, optional, tag = "5")]
     pub remote: Option<RemotePlace>,
     #[prost(message, optional, tag = "6")]

@@ -20,14 +20,15 @@ pub const DATASETS_MAX: usize = crate::snapshot_request::GROUP_MAX;
 operations! {
     pub struct ChangeSite {}
 
-    /// Those that free room or change roles are accepted when the disk of the metadata is nearly full.
+    /// The commands about the second site. Those that free space or change roles are accepted even when the metadata's
+    /// disk is nearly full.
     pub enum SiteChange in change -> CommandRule<'_> {
         IssueToken(IssueToken) = 1 => level::SITES, GATEWAY, ALWAYS, NoDataset;
         Pair(Pair) = 2 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Unpair(Nothing) = 3 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Configure(SiteSettings) = 4 => level::SITES, GATEWAY, ALWAYS, NoDataset;
         NotePeer(PeerRow) = 5 => level::SITES, GATEWAY, ALWAYS, NoDataset;
-        /// Makes datasets of a page of the buckets and volumes.
+        /// Registers one page of the cluster's buckets and volumes as datasets.
         Register(Nothing) = 6 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         /// Deletes a dataset's row, and what a standby has kept of it after the primary deleted it. It works by pages.
         Forget(Named) = 7 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
@@ -41,7 +42,7 @@ operations! {
         Commit(Commit) = 13 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         StoreKeys(StoreKeys) = 14 as body => level::SITES, GATEWAY, ALWAYS,
             ByOwnRules.using_root_key(body.keys.first().map(|key| &key.row.root[..]));
-        /// Has the mounts of a tree flush.
+        /// Asks all mounts of a tree to flush their writes.
         Flush(Named) = 15 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Demote(Demote) = 16 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
         Hear(Hear) = 17 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
@@ -85,7 +86,7 @@ pub struct IssueToken {
     pub lifetime_ms: u64,
 }
 
-/// At the site that issued the token this uses it up.
+/// Pairs this site with a peer. At the site that issued the pairing token, this consumes the token.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Pair {
     #[prost(fixed64, tag = "1")]
@@ -106,12 +107,13 @@ pub struct Pair {
 pub struct Offer {
     #[prost(fixed64, repeated, tag = "1")]
     pub datasets: Vec<u64>,
-    /// The request by which volumes have taken theirs; see [`crate::snapshot_request`].
+    /// The id of the snapshot request by which the volumes have taken their snapshots; see [`crate::snapshot_request`].
     #[prost(fixed64, tag = "2")]
     pub request: u64,
 }
 
-/// Keeps a user's snapshot for the peer. Those kept before go, but for `reached`.
+/// Pins a user's snapshot so that the peer can read it. Releases the snapshots that were pinned earlier, except
+/// `reached`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PinUserSnapshot {
     #[prost(fixed64, tag = "1")]
@@ -127,10 +129,10 @@ pub struct PinUserSnapshot {
 pub struct Release {
     #[prost(fixed64, tag = "1")]
     pub dataset: u64,
-    /// These are no longer offered.
+    /// Snapshots that are no longer offered to the peer.
     #[prost(uint64, repeated, tag = "2")]
     pub offered: Vec<u64>,
-    /// The history of these has ended.
+    /// Snapshots that a standby no longer keeps as history.
     #[prost(uint64, repeated, tag = "3")]
     pub history: Vec<u64>,
 }
@@ -147,7 +149,7 @@ pub struct CreateCopy {
     /// The volume's key, wrapped by this cluster's root key.
     #[prost(message, optional, tag = "4")]
     pub encryption: Option<Encryption>,
-    /// It begins as a clone of the copy of its base.
+    /// The copy is created as a clone of this site's copy of the dataset's base.
     #[prost(bool, tag = "5")]
     pub is_clone: bool,
 }
@@ -175,7 +177,7 @@ pub struct Receive {
 
 #[derive(Clone, PartialEq, Oneof)]
 pub enum ReceiveStep {
-    /// Also takes a retired copy out of the trash.
+    /// Applies the primary's description of the dataset. If the copy was retired, this also restores it from the trash.
     #[prost(message, tag = "1")]
     Describe(Description),
     #[prost(message, tag = "2")]
@@ -241,7 +243,8 @@ pub struct EndIncrement {
     pub request: u64,
 }
 
-/// Makes what the members of a group have received their newest snapshots, all or none.
+/// Commits the snapshots that the members of a group have received, which makes them their newest ones. It applies to
+/// all members or to none.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Commit {
     #[prost(message, repeated, tag = "1")]
@@ -271,14 +274,14 @@ pub struct DatasetAtEpoch {
     pub epoch: u64,
 }
 
-/// The peer has stopped writes to these, for a switchover.
+/// Records that the peer has stopped writes to these datasets for a switchover.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ExpectHandover {
     #[prost(message, repeated, tag = "1")]
     pub datasets: Vec<DatasetAtEpoch>,
 }
 
-/// The peer has higher epochs. The members of a group hear of them together.
+/// Records that the peer has higher epochs for some datasets. The members of a group are updated together.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Hear {
     #[prost(message, repeated, tag = "1")]
@@ -316,7 +319,7 @@ pub struct Promotion {
     /// A snapshot of the history to go back to; 0 = none.
     #[prost(uint64, tag = "4")]
     pub back_to: u64,
-    /// With that: the time whose name, quota, limits and group it gets back.
+    /// Used with `back_to`: the dataset also gets back the name, quota, limits and group that it had at this time.
     #[prost(uint64, optional, tag = "5")]
     pub at_ms: Option<u64>,
 }
@@ -357,7 +360,8 @@ pub struct MeasureDiverged {
     pub diverged: NamedDiverged,
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// The snapshot that was measured. The number of a state in which nothing had diverged is used again.
+    /// The snapshot that was measured. It is named because the number of a diverged state is reused if nothing had
+    /// diverged in it.
     #[prost(uint64, tag = "3")]
     pub local: u64,
 }

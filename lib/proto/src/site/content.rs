@@ -45,7 +45,7 @@ pub struct BucketDescription {
     pub hides_snapshots: bool,
     #[prost(bool, tag = "7")]
     pub has_quotas: bool,
-    /// These two only rise, so they are above all that a snapshot has.
+    /// This counter and the next only rise, so their current values cover every number that any snapshot uses.
     #[prost(uint64, tag = "8")]
     pub last_inode: u64,
     #[prost(uint64, tag = "9")]
@@ -82,7 +82,8 @@ pub struct CloneBase {
 pub struct RowChange {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// The row without its tick and with 0 for the numbers of its blobs. Of removed rows only a piece has it, for its range.
+    /// The row's value, without its tick and with its blob numbers set to 0. A removal has a value only for a piece of
+    /// a file, where it gives the range.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
     #[prost(bool, tag = "3")]
@@ -111,7 +112,7 @@ pub struct Source {
     /// See [`crate::blob_name::BlobName::check`].
     #[prost(fixed64, tag = "2")]
     pub check: u64,
-    /// A file; 0 = none. Without either the bytes are the volume's.
+    /// The inode of a file; 0 for none. If `blob` is 0 too, the bytes belong to a volume.
     #[prost(uint64, tag = "3")]
     pub inode: u64,
     #[prost(uint64, tag = "4")]
@@ -128,7 +129,8 @@ pub struct RowPage {
     /// Absent after the last page.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub next: Option<Bytes>,
-    /// It has all rows from its cursor up to `next`, so a receiver removes its others there.
+    /// The page has every row from its cursor up to `next`, so the receiver removes any other rows that it has in that
+    /// range.
     #[prost(bool, tag = "3")]
     pub is_whole: bool,
     /// The sender's cluster clock, by which the ages and locks in the rows go.
@@ -136,7 +138,7 @@ pub struct RowPage {
     pub clock_ms: u64,
 }
 
-/// A KMS key in the open. It is sent only inside TLS.
+/// An unwrapped KMS key. It is sent only inside TLS.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct OpenKmsKey {

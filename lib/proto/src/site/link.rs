@@ -43,7 +43,8 @@ pub enum PeerQuestion {
     /// Answers `offers` and `keys_hash`.
     #[prost(message, tag = "3")]
     Prepare(Prepare),
-    /// Answers `names` with the name under which a user's snapshot is kept; with none if it is gone.
+    /// Pins a user's snapshot. The answer's `names` has the name under which it is pinned, and is empty if the snapshot
+    /// no longer exists.
     #[prost(message, tag = "4")]
     Pin(PinRequest),
     /// Answers `rows`.
@@ -93,27 +94,27 @@ pub struct Member {
     /// The standby's newest complete snapshot. Older ones may go.
     #[prost(message, optional, tag = "2")]
     pub complete: Option<SnapshotName>,
-    /// An older one that must stay, because it is being verified.
+    /// An older snapshot that the primary must keep, because the standby is verifying it.
     #[prost(message, optional, tag = "3")]
     pub verified: Option<SnapshotName>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SnapshotOffer {
-    /// The standby's own newest if nothing has changed.
+    /// The offered snapshot. If nothing has changed, this is the standby's own newest snapshot.
     #[prost(message, required, tag = "1")]
     pub name: SnapshotName,
     /// Its local number at the primary, by which it is ordered among the users' snapshots.
     #[prost(uint64, tag = "2")]
     pub local: u64,
-    /// The same for the standby's newest; 0 if the primary does not have that.
+    /// The primary's local number for the standby's newest snapshot; 0 if the primary does not have that snapshot.
     #[prost(uint64, tag = "3")]
     pub base: u64,
     #[prost(bool, tag = "4")]
     pub is_final: bool,
     #[prost(fixed64, tag = "5")]
     pub instant: u64,
-    /// Present if it is known to hold all that was written until so long before the request.
+    /// If known: the snapshot holds every write that was made more than this many milliseconds before the request.
     #[prost(uint64, optional, tag = "6")]
     pub age_ms: Option<u64>,
     #[prost(message, required, tag = "7")]
@@ -123,7 +124,7 @@ pub struct SnapshotOffer {
     pub size: u64,
     #[prost(uint64, tag = "9")]
     pub total_bytes: u64,
-    /// Snapshots of a volume with a large index are asked for no more often.
+    /// The standby asks for snapshots at most once in this time. It limits the cost for a volume with a large index.
     #[prost(uint64, tag = "10")]
     pub pause_ms: u64,
 }
@@ -173,7 +174,7 @@ pub struct ChangedRange {
     pub start: u64,
     #[prost(uint64, tag = "2")]
     pub len: u64,
-    /// Otherwise it reads as zeroes now.
+    /// Whether the range holds data in the newer snapshot. If not, it reads as zeroes.
     #[prost(bool, tag = "3")]
     pub has_data: bool,
 }
@@ -259,7 +260,8 @@ pub struct SiteAnswer {
     pub datasets: Vec<PeerDataset>,
     #[prost(bool, tag = "3")]
     pub has_more: bool,
-    /// With the first page of a survey: of the datasets whose standby the site is, or should be.
+    /// Sent with the first page of a survey: the progress of the datasets for which the answering site is, or should
+    /// be, the standby.
     #[prost(message, repeated, tag = "4")]
     pub progress: Vec<Progress>,
     #[prost(message, repeated, tag = "5")]

@@ -13,7 +13,7 @@ use crate::volume::Encryption;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskReports {
-    /// A worker's own; it is then sent no `progress`.
+    /// The report of the worker that asks. If it is present, the answer has no `progress`.
     #[prost(message, optional, tag = "1")]
     pub report: Option<WorkerReport>,
     /// Makes all workers look at the datasets at once.
@@ -28,10 +28,10 @@ pub struct WorkerReport {
     pub worker: WorkerState,
     #[prost(message, repeated, tag = "2")]
     pub progress: Vec<Progress>,
-    /// It was not made before this time of the cluster clock. The lags have risen since.
+    /// The report was made no earlier than this time of the cluster clock. The lags in it have grown since then.
     #[prost(uint64, optional, tag = "3")]
     pub made_clock_ms: Option<u64>,
-    /// Of the leader that told that time.
+    /// The Raft term of the leader from which `made_clock_ms` came.
     #[prost(uint64, tag = "4")]
     pub term: u64,
 }
@@ -50,7 +50,7 @@ pub struct WorkerState {
     /// For how long the peer has not answered it; absent if it never has.
     #[prost(uint64, optional, tag = "4")]
     pub silence_ms: Option<u64>,
-    /// Why not; empty while it does.
+    /// Why the peer does not answer; empty while it answers.
     #[prost(string, tag = "5")]
     pub problem: String,
 }
@@ -62,7 +62,7 @@ pub struct Progress {
     pub dataset: u64,
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Of this site.
+    /// This site's role for the dataset.
     #[prost(enumeration = "Role", tag = "3")]
     pub role: i32,
     /// Absent until the first copy is complete.
@@ -71,7 +71,7 @@ pub struct Progress {
     /// Why it does not advance; empty if it does.
     #[prost(string, tag = "5")]
     pub problem: String,
-    /// Of a first copy.
+    /// The bytes that the initial copy has transferred so far.
     #[prost(uint64, tag = "6")]
     pub copied_bytes: u64,
     #[prost(uint64, tag = "7")]
@@ -113,7 +113,7 @@ pub struct DatasetView {
     pub is_gone: bool,
     #[prost(message, optional, tag = "6")]
     pub newest: Option<MirrorSnapshotRow>,
-    /// Present if it still equals the newest snapshot, or did so many milliseconds ago.
+    /// Present if the dataset is known to equal its newest snapshot: how many milliseconds ago that was last true.
     #[prost(uint64, optional, tag = "7")]
     pub unchanged_ms: Option<u64>,
     /// Differs after its description has changed.
@@ -200,7 +200,8 @@ pub struct AskDiverged {
 pub struct ImportKeys {
     #[prost(message, repeated, tag = "1")]
     pub keys: Vec<OpenKmsKey>,
-    /// They come from a backup, so the primary of the accounts takes those that it lacks too. Since feature level 22.
+    /// The keys come from a backup, so they are added even at the site that is the primary of the accounts. Since
+    /// feature level 22.
     #[prost(bool, tag = "2")]
     pub is_restore: bool,
 }
@@ -226,13 +227,14 @@ pub struct SiteView {
     pub(super) description: Option<Description>,
     #[prost(uint64, tag = "8")]
     pub(super) total_bytes: u64,
-    /// Differs after a KMS key has got a version.
+    /// A hash that changes whenever a KMS key gets a new version.
     #[prost(fixed64, tag = "9")]
     pub(super) keys_hash: u64,
     /// Absent if a snapshot is gone.
     #[prost(message, optional, tag = "10")]
     pub(super) rows: Option<RowPage>,
-    /// One for each of the first sources; none if the snapshot is gone.
+    /// One map for each requested source, though the list may stop before the last one. Empty if the snapshot no longer
+    /// exists.
     #[prost(message, repeated, tag = "11")]
     pub(super) maps: Vec<FileMap>,
     #[prost(message, repeated, tag = "12")]
@@ -248,10 +250,10 @@ pub struct SiteView {
     /// The cluster clock.
     #[prost(uint64, tag = "17")]
     pub clock_ms: u64,
-    /// Differs after [`AskReports::wakes`].
+    /// A counter that changes with each request that sets [`AskReports::wakes`].
     #[prost(uint64, tag = "18")]
     pub(super) wake_count: u64,
-    /// Of the leader.
+    /// The leader's Raft term.
     #[prost(uint64, tag = "19")]
     pub term: u64,
     /// With `maps`: the partition of the blobs.

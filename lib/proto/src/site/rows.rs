@@ -46,7 +46,7 @@ pub struct SiteRow {
 }
 
 impl SiteRow {
-    /// The row with which all buckets and volumes are looked at again.
+    /// Returns this row with the registration restarted, so that all buckets and volumes are examined again.
     pub fn registering_anew(self) -> SiteRow {
         SiteRow { needs_registration: true, registers_from: Bytes::new(), ..self }
     }
@@ -90,7 +90,7 @@ pub struct PeerRow {
     pub authority: String,
 }
 
-/// What a site shows and proves on the link. The texts are PEM.
+/// The certificates and secrets with which a site authenticates itself to its peer. The texts are in PEM format.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct LinkCredentials {
@@ -119,7 +119,7 @@ pub struct SiteSettings {
     /// For how long a standby keeps what the primary has replaced or deleted.
     #[prost(uint64, tag = "2")]
     pub history_ms: u64,
-    /// A longer lag is a finding.
+    /// A mirroring lag above this is reported as a health finding.
     #[prost(uint64, tag = "3")]
     pub max_lag_ms: u64,
     /// Bytes a second that this site pulls; 0 = no limit.
@@ -152,7 +152,7 @@ pub struct DrillRow {
     /// Where the clones are served under their real names; empty if nowhere.
     #[prost(string, tag = "2")]
     pub s3_address: String,
-    /// While it is being ended: the key of the clone, bucket or volume at which that goes on.
+    /// While the drill is being ended: the key of the clone, bucket or volume at which the cleanup resumes.
     #[prost(bytes = "bytes", tag = "3")]
     pub ending_from: Bytes,
 }
@@ -196,7 +196,8 @@ pub struct DatasetRow {
     /// The cluster with which it was last mirrored.
     #[prost(fixed64, tag = "6")]
     pub peer: u64,
-    /// Counts the commands that have changed it at a standby. Each names the count that it expects, so none applies late or twice.
+    /// Counts the commands that have changed the dataset at a standby. Each command names the count that it expects, so
+    /// none is applied late or twice.
     #[prost(uint64, tag = "7")]
     pub step: u64,
     /// [`MirrorSnapshotRow::local`] of its newest complete snapshot; 0 = none.
@@ -211,7 +212,7 @@ pub struct DatasetRow {
     pub began_with: Option<SnapshotName>,
     #[prost(message, repeated, tag = "12")]
     pub diverged: Vec<Diverged>,
-    /// The number of the last of those.
+    /// The number of the diverged state that was created last.
     #[prost(uint32, tag = "13")]
     pub diverged_made: u32,
     /// The primary has deleted it. The copy lies in the trash until the history ends.
@@ -249,7 +250,7 @@ pub struct Properties {
 pub struct FormerProperties {
     #[prost(message, required, tag = "1")]
     pub properties: Properties,
-    /// When the standby heard of others, by its wall clock.
+    /// When the standby learnt that these properties had been replaced, by its wall clock.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
 }
@@ -260,7 +261,7 @@ impl DatasetRow {
         self.role() == Role::Standby && self.handover_epoch != 0 && self.handover_epoch == self.epoch
     }
 
-    /// What they were at a time; `None` if they have not changed since.
+    /// The properties that the dataset had at this time; `None` if they have not changed since.
     pub fn properties_at(&self, at_ms: u64) -> Option<&Properties> {
         self.former.iter().find(|former| at_ms < former.until_ms).map(|former| &former.properties)
     }
@@ -305,7 +306,7 @@ impl SnapshotName {
     }
 }
 
-/// An internal snapshot of a dataset. It goes when it is neither offered nor history.
+/// An internal snapshot of a dataset. It is deleted once it is neither offered to the peer nor kept as history.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MirrorSnapshotRow {
     #[prost(message, required, tag = "1")]
@@ -350,7 +351,8 @@ pub struct HistoryPeriod {
     pub replaced_clock_ms: Option<u64>,
 }
 
-/// The way of a standby from its newest snapshot to the next: an increment for each user's snapshot between, and a last one.
+/// A standby's progress from its newest snapshot to the next one. The transfer has one increment for each user's
+/// snapshot in between, and a final increment.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Transfer {
     #[prost(message, required, tag = "1")]
@@ -358,7 +360,7 @@ pub struct Transfer {
     /// The snapshot at which the last increment has ended, or the first one begins. Absent: there is none in common.
     #[prost(message, optional, tag = "2")]
     pub reached: Option<SnapshotName>,
-    /// The same before the first increment.
+    /// The value that `reached` had before the first increment.
     #[prost(message, optional, tag = "3")]
     pub base: Option<SnapshotName>,
     #[prost(message, optional, tag = "4")]
@@ -384,7 +386,7 @@ pub struct Goal {
     pub asked_ms: u64,
     #[prost(uint64, tag = "5")]
     pub taken_ms: u64,
-    /// What a first copy has to move, about.
+    /// An estimate of the bytes that an initial copy has to transfer.
     #[prost(uint64, tag = "6")]
     pub total_bytes: u64,
 }
@@ -397,7 +399,7 @@ pub struct Increment {
     /// Present if the target is a user's snapshot.
     #[prost(message, optional, tag = "2")]
     pub user_snapshot: Option<UserSnapshot>,
-    /// Of a volume.
+    /// For a volume: its size in the target snapshot.
     #[prost(uint64, tag = "3")]
     pub size: u64,
     /// The diff of a new clone of a volume begins at its base snapshot.
@@ -426,7 +428,7 @@ pub struct UserSnapshot {
     /// Its tick or number at the site that lists it.
     #[prost(uint64, tag = "4")]
     pub local: u64,
-    /// Of a volume.
+    /// For a volume: its size in this snapshot.
     #[prost(uint64, tag = "5")]
     pub size: u64,
 }
@@ -453,7 +455,8 @@ pub struct RoleChange {
     pub cursor: Bytes,
 }
 
-/// A state that a rejoin or a failover to an earlier time has left. Only an operator discards it.
+/// Writes that a rejoin, or a failover to an earlier time, has left behind in a snapshot. Only an operator discards
+/// them.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Diverged {
     /// Its snapshot is called `diverged-NUMBER`.
@@ -476,7 +479,7 @@ pub struct Diverged {
     /// Rows of any kind that differ.
     #[prost(uint64, tag = "7")]
     pub rows: u64,
-    /// No retention of those versions ends later, by the cluster clock.
+    /// An upper bound, by the cluster clock, on the end of every object lock retention among the diverged versions.
     #[prost(uint64, tag = "8")]
     pub locked_until_clock_ms: u64,
     /// Those of the versions that have a legal hold or an event hold.
@@ -515,13 +518,14 @@ pub struct Verification {
     pub compared_bytes: u64,
     #[prost(uint64, tag = "7")]
     pub difference_count: u64,
-    /// The first of them.
+    /// The positions of the first differences that were found.
     #[prost(message, repeated, tag = "8")]
     pub differences: Vec<Position>,
-    /// The next transfer has no base, and fetches the bytes of those anew.
+    /// A repair is requested: the next transfer has no base snapshot, and fetches the bytes at the differing positions
+    /// again.
     #[prost(bool, tag = "9")]
     pub is_repairing: bool,
-    /// How many have ended. Before the first, `ended_ms` is when the copy was made.
+    /// The number of verifications that have ended. While it is 0, `ended_ms` is the time at which the copy was made.
     #[prost(uint32, tag = "10")]
     pub ended_count: u32,
 }

@@ -243,7 +243,7 @@ pub struct Rewrite {
     pub offset: u64,
     #[prost(message, required, tag = "3")]
     pub body: NewBody,
-    /// Of the map of exactly this range, from which the bytes were read.
+    /// The fingerprint of the file map from which the bytes were read. That map must cover exactly this range.
     #[prost(uint64, tag = "4")]
     pub fingerprint: u64,
 }
@@ -251,7 +251,7 @@ pub struct Rewrite {
 /// `copy_file_range`: makes a range of one file share the bytes of a range of another. It may do less than `len`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CopyRange {
-    /// It may be in a snapshot.
+    /// The inode of the source file, which may lie in a snapshot.
     #[prost(uint64, tag = "1")]
     pub from: u64,
     #[prost(uint64, tag = "2")]
@@ -354,7 +354,8 @@ pub struct Changed {
     pub copied_len: u64,
     #[prost(uint64, tag = "6")]
     pub first_reserved_inode: u64,
-    /// If asked for: of the directories in which a name has changed, or else of the file.
+    /// If requested: the attributes before and after the change, for each directory in which a name has changed, or
+    /// else for the file.
     #[prost(message, repeated, tag = "7")]
     pub transitions: Vec<Transition>,
 }
@@ -362,7 +363,7 @@ pub struct Changed {
 /// The attributes of an inode just before and just after one change.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Transition {
-    /// Absent if the change held the writes of several calls.
+    /// The attributes before the change. Absent if the change combined the writes of several calls.
     #[prost(message, optional, tag = "1")]
     pub before: Option<Attributes>,
     #[prost(message, required, tag = "2")]

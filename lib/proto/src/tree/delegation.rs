@@ -39,7 +39,8 @@ pub struct WriteBackState {
     pub acknowledged: u64,
 }
 
-/// Delegations that the leader takes back. Revocation 1 of a lease names no unit: it stands for all of earlier leases.
+/// Delegations that the leader takes back. The first revocation of a lease names no unit, and revokes all delegations
+/// of the mount's earlier leases.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Revocations {
     #[prost(uint64, repeated, tag = "1")]
@@ -49,7 +50,8 @@ pub struct Revocations {
     pub upto: u64,
 }
 
-/// Says that all that the mount had completed when it received the revocations up to a number is committed or discarded.
+/// Acknowledges the revocations up to a number. Every change that the mount had completed locally when it received them
+/// has been committed or discarded.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AcknowledgeRevocations {
     #[prost(uint64, tag = "1")]
@@ -58,7 +60,7 @@ pub struct AcknowledgeRevocations {
     pub upto: u64,
 }
 
-/// Has all mounts of the tree commit what they have completed, so that totals are exact.
+/// Makes all mounts of the tree commit the changes that they have completed locally, so that the totals are exact.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RevokeAll {}
 
@@ -67,7 +69,8 @@ pub struct RevokeAll {}
 pub struct ApplyQueued {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
-    /// Drawn by the mount; never 0. Changes that are sent again in another session are recognised by it.
+    /// A random, nonzero id of the mount's queue. It lets apply recognise changes that are sent again in another
+    /// session.
     #[prost(fixed64, tag = "2")]
     pub queue: u64,
     #[prost(message, repeated, tag = "3")]
@@ -85,7 +88,7 @@ pub struct QueuedChange {
     /// Of a create: a number that the mount has reserved.
     #[prost(uint64, tag = "3")]
     pub new_inode: u64,
-    /// Of the units that it changes, before the change.
+    /// The change counters of the affected units, as they were before this change.
     #[prost(message, repeated, tag = "4")]
     pub counters: Vec<UnitCounter>,
     #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26")]

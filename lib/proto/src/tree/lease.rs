@@ -22,7 +22,8 @@ pub struct Leases {
     /// The sender's lease; 0 = none. It is not recalled, and learns the changes from the outcome.
     #[prost(uint64, tag = "1")]
     pub sender: u64,
-    /// Set by the leader: what no other mount caches. Apply refuses a command that would change more.
+    /// Set by the leader: the units that no other mount has cached. Apply refuses a command that would change any other
+    /// unit.
     #[prost(message, optional, tag = "2")]
     pub recalled: Option<Units>,
 }
@@ -69,7 +70,8 @@ pub struct AskFacts {
     pub page_after: Option<u64>,
 }
 
-/// Some of what is true of a unit at one value of its counter.
+/// Facts about a unit that a mount may cache. They are valid at one value of the unit's change counter, and need not be
+/// complete.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct UnitFacts {
     #[prost(uint64, tag = "1")]
@@ -85,7 +87,7 @@ pub struct UnitFacts {
     /// In an outcome: inodes that the command has taken out of the unit.
     #[prost(uint64, repeated, tag = "5")]
     pub left: Vec<u64>,
-    /// `names` has all names with these cookies.
+    /// The range of directory cookies for which `names` is complete.
     #[prost(message, optional, tag = "6")]
     pub listed: Option<Cookies>,
 }
@@ -109,7 +111,7 @@ pub struct InodeFact {
     /// Of a symbolic link.
     #[prost(bytes = "bytes", tag = "2")]
     pub target: Bytes,
-    /// Others than those in `security`.
+    /// The inode has extended attributes other than those in `security`.
     #[prost(bool, tag = "3")]
     pub has_xattrs: bool,
     /// Of a directory: its `..`.
@@ -145,7 +147,8 @@ pub struct RenewLease {
 /// The answer to [`RenewLease`]. The mount drops the recalled units before it relies on the renewal.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Renewal {
-    /// If it is another than the one asked for, the mount's whole cache is void. Its high half is the leader's term.
+    /// The lease's id, whose high half is the leader's term. If it differs from the id in the request, the mount must
+    /// drop its whole cache.
     #[prost(uint64, tag = "1")]
     pub lease: u64,
     #[prost(uint64, repeated, tag = "2")]
@@ -153,7 +156,7 @@ pub struct Renewal {
     /// The number of the last of these recalls.
     #[prost(uint64, tag = "3")]
     pub upto: u64,
-    /// Those that the mount has not received, if there are any.
+    /// The revocations of delegations that the mount has not received yet, if there are any.
     #[prost(message, optional, tag = "4")]
     pub revocations: Option<Revocations>,
     /// The leader's time, milliseconds since 1970.

@@ -52,7 +52,7 @@ pub enum Question {
     XattrNames(AskInode),
     #[prost(message, tag = "17")]
     TestLock(SetLock),
-    /// What a mount has to report on.
+    /// Asks for the orphans and the snapshot request that a mount must answer in its next report.
     #[prost(message, tag = "18")]
     Poll(AskOrphans),
     #[prost(message, tag = "19")]
@@ -233,7 +233,7 @@ pub struct Span {
     pub extents: Vec<ExtentRow>,
 }
 
-/// What a mount has to report on.
+/// The orphans and the snapshot request that a mount must answer in its next report.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Poll {
     /// Inode numbers.

@@ -143,7 +143,7 @@ pub struct Node {
     /// Length of the list of its extended attributes.
     #[prost(uint32, tag = "6")]
     pub xattr_name_bytes: u32,
-    /// Of an exclusive create by NFS, until attributes are set.
+    /// The verifier of an exclusive create by NFS. It is kept until the file's attributes are set.
     #[prost(uint64, optional, tag = "7")]
     pub verifier: Option<u64>,
     /// Counts the commands that have changed the unit of this number. Since feature level 16.
@@ -256,7 +256,7 @@ pub struct OrphanRow {
     /// The file type bits of its mode.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
-    /// What snapshots may keep of it. The purge puts the exact amount in its place.
+    /// An estimate of the bytes that snapshots may keep of this orphan. The purge replaces it by the exact amount.
     #[prost(uint64, tag = "3")]
     pub snapshot_bytes: u64,
 }
@@ -346,7 +346,7 @@ pub struct LocksRow {
 /// What a mount has last reported.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MountRow {
-    /// It will never again open an orphan up to this number, except those in `open_orphans`.
+    /// The mount promises never to open an orphan up to this number again, except those in `open_orphans`.
     #[prost(uint64, tag = "1")]
     pub orphans_upto: u64,
     /// Inode numbers.
@@ -384,7 +384,8 @@ pub struct SnapshotRow {
 }
 
 impl SnapshotRow {
-    /// What names a user's snapshot in inode numbers. Internal snapshots use up none of those 23 bits.
+    /// The number that identifies a user's snapshot in the top 23 bits of inode numbers. Internal snapshots do not use
+    /// up such numbers.
     pub fn number(&self) -> u32 {
         self.tick.saturating_sub(self.internal_ticks)
     }
@@ -400,7 +401,7 @@ pub struct Totals {
     pub objects: u64,
 }
 
-/// How far the rows that a deleted snapshot has left are dropped.
+/// The progress of dropping the old rows that a deleted snapshot has left behind.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SweepRow {
     /// The key at which the next page begins.

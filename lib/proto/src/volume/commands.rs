@@ -100,7 +100,8 @@ pub struct ResizeVolume {
     pub epoch: u64,
 }
 
-/// Asks the owner for a smaller size, or withdraws the request. With an epoch: the owner's answer to it.
+/// Asks the volume's owner to shrink it, or withdraws that request. If an epoch is given, the command is the owner's
+/// answer to the request.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct WantSize {
     #[prost(string, tag = "1")]
@@ -116,7 +117,7 @@ pub struct WantSize {
 pub struct AttachVolume {
     #[prost(string, tag = "1")]
     pub name: String,
-    /// For people.
+    /// The new owner's name, for display.
     #[prost(string, tag = "2")]
     pub owner: String,
     #[prost(bool, tag = "3")]
@@ -196,7 +197,7 @@ pub struct Checkpoint {
     /// A clone whose index names no chunk of its base.
     #[prost(bool, tag = "8")]
     pub is_alone: bool,
-    /// Bytes that the index maps there.
+    /// The bytes that the clone's index maps to chunks of its base.
     #[prost(uint64, tag = "9")]
     pub borrowed: u64,
 }
@@ -264,7 +265,7 @@ pub struct CloneVolume {
     pub provisioning: Option<Provisioning>,
 }
 
-/// The owner takes a snapshot's index for its own.
+/// Rolls a volume back: its owner replaces the volume's index by that of a snapshot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RollBack {
     #[prost(uint64, tag = "1")]
@@ -273,7 +274,7 @@ pub struct RollBack {
     pub epoch: u64,
     #[prost(string, tag = "3")]
     pub snapshot: String,
-    /// The last record there is.
+    /// The sequence number of the last record in the journal.
     #[prost(uint64, tag = "4")]
     pub sequence: u64,
     #[prost(uint64, tag = "5")]

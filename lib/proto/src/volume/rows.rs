@@ -44,7 +44,7 @@ pub struct VolumeRow {
     /// Bytes that the index of `root` maps.
     #[prost(uint64, tag = "13")]
     pub used: u64,
-    /// Chunks of a lower order hold no record above `sequence`.
+    /// Replay begins at the chunk with this order number. Earlier chunks hold no record above `sequence`.
     #[prost(uint64, tag = "14")]
     pub from_order: u64,
     /// Counts what happens to chunks and snapshots: the clock of [`VolumeChunkRow`] and [`SnapshotRow`].
@@ -99,8 +99,8 @@ pub struct VolumeRow {
     /// Their records count only up to the first one that is missing.
     #[prost(uint64, tag = "31")]
     pub cut_below_order: u64,
-    /// It was attached when the metadata was lost. Only a forced attach is let in, because a guest that reconnects by
-    /// itself would run on over a disk that went back.
+    /// The volume was attached when the metadata was lost, so it may have gone back in time. Only a forced attach is
+    /// accepted, because a guest that reconnected by itself would keep running on the older content.
     #[prost(bool, tag = "32")]
     pub is_held_back: bool,
     /// The sum of [`Held::bytes`] over its snapshots; once it is deleted, what clones keep of it. Since feature level 18.
@@ -115,22 +115,25 @@ pub struct VolumeRow {
     /// Present if a provisioner, such as the CSI driver, has made it. Since feature level 19.
     #[prost(message, optional, tag = "36")]
     pub provisioning: Option<Provisioning>,
-    /// Only in answers to a watch, never stored: its owner is so silent that an attach would succeed.
+    /// The owner has been silent for so long that an attach would succeed. This is set only in answers to a watch, and
+    /// is never stored.
     #[prost(bool, tag = "37")]
     pub has_silent_owner: bool,
     /// This and the rest since feature level 21.
     #[prost(message, optional, tag = "38")]
     pub request: Option<SnapshotRequest>,
-    /// Its snapshots for a mirror are of one instant with those of the others in this group. Empty: it is in none.
+    /// The volume's group; empty if it is in none. A mirror takes the snapshots of all volumes of a group at the same
+    /// instant.
     #[prost(string, tag = "39")]
     pub group: String,
     /// The last tick at which a chunk may have been kept for a snapshot.
     #[prost(uint64, tag = "40")]
     pub last_drop_tick: u64,
-    /// The epoch of an owner that vanished, if only maintenance owners have followed it. It may go on as if they had not.
+    /// The epoch of an owner that vanished, if only maintenance owners have attached the volume since. That owner may
+    /// resume as if they had not.
     #[prost(uint64, optional, tag = "41")]
     pub resumable_epoch: Option<u64>,
-    /// A drill has made it, and deletes it.
+    /// The volume was created by a drill, and is deleted when the drill ends.
     #[prost(bool, tag = "42")]
     pub is_of_drill: bool,
     /// Only in answers to the watch of an owner at a site, never stored.
@@ -170,7 +173,7 @@ pub struct WantedSize {
     /// Data beyond the new size may be discarded.
     #[prost(bool, tag = "2")]
     pub discard: bool,
-    /// The owner is at it.
+    /// The owner has begun to shrink the volume.
     #[prost(bool, tag = "3")]
     pub is_begun: bool,
     /// Refused: this many bytes are stored beyond the new size and may not be discarded.
@@ -269,7 +272,8 @@ pub struct SnapshotRow {
     pub size: u64,
     #[prost(uint64, tag = "5")]
     pub created_ms: u64,
-    /// `root` is its index. Before, it is made from the volume's index and journal.
+    /// Whether `root` holds the snapshot's index. Until it does, the index is rebuilt from the volume's index and
+    /// journal.
     #[prost(bool, tag = "6")]
     pub ready: bool,
     #[prost(message, repeated, tag = "7")]
@@ -277,10 +281,10 @@ pub struct SnapshotRow {
     /// Bytes that its index maps.
     #[prost(uint64, tag = "8")]
     pub used: u64,
-    /// It needs no chunk that was dropped before this tick...
+    /// The snapshot needs no chunk that the volume dropped before this tick.
     #[prost(uint64, tag = "9")]
     pub frozen_tick: u64,
-    /// ...nor, once it is ready, one that was taken after this one.
+    /// Once the snapshot is ready, it needs no chunk that the volume took after this tick.
     #[prost(uint64, tag = "10")]
     pub ready_tick: u64,
     /// Deleted, but clones need it.
@@ -298,7 +302,7 @@ pub struct SnapshotRow {
     /// Absent until it is measured, which happens for tenants' volumes only. Since feature level 18.
     #[prost(message, optional, tag = "15")]
     pub held: Option<Held>,
-    /// Keeps it although it is hidden. Since feature level 21.
+    /// What a mirror needs the snapshot for. A pinned snapshot is kept even if it is hidden. Since feature level 21.
     #[prost(enumeration = "Pin", tag = "16")]
     pub pin: i32,
     /// Backups that keep it although it is hidden. Since feature level 22.
@@ -317,7 +321,8 @@ pub enum Pin {
     History = 2,
 }
 
-/// What a snapshot has and its successor lacks. That is the next snapshot, or else the volume.
+/// The data that a snapshot holds and its successor does not. The successor is the next snapshot, or else the volume
+/// itself.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Held {
     #[prost(uint64, tag = "1")]
