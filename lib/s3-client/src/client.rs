@@ -82,13 +82,14 @@ impl Client {
         Client { platform, endpoint, signer, timeout, refuses_link_local: false, spare }
     }
 
-    /// For a server that connects to an address which it was given. Link-local ranges hold clouds' metadata services.
+    /// Makes the client refuse link-local addresses, where clouds run their metadata services. A server uses this when
+    /// it connects to an address that it was given.
     #[must_use]
     pub fn refusing_link_local(self) -> Client {
         Client { refuses_link_local: true, ..self }
     }
 
-    /// Says another name in the `Host` header than the address that it connects to.
+    /// Makes the client send `host` in the `Host` header, instead of the address that it connects to.
     #[must_use]
     pub fn with_host(self, host: &str) -> Client {
         Client { signer: self.signer.with_host(host), ..self }
@@ -157,7 +158,8 @@ impl Client {
         Ok(whole.into())
     }
 
-    /// Reads the body of a refusal. One that is broken or no document says nothing.
+    /// Reads the error document in the body of an error response. The result is empty if the body is broken or is not
+    /// such a document.
     #[boxed(?Send)]
     pub async fn read_error(&self, response: &mut ClientResponse, limits: &Limits) -> ErrorDocument {
         let body = self.read(response, limits.bytes).await.unwrap_or_default();

@@ -37,7 +37,7 @@ pub enum ClientError {
     },
     #[error(transparent)]
     Resolve(io::Error),
-    /// Only of a client that refuses such addresses.
+    /// The address is link-local, and the client was configured to refuse such addresses.
     #[error("its address is link-local")]
     LinkLocal,
     /// The connection broke.
@@ -52,7 +52,7 @@ pub enum ClientError {
 }
 
 pub enum RequestBody {
-    /// Known whole (empty too).
+    /// A body that is completely in memory. It may be empty.
     Whole(Bytes),
     /// `len` bytes that come through a channel; a sender dropped early ends the request as broken.
     Channel {
@@ -78,7 +78,7 @@ pub struct Connection {
 pub struct Traffic(Rc<Cell<u64>>);
 
 impl Traffic {
-    /// So far.
+    /// The bytes sent and received so far.
     pub fn bytes(&self) -> u64 {
         self.0.get()
     }

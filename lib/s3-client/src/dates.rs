@@ -121,7 +121,8 @@ fn digits(bytes: &[u8]) -> Option<u64> {
     bytes.iter().try_fold(0, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0')))
 }
 
-/// A day beyond the end of its month, and a leap second, count on into what follows.
+/// Converts a UTC date and time to milliseconds since 1970. A day beyond the end of its month rolls over into the next
+/// month, and a leap second into the next minute.
 fn moment(year: u64, month: u64, day: u64, hour: u64, minute: u64, second: u64) -> Option<u64> {
     let fits = (1970..=9999).contains(&year) && (1..=12).contains(&month) && (1..=31).contains(&day);
     if !fits || hour > 23 || minute > 59 || second > 60 {

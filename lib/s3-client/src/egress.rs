@@ -19,7 +19,8 @@ const RESPONSE_LEN_MAX: usize = 1 << 20;
 
 /// All of IPv4, and IPv6's global unicast range.
 const UNICAST: &str = "0.0.0.0/0 2000::/3";
-/// The special-purpose ranges within those, among them IPv6 tunnels that embed an IPv4 address.
+/// The special-purpose ranges within `UNICAST`, which do not count as public. They include IPv6 tunnels that embed an
+/// IPv4 address.
 const SPECIAL: &str = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16 169.254.0.0/16 172.16.0.0/12 \
     192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 224.0.0.0/3 \
     2001::/23 2001:db8::/32 2002::/16 3fff::/20";
@@ -27,10 +28,10 @@ const SPECIAL: &str = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum EgressError {
-    /// Retrying cannot help.
+    /// The URL is not valid, so retrying cannot help.
     #[error("not an http or https URL with a host and without a user name")]
     InvalidUrl,
-    /// The operator must allow it first.
+    /// The destination is not permitted. The operator must allow it first.
     #[error("{0} is not a public https address; the operator can list it in the setting s3.outbound_allow")]
     Forbidden(String),
     /// A later attempt may succeed.

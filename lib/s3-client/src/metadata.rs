@@ -17,7 +17,7 @@ pub fn encoded_word(value: &str) -> Cow<'_, str> {
     }
 }
 
-/// The text of such a word; anything else stays as it is.
+/// Decodes an RFC 2047 encoded word. Any other value is returned unchanged.
 pub fn decoded_word(value: String) -> String {
     let inner = value.strip_prefix(WORD).and_then(|rest| rest.strip_suffix(WORD_END));
     let text = inner.and_then(|inner| String::from_utf8(base64_decode(inner)?).ok());

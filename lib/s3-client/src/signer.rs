@@ -41,7 +41,7 @@ pub struct Signer {
 
 /// What is to be signed.
 pub struct Unsigned<'a> {
-    /// `GET`...
+    /// The HTTP method, such as `GET`.
     pub method: &'a str,
     /// Encoded, begins with a slash.
     pub path: &'a str,

@@ -68,7 +68,8 @@ impl Acl {
         self.0.iter().filter_map(|entry| Some(entry.permissions << self.shift(entry.tag)?)).sum()
     }
 
-    /// A mode in which the mask has given way to what it leaves to the owning group.
+    /// Returns `mode` with its group bits, which hold the ACL's mask, reduced to the rights that the owning group
+    /// really has.
     pub fn without_mask(&self, mode: u32) -> u32 {
         let own = self.0.iter().find(|entry| entry.tag == OWNING_GROUP).map_or(0, |entry| entry.permissions);
         mode & (!0o070 | own << 3)
@@ -100,7 +101,8 @@ impl Acl {
         self.0.iter().filter(|entry| entry.tag == tag).count()
     }
 
-    /// Where the entry with this tag is in a mode, if it is.
+    /// The bit position in a file mode of the permissions of the entry with this tag; `None` if the mode does not hold
+    /// that entry.
     fn shift(&self, tag: u16) -> Option<u32> {
         match tag {
             OWNER => Some(6),

@@ -26,7 +26,8 @@ use crate::{internal_snapshots, keys, mode, names, s3_rows, snapshot_scan};
 const ROWS_AT_ONCE: usize = 16;
 /// A page ends once its rows have so many bytes.
 const BYTES_MAX: usize = 1 << 20;
-/// Begins a cursor within the names of one inode. The length of a link's key, that key and the cursor of the diff follow.
+/// The first byte of a cursor that points into the hard links of one inode. It is followed by the length of a link's
+/// key, that key, and the cursor of the diff.
 const WITHIN_LINKS: u8 = 0xff;
 const HISTORY_PAGE_MAX: usize = 256;
 
@@ -44,7 +45,7 @@ pub fn versions(tree: &Tree<'_>, diff: BackupDiff, cursor: &[u8], budget: usize)
     Ok((changes, next))
 }
 
-/// The versions of a key in the newer snapshot, from the newest. That may also be the present.
+/// Lists the versions of a key, newest first, in the newer state of the diff. That state may be the live bucket.
 pub fn history(tree: &Tree<'_>, AskHistory { diff, key, below, max }: &AskHistory) -> Result<Vec<VersionPair>> {
     if diff.to != tree.head.tick {
         internal_snapshots::at(tree, diff.to)?;
@@ -134,7 +135,7 @@ pub fn pieces(
 /// What the rows of a name say about its inode.
 pub struct ArchivedFile {
     pub node: Node,
-    /// The inode counts under this name. Of all its names only this one brings its rows and bytes back.
+    /// The inode's usage is counted under this name. Of all its hard links, only this one restores its rows and bytes.
     pub is_main_name: bool,
 }
 
@@ -180,14 +181,15 @@ pub fn omit(tree: &mut Tree<'_>, inode: u64) -> Result<()> {
     Ok(())
 }
 
-/// Makes a file's count of links equal to the names that a restore has found. If it lacks the file's rows, the names go.
+/// Sets a file's link count to the number of names that a restore has found. If the restore lacks the file's rows, the
+/// names are removed.
 pub fn count_names(tree: &mut Tree<'_>, inode: u64) -> Result<()> {
     let links = tree.first::<()>(&keys::of(keys::LINK, &[inode]), usize::MAX)?;
     if let Some(mut found) = Inode::try_load(tree, inode)? {
         found.node.attributes.links = links.len().max(1) as u32;
         return found.save(tree);
     }
-    // An empty file stands in, so that the directories count right.
+    // An empty file takes the place of the missing inode, so that the counts of its directories stay right.
     let attributes = Attributes { mode: mode::FILE, links: links.len() as u32, ..Attributes::default() };
     let stand_in = InodeRow { node: Some(Box::new(Node { attributes, ..Node::default() })), ..InodeRow::default() };
     for (index, link) in links.iter().enumerate() {
@@ -246,7 +248,7 @@ fn is_top(row: &InodeRow) -> bool {
     row.parent == 0 && row.node.as_ref().is_some_and(|node| node.attributes.orphan == 0)
 }
 
-/// Of these inodes and all directories above them, as far as they have a place in the snapshot.
+/// Returns the locations of these inodes and of all directories above them, as far as they have one in the snapshot.
 fn places_above(tree: &Tree<'_>, tick: u32, inodes: impl Iterator<Item = u64>) -> Result<Vec<InodePlace>> {
     let mut places = BTreeMap::new();
     for mut inode in inodes {

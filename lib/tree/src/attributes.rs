@@ -60,7 +60,7 @@ fn check(caller: &Caller, node: &Node, set: &SetAttributes) -> Result<()> {
 
 fn assign(caller: &Caller, attributes: &mut Attributes, set: &SetAttributes) {
     let drops_privileges = set.uid.is_some() || set.gid.is_some() || set.size.is_some() && caller.uid != 0;
-    // A gateway whose kernel checks permissions sends the mode without these bits.
+    // If the caller's kernel checks permissions, it has already removed the set-id bits from the mode that it sends.
     if drops_privileges && !caller.is_checked && !mode::is_directory(attributes.mode) {
         attributes.mode = mode::without_privileges(attributes.mode);
     }

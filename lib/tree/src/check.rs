@@ -243,7 +243,7 @@ impl TreeCheck<'_> {
         Ok(next != 0)
     }
 
-    /// Unlike the operations, it takes an inode whose attributes are missing for absent.
+    /// Loads an inode. Unlike normal operations, it treats an inode whose attributes are missing as absent.
     fn load(&self, number: u64) -> Result<Option<Inode>> {
         let Some(InodeRow { parent, name, mut node }) = self.get(&keys::of(keys::INODE, &[number]))? else {
             return Ok(None);

@@ -21,11 +21,11 @@ const BLOBS_MAX: usize = 1024;
 
 #[derive(Default)]
 pub struct ClonePage {
-    /// Of a tree, as they are stored.
+    /// If the source is a tree: its rows, in their stored form.
     pub rows: Vec<KeyValue>,
-    /// Of a flat bucket, with their keys.
+    /// If the source is a flat bucket: its object versions, with their keys.
     pub versions: Vec<(Vec<u8>, ObjectRow)>,
-    /// Once for each reference to it.
+    /// The blobs that the page's rows use. A blob is listed once for each reference to it.
     pub blobs: Vec<u64>,
     /// Where the next page begins; `None` after the last.
     pub next: Option<Vec<u8>>,
@@ -69,7 +69,8 @@ pub fn page_of_files(source: &Tree<'_>, tick: u32, from: &[u8], budget: usize) -
         match keys::table(key) {
             keys::INODE => page.rows.extend(entry_of_nameless(number, &store::decode(value)?)),
             keys::DENTRY => page.rows.extend(link_of(key, &store::decode(value)?)),
-            // The purge of an orphan takes its inode first.
+            // Skips the pieces of a file without an inode. They belong to a half-purged orphan, since a purge deletes
+            // the inode first.
             keys::PIECE if source.value_at_tick(tick, &keys::of(keys::INODE, &[number]))?.is_none() => return Ok(()),
             keys::PIECE => page.blobs.extend(Some(store::decode::<Piece>(value)?.blob).filter(|blob| *blob != 0)),
             _ => {}
@@ -109,7 +110,8 @@ fn walk(
     Ok(page)
 }
 
-/// What makes the clone purge an orphan or empty a removed directory, as its source will.
+/// For an inode without a name, returns the row that makes the clone purge the orphan or empty the removed directory,
+/// as the source will.
 fn entry_of_nameless(inode: u64, row: &InodeRow) -> Option<KeyValue> {
     let attributes = row.node.as_ref().filter(|_| row.parent == 0 && inode != ROOT)?.attributes;
     let orphan = OrphanRow { inode, kind: attributes.mode & mode::KIND, snapshot_bytes: 0 };

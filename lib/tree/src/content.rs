@@ -27,16 +27,13 @@ use crate::{access, keys, mode, security, usage};
 
 /// The largest file: 1 PiB.
 pub const FILE_SIZE_MAX: u64 = 1 << 50;
-/// Runs of one write, pieces of one map, and pieces that one command truncates.
+/// The limit on the runs in one write, on the pieces in one file map, and on the pieces that one command truncates.
 pub const PIECES_MAX: usize = 1024;
 pub(crate) const INLINE_LEN_MAX: usize = 64 << 10;
 /// A map ends early once it has about this many bytes.
 const MAP_BYTES_MAX: usize = 1 << 20;
 
-/// The end of a range of a file.
-///
-/// # Errors
-/// It is beyond [`FILE_SIZE_MAX`].
+/// Returns `offset + len`, the end of a range in a file. Fails if that is beyond [`FILE_SIZE_MAX`].
 pub fn end_of(offset: u64, len: u64) -> std::result::Result<u64, Errno> {
     offset.checked_add(len).filter(|end| *end <= FILE_SIZE_MAX).ok_or(Errno::FileTooLarge)
 }
@@ -64,7 +61,8 @@ pub(crate) fn write(tree: &mut Tree<'_>, caller: &Caller, write: &Write) -> Resu
     Ok(file)
 }
 
-/// Changes no attribute: the bytes are the same.
+/// Replaces many small pieces of a file by one with the same bytes. No attribute changes, since the content stays the
+/// same.
 pub(crate) fn rewrite(tree: &mut Tree<'_>, rewrite: &Rewrite) -> Result<()> {
     let mut file = load_file(tree, rewrite.inode)?;
     let size = file.node.attributes.size;
@@ -129,7 +127,8 @@ pub(crate) fn map_of(tree: &Tree<'_>, pieces: impl Iterator<Item = Piece>, range
             let all = tree.rows.extents(piece.blob)?;
             extents
                 .extend(all.iter().filter_map(|extent| extent.slice(piece.blob_offset..piece.blob_offset + piece.len)));
-            // Bytes that are missing must not pass for a hole.
+            // If a blob's extents do not cover the piece, the read fails. The missing bytes must not be mistaken for a
+            // hole.
             require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
             extents.iter_mut().for_each(|extent| extent.logical = extent.logical - piece.blob_offset + piece.start);
         }
@@ -199,7 +198,8 @@ fn replace(tree: &mut Tree<'_>, file: &mut Inode, offset: u64, body: &NewBody, s
     Ok(end)
 }
 
-/// In the same command as the change of content, because a gateway may not know of a `chmod` that another one has just made.
+/// Clears a file's set-id bits after a write. This happens in the same command as the write, because a gateway may not
+/// know of a `chmod` that another gateway has just made.
 pub(crate) fn clear_set_id(tree: &Tree<'_>, caller: &Caller, file: &mut Inode) {
     if tree.rows.feature_level() >= level::TREE_GUARDS {
         file.node.attributes.mode = access::mode_after_write(caller, &file.node.attributes);
@@ -291,12 +291,13 @@ pub(crate) fn key_of(inode: u64, piece: &Piece) -> Vec<u8> {
     keys::of(keys::PIECE, &[inode, piece.start + piece.len])
 }
 
-/// The first `max` pieces that overlap a range. Pages grow, since most ranges have one piece.
+/// Returns the first `max` pieces that overlap a range. It scans in growing batches, since most ranges have only one
+/// piece.
 pub(crate) fn pieces(tree: &Tree<'_>, file: &Inode, range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
     pieces_of(tree, file.number(), range, max)
 }
 
-/// The same by the file's number.
+/// Like `pieces`, but takes the file's inode number.
 pub(crate) fn pieces_of(tree: &Tree<'_>, file: u64, mut range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
     let (at, number) = inode::split(file);
     let prefix = keys::of(keys::PIECE, &[number]);

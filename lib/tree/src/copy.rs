@@ -24,7 +24,8 @@ pub(crate) fn copy(tree: &mut Tree<'_>, caller: &Caller, copy: &CopyRange) -> Re
         let range = copy.from_offset..copy.from_offset + len;
         let end = copy.to_offset + len;
         let pieces = content::pieces(tree, &source, range.clone(), PIECES_MAX)?;
-        // First, because the punch may split one of these blobs if both ranges are in one file.
+        // The blobs are shared before the target range is punched out, because the punch may split one of them if both
+        // ranges are in the same file.
         for piece in pieces.iter().filter(|piece| piece.row.blob != 0) {
             tree.rows.share_blob(piece.row.blob)?;
         }

@@ -18,10 +18,9 @@ use crate::{keys, s3_rows, setting_copies, snapshots};
 /// A page ends early once its names have this many bytes.
 const NAME_BYTES_MAX: usize = 1 << 20;
 
-/// Answers from up to `budget` entries of each index. The caller discards what it writes.
-///
-/// # Errors
-/// `NotFound` if a snapshot is missing, `Stale` if the cursor is not of these two, `Invalid` if they are in the wrong order.
+/// Returns one page of a diff, reading up to `budget` entries of each index. The caller must discard any rows that this
+/// writes. Fails with `NotFound` if a snapshot is missing, `Stale` if the cursor belongs to other snapshots, and
+/// `Invalid` if the two are in the wrong order.
 pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
     let find = |name: &String| -> Result<_> { Ok(snapshots::find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?) };
     let older = find(&ask.from)?;
@@ -29,11 +28,12 @@ pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPag
     between(tree, (older.number(), older), newer.map(|newer| (newer.number(), newer)), ask, budget)
 }
 
-/// The same from an internal snapshot to the user's snapshot `ask.to`.
+/// Like `page`, but compares the internal snapshot of `tick` with the user's snapshot `ask.to`.
 pub fn page_from_internal(tree: &mut Tree<'_>, tick: u32, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
     let older = internal_snapshots::at(tree, tick)?;
     let newer = snapshots::find(tree, ask.to().as_bytes())?.ok_or(Errno::NotFound)?;
-    // Paths are read through a snapshot's number, so it gets one that no other has.
+    // Paths are read through a snapshot's number, so the internal snapshot temporarily gets a number that no other
+    // snapshot has.
     let number = SNAP_DIRECTORY - 1;
     tree.put(&keys::of(keys::SNAPSHOT, &[number.into()]), &older)?;
     between(tree, (number, older), Some((newer.number(), newer)), ask, budget)
@@ -48,7 +48,8 @@ fn between(
 ) -> Result<DiffPage> {
     let (to, newer_tick) = newer.map_or((LIVE, tree.head.tick), |(number, newer)| (number, newer.tick));
     require(older.tick <= newer_tick, Errno::Invalid)?;
-    // A snapshot may be deleted between two pages, and another one get its name.
+    // The cursor holds the ticks of both snapshots, because between two pages one may be deleted and another take its
+    // name.
     let pair = [from.to_be_bytes(), to.to_be_bytes()].concat();
     let cursor = if ask.cursor.is_empty() { &[] } else { ask.cursor.strip_prefix(&pair[..]).ok_or(Errno::Stale)? };
     if to == LIVE && older.is_indexed {

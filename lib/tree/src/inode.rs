@@ -55,7 +55,8 @@ impl Inode {
         Inode::load(tree, inode)
     }
 
-    /// Loads an inode for what belongs to no unit: its totals, its quota and its place in the tree.
+    /// Loads an inode only for data that mounts do not cache, and that therefore belongs to no unit: its totals, its
+    /// quota and its place in the tree.
     pub fn load_for_totals(tree: &Tree<'_>, inode: u64) -> Result<Inode> {
         Ok(Inode::fetch(tree, inode)?.ok_or(Errno::Stale)?)
     }
@@ -121,7 +122,7 @@ impl Inode {
         self.save_counters(tree)
     }
 
-    /// The same after a change of nothing that mounts cache.
+    /// Like `save`, for a change that affects nothing which mounts cache.
     pub fn save_counters(&self, tree: &mut Tree<'_>) -> Result<()> {
         if self.is_embedded { self.save_dentry(tree, self.parent, &self.name) } else { self.save_row(tree) }
     }
@@ -146,7 +147,8 @@ impl Inode {
         is_cached.then_some(if self.is_embedded { self.parent } else { self.number() })
     }
 
-    /// Notes that it changes in its present unit, or leaves that unit.
+    /// Records that the operation changes this inode, or moves it out of its current unit, so that cached copies are
+    /// updated.
     pub fn touch(&self, tree: &mut Tree<'_>) {
         if let Some(touched) = self.unit().and_then(|unit| tree.touch(unit)) {
             touched.inodes.insert(self.number());

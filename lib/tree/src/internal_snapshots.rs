@@ -10,7 +10,7 @@ use crate::rows::Result;
 use crate::store::Tree;
 use crate::{keys, snapshots};
 
-/// Takes one of this instant.
+/// Takes an internal snapshot of the bucket's current state for `holder`.
 pub fn take(tree: &mut Tree<'_>, holder: u64) -> Result<SnapshotRow> {
     let snapshot = snapshots::of_now(tree)?;
     tree.head.tick += 1;
@@ -18,13 +18,14 @@ pub fn take(tree: &mut Tree<'_>, holder: u64) -> Result<SnapshotRow> {
     store(tree, holder, snapshot)
 }
 
-/// Takes one that sees what a user's snapshot sees, and outlives it. Its view of unfinished uploads is incomplete.
+/// Takes an internal snapshot with the same content as the named user's snapshot. It survives the deletion of that
+/// snapshot. Its view of unfinished uploads is incomplete.
 pub fn pin(tree: &mut Tree<'_>, holder: u64, name: &str) -> Result<SnapshotRow> {
     let named = snapshots::find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?;
     store(tree, holder, SnapshotRow { name: String::new(), is_automatic: false, ..named })
 }
 
-/// Takes one that sees what another internal snapshot sees.
+/// Gives `holder` an internal snapshot with the same content as the existing internal snapshot of `tick`.
 pub fn share(tree: &mut Tree<'_>, holder: u64, tick: u32) -> Result<SnapshotRow> {
     let found = at(tree, tick)?;
     store(tree, holder, found)

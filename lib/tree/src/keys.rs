@@ -117,8 +117,8 @@ pub fn is_seen_by_snapshots(table: u8) -> bool {
     matches!(table, INODE..=PARTS | LINK | ORPHAN | REMOVAL | OBJECT..=ACCOUNT_ROW)
 }
 
-/// Whether only internal snapshots see the table. Nobody could read an unfinished upload in a user's, and its parts would stay for
-/// as long as that.
+/// Whether this is a table of unfinished uploads, which only internal snapshots see. In a user's snapshot no client
+/// could read such an upload, yet its parts would be kept for as long as the snapshot.
 pub fn is_of_uploads(table: u8) -> bool {
     matches!(table, UPLOAD | UPLOAD_PART)
 }

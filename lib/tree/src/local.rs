@@ -19,7 +19,8 @@ use crate::rows::{KeyValue, Result, Rows};
 use crate::store::{self, Tree};
 use crate::{keys, mode, names, queued, security, units};
 
-/// A longer truncation may have too many pieces for one command.
+/// A mount completes a truncation locally only if it removes at most this many bytes. A longer one may affect too many
+/// pieces for one command.
 const TRUNCATED_BYTES_MAX: u64 = 16 << 20;
 const ANY_BLOB: u64 = 1;
 
@@ -124,7 +125,7 @@ impl KnownRows {
     }
 }
 
-/// Ends the walk to the root.
+/// Makes a stand-in directory without a parent, at which walks up the tree end.
 fn top_directory(number: u64) -> Inode {
     let attributes = Attributes { inode: number, mode: mode::DIRECTORY, links: 2, ..Attributes::default() };
     let node = Node { attributes, directory: Some(Directory::default()), ..Node::default() };
@@ -148,7 +149,7 @@ fn enter(tree: &mut Tree<'_>, Known { fact, unit, changes, is_empty, name }: &Kn
         true => fact.parent,
         false => *unit,
     };
-    // No real name is empty.
+    // An unknown name is stored as the empty one, which cannot collide with a real name.
     let name = name.as_ref().map(|at| at.name.clone()).unwrap_or_default();
     let inode = Inode { parent, name, node: Box::new(node), is_embedded: !is_directory };
     inode.save_row(tree)?;

@@ -17,10 +17,8 @@ pub fn conflict_among(held: &[Lock], wanted: &Lock) -> Option<Lock> {
     held.iter().copied().find(|held| excludes(held, wanted))
 }
 
-/// Takes, changes or releases a lock among `held`, and returns whether its owner holds any afterwards.
-///
-/// # Errors
-/// It conflicts with another, is malformed or is one too many. `held` stays as it was.
+/// Takes, changes or releases a lock among `held`, and returns whether its owner holds any lock afterwards. Fails,
+/// leaving `held` unchanged, if the lock conflicts with another, is malformed, or exceeds the limit on locks.
 pub fn set_among(held: &mut Vec<Lock>, new: Lock) -> std::result::Result<bool, Errno> {
     if new.first > new.last {
         return Err(Errno::Invalid);
@@ -37,7 +35,8 @@ pub fn set_among(held: &mut Vec<Lock>, new: Lock) -> std::result::Result<bool, E
 }
 
 pub(crate) fn conflict(tree: &Tree<'_>, wanted: &SetLock) -> Result<Option<Lock>> {
-    // A mount that has reserved the locks gives them back with the file's delegation.
+    // Loading the inode makes the leader revoke the file's delegation, so that a mount which has reserved the file's
+    // locks gives them back.
     Inode::try_load(tree, wanted.inode)?;
     Ok(conflict_among(&held(tree, wanted.inode)?, &wanted.lock))
 }

@@ -16,7 +16,8 @@ use crate::rows::{BucketState, Result, require};
 use crate::store::{self, LIVE, Tree};
 use crate::{content, keys, s3_rows, setting_copies, snapshots};
 
-/// Follows the dataset's role. Snapshots that wait for mounts are given up.
+/// Makes the bucket read-only or writable after its dataset's role has changed. Requested snapshots that still wait for
+/// mounts are given up.
 pub fn set_read_only(tree: &mut Tree<'_>, is_read_only: bool) {
     tree.head.is_read_only = is_read_only;
     tree.head.requested.clear();
@@ -54,10 +55,8 @@ pub fn user_snapshots(tree: &Tree<'_>) -> Result<Vec<UserSnapshot>> {
         .collect())
 }
 
-/// Takes a user's snapshot of this instant, whatever the quota says. Returns its tick.
-///
-/// # Errors
-/// `Exists` or `TooMany`.
+/// Takes a user's snapshot of the current state, regardless of quotas, and returns its tick. Fails with `Exists` if the
+/// name is taken, and with `TooMany` if the bucket has too many snapshots.
 pub fn take_user_snapshot(tree: &mut Tree<'_>, snapshot: &UserSnapshot) -> Result<u32> {
     crate::valid_names::check_name(snapshot.name.as_bytes())?;
     match snapshots::obstacle(tree, &snapshot.name)? {
@@ -66,7 +65,8 @@ pub fn take_user_snapshot(tree: &mut Tree<'_>, snapshot: &UserSnapshot) -> Resul
     }
 }
 
-/// Takes the snapshot of a diverged state, under a name that is free. It may exceed the limit: no change of roles must fail by that.
+/// Takes the snapshot of a diverged state, under a name that is free. It may exceed the limit on snapshots, because a
+/// role change must not fail for that reason.
 pub fn take_diverged(tree: &mut Tree<'_>, name: String) -> Result<u32> {
     snapshots::take(tree, name, false, tree.now_ms)
 }
@@ -93,7 +93,7 @@ pub fn write_row(tree: &mut Tree<'_>, key: &[u8], value: Option<&[u8]>) -> Resul
     require(value.is_none_or(|value| is_sound(key, value)) && is_plain(keys::table(key)), Errno::Invalid)?;
     require(crate::mirror_pages::travels(key), Errno::Invalid)?;
     let mut value = value.map(<[u8]>::to_vec);
-    // What snapshots keep of an orphan is counted by each site for its own.
+    // Each site counts for itself how many bytes its snapshots keep of an orphan, so the primary's count is not copied.
     if keys::table(key) == keys::ORPHAN {
         let held = tree.get::<OrphanRow>(LIVE, key)?.map_or(0, |row| row.snapshot_bytes);
         tree.release_bytes(held);

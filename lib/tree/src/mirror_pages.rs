@@ -68,7 +68,8 @@ impl MirrorPage {
     }
 }
 
-/// The cursor at which a whole page has this row; `None` for a part, which follows its upload.
+/// The cursor at which a full scan reaches this row. `None` for an upload's part, because parts are sent right after
+/// their upload.
 pub fn cursor_of(key: &[u8]) -> Option<Vec<u8>> {
     let pass = if MAIN_TABLES.contains(&keys::table(key)) { MAIN_PASS } else { SIDE_PASS };
     (keys::table(key) != keys::UPLOAD_PART).then(|| [&[pass], key].concat())
@@ -133,7 +134,7 @@ pub fn map_at(tree: &Tree<'_>, tick: u32, inode: u64, range: Range<u64>, pieces_
     let prefix = keys::of(keys::PIECE, &[inode]);
     let from = keys::of(keys::PIECE, &[inode, range.start.saturating_add(1)]);
     let mut pieces: Vec<Piece> = Vec::new();
-    // Most ranges have one piece.
+    // Reads a single piece first, since that covers most ranges.
     for max in [1, pieces_max + 1] {
         let rows = tree.values_at_tick(tick, &prefix, &from, max)?;
         pieces = rows.iter().map(|(_, value)| store::decode(value)).collect::<Result<_>>()?;
@@ -179,7 +180,9 @@ fn scan(tree: &Tree<'_>, tick: u32, tables: &[u8], cursor: &[u8], budget: usize)
     Ok(page)
 }
 
-/// The source of a migration has a secret that only this cluster opens. Old uploads have numbers that the peer may use too.
+/// Whether a row is mirrored to the other site. A bucket's migration source is not, because only this cluster can
+/// decrypt its secret, and neither are its replication rules. Uploads from before mirroring began are not either,
+/// because the peer may use the same numbers.
 pub fn travels(key: &[u8]) -> bool {
     match key {
         [keys::SETTING, kind] => ![SettingKind::Source as u8, SettingKind::Replication as u8].contains(kind),

@@ -30,7 +30,8 @@ impl Slot {
         require(!inode::is_in_snapshot(at.parent), Errno::ReadOnly)?;
         let directory = directory::open(tree, caller, at.parent, access::EXECUTE)?;
         valid_names::check_name(&at.name)?;
-        // A name that lookup does not find must not be said to exist: `open` with `O_CREAT` would try both for ever.
+        // While `.snap` is hidden, creating it must not fail with EEXIST. Lookup does not find the name, so `open` with
+        // `O_CREAT` would retry lookup and create for ever.
         require(at.name != valid_names::DIRECTORY || !tree.hides_snapshots(), Errno::NotPermitted)?;
         require(!valid_names::is_reserved(&at.name), if_reserved)?;
         require(directory.node.attributes.links > 0, Errno::NotFound)?;
@@ -114,7 +115,7 @@ fn make(tree: &mut Tree<'_>, caller: &Caller, directory: &Node, create: &Create)
         mode::FILE => inode.node.verifier = create.verifier,
         mode::FIFO | mode::SOCKET => {}
         mode::DIRECTORY => {
-            // The mount has checked the depth that it knew.
+            // For a queued change the mount has already checked the directory's depth, as far as it knew it.
             if tree.queued.is_none() {
                 check_new_parent(tree, attributes.inode, create.at.parent)?;
             }
@@ -196,7 +197,7 @@ pub(crate) fn empty_removed(tree: &mut Tree<'_>, mut budget: usize) -> Result<bo
         if directory.has_entries() && budget == 0 {
             break;
         }
-        // A restore counts entries that it has not found.
+        // The count of entries is reset, because after a restore it may include entries that the backup lacked.
         directory.node.directory.iter_mut().for_each(|own| own.entries = 0);
         tree.delete(&removal.key)?;
         orphans::add(tree, directory)?;
@@ -266,7 +267,7 @@ fn check_move(tree: &Tree<'_>, caller: &Caller, inode: &Inode, parent: u64) -> R
         return Ok(());
     }
     check_new_parent(tree, inode.number(), parent)?;
-    // Its `..` changes.
+    // Moving a directory to another parent changes its `..` entry, which needs write permission on the directory.
     require(access::node_permits(caller, &inode.node, access::WRITE), Errno::Access)
 }
 
@@ -290,7 +291,8 @@ pub(crate) fn unlink(tree: &mut Tree<'_>, at: &Dentry, mut inode: Inode) -> Resu
     } else if inode.node.attributes.links == 0 {
         return orphans::add(tree, inode);
     } else if inode.parent == 0 {
-        // It counted under this name; from now on it counts under another.
+        // The file's usage was counted under the name that is being removed. From here on it is counted under another
+        // of its hard links.
         let other = tree.first::<()>(&inode.key(keys::LINK), 1)?.pop().ok_or(Errno::Io)?.key;
         (inode.parent, inode.name) = (keys::number(&other, 1), Bytes::copy_from_slice(keys::name(&other, 2)));
         usage::charge(tree, Inode::load_for_totals(tree, inode.parent)?, usage::weight(&inode))?;
@@ -298,7 +300,8 @@ pub(crate) fn unlink(tree: &mut Tree<'_>, at: &Dentry, mut inode: Inode) -> Resu
     inode.save(tree)
 }
 
-/// Enters an inode under a free name and saves it. It counts there unless it counts elsewhere already.
+/// Gives an inode a name that is free, and saves it. Its usage is counted in that directory, unless it is already
+/// counted under another name.
 pub(crate) fn add_name(tree: &mut Tree<'_>, at: &Dentry, inode: &mut Inode) -> Result<()> {
     let mut delta = Usage::default();
     if inode.parent == 0 {

@@ -32,10 +32,11 @@ pub fn head(tree: &Tree<'_>, key: &str) -> Result<Option<(u64, ObjectRow)>> {
     Ok(Some((inode.number(), row)))
 }
 
-/// Whether a key that leads through `DIR/.snap/NAME/` finds there what `.snap/NAME/DIR/` has; any other key does.
+/// For a key that leads through `DIR/.snap/NAME/`: whether the directory had the same path `DIR` in that snapshot. True
+/// for any other key.
 ///
-/// A directory takes its snapshots along when it is moved. Policies know only paths, so S3 must not serve under the new path
-/// what a Deny protects under the old one.
+/// A directory takes its snapshots along when it is moved. Policies know only paths, so S3 must not serve under the new
+/// path what a Deny protects under the old one.
 pub fn is_in_place(tree: &Tree<'_>, key: &str) -> Result<bool> {
     let Some((directory, rest)) = key.split_once("/.snap/") else { return Ok(true) };
     let Some((snapshot, _)) = rest.split_once('/') else { return Ok(true) };
@@ -105,7 +106,8 @@ pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
         directory.is_implicit = true;
         return inode.save(tree);
     }
-    // A file with several names may count under another one.
+    // The parent is looked up by the key's path, because the inode of a file with several hard links may name another
+    // parent.
     let (path, name) = key.split_at(key.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1));
     let parent = resolve(tree, path)?.ok_or(Errno::Io)?;
     let mut at = Dentry::new(parent.number(), name.trim_end_matches('/'));
@@ -187,7 +189,8 @@ fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
         parent = child;
         missing.next();
     }
-    // The new ones are linked from the deepest up, so that usage is carried to the root once and not for each.
+    // The new directories are linked from the deepest up, so that the usage totals are updated up to the root only
+    // once.
     let mut links = Vec::new();
     for name in missing {
         let mut new = new_below(tree, &parent, mode::DIRECTORY | 0o755 | parent.mode() & mode::SET_GID)?;

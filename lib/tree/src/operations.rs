@@ -34,7 +34,8 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
     let changed = match change {
         Change::Create(create) => names::create(tree, caller, create).and_then(|inode| outcome(tree, &inode)),
         Change::Link(link) => names::link(tree, caller, link).and_then(|inode| outcome(tree, &inode)),
-        // No quota stops a removal, though a file with several names may count elsewhere afterwards.
+        // A removal skips the quota check, even though a file with several hard links may then be counted in another
+        // directory.
         Change::Remove(remove) => return names::remove(tree, caller, remove).map(nothing),
         Change::Rename(rename) => names::rename(tree, caller, rename).map(nothing),
         Change::SetAttributes(set) => attributes::set(tree, caller, set),
@@ -62,7 +63,8 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
         Change::ReserveLocks(reserve) => locks::reserve(tree, session, reserve.inode).map(nothing),
         Change::ReturnLocks(returned) => locks::give_back(tree, session, returned).map(nothing),
     }?;
-    // Refusing a queued change would lose all behind it. Near a quota mounts queue none.
+    // Quotas are not enforced for a queued change, because refusing it would lose all changes queued after it. Mounts
+    // stop queuing when they are near a quota.
     if tree.queued.is_none() {
         usage::enforce_quotas(tree)?;
     }
@@ -109,7 +111,7 @@ pub fn manage(tree: &mut Tree<'_>, action: &Action) -> Result<()> {
 
 /// Does background work, up to `budget` rows of each kind. Returns whether there was any.
 pub fn maintain(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
-    // At a standby the primary's own work arrives with the diffs.
+    // A standby does not repeat the primary's maintenance, because its results arrive with the diffs.
     if tree.head.is_read_only {
         return Ok(mounts::forget_dead(tree)? | sweep::drop_old_rows(tree, budget)? | sweep::trim_index(tree, budget)?);
     }

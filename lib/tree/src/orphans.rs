@@ -23,7 +23,8 @@ pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
     tree.head.last_orphan += 1;
     inode.node.attributes.orphan = tree.head.last_orphan;
     inode.is_embedded = false;
-    // Its size has left the tree's usage. Its owner must not fill that room before the purge finds what snapshots keep.
+    // The file no longer counts in the tree's usage, but snapshots may keep its bytes. They stay charged to the account
+    // until the purge finds the exact amount.
     let kept = if is_in_snapshot(tree, &inode)? { inode.node.attributes.stored_bytes } else { 0 };
     let snapshot_bytes = tree.hold_bytes(kept);
     let row = OrphanRow { inode: inode.number(), kind: inode.mode() & mode::KIND, snapshot_bytes };
@@ -94,7 +95,8 @@ fn delete_rows(tree: &mut Tree<'_>, number: u64, max: usize) -> Result<usize> {
             xattrs::remove(tree, &mut inode, &name)?;
         }
         for key in [keys::INODE, keys::LOCKS, keys::PARTS].map(|table| inode.key(table)) {
-            // A needless deletion would leave a tombstone.
+            // Deletes the row only if it exists, because a needless deletion would leave a tombstone in the metadata
+            // store.
             if tree.rows.get(&key)?.is_some() {
                 tree.delete(&key)?;
             }

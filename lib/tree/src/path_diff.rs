@@ -1,7 +1,8 @@
-//! Words the changed dentries and inodes of a tree as paths.
+//! Turns the changed dentries and inodes of a tree into a list of changed paths.
 //!
-//! A directory that was renamed is one line, whatever lies below it. So is one that was removed in one step, though its entries may
-//! follow. Totals, and the times that a directory gets from its entries, make no difference.
+//! A directory that was renamed is one line, whatever lies below it. So is one that was removed in one step, though its
+//! entries may follow. Changes of usage totals, and of the times that a directory gets from its entries, are not
+//! reported.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::rows::Result;
 use crate::store::{self, Tree};
 use crate::{keys, xattrs};
 
-/// The paths of directories that are remembered. One can have 250 KiB.
+/// The limit on the number of cached directory paths. A single path can be 250 KiB long.
 const REMEMBERED_MAX: usize = 64;
 
 pub(crate) struct PathDiff<'a, 'rows> {
@@ -79,7 +80,7 @@ impl<'a, 'rows> PathDiff<'a, 'rows> {
         }
     }
 
-    /// The same where they are in the dentry.
+    /// Like `of_inode`, for a file whose attributes are stored in its dentry.
     fn of_embedded(&self, before: &Named, after: &Named) -> Result<Option<Difference>> {
         if after.inode.is_embedded { self.compare(&before.inode, after) } else { Ok(None) }
     }
@@ -113,7 +114,8 @@ impl<'a, 'rows> PathDiff<'a, 'rows> {
         Ok(false)
     }
 
-    /// The inode in the other snapshot, if it has one name in both and that differs. More names come and go one by one.
+    /// Finds a renamed inode: returns it as it is in the other snapshot, if it has exactly one name in both and the
+    /// names differ. For a file with several hard links, each name is reported as added or removed instead.
     fn moved(&mut self, here: &Named, other: u32) -> Result<Option<Named>> {
         let has_one_name = |inode: &Inode| inode.is_directory() || inode.node.attributes.links == 1;
         let is_moved = |there: &Named| {
@@ -145,7 +147,7 @@ impl<'a, 'rows> PathDiff<'a, 'rows> {
         Ok(path.map(|path| Named { inode, path: path.into() }))
     }
 
-    /// Empty for the root; any other ends with a slash.
+    /// The path of a directory. It is empty for the root, and otherwise ends with a slash.
     fn path_of_directory(&mut self, directory: u64) -> Result<Option<Vec<u8>>> {
         if let Some(path) = self.directories.get(&directory) {
             return Ok(path.clone());

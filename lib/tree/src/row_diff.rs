@@ -76,7 +76,8 @@ impl RowDiff<'_, '_> {
         Ok(entries.get(budget - 1).map(|(entry, _)| keys::after(entry)))
     }
 
-    /// For a tree's snapshot from before feature level 20, after which nothing was indexed.
+    /// Finds the written rows by a full scan. This is needed if the older snapshot of a tree is from before feature
+    /// level 20, when writes were not yet indexed by tick.
     fn scan_for_writes(&self, cursor: &[u8], budget: usize, visit: &mut Visit<'_>) -> Result<Next> {
         let tables: Vec<u8> = keys::FILE_TABLES.into_iter().filter(|table| self.tables.contains(table)).collect();
         let page = snapshot_scan::page(self.tree, self.newer_tick, &tables, cursor, budget)?;
@@ -97,7 +98,7 @@ impl RowDiff<'_, '_> {
         Ok(Some(RowChange { key: key.to_vec(), before: Some(before), after: None }))
     }
 
-    /// The write of a row that the newer state has, unless it has only brought the old bytes back.
+    /// Returns the write of a row that the newer state has, unless the row has the same bytes as in the older state.
     fn write(&self, key: &[u8], after: Vec<u8>) -> Result<Option<RowChange>> {
         let before = if is_piece(key) { None } else { self.tree.value_at_tick(self.older.tick, key)? };
         let is_same = before.as_deref().map(store::unstamped) == Some(store::unstamped(&after));

@@ -1,4 +1,4 @@
-//! What a tree needs of the place that keeps it.
+//! The interface to the store that holds a tree's rows and blobs.
 
 use proto::bucket::SettingEntry;
 use proto::counter::{Direction, StoredCounter};
@@ -28,7 +28,7 @@ pub type Result<T> = std::result::Result<T, TreeError>;
 /// A row as it is stored.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
-/// An account's limit, and what all that it owns takes of it.
+/// An account's quota, and how much of it everything that the account owns is using.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnerQuota {
     pub limit_bytes: u64,
@@ -78,7 +78,8 @@ pub trait Rows {
     /// Counts one more holder.
     fn share_blob(&mut self, blob: u64) -> Result<()>;
     fn release_blob(&mut self, blob: u64) -> Result<()>;
-    /// The same for a blob of an object, which may have thousands: the release may be put off.
+    /// Releases one reference to a blob of an S3 object. An object may have thousands of blobs, so the release may be
+    /// deferred.
     fn release_blob_of_object(&mut self, blob: u64) -> Result<()> {
         self.release_blob(blob)
     }
@@ -96,7 +97,8 @@ pub trait Rows {
         Ok(())
     }
 
-    /// An injected bug: a row that moves aside leaves the index by the tick of its writing.
+    /// Whether the simulator's injected bug is on that drops a row from the index by write tick when the row is kept
+    /// for a snapshot.
     fn unindexes_kept_rows(&self) -> bool {
         false
     }

@@ -21,7 +21,7 @@ use crate::store::{self, Tree};
 /// Field 15 with the wire type of a `fixed32`.
 const TICK_FIELD: u8 = 15 << 3 | 5;
 
-/// The number of a table here and in the metadata.
+/// Pairs each table's number in a tree's key space with its number in the metadata.
 const TABLES: [(u8, u8); 5] = [
     (keys::OBJECT, table::OBJECT),
     (keys::OLD_VERSION, table::OLD_VERSION),
@@ -59,7 +59,7 @@ pub fn from_stored(stored: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The blobs that a row names, if it is a version or a part that lies aside.
+/// The blobs that a row refers to, if it is the old row of an object version or a part that is kept for a snapshot.
 pub fn kept_body(key: &[u8], value: &[u8]) -> Result<BodyRow> {
     Ok(match key {
         [keys::OLD, keys::OBJECT | keys::OLD_VERSION, ..] => store::decode::<ObjectRow>(value)?.body,

@@ -49,8 +49,8 @@ pub(crate) fn page(tree: &Tree<'_>, tick: u32, tables: &[u8], from: &[u8], budge
     Ok(Page { rows: seen.into_iter().collect(), next: Some(keys::after(&last)) })
 }
 
-/// Moves the end of a page out of a piece that the snapshot sees. A later split would put that piece's first half before the next
-/// page.
+/// If the page would end inside a piece that the snapshot sees, extends the page to that piece's end. Otherwise a later
+/// split of the piece could put its first half before the next page, where the reader would miss it.
 fn behind_cut_piece(current: &[KeyValue], tick: u32, last: Vec<u8>) -> Result<Vec<u8>> {
     let following = current.iter().find(|(key, _)| *key > last).filter(|_| keys::table(&last) == keys::PIECE);
     let Some((key, value)) = following else { return Ok(last) };

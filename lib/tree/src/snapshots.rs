@@ -16,7 +16,8 @@ use crate::{keys, mounts, owner_quota, setting_copies, time};
 pub const SNAPSHOTS_MAX: usize = 1024;
 /// The shortest period of a schedule.
 pub const EVERY_MS_MIN: u64 = 1000;
-/// A mount that has not flushed by then is left out: the snapshot has what its crash would have left.
+/// A requested snapshot waits at most this long for mounts to flush. For a mount that has not flushed by then, the
+/// snapshot holds what a crash of that mount would have left.
 const FLUSH_TIMEOUT_MS: u64 = 5000;
 
 /// What an operator is shown.
@@ -99,7 +100,7 @@ pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
             break;
         }
         let requested = tree.head.requested.remove(0);
-        // One without a name has only made the mounts flush.
+        // A request without a name takes no snapshot. Its only purpose was to make the mounts flush.
         if !requested.name.is_empty() {
             take(tree, requested.name, requested.is_automatic, tree.now_ms)?;
         }
@@ -150,7 +151,7 @@ fn note_change(tree: &mut Tree<'_>) -> Result<()> {
     update_head(tree)
 }
 
-/// Follows a change of either table of snapshots.
+/// Updates the snapshot ticks in the head row after a user's or an internal snapshot was added or deleted.
 pub(crate) fn update_head(tree: &mut Tree<'_>) -> Result<()> {
     let named = all(tree)?;
     let internal = all_internal(tree)?;
@@ -183,7 +184,8 @@ pub(crate) fn follow_schedule(tree: &mut Tree<'_>) -> Result<bool> {
     if obstacle(tree, &name)?.is_some() {
         return Ok(false);
     }
-    // Over its account's quota a tree gets only a snapshot that ends an older one, which may free the room.
+    // While the account is over its quota, a scheduled snapshot is taken only if it replaces an older one, which may
+    // free space.
     let automatic_count = all(tree)?.iter().filter(|snapshot| snapshot.is_automatic).count();
     if automatic_count < tree.head.schedule.keep as usize && owner_quota::is_exceeded(tree)? {
         return Ok(false);
@@ -193,7 +195,8 @@ pub(crate) fn follow_schedule(tree: &mut Tree<'_>) -> Result<bool> {
     Ok(true)
 }
 
-/// Goes by count and not by age, so a jump of the clock costs one snapshot at most.
+/// Deletes the automatic snapshots beyond the number to keep. It goes by count and not by age, so a jump of the clock
+/// loses one snapshot at most.
 fn expire(tree: &mut Tree<'_>) -> Result<()> {
     let Schedule { every_ms: 1.., keep } = tree.head.schedule else { return Ok(()) };
     let newest_first = all(tree)?.into_iter().rev().filter(|snapshot| snapshot.is_automatic);

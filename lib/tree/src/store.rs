@@ -58,11 +58,11 @@ pub(crate) struct Touched {
 pub enum Fate {
     /// It is gone, or never was.
     Dropped,
-    /// It lies aside for a snapshot, with its references to blobs.
+    /// The old row is kept for a snapshot, together with its references to blobs.
     Kept,
 }
 
-/// A row that lies aside.
+/// An old version of a row, which is kept for snapshots.
 pub(crate) struct OldValue {
     /// The tick at which it was replaced.
     pub until: u32,
@@ -142,7 +142,7 @@ impl Tree<'_> {
         }
     }
 
-    /// The same, if the row has been replaced since.
+    /// Like `value_at_tick`, but finds the value only if the row has been replaced or deleted since that tick.
     pub(crate) fn old_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<OldValue>> {
         let from = keys::old(key, u64::from(tick) + 1);
         let old = self.rows.scan(&from[..from.len() - 8], &from, 1)?.pop().filter(|(_, value)| since(value) <= tick);
@@ -178,7 +178,7 @@ impl Tree<'_> {
         self.merge_old(self.tick_of(at)?, prefix, from, max)?.into_iter().take(max).map(version).collect()
     }
 
-    /// The same for stored values, as the snapshot of a tick sees them.
+    /// Like `scan`, but returns the stored values undecoded, as the snapshot of a tick sees them.
     pub fn values_at_tick(&self, tick: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>> {
         Ok(self.merge_old(tick, prefix, from, max)?.into_iter().take(max).collect())
     }
@@ -250,7 +250,8 @@ impl Tree<'_> {
         }
     }
 
-    /// Entries of older rows may be left too, until they are trimmed.
+    /// Whether a row that was written at this tick belongs in the index by write tick. The index may also hold entries
+    /// of older rows until it is trimmed.
     fn is_indexed(&self, since: u32) -> bool {
         (1..since).contains(&self.head.oldest_indexed_snapshot)
     }

@@ -1,7 +1,7 @@
 //! Confines operations to one directory and what lies below it, for exports.
 //!
-//! Each directory that an operation names must be below the root at that moment, or `..` would lead out of one that was moved
-//! away. A file is not checked: whoever has its number has it open.
+//! Each directory that an operation names must be below the root at that moment, or `..` would lead out of one that was
+//! moved away. A file is not checked, because a client that knows its inode number is treated as having it open.
 
 use proto::tree::change::{Caller, Change, Dentry};
 use proto::tree::errno::Errno;

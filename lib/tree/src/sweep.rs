@@ -55,7 +55,7 @@ pub(crate) fn trim_index(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     Ok(true)
 }
 
-/// Of the snapshots that exist.
+/// The ticks of the existing snapshots: those of users, and internal ones.
 struct Ticks {
     named: BTreeSet<u32>,
     internal: BTreeSet<u32>,
@@ -68,7 +68,8 @@ impl Ticks {
     }
 }
 
-/// Drops a row or its count, as far as no snapshot needs them. Returns how many blobs of an object it has released.
+/// Deletes an old row if no snapshot sees it, or stops counting its bytes if no user's snapshot does. Returns how many
+/// blobs of an object it has released.
 fn sweep_row(tree: &mut Tree<'_>, ticks: &Ticks, entry: &Version<OldRow>) -> Result<usize> {
     let (until, key) = keys::parse_by_tick(&entry.key);
     let is_seen = |by: &BTreeSet<u32>| by.range(entry.since..until).next().is_some();

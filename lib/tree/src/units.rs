@@ -17,7 +17,8 @@ use crate::store::{LIVE, Touched, Tree};
 use crate::valid_names;
 use crate::{directory, keys, mode};
 
-/// No pages of a larger directory are cached: one listing would push everything else out.
+/// Mounts cache no listing of a directory with more entries than this, because one such listing would evict everything
+/// else.
 const PAGED_ENTRIES_MAX: u64 = 10_000;
 
 /// Whether a name can be in a directory's unit.

@@ -34,7 +34,8 @@ pub(crate) fn get(tree: &Tree<'_>, inode: &Inode, name: &[u8]) -> Result<Option<
     Ok(tree.get::<XattrRow>(inode.at(), &key_of(inode, name))?.map(|row| row.value))
 }
 
-/// Those that have rows of their own, which the ones in [`security`] have not.
+/// The names of the inode's extended attributes that have rows of their own. That excludes those in [`security`], which
+/// are stored in the inode.
 pub(crate) fn names(tree: &Tree<'_>, inode: &Inode) -> Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
     let mut listed_bytes = 0;

@@ -54,7 +54,7 @@ pub fn crc64(bytes: &[u8]) -> u64 {
 
 /// Continues a CRC-64/NVME (0 at the start) over `bytes`.
 pub fn crc64_after(crc: u64, bytes: &[u8]) -> u64 {
-    // The register holds the complement.
+    // The internal state of the CRC is the bitwise complement of its value.
     #[cfg(target_arch = "x86_64")]
     if bytes.len() >= 2 * wide::STEP && wide::is_best() {
         // SAFETY: the processor has the instructions.

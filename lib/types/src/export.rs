@@ -1,6 +1,7 @@
 //! The two names of an export: its public id, and its name on the wire, `ID~SECRET`.
 
-/// No name of a volume or bucket has it, and it needs no escape in a URL, an NQN or a shell.
+/// Separates the id from the secret. No name of a volume or bucket contains this character, and it needs no escaping in
+/// a URL, an NQN or a shell.
 const SEPARATOR: char = '~';
 const ID_DIGITS: usize = 16;
 
@@ -22,7 +23,7 @@ pub fn is_wire_name(name: &str) -> bool {
     name.contains(SEPARATOR)
 }
 
-/// What may be logged of a client's name.
+/// The part of a name from a client that may be logged, which is the name without an export's secret.
 pub fn public_part(name: &str) -> &str {
     name.split_once(SEPARATOR).map_or(name, |(id, _)| id)
 }

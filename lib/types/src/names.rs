@@ -36,10 +36,7 @@ pub enum NameError {
 pub struct BucketName(String);
 
 impl BucketName {
-    /// Checks a name.
-    ///
-    /// # Errors
-    /// `NameError::Bucket` with the rule that is broken.
+    /// Checks a bucket name. Fails with `NameError::Bucket`, which names the rule that is broken.
     pub fn new(name: &str) -> Result<BucketName, NameError> {
         let bad = |why| Err(NameError::Bucket { name: name.chars().take(80).collect(), why });
         let bytes = name.as_bytes();
@@ -82,10 +79,7 @@ impl fmt::Display for BucketName {
 pub struct ObjectKey(String);
 
 impl ObjectKey {
-    /// Checks a key.
-    ///
-    /// # Errors
-    /// `NameError::KeyEmpty`, `NameError::KeyTooLong`.
+    /// Checks an object key. Fails if it is empty or too long.
     pub fn new(key: &str) -> Result<ObjectKey, NameError> {
         match key.len() {
             0 => Err(NameError::KeyEmpty),

@@ -9,10 +9,8 @@ pub struct BadPeriod {
     text: String,
 }
 
-/// Returns seconds.
-///
-/// # Errors
-/// Empty, fractional, without a unit or beyond 64 bits.
+/// Parses a period and returns it in seconds. Fails if the text is empty, has a fraction or no unit, or if the result
+/// does not fit in 64 bits.
 pub fn parse_period(text: &str) -> Result<u64, BadPeriod> {
     let seconds_of = |part: &str| {
         let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];

@@ -48,7 +48,8 @@ impl Redundancy {
     pub fn is_supported(self) -> bool {
         match self {
             Redundancy::Copies(copies) => (1..=COPIES_MAX).contains(&copies),
-            // Small data of the policy becomes parity + 1 copies, so parity is bounded by that as well.
+            // With erasure coding, small data is first stored as parity + 1 copies, so the limit on copies also limits
+            // the parity.
             Redundancy::Erasure { data, parity } => {
                 data >= 1 && (1..COPIES_MAX).contains(&parity) && data.saturating_add(parity) <= SHARDS_MAX
             }
@@ -99,7 +100,8 @@ impl Redundancy {
         acked + answered >= self.shards() + self.needed()
     }
 
-    /// What small data of this policy is stored as: copies that survive as many losses, and stripes later.
+    /// The chunk policy for small data under this redundancy: it is written as copies that survive the same number of
+    /// losses, and is transcoded to stripes later.
     pub fn small(self) -> ChunkPolicy {
         match self {
             Redundancy::Copies(_) => self.into(),

@@ -9,10 +9,8 @@ pub struct BadSize {
     text: String,
 }
 
-/// Reads `123`, `4k`, `1M`, `5G`, `2T` (also `4KiB`, `1MiB`); returns bytes.
-///
-/// # Errors
-/// Empty, negative, fractional, unknown unit or beyond 64 bits.
+/// Parses `123`, `4k`, `1M`, `5G` or `2T` (also `4KiB`, `1MiB`) and returns bytes. Fails if the text is empty,
+/// negative, has a fraction or an unknown unit, or if the result does not fit in 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, BadSize> {
     let bad = || BadSize { text: text.to_owned() };
     let trimmed = text.trim();

@@ -24,10 +24,7 @@ pub struct VolumeNameError {
 pub struct VolumeName(String);
 
 impl VolumeName {
-    /// Checks a name.
-    ///
-    /// # Errors
-    /// The rule that is broken.
+    /// Checks a volume name. The error names the rule that is broken.
     pub fn new(name: &str) -> Result<VolumeName, VolumeNameError> {
         let bad = |why| Err(VolumeNameError { name: name.chars().take(80).collect(), why });
         let bytes = name.as_bytes();

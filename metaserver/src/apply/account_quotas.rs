@@ -20,7 +20,7 @@ use crate::store::StoreFault;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fit {
     Within,
-    /// It has grown what is now above the limit.
+    /// The change has increased the usage, and the usage is now above the limit.
     Beyond,
 }
 
@@ -46,7 +46,8 @@ pub(super) fn change_other(txn: &mut Txn<'_>, account: &str, before: u64, after:
     })
 }
 
-/// The same for a volume by its name. It refuses growth beyond the quota.
+/// Counts that a volume takes `after` bytes instead of `before` in its account's quota. Refuses growth beyond the
+/// quota.
 pub(super) fn charge_volume(txn: &mut Txn<'_>, volume: &str, before: u64, after: u64) -> Applied {
     let account = account_of(volume);
     let left_bytes = of_owner(txn, account)?.map_or(0, OwnerQuota::left_bytes);
@@ -69,7 +70,8 @@ pub(super) fn move_volume(txn: &mut Txn<'_>, row: &VolumeRow, new_name: &str) ->
     charge_volume(txn, new_name, 0, row.charged_bytes())
 }
 
-/// No write to a volume fails on a quota, so its snapshots can take an account over it. It then gets no more of them.
+/// Refuses a new snapshot of a volume while its account is over quota. Writes to a volume never fail on a quota, so
+/// existing snapshots can push the account over it.
 pub(super) fn admit_snapshot(txn: &Txn<'_>, volume: &str) -> Applied {
     let account = account_of(volume);
     if of_owner(txn, account)?.is_some_and(OwnerQuota::is_exceeded) {

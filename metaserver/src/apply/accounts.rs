@@ -15,7 +15,7 @@ use crate::store::StoreFault;
 /// A page ends with the entity that takes it past either limit.
 const PAGE_ENTITIES: usize = 256;
 const PAGE_BYTES: usize = 2 << 20;
-/// Rows of expired sessions that go when one more session is revoked.
+/// Each revocation of a console session also deletes up to this many rows of sessions that have expired.
 const EXPIRED_AT_ONCE: usize = 4;
 
 pub(super) fn change(txn: &mut Txn<'_>, body: &ChangeAccount) -> Applied {

@@ -1,4 +1,4 @@
-//! Finds a bucket by its number, and those that no name finds yet.
+//! Finds a bucket by its number, and lists unfinished buckets that cannot be found by name yet.
 
 use proto::keys;
 use proto::remote::rows::RestoreRow;
@@ -15,7 +15,7 @@ pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>,
     }
 }
 
-/// One for each remote at most.
+/// The buckets that are being restored from backups. There is at most one for each remote.
 pub(crate) fn being_restored(txn: &Txn<'_>) -> Result<Vec<BucketRow>, StoreFault> {
     Ok(txn.table::<RestoreRow>(keys::table::RESTORE)?.into_iter().filter_map(|row| row.bucket).collect())
 }

@@ -76,8 +76,8 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         BucketRows { history, enforces_quotas: true, ..BucketRows::load(txn, env, bucket)? }.run(step)
     }
 
-    /// The same for a bucket that no request reaches: a clone or restore that is being filled, or one that is being purged. No quota
-    /// refuses that, and nothing is kept for snapshots.
+    /// Like `change`, for a bucket that no request can reach: a clone or restore that is being filled, or a bucket that
+    /// is being purged. Quotas are not enforced, and nothing is kept for snapshots.
     pub fn change_unreachable<T>(
         txn: &'a mut Txn<'store>,
         env: &'a Env,
@@ -87,7 +87,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         BucketRows::load(txn, env, bucket)?.run(step)
     }
 
-    /// The same for rows that a standby takes over from the primary, or from its own history. No quota refuses that.
+    /// Like `change`, for rows that a standby copies from the primary or from its own history. Quotas are not enforced.
     pub fn change_mirrored<T>(
         txn: &'a mut Txn<'store>,
         env: &'a Env,
@@ -163,7 +163,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         self.discard(version)
     }
 
-    /// The same whatever its lock says, for a clone that was never complete.
+    /// Removes a version for good, ignoring its object lock. This is for a clone that was never completed.
     pub fn discard(&mut self, version: &StoredVersion) -> Result<usize, Stop> {
         let fate = self.take_out(version)?;
         self.held_bytes += self.history.count_removed(self.txn, self.env, &version.place, &version.row)?;
@@ -203,7 +203,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         self.releases.release(self.txn, self.env, &part.body)
     }
 
-    /// Where the first count goes on; `None` once it is complete.
+    /// The key at which the initial count of the bucket's usage resumes; `None` once that count is complete.
     pub fn uncounted_from(&self) -> Option<Vec<u8>> {
         (!self.totals.is_counted).then(|| self.totals.counted_upto.to_vec())
     }

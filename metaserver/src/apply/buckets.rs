@@ -79,12 +79,12 @@ pub(super) fn next_number(txn: &mut Txn<'_>, env: &Env) -> Result<u64, StoreFaul
     Ok((u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?)
 }
 
-/// By a bucket, or by one that is being filled.
+/// Whether the name belongs to a bucket, or is reserved by a clone or restore that is being filled.
 pub(super) fn is_name_taken(txn: &Txn<'_>, name: &str) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::bucket(name))?.is_some() || is_name_reserved(txn, name)?)
 }
 
-/// By a clone or a restore that is being filled.
+/// Whether a clone or a restore that is still being filled has reserved the name.
 pub(super) fn is_name_reserved(txn: &Txn<'_>, name: &str) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::clone(name))?.is_some() || being_restored(txn)?.iter().any(|bucket| bucket.name == name))
 }
@@ -172,7 +172,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         if status.usage.files + status.usage.directories > 0 || !status.snapshots.is_empty() {
             return refuse(Refusal::BucketNotEmpty, "bucket holds files or snapshots");
         }
-        // Orphans and unfinished uploads may be left.
+        // The tree may still have orphans and unfinished uploads, so it goes to the trash to be purged.
         give_up(txn, env, row);
         return Ok(());
     }
@@ -182,7 +182,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
             let why = format!("The bucket has snapshots. List them with: bixi bucket snapshots {}", row.name);
             return refuse(Refusal::BucketState, why);
         }
-        // Rows of deleted snapshots may be left.
+        // The bucket may still have rows of deleted snapshots, so it goes to the trash to be purged.
         give_up(txn, env, row);
         return Ok(());
     }

@@ -42,7 +42,8 @@ struct Recount<'a> {
     state: &'a dyn FrozenState,
     /// Names the objects whose blobs are missing. That takes a random read for each, so only a second pass does it.
     looks_up_blobs: bool,
-    /// The sum of hashes; 0 in the end.
+    /// The hashes of all references to blobs, minus those that the blobs' counts account for. It is 0 at the end if the
+    /// counts are right.
     balance: u64,
     /// A standby has a diff half applied, in which parts may lack their upload.
     has_half_received: bool,
@@ -176,7 +177,8 @@ impl Recount<'_> {
             }
             Ok(())
         })?;
-        // A tree's own check counts its orphans too.
+        // Only flat buckets are compared here. A tree's stored count includes its orphans, and is verified by the
+        // tree's own check.
         if let Some(stored) = stored_bytes.filter(|stored| bucket.has_history && *stored != counted_bytes) {
             self.problem(format!(
                 "bucket {} counts {stored} bytes in snapshots, but they hold {counted_bytes}",

@@ -63,7 +63,7 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
         }
         let mut shards = Vec::new();
         for (index, disk) in planned.disks.iter().enumerate() {
-            // It may have been drained since the leader chose it.
+            // A disk may have been drained since the leader chose it for this grant.
             let is_strict = env.level >= level::NO_GRANT_ON_DRAINED;
             if !(if is_strict { takes_shards(txn, *disk)? } else { in_use(txn, *disk)? }) {
                 return refuse(Refusal::Disk, format!("disk {} takes no new shards", DiskId(*disk)));
@@ -138,7 +138,8 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
         if good { kept.push(shard) } else { dropped.push(shard) }
     }
     if kept.len() < policy.needed() {
-        // Nothing can be read from it. That is harmless only if nothing refers to it; later commits are beyond its end.
+        // Too few shards are left to read the chunk. It may be sealed empty only if nothing refers to it. Any later
+        // commit is then refused, because it lies beyond the sealed length.
         if env.level < level::EMPTY_SEALS || body.len > 0 || row.live_bytes > 0 {
             return refuse(Refusal::Chunk, "fewer shards than a read needs");
         }
@@ -286,7 +287,7 @@ pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied<Chunk
         return refuse(Refusal::Chunk, "that move is not pending");
     };
     for shard in pending.shards.iter().filter(|_| body.commit) {
-        // Committing would delete the source of a copy that is gone.
+        // If a target disk was lost, the commit would delete the old shard although its replacement is gone.
         if !in_use(txn, shard.disk)? {
             return refuse(Refusal::Chunk, "a disk of that move was lost meanwhile");
         }
@@ -331,7 +332,7 @@ pub(super) fn mark_absent(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
     change_shards(txn, body, |shard| if shard.bad { shard } else { ShardRow { bad: true, is_absent: true, ..shard } })
 }
 
-/// Absent shards that their disk has shown count again.
+/// Marks absent shards as good again, after their disk has returned and reported them.
 pub(super) fn mark_present(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
     if !in_use(txn, body.disk)? {
         return refuse(Refusal::Disk, "the disk is not in use");
@@ -339,7 +340,7 @@ pub(super) fn mark_present(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
     change_shards(txn, body, |shard| ShardRow { bad: shard.bad && !shard.is_absent, is_absent: false, ..shard })
 }
 
-/// Leaves out shards that have been replaced.
+/// Applies `changed` to each listed shard in its chunk's row. Shards that have been replaced meanwhile are skipped.
 fn change_shards(txn: &mut Txn<'_>, body: &DiskShards, changed: impl Fn(ShardRow) -> ShardRow) -> Applied {
     for name in &body.shards {
         let Some(mut row) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(name.chunk)))? else { continue };

@@ -66,7 +66,8 @@ pub(super) fn begin_from(
         created_ms: env.now_ms,
         kind: source.kind,
         inherited_origin: Some(source.origin()),
-        // The source may have versions that the other site has numbered.
+        // The clone of a mirrored bucket gets a higher epoch, so that its new version numbers are above those that the
+        // other site may have given out.
         epoch: if source.epoch == 0 { 0 } else { source.epoch + 1 },
         is_of_drill: drill.is_some(),
         real_name: drill.and_then(|_| drill_names::to_record(&source.name, &body.name)),

@@ -43,7 +43,7 @@ pub(crate) struct Env {
 }
 
 impl Env {
-    /// The same for the partition of a bucket or volume.
+    /// A copy of this environment, switched to the partition of the bucket or volume with this number.
     pub fn in_partition_of(&self, number: u64) -> Env {
         Env { partition: proto::keys::partition_of(number), ..*self }
     }

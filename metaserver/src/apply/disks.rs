@@ -153,7 +153,7 @@ pub(super) fn set_rebuild_delay(txn: &mut Txn<'_>, cluster: ClusterRow, body: &S
     Ok(())
 }
 
-/// Does without a disk until it returns. Its chunks keep their shards there, which later commands mark as absent.
+/// Gives a disk up until it returns. Chunks keep listing their shards on it, and later commands mark those as absent.
 pub(super) fn give_up(txn: &mut Txn<'_>, body: &NamedDisk) -> Applied {
     change_each(txn, &[body.disk], |row| {
         row.set_state(DiskState::Lost);
@@ -202,7 +202,7 @@ pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied
     Ok(())
 }
 
-/// Reads all chunks of the disk.
+/// Says why a disk cannot be removed yet; `None` if it is fully drained. This reads the rows of all the disk's chunks.
 pub(crate) fn why_not_drained(txn: &Txn<'_>, disk: u64, row: &DiskRow) -> Result<Option<String>, StoreFault> {
     let mut needed = 0;
     for (key, _) in txn.scan_prefix(&keys::disk_chunks(DiskId(disk)), usize::MAX)? {
@@ -254,7 +254,7 @@ fn drop_some(txn: &mut Txn<'_>, disk: u64, from: ChunkId, most: usize) -> Result
         let Some(chunk) = keys::last_u64(key) else { continue };
         super::chunks::drop_disk(txn, ChunkId(chunk), disk)?;
     }
-    // Nothing there needs deleting any more.
+    // The disk is lost, so its pending shard deletions are dropped too.
     let deletes = txn.scan_prefix(&keys::deletes(DiskId(disk)), most - chunks.len())?;
     let count = (chunks.len() + deletes.len()) as u64;
     deletes.into_iter().for_each(|(key, _)| txn.delete(key));

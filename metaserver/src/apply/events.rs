@@ -111,7 +111,7 @@ fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'
         Some(ObjectEvent { kind, bucket: *bucket, key, version: *version })
     };
     match command.body.as_ref()? {
-        // An imported version is no news.
+        // A version that is imported by a migration causes no event.
         Body::PutObject(PutObject { conditions, .. })
         | Body::CompleteUpload(CompleteUpload { conditions, .. })
         | Body::DeleteObject(DeleteObject { conditions, .. })

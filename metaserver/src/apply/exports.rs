@@ -90,7 +90,8 @@ fn require_directory(txn: &mut Txn<'_>, env: &Env, bucket: u64, inode: u64) -> A
     trees::run(txn, env, bucket, |tree| Ok(tree::subtree::path_of(tree, inode)?.map(drop).ok_or(Errno::NotFound)?))
 }
 
-/// It can be repeated. The outcome has the volume's row, so that its owner is woken.
+/// Deletes an export. The command may be repeated. The outcome includes the volume's row, so that the volume's owner is
+/// notified.
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, NamedExport { id }: &NamedExport) -> Applied<Outcome> {
     let row = numbered(txn, *id)?;
     erase(txn, &row);
@@ -98,7 +99,8 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, NamedExport { id }: &NamedExp
     let mut volume = volume_rows::numbered(txn, env, target.volume)?;
     volume.exports.retain(|other| other != id);
     volume.closing_exports.retain(|other| other != id);
-    // A clean detach follows the last write, and a recovery of the metadata has fenced the owners of its time.
+    // No write can be running after a clean detach. Nor can one if the volume is held back, since the recovery of the
+    // metadata has fenced its owner.
     let may_be_written = volume.has_owner() || volume.epoch > 0 && !volume.clean;
     if target.snapshot == 0 && may_be_written && !volume.is_held_back {
         volume.closing_exports.push(*id);

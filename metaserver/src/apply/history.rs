@@ -14,9 +14,10 @@ use super::txn::Txn;
 /// Where the changes of a bucket's rows go.
 #[derive(Clone, Copy)]
 pub(super) enum History {
-    /// Straight to their tables.
+    /// The bucket keeps no history, so rows are written directly to their tables.
     Off,
-    /// Past the snapshots of the bucket with this number.
+    /// Rows are written through the snapshot code of the bucket with this number, which keeps the old rows that
+    /// snapshots see.
     Of(u64),
 }
 

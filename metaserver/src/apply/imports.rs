@@ -80,7 +80,8 @@ pub(super) fn note_delete(
     Ok(())
 }
 
-/// The same for a version that a lifecycle rule removes. Nothing older may take the place of a latest one.
+/// Like `note_delete`, for a version that a lifecycle rule removes. If it was the latest version, the tombstone covers
+/// the whole key, so that no older version is imported in its place.
 pub(super) fn note_expiry(rows: &mut BucketRows<'_, '_>, key: &str, version: &StoredVersion) -> Applied {
     if rows.env.level < level::SAFE_IMPORTS {
         return Ok(());
@@ -105,7 +106,8 @@ fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
     let Some(null) = versions::find(rows.txn, bucket, key, NULL)?.filter(|null| null.row.version == 0) else {
         return Ok(());
     };
-    // Below level 13 imports were put above it. Clients have seen that order, so it stays.
+    // Below feature level 13, imported versions were ordered above the unversioned object. If the key has such imports,
+    // that order stays, because clients have seen it.
     let older = versions::older(rows.txn, bucket, key, IMPORTED_BELOW, 1)?.pop();
     if !versions::current(rows.txn, bucket, key)?.iter().chain(&older).any(|other| is_imported(other.row.version)) {
         rows.rewrite(null, |null| (null.row.version, null.row.is_suspended) = (IMPORTED_BELOW, true))?;

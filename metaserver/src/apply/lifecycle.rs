@@ -59,7 +59,8 @@ impl ActiveRules {
         if !class::number(&row.meta.storage_class).is_some_and(is_remote) {
             return Ok(true);
         }
-        // The worker of the remote brings back what lies only there. It rewrites nothing that is here.
+        // The remote's worker fetches blobs that lie only in the remote, but does not rewrite local ones. So the
+        // transition must rewrite the object if any of its blobs has local extents.
         for part in &row.body.blobs {
             let blob = txn.get::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(part.blob)))?;
             if blob.is_some_and(|blob| !blob.extents.is_empty()) {

@@ -57,7 +57,8 @@ pub(super) fn updated(
     Ok(Some(lock))
 }
 
-/// Refuses while the bucket may hold a locked version. It can refuse too long, never too briefly.
+/// Refuses while the bucket may hold a locked version. The check is conservative: it may still refuse after the last
+/// lock has ended, but never passes before.
 pub(super) fn require_none(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
     let totals: UsageRow = txn.get(&keys::usage(bucket))?.unwrap_or_default();
     if totals.holds > 0 || env.clock_ms < totals.locked_until_clock_ms {

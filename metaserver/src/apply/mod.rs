@@ -72,11 +72,8 @@ const OUTSTANDING_MAX: u64 = 1024;
 /// The cluster clock is stored when it has advanced by this much.
 const CLOCK_STEP_MS: u64 = 1000;
 
-/// Applies one command. The changes are in `txn`; a refusal changes nothing but that its outcome
-/// is remembered.
-///
-/// # Errors
-/// Only when the store is damaged.
+/// Applies one command and leaves its changes in `txn`. A refused command changes nothing, except that its outcome is
+/// remembered. Fails only if the store is damaged.
 pub fn apply(txn: &mut Txn<'_>, command: &Command) -> Result<Outcome, StoreFault> {
     let env = Env {
         partition: Partition(command.partition as u16),
@@ -135,7 +132,8 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
         txn.put(session_key, &session);
     }
     let outcome = attempt(txn, env, command)?;
-    // The leader proposes it again after the recall.
+    // A refusal for units that were not recalled is not remembered, because the leader proposes the command again after
+    // recalling them.
     if outcome.to_recall.is_none() {
         txn.put(outcome_key, &OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&*outcome)) });
     }
@@ -169,8 +167,8 @@ fn attempt(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outco
     }
 }
 
-/// The hash of what a command does: its body and partition, not its time. Nor a volume's key: each leader that is
-/// asked draws another one, and a command that is sent again is still the same.
+/// The hash by which a retry of a command is recognised. It covers the body and the partition, but not the time. It
+/// also leaves out a new volume's key, because each leader that receives the command generates a different one.
 fn body_hash(command: &Command) -> u64 {
     let hash = |body: &Body| proto::command_checksum::of(command.partition, Some(body));
     match &command.body {

@@ -20,7 +20,7 @@ use super::txn::{Row, Txn};
 use super::{sessions, trees};
 use crate::store::{StateStore, StoreFault};
 
-/// Each recovery gets a range of so many numbers. Operators type the numbers of disks.
+/// Each recovery skips this many numbers. The step for disks is small, because operators have to type disk numbers.
 const NUMBER_STEP: u64 = 1 << 40;
 const DISK_STEP: u64 = 100_000;
 const INODE_STEP: u64 = 1 << 32;

@@ -79,7 +79,7 @@ fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Resul
     Ok(())
 }
 
-/// The caller stores the extents in the blob's row.
+/// Records a reference from the blob to each of its new extents. The caller stores the extents in the blob's row.
 pub(super) fn refer_all(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Result<(), Stop> {
     if !new.inline.is_empty() || new.extents.len() > EXTENTS_MAX {
         return refuse(Refusal::Malformed, "both inline bytes and extents, or too many");
@@ -100,7 +100,7 @@ pub(super) fn refer_all(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBod
     new.extents.iter().try_for_each(|extent| refer(txn, env, blob, extent))
 }
 
-/// The caller has taken the extents out of the blob's row.
+/// Removes the blob's references to these extents. The caller has already taken them out of the blob's row.
 pub(super) fn unrefer_all(txn: &mut Txn<'_>, blob: BlobId, extents: &[ExtentRow]) -> Result<(), Stop> {
     extents.iter().try_for_each(|extent| unrefer(txn, blob, extent))
 }
@@ -218,7 +218,8 @@ pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64
         txn.delete(reference(extent, blob));
         txn.put_bytes(reference(extent, new), Vec::new());
     }
-    // It may be the tail of an extent that was cut, which has no reference yet.
+    // The first extent of the right half may be the tail of an extent that was cut in two, which has no reference row
+    // yet.
     if let Some(first) = right.first() {
         txn.put_bytes(reference(first, blobs[1]), Vec::new());
     }

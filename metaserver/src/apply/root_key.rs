@@ -19,7 +19,8 @@ pub(super) fn begin_to_use(txn: &mut Txn<'_>, cluster: ClusterRow, body: &UseRoo
     Ok(())
 }
 
-/// A command that the leader prepared just before the root key changed brings a key of the earlier one.
+/// Requests another round of rewrapping if a command stores a key that an earlier root key wraps. That happens when the
+/// leader prepared the command just before the root key changed.
 pub(super) fn note_new_key(txn: &mut Txn<'_>, cluster: &ClusterRow, root: Option<&[u8]>) {
     if !cluster.root_key.is_empty() && root.is_some_and(|root| *root != cluster.root_key) {
         begin_round(txn, cluster.clone());

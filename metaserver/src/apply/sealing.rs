@@ -32,7 +32,8 @@ pub(super) fn reseal(txn: &mut Txn<'_>, body: &ResealSecrets) -> Applied {
             continue;
         }
         txn.put_bytes(row.key.clone(), row.value.clone());
-        // Gateways would otherwise write the entity back as they have cached it.
+        // The account's generation is raised, because gateways would otherwise write back their cached entity with the
+        // old sealed secret.
         if let Some(account) = keys::account_of_entity(&row.key).filter(|_| row.key[0] == table::ENTITY)
             && let Some(old) = txn.get::<AccountRow>(&keys::account(account))?
         {

@@ -37,7 +37,8 @@ pub(super) fn end(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {
     }
     row.ended = true;
     txn.put(key, &row);
-    // Those up to the floor are deleted, and stepping over millions of them would take seconds.
+    // The scan starts above the floor. The outcomes below it are already deleted, and skipping millions of deleted rows
+    // would take seconds.
     let first_outcome = keys::outcome(ROOT, session, row.floor + 1);
     for (key, _) in txn.scan_prefix_from(&keys::outcomes(ROOT, session), &first_outcome, usize::MAX)? {
         txn.delete(key);

@@ -62,7 +62,8 @@ pub(super) fn erase(txn: &mut Txn<'_>, bucket: u64) -> Result<(), StoreFault> {
     }
     txn.delete(keys::lifecycle_scan(bucket));
     txn.delete(keys::usage(bucket));
-    // The purge has taken their snapshots. Their workers delete the rest.
+    // Ends the bucket's replication streams. The purge has already deleted their snapshots, and their workers delete
+    // the remaining rows.
     for (key, value) in txn.scan_prefix(&keys::remotes::streams(bucket), usize::MAX)? {
         let stream = StreamRow::from_bytes(&value)?;
         txn.put(
@@ -99,7 +100,8 @@ fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Res
             if bucket.kind() == BucketKind::Tree && rules.iter().any(|rule| !rule.current.is_empty()) {
                 return refuse(Refusal::BucketState, "Lifecycle rules of a tree bucket can only abort uploads.");
             }
-            // Tools that store the same rules every hour must not restart the day that rules with a date wait for.
+            // The lifecycle scan is reset only if the rules have changed. Otherwise a tool that stores the same rules
+            // every hour would keep restarting the day for which rules with a date wait.
             if txn.get_bytes(&keys::setting(bucket.id, kind as u8))?.is_none_or(|old| old != *value) {
                 txn.put(keys::lifecycle_scan(bucket.id), &LifecycleScanRow::default());
             }

@@ -14,9 +14,9 @@ use super::txn::Txn;
 use super::volume_rows::{named, numbered, owned, save};
 use super::{account_quotas, snapshots};
 
-/// A request gives way to another after this long.
+/// A pending snapshot request may be replaced by a new one after this time.
 const REQUEST_LIFE_MS: u64 = 4000;
-/// Nobody comes for a request's snapshot after this long.
+/// The snapshot of a request is released if its sender has not claimed it within this time.
 const ABANDONED_MS: u64 = 300_000;
 
 pub(super) fn apply(txn: &mut Txn<'_>, env: &Env, body: &RequestSnapshots) -> Applied {
@@ -156,7 +156,8 @@ fn freeze(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, sequence: u64) -> A
     Ok(snapshot)
 }
 
-/// A volume without clients has completed no write for as long as its epoch is the same.
+/// Tells a volume that all members of its group have their snapshots. A volume without clients is confirmed at once if
+/// its epoch is unchanged, because it cannot have completed a write.
 fn release(row: &mut VolumeRow, id: u64) -> Applied {
     let epoch = row.epoch;
     let request = request_of(row, id)?;

@@ -211,7 +211,7 @@ pub(super) fn drop_chunk(
 ) -> Result<(), Stop> {
     let key = keys::volume_chunk(volume, chunk);
     let row = chunk_row(txn, chunk.0)?;
-    // It was taken ahead and never used.
+    // Such a chunk was allocated in advance and never written.
     let is_empty = row.state() != ChunkState::Open && row.sealed_len == 0;
     let snapshots = if is_empty && env.level >= level::IDLE_MAINTENANCE { &[] } else { snapshots };
     match txn.get::<VolumeChunkRow>(&key)? {
@@ -224,7 +224,8 @@ pub(super) fn drop_chunk(
     }
 }
 
-/// A pass that is under way goes on to its end: snapshots may go more often than one ends.
+/// Schedules a sweep of the volume's chunks. A running pass is finished and then repeated, not restarted, because
+/// snapshots may be deleted faster than a pass completes.
 fn has_to_sweep(txn: &mut Txn<'_>, env: &Env, volume: u64) -> Applied {
     let key = keys::sweep(keys::partition_of(volume), volume);
     let running = txn.get::<SweepRow>(&key)?.filter(|row| row.after > 0 && env.level >= level::SITES);
@@ -251,7 +252,8 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
     Ok((row, snapshot))
 }
 
-/// What a deleted snapshot held may be its predecessor's too, and counts there until that is measured again.
+/// Adds the held bytes of a deleted snapshot to its predecessor, which may hold the same data. They count there until
+/// the predecessor is measured again.
 fn pass_held_back(txn: &mut Txn<'_>, row: &mut VolumeRow, deleted: &SnapshotRow) -> Applied {
     let Some(Held { bytes, .. }) = deleted.held else { return Ok(()) };
     count_held(txn, row, bytes, 0)?;
@@ -266,7 +268,8 @@ fn pass_held_back(txn: &mut Txn<'_>, row: &mut VolumeRow, deleted: &SnapshotRow)
     count_held(txn, row, before, held.bytes)
 }
 
-/// The same for a nameless snapshot that has lost its last clone. If its volume is deleted, the sweep counts again.
+/// Calls `pass_held_back` for a hidden snapshot that has lost its last clone. If its volume is deleted, the sweep
+/// recounts the bytes instead.
 fn release_base(txn: &mut Txn<'_>, env: &Env, volume: u64, deleted: &SnapshotRow) -> Applied {
     let in_trash = keys::trashed_volume(env.partition, volume);
     if let Some(mut trashed) = txn.get::<TrashedVolumeRow>(&in_trash)? {
@@ -291,7 +294,7 @@ pub(super) fn count_bases(txn: &mut Txn<'_>, row: &mut VolumeRow, limit_bytes: u
     if before == bytes.min(limit_bytes) { Ok(()) } else { count_held(txn, row, before, bytes.min(limit_bytes)) }
 }
 
-/// The volume's revision stays, since its owner has no use for this.
+/// Stores how many bytes a snapshot holds. The volume's revision is not raised, since its owner does not need to know.
 pub(super) fn note_held(txn: &mut Txn<'_>, env: &Env, body: &NoteHeldBytes) -> Applied {
     let mut row = numbered(txn, env, body.volume)?;
     let key = keys::snapshot(body.volume, body.snapshot);
@@ -422,7 +425,7 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
 
 /// Gives a volume the index and the size of a snapshot, and saves its row. The caller says where its journal goes on.
 pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snapshot: &SnapshotRow) -> Applied {
-    // What the snapshot needs, the volume needs again.
+    // Dropped chunks that the snapshot needs become part of the volume's own index again.
     for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id), usize::MAX)? {
         let taken = VolumeChunkRow::from_bytes(&value)?;
         if taken.is_dropped() && snapshot.needs(&taken) {

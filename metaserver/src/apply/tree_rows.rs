@@ -106,7 +106,8 @@ impl Rows for TreeRows<'_, '_> {
     fn charge_owner(&mut self, bytes: i64) -> tree::rows::Result<()> {
         if let Some(bucket) = bucket_lookup::by_number(self.txn, self.bucket)? {
             let (before, after) = if bytes < 0 { (bytes.unsigned_abs(), 0) } else { (0, bytes.unsigned_abs()) };
-            // The tree has refused what must not pass the quota.
+            // The result is not checked, because the tree has already refused any change that must not exceed the
+            // quota.
             account_quotas::change_other(self.txn, &bucket.owner, before, after)?;
         }
         Ok(())
@@ -129,7 +130,7 @@ impl Rows for TreeRows<'_, '_> {
     }
 
     fn release_blob_of_object(&mut self, blob: u64) -> tree::rows::Result<()> {
-        // A dry run has no feature level, and must be bounded too.
+        // The level is fixed here because a dry run has none, and its releases must be bounded too.
         let env = &Env { level: level::BUCKET_SNAPSHOTS, ..*self.env };
         Ok(self.releases.release_or_queue(self.txn, env, BlobId(blob)).map(drop)?)
     }

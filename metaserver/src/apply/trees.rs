@@ -35,7 +35,7 @@ pub fn inspect<T>(
     inspect_in(&mut Txn::new(store), bucket, now_ms, read)
 }
 
-/// The same in a transaction that the caller discards.
+/// Like `inspect`, but runs in the caller's transaction, which the caller must discard.
 pub(crate) fn inspect_in<T>(
     txn: &mut Txn<'_>,
     bucket: u64,
@@ -114,7 +114,7 @@ pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> 
     let Some(last) = body.changes.last().filter(|_| body.queue != 0) else {
         return refuse(Refusal::Malformed, "no queue or no changes");
     };
-    // The sender has followed these changes already.
+    // The sending mount has already applied these changes to its cache, so the outcome need not describe them.
     txn.changed_units.wants_updates = false;
     let checks_counters = !txn.injected(InjectedBug::QueuedCountersUnchecked);
     if !run(txn, env, body.bucket, |tree| queued::was_applied(tree, body.queue, last))? {

@@ -65,7 +65,7 @@ impl<'a> Txn<'a> {
         self.read_units.as_ref().inspect(|units| _ = units.borrow_mut().insert(unit));
     }
 
-    /// Ascending.
+    /// Takes the units that were read so far, in ascending order.
     pub(crate) fn take_read_units(&self) -> Vec<u64> {
         self.read_units.iter().flat_map(RefCell::take).collect()
     }
@@ -117,10 +117,7 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Runs a step that leaves no change behind when it fails.
-    ///
-    /// # Errors
-    /// The step's own.
+    /// Runs a step. If it fails, its changes are undone and its error is returned.
     pub fn all_or_nothing<T, E>(&mut self, step: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
         assert!(self.undo.is_none(), "steps do not nest");
         self.undo = Some(Vec::new());

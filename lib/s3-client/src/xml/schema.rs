@@ -40,7 +40,8 @@ impl Element {
         self.read(name, |text| text.to_ascii_lowercase().parse().ok())
     }
 
-    /// Gives each child that lacks one an id in an element of this name. The same document gets the same ids.
+    /// Adds a generated id, as an element named `id`, to each child that has none. The same document always gets the
+    /// same ids.
     pub fn name_children(&mut self, id: &str) {
         for (index, rule) in self.children.iter_mut().enumerate() {
             rule.children.retain(|child| child.name != id || !child.text.is_empty());
@@ -58,7 +59,7 @@ impl Element {
         document.finish(&self.name)
     }
 
-    /// The reader has bounded the depth.
+    /// Writes the element recursively. That is safe because the reader has limited the depth of the document.
     fn write(&self, document: &mut Writer) {
         if self.children.is_empty() {
             document.text(&self.name, &self.text);

@@ -50,7 +50,8 @@ impl Writer {
         self
     }
 
-    /// Keeps every character, also where only [`crate::xml::read`] can read it.
+    /// Makes the writer keep characters that XML 1.0 cannot represent, as character references. Only
+    /// [`crate::xml::read`] accepts such a document.
     pub fn exact(mut self) -> Writer {
         self.is_exact = true;
         self

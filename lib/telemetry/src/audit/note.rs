@@ -7,7 +7,7 @@ use http::request::Parts;
 
 /// Longer values are cut. A bucket's name with the longest object key fits.
 const VALUE_LEN_MAX: usize = 1_100;
-/// The most values of one detail: the keys of a DeleteObjects.
+/// The largest number of values in one detail. It is enough for the keys of a DeleteObjects request.
 const VALUES_MAX: usize = 1_000;
 
 /// A handle on the record; it does nothing when no audit log is kept. It travels in the request's extensions, which

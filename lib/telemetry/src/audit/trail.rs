@@ -127,7 +127,7 @@ impl PendingRecord {
         body.chain(stream::once(self.finish(status)).flat_map(|()| stream::empty()))
     }
 
-    /// Leaves no record.
+    /// Drops the pending record without writing it to the audit log.
     pub fn discard(mut self) {
         self.note = AuditNote::default();
     }

@@ -43,7 +43,8 @@ impl Anchor {
     }
 
     fn new(sequence: u64, hash: &str) -> Option<Anchor> {
-        // No real log gets this long, and the numbers after it cannot overflow.
+        // Refuses a sequence number above `i64::MAX`. No real log gets that long, and the limit keeps later increments
+        // from overflowing.
         i64::try_from(sequence).ok()?;
         Some(Anchor { sequence, hash: hex_decode(hash)?.try_into().ok()? })
     }

@@ -25,7 +25,8 @@ use crate::audit::trail::Trail;
 
 const LAST_FLUSH: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
-/// The pause after a batch, in which the next one grows. It bounds the flushes a second.
+/// The pause after writing a batch, during which records collect for the next one. It limits the number of flushes per
+/// second.
 const GATHER: Duration = Duration::from_millis(1);
 
 /// Opens the log, if one is configured, and starts writing the trail's records to it.
@@ -56,7 +57,7 @@ fn record_event(platform: &Platform, trail: &Trail, action: &str) {
 struct AuditWorker {
     platform: Platform,
     trail: Arc<Trail>,
-    /// Absent while the blocking pool has it.
+    /// The log's writer. It is `None` while a call on the blocking pool is using it.
     log: Option<LogWriter>,
     /// Kept until it is durable.
     batch: Vec<AuditRecord>,

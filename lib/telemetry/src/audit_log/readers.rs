@@ -30,7 +30,8 @@ impl LogReaders {
         let permits = Rc::clone(&self.0);
         let (answer, answered) = oneshot::channel();
         platform.blocking_pool().start_thread("audit-read", move || drop(answer.send(read())))?;
-        // A task returns the permit, because the thread goes on if the client disconnects.
+        // A separate task returns the permit when the thread ends, because the thread keeps running even if the client
+        // disconnects.
         permit.forget();
         let task = platform.tasks().spawn(async move {
             let result = answered.await;

@@ -41,7 +41,8 @@ fn verify_once(dir: &Path, anchor: Option<Anchor>) -> io::Result<AuditCheck> {
         let name = segment_path(Path::new(""), *segment);
         for (line, number) in lines(File::open(dir.join(&name))?).zip(1u64..) {
             let line = line?;
-            // The last line may still be under way. The head tells if it was ever complete.
+            // An unfinished last line may still be being written. If it was once complete, the check against the head
+            // file reveals that.
             if !line.ends_with(b"\n") && Some(segment) == files.last() && (line.len() as u64) < LINE_LEN_MAX {
                 break;
             }
@@ -60,7 +61,7 @@ struct ChainWalk {
     expected: u64,
     /// The preceding record, if it was readable.
     previous: Option<Anchor>,
-    /// Records that must still come, each with what vouches for it.
+    /// Records that the rest of the log must contain, each with the name of the source that says so.
     wanted: Vec<(Anchor, &'static str)>,
 }
 

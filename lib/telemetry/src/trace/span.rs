@@ -33,7 +33,8 @@ pub struct RequestSpan {
 }
 
 impl TraceSink {
-    /// Starts a span if the client's `traceparent` is sampled or, without one, if the request is drawn.
+    /// Starts a span if the client's `traceparent` has the sampled flag or, without that header, if the request is
+    /// picked by sampling.
     pub fn begin<B>(&self, platform: &Platform, id: RequestId, request: &Request<B>) -> Option<Box<RequestSpan>> {
         let random = platform.random();
         let now = platform.clock().now();

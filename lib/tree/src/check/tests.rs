@@ -40,7 +40,7 @@ fn orphan_is_unheld_from_the_end_of_its_session_until_it_is_purged() {
 fn loss_of_any_row_of_names_inodes_or_content_is_found() {
     let sound = Sample::build();
     let tables = [keys::INODE, keys::DENTRY, keys::COOKIE, keys::PIECE, keys::LINK, keys::ORPHAN, keys::REMOVAL];
-    // An orphan without its inode is what a purge leaves halfway.
+    // The orphan's inode is skipped, because an orphan without its inode is the normal state of a half-finished purge.
     for key in sound.rows.keys().filter(|key| tables.contains(&key[0]) && **key != keys::of(keys::INODE, &[5])) {
         let mut sample = sound.clone();
         sample.rows.remove(key);

@@ -13,7 +13,7 @@ use std::arch::x86_64::{
 const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
 /// Vectors that are folded side by side.
 const SIDE_BY_SIDE: usize = 8;
-/// Bytes of them.
+/// The bytes that one step of the fold takes in: 32 for each vector.
 pub const STEP: usize = 32 * SIDE_BY_SIDE;
 
 /// x^`power` modulo the polynomial.
@@ -65,7 +65,7 @@ pub fn fold(state: u64, bytes: &[u8]) -> ([u8; 16], &[u8]) {
     let moved = _mm_xor_si128(_mm_clmulepi64_si128::<0x00>(first, by), _mm_clmulepi64_si128::<0x11>(first, by));
     let sum = _mm_xor_si128(moved, _mm256_extracti128_si256::<1>(sum));
     let mut folded = [0; 16];
-    // SAFETY: 16 bytes are there, at any alignment.
+    // SAFETY: `folded` has 16 bytes, and this store needs no alignment.
     unsafe { _mm_storeu_si128(folded.as_mut_ptr().cast(), sum) };
     // A CRC begins with all ones in the register.
     folded[..8].iter_mut().for_each(|byte| *byte = !*byte);
@@ -82,6 +82,6 @@ fn fold_wide(sum: __m256i, by: __m256i) -> __m256i {
 #[target_feature(enable = "avx2")]
 fn load(step: &[u8; STEP], at: usize) -> __m256i {
     let part = &step[32 * at..][..32];
-    // SAFETY: 32 bytes are there, at any alignment.
+    // SAFETY: `part` has 32 bytes, and this load needs no alignment.
     unsafe { _mm256_loadu_si256(part.as_ptr().cast()) }
 }

@@ -179,7 +179,7 @@ fn hold(txn: &mut Txn<'_>, env: &Env, remote: u64, chain: &ChainRow, request: u6
     }
 }
 
-/// The dataset may be in the trash, or gone.
+/// Releases a backup's hold on an internal snapshot. The dataset may be in the trash, or may no longer exist.
 pub(super) fn release(txn: &mut Txn<'_>, env: &Env, remote: u64, id: ChainId, snapshot: u64) -> Applied {
     let env = &env.in_partition_of(id.local);
     if snapshot == 0 {
@@ -194,7 +194,7 @@ pub(super) fn release(txn: &mut Txn<'_>, env: &Env, remote: u64, id: ChainId, sn
         return snapshots::set_pin(txn, env, id.local, snapshot, pin);
     }
     let is_in_trash = txn.get::<TrashRow>(&keys::trash(env.partition, id.local))?.is_some_and(|row| !row.purging);
-    // A purge takes its rows.
+    // If the bucket is being purged or is gone, the purge deletes the snapshot's rows, so nothing is done here.
     if is_in_trash || bucket_lookup::by_number(txn, id.local)?.is_some() {
         TreeRows::new(txn, env, id.local).run(|tree| internal_snapshots::delete(tree, remote, snapshot as u32))?;
     }

@@ -16,7 +16,7 @@ const OPEN_MAX: u64 = 16;
 /// Jobs whose results are kept.
 const ENDED_MAX: u64 = 20;
 
-/// A job that has not begun serves all that ask for the same.
+/// Queues a job for a remote. If an equal job is already queued and has not begun, that one serves this request too.
 pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &JobRow) -> Applied<Registered> {
     let name = &remote.name;
     if asked.kind() != JobKind::Restore && remote.plan.is_none() {
@@ -52,7 +52,7 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
     Ok(Registered { id: number })
 }
 
-/// The worker ends them when it sees that.
+/// Marks the remote's unfinished jobs as cancelled. The worker ends them when it sees the mark.
 pub(super) fn cancel(txn: &mut Txn<'_>, remote: &RemoteRow) -> Applied {
     for number in remote.ended_job + 1..=remote.last_job {
         let job = row(txn, remote.id, number)?;

@@ -88,7 +88,8 @@ pub(super) fn set_plan(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, plan
     Ok(())
 }
 
-/// The worker loses its lease with each page, so that it takes no snapshot behind them.
+/// Finishes one page of ending a backup plan, and removes the plan after the last page. Each page ends the worker's
+/// lease, so that it cannot take new snapshots of datasets that were already cleaned up.
 pub(super) fn end_plan(txn: &mut Txn<'_>, mut remote: RemoteRow, has_more: bool) -> Progress {
     end_lease(&mut remote);
     if !has_more {

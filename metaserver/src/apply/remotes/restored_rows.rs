@@ -51,7 +51,8 @@ fn without_deleted_source(txn: &Txn<'_>, copy: RestoredCopy) -> Applied<Restored
 
 struct RowWriter {
     remote: u64,
-    /// In the order in which they were stored. Those of earlier commands have rows that say so.
+    /// The blobs that are held for the next row, in the order in which they were stored. Those from earlier commands
+    /// are also recorded in rows.
     held: Vec<BlobId>,
     clock_ms: u64,
     copy: Option<RestoredCopy>,

@@ -134,7 +134,8 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, remote: u64, body: &ChangeStr
     Ok(Progress { has_more: false })
 }
 
-/// A tenant does not learn which other remotes there are.
+/// Finds the id of the remote that a replication rule names. The refusal does not reveal to a tenant which other
+/// remotes exist.
 fn destination(remotes: &[RemoteRow], bucket: &BucketRow, name: &str) -> Applied<u64> {
     let Some(remote) = remotes.iter().find(|remote| remote.name == name && remote.is_granted_to(&bucket.owner)) else {
         let why = format!(
@@ -188,7 +189,7 @@ fn set_rules(
     }
     // What a changed rule has selected and not yet sent must not be forgotten.
     let unsent_from = known.iter().filter(|old| !kept.contains(old)).map(|old| old.sent_below.max(old.added_at)).min();
-    // They count only together, since one can overrule another.
+    // All old rules are kept together, because one of them can overrule another.
     if unsent_from.is_some() && stream.former_rules.is_empty() {
         stream.former_rules = known;
     }
@@ -203,7 +204,8 @@ fn set_rules(
     Ok(())
 }
 
-/// Whether a new rule selects no more than an old one did: the rules that held markers or SSE-KMS back from it still do.
+/// Whether a new rule may take over the progress of an old one. It must select the same versions, and the other rules
+/// that kept delete markers or SSE-KMS versions from the old rule must still exist.
 fn goes_on(old: &ReplicationRule, new: &ReplicationRule, all_old: &[StreamRule], all_new: &[ReplicationRule]) -> bool {
     let held_back = |other: &&ReplicationRule| {
         let overlaps = other.prefix.starts_with(&old.prefix) || old.prefix.starts_with(&other.prefix);

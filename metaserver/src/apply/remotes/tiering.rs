@@ -70,7 +70,8 @@ pub(super) fn set_class(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: RemoteR
     Ok(())
 }
 
-/// A blob that other versions share stays for the longest of their wishes.
+/// Carries out S3's RestoreObject. A blob that several versions share stays local until the latest time that any of
+/// them has asked for.
 pub(super) fn restore_object(txn: &mut Txn<'_>, env: &Env, body: &RestoreObject) -> Applied {
     let version = objects::unchanged(txn, &body.target)?;
     let partition = keys::partition_of(body.target.bucket);
@@ -119,7 +120,8 @@ pub(super) fn change(
             if !is_empty(txn, id)? || cluster.remote_classes.iter().any(|one| one.remote == id) {
                 return refuse(Refusal::RemoteState, "the remote still has blobs or classes");
             }
-            // A late request may still leave a piece, which the inventory of a later class must know as its own.
+            // The issued names are kept. A delayed request may still leave an object in the remote, which a later
+            // inventory must recognise as this cluster's own.
             txn.put(keys::remotes::of_remote(table::TIER, id), &TierRow { issued: tier.issued, ..TierRow::default() });
             registry::save(txn, &RemoteRow { has_tier: false, ..remote });
             ().into()
@@ -249,7 +251,7 @@ fn fill(
         return end_fetch(txn, entry);
     };
     if blob.extents.is_empty() {
-        // The worker has seen a copy that has expired since.
+        // The worker sends no body if it saw a local copy. If that copy has expired since, there is nothing to store.
         let Some(body) = body.filter(|body| body.size == place.len) else { return Ok(()) };
         references::refer_all(
             txn,
@@ -318,7 +320,8 @@ fn expire_copies(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64
         if stays(cluster, place) {
             keep_or_drop_copy(txn, env, entry, blob)?;
         } else {
-            // If its class returns before the sweep has come here, the fetch gives the copy its expiry back.
+            // The blob's class has left the remote, so it is queued to come back for good. If the class returns before
+            // the sweep reaches this blob, the fetch restores the local copy's expiry.
             Queue::Fetch.add(txn, TierEntry { place, ..entry })?;
         }
     }

@@ -75,7 +75,8 @@ pub(super) fn copy_all(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Ap
     copy(txn, env, dataset, all.into_iter().collect())
 }
 
-/// Makes the rows equal to the copies. With `retires` a KMS key that they lack ends after the history; else it stays.
+/// Makes this site's account rows equal to the mirrored copies. With `retires`, a KMS key that the copies lack is
+/// deleted once the history period has passed. Otherwise such a key stays.
 pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retires: bool) -> Applied {
     let wanted = copies(txn, env, dataset)?;
     let present = own_rows(txn)?;
@@ -252,14 +253,16 @@ fn install_access_key(txn: &mut Txn<'_>, key: &[u8], wanted: Option<AccessKeyRow
     Ok(())
 }
 
-/// Its versions have come before. One that is newer than the copies stays as it is.
+/// Applies the mirrored state of one KMS key. Its versions have arrived separately beforehand. A key that is newer than
+/// the mirrored copies stays as it is.
 fn install_kms_key(txn: &mut Txn<'_>, env: &Env, key: &[u8], wanted: Option<KmsKeyRow>, retires: bool) -> Applied {
     let Some(row) = txn.get::<KmsKeyRow>(key)? else { return Ok(()) };
     let new = match wanted {
         Some(KmsKeyRow { is_disabled, .. }) => {
             KmsKeyRow { is_disabled, is_mirrored: true, retired_clock_ms: None, ..row.clone() }
         }
-        // The primary knows nothing of this site's own locked buckets.
+        // The key is kept if a bucket with object lock at this site uses it, because the primary does not know of such
+        // buckets.
         None if kms::locked_bucket_using(txn, &row.name)?.is_some() => return Ok(()),
         None if retires && row.is_mirrored && row.name != proto::encryption::DEFAULT_KEY => {
             KmsKeyRow { retired_clock_ms: Some(env.clock_ms), ..row.clone() }
@@ -279,7 +282,8 @@ fn set(txn: &mut Txn<'_>, key: &[u8], value: Option<Vec<u8>>) {
     }
 }
 
-/// A copy may have come from the peer, so its damage is not the store's.
+/// Decodes a mirrored copy of a row. It may have come from the peer, so a failure is a refusal and not a fault of the
+/// local store.
 fn decode<M: Encodable>(copy: &[u8]) -> Applied<M> {
     proto::decode(copy).or_else(|_| refuse(Refusal::Malformed, "a row of the accounts is malformed"))
 }

@@ -27,7 +27,8 @@ pub(crate) struct LocalBytes {
     pub offset: u64,
 }
 
-/// What both sites call these bytes. A name of this cluster lacks its check, which takes the cluster's secret.
+/// The name and range by which both sites know these bytes. If the blob originated in this cluster, the name's check
+/// value is left out, because computing it takes the cluster's secret.
 pub(crate) fn range_of(
     txn: &Txn<'_>,
     cluster: u64,
@@ -61,7 +62,8 @@ pub(crate) fn find(txn: &Txn<'_>, partition: Partition, wanted: WantedBlob) -> R
     if !wanted.is_for_piece {
         return Ok(None);
     }
-    // Without the start, the key is below all that end as late.
+    // Dropping the range's start from the key gives a position before all stored ranges that end at the same offset or
+    // later.
     let from = &exact[..exact.len() - 8];
     for (_, blob) in txn.scan_prefix_from(&keys::received_blobs(partition, range.name), from, CANDIDATES_MAX)? {
         if let Some(found) = received(txn, partition, &blob, wanted)? {

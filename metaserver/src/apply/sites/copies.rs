@@ -121,7 +121,7 @@ pub(super) fn retire(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
     match dataset.kind() {
         DatasetKind::Accounts => return refuse(Refusal::Malformed, "the accounts are never deleted"),
         _ if dataset.transfer.is_some() => return refuse(Refusal::SiteState, "a diff is half applied"),
-        // Nothing in the trash can be cloned.
+        // A dataset with diverged writes stays out of the trash, where its diverged snapshots could not be cloned.
         _ if !dataset.diverged.is_empty() => {
             let text = "the primary has deleted it, and it stays here for its diverged writes; see bixi site diverged";
             return refuse(Refusal::SiteState, text);

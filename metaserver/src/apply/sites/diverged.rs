@@ -44,7 +44,7 @@ pub(super) fn keep_present(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRo
     Ok(())
 }
 
-/// Counts the rows that the way back to the base of the newest diverged state gives up.
+/// Counts the rows that are given up while the dataset is rolled back to the base of its newest diverged state.
 pub(super) fn count(
     txn: &mut Txn<'_>,
     env: &Env,
@@ -135,7 +135,8 @@ pub(super) fn discard(txn: &mut Txn<'_>, env: &Env, body: &NamedDiverged) -> App
         );
     }
     remove(txn, env, &mut dataset, diverged)?;
-    // The users' snapshots that it covered follow the primary's again.
+    // Forces the primary's description to be applied again, so that the users' snapshots which this state protected
+    // match the primary's.
     dataset.description_hash = 0;
     mirror_snapshots::settle(txn, env, &mut dataset)
 }

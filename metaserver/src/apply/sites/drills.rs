@@ -19,7 +19,7 @@ use crate::apply::{buckets, clones, settings, snapshots, volume_rows, volumes};
 /// Rows that one command of the end of a drill looks at.
 const PAGE_ROWS: usize = 64;
 
-/// A drill that is going on only gets the address.
+/// Begins a drill. If one is already running, only its S3 address is updated.
 pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, drill: &DrillRow) -> Applied {
     let site = datasets::site(txn)?;
     let began_ms = site.drill.as_ref().map_or(env.now_ms, |running| running.began_ms);
@@ -33,7 +33,8 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, drill: &DrillRow) -> Applied {
     Ok(())
 }
 
-/// A clone that the drill has already stays as it is. Another one beside it would not be of the same instant.
+/// Makes a drill's clones of a dataset and of the other volumes in its group. If the drill already has the clone,
+/// nothing is added, because further clones would not be of the same instant.
 pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneForDrill) -> Applied {
     if body.others.len() >= DATASETS_MAX {
         return refuse(Refusal::Malformed, "too many datasets");
@@ -126,7 +127,8 @@ fn cancel_clones(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Vec<u8>> 
     Ok(rows.get(PAGE_ROWS - 1).map_or(vec![table::BUCKET], |(last, _)| keys::after(last)))
 }
 
-/// A command recalls the leases of one tree, so a page ends with the first.
+/// Deletes one page of the drill's buckets. A command can recall the leases of only one tree, so the page ends after
+/// the first tree.
 fn delete_buckets(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Vec<u8>> {
     let mut next = vec![table::VOLUME];
     for (key, value) in txn.scan_prefix_from(&[table::BUCKET], from, PAGE_ROWS)? {

@@ -67,7 +67,8 @@ pub(super) fn offer(txn: &mut Txn<'_>, env: &Env, body: &Offer) -> Applied {
         let is_demoted = dataset.role() == Role::Demoted;
         let taken = match dataset.kind() {
             DatasetKind::Volume => {
-                // A demotion withdraws the request, so this snapshot is of a sealed journal if the role says so.
+                // A demotion withdraws any earlier snapshot request. So if the dataset is demoted, this snapshot was
+                // taken after its journal was sealed.
                 let mut volume = datasets::volume(txn, &dataset)?;
                 let number = snapshot_requests::finish(txn, &mut volume, body.request)?.number;
                 volume_rows::save(txn, env, &mut volume);
@@ -151,7 +152,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, local: 
         DatasetKind::Volume => {
             snapshots::set_pin(txn, &env.in_partition_of(dataset.local), dataset.local, local, Pin::Unpinned)
         }
-        // A purge takes its rows.
+        // If the bucket is being purged or is gone, the purge deletes the snapshot's rows.
         _ if datasets::find_bucket(txn, dataset)?.is_none() => Ok(()),
         _ => datasets::in_tree(txn, env, dataset, |tree| internal_snapshots::delete(tree, dataset.id, local as u32)),
     }

@@ -48,7 +48,7 @@ pub(super) fn pair(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Pai
         }
         None => {
             let site = datasets::site(txn)?;
-            // The joiner did not hear the first answer.
+            // This is a repeated request from the joining site, which did not receive the first answer.
             if site.link == body.link && site.peer.as_ref().is_some_and(|peer| peer.authority == body.peer.authority) {
                 return Ok(());
             }
@@ -135,7 +135,7 @@ fn with_link(site: SiteRow, own: &IssueToken) -> Applied<SiteRow> {
     Ok(SiteRow { link: own.link, name: own.name.clone(), sealed_credentials: own.sealed_credentials.clone(), ..site })
 }
 
-/// The primary's accounts will replace them.
+/// Refuses if this site has accounts of its own, because the primary's accounts would replace them.
 fn require_no_accounts(txn: &Txn<'_>) -> Applied {
     let mut has_kms_keys = false;
     for (_, value) in txn.scan_prefix(&keys::kms_key(""), 2)? {

@@ -12,7 +12,7 @@ use crate::apply::volume_rows;
 
 const FORMER_MAX: usize = 16;
 
-/// Also of a copy in the trash.
+/// The current properties of a dataset's copy, even if it is in the trash.
 pub(super) fn present(txn: &Txn<'_>, dataset: &DatasetRow) -> Applied<Properties> {
     if dataset.kind() == DatasetKind::Volume {
         let found = datasets::find_volume(txn, dataset.local)?;
@@ -47,7 +47,8 @@ pub(super) fn remember(txn: &Txn<'_>, env: &Env, dataset: &mut DatasetRow, befor
     Ok(())
 }
 
-/// A full list loses the entry that was in force for the shortest time, so a flood of changes pushes out only its own.
+/// Appends an entry to the history of properties. If the list is full, the entry that was in force for the shortest
+/// time is dropped, so a burst of changes evicts only its own entries.
 fn push(all: &mut Vec<FormerProperties>, former: FormerProperties) {
     all.push(former);
     let shortest = (1..all.len()).min_by_key(|index| all[*index].until_ms.saturating_sub(all[index - 1].until_ms));

@@ -24,7 +24,8 @@ use crate::apply::tree_rows::TreeRows;
 use crate::apply::txn::Txn;
 use crate::apply::{account_quotas, references, settings, trees, versions};
 
-/// A change with the numbers of this site's blobs, which count it already.
+/// A row change whose blob numbers have been translated to this site's blobs. Their reference counts already include
+/// it.
 enum LocalChange {
     Version(Option<Box<ObjectRow>>),
     Part(Option<PartRow>),
@@ -33,7 +34,8 @@ enum LocalChange {
     Plain(Option<Vec<u8>>),
 }
 
-/// `sender_clock_ms` was read before the page left, so no lock gets shorter.
+/// Applies a page of rows from the primary. `sender_clock_ms` was read before the page was sent, so converting an
+/// object lock to this site's clock never shortens it.
 pub(super) fn apply_page(
     txn: &mut Txn<'_>,
     env: &Env,
@@ -126,7 +128,7 @@ pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retire
         entry.kind() != SettingKind::ObjectLock && wanted.settings.iter().all(|other| other.kind != entry.kind)
     };
     changed.extend(present.iter().filter(is_removed).map(|entry| SettingEntry::removed(entry.kind())));
-    // Its rules name the remotes of this site.
+    // The replication setting is never mirrored, because its rules name this site's own remotes.
     changed.retain(|entry| entry.kind() != SettingKind::Replication);
     let versioning = if bucket.has_lock { Versioning::Enabled } else { wanted.versioning };
     if !changed.is_empty() || versioning != bucket.versioning() {

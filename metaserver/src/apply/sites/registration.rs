@@ -111,7 +111,8 @@ impl Registrar {
     /// Returns the dataset's epoch.
     fn insert(&self, txn: &mut Txn<'_>, kind: DatasetKind, local: u64, above_epoch: u64) -> Applied<u64> {
         let epoch = datasets::next_epoch(txn, self.peer, above_epoch)?;
-        // With the time a bucket that was mirrored before, and forgotten, becomes another dataset.
+        // The id also depends on the cluster clock, so a bucket that was mirrored and then forgotten gets a new dataset
+        // id.
         let clock = txn.get_bytes(&keys::clock())?.map_or(0, |row| crc64(&row));
         let id =
             crc64([datasets::cluster(txn)?.cluster, kind as u64, local, clock].map(u64::to_be_bytes).as_flattened());

@@ -121,7 +121,8 @@ fn go_back(
             return refuse(Refusal::VolumeBusy, "the index of the snapshot is not stored");
         };
         let volume = datasets::volume(txn, dataset)?;
-        // No chunk has a later record, and those of the writes that are given up hold dead data.
+        // No record in the existing chunks is to be replayed. The chunks of the abandoned writes hold dead data, so the
+        // volume needs compaction.
         let mut volume = VolumeRow { from_order: volume.next_order, is_untidy: true, ..volume };
         copies::set_size(txn, &mut volume, snapshot.size)?;
         return snapshots::return_to(txn, env, &mut volume, &snapshot).map(|()| true);
@@ -178,7 +179,8 @@ fn snapshot_of_present(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Ap
         }
         _ => mirror_snapshots::take_of_bucket(txn, env, dataset)?,
     };
-    // The epoch is the peer's. None of its snapshots must have this name, also none that it made as here.
+    // The current epoch belongs to the peer. The name is changed so that it cannot equal that of any snapshot of the
+    // peer, not even of one that the peer took in the same way.
     let incarnation = taken.name.incarnation ^ datasets::cluster(txn)?.cluster;
     Ok(MirrorSnapshotRow { name: SnapshotName { epoch: 0, incarnation, ..taken.name }, ..taken })
 }

@@ -51,7 +51,8 @@ pub(super) fn demote(txn: &mut Txn<'_>, env: &Env, body: &Demote) -> Applied {
     Ok(())
 }
 
-/// From now on this site says that neither takes writes.
+/// Records that the peer has stopped writes for a switchover. From then on this site reports that neither site takes
+/// writes.
 pub(super) fn expect_handover(txn: &mut Txn<'_>, body: &ExpectHandover) -> Applied {
     require_few(body.datasets.len())?;
     for at in &body.datasets {
@@ -71,11 +72,12 @@ fn hear_one(txn: &mut Txn<'_>, env: &Env, body: &PeersEpoch) -> Applied {
     if body.epoch > EPOCH_MAX {
         return refuse(Refusal::SiteState, "the epoch is too high");
     }
-    // Another worker may have heard it first.
+    // Nothing is done if the epoch is already known, since another worker may have reported it first.
     let known = txn.get::<DatasetRow>(&keys::dataset(body.dataset))?;
     let Some(mut dataset) = known.filter(|known| known.epoch < body.epoch) else { return Ok(()) };
     if dataset.retired.is_none() && datasets::is_deleted(txn, &dataset)? {
-        // The peer has it still, so it comes anew.
+        // The dataset is deleted here but the peer still has it. It is forgotten, so that it is copied again from the
+        // peer.
         return copies::forget(txn, env, dataset.id).map(drop);
     }
     // A late request may have taken another snapshot after the one that the peer has. Nothing was written between them.
@@ -131,7 +133,7 @@ fn promote_one(txn: &mut Txn<'_>, env: &Env, promotion: &Promotion) -> Applied {
     let has_final =
         dataset.transfer.is_none() && newest.as_ref().is_some_and(|row| row.is_final && Some(row.name) == handover);
     let is_in_history = mirror_snapshots::at(txn, dataset.id, back_to)?.is_some_and(|row| row.history.is_some());
-    // A mere undo is a step of the promotion too.
+    // A role change that only undoes a half-received diff is no obstacle, because the promotion would do that anyway.
     let is_changing = dataset
         .role_change
         .as_ref()

@@ -76,7 +76,8 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, body: &Commit) -> Applied {
     Ok(())
 }
 
-/// Makes a snapshot the one that a standby's readers see. The period of the one before begins.
+/// Makes a snapshot the one that a standby's readers see. The history period for which the previous snapshot is kept
+/// begins now.
 pub(super) fn make_newest(
     txn: &mut Txn<'_>,
     env: &Env,
@@ -202,7 +203,8 @@ fn end_increment(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, end: En
         }
         (_, Some(snapshot)) => {
             match datasets::in_tree(txn, env, dataset, |tree| mirror::take_user_snapshot(tree, snapshot)) {
-                // What has diverged here has its name, or its room.
+                // A refusal is ignored. It means that a diverged snapshot at this site has the same name, or has used
+                // up the limit on snapshots.
                 Ok(_) | Err(Stop::Refused { .. }) => {}
                 Err(fault) => return Err(fault),
             }
@@ -226,7 +228,7 @@ fn keep_of_volume(
     let number = snapshot.number;
     volume_rows::save(txn, env, &mut volume);
     match of_user.map(|user| snapshot_requests::give_name(txn, &volume, snapshot, &user.name, user.created_ms)) {
-        // An exported or diverged snapshot has its name.
+        // The name is taken by a snapshot that is exported or has diverged, so the received snapshot is released.
         Some(Err(Stop::Refused { .. })) => snapshots::set_pin(txn, env, volume.id, number, Pin::Unpinned)?,
         named => named.transpose().map(drop)?,
     }

@@ -114,7 +114,7 @@ fn process_that_starts_again_does_not_take_its_disk_back() {
     world.move_shard(chunk, 1, 3);
     world.remove(1, false);
     assert_eq!(world.bare(Body::RegisterDisk(again.clone())).refusal(), Some(Refusal::Disk));
-    // Emptied, it is another store, and no flag of a process counts.
+    // A wiped disk has a new store id and registers as a new disk. The flags that its process sends are ignored.
     let anew = DiskRow { store: 77, draining: true, removed: true, ..again };
     let number = world.bare(Body::RegisterDisk(anew)).read::<Registered>().id;
     assert_eq!(number, 4);
@@ -140,7 +140,7 @@ fn another_store_at_a_path_does_not_make_the_old_one_lost() {
 fn chunk_that_is_deleted_leaves_its_drained_disk_free() {
     let mut world = World::new();
     let chunk = world.sealed_chunk();
-    // The first of partition 1.
+    // The number of the first bucket in partition 1.
     let bucket = 1 << 48 | 1;
     world.drain(&[2], true);
     let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };

@@ -133,7 +133,7 @@ fn an_upload_expires_unless_something_of_it_is_younger() {
     let body = NewBody { inline: Bytes::from_static(b"tiny"), size: 4, ..NewBody::default() };
     let part = PutPart { bucket, key: "up".into(), upload, number: 1, etag: "e".into(), body, ..PutPart::default() };
     assert_eq!(world.command(1, Body::PutPart(part)).refusal(), None);
-    // World's commands are made at 9.
+    // `World` sends its commands with the time 9.
     let expire = |before_ms| {
         let body = Body::ExpireUpload(ExpireUpload { bucket, key: "up".into(), upload, before_ms });
         world.run(&Command { partition: 1, now_ms: 99, body: Some(body), ..Command::default() }).refusal()

@@ -52,7 +52,7 @@ fn transcode_exchanges_layout_and_shards_at_once_and_extents_stay() {
     assert_eq!((after.shards, after.target_redundancy, after.pending_move), (pending.shards, None, None));
     assert_eq!((after.live_bytes, world.deletes()), (5000, 2), "both copies are deleted");
     assert!(!world.is_listed_as_missing(chunk));
-    // The object's extent is given back from the stripes as from the copies.
+    // Deleting the object releases its extent from the striped chunk, as it would from a chunk of copies.
     let delete =
         DeleteObject { bucket, key: "key".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
@@ -70,7 +70,7 @@ fn transcode_that_is_given_up_leaves_the_copies() {
     let row = world.row(chunk).expect("chunk");
     assert_eq!((row.redundancy.policy(), row.sealed_len), (Some(Redundancy::Copies(2)), 10_000));
     assert_eq!((row.shards.len(), row.target_redundancy.is_some(), world.deletes()), (2, true, 3));
-    // A disk that is lost under it ends it too.
+    // Losing one of its disks also ends the transcode.
     world.start_transcode(chunk, &[0, 1, 2]);
     world.lose(3);
     assert_eq!(world.row(chunk).expect("chunk").pending_move, None);

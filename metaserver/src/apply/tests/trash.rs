@@ -156,7 +156,7 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
     assert_eq!(completed.object.map(|object| object.size), Some(50));
     assert_eq!(world.live_bytes(chunk), Some(150));
     assert_eq!(world.command(1, Body::DeleteBucket(DeleteBucket { name: "bucket".into() })).refusal(), None);
-    // There and back again.
+    // Moves the bucket to the trash and restores it.
     assert_eq!(world.trash("other").refusal(), None);
     assert_eq!(world.restore(bucket, "bucket").refusal(), None);
     let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };

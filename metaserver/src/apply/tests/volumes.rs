@@ -44,7 +44,8 @@ impl World {
         self.command(1, Body::Checkpoint(body)).refusal()
     }
 
-    /// Another process; answers the session that was there before.
+    /// Switches to a new session, as if another process sent the commands. Returns the previous session and its
+    /// sequence number.
     fn stranger(&mut self, nonce: u64) -> (u64, u64) {
         let body = RegisterSession { name: "s".into(), nonce };
         let session = self.bare(Body::RegisterSession(body)).read::<Registered>().id;
@@ -270,7 +271,7 @@ fn chunks_stay_while_a_snapshot_may_need_them() {
     assert_eq!(journal.snapshot("one", 6).refusal(), Some(Refusal::Exists));
     assert_eq!(journal.snapshot("a/b", 6).refusal(), Some(Refusal::Malformed));
     assert_eq!(journal.checkpoint(index, 6, &[]), Some(Refusal::Malformed), "the snapshot's index comes first");
-    // Its index may go to a chunk that is taken later.
+    // The snapshot's index may be stored in a chunk that the volume takes after the snapshot.
     let late = journal.chunk();
     assert_eq!(journal.checkpoint(late, 5, &[]), None);
     let after = journal.chunk();
@@ -329,7 +330,7 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     journal.world.command(1, Body::DeleteVolume(DeleteVolume { name: "v".into() }));
     journal.sweep(journal.volume.id);
     assert_eq!(journal.there(&[data, root, other]), [true, true, false]);
-    // Once its own index is whole, the clone lets go.
+    // Once the clone's index no longer needs its base, the clone releases the base snapshot.
     let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
     let own = journal.world.chunk();
     journal.world.take(&made, epoch, own);
@@ -513,7 +514,7 @@ impl Journal {
         self.world.command(1, Body::RestoreVolume(body))
     }
 
-    /// As the leader gives it up at that time.
+    /// Purges the trashed volume as the leader would at the time `now_ms`.
     fn give_up(&self, now_ms: u64) -> Outcome {
         let body = Some(Body::GiveUpVolume(GiveUpVolume { volume: self.volume.id, only_if_due: true }));
         self.world.run(&Command { partition: 1, now_ms, body, ..Command::default() })

@@ -78,7 +78,7 @@ struct Trial<'a> {
     chunk: u64,
     stored_bytes: u64,
     copies: BTreeMap<String, SeenRows>,
-    /// They have names only here.
+    /// The internal snapshots. They have names only in this test.
     internal: Vec<SnapshotRow>,
     reading: Option<Reading>,
     /// The clone that is being filled, and what it must hold.
@@ -190,7 +190,7 @@ impl<'a> Trial<'a> {
         self.world.assert_nothing_is_left();
     }
 
-    // The work. A command may be refused.
+    // The random operations. Any of their commands may be refused.
 
     fn change_objects(&mut self, bucket: u64) {
         let key = self.name();
@@ -457,7 +457,7 @@ impl<'a> Trial<'a> {
         [self.snapshots(), self.internal.clone()].concat()
     }
 
-    /// The user's.
+    /// The users' snapshots of the bucket.
     fn snapshots(&self) -> Vec<SnapshotRow> {
         inspect(&self.world.store, self.bucket, 0, |tree| tree::snapshots::list(tree)).unwrap_or_default().snapshots
     }
@@ -491,7 +491,7 @@ impl<'a> Trial<'a> {
     fn expand(&self, key: &[u8], value: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
         match key[0] {
             own::PIECE => {}
-            // What it holds of snapshots differs in a clone.
+            // An orphan's count of bytes in snapshots differs in a clone, so it is not compared.
             own::ORPHAN => {
                 return vec![(
                     key.to_vec(),
