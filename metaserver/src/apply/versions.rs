@@ -64,7 +64,7 @@ pub(crate) fn marker(txn: &Txn<'_>, bucket: u64, key: &str) -> Lookup {
     Ok(older(txn, bucket, key, u64::MAX, 1)?.pop())
 }
 
-/// It is higher than that of any version in the bucket.
+/// Allocates the next version number, which is higher than that of any version in the bucket.
 pub(super) fn next_number(txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Result<u64, Stop> {
     Ok(IMPORTED_BELOW.saturating_add(bucket.epoch << EPOCH_SHIFT) + txn.next(env.partition, Counter::Version)?)
 }

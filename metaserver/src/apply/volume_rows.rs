@@ -65,7 +65,7 @@ pub(super) fn tick(env: &Env, row: &mut VolumeRow) -> u64 {
     row.ticks
 }
 
-/// The volume of a command about a snapshot: that of the name, or above 0 that of this number in the trash.
+/// Finds the volume for a command about a snapshot: by name, or in the trash by `number` if that is above 0.
 pub(super) fn named_or_trashed(txn: &Txn<'_>, env: &Env, name: &str, number: u64) -> Applied<VolumeRow> {
     if number == 0 || env.level < level::PROVISIONING {
         named(txn, env, name)
@@ -93,7 +93,7 @@ pub(super) fn checked_provisioning(env: &Env, given: Option<&Provisioning>) -> A
     Ok(given.filter(|_| env.level >= level::PROVISIONING).cloned())
 }
 
-/// A chunk is needed no more. It goes when it is sealed and its writer has released it.
+/// Releases a volume's hold on a chunk. The chunk is deleted once it is sealed and its writer has released it.
 pub(super) fn give_back(txn: &mut Txn<'_>, volume: u64, id: ChunkId) -> Result<(), Stop> {
     let key = keys::volume_chunk(volume, id);
     let Some(taken) = txn.get::<VolumeChunkRow>(&key)? else {

@@ -25,7 +25,7 @@ use super::volume_rows::{check_name, checked_provisioning, give_back, named, num
 use super::{account_quotas, snapshots};
 use crate::store::StoreFault;
 
-/// Chunks that one command gives back, takes or drops at most.
+/// The largest number of chunks that one command takes, drops or releases.
 const PAGE: usize = 256;
 /// Pieces of an index's root at most.
 const ROOT_MAX: usize = 4096;
@@ -263,7 +263,7 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     if !body.for_maintenance {
         row.owner = body.owner.clone();
     }
-    // That request was meant for the previous owner and may be stale.
+    // A pending request to shrink the volume was meant for the previous owner and may be stale, so it is dropped.
     row.wanted_size = None;
     save(txn, env, &mut row);
     Ok(row.into())
@@ -272,12 +272,13 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
 pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Applied<VolumeRow> {
     let mut row = owned(txn, env, body.volume, body.epoch)?;
     for chunk in body.unused.iter().take(PAGE) {
-        // No snapshot needs an empty one.
+        // Chunks that were never written are released at once, since no snapshot can need them.
         if txn.get_bytes(&keys::volume_chunk(row.id, ChunkId(*chunk)))?.is_some() {
             give_back(txn, row.id, ChunkId(*chunk))?;
         }
     }
-    // An owner that steps down with writes in flight leaves that to the next one, which seals the journal.
+    // Closing exports are finished only if the index covers all writes. If the owner detaches with writes in flight,
+    // the next owner finishes them after sealing the journal.
     if row.sequence == body.sequence {
         export_rows::finish_closing(txn, &mut row, |_| true)?;
     }
@@ -305,7 +306,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         if !is_free || chunk.state() != ChunkState::Open || txn.get_bytes(&key)?.is_some() {
             return refuse(Refusal::Chunk, format!("chunk {id} is not this session's, or in use"));
         }
-        // Only the owner knows which bytes are live; for the metadata the whole chunk is.
+        // Only the volume's owner knows which bytes are live, so the metadata counts the whole chunk as live.
         chunk.live_bytes = chunk.capacity;
         chunk.of_volume = true;
         txn.put(keys::chunk(id), &chunk);

@@ -23,7 +23,7 @@ pub struct BackupDirectory {
     pub label: BackupLabel,
 }
 
-/// How far a backup or a replica reaches.
+/// The last log entry that a backup or a stopped replica holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Reach {
     pub position: LogPosition,
@@ -37,7 +37,7 @@ pub struct Contents {
     pub snapshot_bytes: u64,
     pub entries_bytes: u64,
     pub reach: Reach,
-    /// Why the entries end there although there are later ones.
+    /// The damage that ends the readable entries early, if later entries exist beyond it.
     pub damage: Option<BackupError>,
 }
 
@@ -103,7 +103,8 @@ impl BackupDirectory {
         Ok(())
     }
 
-    /// The file for the batches after `index`. One of that name holds no sound batch, or the backup would reach further.
+    /// Creates the file for the batches after `index`. An existing file of that name can be overwritten: if it held a
+    /// valid batch, the backup would reach further.
     pub async fn begin_entries(&self, index: u64) -> Result<FrameWriter, DiskError> {
         FrameWriter::create(&self.disk, &name(ENTRIES, index), self.label.backup).await
     }
@@ -111,7 +112,8 @@ impl BackupDirectory {
     /// The files that make the backup, each with the length that counts if it may still grow. `last` is the number and the flushed
     /// length of the file of entries that is being written, or was last.
     pub async fn whole_files(&self, last: (u64, u64)) -> Result<Vec<(String, Option<u64>)>, DiskError> {
-        // In this order the entries reach back to the snapshot, also if a new one is finished meanwhile.
+        // The entry files are listed before the snapshot, so that they reach back to it even if a new snapshot is
+        // finished in between.
         let entries = self.numbers(ENTRIES).await?;
         let snapshot = self.numbers(SNAPSHOT).await?.pop();
         let entries = entries
@@ -125,10 +127,8 @@ impl BackupDirectory {
             .collect())
     }
 
-    /// Reads all of it. `None` if it has no snapshot yet.
-    ///
-    /// # Errors
-    /// The snapshot is damaged, or the disk fails.
+    /// Reads and verifies the whole backup. Returns `None` if it has no snapshot yet. Fails if the snapshot is damaged
+    /// or the disk cannot be read.
     pub async fn check(&self) -> Result<Option<Contents>, BackupError> {
         self.read(async |_| Ok(()), async |_| Ok(())).await
     }

@@ -80,7 +80,8 @@ impl FrameReader {
         Ok(Some(message))
     }
 
-    /// Whether a sound frame follows. Frames of entries are flushed one by one, so damage before one is no torn write.
+    /// Whether a valid frame follows the damaged one. Frames of entries are flushed one by one, so damage before a
+    /// valid frame cannot be a torn write.
     pub(super) async fn has_later_frame<M: Encodable>(&mut self) -> Result<bool, BackupError> {
         loop {
             match self.next::<M>().await {

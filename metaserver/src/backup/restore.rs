@@ -32,7 +32,7 @@ pub struct StoppedReplica {
     pub store: StateStore,
     pub cluster: ClusterRow,
     pub reach: Reach,
-    /// Why its log ends there although it has later entries.
+    /// The damage that ends the replica's readable log early, if later entries exist beyond it.
     pub damage: Option<String>,
     tail: Vec<LogBatch>,
 }
@@ -126,7 +126,7 @@ pub async fn restore_backup(
     backup.read(take_page, take_batch).await
 }
 
-/// Makes a restored state that of a new group, durably. Returns its disks.
+/// Turns a restored state into the first state of a new Raft group, durably. Returns the rows of its disks.
 pub async fn found(platform: &Platform, store: &StateStore, founder: &Founder<'_>) -> Result<Vec<DiskRow>, StoreFault> {
     let position = applied_position(store)?.ok_or_else(|| StoreFault("it is empty".into()))?;
     let now_ms = platform.clock().unix_ms();

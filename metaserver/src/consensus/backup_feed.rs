@@ -35,10 +35,8 @@ impl Replica {
         Ok(begun)
     }
 
-    /// The next applied entries after `after_index`; none if there are none yet.
-    ///
-    /// # Errors
-    /// `LOG_GONE` if the log does not hold them.
+    /// Returns the next applied entries after `after_index`, or an empty batch if there are none yet. Fails with
+    /// `LOG_GONE` if the log no longer holds them.
     pub(crate) async fn entries_for_backup(&self, backup: u64, after_index: u64) -> Result<LogBatch, Failure> {
         let gone = || Failure::new(class::GIVE_UP, code::LOG_GONE, "the leader's log does not hold these entries");
         let (segment, readable) = {

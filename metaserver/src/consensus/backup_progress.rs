@@ -10,7 +10,8 @@ use super::log::segments::StoredEntries;
 use super::retention::Needs;
 use super::snapshot_source::SnapshotSource;
 
-/// What is held for a backup in memory, and the log behind its snapshot, go when it is silent for this long.
+/// If a backup is silent for this long, the leader frees the memory that it holds for it, and stops pinning the log
+/// that follows its snapshot.
 const QUIET: Duration = Duration::from_secs(30);
 /// No log is kept for a backup that is silent for this long.
 const GONE: Duration = Duration::from_secs(3600);
@@ -21,7 +22,7 @@ pub(super) struct BackupFeeds(pub(super) BTreeMap<u64, Feed>);
 
 #[derive(Default)]
 pub(super) struct Feed {
-    /// The entry after which it goes on.
+    /// The index of the log entry after which the backup continues reading.
     pub after_index: u64,
     pub asked_at: Option<Instant>,
     /// It has taken a snapshot, and has not caught up since.

@@ -1,4 +1,5 @@
-//! Which chunks have had shards marked bad lately. A long count of sound shards reads those again.
+//! Remembers which chunks have recently had shards marked bad, so that a long-running count of good shards can read
+//! those chunks again.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -29,8 +30,9 @@ impl BadMarks {
         self.remembers(count).then(|| self.chunks.iter().rev().take((self.count - count) as usize).copied().collect())
     }
 
-    /// Shards that are marked absent need no note, because no count relies on a disk that was given up. A full one has
-    /// more than are remembered. When it is taken back, counts from before its absence no longer hold.
+    /// Records the chunks whose shards a command marks bad. Shards that are marked absent are not recorded: no count
+    /// relies on a disk that was given up, and a full disk has more shards than can be remembered. Taking a disk back
+    /// invalidates all earlier counts.
     pub(super) fn note(&mut self, command: &Body) {
         match command {
             Body::MarkBad(body) => body.shards.iter().for_each(|shard| self.add(shard.chunk)),

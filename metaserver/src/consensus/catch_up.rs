@@ -17,7 +17,8 @@ use super::replica::{Core, Replica};
 use super::retention::{Needs, Retention, Sizes};
 use crate::apply::txn::Txn;
 
-/// Messages that are in flight to a member at most, and to one that is behind: it would get the whole log at once.
+/// The limits on Raft messages in flight to one member. A member that is behind has the lower limit, or it would be
+/// sent the whole log at once.
 pub(super) const IN_FLIGHT_MAX: usize = 256;
 const IN_FLIGHT_BEHIND_MAX: usize = 4;
 /// A member that lacks more committed entries than this is behind.
@@ -142,12 +143,13 @@ impl Replica {
         let mut needs = Needs::default();
         let oldest = core.mem.0.borrow().oldest_index();
         for (id, progress) in core.followers() {
-            // A new leader knows of no match yet. Raft needs the term of the matching entry too.
+            // A new leader does not know yet how far a member's log matches, so it keeps everything from the oldest
+            // entry. The matching entry itself is kept because Raft needs its term.
             let from = progress.matched.max(oldest);
             let (need, from) = match core.transfers.pinned_index(id) {
                 Some(_) if self.0.platform.injected(InjectedBug::SnapshotLogTrimmed) => continue,
                 Some(index) => (&mut needs.after_snapshot, from.max(index)),
-                // It needs a snapshot anyway.
+                // This member is too far behind for the log and needs a snapshot anyway, so nothing is kept for it.
                 None if progress.next_idx <= oldest => continue,
                 None => (&mut needs.others, from),
             };

@@ -325,7 +325,7 @@ impl Replica {
         core.applied_term = last_term;
         core.raw.advance_apply_to(last_index);
         for (waiter, outcome) in outcomes {
-            // A proposer that gave up is no error.
+            // The send fails if the proposer has stopped waiting, which is not an error.
             let _ = waiter.send(Ok(outcome));
         }
         Ok(is_hash_due)
@@ -342,7 +342,8 @@ impl Replica {
     /// Ends a turn: finishes recovery, publishes the term, answers reads, records leadership, and fails proposals that were lost.
     fn after(&self, core: &mut Core) {
         self.end_recovery_if_caught_up(core);
-        // Before this turn's messages leave. A replica that recovers may have voted in a term that it has forgotten.
+        // The follower's term is published before this turn's messages are sent. A recovering replica publishes none,
+        // because it may have voted in a term that it has forgotten.
         let follows = core.raw.raft.state == StateRole::Follower && core.recovery.is_none();
         self.0.peers.follower_terms().set(self.0.config.raft_id, follows.then_some(core.raw.raft.term));
         let leads = core.raw.raft.state == StateRole::Leader;

@@ -80,11 +80,11 @@ pub struct Vote {
 /// How a log ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tail {
-    /// With a record.
+    /// The log ends with a complete, valid record.
     Whole,
-    /// With an incomplete write. If the disk honours flushes, it was never acknowledged.
+    /// The log ends with an incomplete write. If the disk honours flushes, that write was never acknowledged.
     Torn,
-    /// With a record that arrived and is damaged: it may have been acknowledged.
+    /// The log ends with a record that was written completely but is damaged. It may have been acknowledged.
     Bad,
 }
 
@@ -143,11 +143,9 @@ impl LogWriter {
         Ok(false)
     }
 
-    /// Opens the log in `disk`, making it if it is new. Segments below `first_segment` belong to an earlier incarnation
-    /// of the replica and are ignored.
-    ///
-    /// # Errors
-    /// `Rot` if flushed records are damaged, `Foreign` if they belong to another replica, or a disk error.
+    /// Opens the log in `disk`, creating it if it is new. Segments below `first_segment` belong to an earlier
+    /// incarnation of the replica and are ignored. Fails with `Rot` if flushed records are damaged, with `Foreign` if
+    /// they belong to another replica, or with a disk error.
     pub async fn open(disk: Disk, config: LogConfig) -> Result<(LogWriter, Recovered), LogError> {
         let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
@@ -246,11 +244,9 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Appends a hard state (if it changed), a cut (if entries from `cut` on are void), and
-    /// entries, then flushes. Durable when this returns; a crash in the middle leaves a prefix.
-    ///
-    /// # Errors
-    /// The disk failed: the replica must stop.
+    /// Appends a hard state (if it changed), a cut (if entries from `cut` on are void) and entries, then flushes.
+    /// Everything is durable when this returns, and a crash in the middle leaves a prefix. Fails if the disk fails, in
+    /// which case the replica must stop.
     pub async fn append(
         &mut self,
         vote: Option<Vote>,

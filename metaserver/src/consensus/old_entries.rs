@@ -56,7 +56,8 @@ impl Run {
 impl OldEntries {
     /// The state holds the entries up to `index`, of which those up to `snapshot` came by a snapshot.
     pub(super) fn begin_at(&mut self, index: u64, term: u64, snapshot: u64) {
-        // A replica that joins must get a snapshot, never a log that begins at nothing.
+        // An empty state has no origin, so that a joining replica is always sent a snapshot and never the log from its
+        // beginning.
         self.origin = (index > 0).then_some(Origin { index, term });
         self.readable_from = snapshot + 1;
         self.set_first_stored(None);

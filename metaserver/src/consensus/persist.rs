@@ -23,7 +23,8 @@ use super::transport;
 pub(super) const VOTE_STATE: &str = "ballot";
 /// Bytes of entries that are kept for slow followers after a flush.
 const KEEP_BYTES: usize = 8 << 20;
-/// After this many rounds with fewer new entries than that, the state is flushed if it would free [`IDLE_BYTES`].
+/// After this many rounds with fewer than `IDLE_ENTRIES` new entries each, the state is flushed if that would free
+/// [`IDLE_BYTES`].
 const IDLE_ROUNDS: u32 = 15;
 const IDLE_ENTRIES: u64 = 10;
 const IDLE_BYTES: usize = 2 << 20;
@@ -49,7 +50,8 @@ impl Replica {
         {
             let mut core = self.0.core.borrow_mut();
             while let Some(next) = core.queue.front() {
-                // In the middle of a group a cut or snapshot would void entries of the group itself.
+                // A truncation or a snapshot starts a new group of log records. In the middle of a group it would void
+                // entries of that same group.
                 if (next.cut.is_some() || next.has_snapshot) && !group.entries.is_empty() {
                     break;
                 }
@@ -289,7 +291,7 @@ impl Worker for StateFlush {
         }
         self.rounds += 1;
         if self.rounds == 1 {
-            // The log is replayed first.
+            // The first round does nothing, so that the log is replayed before the state is flushed.
             return Ok(Next::After(FLUSH_PERIOD));
         }
         if self.rounds.is_multiple_of(MARK_ROUNDS) {

@@ -39,7 +39,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long a replica without evidence of a loss waits for the missing answers, and then for a leader.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The floor of a replica that has stopped waiting.
+/// The floor is the term and index that the log must reach. A replica that has stopped waiting for answers uses this
+/// one, which every log reaches.
 const NO_FLOOR: (u64, u64) = (0, 0);
 
 impl Replica {
@@ -176,7 +177,8 @@ impl Replica {
         let ends = answers.into_iter().zip(&others).map(|(end, id)| end.filter(|end| counts(end, *id)));
         let mut ends: Option<Vec<LogEnd>> = ends.collect();
         if ends.is_none() || others.is_empty() {
-            // Non-voters know the current voters if the former ones are gone, or if this one is no longer alone.
+            // The other known replicas are asked too. They know the current voters if the former ones are gone, or if
+            // this replica is no longer the only voter.
             let is_asked = |id: &u64| *id == self.0.config.raft_id || others.contains(id);
             let rest: Vec<u64> = self.members().into_keys().filter(|id| !is_asked(id)).collect();
             let answers = join_all(rest.iter().map(|id| self.ask_log_end(*id))).await;

@@ -50,7 +50,8 @@ impl Recovering {
         self.led = Some((since, now));
     }
 
-    /// Whether it waits in vain for an answer, while the group does well without it.
+    /// Whether the replica should rejoin under a new Raft id: a voter still has not answered, while the group keeps a
+    /// leader without this replica.
     pub(super) fn must_rejoin(&self) -> bool {
         self.has_forgotten && self.floor.is_none() && self.led.is_some_and(|(since, last)| last >= since + LEADER_PROOF)
     }

@@ -182,7 +182,8 @@ pub(super) struct Core {
     pub(super) applied: u64,
     pub(super) applied_term: u64,
     pub(super) flushed: u64,
-    /// Segments that end at or before this index are needed by other members at most.
+    /// This replica no longer needs the segments that end at or before this index. They are kept only if other members
+    /// need them.
     pub(super) trimmable: u64,
     /// Index of the last installed snapshot, 0 = none.
     pub(super) snapshot: u64,
@@ -284,11 +285,8 @@ impl Replica {
         self.0.observer.replace(Some(observer));
     }
 
-    /// Proposes a command and waits until it is applied here.
-    ///
-    /// # Errors
-    /// See [`ReplicaError`]; after `Dropped` the same command (session, sequence) may be proposed
-    /// again anywhere.
+    /// Proposes a command and waits until it is applied on this replica. If it fails with [`ReplicaError`]'s `Dropped`,
+    /// the same command (session, sequence) may be proposed again to any replica.
     #[boxed(?Send)]
     pub async fn propose(&self, command: &Command) -> Result<Box<Outcome>, ReplicaError> {
         self.check()?;
@@ -330,11 +328,9 @@ impl Replica {
             && raft.prs().has_quorum(&agreeing.chain([raft.id]).collect())
     }
 
-    /// Receives messages from another replica (authenticated by the connection). If the caller `takes_answers`, Raft's
-    /// responses are returned once what they acknowledge is durable; otherwise the result is empty.
-    ///
-    /// # Errors
-    /// The messages are malformed, the replica has stopped, or it has not got the snapshot that they offer.
+    /// Receives messages from another replica, which the connection has authenticated. If the caller `takes_answers`,
+    /// Raft's responses are returned once what they acknowledge is durable. Otherwise the result is empty. Fails if the
+    /// messages are malformed, if the replica has stopped, or if it has not yet fetched the snapshot that they offer.
     #[boxed(?Send)]
     pub async fn receive(&self, bytes: &Bytes, takes_answers: bool) -> Result<Bytes, Failure> {
         self.check_running()?;
@@ -396,7 +392,8 @@ impl Replica {
         self.0.term.get()
     }
 
-    /// If this replica leads: a moment after which no earlier leader has passed a read barrier that it began later.
+    /// If this replica leads: when it learnt of its election. No earlier leader can pass a read barrier that it began
+    /// after this moment.
     pub fn elected_at(&self) -> Instant {
         self.0.leader_known_since.get()
     }
@@ -482,8 +479,9 @@ impl Replica {
             progress.matched = 0;
             if progress.state != ProgressState::Snapshot {
                 progress.become_probe();
-                // Beyond the log raft-rs takes the term for 0, and a probe there matches any log that is shorter.
-                // Before the log it sends a snapshot, although the caller may hold much more than it knows is committed.
+                // The next index is clamped to the leader's log. Beyond its end, raft-rs takes the term for 0, so a
+                // probe would match any shorter log. Before its start, raft-rs sends a snapshot, although the caller
+                // may hold much more than it knows to be committed.
                 progress.next_idx = ask.last_index.max(oldest_index).min(last_index) + 1;
             }
         }

@@ -3,7 +3,7 @@
 use platform::disk::Space;
 use proto::level;
 
-/// The part of a file system that is kept for absent members at most.
+/// The log that is kept for absent members takes at most 1/n of the file system.
 const DISK_SHARE: u64 = 10;
 /// The archive shrinks to leave room for this many segments, and for this part of the state, which its compactions need.
 /// The reserve does not count as room.
@@ -26,9 +26,11 @@ pub(super) struct Sizes {
 /// The oldest entries that members need.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Needs {
-    /// Of those that get a snapshot. Without the log behind it they would need the next one, and never catch up.
+    /// The oldest entry needed by members that are receiving a snapshot. Without the log that follows it, they would
+    /// need another snapshot and never catch up.
     pub(super) after_snapshot: Option<u64>,
-    /// Of the others. Beyond the size of the state, a snapshot is cheaper than the log.
+    /// The oldest entry needed by all other members. Once that log is larger than the state, sending a snapshot is
+    /// cheaper.
     pub(super) others: Option<u64>,
 }
 
@@ -41,7 +43,8 @@ pub(super) struct Retention {
 impl Retention {
     pub(super) fn new(needs: Needs, sizes: Sizes) -> Retention {
         let Sizes { segment_bytes, archived_segments, log_bytes_min, state_bytes, space, level } = sizes;
-        // An older program, to which the cluster can still go back, would never remove the archive.
+        // The long log is kept only from its feature level on. Until then the cluster can be rolled back to an older
+        // release, which would never remove the archived segments.
         let wanted_bytes = if level >= level::LONG_LOG { log_bytes_min.max(state_bytes) } else { log_bytes_min };
         let free_segments = FREE_SEGMENTS + state_bytes / FREE_STATE_SHARE / segment_bytes;
         Retention {

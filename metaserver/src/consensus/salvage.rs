@@ -27,7 +27,7 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// Where founders begin; see `start`.
+/// The log position at which the founders of a group begin; see `start`.
 const FOUNDED: LogPosition = LogPosition { term: 1, index: 1 };
 
 /// The last entry that a state holds; `None` if it is empty.

@@ -74,7 +74,8 @@ impl Replica {
             let outcome = this.fetch(offer, message).await;
             match &outcome {
                 Ok(()) => {}
-                // The leader offers again every few seconds, and reports this itself.
+                // Logged only as information, because the leader repeats its offer every few seconds and reports the
+                // lack of space itself.
                 Err(failure) if failure.code == code::FULL => tracing::info!(why = failure.text, "snapshot refused"),
                 Err(failure) => tracing::warn!(why = failure.text, "snapshot was not fetched; the old state stays"),
             }
@@ -86,7 +87,8 @@ impl Replica {
 
     async fn fetch(&self, offer: Offer, message: Message) -> Result<(), Failure> {
         let platform = &self.0.platform;
-        // An offer shows that the group has admitted this replica, so nothing here is the last copy.
+        // An offer shows that the group has admitted this replica, so leftover states in its directory are not the last
+        // copy and can be removed.
         self.0.store.remove_leftovers(platform);
         let state_bytes = match offer {
             Offer::Streamed { state_bytes, .. } => state_bytes,
@@ -198,7 +200,7 @@ impl Replica {
         let metadata = snapshot.get_metadata();
         let staged = core.staged.take().ok_or_else(|| StoreFault("snapshot without its rows".into()))?;
         staged.activate(&self.0.platform)?;
-        // It would keep the old state on the disk.
+        // A running state hash is cancelled, because its view would keep the old state on the disk.
         core.hashing = None;
         self.disks_changed();
         self.0.platform.cover("snapshot in place");

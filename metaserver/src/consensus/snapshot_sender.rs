@@ -35,7 +35,8 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_PAUSE: Duration = Duration::from_millis(250);
 /// A transfer ends if no page is asked for during this time. The receiver's disk may stall it for a while.
 const STREAMED_QUIET: Duration = Duration::from_secs(30);
-/// The same for a counted offer, which is not repeated: it or its answer may be lost.
+/// A transfer in the counted form ends if no page is asked for during this time. Its offer is not repeated, and the
+/// offer or the answer may be lost.
 const COUNTED_QUIET: Duration = Duration::from_secs(8);
 /// The answer to a counted offer comes after the last page, so this is only a backstop.
 const COUNTED_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -48,25 +49,20 @@ const NO_ROOM_LIFE: Duration = Duration::from_secs(15);
 const PIN_SILENCE: Duration = Duration::from_secs(60);
 
 impl Replica {
-    /// The next page of a streamed snapshot.
-    ///
-    /// # Errors
-    /// The transfer has ended, or the state cannot be read.
+    /// Returns the next page of a streamed snapshot. Fails if the transfer has ended or the state cannot be read.
     pub async fn snapshot_rows(&self, ask: &AskSnapshotRows) -> Result<(SnapshotRows, Bytes), Failure> {
         let source =
             self.source(|source| source.transfer == ask.transfer).map_err(|failure| match self.is_leader() {
                 true => failure,
-                // A backup's client tries the next replica after one slow answer, and must find its way back.
+                // A backup's client moves to the next replica after one slow answer. This error sends it back to the
+                // leader.
                 false => Failure::new(class::ELSEWHERE, code::NOT_LEADER, "not the leader"),
             })?;
         let page = source.page_from(&ask.from).await.map_err(unreadable)?.ok_or_else(no_such_page)?;
         Ok((SnapshotRows { next: page.next, hash: page.hash }, page.rows))
     }
 
-    /// A page of a counted snapshot.
-    ///
-    /// # Errors
-    /// As [`Replica::snapshot_rows`].
+    /// Returns a page of a snapshot in the counted form. Fails if the transfer has ended or the state cannot be read.
     pub async fn snapshot_page(&self, ask: SnapshotPage) -> Result<Bytes, Failure> {
         // The request does not name its sender, and views of one index have the same pages.
         let is_meant = |source: &SnapshotSource| source.index == ask.index && source.is_counted();
@@ -128,7 +124,7 @@ impl Replica {
         *metadata.mut_conf_state() = core.mem.0.borrow().conf_state.clone();
         core.mem.0.borrow_mut().snapshot = Some(snapshot);
         core.raw.raft.send_append(member);
-        // Raft leaves it there if the member needs none any more.
+        // If Raft has not taken the snapshot, the member no longer needs one, and no transfer begins.
         if core.mem.0.borrow_mut().snapshot.take().is_none() {
             core.transfers.sending.insert(member, Rc::new(source));
         }

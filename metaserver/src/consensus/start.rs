@@ -67,10 +67,8 @@ struct Opened {
 }
 
 impl Replica {
-    /// Opens log and state and starts the replica's tasks.
-    ///
-    /// # Errors
-    /// A disk error, or damage if there are no peers to rebuild the replica from.
+    /// Opens the log and the state, and starts the replica's tasks. Fails on a disk error, or if the data is damaged
+    /// and there are no peers to rebuild the replica from.
     #[boxed(?Send)]
     pub async fn start(
         platform: Platform,
@@ -417,8 +415,8 @@ fn resume(
     if let Some(first) = entries.first().filter(|first| first.index != applied + 1) {
         return Err(StartError::Damaged(format!("its log begins at {} but its state ends at {applied}", first.index)));
     }
-    // Commit rides in the same write as the entries it covers, so a torn write may keep it and lose
-    // them: none of them was acknowledged by this replica then (clamp).
+    // The commit index is clamped to the last entry. It is written together with the entries that it covers, so a torn
+    // write may keep it and lose them. This replica has then acknowledged none of them.
     let last = entries.last().map_or(applied, |entry| entry.index);
     let hard_state = HardState {
         term: vote_state.term.max(applied_term),

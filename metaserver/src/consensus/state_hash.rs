@@ -19,10 +19,8 @@ use crate::store::row_hash::{OWN_ROWS, RowHash};
 use crate::store::view::FrozenView;
 
 impl Replica {
-    /// A hash over the whole state except the replica's local rows; equal at equal applied index.
-    ///
-    /// # Errors
-    /// The state is damaged.
+    /// Hashes the whole state except the replica's local rows. Replicas at the same applied index get the same hash.
+    /// Fails if the state is damaged.
     pub fn state_hash(&self) -> Result<(u64, u64), StoreFault> {
         let mut hash = RowHash::default();
         self.0.store.scan(&[], Some(OWN_ROWS), &mut |key, value| {
@@ -55,7 +53,8 @@ impl Replica {
         }
         let view = match FrozenView::of(&self.0.store, &self.0.platform) {
             Ok(view) => view,
-            // A lack of threads says nothing about the state, and a failed hash would have it dropped.
+            // A failure to start a thread says nothing about the state. It is not recorded as a failed hash, which
+            // would make the replica drop its state.
             Err(fault) => {
                 tracing::warn!(%fault, "the state is not hashed in this round");
                 return;

@@ -169,7 +169,8 @@ impl Storage for SharedMem {
             if !out.is_empty() && size > max {
                 break;
             }
-            // raft-rs can wait only for entries that it sends. It needs no command of the others: see `Mem::committed`.
+            // raft-rs allows asynchronous reads only for entries that it sends. Other reads get entries without their
+            // commands, which they do not need: see `Mem::committed`.
             out.push(match context.can_async() {
                 true => Entry::clone(entry),
                 false => Entry { entry_type: entry.entry_type, term: entry.term, index, ..Entry::default() },
@@ -181,7 +182,8 @@ impl Storage for SharedMem {
     fn term(&self, index: u64) -> raft::Result<u64> {
         let mem = self.0.borrow();
         if index < mem.truncated.0 {
-            // raft-rs cannot wait for a term. It does without one, except before entries, which bring it along.
+            // raft-rs cannot wait for a term to be read from disk. It needs an old term only when it sends the entries
+            // after it, and reading those loads the term too.
             return mem.old.term(index).ok_or(Error::Store(StorageError::Compacted));
         }
         mem.term(index).ok_or(Error::Store(StorageError::Unavailable))

@@ -22,11 +22,12 @@ use crate::apply::txn::Txn;
 
 /// A member that is this far behind is not waited for; nor is a backup, if a disk is nearly full.
 const BEHIND: Duration = Duration::from_secs(10);
-/// The same for a backup with a copy in another store. That is updated every five seconds, and counts one update later.
+/// The limit that replaces `BEHIND` for a backup that is copied to another S3 store. The copy is updated every five
+/// seconds, and each update counts only after the next one.
 const BEHIND_WITH_COPY: Duration = Duration::from_secs(60);
 /// How often a backup's progress is written to its row.
 const NOTE_PERIOD_MS: u64 = 60_000;
-/// A request for entries is answered when there are some, or after so many pauses.
+/// A backup's request for log entries is answered as soon as there are some, or after polling this many times.
 const POLLS: u32 = 5;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 const PLACE_CHARS_MAX: usize = 300;
@@ -36,19 +37,19 @@ pub(crate) struct Backups {
     followers: RefCell<BTreeMap<u64, Follower>>,
     /// The applied index at moments of the last [`BEHIND`], and at one before.
     marks: RefCell<VecDeque<(Instant, u64)>>,
-    /// Their term. A new leader must first learn how far the members are.
+    /// The Raft term in which `marks` were taken. A new leader must first learn how far the members are.
     marks_term: Cell<u64>,
     /// The next names to delete in each remote, and the applied index at which all of them were freed.
     freed: RefCell<BTreeMap<u64, (Vec<FreedName>, u64)>>,
 }
 
-/// What this replica has learned of a backup. All of it stays true when another replica leads.
+/// What this replica has learnt about a backup's progress. It all remains true when the leadership changes.
 #[derive(Default)]
 struct Follower {
     flushed_index: u64,
     /// The cluster clock up to which it holds all commands.
     reached_clock_ms: u64,
-    /// What it reaches next.
+    /// The log index and clock time that the backup must reach next for `reached_clock_ms` to advance.
     goal: Option<Goal>,
     /// Shards were deleted without it, to make room, and it has not caught up since.
     is_given_up: bool,
@@ -113,7 +114,7 @@ impl Backups {
             }
             self.context.platform.clock().sleep(POLL_PAUSE).await;
         }
-        // A replica that has lost the lead meanwhile may no longer know its old entries.
+        // Confirms leadership again, because a replica that has lost it meanwhile may no longer have its old entries.
         self.context.cluster_clock_ms().await?;
         replica.entries_for_backup(backup, index).await.map_err(MetaServerError::Failure)
     }
@@ -164,7 +165,8 @@ impl Backups {
 
     /// Stops waiting for the backups that are behind, until they have caught up: a disk needs its room back.
     pub(crate) async fn give_up_slow_ones(&self) -> Result<(), MetaServerError> {
-        // A new leader knows only the rows, which are written rarely.
+        // The time in office is taken into account, because a new leader knows a backup's progress only from its row,
+        // which is written rarely.
         let leading = self.context.liveness.borrow().leading;
         let now = self.context.platform.clock().now();
         let led_for = leading.map_or(Duration::ZERO, |(_, since)| now.saturating_since(since));
@@ -214,7 +216,7 @@ impl Backups {
 impl Follower {
     /// Takes note of how far it has flushed, when the leader is at `now`. Returns the time that it has reached.
     fn advance(&mut self, flushed_index: u64, now: Goal) -> u64 {
-        // An index beyond the log is of another history.
+        // A flushed index beyond the end of this log comes from a different history of the cluster, so it counts as 0.
         self.flushed_index = if flushed_index <= now.index { flushed_index } else { 0 };
         for goal in [*self.goal.get_or_insert(now), now] {
             if self.flushed_index >= goal.index {

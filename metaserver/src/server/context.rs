@@ -36,9 +36,10 @@ use crate::store::StoreFault;
 
 /// How long another replica may take to report its state.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Attempts of one command that each found more units to recall. After them its client tries again.
+/// How often a command is proposed again because it turned out to change more units than were recalled. After that it
+/// fails, and the client retries.
 const RECALL_ROUNDS_MAX: usize = 8;
-/// The same for reads that each found more delegations to revoke.
+/// How often a read is repeated because it turned out to depend on further delegations that must be revoked.
 pub(crate) const REVOCATION_ROUNDS_MAX: usize = 16;
 
 /// What judgements about chunks depend on, besides the chunks.
@@ -119,7 +120,7 @@ impl Context {
         Box::pin(self.recall_and_propose(command, units, sender)).await
     }
 
-    /// The command must enter the log in the term of its stamp.
+    /// Stamps a command with the current time. The command must enter the log in the same Raft term.
     async fn stamp(&self, command: &mut Command) -> Result<(), MetaServerError> {
         command.clock_ms = self.cluster_clock_ms().await?;
         command.now_ms = self.platform.clock().unix_ms();
@@ -146,8 +147,8 @@ impl Context {
         Ok((is_tree && self.level() >= proto::level::READ_LEASES).then_some(bucket))
     }
 
-    /// Has other mounts commit the queued changes on which a command's outcome depends. What it changes is revoked with the
-    /// recall, but a command that fails changes nothing.
+    /// Makes other mounts commit the queued changes on which a command's outcome depends. The recall revokes only the
+    /// units that the command changes, and a command that fails changes none.
     async fn revoke_what_it_reads(&self, bucket: u64, command: &Command) -> Result<(), MetaServerError> {
         let leases = &self.tree_leases;
         // These depend on totals, or change the quotas under which delegations were granted.
@@ -424,7 +425,7 @@ impl Context {
             let request = self.peers.new_request();
             let call = self.peers.call(&address, StoreId(0), request, ask, Bytes::new(), ASK_TIMEOUT);
             match call.await.map(|reply| reply.answer) {
-                // Another replica may listen at its address by now.
+                // The Raft id is checked because another replica may be listening at this member's address by now.
                 Ok(Answer::MetaState(state)) if state.raft_id == id => (id, Some(state)),
                 _ => (id, None),
             }

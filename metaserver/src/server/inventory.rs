@@ -118,7 +118,7 @@ impl InventoryChecker {
             }
         }
         for name in shards_where(&chunks, page.upto, |shard| shard.disk == disk && shard.bad && !shard.is_absent) {
-            // Found earlier and not replaced yet.
+            // Also reports damage that was found earlier, if the shard has not been replaced yet.
             if !differences.iter().any(|found| found.shard.placement == name.placement) {
                 differences.push(Difference { shard: name, kind: difference::DAMAGED, have: 0, want: 0 });
             }

@@ -16,7 +16,8 @@ pub(crate) const VERSION_ID_LEN: usize = 8;
 #[derive(Clone, Default)]
 pub struct Keyring(Rc<RefCell<Vec<NamedKey>>>);
 
-/// The name is kept, since it takes a hash and each encrypted request looks for one.
+/// A root key with its name. The name is cached, because computing it takes a hash and every encrypted request looks a
+/// key up by name.
 struct NamedKey {
     name: [u8; NAME_LEN],
     root: RootKey,

@@ -9,7 +9,7 @@ use super::segments::ReadError;
 use super::tests::{config, story};
 use super::{LogEntry, LogWriter, Recovered};
 
-/// Four writes.
+/// A segment of this size holds four writes of one block each.
 const SEGMENT: u64 = 16 << 10;
 
 fn entry(index: u64, term: u64) -> LogEntry {

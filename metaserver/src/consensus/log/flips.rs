@@ -79,7 +79,7 @@ fn every_bit_flip_in_a_log_is_noticed_or_hits_unused_bytes() {
                         assert!(!lost || found.tail == Tail::Bad, "{what}: {:?}, {:?}", found.tail, found.vote);
                         match first {
                             _ if lost => "needs recovery",
-                            // A start refuses it unless the state holds the entries before.
+                            // A replica refuses to start from such a log unless its state holds the earlier entries.
                             Some(first) if first.index > 1 => "begins later",
                             _ => "nothing lost",
                         }

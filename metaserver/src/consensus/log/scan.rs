@@ -48,7 +48,8 @@ pub(super) struct Scan {
     tail: Tail,
     /// The offset from which the last segment read holds only zeros.
     pub(super) content_end: u64,
-    /// Rot ends the log, and is no error. A replica must never go on from such a log.
+    /// If set, the scan stops at rot instead of failing. A replica must never resume from a log that was read in this
+    /// way.
     cut_at_rot: bool,
 }
 
@@ -132,7 +133,8 @@ impl Scan {
         let snapshot = record.data.as_slice().try_into().ok().map(u64::from_le_bytes);
         match (self.vote.snapshot, snapshot) {
             (Some(before), Some(now)) if before != now => self.entries.clear(),
-            // The first record since an upgrade: the snapshot may be older than some of the entries.
+            // This is the first hard state that records a snapshot, written after an upgrade. The snapshot may be older
+            // than some of the entries, so those after it are kept.
             (None, Some(now)) => self.entries = self.entries.split_off(&(now + 1)),
             _ => {}
         }

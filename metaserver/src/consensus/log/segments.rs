@@ -90,9 +90,11 @@ pub(crate) struct Segments {
     archived: RefCell<VecDeque<Segment>>,
     closed: RefCell<VecDeque<Segment>>,
     current: RefCell<Segment>,
-    /// The current segment holds a hard state, so the last one is not in a closed segment.
+    /// Whether the current segment has been written to. If so, it holds the latest hard state, and no closed segment is
+    /// needed for that.
     is_current_written: Cell<bool>,
-    /// Archived files that do not precede this log: of an earlier incarnation, or the log is an older copy.
+    /// Archived files that do not lead up to this log, because they are from an earlier incarnation or the log was
+    /// restored from an older copy.
     strays: RefCell<Vec<String>>,
     ahead: Weak<PrewriteState>,
     is_trimming: Cell<bool>,

@@ -144,7 +144,7 @@ fn a_follower_applies_earlier_entries_while_it_writes_the_next() {
             let body = Some(Body::RegisterSession(RegisterSession { name: "test".into(), nonce }));
             group.replica(leader).propose(&Command { body, ..Command::default() }).await.expect("applied");
         }
-        // Heartbeats bring the other commits.
+        // The follower learns of the remaining commits from heartbeats, when no write is under way.
         assert!(during_write.get() >= 10, "{}", during_write.get());
         group.until("it has applied all", || follower.applied() == group.replica(leader).applied()).await;
     });

@@ -38,7 +38,8 @@ impl Periodic for BlobRelease {
             let queued: Vec<_> = page.iter().filter_map(|(key, _)| keys::queued_blob_of(key)).collect();
             let Some(&(partition, first)) = queued.first() else { return Ok(()) };
             let blobs = queued.iter().filter(|(its, _)| *its == partition).map(|(_, blob)| blob.0).collect();
-            // The command may stop anywhere in the page.
+            // The next scan starts at this page's first blob again, because the command may release only a part of the
+            // page.
             from = keys::queued_blob(partition, first);
             // One blob with damaged rows must not hold up the others.
             if release(context, partition, blobs).await?.refusal().is_some() {

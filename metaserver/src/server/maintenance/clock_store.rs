@@ -7,7 +7,8 @@ use super::periodic::{Periodic, RunsOn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
-/// The most time that an idle cluster loses with its leader.
+/// The cluster clock is stored at least this often, so an idle cluster loses at most this much time when its leader
+/// fails.
 const UNSTORED_MAX_MS: u64 = 10_000;
 
 #[derive(Default)]

@@ -118,7 +118,8 @@ impl DiskFailure {
         Ok(is_uncounted || !can_rebuild_machines(policy, &disks, &counts.loads))
     }
 
-    /// Has the shards of disks that were given up rebuilt elsewhere. Each leader looks once.
+    /// Marks the shards on given-up disks as absent, so that they are rebuilt elsewhere. Each leader does this once for
+    /// each such disk.
     async fn mark_absent_shards(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let term = context.replica.term();
         for (disk, _) in context.disks()?.iter().filter(|(_, row)| row.may_return) {
@@ -146,7 +147,8 @@ impl DiskFailure {
         let mut walk = Walk::new(context, ChunkSet::on_disks([disk]), DiskContents::new(disk, working));
         while !walk.is_done() {
             walk = walk.page(context, Priority::Urgent).await?;
-            // The walk takes seconds on a full disk, and its result holds only while this one stays away and the others stay.
+            // The walk takes seconds on a full disk. Its result is valid only if this disk stays silent and the other
+            // disks keep working, so that is checked after each page.
             context.liveness.borrow_mut().begin(context.replica.term(), clock.now());
             let others_stay = walk.visitor.working.is_subset(&context.disk_states()?.working);
             if context.replica.term() != term || !others_stay || failure_of(context, disk)?.is_none() {
@@ -159,7 +161,8 @@ impl DiskFailure {
         }
         let needed = walk.visitor.needed;
         if needed == 0 && context.replica.bad_marks().count() != bad_marks {
-            // A chunk that was counted may need the disk by now. Its repair need not wait for the next check.
+            // Shards were marked bad during the walk, so a chunk that was already counted may need this disk by now.
+            // The disk is kept, but repairs begin without waiting for the next check.
             return self.mark(context, disk, walk.visitor.spare).await.map(drop);
         }
         if needed == 0 {
@@ -181,7 +184,7 @@ impl DiskFailure {
     async fn mark(&self, context: &Context, disk: u64, shards: Vec<ShardName>) -> Result<bool, MetaServerError> {
         for shards in shards.chunks(CHUNKS_PER_COMMAND) {
             let began = context.platform.clock().now();
-            // Marking a full disk takes many seconds.
+            // Marking all shards of a full disk takes many seconds, so the loop stops if the disk comes back.
             if context.is_healthy(disk, began) {
                 return Ok(false);
             }
@@ -265,7 +268,7 @@ async fn forget_deletions(context: &Context, disk: DiskId) -> Result<(), MetaSer
     }
 }
 
-/// Says how a disk has failed, if it is time to do without it.
+/// Describes how a disk has failed, or returns `None` if it is not yet time to give it up.
 fn failure_of(context: &Context, disk: u64) -> Result<Option<&'static str>, MetaServerError> {
     let now = context.platform.clock().now();
     let disks = context.disks()?;

@@ -15,7 +15,7 @@ use crate::store::{FrozenState, StoreFault};
 
 #[derive(Default)]
 pub(super) struct ExportExpiry {
-    /// Where the search for buckets that are gone goes on.
+    /// The key at which the search for exports of deleted buckets resumes.
     from: Vec<u8>,
     deleted_count: u64,
 }

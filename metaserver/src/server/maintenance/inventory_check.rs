@@ -34,7 +34,8 @@ use crate::server::scheduler::repairs::Repairs;
 /// many as give each disk its turn every `ROUNDS_PER_TURN` rounds.
 const COMPARED_MAX: usize = 8;
 const ROUNDS_PER_TURN: usize = 64;
-/// Disks that have returned and are compared in every round besides. More of them wait.
+/// How many returned disks are checked in every round, in addition to the regular ones. Any further returned disks
+/// wait.
 const RETURNING_MAX: usize = 32;
 /// Pause between two walks over the same disk.
 const WALK_PAUSE: Duration = Duration::from_secs(30);
@@ -163,7 +164,8 @@ struct Walk {
     at: u64,
     /// The next walk over the disk begins then.
     next: Option<Instant>,
-    /// This walk has found shards that were marked absent. Until it ends, the others are rebuilt needlessly.
+    /// This walk has found shards that were marked absent, so the disk has returned. The walk is urgent, because until
+    /// it ends the disk's other shards are being rebuilt needlessly.
     is_returning: bool,
     /// Quarantined shards, by placement.
     unknown: BTreeMap<u64, UnknownShard>,

@@ -30,7 +30,8 @@ use crate::store::{FrozenState, StoreFault};
 const VOLUMES_MAX: usize = 1000;
 const KMS_KEYS_MAX: usize = 16;
 const READ_AT_ONCE: usize = 256;
-/// Each search reads all volumes, and a missing key may stay missing for long.
+/// The pause before searching again when a needed root key is missing. Each search reads all volumes, and the key may
+/// stay missing for long.
 const MISSING_KEY_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) struct KeyRewrap {
@@ -77,7 +78,8 @@ impl Periodic for KeyRewrap {
     }
 }
 
-/// A page of keys that an earlier root key wraps. Those that do not open are left out: they are of no use to a thief either.
+/// A page of keys that an earlier root key wraps. Keys that cannot be unwrapped are left out, since an attacker with
+/// the old root key could not unwrap them either.
 struct OldKeys {
     current: Vec<u8>,
     roots: Vec<RootKey>,

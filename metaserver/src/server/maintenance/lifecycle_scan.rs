@@ -25,7 +25,7 @@ use crate::store::StoreFault;
 
 /// The work of one page, in rows read.
 const PAGE_WORK: usize = 1024;
-/// What a due version counts for each of its blobs, and what a due upload counts.
+/// The work, counted in rows, that a due version adds to a page for each of its blobs, and that a due upload adds.
 const BLOB_WORK: usize = 4;
 const UPLOAD_WORK: usize = 64;
 
@@ -69,7 +69,7 @@ impl LifecycleScan {
         let day_ms = day_ms(context);
         let scan = txn.get::<LifecycleScanRow>(&keys::lifecycle_scan(bucket))?;
         let Some((mut scan, row)) = scan.zip(bucket_lookup::by_number(&txn, bucket)?) else { return Ok(false) };
-        // A standby gets what the primary's rules do.
+        // A standby runs no lifecycle rules. It receives their results from the primary.
         if row.epoch != 0 && trees::head(context.replica.store(), bucket)?.is_some_and(|head| head.is_read_only) {
             return Ok(false);
         }

@@ -26,7 +26,8 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::store::{FrozenState, StoreFault};
 
-/// Longer than a gateway tries to commit a command.
+/// How long secrets that were sealed with the old key may still arrive. It is longer than a gateway keeps trying to
+/// commit a command.
 const SETTLING: Duration = Duration::from_secs(600);
 /// A page ends at either limit.
 const PAGE_ROWS: usize = 256;

@@ -54,7 +54,8 @@ impl Periodic for SessionExpiry {
 }
 
 impl SessionExpiry {
-    /// Numbers of sessions only rise, so each row is read once.
+    /// Adds the sessions that were registered since the last round. Session numbers only rise, so each row is read
+    /// once.
     fn find_new_sessions(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let prefix = [&[keys::table::SESSION][..], &Partition(0).0.to_be_bytes()].concat();
         let from = keys::session(Partition(0), SessionId(self.last_seen + 1));

@@ -97,7 +97,8 @@ impl ShardDeletion {
         ShardDeletion { backups: Rc::clone(backups), waiting: BTreeMap::new(), sizes: BTreeMap::new(), deleted: 0 }
     }
 
-    /// Gives each live disk its next batch. Returns whether one that is nearly full has one.
+    /// Lists the next batch of shards to delete for each live disk. Returns whether a nearly full disk has such a
+    /// batch.
     async fn list_batches(&mut self, context: &Context, disks: &BTreeMap<u64, DiskRow>) -> Result<bool, StoreFault> {
         let mut before = std::mem::take(&mut self.waiting);
         let mut needs_room = false;

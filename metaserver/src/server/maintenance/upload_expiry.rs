@@ -15,7 +15,7 @@ use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;
 use crate::store::StoreFault;
 
-/// Rounds per upload lifetime: one an hour for a week.
+/// How many rounds run during one upload lifetime. With a lifetime of a week, that is one round an hour.
 const ROUNDS: u32 = 168;
 /// Rows of uploads and parts that are read before yielding to requests. The parts of one upload, at most as many, are
 /// read together.

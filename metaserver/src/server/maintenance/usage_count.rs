@@ -13,7 +13,8 @@ use crate::server::error::MetaServerError;
 
 #[derive(Default)]
 pub(super) struct UsageCount {
-    /// The feature level at which it has last found all counted. The next one may bring usage rows for more buckets.
+    /// The feature level at which the worker last found all buckets counted. A higher level may add usage rows for more
+    /// buckets.
     done_at_level: Option<u64>,
 }
 

@@ -171,7 +171,7 @@ fn nothing_is_chosen_without_live_disks_or_outside_the_bounds() {
     let sets = Copysets::generate(policy, &names).expect("copysets");
     let mut draw = stream(7);
     assert!(sets.choose(Colocation::WithinBounds, &|_| None, &mut draw).is_none());
-    // One zone of three is gone: two may hold two shards each, and six are wanted.
+    // With one of three zones gone, placement must fail: the other two may hold two shards each, but six are needed.
     let left = |domain: u32| all(domain).filter(|_| !names[domain as usize].starts_with("z1"));
     assert!(sets.choose(Colocation::WithinBounds, &left, &mut draw).is_none());
     assert!(sets.replace(&sets.group(0)[..5], 1, &|_| None).is_none());
