@@ -161,7 +161,8 @@ impl Sealer {
             let mut answers = self.fence_all(chunk, &row, &disks).await;
             let needed = row.redundancy.policy().map_or(1, Redundancy::needed) as u64;
             for answer in &mut answers {
-                // Every ack needs every shard, so less than what is committed proves a lost tail.
+                // An append is acknowledged only by all shards together, so a shard that is shorter than the committed
+                // length must have lost its tail.
                 answer.cut |= answer.len.saturating_mul(needed) < row.committed_len;
             }
             let lost = |shard: &ShardRow| disks.get(&shard.disk).is_none_or(|disk| disk.state() == DiskState::Lost);
@@ -174,7 +175,8 @@ impl Sealer {
                 // A volume's writes are acknowledged without a commit, so `committed_len` does not cover them.
                 outvote_short_shards(policy, &mut answers);
             }
-            // Such a chunk may have been granted on a zone that was already down. Waiting would not bring it back.
+            // A chunk with too few shards left and no live bytes is sealed empty. It may have been granted in a zone
+            // that was already down, and waiting would not bring its shards back.
             let is_lost_and_unused = answers.len() + unanswered < policy.needed()
                 && row.live_bytes == 0
                 && self.context.level() >= level::EMPTY_SEALS;
@@ -278,7 +280,7 @@ impl Sealer {
             let timeout = self.context.times.fence_timeout;
             self.context.platform.tasks().spawn(async move {
                 let id = peers.new_request();
-                // A shard that misses it stays fenced, which is as good.
+                // The result is ignored. A shard that misses this message stays fenced, which is just as safe.
                 let _ = peers.call(&address, store, id, request, Bytes::new(), timeout).await;
             });
         }
@@ -339,7 +341,7 @@ mod tests {
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 9, keep: vec![1, 2, 3] }));
         let answers = [old(1, 5), old(2, 9), old(3, 9)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 5, keep: vec![1, 2, 3] }));
-        // One copy alone would be left.
+        // If the two short shards were outvoted, only one copy would be left.
         let answers = [old(1, 5), old(2, 5), answer(3, 9, false)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 5, keep: vec![1, 2, 3] }));
     }

@@ -14,7 +14,7 @@ use super::{DiskStore, StoreFault};
 /// Bytes of a table's filter, and of the last records of the manifest, on which nothing depends.
 const FILTER_MAX: usize = 100;
 const TORN_MAX: usize = 8;
-/// Opening RocksDB takes milliseconds.
+/// The test runs on several threads, because each opening of RocksDB takes milliseconds.
 const THREADS: usize = 2;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -76,7 +76,7 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
     let mut flips = Vec::new();
     for file in files(&sound) {
         let name = file.strip_prefix(&sound).expect("below").to_string_lossy().into_owned();
-        // Never read by us (docs/internals/formats.md).
+        // Bixi never reads these files (docs/internals/formats.md).
         let is_unread = |start: &&str| file_name(&name).starts_with(*start);
         if !["LOG", "OPTIONS", "IDENTITY"].iter().any(is_unread) {
             let len = fs::metadata(&file).expect("length").len() as usize;

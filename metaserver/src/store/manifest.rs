@@ -13,14 +13,12 @@ use super::StoreFault;
 
 const BLOCK: usize = 32 << 10;
 const HEAD: usize = 7;
-/// Whole, first, middle and last part; 0 is space that was never written.
+/// The highest valid kind of record. Kinds 1 to 4 are a whole record and its first, middle and last part, and 0 is
+/// space that was never written.
 const KIND_MAX: u8 = 4;
 
-/// Fails if the current manifest holds a kind of record that RocksDB never writes there. RocksDB detects other damage
-/// itself.
-///
-/// # Errors
-/// The state is damaged.
+/// Fails if the current manifest holds a kind of record that RocksDB never writes there, which means that the state is
+/// damaged. RocksDB detects other damage itself.
 pub(super) fn check(dir: &Path) -> Result<(), StoreFault> {
     let Ok(name) = fs::read_to_string(dir.join("CURRENT")) else { return Ok(()) };
     let Ok(bytes) = fs::read(dir.join(name.trim_end())) else { return Ok(()) };

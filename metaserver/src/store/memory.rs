@@ -146,7 +146,7 @@ impl MemoryStore {
     }
 }
 
-/// Nothing runs beside a job in a simulation, so the map itself stands still for it.
+/// In a simulation nothing runs concurrently with a job, so the live map can serve as the job's frozen view.
 impl FrozenState for MemoryStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.check().map(|()| MemoryStore::get(self, key))

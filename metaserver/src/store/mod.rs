@@ -60,7 +60,7 @@ pub trait FrozenState {
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault>;
 }
 
-/// It stands still for as long as the reactor reads it.
+/// The live store can serve as a frozen view on the reactor, because nothing writes to it while the reactor is reading.
 impl FrozenState for StateStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         StateStore::get(self, key)
@@ -105,22 +105,13 @@ pub trait Staging {
 
 /// A persistent store. The contract of each method is documented on [`StateStore`].
 pub trait DiskStore {
-    /// See [`StateStore::get`].
-    ///
-    /// # Errors
-    /// Damage.
+    /// See [`StateStore::get`]. Fails if the store is damaged.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault>;
 
-    /// See [`StateStore::scan`].
-    ///
-    /// # Errors
-    /// Damage.
+    /// See [`StateStore::scan`]. Fails if the store is damaged.
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault>;
 
-    /// See [`StateStore::write`].
-    ///
-    /// # Errors
-    /// Damage, or no room.
+    /// See [`StateStore::write`]. Fails if the store is damaged or its disk is full.
     fn write(&self, batch: &Batch) -> Result<(), StoreFault>;
 
     /// See [`StateStore::rows_read`].
@@ -132,52 +123,35 @@ pub trait DiskStore {
     /// Returns a job for the blocking pool that makes everything written before this call durable.
     fn flusher(&self) -> Box<dyn FnOnce() -> Result<(), StoreFault> + Send>;
 
-    /// See [`StateStore::tidy`].
-    ///
-    /// # Errors
-    /// No thread could be started.
+    /// See [`StateStore::tidy`]. Fails if no thread can be started.
     fn tidy(&self, platform: &Platform) -> Result<(), StoreFault>;
 
-    /// See [`StateStore::read_frozen`].
-    ///
-    /// # Errors
-    /// No thread could be started.
+    /// See [`StateStore::read_frozen`]. Fails if no thread can be started.
     fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault>;
 
     /// Calls `read`, during which `get` and `scan` fail where they would need the disk. Returns whether none did.
     fn read_cached(&self, read: &mut dyn FnMut()) -> bool;
 
-    /// Returns work for another thread that runs `job` on the state as it is then.
-    ///
-    /// # Errors
-    /// The store is closed.
+    /// Returns work for another thread, which runs `job` on the state as it is at that time. Fails if the store is
+    /// closed.
     fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault>;
 
     /// See [`StateStore::size_bytes`].
     fn size_bytes(&self) -> u64;
 
-    /// Begins an empty state beside the one in use.
-    ///
-    /// # Errors
-    /// No thread could be started.
+    /// Begins an empty state beside the one in use. Fails if no thread can be started.
     fn stage(self: Rc<Self>, platform: &Platform) -> Result<Box<dyn Staging>, StoreFault>;
 
     /// See [`StateStore::remove_leftovers`].
     fn remove_leftovers(&self, platform: &Platform);
 
-    /// See [`StateStore::clear`].
-    ///
-    /// # Errors
-    /// Damage, or no room.
+    /// See [`StateStore::clear`]. Fails if the store is damaged or its disk is full.
     fn clear(&self, platform: &Platform) -> Result<(), StoreFault>;
 
     /// See [`StateStore::close`].
     fn close(&self, platform: &Platform) -> bool;
 
-    /// See [`StateStore::replace`].
-    ///
-    /// # Errors
-    /// Damage, or no room.
+    /// See [`StateStore::replace`]. Fails if the store is damaged or its disk is full.
     fn replace(&self, pages: &[Vec<(Vec<u8>, Vec<u8>)>]) -> Result<(), StoreFault>;
 }
 
@@ -290,11 +264,9 @@ impl StateStore {
         }
     }
 
-    /// Runs a short read on the reactor if all it needs is cached and few deleted rows are in its way, and otherwise again
-    /// in the lookup pool. Either way it sees one state, no older than that of now.
-    ///
-    /// # Errors
-    /// Those of `read`.
+    /// Runs a short read on the reactor if all it needs is cached and few deleted rows are in its way, and otherwise
+    /// again in the lookup pool. Either way it sees one consistent state that is no older than the current one. Fails
+    /// if `read` fails.
     pub async fn look_up<T: Send + 'static>(
         &self,
         platform: &Platform,
@@ -319,11 +291,8 @@ impl StateStore {
         found.filter(|_| is_cached)
     }
 
-    /// Reads a page of a long scan, from one state no older than that of now. On disk it gets a thread of its own, so
-    /// that lookups need not wait for it.
-    ///
-    /// # Errors
-    /// Those of `read`; no thread could be started.
+    /// Reads a page of a long scan, from one consistent state that is no older than the current one. On disk it gets a
+    /// thread of its own, so that lookups need not wait for it. Fails if `read` fails or no thread can be started.
     pub async fn read_page<T: Send + 'static>(
         &self,
         platform: &Platform,

@@ -36,35 +36,27 @@ pub struct RocksStore {
     directory: StateDirectory,
     tombstones: Tombstones,
     rows_read: Cell<u64>,
-    /// Reads may not go to the disk just now, and whether one would have had to.
+    /// While this is set, reads must not go to the disk. The next field records whether a read would have had to.
     is_cache_only: Cell<bool>,
     has_missed: Cell<bool>,
     object_misses: MissStreak,
-    /// Kept, because making them costs about as much as a read.
+    /// The options for cache-only reads. They are kept because creating them costs about as much as a read.
     cache_only: ReadOptions,
 }
 
 impl RocksStore {
-    /// Opens the store in `dir`, making it if it is new.
-    ///
-    /// # Errors
-    /// RocksDB finds damage: the replica must be rebuilt from its peers.
+    /// Opens the store in `dir`, creating it if it is new. Fails if RocksDB finds damage, in which case the replica
+    /// must be rebuilt from its peers.
     pub fn open(dir: &Path) -> Result<RocksStore, StoreFault> {
         RocksStore::open_tuned(dir, Tuning::default())
     }
 
-    /// [`RocksStore::open`] with larger memtables, which are flushed less often.
-    ///
-    /// # Errors
-    /// As there.
+    /// Like [`RocksStore::open`], and with the same errors, but with larger memtables, which are flushed less often.
     pub fn open_sized(dir: &Path, memtable_bytes: usize) -> Result<RocksStore, StoreFault> {
         RocksStore::open_tuned(dir, Tuning { memtable_bytes, ..Tuning::default() })
     }
 
-    /// [`RocksStore::open`] with a server's budgets.
-    ///
-    /// # Errors
-    /// As there.
+    /// Like [`RocksStore::open`], and with the same errors, but with a server's budgets for memory and open files.
     pub fn open_tuned(dir: &Path, tuning: Tuning) -> Result<RocksStore, StoreFault> {
         StateDirectory::open(dir, tuning).map(RocksStore::of)
     }
@@ -119,7 +111,8 @@ fn cache_only() -> ReadOptions {
 impl DiskStore for RocksStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.rows_read.update(|count| count + 1);
-        // Workers and gateways poll the other tables all the time.
+        // Only lookups of objects, blobs and tree rows keep the block cache from counting as idle, because workers and
+        // gateways poll the other tables all the time.
         if matches!(key.first(), Some(&(table::OBJECT | table::BLOB | table::TREE_ROW))) {
             self.directory.tuning.cache.note_lookup();
         }
@@ -258,7 +251,7 @@ impl DiskStore for RocksStore {
 
 struct RocksView<'a> {
     snapshot: Snapshot<'a>,
-    /// Long scans would displace what requests need.
+    /// Whether reads add blocks to the cache. Long scans do not, since they would evict what requests need.
     fills_cache: bool,
     /// `None` for long-lived views: the ranges that they report would be whole tables.
     reports: Option<Reports>,

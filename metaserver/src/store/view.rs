@@ -35,10 +35,7 @@ impl FrozenView {
         }
     }
 
-    /// Runs `job` off the reactor, after the earlier ones.
-    ///
-    /// # Errors
-    /// Those of `job`.
+    /// Runs `job` on the view, off the reactor and after the earlier jobs. Fails if `job` fails.
     pub async fn read<T: Send + 'static>(
         &self,
         job: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use proto::rows::{ClassRow, DeviceClass, DiskRow, DiskState};
 
-/// An SSD gets new chunks from other homes below the first fill, and gives them up above the second. In thousandths; the
-/// rest is left to the metadata.
+/// An SSD accepts new chunks whose home is the hard disks while its fill is below `GUEST_FILL_MAX`, and moves them away
+/// while it is above `EVICTION_FILL`. Both are in thousandths. The remaining space is left to the metadata.
 pub(crate) const GUEST_FILL_MAX: u64 = 800;
 pub(crate) const EVICTION_FILL: u64 = 700;
-/// No shard moves home to a disk that is this full, and none goes to such an SSD that holds the metadata.
+/// No shard is moved to its home class on a disk that is this full, in thousandths. An SSD that holds the metadata
+/// takes no shard at all at this fill.
 pub(crate) const HOME_FILL_MAX: u64 = 900;
 
 /// Which disks are SSDs. The others count as hard disks, also those of an unknown class.
@@ -37,12 +38,12 @@ impl Devices {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HomeClass {
     pub device: DeviceClass,
-    /// The storage class names it, so no shard is to stay elsewhere.
+    /// The storage class explicitly names this device class, so no shard may stay on the other one.
     pub is_named: bool,
 }
 
 impl HomeClass {
-    /// That of the chunks of a storage class.
+    /// The home device class for the chunks of a storage class.
     pub(crate) fn of(classes: &[ClassRow], class: u32) -> HomeClass {
         match proto::class::device(classes, class) {
             DeviceClass::Unknown => HomeClass::default(),

@@ -7,7 +7,7 @@ use proto::rows::{ChunkRow, ChunkState, ShardRow};
 use super::topology;
 use super::topology::{Candidate, DomainLevels};
 
-/// A shard is moved to a disk that is emptier by this much, thousandths.
+/// A shard is rebalanced only to a disk whose fill is lower by at least this many thousandths.
 pub(crate) const REBALANCE_MIN: u64 = 200;
 /// A chunk with fewer bytes is not compacted: there is hardly anything to win.
 const COMPACT_MIN: u64 = 256 << 10;
@@ -79,7 +79,8 @@ pub(crate) fn find_spread(
         let others: Vec<&ShardRow> = row.shards.iter().filter(|other| other.index != shard.index).collect();
         let used = used_domains(&others, domains);
         let free_capacity = levels.free_capacity(policy, &used);
-        // A shard moves only from a domain that is not free to one that is, so it never moves back and forth.
+        // A shard moves only out of a domain that has no free place for it into one that has, so it never moves back
+        // and forth.
         if free_capacity.is_free(own) {
             return None;
         }

@@ -32,12 +32,12 @@ pub(crate) struct Requirements<'a> {
     /// Bytes that must be left on a disk.
     pub space_min: u64,
     pub home: HomeClass,
-    /// It begins on SSDs with room, unless its storage class names its home.
+    /// The chunk is placed on SSDs that have room, unless its storage class names a device class.
     pub prefers_ssd: bool,
 }
 
 impl Requirements<'_> {
-    /// Those of a chunk of the cluster's own, on any disk with room.
+    /// The default requirements: a chunk without a storage class, on any disk that has room.
     pub(crate) fn plain(policy: Redundancy) -> Requirements<'static> {
         Requirements {
             policy,
@@ -181,7 +181,8 @@ impl DiskView<'_> {
         };
         let around = |domain: u32| pick(domain, wanted.avoid, wanted.slow);
         let some = |domain: u32| pick(domain, wanted.avoid, &[]);
-        // A disk that failed a moment ago is better than breaking the limits or failing the grant.
+        // As a fallback, disks on which a write has just failed are allowed too. That is better than breaking the
+        // placement limits or failing the grant.
         let any = |domain: u32| pick(domain, &[], &[]);
         let found = sets.choose(Colocation::AsGenerated, &around, draw);
         let found = found.or_else(|| sets.choose(Colocation::WithinBounds, &some, draw));

@@ -120,7 +120,7 @@ impl Pool {
         pool
     }
 
-    /// Has these disks chosen last among those that are equally safe.
+    /// Makes these disks the last choice among those that are equally safe.
     pub(crate) fn avoid(&mut self, is_avoided: impl Fn(u64) -> bool) {
         self.candidates.iter_mut().filter(|at| is_avoided(at.disk)).for_each(|at| at.weight |= topology::AVOIDED);
     }
@@ -197,8 +197,8 @@ impl Pool {
         })
     }
 
-    /// A mostly dead chunk is left to compaction, unless it `leaves` a draining disk: compaction keeps the redundancy,
-    /// which no longer fits.
+    /// Plans a transcode of the chunk. A mostly dead chunk is left to compaction instead, unless it `leaves` a draining
+    /// disk, because compaction would keep a redundancy that no longer fits on the remaining disks.
     fn transcode_job(&self, chunk: u64, row: &ChunkRow, leaves: bool) -> Option<ChunkJob> {
         let is_due = row.released && row.live_bytes > 0 && (leaves || !moves::is_mostly_dead(row));
         let (target_redundancy, targets, bytes) = self.plan_transcode(row).filter(|_| is_due)?;
@@ -275,7 +275,8 @@ impl Pool {
         ChunkJob { why, chunk, bytes: row.sealed_len * count as u64, targets, sources, target_redundancy: None }
     }
 
-    /// Whether a job planned earlier still does what `now` does, and its targets are still candidates.
+    /// Whether a job that was planned earlier still does the same work as the fresh plan `now`, and its target disks
+    /// can still take shards.
     pub(crate) fn still_fits(&self, planned: &ChunkJob, now: &ChunkJob) -> bool {
         let is_free = |shard: &ShardRow| self.candidates.iter().any(|at| at.disk == shard.disk);
         let indexes = |job: &ChunkJob| job.targets.iter().map(|shard| shard.index).collect::<Vec<u32>>();
@@ -411,7 +412,7 @@ mod tests {
         let job = pool(6, &[1, 2, 3]).job_for(9, &chunk(EC, &[1, 2, 3, 4, 5, 6])).expect("a step");
         let chosen: BTreeSet<u64> = job.targets.iter().map(|shard| shard.disk).collect();
         assert_eq!(chosen, BTreeSet::from([4, 5, 6]));
-        // Two cannot take all six: as many go as fit, and the last two stay where they are.
+        // Two remaining domains cannot take all six shards. As many move as fit, and the last two stay where they are.
         let job = pool(6, &[1, 2, 3, 4]).job_for(9, &chunk(EC, &[1, 2, 3, 4, 5, 6])).expect("a step");
         assert_eq!((job.why, job.targets.len()), (why::DRAIN, 2));
         let job = pool(2, &[1, 2]).job_for(9, &chunk(Redundancy::Copies(2), &[1, 2])).expect("it wants to go");
@@ -555,7 +556,7 @@ mod tests {
         assert_eq!((job.why, chosen), (why::REPAIR, vec![3, 6]));
         chunk.shards.extend(job.targets);
         assert_eq!(with(&[1, 2, 3, 4, 5, 6]).job_for(1, &chunk), None);
-        // It is back, empty.
+        // The third zone is back, with empty disks.
         let all = with(&[1, 2, 3, 4, 5, 6, 7, 8, 9]);
         for _ in 0..2 {
             let job = all.job_for(1, &chunk).expect("spread");

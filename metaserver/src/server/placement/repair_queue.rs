@@ -38,14 +38,15 @@ pub(crate) struct RepairQueue {
     starts: BTreeMap<i64, u64>,
     /// Chunks whose repair failed or cannot be planned: until when they wait, and how long.
     backoff: BTreeMap<u64, (Instant, Duration)>,
-    /// Bytes of new shards still to be written, when the order was made.
+    /// The bytes of new shards that were still to be written when the queue was last refilled.
     bytes_left: u64,
     done: Speed,
 }
 
 /// The next content of a [`RepairQueue`].
 pub(crate) struct Refill {
-    /// For each urgency, the chunks that come next after its start, as distances from there.
+    /// For each urgency, the chunks to queue. Each is stored as its distance from the chunk number at which this refill
+    /// starts for that urgency.
     next: BTreeMap<i64, BTreeSet<u64>>,
     starts: BTreeMap<i64, u64>,
     queued_max: usize,
@@ -116,7 +117,7 @@ impl RepairQueue {
         self.made = None;
     }
 
-    /// The queue stays in use until `end_refill`.
+    /// Starts a refill. The old content of the queue stays in use until `end_refill`.
     pub(crate) fn begin_refill(&mut self, now: Instant) -> Refill {
         self.made = Some(now);
         self.added.clear();

@@ -49,7 +49,8 @@ fn plan_among(is_fit: impl Fn(u64) -> bool, policy: Redundancy, candidates: &[Ca
     plan(policy, candidates).is_none_or(|all| is_spread_as_well(&among, &all, domain_of)).then_some(among)
 }
 
-/// Like [`plan_among`], for a device class. That is not worth a single disk either: 2+2+2+1 survives less than 2+1+1+1+1+1.
+/// Like [`plan_among`], for the disks of one device class. It also returns `None` if the chunk would get fewer distinct
+/// disks than with all candidates: shards placed 2+2+2+1 survive fewer failures than 2+1+1+1+1+1.
 pub(crate) fn plan_on_devices(
     is_fit: impl Fn(u64) -> bool,
     policy: Redundancy,
@@ -296,7 +297,7 @@ mod tests {
         let policies = ["copies:2", "copies:3", "ec:2+1", "ec:4+2", "ec:8+3"].map(|text| text.parse().expect("policy"));
         let mut tried = 0;
         for shape in 0_u32..6_u32.pow(4) {
-            // Each zone: 0..6 = absent, or racks and hosts.
+            // Each zone has one of six shapes, given as (racks, hosts per rack). Shape 0 means that the zone is absent.
             let zone = |at: u32| [(0, 0), (1, 1), (1, 3), (2, 1), (3, 2), (3, 3)][(shape / 6_u32.pow(at) % 6) as usize];
             let mut domains = Vec::new();
             for at in 0..4 {
@@ -346,7 +347,8 @@ mod tests {
     #[test]
     fn too_few_zones_do_not_colocate_shards_on_hosts() {
         let policy = Redundancy::Erasure { data: 4, parity: 2 };
-        // Two zones cannot survive the loss of one: then each shard has a host of its own at least.
+        // With only two zones no placement survives the loss of one. Each shard must then at least get a host of its
+        // own.
         let map = disks(&["a/1", "a/2", "a/3", "a/4", "a/5", "b/1"]);
         let chosen = plan(policy, &map).expect("plan");
         assert_eq!(chosen.iter().collect::<BTreeSet<_>>().len(), 6);

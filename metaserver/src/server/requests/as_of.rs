@@ -64,7 +64,8 @@ impl AsOf<'_> {
         }
     }
 
-    /// A user's snapshot from a later increment is not there yet.
+    /// Whether this is the row of a user's snapshot from an increment that is not committed yet. Readers must not see
+    /// it.
     fn is_hidden(&self, key: &[u8], value: &[u8]) -> bool {
         key[0] == tree::keys::SNAPSHOT && store::since(value) > self.tick
     }

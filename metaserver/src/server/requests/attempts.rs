@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use proto::operations::Command;
 
-/// By session and sequence, how many.
+/// The number of attempts in progress for each command, keyed by session and sequence number.
 #[derive(Default)]
 pub(super) struct Attempts(RefCell<BTreeMap<(u64, u64), usize>>);
 
-/// Counts for as long as it exists.
+/// A guard that counts as one attempt in progress until it is dropped.
 pub(super) struct Attempt<'a> {
     all: &'a Attempts,
     key: (u64, u64),

@@ -81,7 +81,8 @@ impl Running {
         let job = move |state: &dyn FrozenState| {
             let state = &Stoppable { state, is_stopped: &is_stopped };
             let report = match id.0 {
-                // The caller asks again, and so finds a moment between two diffs.
+                // A standby's tree with a half-applied diff is not checked. The caller keeps asking, and so eventually
+                // finds a moment between two diffs.
                 Some(bucket) if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some_and(|tick| tick > 0)) => {
                     return;
                 }

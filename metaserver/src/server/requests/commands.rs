@@ -106,7 +106,8 @@ impl Commands {
             inventory.note_restart(outcome.read::<Registered>().id);
         }
         if registers_session {
-            // Its first heartbeat comes a little later; until then the registration counts as one.
+            // A new session sends its first heartbeat a little later. Until then its registration counts as a
+            // heartbeat.
             let now = context.platform.clock().now();
             let mut liveness = context.liveness.borrow_mut();
             liveness.begin(context.replica.term(), now);
@@ -131,7 +132,7 @@ impl Commands {
                 "the metaserver's disk is nearly full; delete something or add space",
             ));
         }
-        // The first commands come before there is a level.
+        // Commands of the first feature level are not checked, because some are sent before the cluster has a level.
         if let Some(rule) = rule.filter(|rule| rule.level > level::FIRST) {
             context.needs_level(rule.level).await?;
         }
@@ -146,7 +147,7 @@ impl Commands {
         Ok(self.attempts.has_any_of(command) || Txn::new(replica.store()).get_bytes(&outcome)?.is_some())
     }
 
-    /// Commands whose checks would not see each other run one at a time.
+    /// Serializes the commands whose precondition checks would miss each other's effects if they ran concurrently.
     async fn wait_for_turn(&self, command: &Command) -> Result<Option<MutexGuard<'_, ()>>, MetaServerError> {
         match command.body {
             Some(Body::RemoveDisk(_)) => Ok(Some(self.membership.lock_removals().await)),

@@ -21,7 +21,8 @@ use crate::store::FrozenState;
 const POLLS: u32 = 10;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
-/// For a removal whose disk holds few shards or none.
+/// Before a disk is removed, waits until the commands that drained it are backed up. It is meant for a disk that holds
+/// few shards or none.
 pub(super) async fn wait_until_drain_is_backed_up(
     context: &Context,
     backups: &Backups,
@@ -30,7 +31,8 @@ pub(super) async fn wait_until_drain_is_backed_up(
     let disk = body.disk;
     let disks = context.disks()?;
     let Some(row) = disks.get(&disk).filter(|row| !body.lost && row.state() == DiskState::In) else { return Ok(()) };
-    // Apply would take a last shard for gone that moves between this look and the command.
+    // The disk must already be drained here. If its last shard moved between this check and the command, apply would
+    // accept the removal although that move is not backed up.
     let row = row.clone();
     let read = move |state: &dyn FrozenState| why_not_drained(&Txn::new(state), disk, &row);
     if let Some(why) = context.replica.store().look_up(&context.platform, read).await? {
@@ -49,7 +51,7 @@ pub(super) async fn wait_until_drain_is_backed_up(
     Err(MetaServerError::new(class::RETRY, code::OTHER, text))
 }
 
-/// Turns a safe verdict around if it names a draining disk whose drain a backup lacks.
+/// Changes a "safe to remove" verdict to unsafe if it covers a draining disk whose drain is not backed up yet.
 pub(super) async fn unless_backup_lacks_drain(
     context: &Context,
     backups: &Backups,
@@ -80,13 +82,14 @@ fn kept_for_recovery(disk: u64) -> String {
     format!("disk {disk} keeps its old shards until `bixi meta recover --finish`")
 }
 
-/// Whether shards on the disk wait for their deletion. Those that were deleted were backed up.
+/// Whether shards on the disk are waiting to be deleted. Shards that are already deleted need no check, since deletion
+/// waits for the backup.
 async fn has_freed_shards(context: &Context, disk: u64) -> Result<bool, MetaServerError> {
     let read = move |state: &dyn FrozenState| Txn::new(state).scan_prefix(&keys::deletes(DiskId(disk)), 1);
     Ok(!context.replica.store().look_up(&context.platform, read).await?.is_empty())
 }
 
-/// Whether `index` soon reaches what is applied now.
+/// Whether the log index that `index` reports catches up with the currently applied index within a short wait.
 async fn reaches_applied(
     context: &Context,
     index: impl AsyncFn() -> Result<u64, MetaServerError>,

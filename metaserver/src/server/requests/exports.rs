@@ -17,7 +17,7 @@ use crate::apply::{bucket_lookup, trees};
 use crate::server::context::Context;
 use crate::store::{FrozenState, StoreFault};
 
-/// Gateways report each second.
+/// How long the leader keeps a gateway's report of connections. Gateways report once a second.
 const REPORT_KEPT: Duration = Duration::from_secs(5);
 /// After this time a new leader has heard from every gateway.
 const FIRST_REPORTS: Duration = Duration::from_secs(2);
@@ -146,7 +146,7 @@ fn with_names(state: &dyn FrozenState, row: ExportRow) -> Result<ListedExport, S
             listed.name = bucket_lookup::by_number(&txn, target.bucket)?.unwrap_or_default().name;
             listed.path =
                 match trees::inspect(state, target.bucket, 0, |tree| tree::subtree::path_of(tree, target.inode)) {
-                    // Its purge has begun.
+                    // The bucket's purge has begun, so the export's directory has no path.
                     Err(TreeError::Errno(_)) => None,
                     found => found.map_err(|error| StoreFault(error.to_string()))?,
                 };

@@ -30,7 +30,7 @@ const MEMORY: Duration = Duration::from_secs(120);
 const ENTRIES_MAX: usize = 20_000;
 /// The most marks of the log's progress, one a second.
 const MARKS_MAX: usize = 3600;
-/// How long background monitors are given a scan that found no damage.
+/// Background monitors may be given a cached scan result up to this age, if that scan found no damage.
 const QUIET_SCAN_LIFE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl HealthReports {
         Box::new(HealthView { now_ms: context.platform.clock().unix_ms(), ..HealthView::default() })
     }
 
-    /// All of the answer but its status.
+    /// Builds the answer to a health query, except for its `status` field.
     fn view(&mut self, parts: &Parts) -> Result<ClusterView, MetaServerError> {
         let context = &parts.context;
         let now = self.advance(context);

@@ -17,7 +17,8 @@ use crate::apply::txn::Txn;
 use crate::server::context::bucket_exists;
 use crate::store::{FrozenState, StoreFault};
 
-/// The answer to a query whose authorization is outdated or whose bucket is gone, if it is such a one.
+/// Returns the refusal for a query whose authorization is outdated or whose bucket is gone, and `None` for any other
+/// query.
 pub(super) fn refusal(txn: &Txn<'_>, query: &Query) -> Result<Option<View>, StoreFault> {
     if !accounts::are_current(txn, query.generations.as_ref())? {
         return Ok(Some(View::of_old_generation()));
@@ -85,7 +86,7 @@ fn with_chunks(txn: &Txn<'_>, blobs: Vec<BlobRow>) -> Result<BlobView, StoreFaul
     Ok(BlobView { chunks: chunks(txn, named.filter(|chunk| seen.insert(*chunk)))?, blobs })
 }
 
-/// Those of the chunks that exist.
+/// The rows of the wanted chunks. Chunks that do not exist are left out.
 pub(super) fn chunks(txn: &Txn<'_>, wanted: impl IntoIterator<Item = u64>) -> Result<Vec<ChunkEntry>, StoreFault> {
     let mut found = Vec::new();
     for chunk in wanted {

@@ -50,7 +50,8 @@ pub(crate) fn can_set_redundancy(
     let Some(policy) = body.redundancy.policy() else { return Ok(()) };
     require_heartbeats(context)?;
     let disks = allocator.candidates(&[])?;
-    // Stripes may have two shards on a disk and survive the loss of it; a second copy there is of no use.
+    // Copies need a separate disk each, since a second copy on one disk is useless. An erasure-coded chunk may have two
+    // shards on a disk and still survive its loss.
     let copies = if let Redundancy::Copies(copies) = policy { usize::from(copies) } else { 0 };
     if copies > disks.len() || topology::plan(policy, &disks).is_none() {
         let text =

@@ -120,8 +120,8 @@ impl Queries {
         })
     }
 
-    /// The cluster's row with a feature level that the mount knows. It refuses a higher one, although only servers store what
-    /// that brings.
+    /// Returns the cluster's row with the feature level capped at what the mount knows. A mount would refuse a higher
+    /// level, although only servers store the formats that it brings.
     pub(crate) async fn cluster_for_mount(&self, query: Query) -> Result<View, MetaServerError> {
         let known = query.known_level.max(level::OF_FIRST_MOUNTS);
         let row = ask::Cluster::answer(self.query(query).await?);
@@ -245,8 +245,9 @@ impl Queries {
             as_of::read(state, mirrored, |state| lookups::answer(state, &asked, injected))
         };
         let found = context.replica.store().look_up(&context.platform, answer).await?;
-        // Generations only rise, and a bucket that has lost rows never returns. So what held before the lookup and holds
-        // after it has held for it. Here those rows are in memory; another thread would have to ask RocksDB.
+        // The checks run on the reactor, where their rows are cached; another thread would have to ask RocksDB.
+        // Checking before and after the lookup is enough, because generations only rise and a bucket that has lost rows
+        // never returns.
         if let Some(refusal) = lookups::refusal(&Txn::new(context.replica.store()), &query)? {
             // A replica that has dropped its state meanwhile must not say that the bucket is gone.
             Box::pin(context.replica.read_barrier()).await?;
@@ -255,7 +256,8 @@ impl Queries {
         found.ok_or_else(as_of::lacks_first_copy)
     }
 
-    /// The bucket, if the cluster can have standbys.
+    /// Returns `bucket` only if the cluster has been paired with a second site, so that the bucket may be a standby's
+    /// copy.
     fn if_paired(&self, bucket: Option<u64>) -> Option<u64> {
         bucket.filter(|_| self.parts.context.cluster().is_ok_and(|cluster| cluster.has_datasets))
     }

@@ -174,7 +174,7 @@ fn read(
     })
 }
 
-/// The purge of a bucket in the trash may have begun.
+/// Runs `read` on a bucket's rows. Fails for a bucket in the trash, whose purge may have begun.
 fn in_bucket<T>(
     state: &dyn FrozenState,
     bucket: u64,

@@ -33,7 +33,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ASKED_AT_ONCE: usize = 16;
 /// Disks that are asked at once whether they answer.
 const DISKS_AT_ONCE: usize = 64;
-/// The most shards of a disk for which a removal is proposed.
+/// The removal of a disk with more shards than this is refused without a proposal, since apply would have to read all
+/// their chunks.
 const COUNTED_BY_APPLY_MAX: usize = 2000;
 
 /// Answers `bixi safe-to-remove`.
@@ -170,7 +171,8 @@ pub(crate) async fn can_remove(
     }
 }
 
-/// No chunk needed a disk when it was given up, but others may have failed since.
+/// Refuses to remove a given-up disk that holds shards of unreadable chunks. No chunk needed the disk when it was given
+/// up, but other disks may have failed since.
 async fn refuse_if_last_hope(context: &Context, count: &Rc<RemovalCount>, disk: u64) -> Result<(), MetaServerError> {
     if !context.disks()?.get(&disk).is_some_and(|row| row.may_return) {
         return Ok(());
@@ -187,7 +189,8 @@ async fn refuse_if_last_hope(context: &Context, count: &Rc<RemovalCount>, disk: 
     Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
 }
 
-/// `apply` refuses such a removal too, but only after every replica has read all chunks of the disk.
+/// Refuses early to remove a disk that still holds many shards. `apply` would refuse too, but only after every replica
+/// had read all the disk's chunks.
 async fn refuse_if_far_from_drained(context: &Context, disk: u64) -> Result<(), MetaServerError> {
     let disks = context.disks()?;
     let Some(row) = disks.get(&disk).filter(|row| row.state() == DiskState::In) else { return Ok(()) };

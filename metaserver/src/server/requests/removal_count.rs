@@ -20,7 +20,8 @@ use crate::server::scan::refresh::{Refreshed, Refresher};
 use crate::server::scan::walk::{ChunkSet, Visitor, Walk, Walked, read_chunks};
 use crate::store::FrozenState;
 
-/// A result is kept for this long, plus twice the time that it took: one question can need two counts.
+/// A count's result is kept for this long, plus twice the time that the count took, because one request can need two
+/// counts.
 const RESULT_LIFE: Duration = Duration::from_secs(5);
 const RESULTS_MAX: usize = 8;
 /// If one disk in so many leaves, most chunks are affected, and reading all is quicker than merging the disks' indexes.
@@ -31,7 +32,7 @@ const ALL_CHUNKS_SHARE: usize = 8;
 struct Question {
     leaving: BTreeSet<u64>,
     in_use: BTreeSet<u64>,
-    /// They answer, and stay.
+    /// The disks that respond and are not being removed.
     good: BTreeSet<u64>,
 }
 
@@ -56,7 +57,7 @@ impl Question {
 #[derive(Clone)]
 pub(crate) struct Assessment {
     question: Question,
-    /// The question by disk: one lookup for each shard.
+    /// How each disk counts in this assessment, indexed so that each shard needs only one lookup.
     standings: BTreeMap<u64, DiskStanding>,
     /// The disks that were left out of `good` although they may send heartbeats.
     silent: BTreeSet<u64>,
@@ -82,10 +83,8 @@ impl RemovalCount {
         RemovalCount { context: Rc::clone(context), refresher: Refresher::default(), results: RefCell::default() }
     }
 
-    /// The impact if these disks left now. `silent` disks count as unavailable, whatever their heartbeats say.
-    ///
-    /// # Errors
-    /// One that asks for a retry, while the count is under way.
+    /// The impact if these disks left now. `silent` disks count as unavailable, whatever their heartbeats say. While
+    /// the count is still running, it fails with an error that tells the caller to retry.
     pub(super) async fn impact_of(
         self: &Rc<Self>,
         leaving: &BTreeSet<u64>,
@@ -140,7 +139,7 @@ impl RemovalCount {
 impl Refreshed for RemovalCount {
     type Visitor = Assessment;
 
-    /// A count that no question can use would only hold up the next.
+    /// Stops a count whose result no request can use any more, since it would only delay the next count.
     fn between_pages(&self, assessment: &mut Assessment) -> Result<ControlFlow<()>, MetaServerError> {
         let Question { leaving, good, .. } = &assessment.question;
         let is_useful = self.good_disks(leaving, &assessment.silent)? == *good

@@ -80,8 +80,8 @@ impl RemovalImpact {
         }
     }
 
-    /// Adds a later count of some of the same chunks. It is not known which were counted twice, so the losses are the least
-    /// that both counts allow.
+    /// Merges in a later recount of some of the same chunks. It is not known which chunks were counted twice, so the
+    /// result has the smallest losses that are consistent with both counts.
     pub(super) fn with_recount(mut self, recount: RemovalImpact) -> RemovalImpact {
         let readable = |impact: &RemovalImpact| impact.chunks_lost - impact.chunks_damaged;
         let readable = readable(&self).max(readable(&recount));

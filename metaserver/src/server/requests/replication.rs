@@ -15,7 +15,7 @@ use crate::apply::trees::inspect;
 use crate::apply::txn::Txn;
 use crate::store::FrozenState;
 
-/// Of one bucket, or with 0 of all.
+/// The replication streams to a remote: those of one bucket, or of all buckets if `bucket` is 0.
 pub(super) fn views(state: &dyn FrozenState, remote: u64, bucket: u64) -> Result<Vec<StreamView>> {
     let txn = &Txn::new(state);
     let Some(remote) = txn.get::<RemoteRow>(&keys::remotes::of_remote(table::REMOTE, remote))? else {
@@ -58,7 +58,8 @@ fn view(state: &dyn FrozenState, remote: &RemoteRow, row: StreamRow) -> Result<S
     })
 }
 
-/// From the snapshot that was sent last, so that no row is written for each object.
+/// The replication status of an object version. It is derived from the snapshot that was sent last, so that no status
+/// row has to be written for each object.
 pub(super) fn status(
     state: &dyn FrozenState,
     AskStatus { bucket, key, number }: &AskStatus,

@@ -26,10 +26,11 @@ const SILENT: Duration = Duration::from_secs(3);
 const WATCH: Duration = Duration::from_millis(800);
 /// A change wakes only the polls whose volumes' names fall into the same group.
 const WATCH_GROUPS: usize = 256;
-/// A hundred times what it takes to copy an owner's report.
+/// How long a copy of the owners' reports is reused, for each report in it. This is a hundred times the time that
+/// copying one report takes.
 const COPY_LIFE_PER_OWNER: Duration = Duration::from_micros(20);
 
-/// An owner that is silent does not keep others from attaching its volume.
+/// Lets an attach take the volume over without force if its current owner has fallen silent.
 pub(super) fn allow_takeover_if_silent(context: &Context, body: &mut AttachVolume) -> Result<(), MetaServerError> {
     let now = context.platform.clock().now();
     let row: Option<VolumeRow> = Txn::new(context.replica.store()).get(&keys::volume(&body.name))?;
@@ -82,7 +83,7 @@ pub(super) struct OwnerReports {
 }
 
 impl OwnerReports {
-    /// With its age in milliseconds.
+    /// The last report of a volume's owner, and its age in milliseconds.
     pub(super) fn of(&self, volume: &str) -> Option<(OwnerProgress, u64)> {
         self.reports.get(volume).map(|(at, progress)| (*progress, self.now.saturating_since(*at).as_millis() as u64))
     }

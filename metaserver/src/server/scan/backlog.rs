@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Chunks for each reason. The scan finds again what has no room here.
+/// The limit on queued chunks for each kind of job. Chunks that do not fit are found again by a later scan.
 const CHUNKS_MAX: usize = 16_384;
 
 /// Chunks by the reason of their job.
@@ -26,8 +26,8 @@ impl Backlog {
         }
     }
 
-    /// The first `count` chunks, and as many later ones in turns. The first ones gather on the busiest disks, and other
-    /// disks would be idle behind them.
+    /// Returns the first `count` chunks of the queue, plus as many from further back, taken round-robin. The head of
+    /// the queue fills up with chunks that wait for the busiest disks, so other disks would otherwise sit idle.
     pub(crate) fn next(&self, reason: u32, count: usize) -> Vec<u64> {
         let mut all = self.0.borrow_mut();
         let Waiting { chunks, turn } = all.entry(reason).or_default();

@@ -76,7 +76,8 @@ impl DamageCount {
         Ok(self.last.borrow().clone())
     }
 
-    /// Whether the next count takes a while, and the newest is of other disks, of another term, or of far fewer chunks.
+    /// Whether the newest count is out of date and a new one would take a while. It is out of date if it covers other
+    /// disks, is from another term, or has far fewer chunks.
     pub(super) fn is_outdated(&self) -> Result<bool, MetaServerError> {
         let disks = self.context.disk_states()?;
         let last = self.last.borrow();
@@ -109,7 +110,8 @@ impl DamageCount {
 impl Refreshed for DamageCount {
     type Visitor = Counter;
 
-    /// A disk that is back makes the count pointless. To a new leader, all disks are silent at first.
+    /// Stops the count if a disk that it treats as silent has come back. That is common under a new leader, to which
+    /// all disks are silent at first.
     fn between_pages(&self, counter: &mut Counter) -> Result<ControlFlow<()>, MetaServerError> {
         let is_back = !self.context.disk_states()?.working.is_subset(&counter.count.disks.working);
         Ok(if is_back { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

@@ -1,4 +1,4 @@
-//! Which file systems and nodes the chunks can do without. Pure.
+//! Computes how many file systems and nodes can fail before some chunk becomes unreadable. Pure.
 
 use std::collections::BTreeSet;
 

@@ -49,7 +49,7 @@ impl FullScan {
         self.last.borrow().clone()
     }
 
-    /// Whether the chunks are more than a page.
+    /// Whether the cluster has more chunks than fit into one page of the scan.
     pub(super) fn is_large(&self) -> bool {
         self.refresher.is_walking() || self.last().is_some_and(|pass| pass.walked.is_long)
     }
@@ -92,7 +92,7 @@ impl FullScan {
 impl Refreshed for FullScan {
     type Visitor = Scanner;
 
-    /// Until its first pass has ended, a leader has no totals to give.
+    /// The first pass is urgent, because until it ends the leader has no totals to report.
     fn priority(&self) -> Priority {
         if self.last().is_some() { Priority::Background } else { Priority::Urgent }
     }
@@ -114,7 +114,8 @@ impl Refreshed for FullScan {
 struct ScannedDisks {
     states: DiskStates,
     readable: ReadableDisks,
-    /// As if the jobs found so far were done, so that a pass finds only as many moves as balance the disks.
+    /// The disks as they would be if the jobs found so far were done, so that a pass plans only as many moves as are
+    /// needed to balance them.
     pool: Pool,
 }
 

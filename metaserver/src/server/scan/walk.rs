@@ -44,7 +44,7 @@ pub(crate) enum Priority {
     Background,
 }
 
-/// The chunks that are still to be visited. The last union is read first.
+/// The chunks that are still to be visited, as a stack of index unions. The last element is read first.
 #[derive(Clone)]
 pub(crate) struct ChunkSet(Vec<Union>);
 
@@ -95,7 +95,8 @@ impl ChunkSet {
     }
 }
 
-/// The chunks that any of some indexes names. All keys end with a position, and that ends with the chunk's number.
+/// The union of the chunks that several indexes list. Every index key ends with a position, whose last part is the
+/// chunk's number.
 #[derive(Clone)]
 struct Union {
     /// The key prefixes of the indexes that have more to read.
@@ -139,7 +140,7 @@ impl Union {
         Ok(chunks.len())
     }
 
-    /// The table of chunks needs no index.
+    /// Reads the next rows directly from the chunk table, which needs no index.
     fn read_table(
         &mut self,
         state: &dyn FrozenState,

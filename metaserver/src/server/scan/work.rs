@@ -23,7 +23,8 @@ pub(crate) fn is_urgent(reason: u32) -> bool {
 struct FoundJob {
     /// Its reason's place in [`PRIORITY`]; none if it is under way.
     rank: Option<usize>,
-    /// Shards to spare for a repair, the disk for a drain.
+    /// The order among jobs of the same rank: the number of spare shards for a repair, and the disk's number for a
+    /// drain.
     within_rank: i64,
     chunk: u64,
     why: u32,
@@ -56,7 +57,7 @@ impl WorkSummary {
         Some(job)
     }
 
-    /// Adds a chunk's pending move, repair or drain, and saves the time of choosing its targets.
+    /// Adds a chunk's pending move, repair or drain. To save time, it does not choose target disks.
     pub(super) fn add_urgent(&mut self, chunk: u64, row: &ChunkRow, pool: &Pool) {
         self.add_pending(chunk, row, pool);
         if let Some((reason, shards)) = pool.urgent_need(row) {

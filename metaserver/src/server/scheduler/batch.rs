@@ -13,7 +13,7 @@ use super::leases::{Lease, LeaseKey, Leases};
 use super::plan::MaintenancePlan;
 use crate::server::placement::planner::{ChunkJob, Pool};
 
-/// A move of more than this share of a disk changes its fill noticeably.
+/// A move that is larger than 1/n of a disk changes that disk's fill noticeably.
 const NOTICEABLE_SHARE: u64 = 1000;
 
 /// What became of a chunk that was offered.
@@ -73,7 +73,8 @@ impl<'a> Batch<'a> {
         leases: &'a RefCell<Leases>,
         now: Instant,
     ) -> Batch<'a> {
-        // In a large cluster, each request would copy the list of thousands of disks.
+        // The preference for the executor's own disks is skipped in a large cluster, where it would copy the list of
+        // thousands of disks for each request.
         let beside = if pool.by_copyset.is_some() { &[] } else { executor.disks };
         let mut batch = Batch {
             now,
@@ -99,7 +100,7 @@ impl<'a> Batch<'a> {
         self.jobs.len() >= self.slots
     }
 
-    /// The offers of a less urgent source begin.
+    /// Switches to the next, less urgent source of jobs.
     pub(super) fn next_source(&mut self) {
         self.reserved.append(&mut self.awaited);
     }

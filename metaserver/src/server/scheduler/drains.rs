@@ -16,7 +16,7 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::repair_queue::Speed;
 
-/// Chunks of a draining disk that one request reads, and the disks that it turns to.
+/// How many chunks of a draining disk one request reads. The next constant limits how many disks it looks at.
 const PAGE: usize = 64;
 const DISKS_MAX: usize = 4;
 /// Pause after no chunk of the drained disks could be moved.
@@ -63,7 +63,7 @@ impl Drains {
         if pool.draining.is_empty() || pool.candidates.is_empty() || is_blocked || batch.is_full() {
             return Ok(());
         }
-        // Many disks take turns.
+        // If more disks are draining than one request looks at, they take turns.
         let mut has_more = pool.draining.len() > DISKS_MAX;
         let first = if has_more { self.last_disk.get() + 1 } else { 0 };
         let disks: Vec<u64> =

@@ -7,7 +7,8 @@ use platform::clock::Instant;
 use proto::members::why;
 use proto::plans::RunningJob;
 
-/// Jobs that a disk is the source or a target of: while it is otherwise idle, and while it serves clients.
+/// How many jobs may use one disk as source or target at the same time, if it is otherwise idle. The next constant is
+/// the limit while it serves clients.
 const JOBS_PER_DISK: usize = 2;
 const JOBS_PER_BUSY_DISK: usize = 1;
 /// How long a disk counts as serving clients after an executor has said so.

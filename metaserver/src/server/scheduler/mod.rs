@@ -75,7 +75,8 @@ impl Scheduler {
     pub(crate) async fn lease_job(&self, ask: LeaseJobRequest) -> Result<Job, MetaServerError> {
         self.take_report(&ask).await?;
         let table = self.context.disk_table()?;
-        // A node that was removed and started again would only fail, and hold up what others can do.
+        // A node without disks in use, such as one that was removed and started again, gets no jobs. It would only fail
+        // them and delay work that others can do.
         let disks = table.nodes.get(&ask.executor).map_or(&[][..], Vec::as_slice);
         let most = if ask.is_parallel { disks.len().min(EXECUTOR_JOBS_MAX) } else { disks.len().min(1) };
         let executor = Executor { name: &ask.executor, disks, slots: most.saturating_sub(ask.running.len()) };
@@ -129,7 +130,8 @@ impl Scheduler {
     }
 
     async fn choose<'a>(&'a self, executor: &Executor<'a>) -> Result<Vec<ChosenJob<'a>>, MetaServerError> {
-        // A plan for only some of the disks would put shards together.
+        // No jobs are chosen while a new leader still awaits heartbeats, because planning with only some of the disks
+        // would co-locate shards.
         if executor.slots == 0 || self.allocator.awaits_heartbeats()? {
             return Ok(Vec::new());
         }

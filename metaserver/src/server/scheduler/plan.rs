@@ -35,7 +35,8 @@ pub(super) struct PinnedJob<'a> {
 }
 
 impl Drop for PinnedJob<'_> {
-    /// By now the chunk's row records the move, or it was refused and will be planned again.
+    /// Removes the pinned job from the plan. By now the chunk's row records the move, or the move was refused and will
+    /// be planned again.
     fn drop(&mut self) {
         self.plan.published.borrow_mut().remove(&self.chunk);
     }

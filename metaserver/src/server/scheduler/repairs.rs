@@ -17,7 +17,8 @@ use crate::server::placement::repair_queue::{Progress, QueueKey, Refill, RepairQ
 use crate::server::scan::refresh::{Refreshed, Refresher};
 use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Visitor, Walk, Walked};
 
-/// How many equally urgent repairs are searched for those that are local to the executor, and for any that has room.
+/// How many equally urgent repairs are searched for one whose target is on the executor's node. The next constant
+/// limits the search for any repair whose disks have room.
 const NEAR_MAX: usize = 16;
 const EXAMINED_MAX: usize = 64;
 /// How often one request examines further repairs, after all were found needless or impossible. With fewer
@@ -80,7 +81,7 @@ impl Repairs {
         Ok(())
     }
 
-    /// Returns whether one of them waits.
+    /// Offers each of these repairs to the batch. Returns whether any of them has to wait.
     fn offer_each(
         &self,
         batch: &mut Batch<'_>,

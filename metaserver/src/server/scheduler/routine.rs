@@ -31,7 +31,7 @@ pub(super) struct RoutineJobs {
     backlog: Rc<Backlog>,
     /// Holds the back-off of every chunk whose last move failed.
     repairs: Rc<Repairs>,
-    /// When a chunk is tried again whose compaction has not been reported as a success.
+    /// For each chunk whose compaction has not been reported as successful: the time at which it may be tried again.
     compacting: RefCell<BTreeMap<u64, Instant>>,
 }
 
@@ -71,7 +71,8 @@ impl RoutineJobs {
         Ok(Some(Job { chunk: Some(ChunkEntry { chunk, row }), live: self.live_extents(chunk)?, ..Job::default() }))
     }
 
-    /// More extents may be left than one job moves.
+    /// Records a successful compaction and queues the chunk again, because it may have more live extents than one job
+    /// moves.
     pub(super) fn compaction_succeeded(&self, chunk: u64) {
         self.compacting.borrow_mut().remove(&chunk);
         self.backlog.push(why::COMPACT, chunk);

@@ -18,7 +18,7 @@ impl World {
         for shard in &granted.row.shards {
             self.hold(shard.disk, shard.placement, granted.chunk, 100);
         }
-        // Not released: it stays although no object refers to it.
+        // The chunk is sealed but not released, so it stays although no object refers to it.
         self.server.parts.sealer.seal_chunk(granted.chunk, false).await.expect("seal");
         granted.chunk
     }
@@ -86,7 +86,7 @@ fn disk_that_answers_is_kept_while_a_commit_may_name_what_only_it_has() {
         world.wait(1).await;
         let grant = grant_of(1, &[3]);
         let open = world.command(4, Body::GrantChunks(grant)).await.chunks.remove(0);
-        // Stored, and no object names it yet.
+        // The shard holds data that no object refers to yet.
         world.hold(3, open.row.shards[0].placement, open.chunk, 100);
         let remove = || Body::RemoveDisk(RemoveDisk { disk: 3, lost: true });
         assert_eq!(world.asked(5, remove()).await, Err(code::CONFLICT), "it is open");

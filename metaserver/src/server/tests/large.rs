@@ -189,7 +189,7 @@ fn a_shard_that_goes_bad_changes_the_answer_without_a_new_count() {
         let ask = || world.safety(AskSafety { disks: vec![3], nodes: Vec::new() });
         assert!(ask().await.is_err());
         world.wait(1).await;
-        // The second copy of a chunk on disks 4 and 5, then that of one on 3 and 4.
+        // Marks one copy as bad: first of a chunk on disks 4 and 5, then of a chunk on disks 3 and 4.
         for (disk, chunk, lost) in [(5, FIRST + 1, 0), (4, FIRST, 1)] {
             let shards = vec![ShardName { placement: chunk * 8 + 1, chunk, index: 1 }];
             world.server.context().propose_own(Body::MarkBad(DiskShards { disk, shards })).await.expect("marked");

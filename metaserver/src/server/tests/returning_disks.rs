@@ -87,7 +87,7 @@ fn disk_is_not_given_up_during_its_maintenance() {
         world.with_silent_disk().await;
         world.command(5, Body::SetMaintenance(SetMaintenance { disks: vec![3], period_ms: Some(100_000) })).await;
         let chunk = world.sealed_on(6, &[3, 1]).await;
-        // Its node registers again, which must not end it.
+        // The disk's node registers it again, which must not end the maintenance.
         world.silent_disk(3).await;
         world.wait(95).await;
         assert!(world.is_in(3) && world.third_shard(chunk).is_some_and(|shard| !shard.bad));

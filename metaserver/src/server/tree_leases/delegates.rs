@@ -8,11 +8,12 @@ use proto::tree::delegation::Revocations;
 
 #[derive(Default)]
 pub(super) struct Delegates {
-    /// By lease.
+    /// The mounts with write-back, keyed by their lease.
     mounts: BTreeMap<u64, Delegate>,
-    /// Those that are held or being revoked.
+    /// The delegations that are held or being revoked, keyed by their unit.
     by_unit: BTreeMap<u64, Delegated>,
-    /// Rises whenever a mount has committed what others may have read past.
+    /// Rises whenever a mount acknowledges that it has committed queued changes, which a concurrent read may have
+    /// missed.
     acknowledgement_count: u64,
 }
 
@@ -39,7 +40,8 @@ pub(super) struct Awaited {
     pub since: Instant,
 }
 
-/// Most clients name no session, and neither does a mount whose session has just ended.
+/// Whether both requests come from the same session. 0 matches nothing: most clients name no session, and neither does
+/// a mount whose session has just ended.
 pub(super) fn is_same_session(one: u64, other: u64) -> bool {
     one != 0 && one == other
 }
@@ -65,7 +67,7 @@ impl Delegates {
         self.by_unit.contains_key(&unit)
     }
 
-    /// The same, for a mount with another lease than this.
+    /// Whether the unit is delegated to, or still being revoked from, a mount with a lease other than `lease`.
     pub fn is_held_by_another(&self, unit: u64, lease: u64) -> bool {
         self.by_unit.get(&unit).is_some_and(|delegated| delegated.lease != lease)
     }
@@ -85,7 +87,7 @@ impl Delegates {
         self.mounts.entry(lease).and_modify(|mount| mount.session = session);
     }
 
-    /// Those that the mount has not received, if there are any.
+    /// The revocations that the mount has not received yet, if there are any.
     pub fn revocations(&self, lease: u64, received: u64) -> Option<Revocations> {
         let mount = self.mounts.get(&lease).filter(|mount| mount.last_revocation > received)?;
         let units = mount.revocations.range(received + 1..).map(|(_, unit)| *unit).collect();
@@ -102,7 +104,8 @@ impl Delegates {
         self.acknowledgement_count += u64::from(is_news);
     }
 
-    /// Delegates a unit, and returns whether the mount holds it. Beyond `units_max` its other units are revoked, each in turn.
+    /// Delegates a unit, and returns whether the mount holds it. If the mount then has more than `units_max`
+    /// delegations, its other ones are revoked round-robin.
     pub fn grant(&mut self, lease: u64, unit: u64, units_max: usize, now: Instant) -> bool {
         let Some(mount) = self.mounts.get_mut(&lease) else { return false };
         if self.by_unit.contains_key(&unit) {

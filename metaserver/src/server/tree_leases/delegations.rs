@@ -19,10 +19,11 @@ use crate::consensus::replica::ReplicaError;
 const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a new leader waits for mounts with write-back to find it. Their call to the old one may take three seconds to fail.
 const OLD_MOUNTS_WAIT: Duration = Duration::from_secs(4);
-/// Of one mount.
+/// The largest number of delegations that one mount may hold.
 const DELEGATIONS_MAX: usize = 10_000;
 
-/// A moment before the state was read.
+/// The term and the count of acknowledgements just before a read of the state. They show afterwards whether the read
+/// may have missed delegated changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadStart {
     term: u64,
@@ -93,7 +94,8 @@ impl TreeLeases {
 
     /// Returns when mounts of other sessions have committed all that they have completed.
     pub async fn revoke_all(&self, bucket: u64, session: u64) -> Result<(), ReplicaError> {
-        // Twice, since the queues may hold new directories.
+        // Revokes twice, because the committed queues may create new directories, which are delegated to their mounts
+        // in turn.
         for _ in 0..2 {
             let units = self.tree(bucket).delegates.units();
             self.wait_for_mounts(bucket, self.replica.term(), || self.revoke_for_reader(bucket, session, &units))
@@ -120,7 +122,7 @@ impl TreeLeases {
         self.wait_for_mounts(units.bucket, term, revoke).await.map(drop)
     }
 
-    /// Waits for as long as `awaited_until` names a moment to come, and returns whether it has.
+    /// Waits while `awaited_until` returns a time in the future. Returns whether it had to wait.
     async fn wait_for_mounts(
         &self,
         bucket: u64,
@@ -134,7 +136,7 @@ impl TreeLeases {
             _ = self.platform.clock().timeout(until.saturating_since(self.now()), acknowledged.notified()).await;
             has_waited = true;
         }
-        // The delegations of another term are not in this table.
+        // After waiting, the term is checked again, because this table does not know the delegations of another term.
         if has_waited { self.check_leads(term).map(|()| true) } else { Ok(false) }
     }
 
@@ -169,7 +171,7 @@ impl TreeLeases {
     /// Present while a new leader waits for a mount with write-back that has not asked it for a lease yet.
     fn old_mounts_end(&self, bucket: u64, session: u64) -> Option<Instant> {
         let end = Some(self.replica.elected_at() + OLD_MOUNTS_WAIT).filter(|end| self.now() < *end)?;
-        // A tree that cannot be read fails the request that follows.
+        // An error is ignored here, because the request that follows fails anyway if the tree cannot be read.
         let mounts =
             crate::apply::trees::inspect(self.replica.store(), bucket, 0, |tree| tree::mounts::writing_back(tree));
         let tree = self.tree(bucket);

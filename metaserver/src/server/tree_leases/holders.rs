@@ -28,8 +28,9 @@ struct Holder {
     units: BTreeSet<u64>,
     /// By number, the unit of each open recall.
     recalls: BTreeMap<u64, u64>,
-    /// By unit, when each open recall is over without an acknowledgement: the lease's end when it was made. Every later renewal
-    /// carries the recall, so nothing of the unit is cached beyond that.
+    /// For each unit with an open recall, the time at which the recall ends even without an acknowledgement. That is
+    /// when the lease was due to expire as the recall was made. Every later renewal carries the recall, so the mount
+    /// caches nothing of the unit beyond that time.
     deadlines: BTreeMap<u64, Instant>,
     last_recall: u64,
     last_evicted: u64,
@@ -46,7 +47,7 @@ impl Holder {
         }
     }
 
-    /// Recalls so many units, each in turn.
+    /// Recalls `count` of the mount's units, chosen round-robin.
     fn evict(&mut self, count: usize) {
         for _ in 0..count {
             let next = self.units.range(self.last_evicted..).next().or(self.units.first());
@@ -104,7 +105,8 @@ impl Holders {
     pub fn renew(&mut self, lease: u64, received: u64, now: Instant) -> Option<Rc<Notify>> {
         let holder = self.leases.get_mut(&lease)?;
         holder.expires = now + LEASE_AT_LEADER;
-        // An acknowledgement is sent once, and may be lost.
+        // Recalls that the mount has received and whose deadline has passed count as acknowledged, because an
+        // acknowledgement is sent only once and may be lost.
         let overdue = holder.recalls.range(..=received).take_while(|(_, unit)| holder.deadlines[unit] <= now);
         let last_overdue = overdue.last().map(|(number, _)| *number);
         let recalled = Rc::clone(&holder.recalled);
@@ -144,7 +146,8 @@ impl Holders {
         holder.recalled.notify_waiters();
     }
 
-    /// Lets a mount cache a unit, and returns whether it may. Beyond `units_max` its other units are recalled, each in turn.
+    /// Lets a mount cache a unit, and returns whether it may. If the mount then has more than `units_max` units, its
+    /// other ones are recalled round-robin.
     pub fn grant(&mut self, lease: u64, unit: u64, units_max: usize) -> bool {
         let Some(holder) = self.leases.get_mut(&lease).filter(|holder| !holder.deadlines.contains_key(&unit)) else {
             return false;
@@ -152,7 +155,8 @@ impl Holders {
         if holder.units.contains(&unit) {
             return true;
         }
-        // Two for one, so that a mount comes down to a limit that has fallen.
+        // Up to two units are recalled for each new one, so that the mount comes down to its limit if that has been
+        // lowered.
         holder.evict((holder.units.len() + 1).saturating_sub(units_max).min(2));
         if holder.recalls.len() > units_max {
             return false;

@@ -42,7 +42,7 @@ pub(crate) struct TreeLeases {
 struct Table {
     term: u64,
     last_lease: u32,
-    /// Of all trees. Leases that have ended count until the next [`TreeLeases::forget_expired`].
+    /// The number of leases on all trees. Leases that have ended count until the next [`TreeLeases::forget_expired`].
     lease_count: usize,
     trees: BTreeMap<u64, TreeState>,
 }
@@ -105,7 +105,7 @@ impl TreeLeases {
         {
             _ = self.platform.clock().timeout(RENEWAL_WAIT, recalled.notified()).await;
         }
-        // The numbers of another term's leases are for its own leader to give out.
+        // Lease numbers contain the term, so this replica may issue one only if it still leads in that term.
         self.check_leads(term)?;
         let renewal = renewal().unwrap_or_else(|| self.begin(bucket, write_back));
         Ok(Renewal { now_ms: self.platform.clock().unix_ms(), ..renewal })
@@ -187,7 +187,7 @@ impl TreeLeases {
         Renewal { lease, revocations: tree.delegates.revocations(lease, 0), ..Renewal::default() }
     }
 
-    /// Of one mount.
+    /// The largest number of units that one mount may cache at present.
     fn units_max(&self) -> usize {
         UNITS_OF_MOUNT_MAX.min(UNITS_MAX / self.table().lease_count.max(1))
     }
@@ -245,7 +245,7 @@ impl CachedRead<'_> {
         let units_max = leases.units_max();
         let ignores_changes = leases.platform.injected(InjectedBug::CachedDuringChange);
         let TreeState { holders, delegates, under_way, .. } = &mut *leases.tree(self.bucket);
-        // A lease of another term is unknown, so the ticket of another term does no harm.
+        // Only a lease of the current term is granted anything, so a read ticket from another term does no harm.
         facts.retain(|facts| {
             self.lease >> 32 == self.term
                 && (under_way.is_undisturbed(self.ticket, facts.unit) || ignores_changes)

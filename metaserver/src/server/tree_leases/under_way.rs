@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::tree::lease::Units;
 
-/// In place of a unit; no inode has this number.
+/// A unit number that stands for the whole tree. No inode has this number.
 const WHOLE_TREE: u64 = 0;
 
 #[derive(Default)]

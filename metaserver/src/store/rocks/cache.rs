@@ -1,4 +1,4 @@
-//! The cache of RocksDB's blocks, which the replicas of a process share. It is emptied while nobody looks anything up.
+//! The cache of RocksDB's blocks, which the replicas of a process share. It is emptied while clients make no lookups.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,9 +7,11 @@ use std::time::Duration;
 use platform::clock::Instant;
 use rocksdb::Cache;
 
-/// A short pause between two jobs keeps the cache warm.
+/// The cache is shrunk only after it has been idle for this long, so that it stays warm over a short pause in the
+/// workload.
 const IDLE_TIME: Duration = Duration::from_secs(40);
-/// So many lookups in that time come from probes and background work.
+/// The cache still counts as idle with this many lookups in `IDLE_TIME`, since probes and background work cause that
+/// many.
 const IDLE_LOOKUPS: u64 = 100;
 const IDLE_BYTES: usize = 8 << 20;
 

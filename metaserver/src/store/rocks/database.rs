@@ -30,7 +30,7 @@ const SYNC_BYTES: u64 = 512 << 10;
 /// Level-0 files, one memtable each, that trigger a compaction. Level 1 has their combined size; if it were larger,
 /// each compaction would rewrite more old rows than new ones.
 const MERGED_FILES: i32 = 8;
-/// The header of a write batch takes this much, and the tag and lengths of a row no more.
+/// The size of a write batch's header, which is also an upper bound on the tag and lengths that each row adds.
 const BATCH_FRAMING_BYTES: usize = 12;
 
 /// What the databases of a store may use.
@@ -81,9 +81,11 @@ impl Tuning {
         table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_partition_filters(true);
         table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::All);
-        // Every lookup passes all files of level 0.
+        // The indexes and filters of level-0 files are pinned in the cache, because every lookup checks all of those
+        // files.
         table.set_partition_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
-        // Files of older programs have them in one piece, until they are compacted.
+        // Files from older releases have unpartitioned indexes and filters until they are compacted. Those are pinned
+        // too.
         table.set_unpartitioned_pinning_tier(BlockBasedTablePinningTier::All);
         table
     }
@@ -126,7 +128,7 @@ pub(super) fn write<'a>(
     db: &DB,
     rows: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
 ) -> Result<(), StoreFault> {
-    // A batch that has to grow copies all its rows.
+    // The batch is allocated at its full size, because growing it would copy all its rows.
     let row_bytes = rows.clone().map(|(key, value)| BATCH_FRAMING_BYTES + key.len() + value.map_or(0, <[u8]>::len));
     let mut rocks = WriteBatch::with_capacity_bytes(BATCH_FRAMING_BYTES + row_bytes.sum::<usize>());
     for (key, value) in rows {

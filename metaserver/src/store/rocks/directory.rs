@@ -29,13 +29,14 @@ pub(super) struct StateDirectory {
     db: RefCell<Option<Arc<DB>>>,
     /// Cached rows of that database.
     pub(super) hot: RefCell<HotRows>,
-    /// The folders that go when another state takes over: that database's, and a damaged one beside which it lies.
+    /// The folders that are removed when another state takes over: that of the database in use, and that of a damaged
+    /// database beside which it was opened.
     in_use: RefCell<Vec<PathBuf>>,
     /// The other folders that were there at the opening.
     leftovers: RefCell<Vec<PathBuf>>,
     /// The highest N so far. None is used twice, since its folder may still be being removed.
     last_number: Cell<u64>,
-    /// Whatever works on the files in the background holds a clone until it has finished.
+    /// Every background task that works on the files holds a clone of this until it has finished.
     pub(super) busy: Arc<()>,
 }
 

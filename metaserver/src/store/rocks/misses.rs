@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 /// After so many misses in a row, the cache is no longer tried for every lookup.
 const STREAK_MAX: u64 = 16;
-/// Then one lookup of so many tries it, to notice when it helps again.
+/// After a streak of misses, only one lookup in this many tries the cache, to notice when it helps again.
 const PROBE_INTERVAL: u64 = 8;
 
 /// Counts the lookups of objects that have left the reactor since the cache last answered one.

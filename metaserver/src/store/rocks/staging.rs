@@ -24,7 +24,7 @@ pub(super) struct RocksStaging {
 
 enum Order {
     Run(StagingJob),
-    /// End, and leave the files.
+    /// Ends the thread without removing the database's files.
     Keep,
 }
 
@@ -67,7 +67,8 @@ impl Staging for RocksStaging {
 
     fn activate(self: Box<Self>, platform: &Platform) -> Result<(), StoreFault> {
         let db = self.opened.try_recv().map_err(|error| StoreFault::of("activate", error))?;
-        // First, because `state-current` may name the files even if the switch fails.
+        // The thread is told to keep the files before the switch, because `state-current` may name them even if the
+        // switch fails.
         _ = self.orders.send(Order::Keep);
         self.store.directory.switch_to(self.path, db)?.remove_in_background(platform);
         Ok(())

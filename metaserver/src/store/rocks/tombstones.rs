@@ -19,7 +19,8 @@ const STEPPED_OVER_MAX: u64 = 5_000;
 /// Time between two such compactions: rows of some tables are deleted all the time, and a snapshot may hold deleted
 /// ones.
 const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
-/// Ranges that wait to be collected. One that finds no room is reported again by its next scan.
+/// The limit on reported ranges that wait to be collected. A range that does not fit is reported again by its next
+/// scan.
 const REPORTS_MAX: usize = 256;
 
 /// The first key, and one past the last.
@@ -109,7 +110,7 @@ pub(super) fn scan(
     while rows.item().is_some_and(|(key, value)| visit(key, value)) {
         rows.next();
     }
-    // A scan that gave up does not know how far the deleted rows reach.
+    // A scan that failed reports no range, because it does not know how far the deleted rows reach.
     rows.status()?;
     if let Some(reports) = reports.filter(|_| counts.metric(deleted).saturating_sub(before) > STEPPED_OVER_MAX) {
         let upto = rows.key().or(end).map_or_else(|| vec![0xff; 8], <[u8]>::to_vec);

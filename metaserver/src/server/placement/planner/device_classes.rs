@@ -45,7 +45,8 @@ impl Pool {
         self.by_copyset.as_ref().filter(|_| !is_for_ssds)
     }
 
-    /// What `plan` makes of the chunk's home, or of all candidates if that spreads the chunk better.
+    /// Runs `plan` on the disks of the chunk's home device class. Uses all candidates instead if that spreads the chunk
+    /// better.
     pub(super) fn preferring_home(
         &self,
         row: &ChunkRow,
@@ -72,7 +73,7 @@ impl Pool {
             && topology::distinct(&disks) >= topology::distinct(&others)
     }
 
-    /// A place at home for one shard that should no longer be elsewhere.
+    /// Finds a disk of the chunk's home device class for one shard that should no longer stay on the other class.
     pub(super) fn plan_homecoming(&self, row: &ChunkRow) -> Option<Vec<ShardRow>> {
         let policy = row.redundancy.policy()?;
         let is_named = HomeClass::of(&self.classes, row.class).is_named;

@@ -99,7 +99,8 @@ fn of_bucket(
     })
 }
 
-/// Moved bytes count as a change, or the snapshot would keep the chunks that compaction has emptied.
+/// Builds the view of a volume's dataset. Bytes that compaction has moved count as a change, or the mirror's snapshot
+/// would keep the emptied chunks alive.
 fn of_volume(
     txn: &Txn<'_>,
     found: Located<VolumeRow>,
@@ -134,7 +135,7 @@ fn of_volume(
     })
 }
 
-/// Returns its bytes too.
+/// Returns the description of a bucket for the mirror, and the bucket's size in bytes.
 pub(in crate::server::requests) fn describe_bucket(
     state: &dyn FrozenState,
     bucket: BucketRow,

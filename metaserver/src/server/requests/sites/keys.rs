@@ -1,4 +1,4 @@
-//! Opens keys for the other site, and wraps those that come from it. The root keys never leave their clusters.
+//! Unwraps keys for the other site, and wraps the keys that come from it. The root keys never leave their clusters.
 
 use std::rc::Rc;
 
@@ -25,7 +25,8 @@ use crate::server::error::MetaServerError;
 use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
 use crate::store::StoreFault;
 
-/// Both sites may have rotated a key to its limit.
+/// The limit on the versions of a merged KMS key. It is twice the usual one, because both sites may have rotated the
+/// key up to their limit.
 const VERSIONS_MAX: usize = 2000;
 
 pub(super) struct MirroredKeys {
@@ -60,7 +61,8 @@ impl MirroredKeys {
         Ok(ExportedKeys { kms_keys, keys_hash: hash_of_keys(&txn)? })
     }
 
-    /// The primary of the accounts takes no key that it lacks, since it may have deleted it, but from a restore.
+    /// Imports KMS keys. The primary of the accounts does not add a key that it lacks, since it may have deleted that
+    /// key, unless the import is part of a restore.
     pub(super) async fn import(&self, import: &ImportKeys) -> Result<(), MetaServerError> {
         for key in import.keys.iter().filter(|key| is_key_name(&key.name)) {
             let txn = Txn::new(self.context.replica.store());
@@ -97,7 +99,8 @@ impl MirroredKeys {
         Ok(Encryption { suite, number, root: root.name().to_vec(), wrapped })
     }
 
-    /// The row with the versions of both sites, the peer's newest last; `None` if it has them all. One that it has is never replaced.
+    /// Returns the KMS key's row with the versions of both sites, the peer's newest last, or `None` if the row already
+    /// has them all. An existing version is never replaced.
     fn merged(&self, present: Option<KmsKeyRow>, key: &OpenKmsKey) -> Result<Option<KmsKeyRow>, MetaServerError> {
         let mut versions = present.as_ref().map(|row| self.open_versions(row)).transpose()?.unwrap_or_default();
         let known_count = versions.len();

@@ -46,7 +46,8 @@ impl ReportTable {
                     *lag_ms = lag_ms.saturating_add(delay_ms);
                 }
             }
-            // It may have waited for an election. The next one has a known age.
+            // The report's age is unknown, since it may have been delayed by an election, so its progress is dropped.
+            // The next report has a known age.
             None => report.progress.clear(),
         }
         self.reports.insert(report.worker.id, (now, report));
@@ -92,7 +93,7 @@ impl ReportTable {
         self.reports.values().map(aged).collect()
     }
 
-    /// Of each dataset the newest report. A lag goes on rising while its worker is silent.
+    /// The most recently reported progress of each dataset. A lag keeps rising while its worker is silent.
     fn progress(&self, now: Instant) -> Vec<Progress> {
         let mut reports: Vec<&(Instant, WorkerReport)> = self.reports.values().collect();
         reports.sort_by_key(|(at, _)| *at);
