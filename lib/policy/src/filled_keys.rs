@@ -54,6 +54,7 @@ const SESSION_CLAIMS: [&str; 2] = ["sub", "aud"];
 pub const TRUST_CLAIMS: [&str; 4] = ["amr", "azp", "email", "groups"];
 /// The condition keys that are specific to requests for exports.
 const OF_EXPORTS: &str = "bixi:path bixi:readonly";
+/// Prefixes of condition keys that look like the name of an identity provider, but are not one.
 const NO_PROVIDERS: &str = "aws iam jwt ldap s3 saml sts";
 
 impl Service {

@@ -190,10 +190,7 @@ impl StateStore {
         }
     }
 
-    /// Writes a batch; it survives a crash once a later `flush` has returned.
-    ///
-    /// # Errors
-    /// The store is damaged or full.
+    /// Writes a batch, which survives a crash once a later `flush` has returned. Fails if the store is damaged or full.
     pub fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.write(batch),
@@ -205,10 +202,8 @@ impl StateStore {
         }
     }
 
-    /// Makes everything written before this call durable. The flush itself runs in the blocking pool.
-    ///
-    /// # Errors
-    /// The store is damaged or full.
+    /// Makes everything written before this call durable. The flush itself runs in the blocking pool. Fails if the
+    /// store is damaged or full.
     pub async fn flush(&self, platform: &Platform) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => {
@@ -239,10 +234,7 @@ impl StateStore {
         }
     }
 
-    /// Starts compacting the ranges in which tombstones have slowed a scan.
-    ///
-    /// # Errors
-    /// No thread could be started.
+    /// Starts compacting the ranges in which tombstones have slowed a scan. Fails if no thread can be started.
     pub fn tidy(&self, platform: &Platform) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.tidy(platform),
@@ -250,10 +242,8 @@ impl StateStore {
         }
     }
 
-    /// Starts `job` on the state as it is now; it does not see later writes. On disk it gets a thread of its own.
-    ///
-    /// # Errors
-    /// No thread could be started.
+    /// Starts `job` on the state as it is now, so it does not see later writes. On disk it gets a thread of its own.
+    /// Fails if that thread cannot be started.
     pub fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.read_frozen(platform, job),
@@ -325,10 +315,8 @@ impl StateStore {
         }
     }
 
-    /// Empties the store, durably and atomically. The old files are removed in the background.
-    ///
-    /// # Errors
-    /// The store is damaged or full.
+    /// Empties the store, durably and atomically. The old files are removed in the background. Fails if the store is
+    /// damaged or full.
     pub fn clear(&self, platform: &Platform) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.clear(platform),
@@ -344,11 +332,8 @@ impl StateStore {
         store.close(platform)
     }
 
-    /// Replaces the whole content, durably and atomically: a crash in the middle leaves the old. It blocks until all
-    /// is written, so it is for tools and tests.
-    ///
-    /// # Errors
-    /// The store is damaged or full.
+    /// Replaces the whole content, durably and atomically: a crash in the middle leaves the old content. It blocks
+    /// until all is written, so it is for tools and tests. Fails if the store is damaged or full.
     pub fn replace(&self, pages: &[Vec<(Vec<u8>, Vec<u8>)>]) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.replace(pages),

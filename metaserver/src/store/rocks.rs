@@ -74,10 +74,7 @@ impl RocksStore {
     }
 
     /// Opens an empty store next to one that cannot be opened. The directory keeps pointing to the damaged one until
-    /// another state takes its place.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
+    /// another state takes its place. Fails if the directory cannot be written.
     pub fn open_beside(dir: &Path, tuning: Tuning) -> Result<RocksStore, StoreFault> {
         StateDirectory::open_beside(dir, tuning).map(RocksStore::of)
     }

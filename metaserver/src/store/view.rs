@@ -20,10 +20,7 @@ enum Source {
 }
 
 impl FrozenView {
-    /// Freezes the state as it is now.
-    ///
-    /// # Errors
-    /// The store is closed, or no thread could be started.
+    /// Freezes the state as it is now. Fails if the store is closed or no thread can be started.
     pub fn of(store: &StateStore, platform: &Platform) -> Result<FrozenView, StoreFault> {
         match store {
             StateStore::Memory(store) => Ok(FrozenView(Source::Copy(store.copy()))),

@@ -76,8 +76,8 @@ impl DamageCount {
         Ok(self.last.borrow().clone())
     }
 
-    /// Whether the newest count is out of date and a new one would take a while. It is out of date if it covers other
-    /// disks, is from another term, or has far fewer chunks.
+    /// Whether a long count is still running, while the newest finished one is missing or out of date. A count is out
+    /// of date if it is of other disks, of another term, or of far fewer chunks.
     pub(super) fn is_outdated(&self) -> Result<bool, MetaServerError> {
         let disks = self.context.disk_states()?;
         let last = self.last.borrow();
