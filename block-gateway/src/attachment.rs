@@ -73,7 +73,7 @@ impl SnapshotCache {
         let look = async |start, len, pages| Ok(changed(&compare(&older, start, len, pages).await?));
         match first_runs((start, len), size, most, look).await {
             Ok(runs) => Ok(runs.into_iter().map(Since::from).collect()),
-            // It may have been deleted since it was opened, and its index with it.
+            // The older snapshot may have been deleted since it was opened, and its index with it.
             Err(VolumeError::Unavailable(_) | VolumeError::Damaged(_))
                 if self.open(context, name, number).await?.is_none() =>
             {
@@ -150,7 +150,8 @@ impl Attachment {
     /// Reattaches, so that no other process can take the volume over from the present epoch.
     pub(crate) async fn raise_epoch(&self) -> Result<(), VolumeError> {
         {
-            // This gives unused chunks back. With a shard on the silent node they might be impossible to seal.
+            // Stepping down releases the unused chunks. If one of them has a shard on the unresponsive node, it might
+            // be impossible to seal.
             let _no_reattach = self.again.lock().await;
             if let Err(error) = self.volume().step_down().await {
                 tracing::debug!(volume = self.name, %error, "volume is attached again without a detach");
@@ -159,7 +160,7 @@ impl Attachment {
         self.run(async |volume: &Volume| volume.flush()).await
     }
 
-    /// Writes for a client of an export, or with 0 for another one.
+    /// Writes on behalf of a client that `export` has admitted. `export` is 0 for a client that came without an export.
     pub(crate) async fn write_for(&self, export: u64, start: u64, data: Bytes) -> Result<(), VolumeError> {
         self.run_for(export, async move |volume: &Volume| volume.write(start, data.clone()).await).await
     }
@@ -168,7 +169,8 @@ impl Attachment {
         self.run_for(export, async move |volume: &Volume| punch(volume, start, len).await).await
     }
 
-    /// Each attempt needs a pass of its own epoch, since that is the one that confirms the export's end.
+    /// Runs `change` like `run`, while holding a pass for `export`. Each attempt takes a new pass from the current
+    /// volume handle, because it is the handle of the current epoch that confirms that a deleted export has ended.
     async fn run_for(
         &self,
         export: u64,

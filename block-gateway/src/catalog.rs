@@ -27,13 +27,14 @@ impl Catalog {
         Catalog { registries, client, protocol, has_named_any: Cell::new(false) }
     }
 
-    /// Whether the client has named something that it may open, or is waiting to hear that.
+    /// Whether the client has asked for a name that it is allowed to open, or is still waiting for that name to be
+    /// checked.
     pub(crate) fn has_named_any(&self) -> bool {
         self.has_named_any.get()
     }
 
-    /// The volume or snapshot that a name stands for, and the export if it is one's. A name that is not served gets the answer
-    /// of one that does not exist.
+    /// Resolves the name that a client asks for to a volume or snapshot, and to its export if it is an export's secret
+    /// name. A name that is not served gets the same error as a name that does not exist.
     async fn resolve(&self, name: &str) -> Result<(String, Option<ListedExport>), VolumeError> {
         let had_named_any = self.has_named_any.replace(true);
         let found = if is_wire_name(name) && matches!(self.registries.reach, Reach::Cluster) {

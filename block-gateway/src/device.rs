@@ -49,7 +49,7 @@ pub struct Since {
 }
 
 impl From<Run> for Since {
-    /// For runs in which "not a hole" stands for "changed".
+    /// Converts a run from a comparison with a snapshot, in which "not a hole" stands for "changed".
     fn from(run: Run) -> Since {
         Since { len: run.len, is_changed: !run.is_hole }
     }
@@ -143,9 +143,9 @@ pub(crate) async fn first_runs(
     Ok(found)
 }
 
-/// The whole blocks that a range of a device touches: first byte and length.
+/// Widens a byte range of a device to whole blocks, and returns the start and length of the result.
 ///
-/// # Errors It extends beyond the end.
+/// Fails if the range extends beyond the end of the device.
 fn blocks(start: u64, len: u64, size: u64) -> Result<(u64, u64), VolumeError> {
     let end = start.saturating_add(len);
     if end > size {
@@ -162,8 +162,7 @@ static ZEROES: [u8; BLOCK as usize] = [0; BLOCK as usize];
 /// Zeroes a range like `FALLOC_FL_PUNCH_HOLE`: whole blocks are deallocated; a partly covered block that is allocated
 /// stays so, and zeroes are written to the covered part.
 ///
-/// # Errors
-/// Those of [`Volume::clear`].
+/// Fails with the errors of [`Volume::clear`].
 pub(crate) async fn punch(volume: &Volume, start: u64, len: u64) -> Result<(), VolumeError> {
     let size = volume.size();
     let end = start.saturating_add(len);

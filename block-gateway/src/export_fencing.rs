@@ -1,7 +1,8 @@
-//! Ends deleted exports whose end no owner of their volume confirms.
+//! Fences the clients of a deleted export when the volume's owner does not confirm that they can no longer write.
 //!
-//! Every node looks for them. It attaches the volume as a client would, which succeeds if the owner is silent and seals the journal.
-//! The new owner then confirms. An owner that answers the leader and still does not confirm loses the volume by force.
+//! Every node looks for such exports. It attaches the volume as a client would, which succeeds if the owner is
+//! unresponsive, and which seals the journal. The new owner then confirms that the export has ended. An owner that
+//! answers the leader and still does not confirm loses the volume by force.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,8 @@ const FORCE_AFTER: Duration = Duration::from_secs(30);
 
 pub struct ExportFencing {
     registries: Registries,
-    /// By export: who had the volume when this node first saw it closing, and when that was.
+    /// For each export that is being closed: the volume's ownership when this node first saw the export closing, and
+    /// the time of that.
     waiting: RefCell<BTreeMap<u64, (Ownership, Instant)>>,
 }
 
@@ -44,7 +46,8 @@ impl ExportFencing {
             return Ok(());
         };
         if row.clean || row.is_held_back {
-            // There is nobody to wait for, and deleting it again notices that.
+            // The volume has no owner whose confirmation is needed. Deleting the export again detects that and
+            // completes the deletion.
             let deleted = self.registries.exports().delete(export.row.id).await;
             deleted.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
         } else if row.closing_exports.contains(&export.row.id) {

@@ -13,7 +13,7 @@ use crate::lease::Lease;
 
 pub struct Export {
     pub device: Rc<dyn Device>,
-    /// Keeps it attached until it is dropped.
+    /// Keeps the device attached until this value is dropped.
     pub lease: Box<dyn Any>,
     /// Called when the client disconnects with writes in flight. Hold the returned guard until they complete; the next
     /// open of the device waits for it.
@@ -34,7 +34,7 @@ impl From<Lease> for Export {
 pub enum Opened {
     /// On the caller's reactor.
     Here(Export),
-    /// On another one.
+    /// The export was opened on another reactor.
     Elsewhere(RemoteExport),
 }
 

@@ -47,7 +47,7 @@ impl Lease {
         Lease(Hold::Snapshot(snapshot))
     }
 
-    /// `None` for a snapshot.
+    /// The lease on the volume, or `None` if the device is a snapshot.
     pub(crate) fn volume(&self) -> Option<&Rc<VolumeLease>> {
         match &self.0 {
             Hold::Volume(held) => Some(held),
@@ -55,7 +55,7 @@ impl Lease {
         }
     }
 
-    /// `None` for a volume.
+    /// The id of the snapshot, or `None` if the device is a volume.
     pub(crate) fn snapshot(&self) -> Option<SnapshotId> {
         match &self.0 {
             Hold::Volume(_) => None,

@@ -13,7 +13,8 @@ use crate::lease::{DrainGuard, VolumeLease};
 
 /// The longest that a keep-alive is held.
 pub(crate) const KEEP_ALIVE_HOLD: Duration = Duration::from_millis(500);
-/// How long a new client waits for a silent link, which is then expelled. As long as for a silent owner.
+/// How long a new client waits for an unresponsive link, which is then closed. This equals the time allowed to an
+/// unresponsive owner.
 const ROLL_CALL: Duration = Duration::from_secs(3);
 
 /// The links of one reactor, by their numbers.
@@ -21,7 +22,7 @@ const ROLL_CALL: Duration = Duration::from_secs(3);
 pub(crate) struct Links {
     open: RefCell<BTreeMap<u64, Rc<Link>>>,
     roll_call: Cell<u64>,
-    /// A roll call has begun or was answered, or a link was closed.
+    /// Notified when a roll call (a liveness check of the links) begins or is answered, or when a link is closed.
     news: Notify,
 }
 
@@ -33,7 +34,7 @@ pub(crate) struct Link {
     pub generation: u64,
     /// The export that has admitted its client; 0 = none.
     pub export: u64,
-    /// The last roll call that it has answered.
+    /// The number of the last roll call (liveness check) that the link's node has answered.
     answered: Cell<u64>,
     /// How often it was checked since its last keep-alive.
     pub silent_checks: Cell<u32>,
@@ -89,7 +90,8 @@ impl Links {
             held,
             generation,
             export,
-            // This call may have been delayed, so it answers no roll call.
+            // The opening call may have been delayed, so it does not prove that the node is alive and counts as no
+            // answer to a roll call.
             answered: Cell::new(0),
             silent_checks: Cell::new(0),
             changes: RefCell::default(),
@@ -123,11 +125,10 @@ impl Links {
         self.wait_until(&link.held, KEEP_ALIVE_HOLD, has_news).await;
     }
 
-    /// Lets a new client in, of this node or another. It may be one that has given up on another connection, so its
-    /// earlier writes must have finished or be fenced when this returns.
+    /// Admits a new client, whether local or forwarded. The client may have given up on another connection, so its
+    /// earlier writes must have finished or been fenced by the time this returns.
     ///
-    /// # Errors
-    /// This process has lost the volume.
+    /// Fails if this process has lost the volume.
     pub(crate) async fn admit(&self, held: &Rc<VolumeLease>) -> Result<(), VolumeError> {
         let attachment = &held.attachment;
         if let Some(first) = attachment.succession.admits_from.get() {

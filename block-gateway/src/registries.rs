@@ -25,7 +25,7 @@ use crate::registry::Registry;
 
 /// How long a reactor may take to say what it has open.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Metrics wait less: the others matter most while a reactor hangs.
+/// The shorter timeout for collecting metrics. While one reactor hangs, the metrics of the other reactors matter most.
 const COUNTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The registries of all reactors, as the first reactor sees them. Cheap to clone.
@@ -41,14 +41,14 @@ pub struct Registries {
 /// Which volumes a process serves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reach {
-    /// Those that it can attach.
+    /// Only the volumes that this process can attach itself.
     Own,
-    /// Also those that other nodes own.
+    /// Also the volumes that other nodes own, by forwarding requests to them.
     Cluster,
 }
 
 impl Registries {
-    /// For a server. `first` is of the calling reactor.
+    /// Creates the registries of a server process. `first` is the registry of the calling reactor.
     pub fn new(first: Registry, others: Vec<Remote<Registry>>) -> Registries {
         let own = Remote::new(first.meta().platform(), first.clone());
         let all = std::iter::once(own).chain(others).collect();
@@ -124,8 +124,7 @@ impl Registries {
     /// Runs `work` on the reactor of the volume or snapshot `name`, with its registry and that name. It runs to its end
     /// even if the caller stops waiting: half an attach would leave the volume owned by this process and unused.
     ///
-    /// # Errors
-    /// Those of `work`; the process is stopping.
+    /// Fails if `work` fails, or if the process is stopping.
     pub async fn on<T, F>(
         &self,
         name: &str,
@@ -169,10 +168,10 @@ impl Registries {
         self.on(name, release).await
     }
 
-    /// See [`Registry::is_read`]. All are asked, because the volume may have been opened under an earlier name.
+    /// See [`Registry::is_read`]. All reactors are asked, because the volume may have been opened under an earlier
+    /// name.
     ///
-    /// # Errors
-    /// A reactor does not answer.
+    /// Fails if a reactor does not answer.
     #[boxed(?Send)]
     pub async fn is_read(&self, volume: u64, snapshot: Option<u64>) -> Result<bool, VolumeError> {
         let answers = self.on_all(QUESTION_TIMEOUT, async move |registry| registry.is_read(volume, snapshot)).await;
@@ -187,7 +186,7 @@ impl Registries {
         self.on_all(COUNTS_TIMEOUT, async |registry| registry.counts()).await.into_iter().flatten().flatten().collect()
     }
 
-    /// What attached volumes have written to open chunks, on the reactors that answer.
+    /// The bytes that attached volumes have written to unsealed chunks, summed over the reactors that answer.
     #[boxed(?Send)]
     pub async fn unsealed_bytes(&self) -> u64 {
         self.on_all(COUNTS_TIMEOUT, async |registry| registry.unsealed_bytes()).await.into_iter().flatten().sum()

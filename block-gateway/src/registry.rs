@@ -51,7 +51,7 @@ struct RegistryState {
 struct Slot {
     attached: tokio::sync::Mutex<Option<Rc<Attachment>>>,
     leases: RefCell<Weak<VolumeLease>>,
-    /// After a hand-over this process does not attach the volume before then.
+    /// After handing the volume over to another node, this process does not attach it again before this time.
     reserved_until: Cell<Option<Instant>>,
 }
 
@@ -81,16 +81,15 @@ impl Registry {
 
     /// The names of all volumes.
     ///
-    /// # Errors
-    /// No leader in time.
+    /// Fails if no metaserver leader answers in time.
     #[boxed(?Send)]
     pub async fn names(&self) -> Result<Vec<String>, VolumeError> {
         Ok(list(self.meta()).await?.into_iter().map(|row| row.name).collect())
     }
 
-    /// The size of a volume that need not be attached, or of a snapshot.
+    /// The size of a volume, which need not be attached, or of a snapshot.
     ///
-    /// # Errors No such volume or snapshot, no leader in time.
+    /// Fails if there is no such volume or snapshot, or if no metaserver leader answers in time.
     #[boxed(?Send)]
     pub async fn size_of(&self, name: &str) -> Result<u64, VolumeError> {
         let meta = self.meta();
@@ -100,10 +99,10 @@ impl Registry {
         found.map(|row| row.size).ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {name}")))
     }
 
-    /// The names of a volume's snapshots, oldest first. For a snapshot: those before it.
+    /// The names of a volume's snapshots, oldest first. If `name` is a snapshot, only the snapshots before it are
+    /// listed.
     ///
-    /// # Errors
-    /// There is no such volume, no leader in time.
+    /// Fails if there is no such volume, or if no metaserver leader answers in time.
     #[boxed(?Send)]
     pub async fn snapshots_of(&self, name: &str) -> Result<Vec<String>, VolumeError> {
         let (volume, upto) = split_snapshot(name).map_or((name, None), |(volume, upto)| (volume, Some(upto)));
@@ -114,8 +113,7 @@ impl Registry {
 
     /// Attaches a volume if necessary, or opens a snapshot.
     ///
-    /// # Errors
-    /// No such volume, another process owns it, its chunks are unavailable.
+    /// Fails if there is no such volume, if another process owns it, or if its chunks are unavailable.
     #[boxed(?Send)]
     pub async fn open(&self, name: &str) -> Result<Lease, VolumeError> {
         if let Some((volume, snapshot)) = split_snapshot(name) {
@@ -161,7 +159,8 @@ impl Registry {
         held.filter(|_| !self.is_closing())
     }
 
-    /// After an attach for a new client: gives the clients of the owner in `before` the time to resume first.
+    /// Called after an attach for a new client. It gives the forwarded clients of the previous owner, which `before`
+    /// names, time to resume before new clients are admitted.
     pub(crate) fn await_clients_of(&self, before: &VolumeRow, held: &VolumeLease) {
         if !before.owner.is_empty() && before.owner != self.owner() {
             held.attachment.succession.admits_from.set(Some(self.meta().platform().clock().now() + RESUMING));
@@ -174,7 +173,8 @@ impl Registry {
         self.0.links.admit(held).await
     }
 
-    /// Forgets an attachment that has lost its volume.
+    /// Returns a lease on the volume if it is attached here. An attachment that has lost its volume is forgotten
+    /// instead.
     async fn lease_of(
         &self,
         name: &str,
@@ -204,7 +204,8 @@ impl Registry {
         held
     }
 
-    /// Detaches a volume for another node to take, if `close_links` agrees. That runs while no client can be added.
+    /// Detaches a volume so that another node can take it, provided that `close_links` returns true. `close_links` runs
+    /// while no client can be added.
     pub(crate) async fn hand_over(&self, held: &Rc<VolumeLease>, close_links: impl FnOnce() -> bool) {
         let Some(slot) = self.0.slots.borrow().get(&held.name).cloned() else { return };
         let clock = self.meta().platform().clock();
@@ -219,7 +220,7 @@ impl Registry {
             let volume = held.attachment.volume();
             if let Err(error) = volume.detach().await {
                 tracing::warn!(volume = held.name, %error, "volume is not handed over");
-                // It stays attached, and the links resume here.
+                // The volume stays attached, and its links resume on this node.
                 slot.leases.replace(leases);
                 return;
             }
@@ -235,7 +236,7 @@ impl Registry {
         let of = named(meta, volume).await?.id;
         let row = snapshots(meta, of).await?.into_iter().find(|row| !row.hidden && row.name == snapshot);
         let row = row.ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {volume}@{snapshot}")))?;
-        // By its number: another volume may have had the name before.
+        // Identify the snapshot by volume number, because another volume may have had the same name before.
         let wanted = SnapshotId { volume: of, number: row.number };
         let known = self.0.recent.borrow().peek(&wanted).cloned();
         let frozen = match known {
@@ -295,7 +296,7 @@ impl Registry {
 
     /// Rolls a volume back to a snapshot. Clients that connect meanwhile wait.
     ///
-    /// # Errors It is attached, there is no such snapshot.
+    /// Fails if the volume is attached, or if there is no such snapshot.
     #[boxed(?Send)]
     pub async fn roll_back(&self, name: &str, snapshot: &str) -> Result<(), VolumeError> {
         let slot = Rc::clone(self.0.slots.borrow_mut().entry(name.to_owned()).or_default());
@@ -318,7 +319,7 @@ impl Registry {
         Volume::attach(&self.0.context.volumes, name, true, None).await?.detach().await
     }
 
-    /// The same, but only from this owner.
+    /// Like [`Registry::take_away`], but only if the volume still has the ownership `owner`.
     pub(crate) async fn take_from(&self, name: &str, owner: Ownership) -> Result<(), VolumeError> {
         Volume::attach(&self.0.context.volumes, name, true, Some(owner)).await?.detach().await
     }
@@ -337,7 +338,7 @@ impl Registry {
         slots.values().filter_map(|slot| of(slot)).flat_map(BTreeMap::into_values).sum()
     }
 
-    /// Of a volume that is attached here: [`Volume::filled`].
+    /// Returns [`Volume::filled`] for a volume that is attached here.
     pub fn filled(&self, name: &str) -> BTreeMap<u64, u64> {
         let slots = self.0.slots.borrow();
         let held = slots.get(name).and_then(|slot| slot.leases.borrow().upgrade());

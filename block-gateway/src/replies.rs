@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-/// Frames below this are joined to one write.
+/// Frames smaller than this are joined into one write.
 const JOINED_MAX: usize = 64 << 10;
 
 /// A reply on its way out, with the shares of the connection's limits that its request holds until it is written.

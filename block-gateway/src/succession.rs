@@ -11,11 +11,12 @@ use platform::clock::Instant;
 
 pub(crate) struct Succession {
     volume: u64,
-    /// Clients of this epoch or a later one have missed no admission.
+    /// The lowest epoch from which clients may resume: no new client was admitted while a client of this or a later
+    /// epoch had no link.
     resumes_from: Cell<u64>,
     /// The last epoch in which a link was dropped for its silence.
     expelled_in: Cell<Option<u64>>,
-    /// New clients wait until then, so that those of the last owner find the way here first.
+    /// New clients wait until this time, so that the clients of the previous owner can resume here first.
     pub admits_from: Cell<Option<Instant>>,
 }
 

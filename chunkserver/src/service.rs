@@ -97,7 +97,7 @@ impl ChunkService {
         Ok(store)
     }
 
-    /// The stores that are being opened and make progress.
+    /// The stores that are being opened and have recently made progress.
     pub fn starting(&self, now: Instant) -> Vec<StoreId> {
         let table = self.0.lock();
         let advances = |store: &StartingStore| now.saturating_since(store.last_progress) < PROGRESS_TIMEOUT;

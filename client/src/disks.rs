@@ -53,10 +53,10 @@ impl DiskMap {
         }))
     }
 
-    /// Address and store of a disk, fetching the map if it is unknown.
+    /// Returns the address and store of a disk, and fetches the disk map if the disk is unknown. Returns `None` for a
+    /// disk that does not exist.
     ///
-    /// # Errors
-    /// No leader in time. `None` for a disk that does not exist.
+    /// Fails if no leader answers in time.
     #[boxed(?Send)]
     pub async fn place(&self, disk: u64) -> Result<Option<(String, StoreId)>, MetaError> {
         if let Some(found) = self.known(disk) {

@@ -64,7 +64,7 @@ pub enum ObjectError {
     /// In a tree bucket: the key is no possible path, or a file or directory is in its way.
     #[error("the key does not fit into the tree: {0}")]
     PathConflict(String),
-    /// The quota of what is named here is used up.
+    /// A quota is used up. The string names what the quota applies to.
     #[error("the quota of {0} is used up")]
     QuotaExceeded(String),
     /// The key has no such version.
@@ -77,13 +77,13 @@ pub enum ObjectError {
         version: String,
         /// Milliseconds since 1970.
         modified_ms: u64,
-        /// It was asked for by its id.
+        /// Whether the request named the delete marker by its version id.
         is_named: bool,
     },
     /// Object lock protects the version.
     #[error("the version is locked")]
     Locked,
-    /// The bucket's kind, versioning or object lock does not allow it.
+    /// The bucket's kind, versioning state or object lock setting does not allow the operation.
     #[error("{0}")]
     BucketState(String),
     /// The bucket or the accounts are mirrored, and this site is not their primary.

@@ -8,10 +8,11 @@ use super::route::Route;
 use crate::exports::Export;
 use crate::registry::Registry;
 
-/// Opens a volume for a new client: here, or through the node that owns it. A snapshot is always read here.
+/// Opens a volume for a new client, either on this node or through the node that owns it. A snapshot is always read on
+/// this node.
 ///
-/// # Errors
-/// No such volume; a process that takes no links owns it; neither its owner nor its chunks can be reached.
+/// Fails if the volume does not exist, if its owner is a process that accepts no forwarded requests, or if neither its
+/// owner nor its chunks can be reached.
 pub async fn connect(registry: &Registry, name: &str) -> Result<Export, VolumeError> {
     if types::volume::split_snapshot(name).is_some() {
         return registry.open(name).await.map(Export::from);
@@ -19,7 +20,7 @@ pub async fn connect(registry: &Registry, name: &str) -> Result<Export, VolumeEr
     connect_through(registry, name, 0).await
 }
 
-/// The same for a volume and a client of this export.
+/// Like [`connect`], but only for a volume (not a snapshot), on behalf of a client that `export` has admitted.
 pub(crate) async fn connect_through(registry: &Registry, name: &str, export: u64) -> Result<Export, VolumeError> {
     let mut caller = Caller::new(registry, name, export);
     let found = caller.open().await?;

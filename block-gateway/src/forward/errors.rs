@@ -18,7 +18,7 @@ pub(super) fn encode(error: VolumeError) -> ForwardedError {
     ForwardedError { kind, text, range: None }
 }
 
-/// `size` is the volume's, from the same answer.
+/// Rebuilds a volume error from its wire form. `size` is the size of the volume, taken from the same reply.
 pub(super) fn decode(ForwardedError { kind, text, range }: ForwardedError, size: u64) -> VolumeError {
     match (kind, range) {
         (error_kind::OUT_OF_RANGE, Some(Range { start, len })) => {

@@ -27,7 +27,7 @@ const RESUME_PATIENCE: Duration = Duration::from_secs(60);
 /// Which node serves a client.
 pub(super) enum Owner {
     Here(Rc<VolumeLease>),
-    /// The owner's address, and its answer.
+    /// Another node owns the volume. Holds that node's address and its reply.
     There(Rc<str>, Forwarded),
 }
 
@@ -67,7 +67,7 @@ impl Caller {
         }
     }
 
-    /// For a new client.
+    /// Finds the volume's owner for a new client and opens a link to it, or else attaches the volume on this node.
     pub(super) async fn open(&mut self) -> Result<Owner, VolumeError> {
         let registry = self.registry.clone();
         let name = Rc::clone(&self.name);
@@ -88,7 +88,8 @@ impl Caller {
                     Err(error) => (takes_links, unreached) = (true, format!("; {error}")),
                 }
             }
-            // Asking the next owner is better than waiting for it to die.
+            // If the owner accepts links, do not wait for it to die: it is better to retry and forward to whichever
+            // node owns the volume next.
             let usual = AttachOptions::default();
             let patience = if takes_links { Duration::ZERO } else { usual.patience };
             match registry.attach(&name, AttachOptions { patience, export: self.export, ..usual }).await {
@@ -107,10 +108,10 @@ impl Caller {
         Ok(Owner::Here(held))
     }
 
-    /// For a client that has lost its way to the volume, which had the ownership `since`. `last` is asked first.
+    /// Finds the volume again for a client whose route to it has failed. `since` is the ownership that the client last
+    /// saw, and the node at `last` is asked first.
     ///
-    /// # Errors
-    /// Why the client cannot go on.
+    /// Fails with the reason why the client cannot resume.
     pub(super) async fn resume(&mut self, last: Rc<str>, since: Ownership) -> Result<Owner, String> {
         let registry = self.registry.clone();
         let name = Rc::clone(&self.name);
@@ -118,14 +119,14 @@ impl Caller {
         let deadline = clock.now() + RESUME_PATIENCE;
         let node = registry.owner().to_owned();
         let resume = Resume { node, volume: since.volume, epoch: since.epoch, generation: self.generation };
-        // The first question needs no metadata.
+        // Ask the last known owner first, which needs no metadata lookup.
         let mut owner = last;
         let mut is_superseded = false;
         while clock.now() < deadline {
             match self.begin(&owner, Operation::Resume(resume.clone())).await {
                 Ok(answer) => return Ok(Owner::There(owner, answer)),
                 Err(CallError::Refused(failure)) if failure.code == code::FENCED => return Err(failure.text),
-                // It may be replaying the volume's journal.
+                // The owner may still be replaying the volume's journal.
                 Err(CallError::TimedOut { .. }) => {}
                 Err(error) if is_superseded => return Err(error.to_string()),
                 Err(_) => {}

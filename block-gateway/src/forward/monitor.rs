@@ -17,7 +17,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = KEEP_ALIVE_HOLD.saturating_add(Duration::fr
 /// Runs for as long as its route leads to another node.
 pub(super) struct LinkMonitor {
     route: Rc<Route>,
-    /// The last generation that an owner has accepted, or where to ask first.
+    /// The last generation of the link that an owner has accepted. If there is none, it holds the address to try first.
     linked: Rc<Linked>,
     roll_call: u64,
 }
@@ -53,7 +53,8 @@ impl LinkMonitor {
             }
             Ok(Owner::There(address, answer)) => {
                 route.note(&answer);
-                // Another owner numbers its roll calls anew.
+                // A different owner numbers its roll calls (liveness checks of links) from the start, so reset the last
+                // number seen.
                 (self.linked, self.roll_call) = (Rc::new(Linked { caller, address }), 0);
                 RouteState::Linked(Rc::clone(&self.linked))
             }
@@ -81,7 +82,7 @@ impl Worker for LinkMonitor {
             RouteState::Here(_) => return Ok(Next::Done),
             RouteState::Ended(_) => {
                 let Linked { caller, address } = &*self.linked;
-                // If this is lost, the owner expels the link for its silence.
+                // If this call is lost, the owner drops the link once it misses the keep-alives.
                 let _ = caller.call(address, Operation::Close(Close {}), Bytes::new(), KEEP_ALIVE_TIMEOUT).await;
                 return Ok(Next::Done);
             }

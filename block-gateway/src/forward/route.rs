@@ -22,7 +22,7 @@ use crate::registry::Registry;
 
 /// Long, because limits of the volume may hold a request back. Keep-alives find a dead owner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
-/// After the owner had no memory for a request.
+/// The pause before a retry when the owner had no memory for a request.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 /// Bytes that a link has in flight. Keep-alives share their connection.
 const IN_FLIGHT_MAX: usize = 8 << 20;
@@ -38,7 +38,7 @@ pub(super) struct Route {
     start_monitor: StartMonitor,
     state: RefCell<RouteState>,
     state_changed: Notify,
-    /// As last seen on the way.
+    /// The size of the volume, as last seen through this route.
     size: Cell<u64>,
     ownership: Cell<Ownership>,
     /// Why the last owner has lost the volume, if it has said so. A client that cannot go on then gets this error.
@@ -55,7 +55,7 @@ pub(super) enum RouteState {
     Linked(Rc<Linked>),
     /// The owner is being looked for, and requests wait.
     Searching,
-    /// Every request fails so.
+    /// The route has ended for good, and every request fails with this error.
     Ended(VolumeError),
 }
 
@@ -71,7 +71,7 @@ type Attempt<T> = Result<Option<T>, VolumeError>;
 /// Ends the route when the client has gone.
 struct Closer(Rc<Route>);
 
-/// Stands for the changes of a client that has disconnected.
+/// A guard that is held while writes of a disconnected client are still in flight.
 struct Draining {
     route: Rc<Route>,
     _here: Option<Box<dyn Any>>,
@@ -142,7 +142,8 @@ impl Route {
         self.ownership.set(Ownership { volume: answer.volume, epoch: answer.epoch });
     }
 
-    /// Ends a search. A client that has disconnected may write elsewhere by now, so its changes are not repeated.
+    /// Sets the route's state after the search for the owner has ended. A client that has disconnected may be writing
+    /// elsewhere by now, so its writes are not retried.
     pub(super) fn resumed(&self, state: RouteState) {
         if matches!(self.state(), RouteState::Searching) {
             self.set_state(if self.is_draining() { gone() } else { state });
@@ -156,7 +157,7 @@ impl Route {
         }
     }
 
-    /// `None` if the route stops using this generation first.
+    /// Runs `work`, but returns `None` if the route stops using this generation of the link before `work` finishes.
     pub(super) async fn while_using<T>(&self, linked: &Rc<Linked>, work: impl Future<Output = T>) -> Option<T> {
         let given_up = async {
             while self.uses(linked) {

@@ -19,7 +19,7 @@ use crate::registry::Registry;
 /// Keeps an answer well below the longest message. A read of 32 MiB has at most 8,193 runs.
 const RUNS_MAX: u64 = 256 << 10;
 
-/// Call it on the volume's reactor, and let it run to its end.
+/// Serves one forwarded call. Must be called on the volume's reactor, and must not be cancelled.
 pub(crate) async fn serve(registry: &Registry, call: ForwardVolume, payload: Bytes) -> Reply {
     answer(registry, call, payload).await.unwrap_or_else(|failure| Reply::of(Answer::Failed(failure)))
 }
@@ -44,14 +44,16 @@ async fn answer(registry: &Registry, mut call: ForwardVolume, payload: Bytes) ->
             let link = current()?;
             match perform(&link, operation, payload, &mut answer).await {
                 Ok(read) => data = read,
-                // Its export is deleted. Its node learns that when it tries to resume.
+                // The client's export has been deleted. The forwarding node learns that when it tries to resume the
+                // link.
                 Err(VolumeError::Disconnected(_)) if links.is_open(&link) => links.close(&link),
                 Err(error) => answer.error = Some(errors::encode(error)),
             }
             link
         }
     };
-    // A closed link learns no later epoch, which would let it resume. Errors of a detach do not reach its client.
+    // Do not tell a closed link the current epoch, because a later epoch would allow it to resume. This also keeps
+    // errors caused by a detach from reaching its client.
     if !links.is_open(&link) {
         return Err(no_link());
     }
@@ -91,7 +93,8 @@ async fn admit_export(held: &VolumeLease, call: &ForwardVolume) -> Result<(), Fa
     })
 }
 
-/// Whether the link is open to this attachment, in `generation` or a later one. An earlier one stems from a delayed call.
+/// Whether link `number` is open to this attachment in `generation` or a later one. A link of an earlier generation was
+/// opened by a delayed call.
 fn has_link(registry: &Registry, held: &Rc<VolumeLease>, number: u64, generation: u64) -> bool {
     registry.links().get(number).is_some_and(|link| Rc::ptr_eq(&link.held, held) && link.generation >= generation)
 }

@@ -91,7 +91,7 @@ pub struct Extent {
 pub enum Kind {
     /// In the file as they are, from this offset on.
     Data {
-        /// Of the first byte.
+        /// The offset of the extent's first byte in the image file.
         file_offset: u64,
     },
     /// In the file, compressed: these bytes go to [`qcow2::Reader::inflate`].
@@ -105,7 +105,7 @@ pub enum Kind {
 /// Why an image cannot be read or written.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ImageError {
-    /// Read it as another format.
+    /// The magic number does not match, so the file has to be read as another format.
     #[error("not a qcow2 image")]
     Magic,
     /// A valid image with an unsupported feature; `qemu-img convert` can remove it.
@@ -118,13 +118,13 @@ pub enum ImageError {
     /// QEMU found it damaged: `qemu-img check -r all` may repair it.
     #[error("the qcow2 image is marked as corrupt: repair it with qemu-img check -r all")]
     Corrupt,
-    /// Nothing can be relied on.
+    /// A field of the image has an invalid value, so none of the image can be trusted.
     #[error("the qcow2 image is damaged: {what} is {value:#x}")]
     Damaged { what: &'static str, value: u64 },
     /// The file is truncated, or shorter than the caller said.
     #[error("the image ends too early: {have} bytes of {need}")]
     Short { have: u64, need: u64 },
-    /// Export it as another format.
+    /// The disk is too large for this format, and has to be exported in another one.
     #[error("a disk of {size} bytes does not fit a qcow2 image, at most {max} do")]
     TooLarge { size: u64, max: u64 },
 }
@@ -152,7 +152,8 @@ mod tests {
         {
             assert!(foreign(head).is_some_and(|said| said.contains(kind)), "{kind}");
         }
-        // A boot sector, an ext4 file system, zeroes, nothing.
+        // Each of these is detected as raw: a boot sector, the zeroes at the start of an ext4 file system, an empty
+        // file, an unknown magic number.
         for disk in [&b"\xeb\x63\x90"[..], &[0; 112], b"", b"BIXI"] {
             assert_eq!(foreign(disk), None);
         }

@@ -41,7 +41,8 @@ impl Writer {
         self.added = start + len;
     }
 
-    /// Only the length is left. Before it is set, a file whose end is zeroes is too short.
+    /// Returns the final length of the file, with no further writes. Until that length is set, the file of a disk that
+    /// ends in zeroes is too short.
     pub fn finish(self) -> Rest {
         Rest { pieces: Vec::new(), file_len: self.size }
     }

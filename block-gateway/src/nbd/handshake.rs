@@ -17,7 +17,7 @@ pub(super) const ALLOCATION: &str = "base:allocation";
 pub(super) const CHANGED_SINCE: &str = "bixi:changed-since/";
 /// The most snapshot contexts in a default listing, and the most that a client may select.
 const SNAPSHOTS_MAX: usize = 64;
-/// Longer options are not even skipped.
+/// An option longer than this is not even read and discarded: it ends the session.
 const SKIP_MAX: u32 = 32 << 20;
 
 pub(super) struct Agreed {
@@ -25,7 +25,7 @@ pub(super) struct Agreed {
     pub terms: Terms,
 }
 
-/// How the export is spoken to.
+/// The protocol options that were negotiated for the transmission phase.
 pub(super) struct Terms {
     pub headers: Headers,
     /// The selected contexts. A context's id is its position here, counted from 1.
@@ -409,7 +409,7 @@ fn refusal(error: &VolumeError) -> u32 {
     match error {
         VolumeError::NotFound(_) => rep::UNKNOWN,
         VolumeError::Fenced(_) | VolumeError::Unavailable(_) => rep::SHUTDOWN,
-        // Attached elsewhere, encrypted by a key that this server lacks, damaged.
+        // For example, the volume is attached elsewhere, is encrypted with a key that this server lacks, or is damaged.
         _ => rep::POLICY,
     }
 }

@@ -37,7 +37,7 @@ pub async fn serve(
     accept(platform, listener, registries, None, tls, connections_max, stop).await;
 }
 
-/// Serves one volume and no other, also to those that do not name it.
+/// Serves exactly one volume. Clients that give no export name get this volume too.
 #[boxed(?Send)]
 pub async fn serve_one(platform: Platform, listener: Listener, registries: Registries, name: String, stop: Stop) {
     accept(platform, listener, registries, Some(name), None, CONNECTIONS_MAX, stop).await;
@@ -125,7 +125,7 @@ where
     }
 }
 
-/// From the first byte until client and server agree on an export, if they do.
+/// Runs the handshake from its first byte. Returns the export that client and server have agreed on, if any.
 async fn agree<S>(mut stream: S, exports: &dyn Exports, only: Option<&str>) -> io::Result<Option<(S, Agreed)>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
@@ -187,7 +187,7 @@ mod tests {
     use crate::exports::{Export, Exports, Opened};
     use crate::nbd::wire::{OPTION, PAYLOAD_MAX, cmd, option};
 
-    /// Zeroes; it counts what was read of it.
+    /// A test device that reads as zeroes and counts the reads.
     #[derive(Default)]
     struct Zeroes {
         reads: Cell<usize>,

@@ -47,7 +47,7 @@ struct Connection {
 /// A metadata context: what block status reports about a range.
 #[derive(Clone, Copy, Debug)]
 enum Context {
-    /// Bytes or zeroes.
+    /// Reports whether a range holds data or is a hole that reads as zeroes.
     Allocation,
     /// Whether it has changed since the snapshot of that number; `None`: it was gone before the session began.
     ChangedSince(Option<u64>),
@@ -153,7 +153,7 @@ where
         if request.cmd == cmd::DISC {
             break Ok(());
         }
-        // Never closed.
+        // The semaphore is never closed, so this does not fail.
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { break Ok(()) };
         let Ok(room) = Arc::clone(&budget).acquire_many_owned(share_kib(&request)).await else { break Ok(()) };
         let payload = match payload(&mut reader, &request, terms.headers).await {
@@ -174,7 +174,7 @@ where
         platform.tasks().spawn(async move {
             let frames = connection.reply(&request, payload).await;
             drop(underway);
-            // The writer is gone when the client is.
+            // The send fails only if the client has disconnected, which ends the reply writer.
             let _ = send.send(PendingReply { frames, shares: (slot, room) });
         });
     };
@@ -208,9 +208,9 @@ where
 fn share_kib(request: &Request) -> u32 {
     let has_payload = request.flags & cmd_flag::PAYLOAD_LEN != 0;
     let len = match request.cmd {
-        // The range of such a status is in its payload.
+        // A block status request with a payload has its range in that payload, so reserve the maximum.
         cmd::BLOCK_STATUS if has_payload => wire::PAYLOAD_MAX,
-        // Their length is not transferred in either direction.
+        // These commands transfer no data in either direction, whatever their length.
         cmd::TRIM | cmd::WRITE_ZEROES | cmd::CACHE if !has_payload => 0,
         _ => request.len.min(wire::PAYLOAD_MAX),
     };
@@ -230,7 +230,7 @@ async fn payload<R: tokio::io::AsyncRead + Unpin>(
     if request.len > wire::PAYLOAD_MAX {
         return Ok(None);
     }
-    // Large memory is not touched before its bytes come.
+    // The buffer is not zeroed, so that a large allocation is not touched before its bytes arrive.
     let mut bytes = Buffer::stale(request.len as usize);
     reader.read_exact(&mut bytes).await?;
     Ok(Some(bytes.freeze()))
@@ -357,7 +357,7 @@ impl Connection {
         let mut len = request.len;
         let mut wanted: Vec<u32> = (1..=self.contexts.len() as u32).collect();
         if request.flags & cmd_flag::PAYLOAD_LEN != 0 {
-            // The length of the effect, then the contexts that are wanted.
+            // The payload holds the length of the range to report on, followed by the ids of the wanted contexts.
             if payload.len() < 8 || !payload.len().is_multiple_of(4) {
                 return invalid("a payload of another length");
             }
@@ -393,7 +393,7 @@ impl Connection {
         Ok(frames)
     }
 
-    /// What a context says of a range's first bytes: lengths and states, `most` of them.
+    /// Returns at most `most` pairs of length and state that `context` reports for the beginning of a range.
     async fn runs(&self, context: Context, start: u64, len: u64, most: usize) -> Result<Vec<(u64, u32)>, Refusal> {
         Ok(match context {
             Context::ChangedSince(None) => vec![(len, 1)],

@@ -24,7 +24,7 @@ mod feature {
     pub const KEEP_ALIVE: u8 = 0x0f;
 }
 
-/// Any command but the request for an event.
+/// Executes any admin command except Asynchronous Event Request.
 pub(super) fn answer(controller: &Controller, command: &Command) -> Result<Completion, Status> {
     match command.opcode() {
         opcode::FABRICS => access_property(controller, command),

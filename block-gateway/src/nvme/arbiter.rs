@@ -29,7 +29,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 const REATTACH_PATIENCE: Duration = Duration::from_secs(2);
 /// A node whose commands hang for this long checks that it is not cut off from the cluster.
 const STALL: Duration = Duration::from_secs(3);
-/// No row has it, so a watch for it returns at once.
+/// A revision that no volume row has, so a watch for changes since it returns at once.
 const NO_REVISION: u64 = u64::MAX;
 
 /// The controllers of one reactor. Cheap to clone.
@@ -40,7 +40,8 @@ pub(super) struct Arbiters {
     last_id: Rc<Cell<u16>>,
 }
 
-/// The name of a volume or snapshot, and the two numbers behind it: another one may get the name.
+/// The name of a volume or snapshot, with its volume number and snapshot number. The numbers are needed because a name
+/// can be reused.
 type VolumeKey = (String, u64, u64);
 
 fn key_of(Subsystem { name, target, .. }: &Subsystem) -> VolumeKey {
@@ -66,10 +67,11 @@ impl Arbiters {
         all
     }
 
-    /// An id from `first_id` on for a new controller. If other hosts have all, it gets one of theirs: no host sees another's.
+    /// Picks an id for a new controller from this node's range, which begins at `first_id`. If all ids are in use, it
+    /// reuses one that only other hosts have, which is safe because no host sees another host's controllers.
     pub(super) fn free_id(&self, subsystem: &Subsystem, host: &str, first_id: u16) -> Option<u16> {
         let others = self.of_export(subsystem);
-        // They take turns, so that a late queue of a closed controller does not join a new one.
+        // Ids are handed out round-robin, so that a late queue of a closed controller does not join a new controller.
         let last = self.last_id.replace((self.last_id.get() + 1) % IDS_OF_NODE);
         let mut ids = (1..=IDS_OF_NODE).map(|step| first_id + (last + step) % IDS_OF_NODE);
         let unused = ids.clone().find(|id| others.iter().all(|other| other.id != *id));
@@ -108,7 +110,7 @@ struct Arbiter {
     name: String,
     target: VolumeTarget,
     controllers: Rc<Controllers>,
-    /// Of the last row that showed another owner.
+    /// The revision of the last volume row that showed another owner.
     revision: u64,
 }
 
@@ -129,7 +131,8 @@ impl Arbiter {
         self.controllers.all.borrow().clone()
     }
 
-    /// Whether it is inaccessible, and no other controller of its host could still write.
+    /// Whether `controller` can become optimized next: it is inaccessible, and no other controller of its host could
+    /// still write.
     fn is_next(&self, controller: &Controller) -> bool {
         let has_former =
             self.controllers.all.borrow().iter().any(|one| one.is_path_beside(controller) && one.has_volume());
@@ -218,7 +221,7 @@ impl Arbiter {
             }
             Ok(Attempt::Got(_)) => {}
             Ok(Attempt::OwnedElsewhere) => self.controllers().iter().for_each(|one| one.judged.begin()),
-            // The host connects again, and finds a renamed volume so.
+            // Closing makes the host reconnect, which finds the volume again if it was only renamed.
             Err(VolumeError::NotFound(why)) => next.close(why),
             Err(_) => {}
         }

@@ -13,7 +13,7 @@ use super::pdu::{TRANSFER_MAX, u32_at, u64_at};
 use crate::lease::Lease;
 
 const RANGE_LEN: usize = 16;
-/// After an error that may pass.
+/// The pause before a retry after a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A command that has been checked.
@@ -64,7 +64,7 @@ impl BlockRequest {
         !matches!(self, BlockRequest::Read(_) | BlockRequest::Nothing)
     }
 
-    /// What it makes read as zeroes.
+    /// The byte ranges of the volume that this request zeroes.
     pub fn cleared(&self, data: &[u8], size: u64) -> Result<Vec<Range<u64>>, Status> {
         match self {
             BlockRequest::WriteZeroes(range) => Ok(vec![range.clone()]),
@@ -93,12 +93,14 @@ pub(super) fn check(controller: &Controller, command: &Command) -> Result<BlockR
     }
 }
 
-/// The host may have heard of a growth from another node.
+/// The volume size to check commands against. It takes the larger of the two known sizes, because another node may
+/// already have told the host that the volume has grown.
 fn size_of(controller: &Controller) -> u64 {
     controller.lease().map_or(0, |lease| lease.device().size()).max(controller.size())
 }
 
-/// Carries a request out. It waits through errors that may pass, for as long as the host does: a host would hand them to its file system.
+/// Executes a request. Transient errors are retried for as long as the host keeps waiting, because a host would pass
+/// them on to its file system.
 pub(super) async fn perform(
     controller: &Controller,
     request: &BlockRequest,

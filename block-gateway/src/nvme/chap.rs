@@ -22,7 +22,8 @@ const PROTOCOL_DH_HMAC_CHAP: u8 = 1;
 const HASH_SHA_256: u8 = 1;
 const GROUP_NULL: u8 = 0;
 const HASH_LEN: usize = 32;
-/// Of each protocol in a Negotiate message, and of its lists of hashes and of groups.
+/// The length in bytes of each protocol descriptor in a Negotiate message. `LIST_LEN` is the length of a descriptor's
+/// list of hashes, and of its list of groups.
 const DESCRIPTOR_LEN: usize = 64;
 const LIST_LEN: usize = 30;
 

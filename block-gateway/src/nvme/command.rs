@@ -26,7 +26,7 @@ pub mod opcode {
     pub const EVENT_REQUEST: u8 = 0x0c;
     pub const KEEP_ALIVE: u8 = 0x18;
 
-    /// On both kinds of queue.
+    /// The opcode of Fabrics commands, which are valid on both admin and I/O queues.
     pub const FABRICS: u8 = 0x7f;
 }
 
@@ -48,7 +48,7 @@ pub const QUEUE_SIZE_MAX: u16 = 128;
 pub const IO_QUEUES_MAX: u16 = 4;
 
 pub const CONNECT_DATA_LEN: usize = 1024;
-/// Where the data of a Connect command has these.
+/// The offsets of fields in the data of a Connect command.
 pub(super) const CONTROLLER_OFFSET: usize = 16;
 pub(super) const SUBSYSTEM_OFFSET: usize = 256;
 const HOST_OFFSET: usize = 512;
@@ -70,7 +70,7 @@ impl Command {
         u32_at(&self.0, 4)
     }
 
-    /// `None` for other commands.
+    /// The type of a Fabrics command, or `None` for any other command.
     pub fn fabrics_type(&self) -> Option<u8> {
         (self.opcode() == opcode::FABRICS).then_some(self.0[4])
     }
@@ -120,7 +120,7 @@ impl Status {
     pub const PATH_ERROR: Status = Status(0x300);
     pub const INACCESSIBLE: Status = Status(0x302);
 
-    /// The same, but the host may try again.
+    /// The same status with the Do Not Retry bit cleared, so that the host may try again.
     pub const fn retryable(self) -> Status {
         Status(self.0 & !DO_NOT_RETRY)
     }
@@ -203,8 +203,7 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// # Errors
-    /// What the host is told.
+    /// Parses a Connect command and its data. If it is invalid, the error is the completion to send to the host.
     pub fn parse(command: &Command, data: &[u8]) -> Result<Connect, Completion> {
         if command.fabrics_type() != Some(fabrics::CONNECT) {
             return Err(Status::OUT_OF_SEQUENCE.into());

@@ -24,7 +24,8 @@ use super::command::Connect;
 use super::events::{Events, Notice};
 use crate::lease::{DrainGuard, Lease};
 
-/// For a host that asks for no keep-alive. Otherwise a dead one would keep the volume from moving.
+/// The keep-alive timeout for a host that asks for none. Without it a dead host would keep the volume from moving to
+/// another node.
 const KEEP_ALIVE_DEFAULT: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_CHECK: Duration = Duration::from_millis(500);
 
@@ -34,7 +35,7 @@ pub(super) struct Subsystem {
     pub cluster: ClusterId,
     pub export: ExportRow,
     pub target: VolumeTarget,
-    /// Of the volume or snapshot.
+    /// The name of the volume or snapshot.
     pub name: String,
 }
 
@@ -42,7 +43,7 @@ pub(super) struct Controller {
     pub platform: Platform,
     pub id: u16,
     pub subsystem: Subsystem,
-    /// What its admin queue began with.
+    /// The Connect command that created the controller's admin queue.
     pub connect: Connect,
     pub events: Events,
     /// The property that the host sets to enable it and to shut it down.
@@ -50,7 +51,7 @@ pub(super) struct Controller {
     pub keep_alive: Cell<Duration>,
     /// A command has arrived since the last check.
     pub is_heard: Cell<bool>,
-    /// Begins once the node has tried to get the volume for it.
+    /// Signalled once the node has tried to attach the volume for this controller.
     pub judged: Stop,
     size: Cell<u64>,
     /// Present from when it is optimized until it is drained.
@@ -59,7 +60,8 @@ pub(super) struct Controller {
     /// The I/O queues that are connected or have commands running.
     queues: RefCell<BTreeSet<u16>>,
     running: Cell<usize>,
-    /// When its commands were first seen running since the last one ended.
+    /// The time at which commands were first seen running with none having completed since. It is used to detect a
+    /// stall.
     waiting_since: Cell<Option<Instant>>,
     drain_guard: RefCell<Option<DrainGuard>>,
     report: RefCell<Option<Rc<Connection>>>,
@@ -103,7 +105,8 @@ impl Controller {
         }
     }
 
-    /// Whether the host fails over between the two.
+    /// Whether both controllers are paths of the same host to the same export, so that the host fails over between
+    /// them.
     pub(super) fn is_path_beside(&self, other: &Controller) -> bool {
         self.subsystem.export.id == other.subsystem.export.id && self.connect.host == other.connect.host
     }
@@ -112,7 +115,7 @@ impl Controller {
         self.configuration.get() & 1 == 1
     }
 
-    /// It is reported through this until it is closed.
+    /// Sets the connection record through which the controller's state is reported until it is closed.
     pub(super) fn report_to(&self, connection: Rc<Connection>) {
         self.report.replace(Some(connection));
         self.report_state();
@@ -128,7 +131,8 @@ impl Controller {
         self.size.get()
     }
 
-    /// Tells the host if that is a change. Inaccessible controllers do so too: Linux uses no path of another size than the rest.
+    /// Sets the volume size, and notifies the host if it has changed. Inaccessible controllers do so too, because Linux
+    /// does not use a path whose size differs from that of the other paths.
     pub(super) fn set_size(&self, size: u64) {
         if ![0, size].contains(&self.size.replace(size)) {
             self.events.raise(Notice::SizeChanged);
@@ -152,7 +156,7 @@ impl Controller {
         self.events.raise(Notice::PathChanged);
     }
 
-    /// Its node does not have the volume any more, or may not.
+    /// Called when this node has lost the volume, or may have lost it.
     pub(super) fn lose_volume(&self) {
         if self.platform.injected(InjectedBug::ControllerOutlivesOwnership) {
             self.lease.take();
@@ -209,7 +213,8 @@ impl Controller {
         is_free.then(|| QueueNumber(Rc::clone(self), queue))
     }
 
-    /// Returns when the host has sent nothing for its keep-alive timeout. It counts checks, so a stall of this process is no silence.
+    /// Returns when the host has sent nothing for its keep-alive timeout. It counts checks instead of measuring time,
+    /// so that a stall of this process is not mistaken for a silent host.
     pub(super) async fn silent(&self) {
         let mut silence = Duration::ZERO;
         loop {

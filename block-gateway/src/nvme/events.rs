@@ -1,4 +1,5 @@
-//! Notices to a host. It leaves commands outstanding, and a notice completes one of them.
+//! Asynchronous event notifications. The host leaves Asynchronous Event Requests outstanding, and each notice completes
+//! one of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,7 +19,7 @@ pub(super) enum Notice {
 impl Notice {
     pub(super) const ALL: [Notice; 2] = [Notice::PathChanged, Notice::SizeChanged];
 
-    /// Its bit where a controller offers notices and where a host enables them.
+    /// The notice's bit in the masks by which a controller advertises notices and a host enables them.
     pub(super) fn bit(self) -> u32 {
         match self {
             Notice::SizeChanged => 1 << 8,

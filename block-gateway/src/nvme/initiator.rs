@@ -154,7 +154,7 @@ impl HostQueue {
     }
 }
 
-/// `words` are those from number 10 on.
+/// Builds a command. `words` are its 32-bit command words, starting at word 10.
 pub fn command(opcode: u8, namespace: u32, words: &[u32], data_len: usize) -> Command {
     const USES_DESCRIPTORS: u8 = 0x40;
     let mut bytes = [0; 64];

@@ -1,4 +1,4 @@
-//! What a host knows a subsystem by. Every node gives the same answers.
+//! The identifiers by which a host knows a subsystem: NQN, NGUID and serial number. Every node computes the same ones.
 
 use crypto::hash::{hex_encode, sha256};
 use proto::export::VolumeTarget;
@@ -31,7 +31,7 @@ pub fn serial(cluster: ClusterId, target: VolumeTarget) -> String {
 mod tests {
     use super::{ClusterId, VolumeTarget, serial};
 
-    /// Hosts have it in their `fstab`.
+    /// Hosts refer to a device by its serial number in their `fstab`, so it must stay stable.
     #[test]
     fn a_serial_number_never_changes() {
         assert_eq!(serial(ClusterId(1), VolumeTarget { volume: 2, snapshot: 3 }), "ca73761ddabfffcbe511");

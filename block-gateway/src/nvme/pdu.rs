@@ -28,10 +28,10 @@ const COMMON_LEN: usize = 8;
 const COMMAND_HEADER_LEN: usize = 72;
 const OTHER_HEADER_LEN: usize = 24;
 const DIGEST_LEN: usize = 4;
-/// Of the first PDU in each direction.
+/// The length of the first PDU in each direction (ICReq and ICResp).
 pub const GREETING_LEN: usize = 128;
 
-/// The most data of one command, and of that inside the command's own PDU.
+/// The most data that one command may transfer. The next constant limits the data carried inside the command's own PDU.
 pub const TRANSFER_MAX: usize = 1 << 20;
 pub const IN_CAPSULE_MAX: usize = 64 << 10;
 
@@ -40,7 +40,7 @@ pub const IN_CAPSULE_MAX: usize = 64 << 10;
 pub struct Framing {
     pub has_header_digest: bool,
     pub has_data_digest: bool,
-    /// Data that is sent begins at a multiple of four times one more than this.
+    /// The data in a PDU that is sent begins at a multiple of `4 * (alignment + 1)` bytes.
     pub alignment: u8,
 }
 
@@ -49,7 +49,7 @@ pub struct Header {
     pub kind: u8,
     /// What follows the common part; as long as a command.
     pub fields: [u8; COMMAND_HEADER_LEN - COMMON_LEN],
-    /// The caller checks it before it makes room.
+    /// The length of the data that follows the header. The caller must validate it before allocating a buffer.
     pub data_len: usize,
 }
 
@@ -63,7 +63,7 @@ pub struct Transfer {
 }
 
 impl Framing {
-    /// From the other end's first PDU, which must be of this kind.
+    /// Parses the framing options from the peer's first PDU, which must be of type `kind`.
     pub fn parse(greeting: &[u8; GREETING_LEN], kind: u8) -> io::Result<Framing> {
         let is_sound = greeting[0] == kind
             && usize::from(greeting[2]) == GREETING_LEN
@@ -176,7 +176,7 @@ pub(super) fn violation(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-// The callers of these have checked the length.
+// The following helpers read fields without checking the length of the bytes, which their callers have done.
 
 pub(super) fn u16_at(bytes: &[u8], offset: usize) -> u16 {
     u16::from_le_bytes(std::array::from_fn(|index| bytes[offset + index]))

@@ -23,7 +23,8 @@ use super::pdu::{Header, IN_CAPSULE_MAX, Transfer, kind, violation};
 use crate::replies::{PendingReply, send_replies};
 
 const BUDGET_BYTES: usize = 8 << 20;
-/// A host may reuse an entry before the write of the batch that has its completion has returned.
+/// The most commands in progress on one queue. It is twice the queue size, because a host may reuse an entry before the
+/// socket write that carries its completion has returned.
 const COMMANDS_MAX: usize = 2 * QUEUE_SIZE_MAX as usize;
 /// Bytes read at a time; larger data is read in place.
 const IO_READ_LEN: usize = 64 << 10;
@@ -43,7 +44,7 @@ struct Queue {
     number: Option<QueueNumber>,
     responder: Cell<Responder>,
     replies: mpsc::UnboundedSender<PendingReply<Option<Shares>>>,
-    /// Each command has a reference.
+    /// Each command in progress holds a reference to this, so the reference count tells how many there are.
     entries: Rc<()>,
     budget: Arc<Semaphore>,
     /// The data that was asked for, by tag.
@@ -212,7 +213,7 @@ impl Queue {
     }
 
     fn send(&self, frames: Vec<Bytes>, shares: Option<Shares>) {
-        // The writer is gone when the connection is.
+        // The send fails only if the connection has ended, which ends the reply writer.
         let _ = self.replies.send(PendingReply { frames, shares });
     }
 }

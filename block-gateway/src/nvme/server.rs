@@ -113,7 +113,8 @@ impl Server {
         Ok(Some(Admitted { command_id, connect, subsystem, size, client, chap_key, first_id }))
     }
 
-    /// A host refuses two controllers of one id, so each node has its own range, by the number of its first disk.
+    /// Computes the first controller id of this node. A host refuses two controllers with the same id, so each node has
+    /// its own range of ids, derived from the number of its first disk.
     async fn find_first_id(&self) -> io::Result<u16> {
         let disks = self.registries.meta().query(ask::Disks).await.map_err(io::Error::other)?;
         let own = disks.iter().filter(|entry| entry.row.node == self.registries.first.owner()).map(|entry| entry.disk);

@@ -25,7 +25,7 @@ use crate::listening::UNNAMED;
 const DATA_MAX: usize = 8 << 10;
 /// How long a new controller waits for the attach, so that a host with one path finds it optimized.
 const ATTACH_PATIENCE: Duration = Duration::from_secs(4);
-/// In the result of a Connect command.
+/// The bit in the result of a Connect command that tells the host to authenticate.
 const MUST_AUTHENTICATE: u32 = 1 << 17;
 
 /// A connection that takes one command at a time. It reads no further than that, so it can move to another reactor.
@@ -73,7 +73,8 @@ impl Handshake {
         self.stream.write_all(&self.responder.frames(command_id, completion).concat()).await
     }
 
-    /// Returns the answer to the last command, which lets the host go on.
+    /// Runs the authentication exchange. Returns the reply to its last command, which the caller sends to let the host
+    /// continue.
     async fn authenticate(&mut self, mut exchange: Authentication, connect: &Connect) -> io::Result<(u16, Completion)> {
         let mut verdict = None;
         loop {
@@ -104,7 +105,7 @@ impl Handshake {
         }
     }
 
-    /// Goes through all that comes before the queue, but for the last answer, which it returns.
+    /// Performs all steps that come before the queue is served, except for sending the last reply, which it returns.
     async fn accept(&mut self, platform: &Platform, admitted: &Admitted, id: u16) -> io::Result<(u16, Completion)> {
         let Some(key) = admitted.chap_key.clone() else {
             return Ok((admitted.command_id, Completion::with_result(id)));
@@ -118,7 +119,7 @@ impl Handshake {
     }
 }
 
-/// Call it on the volume's reactor, and let it run to its end.
+/// Serves an admitted connection. Must be called on the volume's reactor, and must not be cancelled.
 pub(super) async fn serve(
     arbiters: &Arbiters,
     handshake: Handshake,
@@ -176,7 +177,7 @@ async fn serve_admin_queue(
 async fn serve_io_queue(arbiters: &Arbiters, mut handshake: Handshake, admitted: Admitted) -> io::Result<()> {
     let Admitted { subsystem, connect, command_id, .. } = &admitted;
     let Some(controller) = arbiters.find(subsystem, &connect.host, connect.controller) else {
-        // It may just have been closed, and then the host must not give the path up.
+        // The controller may have been closed a moment ago, and in that case the host must not give up on this path.
         let refusal = Completion::invalid_connect_data(CONTROLLER_OFFSET);
         return handshake.complete(*command_id, Completion { status: refusal.status.retryable(), ..refusal }).await;
     };

@@ -6,8 +6,8 @@
 use super::memory::{Memory, NotShared};
 use super::wire::{DESCRIPTOR_LEN, descriptor_flag};
 
-/// Descriptors of one table that a chain has; drivers keep to [`super::wire::SEGMENTS_MAX`] and a few, but
-/// need not. A table in the guest's memory can say that it has 2^28.
+/// The most descriptors that a chain may have in one table. Drivers use at most [`super::wire::SEGMENTS_MAX`] and a few
+/// more, but nothing forces them to, and a table in the guest's memory can claim to have 2^28.
 const STEPS_MAX: u32 = 1024;
 
 /// A run of guest memory; never empty.
@@ -35,16 +35,16 @@ pub enum Broken {
     /// A descriptor that the table does not have.
     #[error("descriptor {0} lies outside its table")]
     Index(u16),
-    /// It runs in a circle, or has too many pieces.
+    /// The chain contains a loop, or has too many descriptors.
     #[error("the chain does not end")]
     Endless,
     /// An indirect table in an indirect table, of a broken length, or with a next descriptor.
     #[error("an indirect table that cannot be")]
     Indirect,
-    /// The table itself is not the guest's.
+    /// The descriptor table itself lies outside the guest's shared memory.
     #[error(transparent)]
     NotShared(#[from] NotShared),
-    /// No piece that could take the status.
+    /// The chain has no writable segment that could hold the status byte.
     #[error("a request without room for its status")]
     NoStatus,
 }

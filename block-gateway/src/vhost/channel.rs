@@ -20,10 +20,9 @@ const NEED_REPLY: u32 = 8;
 pub struct Channel(UnixStream);
 
 impl Channel {
-    /// Takes the next message from the connection if it brings a channel.
+    /// Consumes the next message of the connection if it passes the backend channel's descriptor.
     ///
-    /// # Errors
-    /// The connection is broken; the message brings none.
+    /// Fails if the connection is broken, or if that message carries no descriptor.
     pub fn receive(connection: &UnixStream) -> io::Result<Option<Channel>> {
         let (mut header, seen) = peek(connection)?;
         if seen < HEADER_LEN || word(&header, 0) != u32::from(FrontendReq::SET_BACKEND_REQ_FD) {
@@ -55,12 +54,12 @@ impl Channel {
     }
 }
 
-/// What a look at the next message shows.
+/// The result of peeking at the next message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next {
-    /// Its header, or the end of the connection.
+    /// The message's whole header has arrived, or the connection has ended.
     Whole,
-    /// A part of its header, or there is no room for the answer to it.
+    /// Only part of the header has arrived, or the socket has no room for the reply.
     Part,
     Nothing,
 }
@@ -88,7 +87,8 @@ pub fn look(connection: &UnixStream) -> io::Result<Next> {
     Ok(if seen == HEADER_LEN && ready == 1 { Next::Whole } else { Next::Part })
 }
 
-/// The first bytes of the next message, and how many there are; none: the connection has ended.
+/// Peeks at the first bytes of the next message, and returns them with their count. A count of 0 means that the
+/// connection has ended.
 fn peek(connection: &UnixStream) -> io::Result<([u8; HEADER_LEN], usize)> {
     let mut header = [0; HEADER_LEN];
     // SAFETY: the descriptor is open while `connection` lives, and the buffer has the length that is passed.

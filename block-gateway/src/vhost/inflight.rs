@@ -71,10 +71,9 @@ pub(super) fn memory_file(name: &std::ffi::CStr, len: u64) -> io::Result<File> {
     if sealed < 0 { Err(io::Error::last_os_error()) } else { Ok(file) }
 }
 
-/// Makes memory for `asked.num_queues` queues of `asked.queue_size` descriptors.
+/// Creates the shared memory for `asked.num_queues` queues of `asked.queue_size` descriptors.
 ///
-/// # Errors
-/// More than a device has; no memory.
+/// Fails if more is asked for than the device supports, or if the memory cannot be allocated.
 pub fn create(asked: &VhostUserInflight) -> io::Result<(VhostUserInflight, File)> {
     let queues = asked.num_queues;
     let queue_size = asked.queue_size;
@@ -87,10 +86,9 @@ pub fn create(asked: &VhostUserInflight) -> io::Result<(VhostUserInflight, File)
 }
 
 impl Region {
-    /// Maps what [`create`] made, here or in a process before this one.
+    /// Maps the memory that [`create`] made, in this process or in an earlier one.
     ///
-    /// # Errors
-    /// The memory is smaller than its queues; it cannot be mapped.
+    /// Fails if the memory is too small for its queues, or if it cannot be mapped.
     pub fn map(reported: &VhostUserInflight, file: File) -> io::Result<Region> {
         let queues = reported.num_queues;
         let queue_size = reported.queue_size;
@@ -133,7 +131,7 @@ impl Tracker {
         if self.load(VERSION_AT) != VERSION || self.load(COUNT_AT) != size {
             return Err("the memory for what is under way is another queue's");
         }
-        // Answered, but not yet noted so.
+        // Clear the requests that were completed in the used ring but are still marked as in flight.
         let mut head = self.load(LAST_AT);
         for _ in 0..used.wrapping_sub(self.load(USED_AT)).min(size) {
             if head >= size {
@@ -157,14 +155,14 @@ impl Tracker {
         self.store_flag(head, 1);
     }
 
-    /// Its answer is about to be seen.
+    /// Records that the request's completion is about to be published in the used ring.
     pub fn answering(&mut self, head: u16) {
         let before = self.load(LAST_AT);
         self.store(self.entry(head) + 6, before);
         self.store(LAST_AT, head);
     }
 
-    /// Its answer can be seen: the used ring is at `used` now.
+    /// Records that the request's completion is visible to the guest, and that the used ring's index is `used`.
     pub fn answered(&mut self, head: u16, used: u16) {
         self.store_flag(head, 0);
         self.store(USED_AT, used);
@@ -240,7 +238,7 @@ mod tests {
         first.answered(3, 41);
         let mut second = region.tracker(1).unwrap();
         assert_eq!(second.recover(8, 41), Ok(Some(vec![5, 7])));
-        // Counting goes on where it was: what is taken now is younger.
+        // The counter continues from its old value, so a request that is taken after the restart counts as newer.
         second.begin(0);
         assert_eq!(region.tracker(1).unwrap().recover(8, 41), Ok(Some(vec![5, 7, 0])));
         assert_eq!(region.tracker(0).unwrap().recover(8, 41), Ok(None));
@@ -251,10 +249,10 @@ mod tests {
         let (region, mut first) = tracker();
         first.recover(8, 0).unwrap();
         [1, 2].into_iter().for_each(|head| first.begin(head));
-        // The process dies between the used ring's index and the note.
+        // The process dies after it has advanced the used ring's index, but before it has recorded that here.
         first.answering(2);
         assert_eq!(region.tracker(1).unwrap().recover(8, 1), Ok(Some(vec![1])));
-        // Or before the index: then the guest has not seen the answer.
+        // The process dies before it advances the used ring's index, so the guest has not seen the completion.
         first.answering(1);
         assert_eq!(region.tracker(1).unwrap().recover(8, 1), Ok(Some(vec![1])));
     }

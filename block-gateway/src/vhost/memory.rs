@@ -25,7 +25,7 @@ pub struct Memory {
     mappings: Vec<Mapping>,
 }
 
-/// An address that the guest does not have, or must not be accessed so.
+/// An error for a guest address that is not in the shared memory, or that does not allow the attempted access.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{len} bytes at guest address {address:#x} are not shared memory")]
 pub struct NotShared {
@@ -47,7 +47,7 @@ impl NotShared {
 pub fn holds(file: &File, offset: u64, len: u64) -> io::Result<()> {
     let metadata = file.metadata()?;
     let have = metadata.len();
-    // Memory that is a device has no length.
+    // Only regular files are checked, because memory that is backed by a device file has no length.
     if metadata.is_file() && offset.checked_add(len).is_none_or(|end| end > have) {
         let text = format!("{len} bytes at {offset} of a file of {have}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
@@ -60,10 +60,9 @@ impl Memory {
         self.mappings.len()
     }
 
-    /// With one region more.
+    /// Returns a copy of this memory map with `region` added.
     ///
-    /// # Errors
-    /// It overlaps another, or the file is shorter than it.
+    /// Fails if the region overlaps another one, or if the file is shorter than the region.
     pub fn with(&self, region: &VhostUserMemoryRegion, file: File) -> Result<Memory, Error> {
         let refused = |text: String| Error::ReqHandlerError(io::Error::new(io::ErrorKind::InvalidInput, text));
         let guest = region.guest_phys_addr;
@@ -78,10 +77,9 @@ impl Memory {
         Ok(Memory { regions, mappings })
     }
 
-    /// With one region less.
+    /// Returns a copy of this memory map with `region` removed.
     ///
-    /// # Errors
-    /// There is none such.
+    /// Fails if there is no such region.
     pub fn without(&self, region: &VhostUserMemoryRegion) -> Result<Memory, Error> {
         let guest = region.guest_phys_addr;
         let len = region.memory_size;
@@ -108,13 +106,13 @@ impl Memory {
         self.regions.write_slice(data, GuestAddress(address)).map_err(|_| NotShared { address, len })
     }
 
-    /// One little-endian number, read at once.
+    /// Loads one little-endian number atomically.
     pub fn load(&self, address: u64, order: Ordering) -> Result<u16, NotShared> {
         let loaded = self.regions.load::<u16>(GuestAddress(address), order);
         loaded.map(u16::from_le).map_err(|_| NotShared { address, len: 2 })
     }
 
-    /// One little-endian number, stored at once.
+    /// Stores one little-endian number atomically.
     pub fn store(&self, address: u64, value: u16, order: Ordering) -> Result<(), NotShared> {
         let stored = self.regions.store(value.to_le(), GuestAddress(address), order);
         stored.map_err(|_| NotShared { address, len: 2 })

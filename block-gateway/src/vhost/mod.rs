@@ -53,12 +53,12 @@ pub struct Options {
     pub queues: u16,
     /// The disk's serial number; the guest sees the first 20 bytes.
     pub serial: String,
-    /// Nothing may be changed, even if the device could.
+    /// Makes the disk read-only for the guest, even if the device is writable.
     pub read_only: bool,
 }
 
 impl Options {
-    /// As many queues as frontends ask for, and everything that the device allows.
+    /// Default options: as many queues as a frontend asks for, and writable if the device is.
     pub fn new(serial: &str) -> Options {
         Options { queues: QUEUES, serial: serial.to_owned(), read_only: false }
     }
@@ -99,10 +99,9 @@ impl Server {
         Ok(Server { shared, ended })
     }
 
-    /// Waits for the end, which comes only with an error or from [`Server::stop`].
+    /// Waits until the server ends, which happens only after an error or [`Server::stop`].
     ///
-    /// # Errors
-    /// The system refused what is needed to wait for frontends.
+    /// Fails if the operating system refused the resources needed to wait for frontends.
     #[boxed(?Send)]
     pub async fn ended(&mut self) -> io::Result<()> {
         (&mut self.ended).await.unwrap_or(Ok(()))
@@ -125,10 +124,8 @@ impl Drop for Server {
     }
 }
 
-/// [`Server::start`], then [`Server::ended`]; `ready` is signalled when the socket listens.
-///
-/// # Errors
-/// See both.
+/// Calls [`Server::start`] and then [`Server::ended`], and fails if either does. `ready` is signalled when the socket
+/// listens.
 #[boxed(?Send)]
 pub async fn serve(
     platform: Platform,

@@ -28,7 +28,7 @@ pub enum Command {
         data: Bytes,
     },
     Flush,
-    /// Start and length, each.
+    /// Zeroes these ranges, each given as start and length.
     Clear(Vec<(u64, u64)>),
 }
 
@@ -46,7 +46,7 @@ pub struct Terms {
     pub is_read_only: bool,
 }
 
-/// The answer that is owed for a request. Dropped without an answer, the request stays undone.
+/// A request that still has to be completed. If it is dropped without a reply, the request stays uncompleted.
 pub struct Pending {
     ring: Arc<Ring>,
     chain: Chain,
@@ -61,7 +61,7 @@ pub struct Request {
 }
 
 impl Pending {
-    /// Charges the bytes that the request will hold.
+    /// Creates the pending request, and adds the bytes that it will hold to the bytes in flight.
     pub fn new(ring: &Arc<Ring>, chain: Chain, shared: &Arc<Shared>) -> Pending {
         let charged = (chain.room() + chain.readable_len()).min(DATA_MAX);
         shared.charge(charged);
@@ -97,7 +97,8 @@ pub fn parse(taken: &Taken, terms: &Terms) -> Parsed {
     if matches!(kind, kind::OUT | kind::DISCARD | kind::WRITE_ZEROES) && terms.is_read_only {
         return failed;
     }
-    // Data that the device would have to fill: the driver has mixed up its flags.
+    // A write request must not have device-writable data buffers. If it does, the driver has mixed up its descriptor
+    // flags.
     if kind == kind::OUT && chain.room() > 0 {
         return failed;
     }

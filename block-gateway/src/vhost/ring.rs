@@ -33,7 +33,7 @@ enum Phase {
     /// The driver may kick; the ring's position is not known yet.
     Starting,
     Running,
-    /// What the driver wrote makes no sense: it has to reset the device.
+    /// The driver wrote something invalid to the ring, and has to reset the device.
     Broken,
     Closed,
 }
@@ -50,9 +50,9 @@ struct RingState {
     call: Option<File>,
     error: Option<File>,
     tracker: Option<Tracker>,
-    /// Taken by a process before this one and not answered.
+    /// The heads of requests that an earlier process took from the ring and did not complete. They are executed again.
     again: VecDeque<u16>,
-    /// By head.
+    /// Whether a request is in flight, indexed by its head descriptor.
     under_way: Vec<bool>,
     count: usize,
 }
@@ -130,7 +130,7 @@ impl Ring {
         self.lock().next_available = base;
     }
 
-    /// Whether driver and device say when they want to be woken.
+    /// Sets whether EVENT_IDX was negotiated, by which driver and device tell each other when they want to be notified.
     pub fn set_event_idx(&self, has_event_idx: bool) {
         self.lock().has_event_idx = has_event_idx;
     }
@@ -166,7 +166,7 @@ impl Ring {
     /// Waits until everything taken is answered, and stops the ring. Returns the next entry of the available ring.
     pub fn stop(&self) -> u16 {
         let mut state = self.lock();
-        // Nothing more is taken while it waits: that happens on this thread.
+        // No new request is taken during this wait, because requests are taken on this same thread.
         while state.count > 0 {
             state = self.idle.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
@@ -251,7 +251,8 @@ impl RingState {
             if !again.is_empty() {
                 tracing::info!(requests = again.len(), "requests of a process before this one are carried out again");
             }
-            // What was taken is answered or in flight, whatever base the frontend had to guess.
+            // Every request that was taken is either completed or in flight, so the position follows from those. The
+            // base that the frontend had to guess is ignored.
             self.next_available = used.wrapping_add(again.len() as u16);
             self.again = again.into();
         }
@@ -300,7 +301,8 @@ impl RingState {
         if waiting == 0 && self.has_event_idx {
             let event_at = at.used + 4 + 8 * u64::from(self.size);
             self.memory.store(event_at, self.next_available, Ordering::Relaxed)?;
-            // Either the driver sees that it has to kick, or we see what it made available meanwhile.
+            // The fence ensures that either the driver sees that it has to kick, or the device sees what the driver
+            // made available meanwhile.
             fence(Ordering::SeqCst);
             waiting = self.memory.load(index_at, Ordering::Acquire)?.wrapping_sub(self.next_available);
         }
@@ -338,7 +340,8 @@ impl RingState {
         if let Some(tracker) = &mut self.tracker {
             tracker.answered(chain.head, self.next_used);
         }
-        // The driver looks at the used index after it has said what it waits for.
+        // The driver reads the used index after it has published which completion it waits for. The fence pairs with
+        // that, so no interrupt is missed.
         fence(Ordering::SeqCst);
         let is_wanted = if self.has_event_idx {
             self.memory.load(at.available + 4 + 2 * u64::from(self.size), Ordering::Relaxed)? == before

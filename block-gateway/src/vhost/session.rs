@@ -298,7 +298,8 @@ impl VhostUserBackendReqHandlerMut for Session {
     }
 
     fn set_backend_req_fd(&mut self, _backend: Backend) {
-        // See `channel`: the crate cannot send what we have to say.
+        // Nothing to do here: the `vhost` crate cannot send the message that the device needs, so the `channel` module
+        // handles the channel.
     }
 
     fn set_gpu_socket(&mut self, _gpu_backend: GpuBackend) -> Result<()> {

@@ -41,14 +41,14 @@ impl Shared {
         })
     }
 
-    /// What the session's thread waits for.
+    /// The eventfd that wakes the session's thread.
     pub fn wake(&self) -> &EventFd {
         &self.wake
     }
 
-    /// Has the thread look at everything again.
+    /// Wakes the session's thread, so that it checks all flags and rings again.
     pub fn wake_up(&self) {
-        // Fails only if it was woken very often and has not looked yet.
+        // The write fails only if the counter is full of wake-ups that the thread has not consumed yet.
         let _ = self.wake.write(1);
     }
 

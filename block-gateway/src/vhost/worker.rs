@@ -130,7 +130,8 @@ impl SessionThread {
                 }
             }
             self.notify_resize(channel);
-            // After a message, too: what was made available before the ring could run is not kicked again.
+            // Check the rings after a message too, because the guest does not kick again for requests that it queued
+            // before the ring could run.
             rings.iter().for_each(|ring| self.take_all(ring));
         }
         Ok(())
@@ -176,7 +177,7 @@ impl SessionThread {
             let pending = Pending::new(ring, taken.chain, &self.shared);
             match parsed {
                 Parsed::Answer(status, data) => pending.answer(status, &data),
-                // Dropped if the reactor has gone, as if the process had.
+                // If the reactor has ended, the request is dropped without a reply, as if the process had died.
                 Parsed::Do(command) => drop(self.requests.send(Request { command, pending })),
             }
         }

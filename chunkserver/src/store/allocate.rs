@@ -1,4 +1,5 @@
-//! Finds room for a record in its shard's slots, within what the disk has and the journal names.
+//! Finds room for a record in its shard's slots. It is limited by the disk's free space, and takes only slots that the
+//! journal has named (announced) in advance.
 
 use proto::disk::record::record_len;
 use types::ids::PlacementId;
@@ -8,7 +9,7 @@ use super::{Purpose, ShardTable, Store, StoreError};
 
 pub(super) enum Placed {
     At(Vec<RecordPlace>),
-    /// There is room, but the named slots are used up. Nothing has changed.
+    /// The disk has room, but all slots that the journal has named for use are taken. Nothing was changed.
     NeedsNamedSlots,
 }
 
@@ -17,7 +18,8 @@ impl Store {
     pub(super) fn place(&self, placement: PlacementId, len: usize, purpose: Purpose) -> Result<Placed, StoreError> {
         let pieces = {
             let state = &mut *self.0.state.borrow_mut();
-            // The slots of moved data were taken without a promise of space, so each append to one has to ask.
+            // The slots for compacted or moved data were taken without reserving space, so each append to such a slot
+            // has to check for space.
             let is_moved = matches!(purpose, Purpose::Compaction | Purpose::Release);
             if is_moved && ends_in_unwritten_slot(state, placement) && !self.0.has_room(state, purpose) {
                 return Err(StoreError::Full);
@@ -43,14 +45,15 @@ impl Store {
         Ok(Placed::At(pieces))
     }
 
-    /// Waits for the journal. That is rare: it names slots two batches ahead.
+    /// Waits until the journal has named more slots for use. This is rarely needed, because it names slots two batches
+    /// ahead.
     pub(super) async fn name_more_slots(&self) -> Result<(), StoreError> {
         self.0.platform.cover("write waits for named slots");
         self.checkpoint().await
     }
 
-    /// Returns when a fence or seal can be placed without waiting. It must not wait once it has changed its shard: a
-    /// repeated request would take it for done.
+    /// Returns when a fence or seal record can be placed without waiting. A fence or seal must not wait after it has
+    /// changed the shard's state, because a repeated request would then take it for complete.
     pub(super) async fn wait_for_named_slot(&self) -> Result<(), StoreError> {
         while self.lacks_names(Purpose::Control) {
             self.name_more_slots().await?;

@@ -18,7 +18,8 @@ pub struct StoreConfig {
     pub checkpoint_records: u64,
     /// Bytes allocated ahead of the journal. A new base is not due before half as many are written.
     pub journal_bytes: u64,
-    /// The journal names two batches of this many slots of each kind, and the next when one batch is taken.
+    /// The number of slots in one batch. The journal names (announces for use) two batches of each kind of slot in
+    /// advance, and another one whenever a batch is used up.
     pub named_batch_slots: u64,
     /// Bytes of record lists of sealed shards that are kept in memory.
     pub lists_bytes: usize,

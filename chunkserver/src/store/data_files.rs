@@ -107,13 +107,15 @@ impl DataFiles {
         beyond_first.is_some_and(|slots| slots.is_multiple_of(self.file_slots))
     }
 
-    /// Ends the first file, behind the `slot_count` slots that the store has now at the earliest.
+    /// Fixes the size of the first file, so that further files can follow. The first file keeps at least the
+    /// `slot_count` slots that the store has now.
     pub(super) fn allow_further(&self, slot_count: u64) {
         self.first_slots.set(self.first_slots.get().or(Some(slot_count.max(self.file_slots))));
     }
 
-    /// The slots that cannot be written if the file system refuses `slot` for the size of its file. Only a first file
-    /// that is larger than the others can be left behind: they would meet the same limit.
+    /// The slots that cannot be written if the file system refuses `slot` because its file would be too large. Writing
+    /// can continue in the next file only if the first file failed and is larger than the others. Otherwise the later
+    /// files would hit the same limit.
     pub(super) fn unwritable_from(&self, slot: u64) -> Range<u64> {
         let next_file = self.first_slots.get().filter(|first_slots| (self.file_slots..*first_slots).contains(&slot));
         slot..next_file.unwrap_or(u64::MAX)

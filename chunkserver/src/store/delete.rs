@@ -21,11 +21,11 @@ use super::{ShardTable, Store, StoreError};
 
 /// The next step of a delete request.
 enum DeletionStep {
-    /// All are gone, durably.
+    /// All the requested shards are durably deleted.
     Gone,
     /// Other requests are writing the remaining tombstones, or appends are still in flight.
     Wait,
-    /// The caller must write the tombstones of these.
+    /// The caller must write the tombstones of these placements.
     WriteTombstones(Vec<PlacementId>),
 }
 
@@ -115,7 +115,8 @@ impl Store {
         for (position, header) in &tombstones {
             let block = Payload::default().record(self.0.id, header);
             match self.0.data.write_at(*position, block).await {
-                // The file cannot have that block, so no record of the shard is there either.
+                // If the block lies beyond the file size limit, no record of the shard can be there either, so no
+                // tombstone is needed.
                 Ok(()) | Err(DiskError::TooLarge { .. }) => {}
                 Err(error) => return Err(Rc::new(error).into()),
             }

@@ -22,8 +22,8 @@ impl Store {
     /// Adds `shards`, sealed under epoch 1 and laid out as if appended in pieces of 1 MiB, and writes a new base. The
     /// store must not be served meanwhile.
     ///
-    /// # Errors
-    /// The store is below feature level 14, a placement is 0 or exists, or the disk fails. Drop the store then.
+    /// Fails if the store is below feature level 14, if a placement is 0 or already exists, or if the disk fails. After
+    /// a failure the store must be dropped.
     pub async fn fabricate(&self, mut shards: impl Iterator<Item = FabricatedShard>) -> Result<(), StoreError> {
         self.fabricate_all(&mut shards).await
     }
@@ -34,13 +34,14 @@ impl Store {
             return Err(StoreError::BadRequest("shards are fabricated from feature level 14 on"));
         }
         let slots_before = self.0.state.borrow().slots.end();
-        // A crash before the new base is in force leaves nothing of these shards, so their slots need no names.
+        // A crash before the new base takes effect leaves no trace of these shards, so the journal need not announce
+        // their slots first.
         self.0.state.borrow_mut().slots.allow_all();
         for shard in shards {
             self.fabricate_one(&shard)?;
         }
         let slots = self.0.state.borrow().slots.end();
-        // The last block of each file gives it its length.
+        // Write the last block of each data file, which gives the sparse file its length.
         for slot in (slots_before..slots).filter(|slot| *slot + 1 == slots || self.0.data.is_last_of_file(*slot)) {
             let position = (slot + 1) * self.0.config.slot_size - BLOCK as u64;
             self.0.data.write_durable_at(position, vec![Buffer::zeros(BLOCK)]).await.map_err(Rc::new)?;

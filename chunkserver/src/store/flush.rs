@@ -61,7 +61,7 @@ impl Flusher {
             let group = std::mem::take(&mut *self.waiting.borrow_mut());
             let outcome = data.flush().await.map_err(Rc::new);
             for waiter in group {
-                // A caller that gave up is no error.
+                // The send fails if the caller has stopped waiting, which is harmless.
                 let _ = waiter.send(outcome.clone());
             }
             drop(guard);

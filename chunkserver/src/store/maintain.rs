@@ -16,7 +16,7 @@ use super::{Store, StoreError};
 const JOURNAL_FACTOR: u64 = 10;
 /// Below this many available bytes, a checkpoint is taken at once to make freed slots reusable.
 const SPACE_LOW: u64 = 256 << 20;
-/// Bytes that the growing reserve leaves on the file system.
+/// Bytes that are left free on the file system when the reserve grows.
 const LEFT_TO_OTHERS: u64 = 16 << 20;
 const PERIOD: Duration = Duration::from_millis(250);
 /// Rounds for which slots must stay free before they are punched. A workload that alternates writing and deleting thus
@@ -124,8 +124,8 @@ impl Store {
         }
     }
 
-    /// Logs a background error. A poisoned disk fails the store even if the failed flush was not its own: a metadata
-    /// replica may share the disk.
+    /// Logs a background error. A poisoned disk fails the store even if the store did not issue the failed flush, which
+    /// can happen because a metadata replica may share the disk.
     pub(super) fn note_failure(&self, error: &StoreError, what: &str) {
         tracing::warn!(store = %self.0.id, %error, "{what}");
         if let StoreError::Disk(cause) = error

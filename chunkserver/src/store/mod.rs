@@ -51,49 +51,49 @@ use self::shards::list_cache::ListCache;
 use self::slots::Slots;
 use self::tables::TableCache;
 
-/// Why a store refuses a request. A variant is what the caller does next.
+/// Why a store refuses a request. Each variant tells the caller what to do next.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// Another epoch is stored: the right to write moved.
+    /// The shard has stored a different epoch, because the right to write has moved to another writer.
     #[error("epoch {stored} is stored")]
     Fenced { stored: Epoch },
     /// Sealed: open another chunk.
     #[error("sealed at {len}")]
     Sealed {
-        /// Shard bytes.
+        /// The sealed length of the shard in bytes.
         len: u64,
     },
     /// The append's offset is not the shard's length.
     #[error("offset is not the shard's length {len}")]
     WrongOffset {
-        /// Shard bytes.
+        /// The current length of the shard in bytes.
         len: u64,
     },
     /// No such shard here: refetch the layout.
     #[error("no such shard here")]
     NoShard,
-    /// Beyond what is durable.
+    /// The read extends beyond the shard's durable length.
     #[error("read ends beyond the durable length {len}")]
     Beyond {
-        /// Shard bytes.
+        /// The durable length of the shard in bytes.
         len: u64,
     },
     /// Bytes fail their checksum: read another shard, repair this one.
     #[error("bytes at {offset} fail their checksum")]
     Rot {
-        /// Shard byte.
+        /// The offset of the damage within the shard.
         offset: u64,
     },
     /// The shard takes no appends until it is fenced.
     #[error("shard takes no appends after a failed write")]
     Broken,
-    /// No room: go elsewhere.
+    /// The store has no room, so the caller must write to another disk.
     #[error("store is full")]
     Full,
-    /// The disk has failed before and takes nothing any more: go elsewhere.
+    /// The disk has failed earlier and accepts no more writes, so the caller must use another disk.
     #[error("the disk has failed")]
     Failed,
-    /// The store does not open without one of its data files.
+    /// One of the data files is missing, so the store cannot be opened.
     #[error("data file `{name}` is missing; restore it, or empty the directory so that it joins as a new store")]
     FileMissing { name: String },
     #[error("bad request: {0}")]
@@ -102,7 +102,8 @@ pub enum StoreError {
     Disk(#[from] Rc<DiskError>),
 }
 
-/// Slots above the set capacity that compactions, and beyond them fences and seals, may take.
+/// The number of slots above the configured capacity that compaction may take. Fences and seals may go beyond even
+/// that.
 const RESERVE_SLOTS: u64 = 8;
 /// The most slots that one append spans.
 const SLOTS_FOR_A_RECORD: u64 = 2;
@@ -118,7 +119,8 @@ enum Purpose {
     Data,
     /// Data that is moved to free more space. May use half of the directory's reserve.
     Compaction,
-    /// A small record that lets space go, such as a trim or the index of moved data. It finds room when compaction has none.
+    /// A small record that allows space to be freed, such as a trim or the index of moved data. It may use reserved
+    /// space that compaction may not.
     Release,
     /// Fences and seals: without them a full store could never give space back. What is left then serves checkpoints,
     /// the log and other users of the disk.
@@ -131,7 +133,7 @@ impl Purpose {
         self != Purpose::Data
     }
 
-    /// The bytes of a reserve of `kept` bytes that such writes leave to more important ones.
+    /// How many bytes of a reserve of `kept` bytes must be left for writes with a more important purpose.
     fn leaves(self, kept: u64) -> u64 {
         match self {
             Purpose::Data => kept,
@@ -179,7 +181,8 @@ pub(crate) struct OpenStore {
     flusher: Flusher,
     /// Record writes in flight.
     writing: Cell<usize>,
-    /// Payload bytes of those that may use the reserve. The file system does not count them yet.
+    /// The payload bytes of the writes in flight that may use the reserve. The file system does not count them as used
+    /// yet.
     writing_from_reserve: Cell<u64>,
     recent_writes: prewrite::RecentWrites,
     failed: Cell<bool>,
@@ -315,7 +318,8 @@ impl OpenStore {
         available + self.disk.reserve() > left + self.writing_from_reserve.get()
     }
 
-    /// If the write at `position` failed for the size of its file, the store is full from there on, and says so.
+    /// If the write at `position` failed because its file would become too large, marks the slots from there on as
+    /// unwritable and logs a warning.
     fn note_size_limit(&self, position: u64, error: &DiskError) {
         let slots = &mut self.state.borrow_mut().slots;
         let slot = position / self.config.slot_size;
@@ -325,7 +329,8 @@ impl OpenStore {
         }
     }
 
-    /// Whether a shard that is not known may have been here.
+    /// Whether a shard that the store does not know may once have been stored here, in a slot that recovery found
+    /// orphaned.
     fn may_have_forgotten(&self) -> bool {
         // Clocks may have been set back.
         self.orphans_ms > 0 && self.platform.clock().unix_ms().saturating_sub(self.orphans_ms) < ORPHANS_MATTER_MS

@@ -24,7 +24,8 @@ impl Payload {
         self.bytes.len()
     }
 
-    /// Tells a retry from another append at the same offset. It is never stored.
+    /// A checksum of the whole payload, which distinguishes a retry from a different append at the same offset. It is
+    /// never stored.
     pub(super) fn checksum(&self) -> u64 {
         // In a CRC of CRCs, one flipped bit in each of two blocks could cancel out.
         let mut hasher = DefaultHasher::new();
@@ -32,7 +33,7 @@ impl Payload {
         hasher.finish()
     }
 
-    /// What one record holds of it. Payloads are split only between blocks.
+    /// The part of the payload in `range`, for one record. Payloads are split only at block boundaries.
     pub(super) fn piece(&self, range: Range<usize>) -> Payload {
         let ends_with_block = range.end.is_multiple_of(BLOCK) || range.end == self.len();
         assert!(range.start.is_multiple_of(BLOCK) && ends_with_block, "a payload is split inside a block");

@@ -17,10 +17,11 @@ const STEP: usize = 128 << 10;
 const STEP_PAUSE: Duration = Duration::from_millis(16);
 /// An append of this many bytes waits for the disk's bandwidth rather than for its flush.
 const LARGE_APPEND: usize = 256 << 10;
-/// So many bytes of large appends between two steps are a stream.
+/// If large appends write this many bytes between two prewrite steps, the workload counts as streaming.
 const STREAM_BYTES: usize = 1 << 20;
 
-/// Counts the bytes of large appends. A stream of them gains nothing from zeros, and loses the bandwidth that they take.
+/// Counts the bytes of large appends. A streaming workload gains nothing from slots prewritten with zeros, and loses
+/// the bandwidth that prewriting takes.
 #[derive(Default)]
 pub(super) struct RecentWrites {
     large_bytes: Cell<usize>,
@@ -33,7 +34,7 @@ impl RecentWrites {
         }
     }
 
-    /// Whether there was a stream since this was last asked.
+    /// Whether the workload has been streaming large appends since the last call.
     fn take_stream(&self) -> bool {
         self.large_bytes.take() >= STREAM_BYTES
     }

@@ -24,8 +24,8 @@ impl Store {
     /// Reads `len` bytes at `offset`, all durable, all verified. A shard that is corrupt or unreadable is recorded as
     /// damaged, so that it is repaired.
     ///
-    /// # Errors
-    /// `Beyond`, `NoShard`, `Rot` (nothing wrong is ever returned), `Disk`.
+    /// Fails with `Beyond` if the range is not all durable, `NoShard` if the shard is not here, `Rot` if a checksum
+    /// does not match, and `Disk` if the device fails. Wrong bytes are never returned.
     #[boxed(?Send)]
     pub async fn read(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
         self.read_noting(target, offset, len, true).await
@@ -52,8 +52,10 @@ impl Store {
         read
     }
 
-    /// # Errors
-    /// `NoShard` if the shard was deleted during the read: its slots may hold another shard's bytes.
+    /// Records that a read has found the shard damaged.
+    ///
+    /// Fails with `NoShard` if the shard was deleted during the read, since its slots may hold another shard's bytes by
+    /// now.
     fn note_damage(&self, target: ShardKey, offset: u64) -> Result<(), StoreError> {
         let mut state = self.0.state.borrow_mut();
         if state.shards.view(target.placement).is_none() {
@@ -89,7 +91,7 @@ impl Store {
         let mut at = offset;
         let mut parts = Vec::with_capacity(records.len());
         for record in records {
-            // A hole is a record that recovery found rotten.
+            // A gap between records means that recovery found the record there corrupt.
             if record.offset > at {
                 break;
             }

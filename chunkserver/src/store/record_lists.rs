@@ -80,7 +80,7 @@ impl Store {
         }
     }
 
-    /// The list stays in memory until the next base has it.
+    /// Rebuilds a sealed shard's record list from its slots. The list stays in memory until the next base includes it.
     async fn rebuild_list(&self, placement: PlacementId) -> Result<RecordList, StoreError> {
         let sealed = self.0.state.borrow().shards.sealed(placement).ok_or(StoreError::NoShard)?.unpack();
         let reader = SlotReader {

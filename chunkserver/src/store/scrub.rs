@@ -60,7 +60,8 @@ struct Scrub {
     position_saved: Instant,
     /// Shards that were still open when they were scrubbed, and how many of their bytes were read.
     open: BTreeMap<PlacementId, u64>,
-    /// After a start, the shards that were read before it are counted first: up to this one so far.
+    /// After a restart, the scrub first counts the bytes of the shards that it had read before the restart. This is the
+    /// last shard counted so far.
     counted: Option<PlacementId>,
 }
 
@@ -189,7 +190,7 @@ impl Scrub {
             let began = self.store.0.platform.clock().now();
             match self.store.read_all(target, at, step as usize).await {
                 Ok(_) => {}
-                // It is repaired as a whole: the rest of it need not be read.
+                // A damaged shard is repaired as a whole, so the rest of it need not be read.
                 Err(StoreError::NoShard | StoreError::Beyond { .. } | StoreError::Rot { .. } | StoreError::Disk(_)) => {
                     self.count(len - at);
                     return;
@@ -301,13 +302,13 @@ mod tests {
             let done = store.scrub_state().done_bytes;
             assert!((700_000..2_100_000).contains(&done), "{done}");
             store.checkpoint().await.expect("checkpoint");
-            // In what was not read yet.
+            // Corrupt a byte in the part that the scrub has not read yet.
             sim.rot((3 << 20) + 50);
             sim.crash();
             let platform = sim.node();
             let store = open(&platform).await;
             store.start_scrub(cycle);
-            // From the beginning it would take 200 s to get there.
+            // A scrub that restarted from the beginning would need 200 s to reach the damage.
             platform.clock().sleep(Duration::from_secs(170)).await;
             assert_eq!(store.inventory(NOTHING).damaged.len(), 1);
         });

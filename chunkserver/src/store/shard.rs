@@ -17,7 +17,7 @@ pub struct ShardKey {
 }
 
 impl ShardKey {
-    /// From a name that the store has written itself.
+    /// Converts a shard name that the store has written itself, and which is therefore trusted.
     pub(super) fn of(name: ShardName) -> ShardKey {
         let index = ShardIndex(name.index as u8);
         ShardKey { chunk: ChunkId(name.chunk), placement: PlacementId(name.placement), index }
@@ -28,7 +28,7 @@ impl ShardKey {
     }
 }
 
-/// How far a shard had come when a record of the journal described it.
+/// The state of a shard at the time when a journal record last described it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Journaled {
     changes: u64,
@@ -59,7 +59,7 @@ pub enum Refusal {
     Fenced(Epoch),
     /// Sealed at this length.
     Sealed(u64),
-    /// The shard's length is this.
+    /// The append's offset does not match the shard's length, which is given here.
     WrongOffset(u64),
     /// A write failed or a tail was cut: appends are refused until the shard is fenced.
     Broken,
@@ -70,7 +70,7 @@ pub enum Refusal {
 pub enum Verdict {
     /// Write it.
     Accept,
-    /// It was written before; wait until this shard byte is durable.
+    /// The append is a retry of one that was already accepted. Wait until the shard is durable up to this offset.
     Retry(u64),
     /// Earlier appends have not arrived yet.
     Early,
@@ -120,9 +120,9 @@ pub struct Shard {
     pub writing: u32,
     /// Slots that hold nothing durable since a write failed; given back once no write is under way.
     pub abandoned: Vec<u64>,
-    /// What the journal has of it; `None` if nothing.
+    /// How much of the shard the journal has recorded; `None` if the journal does not know the shard.
     pub journaled: Option<Journaled>,
-    /// Counts the changes of what a checkpoint says of it.
+    /// Counts the changes to those parts of the shard that a checkpoint records.
     changes: u64,
     pin: ShardPin,
     accepted: u64,
@@ -191,7 +191,8 @@ impl Shard {
         self.sealed && self.writing == 0 && !self.is_busy() && Rc::strong_count(&self.pin.0) == 1
     }
 
-    /// Whether a start has to know of it. A shard that lost its first record is empty, but must be remembered as cut.
+    /// Whether a checkpoint must record the shard. A shard that lost its first record is empty, but must be remembered
+    /// as cut.
     pub fn is_worth_keeping(&self) -> bool {
         !self.slots.is_empty() || self.cut
     }

@@ -11,7 +11,8 @@ use types::ids::StoreId;
 
 use super::Store;
 
-/// Statuses are asked for every second, so an older one has missed its turn.
+/// How long a status counts as current. Statuses are requested every second, so an older one means that the store has
+/// missed a request.
 const CURRENT_FOR: Duration = Duration::from_secs(2);
 
 /// A store at one moment. The meters are live.

@@ -411,7 +411,8 @@ impl Store {
         self.state_of(target)
     }
 
-    /// Releases the space promised to the unused rest of a sealed shard's slots, and packs the shard.
+    /// Releases the space reserved for the unused rest of a sealed shard's slots, and converts the shard to its compact
+    /// sealed form.
     fn close_slots(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;

@@ -26,7 +26,8 @@ pub struct AccessKey {
     pub user: String,
     /// The root user may do everything.
     pub is_root: bool,
-    /// It is a root key of the other site. That makes it root in S3, and nothing in the admin API.
+    /// Whether this is a root key of the other site. Such a key has root's rights in S3, and no rights in the admin
+    /// API.
     pub is_peers_root: bool,
     /// Milliseconds since 1970.
     pub created_ms: u64,
@@ -47,8 +48,7 @@ impl Accounts {
 
     /// Looks an access key up (cached for a few seconds); `None` if there is none.
     ///
-    /// # Errors
-    /// `Unavailable`, `Damaged`.
+    /// Fails with `Unavailable` if the metadata cannot be reached, or with `Damaged` if the stored key cannot be read.
     #[boxed(?Send)]
     pub async fn access_key(&self, access_key: &str) -> Result<Option<AccessKey>, ObjectError> {
         if let Some(key) = self.0.keys.fresh(access_key, AccessKey::clone) {
@@ -66,10 +66,9 @@ impl Accounts {
         Ok(Some(key))
     }
 
-    /// Makes a key for a user, who need not have existed before. One for `root` has the root user's rights.
+    /// Creates an access key for a user, who need not have existed before. A key for `root` has the root user's rights.
     ///
-    /// # Errors
-    /// `Invalid` (user name), `Unavailable`.
+    /// Fails with `Invalid` if the user name is not valid, or with `Unavailable` if the metadata cannot be reached.
     #[boxed(?Send)]
     pub async fn create_access_key(&self, user: &str) -> Result<AccessKey, ObjectError> {
         let fine = !user.is_empty()
@@ -99,7 +98,7 @@ impl Accounts {
             }
             match self.make_key(ROOT_ACCOUNT, given, true).await {
                 Ok(key) => return Ok(key),
-                // Another process was first.
+                // Another process has created the key first.
                 Err(ObjectError::Invalid(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -163,8 +162,7 @@ impl Accounts {
 
     /// Removes a key; other gateways accept it for a few seconds more.
     ///
-    /// # Errors
-    /// `NoSuchAccessKey`, `Invalid` (the last root key).
+    /// Fails with `NoSuchAccessKey` if the key does not exist, or with `Invalid` if it is the last root key.
     #[boxed(?Send)]
     pub async fn delete_access_key(&self, access_key: &str) -> Result<(), ObjectError> {
         let body = CommandBody::DeleteAccessKey(DeleteAccessKey { access_key: access_key.to_owned() });

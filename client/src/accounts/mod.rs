@@ -67,7 +67,8 @@ impl Accounts {
         self.0.changes.get()
     }
 
-    /// An account with all its entities as of one generation; without them if that is `known_generation`.
+    /// Reads an account with all its IAM entities as of one generation. The entities are left out if that generation is
+    /// `known_generation`.
     #[boxed(?Send)]
     pub async fn account(&self, account: u64, known_generation: u64) -> Result<AccountPage, ObjectError> {
         let mut whole = AccountPage::default();
@@ -146,7 +147,8 @@ impl Accounts {
         Ok(self.0.level.has(level::REVOKED_SESSIONS).await? && self.0.meta.query(ask::RevokedSession(session)).await?)
     }
 
-    /// Below the feature level there are no such rows, and the leader may not know the query.
+    /// Runs a query about accounts. Below the feature level of accounts it returns an empty answer, because there are
+    /// no such rows and the leader may not know the query.
     async fn query_accounts<Q: TypedQuery<Answer: Default>>(&self, query: Q) -> Result<Q::Answer, ObjectError> {
         Ok(if self.0.level.has(level::S3_SETTINGS).await? {
             self.0.meta.query(query).await?

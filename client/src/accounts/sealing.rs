@@ -17,7 +17,8 @@ use types::ids::Partition;
 use super::Accounts;
 use crate::error::ObjectError;
 
-/// For how long the news that the cluster is below the level of the random key is good for judging tokens.
+/// How long the check of session tokens may rely on a cached finding that the cluster is below the feature level of the
+/// random sealing key.
 const LEVEL_CACHED: Duration = Duration::from_secs(5);
 
 /// The cluster's sealing keys, as they were at one moment.
@@ -33,12 +34,12 @@ pub struct Sealer {
 /// A secret that was opened.
 pub struct Unsealed {
     pub text: Secret<String>,
-    /// The derived key has sealed it, which hosts know too.
+    /// Whether the secret was sealed with the old, derived key, which hosts know too.
     pub has_old_key: bool,
 }
 
 impl Sealer {
-    /// It opens only with the same `context`.
+    /// Encrypts `secret`. The result can be decrypted only with the same `context`.
     pub fn seal(&self, context: &str, secret: &[u8]) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         self.platform.random().fill(&mut nonce);
@@ -81,12 +82,14 @@ impl Accounts {
         Ok(self.last_sealer())
     }
 
-    /// The keys as they were last read, for what must work without a leader and grants nothing by itself.
+    /// The sealing keys as they were last read. Use this only for work that must succeed without a leader and grants no
+    /// access by itself.
     pub fn last_sealer(&self) -> Rc<Sealer> {
         Rc::clone(self.0.sealer.borrow_mut().get_or_insert_with(|| Rc::new(self.unread_sealer())))
     }
 
-    /// Opens what a [`Sealer`] of any gateway made of a text; `None` if none did.
+    /// Decrypts a secret that the [`Sealer`] of any gateway has sealed. Returns `None` if no key of the cluster opens
+    /// it.
     #[boxed(?Send)]
     pub async fn open_secret(&self, context: &str, sealed: &[u8]) -> Result<Option<Unsealed>, ObjectError> {
         match self.last_sealer().open(context, sealed) {
@@ -95,7 +98,8 @@ impl Accounts {
         }
     }
 
-    /// When the session tokens of the derived key end, whatever they say themselves. Milliseconds since 1970.
+    /// The time at which session tokens sealed with the derived key expire, regardless of their own expiry time.
+    /// Milliseconds since 1970.
     #[boxed(?Send)]
     pub async fn old_tokens_end_ms(&self) -> Result<u64, ObjectError> {
         let known = self.last_sealer();
@@ -114,7 +118,8 @@ impl Accounts {
         }
     }
 
-    /// Draws the key if there is none yet. Of racing gateways the first one wins.
+    /// Reads the row of the random sealing key, and generates the key if there is none yet. If gateways race, the first
+    /// one wins.
     async fn sealing_row(&self, derived: &SealingKey) -> Result<SealingRow, ObjectError> {
         let meta = &self.0.meta;
         if let Some(row) = meta.query(ask::SealingKey).await?.filter(|row| !row.wrapped_key.is_empty()) {

@@ -65,7 +65,7 @@ impl Compactor {
         }
         let body = Body::MoveExtents(MoveExtents { chunk: chunk.0, moves });
         let outcome = self.meta.command(chunk.partition(), body).await;
-        // Until here the new chunks could not be released.
+        // The pins have kept the new chunks from being released until the moves were committed.
         drop(pins);
         Ok(outcome.map_err(|error| error.to_string())?.read::<Counted>().count)
     }
@@ -115,7 +115,7 @@ impl Compactor {
     }
 }
 
-/// Adds an extent; one that goes on where the last ends becomes part of it.
+/// Appends an extent to the list, merging it into the last one if it continues that one.
 fn add(extents: &mut Vec<ExtentRow>, next: ExtentRow) {
     match extents.last_mut() {
         Some(last) if last.chunk == next.chunk && last.offset + last.len == next.offset => last.len += next.len,

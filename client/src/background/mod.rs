@@ -53,7 +53,8 @@ pub fn start(meta: &MetaClient, shards: Shards) {
     meta.platform().spawn_worker(executor).detach();
 }
 
-/// In each step it reports one job that has ended and the progress of the others, and starts those that it gets.
+/// Runs the leased jobs. In each step it reports one finished job and the progress of the others to the leader, and
+/// starts the jobs that the leader hands out.
 struct Executor {
     meta: MetaClient,
     shards: Shards,
@@ -62,7 +63,8 @@ struct Executor {
     /// The jobs that are not reported yet, the oldest first.
     jobs: Vec<Rc<StartedJob>>,
     one_ended: Rc<Notify>,
-    /// The leader may be asked while jobs run. An older one would abort them.
+    /// Whether the leader may be asked for work while jobs are running. A leader of an older version would abort the
+    /// running jobs.
     is_parallel: bool,
     succeeded: u64,
     failed: u64,
@@ -129,8 +131,8 @@ impl Executor {
         }
     }
 
-    /// Reports the oldest job that has ended, or jobs that fail quickly would keep it waiting. An older leader expects the
-    /// one that it gave last.
+    /// Builds the next request to the leader. It reports the oldest finished job, so that jobs that fail quickly cannot
+    /// keep it waiting. A leader of an older version expects the job that it handed out last.
     async fn take_report(&mut self) -> LeaseJobRequest {
         let mut request = LeaseJobRequest { is_parallel: true, ..LeaseJobRequest::default() };
         let ended = {
@@ -142,7 +144,8 @@ impl Executor {
             match outcome {
                 JobOutcome::Move(finish) => request.done = Some(finish),
                 JobOutcome::Compacted { extents: 1.. } => request.compacted = job.chunk,
-                // If it were reported, the same job would be leased again at once.
+                // A compaction that failed or moved nothing is not reported, because the same job would be leased again
+                // at once.
                 JobOutcome::Compacted { .. } | JobOutcome::CompactionFailed => {}
             }
             if outcome.is_success() {

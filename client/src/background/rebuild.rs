@@ -85,7 +85,8 @@ async fn rebuild_shard(
     Ok(())
 }
 
-/// A part of shard `index`: from the shard that is to be replaced if it has it, else from the others.
+/// Reads a part of shard `index`, from the shard that is being replaced if that is readable, and otherwise from the
+/// other shards.
 #[expect(clippy::too_many_arguments, reason = "where from, which part")]
 async fn source(
     shards: &Shards,
@@ -104,7 +105,7 @@ async fn source(
     let mut last = "no shard is left".to_owned();
     let mut direct: Vec<ShardRow> =
         row.shards.iter().filter(|shard| is_copies || shard.index == index).copied().collect();
-    // Good ones first; every read is verified, so what a bad one gives is right.
+    // Try healthy shards first. A shard that is marked bad may still be used, because every read is verified.
     direct.sort_by_key(|shard| (shard.bad, shards.disks().is_suspect(shard.disk)));
     for shard in direct {
         let request = meta.peers().new_request();

@@ -31,7 +31,7 @@ impl Transcoder {
         let (Some(now), Some(then)) = (row.redundancy.policy(), then) else { return Err("no such policy".into()) };
         let logical = row.sealed_len * now.needed() as u64;
         let cell = row.cell_size.max(1);
-        // Rows of cells of one step.
+        // The shard bytes that one step handles, rounded to whole cells.
         let step = (STEP / cell).max(1) * cell;
         let shards = &self.throttle.shards;
         let gate = &OrderingGate::default();
@@ -59,7 +59,7 @@ impl Transcoder {
         self.read_back(chunk, pending, step, &sums).await
     }
 
-    /// Shard bytes `at..upto` of every column.
+    /// Computes the bytes `at..upto` of every shard in the new layout.
     async fn columns(
         &self,
         chunk: ChunkId,

@@ -34,7 +34,7 @@ pub(super) enum BodySegment {
     Zeros(Range<u64>),
     /// The rest of a file that has more pieces than one answer holds; they are looked up as they are read.
     Unmapped { bucket: u64, inode: u64, range: Range<u64> },
-    /// A part of a blob that did not come with its object; it is looked up when it is read.
+    /// A part of a blob whose extents were not returned with its object. They are looked up when the part is read.
     Blob { blob: UnlistedBlob, range: Range<u64> },
 }
 
@@ -78,7 +78,7 @@ impl Body {
             segments.extend(extents.into_iter().map(|row| BodySegment::Extent {
                 extent: row.extent(),
                 blob: piece.blob,
-                // Below zero if the piece is a copy from further on in a file.
+                // This wraps below zero if the piece was copied from a later offset of a file.
                 base: piece.start.wrapping_sub(piece.blob_offset),
             }));
             segments.push(BodySegment::Inline { logical: piece.start, bytes: piece.inline });
@@ -99,7 +99,8 @@ impl Body {
         Body { segments: segments.collect(), encrypted: Vec::new() }
     }
 
-    /// Joins an object's blobs, of which a large object comes with none. `None` if row and blobs do not fit together.
+    /// Builds an object's body from its blobs. For a large object `blobs` is empty, and they are looked up later.
+    /// Returns `None` if the row and the blobs are inconsistent.
     pub(crate) fn of(partition: Partition, row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
         if !blobs.is_empty() && row.body.blobs.len() != blobs.len() {
             return None;

@@ -15,9 +15,9 @@ const SEGMENT: u64 = SEGMENT_LEN as u64;
 
 pub(super) struct Encryptor {
     cipher: BlobCipher,
-    /// Its `plain_len` counts what is encrypted so far.
+    /// The description of the encrypted blob. Its `plain_len` counts the bytes encrypted so far.
     blob: BlobEncryption,
-    /// Plaintext of the segment that may be the last.
+    /// The plaintext of the newest segment, which is held back because it may be the last one.
     held: Vec<u8>,
 }
 
@@ -59,9 +59,9 @@ impl Encryptor {
 /// Decrypts a range of an object, which may span several blobs.
 pub(super) struct Decryptor {
     key: Option<DataKey>,
-    /// The blobs still to come, each with the indexes of its segments that are.
+    /// The blobs that remain to be decrypted, each with the range of its segments that are still needed.
     wanted: VecDeque<(BlobEncryption, Range<u64>)>,
-    /// The cipher of the first of them.
+    /// The cipher of the first blob in `wanted`.
     cipher: Option<BlobCipher>,
     /// The beginning of the next segment.
     held: Vec<u8>,
@@ -72,7 +72,8 @@ pub(super) struct Decryptor {
 }
 
 impl Decryptor {
-    /// For the plaintext `range` of an object of `blobs`. Also returns the range of stored bytes that it must be given.
+    /// Creates a decryptor for the plaintext `range` of an object that consists of `blobs`. Also returns the range of
+    /// stored bytes that must be fed to it.
     pub(super) fn new(key: Option<DataKey>, blobs: &[BlobEncryption], range: Range<u64>) -> (Decryptor, Range<u64>) {
         let mut wanted = VecDeque::new();
         let mut stored = 0..0;
@@ -98,7 +99,8 @@ impl Decryptor {
         (Decryptor { key, wanted, cipher: None, held: Vec::new(), skip_len, left_len }, stored)
     }
 
-    /// Takes stored bytes and returns the plaintext of the segments that they complete. Without a key nothing opens.
+    /// Takes stored bytes and returns the plaintext of the segments that they complete. Decryption fails if there is no
+    /// key.
     pub(super) fn push(&mut self, mut stored: &[u8]) -> Result<Bytes, OpenError> {
         let key = self.key.as_ref().ok_or(OpenError)?;
         let mut out = Buffer::with_capacity(self.held.len() + stored.len());

@@ -76,7 +76,7 @@ pub(crate) async fn map(
     Ok((view.map.ok_or(Errno::Io)?, view.attributes.size))
 }
 
-/// The same through the mount's cache. The map has no fingerprint, and may end before the range does.
+/// Like `map`, but through the mount's cache. The map has no fingerprint, and may end before the range does.
 async fn cached_map(tree: &TreeClient, reader: &ChunkReader, inode: u64, range: Range<u64>) -> Result<(FileMap, u64)> {
     let ask = AskMap { inode, offset: range.start, len: range.end - range.start };
     let root = Caller::default();

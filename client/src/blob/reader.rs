@@ -88,7 +88,7 @@ impl BlobReader {
         while self.prefetched.len() < AHEAD {
             let Some(piece) = self.next_wanted() else { return };
             self.prefetched.push_back(match piece {
-                // `look_up_blob` goes on from here.
+                // Put the segment back: `look_up_blob` resolves it before reading continues.
                 BodySegment::Blob { .. } => return self.wanted.push_front(piece),
                 BodySegment::Inline { bytes, .. } => Prefetch::Here(bytes),
                 BodySegment::Zeros(range) => Prefetch::Here(vec![0; (range.end - range.start) as usize].into()),
@@ -211,7 +211,8 @@ async fn read_piece(reader: ChunkReader, extent: Extent, blob: u64, inside: u64)
     }
 }
 
-/// The blob may have been deleted or brought back since it was looked up.
+/// Reads a range of a blob that is stored in a remote. The blob may have been deleted, or moved back into the pool,
+/// since it was looked up.
 async fn read_remote(
     reader: ChunkReader,
     blob: UnlistedBlob,
@@ -233,7 +234,7 @@ pub(super) async fn read_anywhere(
     blob: u64,
     range: Range<u64>,
 ) -> Result<Bytes, ReadError> {
-    // Callers only ask whether it is gone.
+    // A placeholder chunk id is enough, because callers only check whether the error is `Gone`.
     let mut gone = ChunkId(0);
     let len = range.end - range.start;
     'lookups: for _ in 0..RELOCATIONS_MAX {

@@ -16,23 +16,24 @@ pub struct RemotePiece {
     pub index: u64,
 }
 
-/// Opens a range of a piece.
+/// Decrypts and verifies a range of a piece.
 pub struct PieceOpener(Decryptor, u64);
 
 impl RemotePiece {
-    /// Its bytes in the blob.
+    /// The byte range of the blob that this piece holds.
     pub fn range(self) -> Range<u64> {
         self.index * PIECE_LEN..self.place.len.min((self.index + 1) * PIECE_LEN)
     }
 
-    /// The same bytes always give the same result, so a request may be repeated.
+    /// Encrypts the piece. The same plaintext always gives the same result, so an upload may be repeated.
     pub fn seal(self, key: &DataKey, plain: &[u8]) -> Bytes {
         let mut encryptor = Encryptor::new(key, u128::from(self.place.name).to_be_bytes(), self.index as u32);
         let first = encryptor.push(plain);
         [first, encryptor.finish().map(|(last, _)| last).unwrap_or_default()].concat().into()
     }
 
-    /// For a range of the blob within it. Also returns the range of the object that is needed.
+    /// Returns a decryptor for `range` of the blob, which must lie within this piece. Also returns the range of the
+    /// remote object that has to be fetched.
     pub fn opener(self, key: &DataKey, range: Range<u64>) -> (PieceOpener, Range<u64>) {
         let own = self.range();
         let cipher = BlobEncryption {
@@ -48,7 +49,7 @@ impl RemotePiece {
 }
 
 impl PieceOpener {
-    /// `None` if the bytes are too few, or are not those that were stored there.
+    /// Decrypts the fetched bytes. Returns `None` if they are too few, or differ from what was stored.
     pub fn open(mut self, stored: &[u8]) -> Option<Bytes> {
         self.0.push(stored).ok().filter(|plain| plain.len() as u64 == self.1)
     }

@@ -25,7 +25,8 @@ use crate::error::ObjectError;
 
 /// Appends of one body in flight at once.
 const APPENDS_MAX: usize = 4;
-/// Bytes of a body that are still stored inline when the metadata is large: about what its extent would take there.
+/// The inline limit that applies when the metadata has grown large. An extent would take about as many bytes in the
+/// metadata.
 const LARGE_STATE_INLINE_MAX: usize = 256;
 /// Payloads up to this are packed with others.
 const PACK_MAX: usize = 256 << 10;

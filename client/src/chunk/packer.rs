@@ -102,7 +102,8 @@ impl Packer {
                 Err(error) => Err(error.clone()),
             };
             at += len;
-            // A caller that gave up leaves dead bytes, as any abandoned write does.
+            // If the caller has stopped waiting, its bytes stay in the chunk as garbage, like those of any abandoned
+            // write.
             let _ = waiting.sender.send(answer);
         }
     }

@@ -31,7 +31,8 @@ pub struct Parity {
 }
 
 impl Parity {
-    /// What each shard takes of `data` (whole stripes of a policy with parity), by index.
+    /// Splits `data` into the bytes of each shard, including parity, in order of shard index. `data` must be whole
+    /// stripes of a policy with parity.
     pub fn columns(&self, platform: &Platform, policy: Redundancy, cell: usize, data: &Bytes) -> Vec<Bytes> {
         let Redundancy::Erasure { data: k, parity: m } = policy else {
             return vec![data.clone(); policy.shards()];
@@ -71,7 +72,7 @@ impl Parity {
         columns.into_iter().map(Buffer::freeze).collect()
     }
 
-    /// The coder of a policy, and the one that uses no special instructions.
+    /// Returns the regular coder for a policy, and the portable coder, which uses no special CPU instructions.
     fn coders(&self, data: u8, parity: u8) -> (Coder, Coder) {
         let mut coders = self.coders.borrow_mut();
         let made = coders.entry((data, parity)).or_insert_with(|| {

@@ -58,7 +58,8 @@ pub enum ReadError {
 /// The logical bytes of a sealed chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SealedChunk {
-    /// Their number. Only whole stripes count: no byte of a stripe that the seal cut was ever acknowledged.
+    /// The number of logical bytes. Only whole stripes count, because no byte of a stripe that the seal cut short was
+    /// ever acknowledged.
     pub len: u64,
     /// Bytes of a stripe; 1 for copies.
     pub stripe: u64,
@@ -80,7 +81,7 @@ impl SealedChunk {
 
 /// Reads the blobs that lie in remotes. The layer that can call other stores gives one to each reader.
 pub trait RemoteBlobs {
-    /// A range of a blob, checked. The error is for clients.
+    /// Reads and verifies a range of a blob. The error text is meant to be shown to clients.
     fn read(&self, place: RemotePlace, range: Range<u64>) -> LocalBoxFuture<'_, Result<Bytes, String>>;
 }
 
@@ -126,7 +127,7 @@ impl ChunkReader {
         self.0.meta.platform()
     }
 
-    /// The first one stays.
+    /// Sets the reader of blobs that are stored in remotes. Only the first call has an effect.
     pub fn set_remote_blobs(&self, remote_blobs: Rc<dyn RemoteBlobs>) {
         self.0.remote_blobs.get_or_init(|| remote_blobs);
     }
@@ -156,16 +157,15 @@ impl ChunkReader {
         }
     }
 
-    /// A sealed chunk as it is now; `None`: it is still open.
+    /// The current layout of a sealed chunk, or `None` if the chunk is still open.
     ///
-    /// # Errors
-    /// It is gone, or no leader answers in time.
+    /// Fails if the chunk has been deleted, or if no leader answers in time.
     pub async fn sealed(&self, chunk: ChunkId) -> Result<Option<SealedChunk>, ReadError> {
         let row = self.layout(chunk, true).await?;
         Ok((row.state() != ChunkState::Open).then(|| SealedChunk::of(&row)))
     }
 
-    /// The disks as seen here.
+    /// This process's view of the disks.
     pub fn disks(&self) -> &DiskMap {
         self.0.shards.disks()
     }
@@ -410,7 +410,7 @@ impl ChunkReader {
                 match order.next() {
                     Some(shard) => running.push(ask(shard)),
                     None => {
-                        // The shard itself may be merely slow.
+                        // The shard that is being reconstructed may be merely slow, so it is a candidate too.
                         if let Some(own) = row.shards.iter().find(|shard| shard.index as usize == column) {
                             return self.timed(chunk, *own, start, end - start).await.map_err(|_| last);
                         }

@@ -72,7 +72,7 @@ impl ReleaseQueue {
     /// Queues the seal of `chunk`, granted to `session`; with `release` no later commit names it. May be called while
     /// the process ends.
     pub(super) fn push(&self, chunk: u64, session: u64, release: bool) {
-        // The receiver is gone only when the process is.
+        // The send fails only when the process is ending, which drops the receiver.
         let _ = self.0.send((chunk, session, release));
     }
 }
@@ -172,7 +172,7 @@ mod tests {
             releases.push(2, 1, true);
             clock.sleep(Duration::from_secs(12)).await;
             assert!(asked.borrow().contains(&(2, true)), "{:?}", asked.borrow().len());
-            // And none of those that wait is forgotten.
+            // None of the chunks that are waiting for a retry is forgotten.
             asked.borrow_mut().clear();
             clock.sleep(Duration::from_secs(12)).await;
             for chunk in 0..10 * AT_ONCE as u64 {

@@ -33,7 +33,7 @@ pub struct Shards {
 }
 
 impl Shards {
-    /// Calls go out by `peers` to where `disks` says.
+    /// Creates a caller that sends requests through `peers` to the addresses that `disks` has.
     pub fn new(peers: Peers, disks: DiskMap) -> Shards {
         Shards { peers, disks, busy: None }
     }
@@ -51,7 +51,7 @@ impl Shards {
         heard.is_some_and(|heard| now.saturating_since(heard) < BUSY)
     }
 
-    /// The disks as seen here.
+    /// This process's view of the disks.
     pub fn disks(&self) -> &DiskMap {
         &self.disks
     }
@@ -89,10 +89,10 @@ impl Shards {
         called
     }
 
-    /// Appends; returns when the bytes are flushed there. With `reserve` they may use the store's reserved space.
+    /// Appends to one shard, and returns when the bytes are flushed there. With `reserve` they may use the store's
+    /// reserved space.
     ///
-    /// # Errors
-    /// The bytes may or may not be there.
+    /// After an error, the bytes may or may not have been stored.
     #[expect(clippy::too_many_arguments, reason = "everything an append names")]
     pub async fn append(
         &self,
@@ -119,10 +119,7 @@ impl Shards {
         }
     }
 
-    /// Reads, verified.
-    ///
-    /// # Errors
-    /// Read another shard.
+    /// Reads checksum-verified bytes from one shard. After an error the caller should read another shard.
     pub async fn read(
         &self,
         chunk: u64,
@@ -145,10 +142,7 @@ impl Shards {
         }
     }
 
-    /// Fixes a shard's length after it was filled (repair).
-    ///
-    /// # Errors
-    /// The shard is not sealed there yet.
+    /// Seals a shard at its length after a repair has filled it. After an error the shard does not count as sealed yet.
     pub async fn seal(
         &self,
         chunk: u64,

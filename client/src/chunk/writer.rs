@@ -60,7 +60,7 @@ const GRANT_BACKOFF: Duration = Duration::from_secs(1);
 /// Why bytes could not be stored.
 #[derive(Debug, Error, Clone)]
 pub enum WriteError {
-    /// No chunk could be had or none took the bytes in time.
+    /// No chunk was granted, or no chunk accepted the bytes in time.
     #[error("no chunk took the bytes: {0}")]
     Unavailable(String),
     /// The pool is full.
@@ -112,7 +112,7 @@ struct OpenChunk {
     slow: Vec<u64>,
     /// Until then the chunk is used even if one of its disks has turned slow, because no other chunk was available.
     use_slow_until: Cell<Instant>,
-    /// When it was granted: earlier disk failures were known to the planner.
+    /// When the chunk was granted. Disk failures before that time were already known when its disks were chosen.
     granted: Instant,
     /// Logical bytes handed out.
     used: Cell<u64>,
@@ -148,7 +148,7 @@ struct ChunkPool {
     bytes: Cell<u64>,
     /// How many chunks to keep granted ahead.
     ahead_target: Cell<usize>,
-    /// No chunks are asked for ahead of need before that.
+    /// No chunks are requested in advance before this time.
     backoff_until: Cell<Option<Instant>>,
 }
 
@@ -392,7 +392,8 @@ impl ChunkWriter {
             if is_sealed {
                 continue;
             }
-            // One disk that fails costs a chunk or two; in an outage every try would cost one more.
+            // Back off after a few abandoned chunks. A single failing disk costs one or two chunks, but in an outage
+            // every attempt would waste another one.
             if given_up >= GIVEN_UP_AT_ONCE {
                 let doublings = (given_up - GIVEN_UP_AT_ONCE).min(6);
                 clock.sleep(BACKOFF_MIN * (1 << doublings)).await;
@@ -401,7 +402,8 @@ impl ChunkWriter {
         }
     }
 
-    /// What each shard takes of `data` (whole stripes of a policy with parity), by index.
+    /// Splits `data` into the bytes of each shard, including parity, in order of shard index. `data` must be whole
+    /// stripes of a policy with parity.
     pub(crate) fn columns(&self, policy: Redundancy, cell: usize, data: &Bytes) -> Vec<Bytes> {
         assert!(data.len() / policy.needed() <= APPEND_MAX, "more than an append takes");
         self.0.parity.columns(self.platform(), policy, cell, data)
@@ -580,7 +582,7 @@ impl ChunkWriter {
         }
     }
 
-    /// Whether fewer chunks are ahead than should be.
+    /// Whether fewer chunks are granted in advance than the target.
     fn is_short(&self, pool: &ChunkPool, open: &OpenChunk) -> bool {
         let now = self.platform().clock().now();
         let ahead = pool.ahead.borrow().len();

@@ -1,5 +1,5 @@
-//! The connections that use exports. They are reported to the leader each second, and learn from it that their export is deleted.
-//! That only closes them: writes are fenced where they are carried out.
+//! Tracks the connections that use exports. They are reported to the leader each second, and its reply says which
+//! exports have been deleted. That only closes the connections: their writes are fenced where the writes are executed.
 
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::meta::MetaClient;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Those of one reactor. Cheap to clone.
+/// The export connections of one reactor. Cheap to clone.
 #[derive(Clone)]
 pub struct Connections(Rc<ConnectionsState>);
 
@@ -27,7 +27,7 @@ struct ConnectionsState {
     is_reporting: Cell<bool>,
 }
 
-/// It is reported until it is dropped.
+/// One connection through an export. It is reported to the leader until this value is dropped.
 pub struct Connection {
     export: u64,
     report: RefCell<ExportConnection>,

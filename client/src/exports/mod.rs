@@ -64,13 +64,14 @@ impl ExportClient {
         Ok(key.map(|key| Secret::new(hmac_sha256(key.expose(), &[&id.to_be_bytes()]))))
     }
 
-    /// Those of the nodes that are running.
+    /// The NVMe/TCP ports of the nodes that are running.
     #[boxed(?Send)]
     pub async fn nvme_ports(&self) -> Result<Vec<NvmePort>, ObjectError> {
         Ok(self.meta.query(ask::NvmePorts).await?)
     }
 
-    /// The export that a client has named. `None` says nothing about why it is refused.
+    /// Returns the export that a client has named, if the client may use it. `None` does not reveal why the client is
+    /// refused.
     #[boxed(?Send)]
     pub async fn admit(&self, name: &str, client: IpAddr) -> Result<Option<ListedExport>, ObjectError> {
         let Some(id) = parse_id(public_part(name)) else { return Ok(None) };
@@ -84,7 +85,7 @@ impl ExportClient {
         Ok(self.page(Some(Selection::Id(id)), 0).await?.pop())
     }
 
-    /// Those of a selection that `is_wanted` accepts.
+    /// Lists the exports of a selection for which `is_wanted` returns true.
     pub async fn list(
         &self,
         selection: Option<Selection>,
@@ -117,7 +118,8 @@ impl ExportClient {
         Ok(self.meta.query(ask::CountExports).await?.unwrap_or_default())
     }
 
-    /// Draws its id, in the partition of the volume or bucket that has the number `target`.
+    /// Creates an export with a random id, in the partition of the volume or bucket that has the number `target`.
+    /// Returns the id.
     #[boxed(?Send)]
     pub async fn create(&self, target: u64, mut create: CreateExport) -> Result<u64, MetaError> {
         let partition = partition_of(target);
@@ -126,7 +128,7 @@ impl ExportClient {
         self.meta.command(partition, Body::CreateExport(create)).await.map(|_| id)
     }
 
-    /// It is fenced only when its row is gone.
+    /// Starts to delete an export. Its clients are certain to be fenced only once its row is gone.
     #[boxed(?Send)]
     pub async fn delete(&self, id: u64) -> Result<(), MetaError> {
         self.meta.command(partition_of(id), Body::DeleteExport(NamedExport { id })).await.map(drop)

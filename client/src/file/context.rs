@@ -28,16 +28,16 @@ pub(super) struct Context {
     /// One permit for each dirty byte.
     pub dirty_budget: Arc<Semaphore>,
     pub uploads: Semaphore,
-    /// The pool's free bytes as last heard, less what this mount has written since.
+    /// The pool's free bytes as last reported, minus what this mount has written since.
     pub free_bytes: Cell<u64>,
     /// A snapshot waits for the mounts to flush, so nothing is buffered.
     pub is_snapshot_pending: Cell<bool>,
     /// Random at the start; changes whenever buffered writes are dropped.
     pub write_verifier: Cell<u64>,
     pub fragments: RefCell<Fragments>,
-    /// Present if writes are abandoned after a stall.
+    /// The stall detector. It is present only if this mount abandons its writes after a stall.
     pub stalls: Option<Stalls>,
-    /// Logs what the last discard of the queue has lost.
+    /// The task that logs which changes were lost when the write queue was last discarded.
     pub loss_log: Cell<Option<TaskHandle<()>>>,
 }
 

@@ -1,4 +1,5 @@
-//! The worker that rewrites stretches of many small pieces as one. It loses against any concurrent write to the stretch.
+//! The worker that rewrites a stretch of many small pieces of a file as one piece. A concurrent write to the stretch
+//! wins, and the rewrite is dropped.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use crate::trees::Result;
 const IDLE: Duration = Duration::from_secs(1);
 /// Pause nine times as long as a window took (10 % duty cycle).
 const PAUSE_FACTOR: u32 = 9;
-/// Rewriting takes space before it frees any.
+/// The free space that defragmentation requires, because a rewrite uses space before it frees any.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
 pub(super) struct Defragmenter {

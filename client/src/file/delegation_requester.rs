@@ -12,7 +12,7 @@ use crate::tree_cache::TreeCache;
 use crate::trees::{Result, TreeClient};
 
 const RESERVED_INODES: u32 = 4096;
-/// After a failure: a cluster below feature level 17 grants nothing.
+/// The pause after a failed request. For example, a cluster below feature level 17 grants no delegations.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct DelegationRequester {

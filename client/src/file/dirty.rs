@@ -7,7 +7,7 @@ use bytes::Bytes;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Position {
     At(u64),
-    /// To wherever the end of the file is when the write is committed, in one piece.
+    /// An append: the bytes go in one piece to wherever the end of the file is when the write is committed.
     End,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct DirtyRun {
 /// Writes at offsets, followed by appends.
 #[derive(Default)]
 pub(super) struct Dirty {
-    /// They do not overlap.
+    /// The buffered writes by file offset. They do not overlap.
     placed: BTreeMap<u64, Bytes>,
     appended: Vec<Bytes>,
     last_end: Option<u64>,
@@ -35,7 +35,7 @@ impl Dirty {
         position == Position::End || self.appended.is_empty()
     }
 
-    /// An upper bound of the runs at offsets.
+    /// An upper bound on the number of contiguous runs among the writes at explicit offsets.
     pub fn seek_count(&self) -> usize {
         self.seek_count
     }

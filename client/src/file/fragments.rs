@@ -16,7 +16,7 @@ pub(super) struct Fragments {
 }
 
 impl Fragments {
-    /// A piece was committed at this offset.
+    /// Records that a piece was committed at this offset of a file.
     pub fn note_write(&mut self, inode: u64, offset: u64) {
         if self.writes.len() >= WINDOWS_MAX {
             self.writes.retain(|_, count| {
@@ -31,7 +31,7 @@ impl Fragments {
         }
     }
 
-    /// A read at this offset met so many pieces.
+    /// Records that a read at this offset of a file had to fetch `piece_count` pieces.
     pub fn note_read(&mut self, inode: u64, offset: u64, piece_count: usize) {
         if piece_count >= PIECES && self.due.len() < WINDOWS_MAX && !tree::inode::is_in_snapshot(inode) {
             self.due.insert((inode, offset / WINDOW * WINDOW));

@@ -24,7 +24,7 @@ use crate::trees::{Result, SendError};
 
 /// The most bytes of one read or write.
 pub const IO_LEN_MAX: usize = 16 << 20;
-/// What a write costs of the budget at least, for its bookkeeping.
+/// The least that a write is charged against the budget of dirty bytes, to cover its bookkeeping.
 const WRITE_COST_MIN: usize = 128;
 /// A waiting lock is tested again after a pause that doubles between these.
 const LOCK_PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -38,9 +38,10 @@ pub struct Handle {
     pub(super) file: Rc<OpenFile>,
     id: u64,
     streak: Cell<Streak>,
-    /// Failed batches of the file that were before the open or have been reported.
+    /// The number of the file's failed write batches that this handle need not report, because they failed before the
+    /// open or have been reported already.
     known_failures: Cell<u64>,
-    /// The same for discards of the mount's queue.
+    /// Like `known_failures`, but counts the times that the mount's write queue was discarded.
     known_discards: Cell<u64>,
     lock_losses_at_open: u64,
     is_released: Cell<bool>,
@@ -101,7 +102,7 @@ impl Handle {
         self.file.writes.committed().mode & (mode::SET_UID | mode::SET_GID) != 0
     }
 
-    /// [`Handle::write_as`] root.
+    /// Calls [`Handle::write_as`] with root as the caller.
     #[boxed(?Send)]
     pub async fn write(&self, position: Position, data: Bytes) -> Result<()> {
         self.write_as(&Caller::default(), position, data).await
@@ -114,7 +115,7 @@ impl Handle {
         if self.file.writes.may_buffer(end) { Ok(()) } else { self.flush().await }
     }
 
-    /// [`Handle::write_through_as`] root.
+    /// Calls [`Handle::write_through_as`] with root as the caller.
     #[boxed(?Send)]
     pub async fn write_through(&self, position: Position, data: Bytes) -> Result<()> {
         self.write_through_as(&Caller::default(), position, data).await
@@ -148,7 +149,8 @@ impl Handle {
         self.context.tree.queue().and_then(|queue| queue.take_unreported_loss(self.inode())).map_or(Ok(()), Err)
     }
 
-    /// `close`: the same, but under a write delegation the writes are only queued.
+    /// Implements `close`. It works like [`Handle::flush`], except that under a write delegation the writes are only
+    /// queued.
     #[boxed(?Send)]
     pub async fn publish(&self) -> Result<()> {
         let known = self.known_failures.get();
@@ -215,7 +217,7 @@ impl Handle {
         }
     }
 
-    /// A lock that stands in the way of this one. Its `pid` is 0 if another mount holds it.
+    /// Returns a lock that conflicts with `lock`, if there is one. Its `pid` is 0 if another mount holds it.
     #[boxed(?Send)]
     pub async fn test_lock(&self, lock: Lock) -> Result<Option<Lock>> {
         let _turn = self.file.locks.turn.lock().await;
@@ -319,7 +321,7 @@ impl Handle {
         Err(self.file.writes.take_unreported_failure().unwrap_or(failures.last))
     }
 
-    /// A loss of writes since the open that this handle has not reported.
+    /// The error for buffered writes that were lost since the open, if this handle has not reported it yet.
     fn pending_failure(&self) -> Option<Errno> {
         let lost =
             self.context.tree.queue().and_then(|queue| queue.loss_after(self.inode(), self.known_discards.get()));
@@ -350,7 +352,8 @@ impl Handle {
         if let Ok(budget) = Arc::clone(&context.dirty_budget).try_acquire_many_owned(len) {
             return Ok(budget);
         }
-        // Batches under way will free some. Without any, the budget is spread over files that are still gathering.
+        // Batches that are being stored will free some of the budget. If there are none, the whole budget is held by
+        // files that are still gathering writes.
         if context.uploads.available_permits() > 0 {
             self.files.send_all();
         }

@@ -19,7 +19,7 @@ pub(super) type Owner = (u64, bool);
 
 struct Reservation {
     locks: Vec<Lock>,
-    /// False while it is not known whether the leader has it.
+    /// False while it is unknown whether the leader has recorded the reservation.
     is_certain: bool,
     used_at: Instant,
 }
@@ -65,7 +65,7 @@ impl LockOwners {
         self.owners.borrow().iter().filter(|(_, used)| **used == handle).map(|(owner, _)| *owner).collect()
     }
 
-    /// Changes a lock in `session`. The caller holds the turn.
+    /// Changes a lock in `session`. The caller must hold the `turn` mutex.
     pub async fn set(
         &self,
         tree: &TreeClient,
@@ -90,7 +90,7 @@ impl LockOwners {
         result.map(drop)
     }
 
-    /// Releases all locks of an owner. The caller holds the turn.
+    /// Releases all locks of an owner. The caller must hold the `turn` mutex.
     pub async fn release(&self, tree: &TreeClient, inode: u64, (owner, is_flock): Owner) -> Result<()> {
         let Some(handle) = self.owners.borrow().get(&(owner, is_flock)).copied() else { return Ok(()) };
         let lock = Lock { owner, is_flock, kind: LockKind::Unlocked.into(), last: u64::MAX, ..Lock::default() };
@@ -102,13 +102,14 @@ impl LockOwners {
         self.reservation.borrow().as_ref().map(|reservation| reservation.used_at)
     }
 
-    /// Gives the reservation back unless it can be used. Returns the lock that stands in the way, if it can.
+    /// Tests a lock locally if the file's locks are reserved for this mount, and returns the conflicting lock, if any.
+    /// A reservation that cannot be used is given back first. The outer `None` means that there is no reservation.
     pub async fn test_if_reserved(&self, tree: &TreeClient, wanted: &SetLock) -> Result<Option<Option<Lock>>> {
         self.return_unless_usable(tree, wanted.inode).await?;
         Ok(self.reservation.borrow().as_ref().map(|own| tree::locks::conflict_among(&own.locks, &wanted.lock)))
     }
 
-    /// Turns the reservation into ordinary locks, after the queued writes. The caller holds the turn.
+    /// Turns the reservation into ordinary locks, after the queued writes. The caller must hold the `turn` mutex.
     pub async fn return_reservation(&self, tree: &TreeClient, inode: u64) -> std::result::Result<(), SendError> {
         let Some(mut locks) = self.reservation.borrow_mut().as_mut().map(|reservation| {
             reservation.is_certain = false;

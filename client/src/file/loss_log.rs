@@ -42,11 +42,11 @@ fn changed_inode(change: &Change) -> Option<u64> {
 }
 
 struct Paths {
-    /// `None` once the leader has not answered.
+    /// The client through which names are looked up. It becomes `None` once the leader has failed to answer.
     tree: Option<TreeClient>,
     /// Inodes whose names are kept when a search passes them, so that it need not be repeated for each.
     wanted: BTreeSet<u64>,
-    /// By inode; `None` if it was not found.
+    /// The name of each inode that was looked up; `None` if no name was found.
     names: BTreeMap<u64, Option<Dentry>>,
 }
 
@@ -70,7 +70,7 @@ impl Paths {
         }
     }
 
-    /// In quotes.
+    /// The path of a directory entry, in quotes.
     async fn of_name(&mut self, at: &Dentry) -> String {
         format!("\"{}/{}\"", self.of_inode(at.parent).await.trim_end_matches('/'), escaped(&at.name))
     }
@@ -117,7 +117,7 @@ impl Paths {
     }
 }
 
-/// A name cannot end its line or its quotes.
+/// Escapes a name, so that it cannot end the log line or its quotes.
 fn escaped(name: &[u8]) -> String {
     let parts =
         name.utf8_chunks().map(|part| format!("{}{}", part.valid().escape_debug(), part.invalid().escape_ascii()));

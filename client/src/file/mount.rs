@@ -47,8 +47,9 @@ impl Mount {
         Mount::register(Context::new(tree, blobs, None)).await
     }
 
-    /// The same for a gateway whose clients send their writes elsewhere when it stalls: a stall abandons the writes under way.
-    /// The caller commits each write before it answers, and runs it in [`Stalls::unless_stalled`].
+    /// Like [`Mount::start`], for a gateway whose clients resend their writes elsewhere when it stalls. A stall
+    /// abandons the writes in progress. The caller commits each write before it answers, and runs it in
+    /// [`Stalls::unless_stalled`].
     #[boxed(?Send)]
     pub async fn start_with_stalls(tree: TreeClient, blobs: Blobs, stalls: Stalls) -> Result<Mount> {
         Mount::register(Context::new(tree, blobs, Some(stalls))).await
@@ -82,7 +83,8 @@ impl Mount {
         self.unregister().await.and(finished)
     }
 
-    /// Commits all that is buffered. For queued changes, which programs take for done, it waits without a timeout.
+    /// Commits everything that is buffered. It waits for queued changes without a timeout, because applications have
+    /// been told that those are complete.
     #[boxed(?Send)]
     pub async fn finish(&self) -> Result<()> {
         if let Some(queue) = self.tree().queue() {
@@ -145,7 +147,7 @@ impl Mount {
         self.attributes_for(&Caller::default(), inode).await
     }
 
-    /// The same for a caller that may have come through an export.
+    /// Like [`Mount::attributes`], for a caller that may have come through an export.
     #[boxed(?Send)]
     pub async fn attributes_for(&self, caller: &Caller, inode: u64) -> Result<Attributes> {
         self.drain(inode).await?;
@@ -187,7 +189,7 @@ impl Mount {
     /// Opens a file or directory. The attributes are the committed ones.
     #[boxed(?Send)]
     pub async fn open(&self, inode: u64) -> Result<(Handle, Attributes)> {
-        // No quota is near.
+        // Under a write delegation no quota is close to its limit, so the leader need not be asked.
         if self.tree().cache().is_some_and(|cache| cache.is_delegated(inode)) {
             return self.open_for_reading(inode).await;
         }
@@ -200,7 +202,7 @@ impl Mount {
         Ok((handle, self.observe(view.attributes)))
     }
 
-    /// The same for a handle that will not write. It needs no quota, so the cache can answer.
+    /// Like [`Mount::open`], for a handle that will not write. It needs no quota, so the cache can answer.
     #[boxed(?Send)]
     pub async fn open_for_reading(&self, inode: u64) -> Result<(Handle, Attributes)> {
         let handle = self.handle(inode);
@@ -220,7 +222,8 @@ impl Mount {
                 fence.lock_session = truncated.and_then(|file| file.locks.session());
                 self.drain(set.inode).await?;
             }
-            // A write that came later would clear a capability, or set-id bits.
+            // Commit buffered writes first: a write that is committed later would clear a file capability or the set-id
+            // bits.
             Change::SetXattr(set) if security::NAMES.contains(&&set.name[..]) => self.drain(set.inode).await?,
             _ => {}
         }
@@ -247,7 +250,7 @@ impl Mount {
         self.open_new(caller, Change::CreateUnnamed(create)).await
     }
 
-    /// Gives a file another name, after its content.
+    /// Creates a hard link to a file, after committing the file's buffered writes.
     #[boxed(?Send)]
     pub async fn link(&self, caller: &Caller, link: Link) -> Result<Attributes> {
         Ok(self.change(caller, Change::Link(link)).await?.attributes)
@@ -259,7 +262,8 @@ impl Mount {
         self.change(caller, Change::Remove(remove)).await.map(drop)
     }
 
-    /// Moves a name, after the content under it: no crash leaves the new name without its bytes.
+    /// Renames an entry, after committing the buffered writes under it, so that no crash leaves the new name without
+    /// its bytes.
     #[boxed(?Send)]
     pub async fn rename(&self, caller: &Caller, rename: Rename) -> Result<()> {
         self.change(caller, Change::Rename(rename)).await.map(drop)
@@ -319,7 +323,8 @@ impl Mount {
         file.writes.drain().await
     }
 
-    /// Waits for a file's buffered writes, and fails if they do or if earlier ones were dropped unnoticed.
+    /// Waits for a file's buffered writes. Fails if they fail, or if earlier writes were dropped and that has not been
+    /// reported.
     async fn publish(&self, inode: u64) -> Result<()> {
         let handle = self.handle(inode);
         handle.publish().await?;

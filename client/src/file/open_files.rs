@@ -21,10 +21,12 @@ pub(super) struct OpenFile {
 
 #[derive(Default)]
 pub(super) struct OpenFiles {
-    /// A file is open while a handle holds it too, or it has writes to commit.
+    /// The open files by inode. A file counts as open while a handle also refers to it, or while it has writes to
+    /// commit.
     files: RefCell<BTreeMap<u64, Rc<OpenFile>>>,
     promise: RefCell<OrphanPromise>,
-    /// Shared by creates until their file is in `files`: it could lose its name before the outcome arrives.
+    /// Held in shared mode by each create until its file is in `files`, because the file could be unlinked before the
+    /// create's outcome arrives.
     pub creating: tokio::sync::RwLock<()>,
 }
 
@@ -54,7 +56,8 @@ impl OpenFiles {
         attributes.links > 0 || attributes.orphan > promise.upto || promise.except.contains(&attributes.inode)
     }
 
-    /// Forgets closed files and extends the promise to the orphans of a poll. Returns what to report.
+    /// Forgets closed files, and extends the promise never to reopen a closed orphan to the orphans in `poll`. Returns
+    /// the mount's row to report.
     pub async fn promise(&self, poll: Poll) -> MountRow {
         let _no_creates = if poll.orphans.is_empty() { None } else { Some(self.creating.write().await) };
         let mut files = self.files.borrow_mut();

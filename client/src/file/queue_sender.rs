@@ -29,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct QueueSender {
     context: Rc<Context>,
     cache: Rc<TreeCache>,
-    /// See `ApplyQueued::queue`.
+    /// The id of this queue, which is sent as `ApplyQueued::queue`.
     id: u64,
     batch_len_max: usize,
 }
@@ -72,8 +72,9 @@ impl QueueSender {
         }
     }
 
-    /// Present if a batch was applied in a session that has ended. Its last change is sent without its content, which apply
-    /// recognises if it has had it, and refuses otherwise.
+    /// Finds out whether a batch was applied in a session that has since ended, and returns its outcome if so. It sends
+    /// the batch's last change without its content: apply recognises a change that it has already applied, and refuses
+    /// it otherwise.
     async fn outcome_after_session(&self, batch: &[Rc<Entry>]) -> Result<Option<QueueApplied>> {
         let tree = self.context.tree.without_timeout();
         let changes = Vec::from_iter(batch.last().map(|last| QueuedChange { change: None, ..last.change.clone() }));
@@ -135,10 +136,10 @@ impl Worker for QueueSender {
                 if errno == Errno::NoSpace {
                     self.context.free_bytes.set(0);
                 }
-                // The cache shows what will never be.
+                // The cache includes changes that will never be committed, so drop it.
                 self.cache.give_up();
                 let count = if platform.injected(InjectedBug::QueueOutlivesRefusal) { 1 } else { queue.len() };
-                // Apart, because its questions wait for the changes that are queued from now on.
+                // Log in a separate task, because its name lookups wait for the changes that are queued from now on.
                 let logging = log_lost(self.context.tree.clone(), queue.discard(count, errno));
                 self.context.loss_log.set(Some(platform.tasks().spawn(logging)));
             }

@@ -18,7 +18,7 @@ use crate::blob::file_content;
 use crate::trees::Result;
 
 const BLOCK: u64 = 1 << 20;
-/// Blocks of a mount, and in front of one reader.
+/// The most read-ahead blocks for a whole mount. The next constant is the most ahead of one reader.
 const BLOCKS_MAX: usize = 128;
 const AHEAD_MAX: u64 = 4;
 /// Read-ahead begins after this many bytes in sequence.
@@ -34,7 +34,8 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// After one more read. Kernels send large reads side by side, so those may arrive slightly out of order.
+    /// Returns the streak after one more read. Kernels send large reads in parallel, so those may arrive slightly out
+    /// of order.
     pub fn after(self, version: u64, range: &Range<u64>) -> Streak {
         let len = range.end - range.start;
         let goes_on = version == self.version && self.end > 0 && range.start.abs_diff(self.end) <= 4 * len;
@@ -42,7 +43,7 @@ impl Streak {
     }
 }
 
-/// Names one content of a file.
+/// Identifies one version of a file's content.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Version {
     number: u64,

@@ -25,7 +25,8 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    /// A failure leaves a reservation for the next round.
+    /// Gives back the lock reservations of the files for which `is_due` holds. One that fails is tried again in the
+    /// next round.
     pub async fn give_back(&self, is_due: impl Fn(&OpenFile) -> bool) -> Result<(), Errno> {
         let mut result = Ok(());
         for file in self.files.with_reservation().into_iter().filter(|file| is_due(file)) {

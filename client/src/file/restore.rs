@@ -58,7 +58,8 @@ async fn copy_subtree(mount: &Mount, source: Attributes, at: Dentry) -> Result<(
         directories.extend(copy_entries(mount, source.inode, copy, &mut linked).await?);
         filled_count += 1;
     }
-    // Last, and the top one last of all: no quota hinders the copy, and no user enters it before it is whole.
+    // Set the attributes of directories last, and those of the top directory last of all. That way no quota hinders the
+    // copy, and no user can enter it before it is complete.
     for (source, copy) in directories.into_iter().rev() {
         let view = mount.tree().ask(Question::Stat(AskInode { inode: source.inode })).await?;
         let quota = view.directory.unwrap_or_default().quota;
@@ -119,7 +120,7 @@ async fn create(mount: &Mount, source: Attributes, at: Dentry) -> Result<u64> {
         create.target = mount.tree().ask(Question::Stat(AskInode { inode: source.inode })).await?.target;
     }
     let made = mount.create(&Caller::default(), create).await?;
-    // What it has inherited is not what the source had.
+    // Remove the ACLs that the new inode has inherited from its parent, since they are not those of the source.
     let default_acl = Question::Xattr(AskXattr { inode: made.inode, name: security::DEFAULT_ACL.into() });
     if made.has_acl || mode::is_directory(made.mode) && mount.tree().ask(default_acl).await.is_ok() {
         for name in [security::ACCESS_ACL, security::DEFAULT_ACL] {
@@ -148,7 +149,8 @@ async fn copy_content(mount: &Mount, from: u64, to: u64) -> Result<()> {
 async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result<()> {
     let names = mount.tree().ask(Question::XattrNames(AskInode { inode: source.inode })).await?.value;
     if source.has_acl {
-        // An ACL sets the mode, which must not apply to the group that the copy was made with.
+        // Set the owner first. Setting an ACL also sets the mode, which must not grant access to the group that the
+        // copy was created with.
         let owner =
             SetAttributes { inode: copy, uid: Some(source.uid), gid: Some(source.gid), ..SetAttributes::default() };
         mount.set_attributes(&Caller::default(), owner).await?;
@@ -158,7 +160,7 @@ async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result
         let value =
             mount.tree().ask(Question::Xattr(AskXattr { inode: source.inode, name: name.clone() })).await?.value;
         match (SetXattr { inode: copy, name, value: Some(value), must_exist: None }) {
-            // Setting the owner would clear it.
+            // Set the file capability later, because setting the owner would clear it.
             set if set.name == security::CAPABILITY => capability = Some(set),
             set => mount.set_xattr(set).await?,
         }

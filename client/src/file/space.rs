@@ -28,10 +28,12 @@ pub(super) struct PoolSpace {
 }
 
 impl Space {
-    /// `quota_left` is what the quotas above the directory leave. Holes take no space, but count towards a quota.
+    /// Computes the space that `df` shows for a directory. `quota_left` is what the quotas above the directory leave.
+    /// Holes take no space, but count towards a quota.
     pub(super) fn of(directory: Directory, pool: PoolSpace, quota_left: Option<u64>) -> Space {
         let Directory { usage, quota, .. } = directory;
-        // Copies share bytes, and holes from before feature level 17 are not counted.
+        // Cap the usage at what the pool has in use. It can be too high, because copied files share bytes and holes
+        // from before feature level 17 are not counted as holes.
         let stored_bytes =
             ((usage.bytes - usage.hole_bytes) as u64).min(pool.total_bytes.saturating_sub(pool.free_bytes));
         let used_bytes = if quota.bytes == 0 { stored_bytes } else { usage.bytes as u64 };
@@ -47,7 +49,7 @@ impl Space {
     }
 }
 
-/// Directories on one file system count once.
+/// Computes the pool's total and free space. Disks that are directories on the same file system are counted once.
 pub(super) async fn of_pool(tree: &TreeClient, policy: Redundancy) -> Result<PoolSpace> {
     let disks = tree.meta().query_within(ask::Disks, tree.timeout()).await.map_err(classify)?;
     let usable = disks.iter().filter(|disk| disk.alive && disk.row.takes_shards());

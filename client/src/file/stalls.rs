@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 /// The shortest time without a check that counts as a stall.
 const STALL: Duration = Duration::from_secs(1);
-/// Between the checks of an idle reactor.
+/// The interval between the checks of an idle reactor.
 const PERIOD: Duration = Duration::from_millis(100);
 
 /// How many stalls there have been. Work remembers it when it begins.
@@ -42,7 +42,8 @@ impl Stalls {
         Stalls(Rc::new(StallState { clock, last_check, count: Cell::default(), noticed: Notify::new() }))
     }
 
-    /// The count at the last check. It does not check itself, so inside [`Stalls::unless_stalled`] it is that work's own.
+    /// The number of stalls as of the last check. This call does not check for a new stall, so inside
+    /// [`Stalls::unless_stalled`] it returns the count that the work began with.
     pub fn count(&self) -> StallCount {
         self.0.count.get()
     }

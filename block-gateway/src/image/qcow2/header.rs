@@ -62,7 +62,7 @@ pub struct Header {
     pub is_of_changes: bool,
 }
 
-/// The header of an image of ours, with 16 bit refcounts and nothing else but its tables.
+/// Encodes the header of an image that Bixi writes. Such an image has 16-bit refcounts and no optional structures.
 pub fn encode(size: u64, cluster_bits: u32, l1: Span, refcounts: Span) -> Vec<u8> {
     let mut out = Vec::with_capacity(LEN_V3);
     out.extend_from_slice(&MAGIC);
@@ -113,7 +113,7 @@ pub fn decode(head: &[u8], file_len: u64) -> Result<Header, ImageError> {
     Ok(Header { version, size, cluster_bits, l1, backing: backing(head, cluster_bits, file_len)?, is_of_changes })
 }
 
-/// What version 3 adds.
+/// Validates the header fields that version 3 adds.
 fn check_v3(head: &[u8]) -> Result<(), ImageError> {
     need(head, LEN_V3)?;
     let bits = u64_at(head, 72);
@@ -177,7 +177,7 @@ fn backing(head: &[u8], cluster_bits: u32, file_len: u64) -> Result<Option<Span>
     within(name, file_len, what).map(Some)
 }
 
-/// The span, if it ends by `end`.
+/// Returns the span if it ends at or before `end`, and an error otherwise.
 pub fn within(span: Span, end: u64, what: &'static str) -> Result<Span, ImageError> {
     let fits = span.offset.checked_add(span.len).is_some_and(|upto| upto <= end);
     if fits { Ok(span) } else { Err(ImageError::Damaged { what, value: span.offset }) }

@@ -33,10 +33,9 @@ pub fn place(entry: u64, cluster_bits: u32, file_len: u64) -> Result<Span, Image
     Ok(Span { offset, len })
 }
 
-/// The `len` bytes of a cluster.
+/// Decompresses a cluster of `len` bytes.
 ///
-/// # Errors
-/// Not a deflate stream, or one of fewer bytes.
+/// Fails if `packed` is not a deflate stream, or if it yields fewer than `len` bytes.
 pub fn inflate(packed: &[u8], len: usize) -> Result<Vec<u8>, ImageError> {
     let mut out = vec![0; len];
     let mut state = DecompressorOxide::new();

@@ -1,4 +1,5 @@
-//! Images to and from QEMU's own tools: it checks ours, and we read its.
+//! Interoperability tests with QEMU's tools: QEMU checks the images that Bixi writes, and Bixi reads the images that
+//! QEMU writes.
 
 #![expect(clippy::disallowed_methods, reason = "the tools work on real files")]
 
@@ -52,7 +53,7 @@ impl Place {
         text
     }
 
-    /// One tool with commands that have spaces.
+    /// Runs `qemu-io` on an image. The commands are passed as separate arguments because they contain spaces.
     fn io(&self, name: &str, commands: &[&str]) {
         let mut io = Command::new("qemu-io");
         for command in commands {
@@ -90,7 +91,7 @@ impl Place {
         Ok(extents)
     }
 
-    /// QEMU finds the same bytes in an image as we do; returns what we found.
+    /// Asserts that QEMU and our reader find the same bytes in an image. Returns the extents that our reader found.
     fn is_read_alike(&self, name: &str) -> Vec<Extent> {
         let extents = self.unpacked(name, "ours.raw").unwrap_or_else(|error| panic!("{name}: {error}"));
         self.run(&format!("qemu-img compare -f raw -F qcow2 ours.raw {name}"));
@@ -272,7 +273,8 @@ fn images_of_every_version_and_cluster_are_read() {
             let extents = place.is_read_alike("theirs.qcow2");
             assert!(count(&extents, |kind| kind == Kind::Zero) >= 12 << 20, "{options}");
         }
-        // Packed: as it is, and as far as the last cluster, which is not whole.
+        // Convert the same image to a compressed one and read that too, up to its last cluster, which is only partly
+        // used.
         place.run(&format!(
             "qemu-img convert -c -O qcow2 -o {} theirs.qcow2 packed.qcow2",
             options.replace(",preallocation=metadata", "").replace(",lazy_refcounts=on", "")

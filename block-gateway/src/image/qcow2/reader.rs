@@ -33,7 +33,7 @@ enum Level {
 /// A piece of a table.
 #[derive(Default)]
 struct Window {
-    /// Of the file.
+    /// The offset of this part of the table in the image file.
     offset: u64,
     bytes: Bytes,
 }
@@ -51,7 +51,8 @@ enum TableLookup<T> {
     Need(Span),
 }
 
-/// See the module.
+/// Reads the tables of a qcow2 image step by step and yields the disk's extents. It does no IO: the caller performs the
+/// reads that it asks for.
 pub struct Reader {
     header: Header,
     file_len: u64,
@@ -98,10 +99,9 @@ impl Reader {
         self.header.backing
     }
 
-    /// The next step. A read request is repeated until it is fed.
+    /// Returns the next step. The same read request is returned again until its bytes have been fed.
     ///
-    /// # Errors
-    /// The tables are damaged; nothing more can be had.
+    /// Fails if the image's tables are damaged, after which no further extents can be read.
     pub fn step(&mut self) -> Result<ReadStep, ImageError> {
         while self.at < self.header.size {
             let extent = match self.look()? {
@@ -132,10 +132,10 @@ impl Reader {
         Ok(())
     }
 
-    /// The bytes of an extent of [`Kind::Packed`], from those of the file; at most a cluster.
+    /// Decompresses an extent of [`Kind::Packed`] from the `bytes` read from the file. The result is at most one
+    /// cluster.
     ///
-    /// # Errors
-    /// They are damaged.
+    /// Fails if the compressed data is damaged.
     ///
     /// # Panics
     /// If the extent is of another kind.
@@ -149,7 +149,8 @@ impl Reader {
         Ok(out)
     }
 
-    /// What begins at `at`, within one cluster or one unallocated L2 table.
+    /// Looks up the extent that begins at disk offset `at`. It covers at most one cluster, or the range of one
+    /// unallocated L2 table.
     fn look(&mut self) -> Result<TableLookup<Extent>, ImageError> {
         let cluster = self.cluster();
         let left = self.header.size - self.at;
@@ -182,7 +183,8 @@ impl Reader {
         Ok(TableLookup::Here(Extent { start, len: left.min(cluster - within_cluster).min(len_max), kind }))
     }
 
-    /// What an L2 entry says of its cluster from byte `within_cluster` on, and for how many bytes at most.
+    /// Decodes how an L2 entry stores its cluster from byte `within_cluster` on. Also returns the most bytes to which
+    /// that applies.
     fn classify(&self, entry: u64, within_cluster: u64) -> Result<(Kind, u64), ImageError> {
         if entry & PACKED != 0 {
             let span = packed::place(entry, self.header.cluster_bits, self.file_len)?;

@@ -125,7 +125,7 @@ pub fn ranges(draw: &mut Draw) -> (u64, Vec<TestRange>) {
     }
 }
 
-/// What a cluster of the image has to be, by the ranges that touch it.
+/// The kind of cluster that the image must have at `cluster`, given the ranges that were added.
 fn kind_of(added: &[TestRange], cluster: u64) -> &'static str {
     let from = cluster * CLUSTER;
     let upto = (cluster + 1) * CLUSTER;

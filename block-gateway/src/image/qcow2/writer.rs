@@ -43,14 +43,14 @@ impl Shape {
 const SECTOR: u64 = 512;
 
 struct PartialCluster {
-    /// Counted from the disk's first.
+    /// The number of the cluster, counted from the start of the disk.
     cluster: u64,
     /// None: nothing but zeroes so far.
     bytes: Option<BytesMut>,
 }
 
 struct Table {
-    /// Of the L1 entry.
+    /// The index of the L1 entry that points to this table.
     index: u64,
     entries: Vec<u64>,
 }
@@ -168,7 +168,7 @@ impl Writer {
         std::mem::take(&mut self.pieces)
     }
 
-    /// What is left: tables, and the header as the last.
+    /// Returns the final writes that complete the image: the remaining tables, and the header last.
     pub fn finish(mut self) -> Rest {
         let shape = self.shape;
         self.flush();
@@ -190,7 +190,7 @@ impl Writer {
         self.added = start + len;
     }
 
-    /// The cluster being filled, which becomes `cluster`.
+    /// Makes `cluster` the cluster that is being filled, and returns it.
     fn partial(&mut self, cluster: u64) -> &mut PartialCluster {
         if self.partial.as_ref().is_some_and(|partial| partial.cluster != cluster) {
             self.flush();
@@ -215,7 +215,7 @@ impl Writer {
         }
     }
 
-    /// Whole clusters of data, all of one table.
+    /// Stores whole clusters of data, which must all belong to one L2 table.
     fn store(&mut self, cluster: u64, bytes: Bytes) {
         let shape = self.shape;
         let count = bytes.len() as u64 / shape.cluster;
@@ -227,13 +227,13 @@ impl Writer {
         }
     }
 
-    /// Whole clusters of zeroes, all of one table.
+    /// Marks whole clusters as zeroes. They must all belong to one L2 table.
     fn clear(&mut self, cluster: u64, count: u64) {
         let entries = self.entries(cluster, count);
         self.table.as_mut().expect("it was just made").entries[entries].fill(ZERO);
     }
 
-    /// The place of clusters in their table, which becomes the current one.
+    /// Makes the L2 table of these clusters the current one, and returns the range of their entries in it.
     fn entries(&mut self, cluster: u64, count: u64) -> std::ops::Range<usize> {
         let shape = self.shape;
         let index = cluster / shape.entries;
@@ -284,7 +284,7 @@ impl Writer {
         let first = self.end + tables * shape.cluster;
         let table: Vec<u64> = (0..blocks).map(|block| first + block * shape.cluster).collect();
         let offset = self.append(shape.table_bytes(&table));
-        // All of them but the last are the same bytes.
+        // All refcount blocks except the last have the same contents.
         let full = Bytes::from([0, 1].repeat(shape.counts as usize));
         for block in 0..blocks {
             let counts = (total - block * shape.counts).min(shape.counts) as usize;

@@ -40,7 +40,7 @@ fn ranges_are_discarded_and_zeroed() {
     assert_eq!(disk.did()[1..], clears);
     let zeroes: Vec<usize> = (0..16).filter(|sector| disk.bytes(sector * 512, 512) == [0; 512]).collect();
     assert_eq!(zeroes, [1, 2, 5, 6, 10, 11, 12]);
-    // A discard has no flags, and neither has others.
+    // The unmap flag is not supported on a discard, and unknown flags are not supported on any request.
     assert_eq!(guest.request(kind::DISCARD, 0, &range(1, 1, 1), 0).0, status::UNSUPP);
     assert_eq!(guest.request(kind::WRITE_ZEROES, 0, &range(1, 1, 2), 0).0, status::UNSUPP);
     for bad in [range(2048, 1, 0), range(2047, 2, 0), range(u64::MAX, 1, 0), range(0, u32::MAX, 0), vec![0; 15], vec![]]
@@ -134,7 +134,8 @@ fn queues_do_not_wait_for_each_other() {
     let machine = Machine::start(&disk);
     let mut guest = Guest::new(machine.path(), 4);
     disk.hold();
-    // Four writes in one queue, then one in each other queue: nothing is done, all have come.
+    // Submit four writes to one queue and one to each other queue. All of them reach the device while none is
+    // completed.
     for (number, queue) in [0, 0, 0, 0, 1, 2, 3].into_iter().enumerate() {
         let at = DATA + 0x1000 * number as u64;
         let header = guest.header(at, kind::OUT, number as u64);
@@ -179,7 +180,7 @@ fn bytes_under_way_are_bounded() {
         guest.kick(0);
     }
     disk.wait_for(3);
-    // The thread that takes requests has looked at everything when it answers this.
+    // By the time the session's thread answers this message, it has checked all rings.
     guest.config();
     assert_eq!(disk.came(), 3);
     disk.let_through(5);

@@ -45,12 +45,12 @@ impl Disk {
         self.state.lock().unwrap()
     }
 
-    /// Nothing is done before it is let through.
+    /// Holds back all requests until `let_through` releases them.
     pub fn hold(&self) {
         self.gate.forget_permits(usize::MAX >> 4);
     }
 
-    /// So many more requests are done.
+    /// Lets `count` more requests complete.
     pub fn let_through(&self, count: usize) {
         self.gate.add_permits(count);
     }

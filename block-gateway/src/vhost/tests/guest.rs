@@ -110,7 +110,7 @@ impl Guest {
         self.frontend = connect(path).0;
         self.share();
         for index in 0..self.queues.len() {
-            // What QEMU takes for the base if the backend is gone.
+            // QEMU uses the used index as the ring's base when the backend has died.
             let used = self.used_index(index);
             self.start(index, used);
         }
@@ -231,12 +231,12 @@ impl Guest {
         queue.available = queue.available.wrapping_add(1);
         let available = queue.available;
         self.put(at + 4 + 2 * entry, &head.to_le_bytes());
-        // An interrupt for the next answer.
+        // Ask for an interrupt at the next completion.
         self.put(at + 4 + 2 * u64::from(SIZE), &seen.to_le_bytes());
         self.put(at + 2, &available.to_le_bytes());
     }
 
-    /// Kicks if the device wants to be.
+    /// Kicks the queue, unless the device has suppressed notifications.
     pub fn kick(&self, index: usize) {
         let queue = &self.queues[index];
         let event = self.word(queue.used() + 4 + 8 * u64::from(SIZE));

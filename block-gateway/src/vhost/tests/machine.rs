@@ -61,7 +61,7 @@ impl Machine {
         &self.path
     }
 
-    /// Returns what is in flight and ends.
+    /// Stops the server cleanly, after it has completed the requests in flight.
     pub fn stop(self) {
         assert!(self.end.send(Shutdown::Stop).is_ok());
         self.thread.join().unwrap();
@@ -71,7 +71,7 @@ impl Machine {
     pub fn die(self) -> PathBuf {
         assert!(self.end.send(Shutdown::Death).is_ok());
         self.thread.join().unwrap();
-        // The session's thread ends by itself: its socket file is the last that it leaves.
+        // The session's thread ends by itself, and removing its socket file is the last thing that it does.
         while self.path.exists() {
             std::thread::yield_now();
         }

@@ -1,4 +1,5 @@
-//! What a hostile driver writes: a status that says so, or a queue that stands still, and nothing else.
+//! Malformed requests from a hostile driver. Each must lead to an error status or a stopped queue, and to nothing
+//! worse.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
@@ -65,7 +66,7 @@ fn requests_that_make_no_sense_are_errors() {
     for (name, pieces) in bad {
         assert_eq!(status_of(&mut guest, &pieces), status::IOERR, "{name}");
     }
-    // The device has the bytes, the guest has no room for them.
+    // The range is valid on the device, but the guest's buffer for the data is not.
     let start = guest.header(DATA, kind::IN, 0);
     assert_eq!(status_of(&mut guest, &[start, takes(NEAR_LEN - 256, 512), end]), status::IOERR);
     assert!(disk.did().iter().all(|did| *did == super::disk::Did::Read(0)));
@@ -73,7 +74,8 @@ fn requests_that_make_no_sense_are_errors() {
     machine.stop();
 }
 
-/// The queue stands still, others go on, and it works again when the driver has reset it.
+/// Asserts that after `spoil` the queue stops, the other queues keep working, and the queue works again once the driver
+/// has reset it.
 fn breaks(name: &str, spoil: impl FnOnce(&mut Guest)) {
     let disk = Disk::new(1 << 20);
     let machine = Machine::start(&disk);
@@ -142,7 +144,7 @@ fn a_circle_of_nothing_is_not_followed_as_long_as_its_table_is() {
     // A table that says it has 2^28 descriptors, the first of which is empty and followed by itself.
     put(0, 1024, !15, 4).unwrap();
     put(1024, 0, 0, 1).unwrap();
-    // All of them together take less time than one to the table's end would.
+    // All these walks together take less time than a single walk to the end of the table would.
     for _ in 0..1000 {
         assert_eq!(walk(&memory, 0, 16, 0), Err(Broken::Endless));
     }
@@ -187,7 +189,7 @@ fn half_a_message_and_unread_replies_hold_the_socket_for_seconds() {
     let mut guest = Guest::new(machine.path(), 1);
     assert_eq!(guest.request(kind::OUT, 0, &[7; 512], 0).0, status::OK);
     drop(guest);
-    // Nor does it keep the server from ending.
+    // A half-sent message does not keep the server from stopping either.
     let mut half = connect();
     half.write_all(&get_features[..5]).unwrap();
     machine.stop();
@@ -218,7 +220,7 @@ fn memory_in_more_pieces_than_there_are_slots_is_refused() {
         mmap_offset: 0,
         mmap_handle: piece.as_raw_fd(),
     };
-    // Two are there.
+    // The guest already has two memory regions.
     for number in 2..slots {
         guest.frontend.add_mem_region(&region(number)).unwrap();
     }
@@ -286,7 +288,7 @@ proptest! {
     }
 }
 
-/// Descriptors that make sense more often than chance would have it.
+/// Generates descriptors that are valid more often than purely random ones would be.
 fn descriptor() -> impl Strategy<Value = GuestBuffer> {
     let address = prop_oneof![0..8192u64, Just(4096), Just(256), any::<u64>()];
     let len = prop_oneof![0..1024u32, Just(16), Just(512), Just(1), Just(256), any::<u32>()];

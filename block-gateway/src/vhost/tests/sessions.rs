@@ -109,7 +109,8 @@ fn a_ring_stops_when_everything_is_answered() {
     (1..=2).for_each(|number| _ = offer_write(&mut guest, number));
     guest.kick(0);
     disk.wait_for(2);
-    // Not let through before the frontend asks, if the threads run so; the answer is the same.
+    // Depending on thread timing, the requests may still be held when the frontend asks. Its answer is the same either
+    // way.
     disk.let_through(2);
     assert_eq!(guest.frontend.get_vring_base(0).unwrap(), 2);
     assert_eq!(guest.used_index(0), 2);
@@ -152,7 +153,7 @@ fn a_guest_hears_of_another_size() {
     assert!(readable(&channel));
     let mut message = [0; 12];
     channel.read_exact(&mut message).unwrap();
-    // Request 2, version 1, nothing behind it.
+    // The message header has request type 2 (configuration change), version 1 and no payload.
     assert_eq!(message, [2u32, 1, 0].map(u32::to_ne_bytes).concat()[..]);
     assert_eq!(capacity(&mut guest), 4096);
     assert_eq!(guest.request(kind::OUT, 4095, &[7; 512], 0).0, status::OK);

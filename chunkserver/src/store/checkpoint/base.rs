@@ -29,12 +29,12 @@ pub struct BaseWriter {
     file: Rc<File>,
     store: StoreId,
     generation: u64,
-    /// Bytes in the file; `unwritten` follows them.
+    /// The number of bytes already written to the file. The buffer `unwritten` follows them.
     written: u64,
     unwritten: Vec<u8>,
     page: BasePage,
     pages: Vec<FileRange>,
-    /// On the base that lists are copied from.
+    /// A read window on the older base, from which record lists are copied.
     source: Option<FileWindow>,
 }
 

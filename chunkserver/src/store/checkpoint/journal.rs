@@ -25,7 +25,7 @@ use crate::store::data_files::DataFiles;
 /// How often a read of mark, base or journal may fail before they count as damaged.
 pub const READ_TRIES: u32 = 3;
 
-/// One caller at a time may change it.
+/// The open journal file of a store. Only one caller at a time may change it.
 pub struct Journal {
     disk: Disk,
     file: Rc<File>,
@@ -36,7 +36,7 @@ pub struct Journal {
     records: Cell<u64>,
     /// Whether the mark is known to count all records.
     is_marked: Cell<bool>,
-    /// Further data files that the mark is known to count.
+    /// How many data files beyond the first the on-disk mark is known to count.
     marked_files: Cell<u32>,
     /// Where the next record begins.
     end: Cell<u64>,
@@ -79,7 +79,8 @@ impl Journal {
         self.first_record_bytes.get()
     }
 
-    /// A window for [`Journal::read_next`]. What it shows is flushed: a killed process may not have got that far.
+    /// Returns a read window for [`Journal::read_next`]. The file is flushed first, because a killed process may have
+    /// written records without flushing them.
     pub async fn window(&self) -> Result<FileWindow, DiskError> {
         self.file.flush().await?;
         Ok(FileWindow::sequential(&self.file))
@@ -115,7 +116,8 @@ impl Journal {
         let block = padded(&mark.encode(self.store));
         self.disk.at_any_rate(BLOCK as u64, async || data.write_durable_at(0, vec![block.clone()]).await).await?;
         if self.records() == 1 {
-            // If the mark is damaged one day, a start must not find an outdated checkpoint to fall back on.
+            // Remove the single-file checkpoint, so that a start with a damaged mark cannot fall back on an outdated
+            // checkpoint.
             match self.disk.remove(CHECKPOINT).await {
                 Ok(()) | Err(DiskError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
@@ -126,7 +128,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Whether a start would miss each of the data files.
+    /// Whether the mark counts all data files, so that a start would notice if any of them were missing.
     pub fn counts_all_files(&self, data: &DataFiles) -> bool {
         self.marked_files.get() == data.further_count()
     }
@@ -154,8 +156,8 @@ impl Journal {
     }
 }
 
-/// The inner error says why the first block of the data is no mark. A bad sector there counts as damage, since a store
-/// can do without its mark and writes it anew.
+/// Reads the journal mark from the first block of the data. The inner error says why that block is not a valid mark. An
+/// unreadable sector counts as such damage, since a store can start without its mark and writes it again.
 pub async fn read_mark(data: &DataFiles, store: StoreId) -> Result<Result<JournalMark, CodecError>, DiskError> {
     let mut tries = 1;
     loop {

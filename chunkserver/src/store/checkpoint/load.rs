@@ -41,7 +41,8 @@ pub struct StartingPoint {
 /// Where a starting point comes from.
 #[derive(Default)]
 pub enum Source {
-    /// A single file, a damaged one, or none. Any slot outside `unverified` may have been taken.
+    /// The store has a single-file checkpoint, a damaged one, or none. Any slot outside `unverified` may have been
+    /// allocated since.
     #[default]
     SingleFile,
     Journal {
@@ -78,7 +79,8 @@ impl Loader<'_> {
         mark: Result<JournalMark, CodecError>,
     ) -> Result<StartingPoint, DiskError> {
         let has_generations = names.iter().any(|name| generation_of(name).is_some());
-        // The single file goes before the store relies on a journal, so without a mark it is current if it is there.
+        // The single-file checkpoint is removed before the store relies on a journal. So if it exists and there is no
+        // valid mark, it is current.
         if mark.is_err() && (!has_generations || names.iter().any(|name| name == CHECKPOINT)) {
             return self.load_single_file().await;
         }

@@ -52,8 +52,8 @@ impl Store {
         Ok(())
     }
 
-    /// Lets the store write what `level` knows. The directory's identity must have that level already, so that older
-    /// programs refuse it. The first base is written in the background.
+    /// Allows the store to write the formats of feature level `level`. The directory's identity file must have that
+    /// level already, so that older programs refuse the directory. The first base is written in the background.
     pub fn raise_level(&self, level: u64) {
         if level < level::STORE_JOURNAL || self.0.checkpoints.allows_journal.replace(true) {
             return;
@@ -65,14 +65,14 @@ impl Store {
         }
     }
 
-    /// Returns when a start would know of all deletions so far. With a journal it does not read the tombstones of
-    /// sealed shards.
+    /// Returns when all deletions so far would be known after a restart. This is needed because a start from a journal
+    /// does not read the tombstones of sealed shards.
     pub(super) async fn journal_deletions(&self) -> Result<(), StoreError> {
         let checkpoints = &self.0.checkpoints;
         if !checkpoints.allows_journal.get() {
             return Ok(());
         }
-        // The first base may just be coming into force without them.
+        // Wait for the writer: the first base may be taking effect at this moment without these deletions.
         drop(checkpoints.writing.lock().await);
         if checkpoints.journal().is_none() || self.0.state.borrow().shards.changes().is_empty() {
             return Ok(());
@@ -89,7 +89,8 @@ impl Store {
         }
     }
 
-    /// Names further slots in the background once a batch of them is taken, so that appends need not wait for that.
+    /// Has the journal name (announce for use) more slots in the background once a batch of them is taken, so that
+    /// appends need not wait for it.
     pub(super) fn name_slots_if_due(&self) {
         let is_due = self.0.state.borrow_mut().slots.finish_batch(self.0.config.batch_slots());
         if is_due && self.0.checkpoints.journal().is_some() {
@@ -104,7 +105,7 @@ impl Store {
     }
 
     async fn append_to_journal(&self, journal: &Journal) -> Result<(), DiskError> {
-        // A start takes more than one record beyond the mark for damage.
+        // Update the mark first, because a start treats more than one record beyond the mark as damage.
         journal.mark(&self.0.data).await?;
         let (record, covered) = self.next_record();
         journal.append(&record).await?;

@@ -99,7 +99,7 @@ impl Store {
         let in_force = journal.map(|journal| journal.generation);
         let names = self.0.disk.list().await?;
         if in_force.is_none() && !names.iter().any(|name| name == CHECKPOINT) {
-            // They may be all that tells the next start that its checkpoint is lost.
+            // Keep the files: they may be the only sign for the next start that its checkpoint is lost.
             return Ok(());
         }
         for name in names {
@@ -121,7 +121,8 @@ impl Store {
         Ok(())
     }
 
-    /// About what the next base takes beside the one in force. Client data leaves that much free.
+    /// Estimates the space that the next base needs in addition to the current one. Client writes must leave that much
+    /// free.
     pub(in crate::store) fn next_base_bytes(&self) -> u64 {
         match self.0.checkpoints.journal() {
             Some(journal) => journal.base_bytes + journal.len_bytes(),
@@ -163,7 +164,8 @@ impl Store {
         Ok(())
     }
 
-    /// Above that of every file, and of the mark: a mark that has outlived its files must not fit new ones.
+    /// Returns a generation number above that of every file and of the mark. A mark that has outlived its files must
+    /// not match new files.
     async fn unused_generation(&self) -> Result<u64, DiskError> {
         let names = self.0.disk.list().await?;
         let marked = read_mark(&self.0.data, self.0.id).await?.ok().map(|mark| mark.generation);
@@ -200,7 +202,8 @@ impl Store {
         journal.append(&JournalRecord { base_pages: base.pages.clone(), ..record }).await?;
         self.allocate_ahead(&journal).await;
         self.0.platform.cover("store's new base is not in force yet");
-        // A mark whose write fails may be on the disk all the same, so there is no way back from here.
+        // Even if the write of the mark fails, the mark may have reached the disk, so the store cannot return to the
+        // old journal from here on.
         self.0.checkpoints.set_journal(Rc::clone(&journal));
         journal.mark(&self.0.data).await?;
         self.checkpointed(covered);

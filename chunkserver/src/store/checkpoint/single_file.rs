@@ -42,7 +42,8 @@ impl Store {
         let bytes = self.0.platform.blocking_pool().run(encode).await;
         self.0.disk.write_file(CHECKPOINT, &bytes).await?;
         self.checkpointed(covered);
-        // An attempt at the first base may have restricted them.
+        // A failed attempt to write the first base may have restricted which slots can be taken, so allow all of them
+        // again.
         self.0.state.borrow_mut().slots.allow_all();
         Ok(())
     }

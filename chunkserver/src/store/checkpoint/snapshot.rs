@@ -1,6 +1,6 @@
-//! What a record of the journal says, taken from the store at one moment, and what follows once it is durable.
+//! Builds a journal record from the store's state at one moment, and updates the store once that record is durable.
 //!
-//! Taking it forgets nothing, so a record that fails is covered by the next.
+//! Building a record clears no pending state, so if its write fails, the next record covers the same changes.
 
 use platform::injected::InjectedBug;
 use proto::disk::packed::RecordList;
@@ -12,7 +12,7 @@ use crate::store::shards::sealed::ListLocation;
 use crate::store::shards::{Change, Shards};
 use crate::store::{ShardTable, Store};
 
-/// How much of the store's pending state a checkpoint has.
+/// The part of the store's pending changes that a checkpoint includes.
 pub(super) struct Covered {
     changes: usize,
     pending_free: usize,
@@ -53,7 +53,7 @@ impl Store {
         (record, covered)
     }
 
-    /// The checkpoint is durable.
+    /// Updates the store's state after the checkpoint that includes `covered` has become durable.
     pub(super) fn checkpointed(&self, covered: Covered) {
         let state = &mut *self.0.state.borrow_mut();
         state.shards.checkpointed(covered.changes);

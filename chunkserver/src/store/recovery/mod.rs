@@ -91,7 +91,8 @@ impl Store {
             scrub: Cell::default(),
             scrubbed: Cell::new(start.scrubbed),
         }));
-        // Free slots may be taken at once, so what was just found must not depend on them.
+        // Free slots may be reused as soon as the store is open, so first write a checkpoint that makes the recovered
+        // state independent of their contents.
         store.first_checkpoint(start.source).await?;
         // The checkpoint now records the effect of the orphans. Erase them so that the next start does not find them
         // again.
@@ -106,7 +107,8 @@ impl Store {
     }
 
     async fn first_checkpoint(&self, source: Source) -> Result<(), StoreError> {
-        // A store that has had a journal is at that level, whatever its caller knows.
+        // A store that has ever had a journal is at the feature level of journals, whatever level the caller has
+        // passed.
         let has_had_journal = !matches!(source, Source::SingleFile);
         self.raise_level(if has_had_journal { level::STORE_JOURNAL } else { self.0.config.feature_level });
         match source {

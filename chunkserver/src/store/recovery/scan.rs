@@ -48,12 +48,12 @@ struct Adopted {
 /// The slots that one shard has taken after the checkpoint.
 struct AdoptedSlots {
     key: ShardKey,
-    /// That of one of their first records.
+    /// The epoch in the first record of one of these slots.
     epoch: Epoch,
     slots: Vec<Adopted>,
 }
 
-/// What the first blocks of the slots say.
+/// What recovery has found in the first record of each slot that it read.
 struct FirstRecords {
     adopted: BTreeMap<PlacementId, AdoptedSlots>,
     next_sequence: u64,
@@ -139,7 +139,8 @@ async fn first_records(
             Ok(header) if header.slot_sequence >= sequence_min => {
                 found.add(slot, &header, RecordHeader::decode(&block, reader.store).is_err());
             }
-            // A slot that was given back begins with its last owner's record, one that was never taken with zeros.
+            // A slot that was freed begins with a record of the shard that last used it, and a slot that was never used
+            // begins with zeros.
             Ok(_) => {}
             Err(_) if block.iter().all(|byte| *byte == 0) => {}
             Err(_) => found.orphans.push(slot),

@@ -47,7 +47,8 @@ pub async fn records_of(reader: &SlotReader<'_>, sealed: Shard) -> Result<Vec<Re
     let mut tail =
         Tail { shard: &mut shard, len: 0, mark: 0, found: Vec::new(), bad: false, rot: 0, cut_at_rot: false };
     scan(reader, &mut tail).await?;
-    // The seal has moved them, unless its record is damaged. Every read checks its payload, so none is checked here.
+    // If the scan found the seal, the records are already in `shard.records`. If the seal record is damaged, they are
+    // still in `found`. No payload is verified here, because every read verifies its own.
     let found = tail.found;
     Ok(shard.records.into_iter().chain(found).filter(|record| record.offset < len).collect())
 }

@@ -1,4 +1,4 @@
-//! What a start makes of torn, rotten and missing records.
+//! Tests of how recovery handles torn, corrupt and missing records.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::store::tests::{append, open, pattern, simulated, target};
 
 const SLOT: u64 = 1 << 20;
 
-/// What a shard of three slots answers to a fence after the byte `at` of slot 1 has rotted at a
-/// moment when no checkpoint names it: (length, cut).
+/// Corrupts byte `at` of slot 1 of a shard with three slots, while no checkpoint includes that slot. Returns the
+/// shard's reply to a fence afterwards, as (length, cut).
 fn fenced_after_rot(at: u64) -> (u64, bool) {
     fenced_after_rot_in(1, at)
 }
@@ -46,7 +46,7 @@ fn shard_whose_middle_slot_is_missing_is_cut_there() {
         assert!(cut, "rot at {at} of the slot's first block");
         assert!(len < SLOT, "rot at {at}: {len} bytes without slot 1");
     }
-    // Rot of a payload below a later mark cuts nothing; the read reports it.
+    // A corrupt payload below a later record's durable mark does not shorten the shard. The read reports it instead.
     assert_eq!(fenced_after_rot(4096 + 77), (2_500_000, false));
 }
 
@@ -231,7 +231,7 @@ fn abandoned_slot_of_a_checkpoint_gives_way_to_the_later_one() {
             platform::tasks::yield_now().await;
         }
         sim.fault(DiskFault::Healthy);
-        // Names slot 1, which holds nothing durable and never will.
+        // This checkpoint lists slot 1, which holds nothing durable and never will.
         store.checkpoint().await.expect("checkpoint");
         second.await.expect("task").expect_err("the disk failed");
         store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");

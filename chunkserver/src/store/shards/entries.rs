@@ -10,7 +10,7 @@ use types::ids::Epoch;
 use crate::store::shard::{Shard, ShardKey};
 
 impl Shard {
-    /// For the single checkpoint file.
+    /// Describes the shard as an entry of the single-file checkpoint.
     pub(in crate::store) fn entry(&self) -> ShardEntry {
         let (tail_slot, tail) = self.durable_tail;
         let triple = |record: &RecordRef| [record.offset, record.position, u64::from(record.len)];
@@ -40,7 +40,7 @@ impl Shard {
         shard
     }
 
-    /// For the journal.
+    /// Describes the shard as a summary for the journal.
     pub(in crate::store) fn summary(&self) -> ShardSummary {
         let (tail_slot, tail) = self.durable_tail;
         ShardSummary {
@@ -56,7 +56,7 @@ impl Shard {
         }
     }
 
-    /// The shard has no records yet.
+    /// Rebuilds a shard from its summary in the journal. The result has no records yet.
     pub(in crate::store) fn from_summary(summary: &ShardSummary) -> Result<Shard, CodecError> {
         let ShardSummary { name, epoch, len, sealed, cut, tail, tail_slot, broken, .. } = *summary;
         if !tail.is_multiple_of(BLOCK as u64) {

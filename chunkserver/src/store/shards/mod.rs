@@ -22,7 +22,7 @@ pub enum Change {
     Deleted(PlacementId),
 }
 
-/// A shard of either kind.
+/// A read-only view of a shard, whether open or sealed.
 #[derive(Clone, Copy)]
 pub struct ShardView {
     pub key: ShardKey,
@@ -36,7 +36,7 @@ pub struct Shards {
     sealed: BTreeMap<PlacementId, Box<SealedShard>>,
     by_chunk: BTreeSet<(ChunkId, PlacementId)>,
     sealed_bytes: u64,
-    /// What no checkpoint has yet, oldest first.
+    /// The changes that no checkpoint includes yet, oldest first.
     changes: Vec<Change>,
     /// While a base is written: all changes since its beginning.
     changes_beside_base: Option<Vec<Change>>,
@@ -153,7 +153,7 @@ impl Shards {
         &self.changes
     }
 
-    /// A durable checkpoint has the oldest `count` changes.
+    /// Forgets the oldest `count` changes, once a checkpoint that includes them is durable.
     pub fn checkpointed(&mut self, count: usize) {
         self.changes = self.changes.split_off(count);
     }

@@ -27,7 +27,7 @@ pub struct SealedShard {
 /// Where the record list of a sealed shard is.
 #[derive(Clone)]
 pub enum ListLocation {
-    /// No base has it yet.
+    /// The list is in memory, because no base includes it yet.
     Memory(RecordList),
     Base {
         file: Rc<File>,
@@ -50,8 +50,7 @@ impl SealedShard {
         }
     }
 
-    /// # Errors
-    /// The list of slots is malformed.
+    /// Rebuilds a sealed shard from its summary in a checkpoint. Fails if the summary's list of slots is malformed.
     pub fn from_summary(summary: &ShardSummary, list: ListLocation) -> Result<SealedShard, CodecError> {
         Ok(SealedShard {
             key: ShardKey::of(summary.name),

@@ -39,7 +39,8 @@ pub struct Slots {
 /// The slots that a record of the journal names.
 pub struct SlotNaming {
     pub all: Vec<u64>,
-    /// Those that may be taken only when the record is durable: pass them to [`Slots::add_named`] then.
+    /// The newly named slots, which may be taken only once the record is durable. Pass them to [`Slots::add_named`] at
+    /// that point.
     pub new: Vec<u64>,
 }
 
@@ -108,7 +109,7 @@ impl Slots {
         self.named.first_of(&self.free).or_else(|| if self.count() < count_max { unwritten() } else { None })
     }
 
-    /// Whether [`Slots::take`] would fail only because the journal has to name more slots first.
+    /// Whether [`Slots::take`] would fail only because the journal first has to name (announce for use) more slots.
     pub fn lacks_names(&self, count_max: u64) -> bool {
         let has_unwritten = self.count() < count_max && self.growth_max() > 0;
         (self.free.count() > 0 || has_unwritten) && self.next_to_take(count_max).is_none()
@@ -137,7 +138,8 @@ impl Slots {
         all.extend(named.prefer(&self.punched).chain(self.new_slots()).take(most));
         all.extend(self.pending_free.iter().take(most));
         let is_listed = |slot: u64| [&self.free, &self.partial, &self.punched].iter().any(|set| set.contains(slot));
-        // These are being prewritten or punched.
+        // Also keep the named slots that are in no free list at the moment because they are being prewritten or
+        // punched.
         all.extend(named.iter().filter(|slot| *slot < self.count && !is_listed(*slot)));
         all.retain(|slot| !self.unwritable.contains(slot));
         self.batch_began = self.next_sequence;
@@ -153,7 +155,8 @@ impl Slots {
         self.named = NamedSlots::default();
     }
 
-    /// Begins the next batch if `batch_slots` were taken in this one, and says so.
+    /// Begins the next batch of named slots if `batch_slots` slots were taken in the current one. Returns whether it
+    /// did.
     pub fn finish_batch(&mut self, batch_slots: u64) -> bool {
         let is_taken = self.next_sequence - self.batch_began >= batch_slots;
         if is_taken {
@@ -178,7 +181,7 @@ impl Slots {
         self.unwritable.clone().next()
     }
 
-    /// How many more slots could take space, however much of it the file system has.
+    /// The most additional slots that could come to occupy space, regardless of how much the file system has free.
     pub fn growth_max(&self) -> u64 {
         let Range { start, end } = self.new_slots();
         (end - start).saturating_add(self.partial.count() + self.punched.count())
@@ -188,7 +191,7 @@ impl Slots {
         self.count..if self.unwritable.contains(&self.count) { self.count } else { u64::MAX }
     }
 
-    /// The number behind that of the last slot.
+    /// One more than the number of the last slot.
     pub fn end(&self) -> u64 {
         self.count
     }
@@ -200,7 +203,7 @@ impl Slots {
         }
     }
 
-    /// Nothing more is written to a slot that is taken.
+    /// Records that nothing more will be written to a slot that is in use.
     pub fn filled(&mut self, slot: u64) {
         self.filling.remove(&slot);
     }

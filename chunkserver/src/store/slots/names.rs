@@ -46,8 +46,8 @@ impl NamedSlots {
         }
     }
 
-    /// A record that names `slots` is about to be written. A crash may leave it or the one before as the last, so only
-    /// slots that both name stay usable. Returns the others of `slots`.
+    /// Called before a journal record that names `slots` is written. After a crash either this record or the previous
+    /// one may be the last, so only the slots that both name stay usable. Returns the rest of `slots`.
     pub(super) fn narrow_to(&mut self, slots: &BTreeSet<u64>) -> Vec<u64> {
         let (both, new): (Vec<u64>, Vec<u64>) = slots.iter().partition(|slot| self.allows(**slot));
         self.usable = Some(both.into_iter().collect());

@@ -1,4 +1,4 @@
-//! Promises of the slot allocator.
+//! Tests of the slot allocator's guarantees.
 
 use super::{SlotSet, Slots, Written};
 
@@ -79,7 +79,7 @@ fn what_takes_no_space_is_known_after_a_restart() {
     let written = |slot: u64| Written::of(&ranges, slot * 10, (slot + 1) * 10);
     let mut slots = Slots::recovered(6, &SlotSet::from_iter([2]), 1, written);
     assert_eq!((slots.free_count(), slots.written_count(), slots.count()), (3, 2, 3));
-    // There is space for one more than is taken.
+    // The file system has space for one more slot than is in use.
     let taken: Vec<u64> = std::iter::from_fn(|| slots.take(4)).map(|(slot, _)| slot).collect();
     assert_eq!(taken, [0, 4, 3]);
     slots.give_back([2]);

@@ -26,7 +26,7 @@ async fn open(platform: &Platform, feature_level: u64) -> Store {
     Store::open(platform.clone(), disk, StoreId(77), config).await.expect("a store opens, whatever bit is flipped")
 }
 
-/// Sealed and in the checkpoint; sealed since; open; deleted; fenced.
+/// The placements of the test's shards. In order: sealed before the checkpoint, sealed after it, open, deleted, fenced.
 const OLD: u64 = 1;
 const SEALED: u64 = 2;
 const OPEN: u64 = 3;
@@ -56,7 +56,8 @@ async fn build(platform: &Platform, feature_level: u64) -> Acked {
     let store = open(platform, feature_level).await;
     let has_journal = feature_level >= level::STORE_JOURNAL;
     if has_journal {
-        // A deletion is a checkpoint then. Later it would leave the start no named slots to find the others in.
+        // With a journal, a deletion writes a checkpoint, so do it first. Done later, it would leave the other shards
+        // checkpointed, and recovery would not have to find them in the named slots.
         write_and_delete(platform, &store).await;
     }
     for (placement, lens) in [(OLD, &[100usize, 5000][..]), (SEALED, &[7000, 50])] {
@@ -177,7 +178,7 @@ fn flip_bits(feature_level: u64) {
         for (file, len) in sim.files().into_iter().filter(|(file, _)| !has_journal || file == DATA) {
             assert!(len <= 128 << 10, "{file} has {len} bytes");
             for offset in 0..len {
-                // A sample of the unused bytes is enough the second time.
+                // In the second run, with a journal, flipping a sample of the unused bytes is enough.
                 if has_journal && free[offset as usize] && !offset.is_multiple_of(61) {
                     continue;
                 }

@@ -122,7 +122,7 @@ fn acked_bytes_survive_a_crash_and_are_read_back() {
         let bytes = store.read(target(1), 4000, 700_000).await.expect("read");
         assert_eq!(&bytes[..], &all[4000..704_000]);
         assert!(matches!(store.read(target(1), offset - 1, 2).await, Err(StoreError::Beyond { .. })));
-        // It goes on where it stopped.
+        // After the restart, appends continue at the old length.
         append(&platform, &store, 1, 1, offset, b"more").await.expect("append after restart");
     });
 }
@@ -279,14 +279,14 @@ fn full_store_can_be_fenced_sealed_and_compacted() {
         let disk = platform.open_disk(Path::new("/d")).expect("disk");
         let small = StoreConfig { capacity_bytes: 4 << 20, ..config() };
         let store = Store::open(platform.clone(), disk, StoreId(77), small).await.expect("store");
-        // Each takes a slot to its last block; the first slot is a block shorter.
+        // Each append fills a slot up to its last block. The first slot is one block shorter than the others.
         let mut len = 0;
         for step in [1_040_000, 1_044_000, 1_044_000, 1_044_000] {
             len = append(&platform, &store, 1, 1, len, &pattern(1, step)).await.expect("append");
         }
         assert!(matches!(append(&platform, &store, 1, 1, len, b"more").await, Err(StoreError::Full)));
         assert!(matches!(append(&platform, &store, 2, 1, 0, b"other").await, Err(StoreError::Full)));
-        // A refusal for lack of room takes nothing from what was acked.
+        // An append that is refused for lack of space does not affect the bytes that were acknowledged.
         let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
         assert_eq!((state.len, state.cut), (len, false));
         store.seal(target(1), Epoch(2), len, RequestId(1)).await.expect("seal");
@@ -351,7 +351,8 @@ fn compactions_that_run_together_leave_half_of_the_reserve() {
             moved(placement, 0, PIECE).await.expect("room");
         }
         disk.make_room(1 << 30).await.expect("the reserve is given up");
-        // The simulated disk counts a file's length, so writes below the last slot take no room from it. The test sets it.
+        // The simulated disk counts a file's length, so writes below the last slot use up no space on it. The test
+        // therefore sets the free space by hand.
         let leave = |bytes: u64| faults.disk_fault("n", "/d", DiskFault::RoomFor(bytes));
 
         leave(kept / 2 + 5 * PIECE as u64 / 2);
