@@ -23,7 +23,7 @@ pub enum KmsError {
     /// The key never existed or was deleted.
     #[error("the key does not exist")]
     NotFound,
-    /// An operator can enable it again.
+    /// The key is disabled. An operator can enable it again.
     #[error("the key is disabled")]
     Disabled,
     /// The wrapped key was changed, or belongs to another object.
@@ -40,7 +40,7 @@ pub struct KeyUse<'a> {
     pub name: &'a str,
     /// The id of the object's bucket.
     pub bucket: u64,
-    /// A wrapped key must open only with the same bytes.
+    /// The encryption context. A wrapped key can be unwrapped only with the same context bytes.
     pub context: &'a [u8],
 }
 
@@ -69,8 +69,8 @@ impl ClusterKms {
 
     /// Creates, changes or deletes a key.
     ///
-    /// # Errors
-    /// The refusals `Malformed` (the name), `Exists`, `NoKmsKey` and `KmsKeyState`.
+    /// The command is refused with `Malformed` for an invalid name, `Exists` if the name is taken, `NoKmsKey` if there
+    /// is no such key, and `KmsKeyState` if the key's state does not allow the action.
     #[boxed(?Send)]
     pub async fn change(&self, name: &str, action: KmsAction) -> Result<(), MetaError> {
         let mut change = ChangeKmsKey { name: name.to_owned(), action: action.into(), ..ChangeKmsKey::default() };

@@ -15,10 +15,11 @@ use proto::tree::query::Question;
 use crate::tree_cache::TreeCache;
 use crate::trees::{Result, TreeClient};
 
-/// After a refusal: a cluster below feature level 16 grants no leases.
+/// The pause after the leader has refused a lease. For example, a cluster below feature level 16 grants no leases.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Returning a file's locks may wait for a command, and that for another mount. Until it is done, the reservation excludes others.
+/// How long to wait for a file's locks to be returned. That may wait for a command, which in turn may wait for another
+/// mount. Until it is done, the lock reservation keeps other mounts out.
 const LOCK_RETURN_WAIT: Duration = Duration::from_secs(1);
 
 /// What a mount holds under delegations besides its queue.
@@ -72,7 +73,8 @@ impl LeaseRenewer {
         let ack = AcknowledgeRecalls { lease: renewal.lease, after: request.received, upto: renewal.upto };
         let recalling = self.cache.downstream().map(|downstream| downstream.recall(renewal.recalled_units));
         let tree = self.tree.clone();
-        // The kernel may take a second, during which the lease must be renewed.
+        // Use a separate task: the kernel may need a second to drop its copies, and the lease must be renewed
+        // meanwhile.
         self.tree.meta().platform().tasks().spawn(async move {
             if let Some(recalling) = recalling {
                 recalling.await;
@@ -82,7 +84,8 @@ impl LeaseRenewer {
         Ok(())
     }
 
-    /// It waits for the changes that are queued by now, and not for later ones, so two mounts cannot wait for each other.
+    /// Acknowledges revocations once the changes that are queued at this moment are committed. It does not wait for
+    /// later changes, so two mounts cannot wait for each other.
     fn acknowledge_when_committed(&self, ack: AcknowledgeRevocations) {
         let tree = self.tree.clone();
         let cache = Rc::clone(&self.cache);
@@ -124,7 +127,8 @@ impl Worker for LeaseRenewer {
     }
 }
 
-/// Gives the lease back, so that no change waits for it. Its renewer has been stopped, and nothing downstream is left.
+/// Gives the lease back, so that no change has to wait for it to expire. The caller has stopped the renewer, and the
+/// kernel holds no cached copies any more.
 #[boxed(?Send)]
 pub(crate) async fn end_lease(tree: &TreeClient) {
     if let Some(lease) = tree.cache().map(|cache| cache.give_up()).filter(|lease| *lease != 0) {
@@ -132,7 +136,7 @@ pub(crate) async fn end_lease(tree: &TreeClient) {
     }
 }
 
-/// Says something that only saves the leader from waiting for the lease to expire.
+/// Sends a best-effort message to the leader. If it is lost, the leader merely has to wait for the lease to expire.
 async fn tell(tree: &TreeClient, question: Question) {
     _ = tree.meta().platform().clock().timeout(LEASE, tree.ask(question)).await;
 }

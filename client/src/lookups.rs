@@ -19,7 +19,7 @@ impl ChangeCount {
         self.0.get()
     }
 
-    /// Outdates all entries. Call it after a command, whatever its outcome, and before the client is answered.
+    /// Invalidates all cache entries. Call it after a command, whatever its outcome, and before the client is answered.
     pub(crate) fn raise(&self) {
         *self.0.lock() += 1;
     }

@@ -72,7 +72,7 @@ struct MetaClientState {
     /// Checksum of the certificate authorities that the cluster trusts, and when it was received.
     trust: Cell<(u64, Instant)>,
     advice: Cell<WriteAdvice>,
-    /// As the last heartbeat's answer had it.
+    /// The cluster's redundancy, as reported in the reply to the last heartbeat.
     redundancy: Cell<Option<RedundancyRow>>,
     redundancy_changed: tokio::sync::Notify,
     registering: Cell<bool>,
@@ -157,8 +157,7 @@ impl MetaClient {
 
     /// Removes a metaserver replica from the Raft group permanently.
     ///
-    /// # Errors
-    /// It is the last one; no leader in time.
+    /// Fails if it is the last replica, or if no leader answers in time.
     #[boxed(?Send)]
     pub async fn leave_replica(&self, raft_id: u64) -> Result<(), MetaError> {
         let ask = Request::LeaveReplica(proto::members::LeaveReplica { raft_id });
@@ -399,11 +398,10 @@ impl MetaClient {
         }
     }
 
-    /// Chunks for this session to write (16 at most), with their placements; with `reserve` also on nearly full disks,
-    /// for writes that free space.
+    /// Asks for up to 16 chunks for this session to write, with their placements. With `reserve` they may be on nearly
+    /// full disks, which is meant for writes that free space.
     ///
-    /// # Errors
-    /// Too few disks, no leader in time.
+    /// Fails if there are too few disks, or if no leader answers in time.
     pub async fn grant(
         &self,
         partition: Partition,
@@ -440,11 +438,10 @@ impl MetaClient {
         }
     }
 
-    /// Fences and seals a chunk; `release` = no later commit of this session names it. Tries for
-    /// a moment only: the caller decides when to ask again.
+    /// Fences and seals a chunk. `release` declares that no later commit of this session will name the chunk. It tries
+    /// only briefly, and the caller decides when to ask again.
     ///
-    /// # Errors
-    /// Too few shards answer, no leader in time.
+    /// Fails if too few shards answer, or if no leader answers in time.
     #[boxed(?Send)]
     pub async fn seal(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaError> {
         let ask = Request::SealChunk(SealRequest { chunk, session: self.session(), release });
@@ -465,7 +462,7 @@ impl MetaClient {
         self.0.advice.get()
     }
 
-    /// For a client that sends no heartbeats yet.
+    /// Sets the write advice by hand, for a client that does not send heartbeats yet.
     pub fn set_advice(&self, advice: WriteAdvice) {
         self.0.advice.set(advice);
     }
@@ -585,8 +582,8 @@ fn query_of(ask: Ask) -> Query {
 /// Disks that new chunks should not be placed on.
 #[derive(Clone, Debug, Default)]
 pub struct Avoid {
-    /// They failed a moment ago.
+    /// Disks to which a call failed a moment ago.
     pub failed: Vec<u64>,
-    /// They are much slower than the others.
+    /// Disks that are much slower than the others.
     pub slow: Vec<u64>,
 }

@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 #[derive(Default)]
 pub(crate) struct Owned(RefCell<BTreeMap<u64, Weak<dyn StopReason>>>);
 
-/// Why an owner has stopped, whatever the volume layer's type for that is.
+/// Tells whether a volume's owner has stopped, without depending on the volume layer's error type.
 trait StopReason {
     fn is_set(&self) -> bool;
 }

@@ -27,7 +27,7 @@ struct Speed {
     /// A moving average over some eight appends.
     usual_us: u64,
     samples: u32,
-    /// Avoided until then.
+    /// The disk is avoided until this time.
     until: Option<Instant>,
     /// How long it was avoided last time.
     backoff: Duration,

@@ -36,7 +36,7 @@ pub type Result<T> = std::result::Result<T, Errno>;
 
 /// As a timeout: never give up.
 pub const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// Between two looks whether a requested snapshot has been taken.
+/// The interval at which to poll whether a requested snapshot has been taken.
 const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
 
 /// Why a command has no outcome.
@@ -63,7 +63,8 @@ impl From<SendError> for Errno {
 pub(crate) struct Fence {
     /// The session whose lock protects it.
     pub lock_session: Option<u64>,
-    /// Of the mount's queue when the call began. A later discard may have taken what must come before it.
+    /// How often the mount's queue had been discarded when the call began. A later discard may have dropped changes
+    /// that must precede this one.
     pub discard_count: u64,
 }
 
@@ -92,20 +93,21 @@ impl TreeClient {
         TreeClient { cache: Some(Rc::new(TreeCache::new(self.meta.platform().clone(), bytes_max, None))), ..self }
     }
 
-    /// The same for a mount that completes changes by itself where it is alone, and commits them afterwards.
+    /// Like `with_cache`, for a mount that completes changes locally in directories that no other mount uses, and
+    /// commits them afterwards.
     #[must_use]
     pub fn with_write_back(self, cache_bytes_max: usize) -> TreeClient {
         let cache = TreeCache::new(self.meta.platform().clone(), cache_bytes_max, Some(WriteQueue::default()));
         TreeClient { cache: Some(Rc::new(cache)), ..self }
     }
 
-    /// The same tree, whose changes return the attributes from before and after them.
+    /// A client of the same tree whose changes return the attributes from before and after them.
     #[must_use]
     pub fn with_transitions(self) -> TreeClient {
         TreeClient { wants_transitions: true, ..self }
     }
 
-    /// Present with write-back.
+    /// The queue of uncommitted changes, which exists only with write-back.
     pub fn queue(&self) -> Option<&WriteQueue> {
         self.cache()?.queue()
     }
@@ -172,7 +174,7 @@ impl TreeClient {
     #[boxed(?Send)]
     pub async fn flush_mounts(&self) -> Result<()> {
         match self.ask(Question::RevokeAll(RevokeAll {})).await {
-            // The leader is of a release without delegations.
+            // A leader of an older release has no delegations, so there is nothing to flush.
             Ok(_) | Err(Errno::Unsupported) => Ok(()),
             Err(errno) => Err(errno),
         }
@@ -227,7 +229,7 @@ impl TreeClient {
         self.timeout
     }
 
-    /// The same tree, for work that no application waits for.
+    /// A client of the same tree without a timeout, for work that no application waits for.
     pub(crate) fn without_timeout(&self) -> TreeClient {
         TreeClient { timeout: FOR_EVER, ..self.clone() }
     }
@@ -244,7 +246,8 @@ impl TreeClient {
         view.errno().map_or(Ok((view, chunks)), Err)
     }
 
-    /// The same through the cache. That checks no permissions, so it serves only callers who need no check.
+    /// Like `ask_as`, but through the cache. The cache checks no permissions, so it is used only for callers that need
+    /// no check.
     #[boxed(?Send)]
     pub(crate) async fn ask_cached_as(
         &self,
@@ -256,7 +259,8 @@ impl TreeClient {
         };
         match (cache.answer(&question), &question) {
             (Some(view), _) => view.errno().map_or(Ok((view, Vec::new())), Err),
-            // The attributes come as facts, where they can be cached at all.
+            // Ask for the names only. The entries' attributes arrive with the reply's unit facts, if they can be cached
+            // at all.
             (None, Question::List(ask)) => {
                 let names =
                     self.fill_cache(caller, Question::List(AskEntries { with_attributes: false, ..*ask })).await?;
@@ -327,7 +331,7 @@ impl TreeClient {
         }
     }
 
-    /// A command comes after the queued changes, and one that changes files fails if they are lost.
+    /// Makes a command wait for the queued changes before it. A command that changes files fails if those were lost.
     async fn wait_for_turn(&self, change: Option<&Change>, discard_count: u64) -> Result<()> {
         if matches!(change, Some(Change::Report(_) | Change::ReserveInodes(_)))
             || self.meta.platform().injected(InjectedBug::CommandOvertakesQueue)
@@ -338,12 +342,12 @@ impl TreeClient {
         if discard_count != self.discard_count() && change.is_none_or(changes_units) { Err(Errno::Io) } else { Ok(()) }
     }
 
-    /// For a change that begins now.
+    /// Captures the lock session and the queue's discard count that a change beginning now relies on.
     pub(crate) fn fence(&self, lock_session: Option<u64>) -> Fence {
         Fence { lock_session, discard_count: self.discard_count() }
     }
 
-    /// Present if the mount can complete the change by itself.
+    /// Returns the decided change if the mount can complete it locally, without the leader.
     pub(crate) fn decide(
         &self,
         lock_session: Option<u64>,
@@ -390,7 +394,7 @@ impl TreeClient {
         self.change_fenced(self.fence(None), caller, change).await
     }
 
-    /// The same, but it fails with EIO if what it relies on is gone.
+    /// Like `change`, but fails with EIO if the lock session or the queued changes that `fence` relies on are gone.
     pub(crate) async fn change_fenced(&self, fence: Fence, caller: &Caller, change: Change) -> Result<Changed> {
         self.require_level(change.level()).await?;
         self.wait_for_position(WriteQueue::end_of_excess).await?;
@@ -407,7 +411,7 @@ impl TreeClient {
         self.change_in_as(session, &Caller::default(), change).await
     }
 
-    /// The same, on behalf of a user.
+    /// Like `change_in`, on behalf of a user.
     pub(crate) async fn change_in_as(
         &self,
         session: u64,
@@ -440,7 +444,8 @@ impl TreeClient {
         loop {
             match self.send(lock_session.unwrap_or(self.session().await?), discard_count, body.clone()).await {
                 Ok(changed) if changed.is_partial => {
-                    // The first step has checked the guard, and changed the ctime.
+                    // The change continues in a further command. Drop its ctime condition, which the first command has
+                    // checked and then invalidated by changing the ctime.
                     if let Body::ChangeTree(ChangeTree { change: Some(Change::SetAttributes(set)), .. }) = &mut body {
                         set.if_changed = None;
                     }

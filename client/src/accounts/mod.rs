@@ -147,8 +147,8 @@ impl Accounts {
         Ok(self.0.level.has(level::REVOKED_SESSIONS).await? && self.0.meta.query(ask::RevokedSession(session)).await?)
     }
 
-    /// Runs a query about accounts. Below the feature level of accounts it returns an empty answer, because there are
-    /// no such rows and the leader may not know the query.
+    /// Runs a query about accounts. Below the feature level that has accounts it returns an empty answer, because there
+    /// are no such rows and the leader may not know the query.
     async fn query_accounts<Q: TypedQuery<Answer: Default>>(&self, query: Q) -> Result<Q::Answer, ObjectError> {
         Ok(if self.0.level.has(level::S3_SETTINGS).await? {
             self.0.meta.query(query).await?

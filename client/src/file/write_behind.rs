@@ -31,7 +31,7 @@ use crate::write_queue::Content;
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_RUNS: usize = 256;
 const BATCH_AGE: Duration = Duration::from_millis(500);
-/// A batch above this size waits for its turn to be stored.
+/// A batch above this size must wait for one of the mount's limited upload permits before it is stored.
 const LARGE_BYTES: usize = 1 << 20;
 /// With less room than this nothing is buffered, so that EDQUOT comes from the write itself.
 const QUOTA_MARGIN: u64 = 4 * DIRTY_BYTES_MAX as u64;
@@ -43,7 +43,8 @@ pub(super) struct Committed {
     pub version: u64,
     pub size: u64,
     pub mode: u32,
-    /// Of the mount's queue. After a discard, versions that were shown already stand for other content.
+    /// How often the mount's queue had been discarded when this state was seen. After a discard, version numbers that
+    /// were already shown stand for other content.
     pub discard_count: u64,
 }
 
@@ -70,9 +71,10 @@ struct Terms {
     discards_before: u64,
     write_count: usize,
     stalls_before: StallCount,
-    /// Root only if all of the writes are root's, since any other user clears the file's set-id bits.
+    /// The user that the batch is committed as. It is root only if all of the writes are root's, since a write by any
+    /// other user clears the file's set-id bits.
     uid: u32,
-    /// Through which all of the writes came; 0 = none.
+    /// The export through which all of the writes came; 0 if there is none.
     export: u64,
 }
 
@@ -95,7 +97,7 @@ pub(super) struct WriteBehind {
     committed: Cell<Committed>,
     foreign_version: Cell<u64>,
     quota_left: Cell<Option<u64>>,
-    /// Of the last batch, with its number.
+    /// The number of the last batch, and the file's attributes before and after it.
     transition: Cell<Option<(u64, Transition)>>,
 }
 
@@ -144,7 +146,8 @@ impl WriteBehind {
         self.observe_after(0, attributes);
     }
 
-    /// The same for the outcome of a command that has made the last `own_count` versions itself.
+    /// Like `observe`, for the attributes in the outcome of a command that itself created the last `own_count`
+    /// versions.
     fn observe_after(&self, own_count: u64, attributes: &Attributes) {
         let Attributes { version, size, mode, .. } = *attributes;
         let discard_count = self.context.tree.discard_count();
@@ -236,7 +239,8 @@ impl WriteBehind {
                 None => Some(committing.await),
             };
             this.wait_for(earlier).await;
-            // An abandoned batch is no failure: its writers are abandoned too, and have not been answered.
+            // An abandoned batch does not count as a failure, because its writers are abandoned too and were never
+            // acknowledged.
             if let Some(result) = result {
                 let transition = result.as_ref().ok().and_then(|changed| changed.transitions.first().copied());
                 let alone =
@@ -272,7 +276,8 @@ impl WriteBehind {
         self.transition.get().filter(|(number, _)| *number == batch_count).map(|(_, transition)| transition)
     }
 
-    /// Completes a batch under a delegation. Gives its terms back if it has to be committed.
+    /// Completes a batch locally under a write delegation by queueing it. If it has to be committed directly instead,
+    /// returns its `terms`.
     fn enqueue(&self, runs: &[DirtyRun], terms: Terms) -> Option<Terms> {
         let is_next = self.finished_count.get() == self.sent_count.get() && self.failure_since(&terms).is_none();
         let cache =

@@ -27,7 +27,7 @@ pub struct BucketInfo {
     pub has_lock: bool,
     /// Its settings. Only a lookup by name fills them.
     pub settings: BucketSettings,
-    /// The rights of the request that has looked it up.
+    /// The authorization of the request that looked the bucket up.
     pub authorization: Authorization,
     /// Present if the bucket belongs to a drill.
     pub drill_names: Option<Box<DrillNames>>,
@@ -49,7 +49,7 @@ pub struct Unfinished {
     pub uploads: u64,
     /// Bytes of their parts.
     pub bytes: u64,
-    /// There are more than were counted.
+    /// The bucket has more unfinished uploads than were counted.
     pub has_more: bool,
 }
 
@@ -157,7 +157,8 @@ pub struct WriteConditions {
     pub size: Option<u64>,
     /// Only if it was written in this second since 1970, or does not exist.
     pub modified_s: Option<u64>,
-    /// The version comes from another store; only if no client has replaced or deleted it here.
+    /// Set if the version is imported from another store. It is then written only if no client has replaced or deleted
+    /// it here.
     pub imported: Option<proto::migration::Imported>,
 }
 
@@ -169,7 +170,8 @@ pub struct UploadInfo {
     pub upload_id: String,
     /// Milliseconds since 1970.
     pub created_ms: u64,
-    /// What the object will carry; `checksums` is empty, `checksum_kind` says what was announced.
+    /// The metadata that the completed object will have. Its `checksums` is empty, and `checksum_kind` says which kind
+    /// was announced.
     pub meta: ObjectMeta,
     /// `CRC32`..., empty if none was announced.
     pub checksum_kind: String,
@@ -188,7 +190,7 @@ pub struct PartInfo {
     pub checksums: BTreeMap<String, String>,
 }
 
-/// What Complete names of a part.
+/// One part as a CompleteMultipartUpload request lists it.
 #[derive(Clone, Debug)]
 pub struct CompletePart {
     /// 1..=10000.

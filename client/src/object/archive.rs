@@ -13,7 +13,8 @@ use super::api::ObjectInfo;
 use crate::error::ObjectError;
 
 impl Objects {
-    /// `None` if the object can be read at any time. It asks the leader only for those two classes.
+    /// The restore state of an archived object, or `None` if the object can be read at any time. The leader is asked
+    /// only for the classes `GLACIER` and `DEEP_ARCHIVE`.
     #[boxed(?Send)]
     pub async fn archive_state(&self, object: &ObjectInfo) -> Result<Option<ArchiveState>, ObjectError> {
         if !class::number(&object.meta.storage_class).is_some_and(class::is_archive)
@@ -26,10 +27,10 @@ impl Objects {
         Ok(self.0.meta.query(ask::Remote(Box::new(ask))).await?.and_then(|view| FoundArchive::from(*view).archive))
     }
 
-    /// Asks for a local copy, or sets how long that stays from now.
+    /// Requests a temporary local copy of an archived object. If there is one already, sets how long it is kept from
+    /// now.
     ///
-    /// # Errors
-    /// `Replaced` if the version has changed since it was read.
+    /// Fails with `Replaced` if the version has changed since it was read.
     #[boxed(?Send)]
     pub async fn restore_object(&self, object: &ObjectInfo, keep_ms: u64) -> Result<(), ObjectError> {
         let change = Some(RemoteChange::RestoreObject(RestoreObject { target: object.reference.clone(), keep_ms }));

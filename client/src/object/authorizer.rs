@@ -10,11 +10,11 @@ use proto::event::EventOrigin;
 use super::metadata::ObjectMeta;
 use crate::error::ObjectError;
 
-/// Judges one request.
+/// Decides whether one request is allowed.
 pub trait Authorizer {
-    /// What the last judgement went by.
+    /// The generations of the bucket's settings and of the account on which the last decision was based.
     fn generations(&self) -> Generations;
-    /// The request, for the events that it causes; none if the bucket has no notifications.
+    /// Describes the request for the event notifications that it causes; `None` if the bucket has no notifications.
     fn origin(&self) -> Option<Box<EventOrigin>>;
     /// Judges by the current settings and account; `Denied` if the request is no longer allowed.
     fn reauthorize(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>>;
@@ -22,7 +22,7 @@ pub trait Authorizer {
     fn admits(&self, object: Option<&ObjectMeta>) -> bool;
 }
 
-/// The authorizer that goes with a `BucketInfo`. The store's own work has none.
+/// The authorizer that goes with a `BucketInfo`. It is `None` for internal work that no client has requested.
 #[derive(Clone, Default)]
 pub struct Authorization(pub Option<Rc<dyn Authorizer>>);
 

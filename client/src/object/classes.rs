@@ -44,7 +44,8 @@ impl Objects {
     pub fn writer_in(&self, partition: Partition, cluster: &ClusterRow, name: &str) -> BlobWriter {
         let mut writer = BlobWriter::new(self.blobs(), partition);
         if let Some((class, redundancy)) = class::redundancy(cluster, name) {
-            // Inline bytes are only as safe as the cluster's own redundancy.
+            // Inline bytes are only as safe as the cluster's default redundancy, so a class with more parity does not
+            // store bodies inline.
             if redundancy.parity() > self.blobs().config().policy.parity() {
                 writer.inline_max = 0;
             }
@@ -72,7 +73,7 @@ impl Worker for TransitionWorker {
         let clock = self.objects.0.meta.platform().clock().clone();
         let began = clock.now();
         match self.batch().await {
-            // Half of the time is left to clients.
+            // Pause for as long as the batch took, which leaves half of the time to clients.
             Ok(1..) => Ok(Next::After(clock.now().saturating_since(began))),
             Ok(0) => Ok(Next::After(POLL)),
             Err(error) => Err(Problem::new("objects were not moved to their storage class", error, POLL)),

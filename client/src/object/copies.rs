@@ -20,7 +20,8 @@ pub fn settings_of(copy: &BucketCopy<'_>) -> Vec<SettingEntry> {
 }
 
 impl BucketInfo {
-    /// The name by which policies know the bucket. A drill's clone has that of its source on every port.
+    /// The name by which policies refer to the bucket. A drill's clone goes by the name of its source bucket, on
+    /// whichever port it is reached.
     pub fn name_in_policies(&self) -> &str {
         self.drill_names.as_ref().map_or(&self.name, |names| &names.real)
     }

@@ -19,10 +19,9 @@ use crate::meta::MetaError;
 const ATTEMPTS_MAX: usize = 32;
 
 impl Objects {
-    /// Brings a request's judgement up to date, for a request that has nothing else to ask.
+    /// Checks that a request's authorization is still current, for a request that sends no other query or command.
     ///
-    /// # Errors
-    /// `Denied`, `NoSuchBucket`.
+    /// Fails with `Denied` if the request is no longer allowed, or with `NoSuchBucket` if the bucket is gone.
     #[boxed(?Send)]
     pub async fn confirm(&self, bucket: &BucketInfo) -> Result<(), ObjectError> {
         self.authorized_query(bucket, ask::Cluster.into()).await.map(drop)

@@ -152,7 +152,7 @@ impl Objects {
         }))
     }
 
-    /// The layer beneath, which mounts share.
+    /// The blob layer beneath this one, which file system mounts use too.
     pub fn blobs(&self) -> &Blobs {
         &self.0.blobs
     }
@@ -402,7 +402,7 @@ impl Objects {
         self.look_up(bucket, key, AskObject { version, unwrap_for_origin, ..AskObject::default() }).await
     }
 
-    /// `wanted` has what is asked beyond bucket and key.
+    /// Looks an object up. `wanted` holds the parameters of the query other than bucket and key.
     async fn look_up(
         &self,
         bucket: &BucketInfo,
@@ -468,7 +468,8 @@ impl Objects {
                 conditions: convert::conditions(conditions),
             });
             let outcome = self.command_in(bucket, &command).await;
-            // Until here the chunks could not be released, so none could be reclaimed.
+            // The pins have kept the chunks from being released, and so from being reclaimed, until the command was
+            // applied.
             drop(pins);
             committed(bucket, key, outcome?.object)
         })
@@ -483,10 +484,10 @@ impl Objects {
         self.0.level.has(level).await
     }
 
-    /// Fails unless the cluster has a feature level. An older leader would accept fields that it does not know.
+    /// Checks that the cluster has reached feature level `level`. The client must check this, because an older leader
+    /// would accept fields that it does not know.
     ///
-    /// # Errors
-    /// `Trash`, naming `what` and the remedy.
+    /// Fails with `Trash` if the level is too low. The message names `what` and the remedy.
     pub async fn needs_level(&self, level: u64, what: &str) -> Result<(), ObjectError> {
         self.0.level.require(level, what).await
     }

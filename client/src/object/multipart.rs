@@ -42,10 +42,9 @@ impl Objects {
         Ok(upload(ListedUpload { upload: id, row: *row }))
     }
 
-    /// The upload's own row.
+    /// Reads the row of a multipart upload.
     ///
-    /// # Errors
-    /// `NoSuchUpload` if key or id do not fit.
+    /// Fails with `NoSuchUpload` if there is no upload with this key and id.
     #[boxed(?Send)]
     pub async fn upload(
         &self,

@@ -20,7 +20,7 @@ pub(super) enum Namespace {
 }
 
 impl Namespace {
-    /// The bucket under the name that it has here, if it has one.
+    /// Returns the bucket under the name that it has in this namespace, or `None` if it is not visible here.
     pub fn show(self, row: BucketRow) -> Option<BucketInfo> {
         let bucket = convert::bucket(row);
         match self {
@@ -44,7 +44,8 @@ impl Namespace {
         Ok(None)
     }
 
-    /// The stored name of a bucket that is to be created. If the bucket exists it is that one's, so that the creation is refused.
+    /// The stored name for a bucket that is to be created. If the bucket exists already, this returns its stored name,
+    /// so that the creation is refused.
     pub async fn name_for_new(self, meta: &MetaClient, name: &str) -> Result<String, ObjectError> {
         if self == Namespace::Ordinary {
             return Ok(name.to_owned());

@@ -25,7 +25,8 @@ impl Objects {
         Ok(self.0.meta.query(ask).await?.unwrap_or_default().status())
     }
 
-    /// Gives an object with SSE-S3 or SSE-KMS its data key, outside any request.
+    /// Unwraps the data key of an SSE-S3 or SSE-KMS object and sets it in `object`. This is for internal work, outside
+    /// any client request.
     #[boxed(?Send)]
     pub async fn unlock(&self, bucket: &BucketInfo, object: &mut ObjectInfo) -> Result<(), KmsError> {
         if object.meta.encryption.is_empty() {

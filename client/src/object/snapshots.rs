@@ -11,7 +11,8 @@ use proto::tree::change::{Action, ManageTree};
 use super::Objects;
 use crate::meta::MetaError;
 
-/// Errors are those of the metadata, whose refusals name the snapshot's or the clone's obstacle exactly.
+/// These methods return the metaserver's errors unchanged, because its refusals say exactly why a snapshot or clone is
+/// not possible.
 impl Objects {
     #[boxed(?Send)]
     pub async fn snapshots(&self, bucket: u64) -> Result<SnapshotList, MetaError> {
@@ -30,7 +31,7 @@ impl Objects {
         of_bucket(self.0.meta.query(ask::Diff(Box::new(ask))).await?)
     }
 
-    /// Begins a clone and returns its number. The leader fills it.
+    /// Starts a clone and returns its number. The leader copies the contents into it in the background.
     #[boxed(?Send)]
     pub async fn begin_clone(&self, clone: CloneBucket) -> Result<u64, MetaError> {
         let outcome = self.0.meta.command(partition_of(clone.source), Body::CloneBucket(clone)).await?;
@@ -49,7 +50,7 @@ impl Objects {
     }
 }
 
-/// The leader gives no answer about a bucket that is gone.
+/// Turns a missing answer into a `NoBucket` refusal, because the leader returns no answer for a bucket that is gone.
 fn of_bucket<T>(answer: Option<Box<T>>) -> Result<T, MetaError> {
     answer.map(|answer| *answer).ok_or(MetaError::Refused { refusal: Refusal::NoBucket, text: "no such bucket".into() })
 }

@@ -36,11 +36,11 @@ fn trashed_now(outcome: Box<Outcome>) -> Result<TrashedBucket, ObjectError> {
 }
 
 impl Objects {
-    /// Moves a bucket with all that it holds to the trash, to be kept for that long. From then on it is inaccessible,
+    /// Moves a bucket with all its contents to the trash, where it is kept for `keep`. From then on it is inaccessible,
     /// and its name is free.
     ///
-    /// # Errors
-    /// `NoSuchBucket`, `Trash` (the cluster's feature level knows none yet).
+    /// Fails with `NoSuchBucket` if there is no such bucket, or with `Trash` if the cluster's feature level has no
+    /// trash yet.
     #[boxed(?Send)]
     pub async fn trash_bucket(&self, name: &BucketName, keep: Duration) -> Result<TrashedBucket, ObjectError> {
         self.forget_bucket(name.as_str());
@@ -79,10 +79,7 @@ impl Objects {
         Ok(Some(BucketSettings::new(settings)))
     }
 
-    /// As [`Objects::restore_bucket`], and replaces settings in the same step.
-    ///
-    /// # Errors
-    /// The same.
+    /// Like [`Objects::restore_bucket`], and fails in the same cases, but also replaces settings in the same step.
     #[boxed(?Send)]
     pub async fn restore_bucket_with(
         &self,

@@ -26,7 +26,8 @@ pub fn parse(bucket: &BucketInfo, id: &str) -> Option<u64> {
     (number < u64::MAX && of_number(bucket, number) == id).then_some(number)
 }
 
-/// A position in a listing. Unlike `null`, it still means the same place after the null version was replaced.
+/// Formats a version number as a listing marker. Unlike the id `null`, it still means the same position after the null
+/// version was replaced.
 pub(super) fn of_number(bucket: &BucketInfo, number: u64) -> String {
     let hash = sha256([bucket.origin.id, bucket.origin.created_ms, number].map(u64::to_be_bytes).as_flattened());
     let check = u64::from_be_bytes(std::array::from_fn(|at| hash[at]));

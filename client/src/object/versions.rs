@@ -103,7 +103,7 @@ impl Objects {
     /// Whether an object of `class` in `bucket` can share the stored bytes of `source`.
     #[boxed(?Send)]
     pub async fn can_share(&self, source: &ObjectInfo, bucket: &BucketInfo, class: &str) -> Result<bool, ObjectError> {
-        // The files of a tree name no blob here.
+        // A file of a tree bucket has no `first_blob`, so its bytes cannot be shared.
         Ok(source.reference.first_blob != 0
             && bucket.kind == BucketKind::Flat
             && partition_of(source.reference.bucket) == partition_of(bucket.id)
@@ -114,8 +114,7 @@ impl Objects {
 
     /// Makes an object that shares the stored bytes and the parts of `source`; see [`Objects::can_share`].
     ///
-    /// # Errors
-    /// `Replaced` (the source), and those of [`Objects::put`].
+    /// Fails with `Replaced` if the source has changed since it was read, and otherwise like [`Objects::put`].
     #[boxed(?Send)]
     pub async fn put_shared(
         &self,

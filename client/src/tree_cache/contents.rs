@@ -1,4 +1,5 @@
-//! The cached units, within a budget of memory, and the answers that they give. Whether they may be used is the lease's matter.
+//! Holds the cached units within a memory budget, and answers queries from them. Whether they may be used at all
+//! depends on the read lease, which is checked elsewhere.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +25,12 @@ struct Unit {
     changes: u64,
     names: Names,
     inodes: BTreeSet<u64>,
-    /// The leader has been asked for a name in it.
+    /// Whether a name in this directory has been looked up at the leader before.
     was_searched: bool,
 }
 
-/// An inode that a command under way may take out of its unit. From then on no recall of that unit covers it.
+/// An inode that a command in flight may move out of its unit. From then on, a recall of that unit no longer covers the
+/// inode.
 struct Leaving {
     command: u64,
     unit: u64,
@@ -107,7 +109,8 @@ impl Contents {
         Some(units)
     }
 
-    /// All that a change depends on, its first directory first. `None` if any of it is missing, or is a file with several names.
+    /// Collects the cached state that a change depends on, starting with its first directory. Returns `None` if any of
+    /// it is not cached, or is a file with several hard links.
     pub fn known_for(&mut self, change: &Change) -> Option<Vec<Known>> {
         let (names, inode) = subjects(change);
         let mut known = Vec::new();
@@ -159,7 +162,8 @@ impl Contents {
         }
     }
 
-    /// Where the page begins that should come with a lookup. The first lookup in a directory brings none.
+    /// The cookie at which to start the directory page that is fetched along with a lookup. The first lookup in a
+    /// directory fetches no page.
     pub fn page_for(&mut self, at: &Dentry) -> Option<u64> {
         let unit = self.units.peek(&at.parent).filter(|unit| unit.was_searched)?;
         unit.names.inode(&at.name).is_none().then(|| unit.names.next_page())
@@ -196,7 +200,7 @@ impl Contents {
         self.evict();
     }
 
-    /// Follows a command of this mount.
+    /// Applies to the cache the changes that a command of this mount has made to a unit.
     pub fn update(&mut self, update: &UnitFacts) {
         let Some(unit) = self.units.get_mut(&update.unit).filter(|unit| unit.changes < update.changes) else { return };
         if unit.changes + 1 < update.changes || update.left.contains(&update.unit) {
@@ -205,7 +209,8 @@ impl Contents {
         unit.changes = update.changes;
         update.inodes.iter().for_each(|fact| self.forget_inode(fact.attributes.inode));
         for inode in &update.left {
-            // The update of its new unit may have come first.
+            // Check the inode's unit first, because the update of the unit that it moved to may already have been
+            // applied.
             if self.inodes.get(inode).is_some_and(|cached| cached.unit == update.unit) {
                 self.forget_inode(*inode);
             }
@@ -215,7 +220,8 @@ impl Contents {
     }
 
     pub fn forget_unit(&mut self, number: u64) {
-        // The names may stand for other inodes by the time that a command is applied.
+        // Without the unit, its names may refer to other inodes by the time a command in flight is applied, so any of
+        // its inodes may be leaving.
         self.leaving.iter_mut().filter(|leaving| leaving.unit == number).for_each(|leaving| leaving.inode = None);
         if let Some(unit) = self.units.pop(&number) {
             self.bytes -= UNIT_OVERHEAD + unit.names.weight();
@@ -314,7 +320,7 @@ mod tests {
     const FILE: u64 = 8;
     const OTHER: u64 = 9;
 
-    /// The size of the inode is the unit's counter.
+    /// Builds test facts in which the inode's size equals the unit's change counter.
     fn facts(unit: u64, changes: u64, inode: u64) -> UnitFacts {
         let attributes = Attributes { inode, size: changes, ..Attributes::default() };
         UnitFacts {

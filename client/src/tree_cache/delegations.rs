@@ -8,9 +8,9 @@ use lru::LruCache;
 use platform::clock::Instant;
 use proto::tree::delegation::{Delegation, Revocations};
 
-/// One that is forgotten is only asked for again.
+/// The most units that are tracked. Evicting one is harmless: its delegation is simply requested again.
 const UNITS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
-/// A unit is wanted after two changes within this time.
+/// The mount asks for a unit's delegation once it has changed the unit twice within this time.
 const BUSY_WITHIN: Duration = Duration::from_secs(1);
 /// After a revocation a unit is not asked for again for a time that doubles between these, and falls back after a quiet spell.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(super) struct Delegations {
     /// By number, the commands under way, and the units that each may change; `None` if that is not known. They raise counters,
     /// so nothing can be decided on those units meanwhile.
     commands: BTreeMap<u64, Option<Vec<u64>>>,
-    /// Numbers of revocations of the present lease.
+    /// The numbers of the last revocation received and the last one acknowledged, under the current lease.
     pub received: u64,
     pub acknowledged: u64,
 }
@@ -61,7 +61,7 @@ impl Delegations {
         self.held.contains(&unit)
     }
 
-    /// Present if a change of the unit can be decided now.
+    /// Returns the unit's delegation if a change of the unit can be decided locally at this moment.
     pub fn usable(&mut self, unit: u64) -> Option<Delegation> {
         let held = self.held.get(&unit)?;
         let is_elsewhere = |(number, units): (&u64, &Option<Vec<u64>>)| {
@@ -111,7 +111,8 @@ impl Delegations {
         self.commands.remove(&number);
     }
 
-    /// A command has changed a unit, and may have moved it to where a command up to `last_command` finds it.
+    /// Records that a command has changed a unit. It may have moved the unit, so commands in flight up to
+    /// `last_command` may affect the unit without naming it.
     pub fn note_change(&mut self, unit: u64, last_command: u64, now: Instant) {
         if let Some(held) = self.held.peek_mut(&unit) {
             held.after_command = last_command;

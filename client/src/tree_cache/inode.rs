@@ -12,7 +12,8 @@ use tree::security;
 const INODE_OVERHEAD: usize = 640;
 const ANSWER_OVERHEAD: usize = 512;
 const PIECE_OVERHEAD: usize = 128;
-/// After this many maps of one version of a file, they are asked for by the window.
+/// After this many extent maps of one version of a file have been fetched, further maps are fetched for a whole window
+/// at a time.
 const NARROW_MAPS: usize = 2;
 const MAP_WINDOW: u64 = 16 << 20;
 
@@ -20,9 +21,10 @@ pub(super) struct CachedInode {
     /// The unit with which it is recalled.
     pub unit: u64,
     pub fact: InodeFact,
-    /// By name its value, if it exists. The empty name stands for the list of all names.
+    /// The cached extended attributes by name; `None` if one is known not to exist. The empty name stands for the list
+    /// of all names.
     xattrs: BTreeMap<Bytes, Option<Bytes>>,
-    /// By where they begin.
+    /// The cached extent maps, by the file offset at which they begin.
     maps: BTreeMap<u64, FileMap>,
     /// A window had more pieces than one map holds.
     is_fragmented: bool,
@@ -41,7 +43,7 @@ impl CachedInode {
         }
     }
 
-    /// About the bytes that it takes.
+    /// The approximate memory that this entry takes, in bytes.
     pub fn weight(&self) -> usize {
         let acl_len = self.fact.security.as_ref().map_or(0, |own| own.access_acl.len() + own.default_acl.len());
         INODE_OVERHEAD + self.fact.target.len() + acl_len + self.answers_weight

@@ -18,7 +18,7 @@ pub(crate) struct LocalChange<'a> {
     queue: &'a WriteQueue,
     change: QueuedChange,
     completed: Completed,
-    /// Of the first directory that it names.
+    /// The delegation of the first directory that the change names.
     delegation: Delegation,
 }
 
@@ -40,7 +40,8 @@ impl TreeCache {
         unit.is_some_and(|unit| self.delegations.borrow().holds(unit))
     }
 
-    /// `None` if the leader has to decide, which includes every change that fails.
+    /// Decides a change locally under a delegation. Returns `None` if the leader has to decide, which includes every
+    /// change that would fail.
     pub(crate) fn decide(&self, session: u64, caller: &Caller, change: &Change) -> Option<LocalChange<'_>> {
         let queue = self.queue.as_ref().filter(|queue| queue.accepts(session))?;
         let known = self.usable_for_changes()?.known_for(change)?;
@@ -53,7 +54,7 @@ impl TreeCache {
                 return None;
             }
             Change::Create(_) => new_inode = queue.take_inode()?,
-            // A whole file would come under another quota.
+            // Leave this rename to the leader, because it would move a whole file under a different quota.
             Change::Rename(rename)
                 if rename.from.parent != rename.to.parent && held.iter().any(|one| one.has_quota) =>
             {
@@ -81,7 +82,7 @@ impl TreeCache {
         }
     }
 
-    /// None is asked for until all that was queued under earlier leases is committed.
+    /// The next delegation to request. None is requested until everything queued under earlier leases is committed.
     pub(crate) fn next_wanted(&self) -> Option<PendingDelegation> {
         let mut delegations = self.delegations.borrow_mut();
         let ask = AskDelegation { lease: self.lease.get().id, unit: delegations.take_wanted()? };
@@ -123,7 +124,7 @@ impl TreeCache {
 }
 
 impl LocalChange<'_> {
-    /// Makes it visible on this mount, and queues it.
+    /// Makes the change visible on this mount, and queues it to be committed.
     pub fn enqueue(self, lock_session: Option<u64>, content: Option<Content>) -> Changed {
         let LocalChange { cache, queue, mut change, completed: Completed { changed, updates, made }, delegation } =
             self;

@@ -1,7 +1,7 @@
-//! What a mount keeps of a tree under a read lease: names, attributes, extended attributes and maps.
+//! What a mount caches of a tree under a read lease: names, attributes, extended attributes and maps.
 //!
-//! The leader recalls a unit before anybody else changes it. The mount's own commands recall nothing from it: their outcomes say
-//! what has changed. The rules and their reasons are in `docs/decisions/leases.md`.
+//! The leader recalls a unit before any other client changes it. The mount's own commands recall nothing from it: their
+//! outcomes say what has changed. The rules and their reasons are in `docs/decisions/leases.md`.
 
 mod contents;
 mod delegations;
@@ -37,19 +37,20 @@ const SHARED_UNITS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
 /// With fewer reserved inode numbers left, a mount with write-back asks for more.
 const INODES_LEFT_MIN: u64 = 2048;
 
-/// Who keeps copies of what the cache has said: the kernel.
+/// A cache further downstream that keeps copies of this cache's answers, namely the kernel.
 pub trait Downstream {
-    /// Ends when it holds nothing of these units any more.
+    /// Completes when the downstream cache holds nothing of these units any more.
     fn recall(self: Rc<Self>, units: Vec<u64>) -> LocalBoxFuture<'static, ()>;
 
     /// A command of this mount is about to take these inodes out of their units, whose recalls will then not cover them.
     fn leaving(&self, inodes: &[u64]);
 
-    /// A command of this mount has made these changes. It is told before the command's caller.
+    /// Reports the changes that a command of this mount has made. It is called before the command's caller gets the
+    /// result.
     fn changed(&self, updates: &[UnitFacts]);
 }
 
-/// Leave to keep a copy of an answer until a moment, or until its unit is recalled.
+/// Permission for the kernel to cache an answer until a deadline, or until its unit is recalled.
 #[derive(Clone, Copy)]
 pub struct Cover {
     pub unit: u64,
@@ -82,7 +83,7 @@ pub struct TreeCache {
     contents: RefCell<Contents>,
     /// For each question under way, by unit, the lowest counter at which its reply may still be cached.
     floors: RefCell<BTreeMap<u64, BTreeMap<u64, u64>>>,
-    /// Of questions and commands.
+    /// The last number given to a query or a command in flight.
     last_number: Cell<u64>,
     recalled_at: RefCell<LruCache<u64, Instant>>,
     downstream: RefCell<Option<Weak<dyn Downstream>>>,
@@ -153,18 +154,18 @@ impl TreeCache {
         self.usable()?.answer(question)
     }
 
-    /// Present if these are the inode's attributes now.
+    /// Returns permission for the kernel to cache these attributes, if they are the inode's current ones.
     pub fn cover_attributes(&self, attributes: &Attributes) -> Option<Cover> {
         let unit = self.usable()?.inode(attributes.inode).filter(|cached| cached.fact.attributes == *attributes)?.unit;
         Some(self.cover(unit))
     }
 
-    /// Present if the name stands for this inode now.
+    /// Returns permission for the kernel to cache this name, if it currently refers to this inode.
     pub fn cover_name(&self, at: &Dentry, inode: u64) -> Option<Cover> {
         (self.usable()?.name(at)? == inode).then(|| self.cover(at.parent))
     }
 
-    /// Treats a unit as if it had just been recalled, in what is handed on from now on.
+    /// Treats a unit as if it had just been recalled when answers are passed to the kernel from now on.
     pub fn mark_shared(&self, unit: u64) {
         self.recalled_at.borrow_mut().put(unit, self.platform.clock().now());
     }
@@ -173,7 +174,7 @@ impl TreeCache {
         self.contents.borrow().bytes()
     }
 
-    /// For what changes without a recall: the places of a file's bytes.
+    /// Drops an inode from the cache. This is needed when its bytes have moved to other chunks, which causes no recall.
     pub(crate) fn forget_inode(&self, inode: u64) {
         self.contents.borrow_mut().forget_inode(inode);
     }
@@ -183,7 +184,7 @@ impl TreeCache {
         self.usable()?.inode(ask.inode)?.window(ask)
     }
 
-    /// `None` without a lease.
+    /// Registers a query to the leader, so that its reply can be cached. Returns `None` if the mount has no lease.
     pub(crate) fn begin_question(&self, question: &Question) -> Option<PendingQuestion<'_>> {
         let lease = Some(self.lease.get().id).filter(|id| *id != 0)?;
         let page_after = match question {
@@ -212,7 +213,7 @@ impl TreeCache {
         PendingCommand { cache: self, number, lease: self.lease.get().id }
     }
 
-    /// What to ask the leader for, and when that is.
+    /// Returns the renewal request to send to the leader, and the time at which it is made.
     pub(crate) fn begin_renewal(&self, session: u64) -> (RenewLease, Moment) {
         let delegations = self.delegations.borrow();
         let state = WriteBackState { session, received: delegations.received, acknowledged: delegations.acknowledged };
@@ -301,10 +302,11 @@ impl Drop for PendingQuestion<'_> {
 }
 
 impl PendingCommand<'_> {
-    /// Its outcome is known; a refused command has no updates.
+    /// Applies the command's outcome to the cache. A refused command has no updates.
     pub fn decided(mut self, updates: &[UnitFacts]) {
         let cache = self.cache;
-        // From a later lease the units have been recalled.
+        // Apply the updates only under the lease that the command was sent under. The leader has recalled these units
+        // from any later lease.
         if std::mem::take(&mut self.lease) == cache.lease.get().id {
             for update in updates {
                 cache.raise_floors(update.unit, update.changes);

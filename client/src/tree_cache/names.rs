@@ -26,7 +26,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// About the bytes that it takes.
+    /// The approximate memory that these names take, in bytes.
     pub fn weight(&self) -> usize {
         self.weight
     }

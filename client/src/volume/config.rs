@@ -23,7 +23,7 @@ pub struct MaintenanceConfig {
     /// The most bytes in a journal chunk: small enough to compact, large enough to need few grants. Default:
     /// [`CHUNK_LEN`].
     pub chunk_len: u64,
-    /// Scattered data is put in order when nothing was changed for so long. Default: 10 s.
+    /// Defragmentation starts when the volume has not been changed for this long. Default: 10 s.
     pub defragment_after: Duration,
     /// A MiB of the volume counts as scattered if it takes more chunk reads than this. Default: 5; one that was written
     /// in order takes 2.

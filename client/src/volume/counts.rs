@@ -13,9 +13,9 @@ pub struct Counts {
     /// Writes that clients asked for.
     pub writes: u64,
     pub written_bytes: u64,
-    /// Bytes of records with clients' changes that went into the journal, once, however many copies there are.
+    /// The bytes of journal records that carry clients' changes, counted once regardless of the number of copies.
     pub change_bytes: u64,
-    /// Bytes of records that were moved out of chunks with little in use.
+    /// The bytes of records that compaction has moved out of chunks with little live data.
     pub moved_bytes: u64,
     pub index_bytes: u64,
 }

@@ -64,7 +64,7 @@ pub(crate) struct VolumeState {
     pub revision: Cell<u64>,
     /// The snapshot request that was served last.
     pub last_request: Cell<u64>,
-    /// The request of a group for which completed records wait.
+    /// The group snapshot request, if any, for which the acknowledgement of completed records is being held back.
     pub hold: Cell<Option<u64>>,
     pub export_gate: Rc<ExportGate>,
     pub compaction: CompactionPolicy,
@@ -76,7 +76,7 @@ pub(crate) struct VolumeState {
 
 #[derive(Default)]
 pub(crate) struct Flattening {
-    /// The row asks for it.
+    /// Whether the volume's row requests flattening.
     pub is_wanted: Cell<bool>,
     /// Index pages below this one reference only the volume's own chunks.
     pub upto: Cell<u64>,
@@ -90,7 +90,7 @@ pub(crate) struct RecoveredState {
     pub order: u64,
     /// The previous owner did not detach.
     pub was_interrupted: bool,
-    /// It receives a mirror's diffs.
+    /// Whether the volume was attached to receive diffs from the primary site of a mirror.
     pub is_for_mirror: bool,
     /// `None` if the volume is not encrypted.
     pub cipher: Option<Cipher>,
@@ -117,7 +117,7 @@ impl Volume {
         let checkpointer = Checkpointer::new(row, orders.borrow().len());
         let defrag_queue = DefragQueue::default();
         if row.is_untidy || found.was_interrupted {
-            // The previous owner's queue is not stored.
+            // The previous owner's defragmentation queue is not stored, so queue all pages.
             defrag_queue.add(found.index.page_numbers());
         }
         Volume(Rc::new(VolumeState {
@@ -172,7 +172,7 @@ impl Volume {
         self.0.journal.counts.get()
     }
 
-    /// Bytes of its journal by chunk, for those that are not sealed.
+    /// The journal bytes written to each chunk that is not sealed yet.
     pub fn filled(&self) -> BTreeMap<u64, u64> {
         self.0.journal.filled()
     }
@@ -182,9 +182,9 @@ impl Volume {
         self.0.stop_reason.borrow().clone()
     }
 
-    /// Writes; durable when this returns, at any alignment.
+    /// Writes at any alignment. The data is durable when this returns.
     ///
-    /// # Errors See [`VolumeError`]. Each block may or may not have been written.
+    /// After an error (see [`VolumeError`]), each block may or may not have been written.
     #[boxed(?Send)]
     pub async fn write(&self, start: u64, data: Bytes) -> Result<(), VolumeError> {
         let _timer = self.0.platform.meters().volume_writes.start(self.0.platform.clock());
@@ -268,10 +268,8 @@ impl Volume {
         }
     }
 
-    /// Everything acknowledged is durable already, so this only checks that this process is still the owner.
-    ///
-    /// # Errors
-    /// `Fenced`.
+    /// Everything acknowledged is durable already, so this only checks that this process is still the owner. Fails with
+    /// `Fenced` if it is not.
     pub fn flush(&self) -> Result<(), VolumeError> {
         self.ended().map_or(Ok(()), Err)
     }

@@ -46,7 +46,7 @@ impl Volume {
         loop {
             let Some(write) = self.0.range_locks.unresolved_at(edges) else {
                 let lock = self.0.range_locks.lock(start, end).await;
-                // Something may have failed while this waited.
+                // Check again, because another change may have failed while this one waited for the lock.
                 if self.0.range_locks.unresolved_at(edges).is_none() {
                     return Ok(lock);
                 }

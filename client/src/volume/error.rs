@@ -1,4 +1,4 @@
-//! Errors of volume operations. A variant says what the caller does next.
+//! Errors of volume operations. Each variant tells the caller what to do next.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ pub enum VolumeError {
     /// The volume cannot shrink: data is stored past the new end, and discarding it was not allowed.
     #[error("{stored} bytes are stored behind byte {size}, and only by force are they discarded")]
     Stored {
-        /// How many.
+        /// The number of bytes stored past the new end.
         stored: u64,
         size: u64,
     },
@@ -36,7 +36,7 @@ pub enum VolumeError {
         end: u64,
         size: u64,
     },
-    /// A snapshot is read, not written.
+    /// The device is a snapshot, which cannot be written.
     #[error("a snapshot can only be read")]
     ReadOnly,
     /// The volume is mirrored, and this site is not its primary.

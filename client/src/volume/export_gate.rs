@@ -12,10 +12,11 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 pub(crate) struct ExportGate {
-    /// Of the newest row that was seen. An older one may still list a deleted export.
+    /// The revision of the newest volume row seen. Older rows are ignored, because they may still list a deleted
+    /// export.
     revision: Cell<u64>,
     served: RefCell<Vec<u64>>,
-    /// The passes that are out, by export.
+    /// The number of passes that running requests hold, by export.
     passes: RefCell<BTreeMap<u64, usize>>,
     returned: Notify,
 }
@@ -40,7 +41,7 @@ impl ExportGate {
         }
     }
 
-    /// `None` if the export is not served.
+    /// Issues a pass for one request, or returns `None` if the export is not served.
     pub(crate) fn pass(self: &Rc<ExportGate>, export: u64) -> Option<ExportPass> {
         self.served.borrow().contains(&export).then(|| {
             *self.passes.borrow_mut().entry(export).or_default() += 1;
@@ -48,7 +49,7 @@ impl ExportGate {
         })
     }
 
-    /// Returns when no pass of these exports is out.
+    /// Returns when no request holds a pass of any of these exports.
     pub(crate) async fn drained(&self, exports: &[u64]) {
         while exports.iter().any(|export| self.passes.borrow().contains_key(export)) {
             self.returned.notified().await;

@@ -30,7 +30,7 @@ use crate::meta::{MetaClient, MetaError};
 
 /// Polling interval while admitted changes drain.
 const PAUSE: Duration = Duration::from_millis(1);
-/// Between two tries to reach the metadata.
+/// The pause between two attempts to reach the metadata.
 const AGAIN: Duration = Duration::from_millis(500);
 /// How long to wait for the owner to start shrinking, and to finish.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ impl Volume {
 
     /// Changes the size. Shrinking requires `discard` if data is stored past the new end.
     ///
-    /// # Errors `Stored`; another process owns the volume.
+    /// Fails with `Stored` if that is missing. It also fails if another process owns the volume.
     #[boxed(?Send)]
     pub async fn resize(&self, size: u64, discard: bool) -> Result<VolumeRow, VolumeError> {
         let this = self.clone();
@@ -108,7 +108,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Bytes that are stored from there on.
+    /// The number of bytes that are stored from offset `start` on.
     async fn stored_from(&self, start: u64) -> Result<u64, VolumeError> {
         let mut stretches: Vec<u64> =
             self.0.map.index.borrow().page_numbers().map(|page| page * PAGE_SPAN / LOOK * LOOK).collect();
@@ -173,7 +173,8 @@ impl Volume {
     }
 }
 
-/// Asks the owner for a smaller size, or withdraws that. With an epoch: the owner answers.
+/// Sets or withdraws, in the volume's row, a request to its owner for a smaller size. The owner passes its epoch to
+/// answer such a request in the same way.
 async fn want_size(
     meta: &MetaClient,
     volume: u64,
@@ -192,7 +193,8 @@ async fn want_size(
 /// Changes the size of a volume, attaching it briefly if necessary. Shrinking requires `discard` if data is stored past
 /// the new end. An owner sees the new size a moment later.
 ///
-/// # Errors `Stored`; no such volume, its owner does not answer.
+/// Fails with `Stored` if `discard` is required and missing. It also fails if there is no such volume, or if its owner
+/// does not answer.
 #[boxed(?Send)]
 pub async fn resize(context: &VolumeContext, name: &str, size: u64, discard: bool) -> Result<VolumeRow, VolumeError> {
     let meta = &context.meta;
@@ -214,7 +216,7 @@ pub async fn resize(context: &VolumeContext, name: &str, size: u64, discard: boo
     Ok(resized)
 }
 
-/// Asks the owner; `None`: it has not begun in time.
+/// Asks the volume's owner to shrink it. Returns `None` if the owner has not begun in time.
 async fn ask_owner(
     meta: &MetaClient,
     row: &VolumeRow,

@@ -1,5 +1,5 @@
-//! A volume's bytes as they are stored, for a mirror. Those of an encrypted volume stay encrypted, which they are by their place in
-//! the volume, so the other site can store them as they come.
+//! Gives a mirror a volume's bytes as they are stored. The bytes of an encrypted volume stay encrypted. Their
+//! encryption depends only on their offset in the volume, so the other site can store them unchanged.
 
 use std::rc::Rc;
 
@@ -50,13 +50,14 @@ impl StoredBytes {
         self.size
     }
 
-    /// What is not mapped reads as zeroes.
+    /// Reads a range as it is stored. Unmapped bytes read as zeroes.
     #[boxed(?Send)]
     pub async fn read(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
         self.map.read(start, len).await
     }
 
-    /// A page of the ranges from `start` on that differ from an older snapshot; without one, of those that have data.
+    /// Returns one page of the ranges from `start` on that differ from the snapshot `older`. Without `older` it returns
+    /// the ranges that hold data.
     #[boxed(?Send)]
     pub async fn differences(&self, older: Option<&StoredBytes>, start: u64) -> Result<RangePage, VolumeError> {
         let empty = Mapped::new(self.map.reader.clone(), read_root(&self.map.reader, &[]).await?, EXTENTS_MAX, None);
@@ -86,7 +87,8 @@ impl StoredBytes {
     }
 }
 
-/// For an owner that was attached for a mirror. It has no cipher and no limits, and its caller knows the size.
+/// Methods for an owner that was attached to receive a mirror's diffs. Such an owner has no cipher and no rate limits,
+/// and its caller knows the size.
 impl Volume {
     pub fn stored(&self, size: u64) -> StoredBytes {
         StoredBytes { map: Rc::clone(&self.0.map), size }

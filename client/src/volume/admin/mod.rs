@@ -28,8 +28,8 @@ pub(crate) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
 
 /// Makes a volume that reads as zeroes, encrypted by a key of its own if a cipher is given.
 ///
-/// # Errors The name is taken or invalid, the size is invalid; the cluster has no root key or is of an older feature
-/// level.
+/// Fails if the name is taken or invalid, or if the size is invalid. An encrypted volume also fails if the cluster has
+/// no root key or its feature level is too low.
 #[boxed(?Send)]
 pub async fn create(
     meta: &MetaClient,
@@ -41,7 +41,7 @@ pub async fn create(
     provisioning: Option<Provisioning>,
 ) -> Result<VolumeRow, VolumeError> {
     if cipher.is_some() {
-        // A leader of an older version would make one that is not encrypted.
+        // Check the level here, because a leader of an older version would silently create an unencrypted volume.
         if level_of(meta).await? < level::ENCRYPTION {
             let text = "the cluster is of a feature level without encryption: bixi cluster finalize";
             return Err(VolumeError::Refused(text.into()));
@@ -74,7 +74,7 @@ pub async fn named(meta: &MetaClient, name: &str) -> Result<VolumeRow, VolumeErr
 
 /// Permanently deletes a detached volume; its space is reclaimed in the background.
 ///
-/// # Errors It is attached, no such volume.
+/// Fails if the volume is attached or does not exist.
 #[boxed(?Send)]
 pub async fn delete(meta: &MetaClient, name: &str) -> Result<(), VolumeError> {
     let row = named(meta, name).await?;
@@ -85,7 +85,7 @@ pub async fn delete(meta: &MetaClient, name: &str) -> Result<(), VolumeError> {
 
 /// Makes a volume larger. Its owner sees the new size a moment later.
 ///
-/// # Errors It would be smaller, no such volume.
+/// Fails if `size` is below the current size, or if there is no such volume.
 pub(crate) async fn grow(meta: &MetaClient, name: &str, size: u64) -> Result<VolumeRow, VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::ResizeVolume(ResizeVolume { name: name.into(), size, epoch: 0 });
@@ -96,9 +96,10 @@ pub(crate) async fn grow(meta: &MetaClient, name: &str, size: u64) -> Result<Vol
         .ok_or_else(|| VolumeError::Damaged("a volume was resized, but the reply has no row".into()))
 }
 
-/// Makes a volume that reads as a snapshot does. Size 0: the snapshot's; no redundancy: the volume's.
+/// Creates a clone: a volume that starts with the contents of a snapshot. A size of 0 means the snapshot's size, and
+/// without a redundancy it gets that of the source volume.
 ///
-/// # Errors The name is taken, there is no such snapshot, the size is below the snapshot's.
+/// Fails if the name is taken, if there is no such snapshot, or if the size is below the snapshot's.
 #[boxed(?Send)]
 pub async fn clone(
     meta: &MetaClient,
@@ -121,7 +122,7 @@ pub async fn clone(
     clone_of(meta, parent.id, body).await
 }
 
-/// The same for a source of this number, with all that the command can say.
+/// Like [`clone`], but takes the source volume by number and the complete clone command.
 #[boxed(?Send)]
 pub async fn clone_of(meta: &MetaClient, source: u64, body: CloneVolume) -> Result<VolumeRow, VolumeError> {
     let outcome = meta.command(partition_of(source), Body::CloneVolume(body)).await.map_err(meta_error)?;
@@ -149,7 +150,7 @@ pub async fn flatten(meta: &MetaClient, name: &str, stop: bool) -> Result<Volume
 
 /// Renames a detached volume.
 ///
-/// # Errors It is attached, the name is taken or invalid.
+/// Fails if the volume is attached, or if the new name is taken or invalid.
 #[boxed(?Send)]
 pub async fn rename(meta: &MetaClient, name: &str, to: &str) -> Result<(), VolumeError> {
     let row = named(meta, name).await?;

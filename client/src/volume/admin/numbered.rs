@@ -30,8 +30,9 @@ pub async fn with_snapshot(meta: &MetaClient, snapshot: &str) -> Result<Vec<u64>
     meta.query(ask::SnapshotsNamed(AskBucket { name: snapshot.into() })).await.map_err(meta_error)
 }
 
-/// # Errors
-/// `Busy` if no provisioner has made the volume, or it is further already.
+/// Records how far the formatting of a provisioned volume has progressed.
+///
+/// Fails with `Busy` if the volume was not made by a provisioner, or if a later state is already recorded.
 #[boxed(?Send)]
 pub async fn note_format(meta: &MetaClient, volume: u64, format: Format) -> Result<VolumeRow, VolumeError> {
     let body = Body::NoteFormat(NoteFormat { volume, format: format.into() });

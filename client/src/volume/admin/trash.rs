@@ -21,15 +21,15 @@ pub async fn has_trash(meta: &MetaClient) -> Result<bool, VolumeError> {
     Ok(level_of(meta).await? >= level::VOLUME_TRASH)
 }
 
-/// Moves a detached volume to the trash, to be kept for that long. Its name is free at once.
+/// Moves a detached volume to the trash, where it is kept for `keep`. Its name is free at once.
 ///
-/// # Errors It is attached, no such volume, the cluster has no trash for volumes.
+/// Fails if the volume is attached or does not exist, or if the cluster has no trash for volumes.
 #[boxed(?Send)]
 pub async fn discard(meta: &MetaClient, name: &str, keep: Duration) -> Result<TrashedVolumeRow, VolumeError> {
     put_in(meta, request(name, keep)).await
 }
 
-/// The same, but it also stays for as long as it has snapshots.
+/// Like [`discard`], but the volume also stays in the trash for as long as it has snapshots.
 #[boxed(?Send)]
 pub async fn discard_keeping_snapshots(
     meta: &MetaClient,

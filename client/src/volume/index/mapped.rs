@@ -50,7 +50,7 @@ impl Mapped {
         for _ in 0..ATTEMPTS {
             match self.read_now(start, len).await {
                 Ok(bytes) => return Ok(bytes),
-                // Compacted away between the lookup and the read.
+                // Compaction removed the chunk between the lookup and the read, so try again.
                 Err(ReadError::Gone(_)) => {}
                 Err(error) => return Err(VolumeError::Unavailable(error.to_string())),
             }
@@ -210,12 +210,12 @@ impl<M: Deref<Target = Mapped>> Drop for Pin<M> {
     }
 }
 
-/// A range of a volume that is the same as before, or not.
+/// A range of a volume, and whether it has changed between two indexes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Change {
     pub start: u64,
     pub len: u64,
-    /// It may hold other bytes.
+    /// Whether the contents of the range may differ.
     pub is_changed: bool,
 }
 

@@ -39,7 +39,7 @@ pub struct MappedRange {
     /// First byte of the volume.
     pub start: u64,
     pub len: u64,
-    /// Chunk and logical offset there; none: zeroes.
+    /// The chunk and the logical offset in it, or `None` if the range reads as zeroes.
     pub at: Option<(u64, u64)>,
 }
 
@@ -58,13 +58,14 @@ struct Extent {
     len: u32,
     chunk: u64,
     offset: u32,
-    /// Where the bytes were written first, if they were moved since; chunk 0: they were not.
+    /// Where the bytes were first written, if they have been moved since. An origin chunk of 0 means that they were
+    /// never moved.
     origin_offset: u32,
     origin_chunk: u64,
 }
 
 impl Extent {
-    /// Bytes as they were written.
+    /// An extent for freshly written bytes, which have not been moved.
     fn new(start: u32, len: u32, chunk: u64, offset: u32) -> Extent {
         Extent { start, len, chunk, offset, origin_offset: 0, origin_chunk: 0 }
     }
@@ -95,7 +96,7 @@ impl Extent {
 
 #[derive(Default)]
 struct Page {
-    /// None: it is only in the journal.
+    /// The page's extents, or `None` if the page is not in memory and must be fetched from the journal.
     extents: Option<Vec<Extent>>,
     stored: Option<PageRow>,
     /// Accessed since [`Index::shrink`] last visited it.
@@ -109,8 +110,8 @@ pub struct Index {
     live: BTreeMap<u64, u64>,
     /// Bytes of encoded pages, by the chunk that stores them.
     page_bytes: BTreeMap<u64, u64>,
-    /// Moments at which it was frozen and not stored yet, in order. A page to store is in `left` of at most
-    /// one of them: the last one before which it changed.
+    /// The frozen versions of the index that are not stored yet, oldest first. A page that must be stored is in `left`
+    /// of at most one of them: the last one before which it changed.
     frozen: VecDeque<Frozen>,
     /// Pages of the first frozen moment whose write is in flight. Their stored version is still the older one.
     storing: BTreeMap<u64, Option<IndexPage>>,
@@ -122,13 +123,13 @@ pub struct Index {
     hand: u64,
 }
 
-/// The index as it was.
+/// The state of the index at one frozen moment, kept until a checkpoint has stored it.
 #[derive(Default)]
 struct Frozen {
     moment: Moment,
     /// Pages to store that have not changed since.
     left: BTreeSet<u64>,
-    /// Those that have, as they were.
+    /// Copies, as of that moment, of the pages to store that have changed since.
     early: BTreeMap<u64, Option<IndexPage>>,
     live: BTreeMap<u64, u64>,
 }
@@ -137,7 +138,7 @@ struct Frozen {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Moment {
     pub sequence: u64,
-    /// Chunks of a lower order hold no later record.
+    /// Chunks of a lower order than this hold no record after this moment, so a replay can start here.
     pub from_order: u64,
 }
 
@@ -186,10 +187,9 @@ fn parts(start: u64, len: u64) -> impl Iterator<Item = (u64, u32, u32)> {
 }
 
 impl Index {
-    /// The index of a root that was read back. Its pages are not loaded yet.
+    /// Builds the index from a root that was read back from the journal. Its pages are not loaded yet.
     ///
-    /// # Errors
-    /// A root that no index could have written.
+    /// Fails if the root is invalid.
     pub fn from_root(root: &IndexRoot) -> Result<Index, BadPage> {
         let mut index = Index::default();
         for row in &root.pages {
@@ -493,7 +493,7 @@ impl Index {
         pieces
     }
 
-    /// Puts `new` (at most one extent, filling the range) in the place of what a page maps there.
+    /// Replaces what a page maps in `from..upto` by `new`, which is either empty or one extent that fills the range.
     fn exchange(&mut self, number: u64, from: u32, upto: u32, new: &[Extent]) {
         let page = self.pages.entry(number).or_insert_with(|| Page { extents: Some(Vec::new()), ..Page::default() });
         let extents = page.extents.as_mut().expect("a page is fetched before it is changed");

@@ -1,4 +1,4 @@
-//! The index against a map with an entry for each byte, and what no model draws.
+//! Tests the index against a model with one entry for each byte, plus cases that the random model test does not reach.
 
 use super::*;
 
@@ -38,7 +38,7 @@ fn lives(model: &Model) -> BTreeMap<u64, u64> {
     sums
 }
 
-/// Stores the first moment; returns the index that is read back from its root.
+/// Stores the first frozen moment, and returns the index that is read back from its root.
 fn again(index: &mut Index, pages: &mut BTreeMap<(u64, u32), IndexPage>, draw: &mut Draw) -> Index {
     while let Some((number, page)) = index.next_page() {
         if page.is_some() && draw.below(9) == 0 {
@@ -105,7 +105,7 @@ fn story(seed: u64, steps: u64) {
                 saved.push_back((step, model.clone()));
             }
             10 => {
-                // What was there at that moment comes back, whatever came after it.
+                // The stored index must show the state at the frozen moment, whatever was written afterwards.
                 if let Some((moment, was)) = saved.pop_front() {
                     assert_eq!(index.first_frozen().map(|first| first.sequence), Some(moment));
                     let back = again(&mut index, &mut pages, &mut draw);
@@ -283,7 +283,7 @@ fn fragmented_page_is_detected_before_it_cannot_be_stored() {
         index.set(PAGE_SPAN + number * 64, 32, 1, number * 32);
     }
     assert!(!index.is_fragmented(PAGE_SPAN, 1) && !index.is_fragmented(0, PAGE_SPAN));
-    // What is in flight counts.
+    // Changes in flight count toward the page's extent limit.
     index.pin(PAGE_SPAN + 9, 1);
     assert!(index.is_fragmented(PAGE_SPAN - 1, 2) && !index.is_fragmented(PAGE_SPAN - 1, 1));
     index.unpin(PAGE_SPAN + 9, 1);

@@ -188,7 +188,7 @@ impl Volume {
         }
         self.checkpoint().await?;
         if !self.0.map.index.borrow().is_stored() {
-            // That stored an earlier moment.
+            // The first checkpoint stored an earlier frozen moment, so another is needed for the current index.
             self.checkpoint().await?;
         }
         for _ in 0..LAST_ROUNDS {
@@ -199,15 +199,15 @@ impl Volume {
         }
         let is_untidy = self.is_untidy().await?;
         let _one = self.0.checkpointer.lock().await;
-        // A record may still be on its way, and then the next owner must seal the journal and replay it.
+        // If a record may still be in flight, report an unknown last record, so that the next owner seals the journal
+        // and replays it.
         let sequence = if self.0.queue.is_idle() { self.0.queue.applied() } else { u64::MAX };
         self.release(sequence, is_untidy).await
     }
 
-    /// Releases ownership at once, also with writes in flight. The next owner replays the journal.
+    /// Releases ownership at once, even with writes in flight. The next owner replays the journal.
     ///
-    /// # Errors
-    /// The volume is no longer served all the same, and must be attached again.
+    /// Even if this fails, the volume is no longer served and must be attached again.
     #[boxed(?Send)]
     pub async fn step_down(&self) -> Result<(), VolumeError> {
         self.release(u64::MAX, false).await

@@ -154,7 +154,8 @@ impl Volume {
         Ok(true)
     }
 
-    /// A full disk cuts chunks short. Merging one that is all in use frees nothing, so it waits until the disks have room.
+    /// Whether a chunk may be emptied now. A full disk causes chunks to be sealed short. Merging such a chunk frees
+    /// nothing if all its data is live, so that waits until the disks have room.
     async fn may_move(&self, chunk: u64, sealed_len: u64) -> Result<bool, VolumeError> {
         let live = self.0.map.index.borrow().live_of(chunk);
         if self.0.journal.is_striped() || live < sealed_len - sealed_len / 8 {
@@ -171,7 +172,8 @@ impl Volume {
         Ok(has_room)
     }
 
-    /// Chunks of a lower order may be kept for snapshots: copying out of them frees nothing before those are deleted.
+    /// The order below which chunks may be kept for snapshots. Copying data out of such chunks frees nothing until the
+    /// snapshots are deleted.
     pub(crate) async fn kept_below(&self) -> Result<u64, VolumeError> {
         let revision = self.0.revision.get();
         if let Some(below) = self.0.compaction.kept_below(revision) {

@@ -21,7 +21,7 @@ use crate::volume::index::{MappedRange, PAGE_SPAN};
 const WINDOW: u64 = 1 << 20;
 /// The most index pages that one round examines.
 const ROUND_PAGES: usize = 256;
-/// A disk is nearly full with less than its size divided by this available.
+/// A disk counts as nearly full if its available space is below its size divided by this number.
 const FREE_SHARE: u64 = 10;
 /// Free space demanded per byte to move: all copies may be on one file system, and clients need room too.
 const ROOM_FACTOR: u64 = 8;
@@ -65,7 +65,8 @@ impl Volume {
         if let Some(moving) = moving {
             moving.finish().await?;
             self.0.platform.cover("volume range is defragmented");
-            // A replay starts at the chunk of the last record. Without a new one it would scan all moved data.
+            // Append an empty record. A replay starts at the chunk of the last record, so without a new one it would
+            // scan all the moved data.
             self.barrier().await?;
             self.checkpoint().await?;
             tracing::info!(volume = %self.0.name, bytes = moved, "scattered data was put in order");
@@ -98,7 +99,8 @@ impl Volume {
         Ok(moved)
     }
 
-    /// The reads for the unshared data of a window, if they are too many.
+    /// Returns the chunk reads needed for the unshared data of a window, but only if they are so many that the window
+    /// counts as fragmented.
     fn scattered_reads(&self, mut ranges: Vec<MappedRange>, kept_below: u64) -> Option<Vec<ChunkRead>> {
         let orders = self.0.orders.borrow();
         let is_unshared = |chunk: u64| orders.get(&chunk).is_some_and(|order| *order >= kept_below);
@@ -143,7 +145,7 @@ impl Volume {
     }
 }
 
-/// The first bytes of the windows of a page.
+/// The start offsets of the windows in a page.
 fn windows(page: u64) -> impl Iterator<Item = u64> {
     (page * PAGE_SPAN..(page + 1) * PAGE_SPAN).step_by(WINDOW as usize)
 }

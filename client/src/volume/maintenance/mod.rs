@@ -27,7 +27,7 @@ pub(crate) struct Maintenance {
     unsaved_bytes: u64,
     /// Steps until defragmentation is tried again.
     defrag_pause: u32,
-    /// The replay has skipped a missing record below this one.
+    /// The replay has skipped a missing record with a sequence number below this one.
     gap_below: u64,
 }
 
@@ -60,7 +60,8 @@ impl Maintenance {
         let is_idle = volume.platform.clock().now().saturating_since(volume.queue.changed()) >= volume.config.idle;
         let index = volume.map.index.borrow();
         let has_work = !index.is_stored() || volume.checkpointer.drops_more();
-        // After a recovery of the metadata a replay stops at the first missing record, so none may be missing for long.
+        // A gap in the records calls for a checkpoint soon, because after a recovery of the metadata a replay stops at
+        // the first missing record.
         let has_gap = self.gap_below.max(volume.queue.failed()) > volume.checkpointer.saved().unwrap_or(0);
         has_gap
             || self.unsaved_bytes >= volume.config.due_bytes

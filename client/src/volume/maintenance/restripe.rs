@@ -9,9 +9,9 @@ use types::ids::ChunkId;
 
 use crate::volume::device::Volume;
 
-/// The backlog may hold the live data divided by this...
+/// The backlog may hold the volume's live data divided by this number, or `CHUNKS` chunks if that is more.
 const SHARE: u64 = 25;
-/// ...or this many chunks, whichever is more.
+/// The backlog may always hold this many chunks, however little live data the volume has.
 const CHUNKS: usize = 2;
 /// The most chunks whose layout is queried per call, newest first.
 const LOOKS: usize = 64;

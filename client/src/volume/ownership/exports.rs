@@ -1,4 +1,5 @@
-//! Admits the clients and requests of exports, and tells the metadata when those of a deleted one have ended.
+//! Admits the clients and requests that come through exports, and tells the metaserver when the requests of a deleted
+//! export have all ended.
 
 use async_recursion::async_recursion as boxed;
 use platform::injected::InjectedBug;
@@ -14,10 +15,10 @@ use crate::volume::error::VolumeError;
 use crate::volume::export_gate::ExportPass;
 
 impl Volume {
-    /// Lets a request in. One that came through no export, number 0, needs no pass.
+    /// Admits a request and returns the pass that it must hold while it runs. A request that came through no export
+    /// (`export` is 0) needs no pass.
     ///
-    /// # Errors
-    /// `Disconnected` if the export is deleted.
+    /// Fails with `Disconnected` if the export is deleted.
     pub fn pass(&self, export: u64) -> Result<Option<ExportPass>, VolumeError> {
         if export == 0 {
             return Ok(None);
@@ -29,10 +30,9 @@ impl Volume {
             .ok_or_else(|| VolumeError::Disconnected("its export is deleted".into()))
     }
 
-    /// Checks the export of a new client. It may be newer than the row that this owner knows.
+    /// Checks the export of a new client. The export may be newer than the volume row that this owner knows.
     ///
-    /// # Errors
-    /// `NotFound` if it is none of this volume's; no leader in time.
+    /// Fails with `NotFound` if it is not an export of this volume. It also fails if no leader answers in time.
     #[boxed(?Send)]
     pub async fn admit_export(&self, export: u64) -> Result<(), VolumeError> {
         if self.pass(export).is_err() {
@@ -44,7 +44,8 @@ impl Volume {
         self.pass(export).map(drop).map_err(|_| VolumeError::no_export())
     }
 
-    /// Follows a row of this owner's epoch, and confirms the end of its deleted exports.
+    /// Updates the served exports from a row of this owner's epoch, and confirms to the metaserver that the deleted
+    /// ones have no requests left.
     pub(super) async fn close_exports(&self, row: &VolumeRow) -> Result<(), VolumeError> {
         let gate = &self.0.export_gate;
         let exports = row.closing_exports.clone();

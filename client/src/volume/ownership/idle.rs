@@ -102,7 +102,7 @@ impl IdleMaintenance {
     /// Returns the row's revision if there is still something to do that cannot be done now.
     async fn maintain(&self, row: &VolumeRow) -> Result<Option<u64>, VolumeError> {
         if level_of(&self.context.meta).await? < level::IDLE_MAINTENANCE {
-            // A leader of an older version would take this for a client.
+            // A leader of an older version would mistake a maintenance attach for a client's attach.
             return Ok(Some(row.revision));
         }
         let options = AttachOptions {
@@ -127,7 +127,7 @@ impl IdleMaintenance {
 
 impl Volume {
     async fn tidy(&self) -> Result<(), VolumeError> {
-        // Space is reclaimed even if this fails.
+        // If defragmentation fails, continue anyway, so that space is still reclaimed.
         let defragmented = self.defragment_all().await;
         self.compact().await?;
         let is_wanted = async || Ok::<bool, VolumeError>(named(&self.0.meta, &self.0.name).await?.is_flattening);

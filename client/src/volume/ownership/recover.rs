@@ -54,17 +54,17 @@ const SEALS_AT_ONCE: usize = 128;
 pub struct AttachOptions {
     /// Take over even from a live owner.
     pub force: bool,
-    /// Attach only if there has been no other owner since this one.
+    /// Attach only if the volume has had no other owner since this ownership.
     pub since: Option<Ownership>,
     /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
     pub for_maintenance: bool,
     /// With `for_maintenance`: take it from any owner, to receive a mirror's diffs. Its bytes are neither encrypted nor decrypted.
     pub for_mirror: bool,
-    /// With `for_maintenance`: also if its owner has vanished.
+    /// With `for_maintenance`: attach even if the volume's owner has vanished without detaching.
     pub follows_vanished: bool,
     /// How long a live owner is waited for, in case it has just died.
     pub patience: Duration,
-    /// Above 0: attach only while this export exists.
+    /// If not 0, attach only while the export with this id exists.
     pub export: u64,
     pub config: MaintenanceConfig,
 }
@@ -89,7 +89,7 @@ impl Volume {
     /// Takes a volume over; with `force` even from a live owner. With `since` only if there has been no other owner
     /// since that one and the name still refers to the same volume.
     ///
-    /// # Errors No such volume, its owner is alive, its chunks cannot be sealed or read.
+    /// Fails if there is no such volume, if its owner is alive, or if its chunks cannot be sealed or read.
     #[boxed(?Send)]
     pub async fn attach(
         context: &VolumeContext,
@@ -126,10 +126,10 @@ impl Volume {
         Volume::attach_as(context, name, options).await?.detach().await
     }
 
-    /// The same at a site that is not the volume's primary. It also takes the volume from a live owner.
+    /// Like `close_for_maintenance`, at a site that is not the volume's primary. It takes the volume even from a live
+    /// owner.
     ///
-    /// # Errors
-    /// The metadata or the journal cannot be reached.
+    /// Fails if the metadata or the journal cannot be reached.
     #[boxed(?Send)]
     pub async fn close_for_mirror(context: &VolumeContext, name: &str) -> Result<(), VolumeError> {
         let options = AttachOptions {
@@ -182,7 +182,7 @@ async fn recover(
         meta.owned().note(row.id, &stop_reason);
     }
     let mut all = chunks(meta, row.id).await?;
-    // Only snapshots need those.
+    // Skip the chunks that the volume has dropped, which only snapshots still need.
     all.retain(|chunk| !chunk.row.is_dropped());
     orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
     let later: Vec<u64> =
@@ -205,7 +205,7 @@ async fn recover(
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
     let mut records = newer_records(reader, &row, &later, &ends).await?;
-    // Numbers of records that are cut off are not given out again, because those stay in their chunks.
+    // The sequence numbers of discarded records are not reused, because those records stay in their chunks.
     let highest = records.last_key_value().map_or(0, |(number, _)| *number);
     let has_gap = highest > row.sequence + records.len() as u64;
     cut_at_gap(&mut records, row.sequence, |(chunk, _)| orders.borrow()[chunk] < row.cut_below_order);
@@ -299,7 +299,7 @@ async fn become_owner(
                 let cipher = if is_same || for_mirror { cipher } else { cipher_of(meta, &row).await? };
                 return Ok((row, before, asked, cipher));
             }
-            // Its owner may be dead: the leader knows after some seconds.
+            // The volume's owner may be dead, which the leader notices only after some seconds.
             Err(MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::OtherBody, text }) => {
                 if clock.now() >= deadline {
                     return Err(VolumeError::Busy(text));

@@ -41,7 +41,8 @@ impl Checkpointer {
         self.committing.lock().await
     }
 
-    /// The record up to which the row's index goes; `None` for a clone that has no index of its own.
+    /// The sequence number of the last record that the stored index includes; `None` for a clone that has no index of
+    /// its own.
     pub(crate) fn saved(&self) -> Option<u64> {
         self.saved.get()
     }

@@ -108,14 +108,16 @@ fn share_of_wait(chunks: f64, len: u64, small_write: Duration) -> Duration {
 /// The allowance for dead data, relative to live data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Waste {
-    /// 100 %, for copies with active writers: moving data costs as much as writing it, so it is done seldom.
+    /// As much dead data as live data. This applies to copies with active writers, where moving data costs as much as
+    /// writing it and is therefore done seldom.
     Copies,
-    /// An eighth, for copies of an idle volume, so that trimmed space is returned.
+    /// An eighth of the live data. This applies to copies of an idle volume, so that trimmed space is returned.
     Idle,
-    /// Half, for chunks that snapshots may need: data copied out of them is stored twice until the snapshots are
-    /// deleted.
+    /// Half of the live data. This applies to chunks that snapshots may need, because data copied out of them is stored
+    /// twice until the snapshots are deleted.
     Kept,
-    /// A fifth, less what the journal takes until it becomes stripes.
+    /// For erasure-coded chunks: a fifth of the live data, minus the space that the journal takes before it is
+    /// converted to stripes.
     Stripes,
 }
 

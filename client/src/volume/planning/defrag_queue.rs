@@ -12,7 +12,7 @@ use crate::volume::index::{Index, PAGE_SPAN};
 #[derive(Default)]
 pub(crate) struct DefragQueue {
     pages: RefCell<BTreeSet<u64>>,
-    /// The order below which chunks were last left alone for snapshots.
+    /// The order below which chunks were last skipped because snapshots may need them.
     kept_below: Cell<u64>,
 }
 

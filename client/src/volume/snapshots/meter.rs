@@ -51,7 +51,8 @@ pub async fn measure_snapshots(meta: &MetaClient, reader: &ChunkReader, row: &Vo
     for (index, snapshot) in all.iter().enumerate() {
         let next_root = match all.get(index + 1) {
             Some(next) => &next.root,
-            // A clone without an index of its own reads as its snapshots do, and an older row says nothing about a snapshot.
+            // Compare the snapshot with itself in two cases: a clone without an index of its own has the same contents
+            // as its snapshots, and a volume index older than the snapshot says nothing about it.
             None if row.base_to_read().is_some() || row.sequence < snapshot.sequence => &snapshot.root,
             None => &row.root,
         };
@@ -69,7 +70,8 @@ fn is_metered(row: &VolumeRow) -> bool {
     row.snapshots_made > 0 && split_account(&row.name).0.is_some()
 }
 
-/// The bytes of a snapshot that the index at `root` lacks. What a clone reads from its base is counted there.
+/// Counts the bytes of a snapshot that the index at `root` does not have. Data that a clone reads from its base is
+/// counted at the base.
 async fn lacking_in(
     meta: &MetaClient,
     reader: &ChunkReader,
@@ -135,7 +137,8 @@ impl Worker for SnapshotMeter {
 }
 
 impl SnapshotMeter {
-    /// Reads the row again, since the list is as old as the pauses before.
+    /// Measures one volume. It reads the volume's row again, because the list has aged during the pauses between
+    /// volumes.
     async fn measure(&self, name: &str) -> Result<VolumeRow, VolumeError> {
         let row = named(&self.meta, name).await?;
         measure_snapshots(&self.meta, &self.reader, &row).await.map(|()| row)

@@ -46,16 +46,17 @@ const READY_PATIENCE: Duration = Duration::from_secs(60);
 const READY_ALONE: Duration = Duration::from_secs(3);
 
 impl Volume {
-    /// Takes a snapshot: all that was acknowledged before this was called is in it.
+    /// Takes a snapshot that contains every write acknowledged before this call.
     ///
-    /// # Errors
-    /// There is one of that name, too many, or no leader in time: then it may be there or not.
+    /// Fails if a snapshot of that name exists, or if the volume has too many. It also fails if no leader answers in
+    /// time, and then the snapshot may or may not exist.
     #[boxed(?Send)]
     pub async fn take_snapshot(&self, name: &str) -> Result<SnapshotRow, VolumeError> {
         self.freeze_and_commit(TakeSnapshot { snapshot: name.to_owned(), ..TakeSnapshot::default() }, || ()).await
     }
 
-    /// Completes `body` with the moment, and sends it. `at_moment` runs in that moment.
+    /// Freezes the index, fills in `body` with that moment, and sends the command. `at_moment` is called at the instant
+    /// of the freeze.
     async fn freeze_and_commit(
         &self,
         body: TakeSnapshot,
@@ -73,7 +74,7 @@ impl Volume {
                 index.freeze(moment);
             }
         }
-        // Later moments are not stored before the metaservers know of this one.
+        // No checkpoint of a later moment may be stored before the metaservers know of this snapshot.
         self.0.checkpointer.begin_snapshot(moment.sequence);
         let body = TakeSnapshot { name: self.0.name.clone(), epoch: self.0.epoch, sequence: moment.sequence, ..body };
         let taken = self.0.meta.command(partition_of(self.0.id), Body::TakeSnapshot(body)).await;
@@ -158,7 +159,7 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
                     .map(|row| *row)
                     .ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()));
             }
-            // Attached since.
+            // The volume has been attached in the meantime.
             Err(VolumeError::Busy(_)) if snapshot_named(meta, &row, snapshot).await?.is_none() => {}
             Err(error) => return Err(error),
         }
@@ -172,7 +173,7 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
     Ok(taken)
 }
 
-/// Asks the owner; `None`: it has detached, or has not done so in time.
+/// Asks the volume's owner to take the snapshot. Returns `None` if the owner has detached, or has not taken it in time.
 async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result<Option<SnapshotRow>, VolumeError> {
     let clock = meta.platform().clock();
     let deadline = clock.now() + OWNER_PATIENCE;
@@ -243,10 +244,10 @@ impl Snapshot {
         Snapshot::of(context, &volume, row).await
     }
 
-    /// Opens the snapshot of a number, also one that only clones need; `None`: it was deleted, or the name is another
-    /// volume's now.
+    /// Opens a snapshot by number, even a hidden one that only clones need. Returns `None` if it was deleted, or if the
+    /// name belongs to another volume by now.
     ///
-    /// # Errors Its index is not stored in time, no leader in time.
+    /// Fails if its index is not stored in time, or if no leader answers in time.
     #[boxed(?Send)]
     pub async fn numbered(
         context: &VolumeContext,
@@ -286,10 +287,9 @@ impl Snapshot {
         SnapshotId { volume: self.0.volume, number: self.0.row.number }
     }
 
-    /// Reads.
+    /// Reads a range of the snapshot.
     ///
-    /// # Errors
-    /// See [`VolumeError`]; it may have been deleted.
+    /// Fails with a [`VolumeError`], for example if the snapshot has been deleted.
     #[boxed(?Send)]
     pub async fn read(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
         self.check(start, len)?;
@@ -343,7 +343,8 @@ pub(crate) async fn ready(
         if waited > READY_ALONE
             && let Some(parent) = super::admin::list(meta).await?.into_iter().find(|row| row.id == volume)
         {
-            // Another reactor may be serving the parent, and an owner of the same name would be taken over at once.
+            // Use a different owner name: another reactor may be serving the parent volume, and an owner of the same
+            // name would be taken over at once.
             let context = VolumeContext { owner: format!("{} (storing a snapshot)", context.owner), ..context.clone() };
             let stored = if row.is_internal() {
                 // A mirror must not take the volume from an owner that is only slow.

@@ -1,4 +1,5 @@
-//! Snapshots by request, for a mirror or of one instant of a group: both ends of [`proto::snapshot_request`].
+//! Snapshots that are requested through the metadata, for a mirror or for a group of volumes at one instant. This has
+//! both the requester's and the owner's side of [`proto::snapshot_request`].
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::volume::convert::meta_error;
 use crate::volume::device::Volume;
 use crate::volume::error::VolumeError;
 
-/// An owner holds writes back for no longer.
+/// The longest time for which an owner holds writes back for a group snapshot.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// How long the owners are waited for in each step.
 const OWNER_PATIENCE: Duration = Duration::from_secs(3);
@@ -27,19 +28,18 @@ const OWNER_PATIENCE: Duration = Duration::from_secs(3);
 const GROUP_PATIENCE: Duration = Duration::from_secs(20);
 const GROUP_PAUSE: Duration = Duration::from_millis(200);
 
-/// Has the volumes take snapshots of one instant, and returns the id of the request. They go unless a command puts them to use.
+/// Has the volumes take snapshots of the same instant, and returns the id of the request. The snapshots are deleted
+/// again unless a later command claims them.
 ///
-/// # Errors
-/// `Busy` if another request runs, `Unavailable` if an owner was too slow.
+/// Fails with `Busy` if another request is running, or with `Unavailable` if an owner was too slow.
 #[boxed(?Send)]
 pub async fn request_snapshots(context: &VolumeContext, names: &[String]) -> Result<u64, VolumeError> {
     request(context, names).await.map(|asked| asked.id)
 }
 
-/// Gives each of the volumes a snapshot of this name, all of one instant.
+/// Gives each of the volumes a snapshot of this name, all of the same instant.
 ///
-/// # Errors
-/// One has a snapshot of the name, or its owner does not answer.
+/// Fails if one of the volumes already has a snapshot of that name, or if its owner does not answer.
 #[boxed(?Send)]
 pub async fn snapshot_group(context: &VolumeContext, names: &[String], snapshot: &str) -> Result<(), VolumeError> {
     let clock = context.meta.platform().clock();
@@ -116,7 +116,7 @@ async fn wait_for(
 }
 
 impl Volume {
-    /// The owner's part in the request that its row has.
+    /// Carries out the owner's part of the snapshot request in the volume's row.
     pub(crate) async fn serve_request(&self, row: &VolumeRow) -> Result<(), VolumeError> {
         match row.request {
             Some(request) if request.snapshot == 0 => self.take_requested(request).await,
@@ -134,12 +134,13 @@ impl Volume {
                 self.begin_hold(request.id);
             }
         };
-        // After an attempt whose outcome is unknown, the snapshot may be older than a hold that begins now.
+        // Try each request only once. After an attempt with an unknown outcome, the snapshot could be older than a hold
+        // on writes that begins now.
         if self.0.last_request.replace(request.id) == request.id {
             return Ok(());
         }
         self.freeze_and_commit(TakeSnapshot { request: request.id, ..TakeSnapshot::default() }, hold).await?;
-        // Its index is wanted now, not at the next round of maintenance.
+        // Store the snapshot's index right away instead of at the next round of maintenance.
         let this = self.clone();
         let storing = async move {
             let is_frozen = this.0.map.index.borrow().first_frozen().is_some();

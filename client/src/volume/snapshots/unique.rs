@@ -105,7 +105,7 @@ pub(super) async fn only_in(
     Ok(Some(bytes))
 }
 
-/// How many bytes of a range all of these say are changed.
+/// Counts the bytes of a range that every comparison in `differs` reports as changed.
 fn changed_in_all(start: u64, len: u64, differs: &[Vec<Change>]) -> u64 {
     let mut at = start;
     let end = start + len;
