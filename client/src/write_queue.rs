@@ -21,7 +21,7 @@ const CHANGES_MAX: usize = 2048;
 pub(crate) const BATCH_CHANGES: usize = 256;
 const BATCH_COMMAND_BYTES: usize = 512 << 10;
 const BATCH_CONTENT_BYTES: usize = 16 << 20;
-/// Of a run, this much may travel in the command.
+/// The most bytes of one run of written data that may be sent inline in the command.
 const INLINE_BYTES_MAX: usize = 8 << 10;
 /// Files whose loss is remembered.
 const LOSSES_MAX: usize = 100_000;
@@ -36,9 +36,9 @@ pub(crate) struct Content {
 pub(crate) struct Entry {
     pub change: QueuedChange,
     pub content: Option<Content>,
-    /// The session whose lock protects it.
+    /// The session that holds the file lock under which the change was made.
     pub lock_session: Option<u64>,
-    /// Those whose attributes it changes.
+    /// The inodes whose attributes the change affects.
     pub inodes: Vec<u64>,
     pub queued_at: Instant,
 }
@@ -46,11 +46,11 @@ pub(crate) struct Entry {
 /// Queued changes of an inode were discarded.
 #[derive(Clone, Copy)]
 struct Loss {
-    /// [`WriteQueue::discard_count`] afterwards.
+    /// The value of [`WriteQueue::discard_count`] after that discard.
     discard_count: u64,
     errno: Errno,
     is_reported: bool,
-    /// It is a directory that was committed before, so the loss is that of changes in it.
+    /// The inode is a directory that had been committed earlier, so what was lost are changes inside it.
     is_old_directory: bool,
 }
 
@@ -71,7 +71,7 @@ pub struct WriteQueue {
     pending: RefCell<Pending>,
     /// A call such as `fsync`, or a revocation, waits for the changes up to this position, so they are sent without gathering.
     awaited: Cell<u64>,
-    /// For the sender: there is a new change, or a new waiter.
+    /// Wakes the queue's sender when there is a new change or a new waiter.
     stirred: Notify,
     finished: Notify,
     reserved_inodes: RefCell<VecDeque<Range<u64>>>,
@@ -256,7 +256,7 @@ impl WriteQueue {
         self.losses.borrow().values().any(|loss| !loss.is_reported)
     }
 
-    /// Those in which changes were discarded without a call on the directory having reported it.
+    /// The directories in which changes were discarded, and on which no call has reported that loss yet.
     pub(crate) fn directories_with_losses(&self) -> Vec<u64> {
         let losses = self.losses.borrow();
         losses.iter().filter(|(_, loss)| loss.is_old_directory && !loss.is_reported).map(|(inode, _)| *inode).collect()

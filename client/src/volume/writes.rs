@@ -56,7 +56,8 @@ impl Volume {
         Ok(waits)
     }
 
-    /// The last wait of a change. The volume may have been detached since it was admitted, and then nothing may be appended.
+    /// Waits for room in the write queue, which is the last wait before a change is queued. Fails if the volume has
+    /// been detached since the change was admitted, because nothing may be appended then.
     async fn wait_for_room(&self) -> Result<(), VolumeError> {
         self.0.queue.wait_for_room().await;
         self.flush()
@@ -150,7 +151,8 @@ impl Volume {
         }
     }
 
-    /// Chunks of a lower order hold no record that is not in the index yet.
+    /// The journal order at which a replay must start: every record in a chunk of a lower order is already in the
+    /// index.
     pub(crate) fn replay_order(&self) -> u64 {
         if self.0.platform.injected(InjectedBug::VolumeTrimmedEarly) {
             return self.0.orders.borrow().values().max().map_or(0, |order| order + 1);

@@ -45,7 +45,8 @@ pub(super) fn caller(owner: Owner) -> Caller {
     Caller { uid: owner.uid, gid: owner.gid, ..checked() }
 }
 
-/// The caller of an operation that makes no inode.
+/// A caller whose permissions the kernel has already checked. It has no user or group, so it suits only operations that
+/// create no inode.
 pub(super) fn checked() -> Caller {
     Caller { is_checked: true, ..Caller::default() }
 }

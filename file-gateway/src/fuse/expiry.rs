@@ -23,7 +23,8 @@ pub(super) struct Name {
 struct Job {
     inodes: Vec<INodeNo>,
     names: Vec<Name>,
-    /// Dropped if the kernel may have kept something.
+    /// Signalled when the kernel has forgotten everything. It is dropped without a signal if the kernel may have kept
+    /// something.
     done: oneshot::Sender<()>,
 }
 
@@ -48,13 +49,13 @@ impl Expiry {
         Ok(Expiry { notifier, jobs })
     }
 
-    /// Returns whether the kernel has forgotten all of them.
+    /// Makes the kernel forget these inodes' attributes and these names. Returns whether it has forgotten all of them.
     pub async fn forget(&self, inodes: Vec<INodeNo>, names: Vec<Name>) -> bool {
         let (done, outcome) = oneshot::channel();
         self.jobs.send(Job { inodes, names, done }).is_ok() && outcome.await.is_ok()
     }
 
-    /// Never blocks.
+    /// Makes the kernel forget an inode's cached attributes. This never blocks.
     pub fn forget_attributes(&self, ino: INodeNo) {
         if let Err(error) = forget_attributes(&self.notifier, ino) {
             tracing::debug!(%error, "the kernel keeps attributes until their lifetime ends");

@@ -35,7 +35,7 @@ pub fn serve_while(place: &Path, work: impl FnOnce()) -> io::Result<()> {
 
 #[derive(Default)]
 struct Files {
-    /// By number, from 1. None is ever removed.
+    /// The inodes, indexed by inode number starting at 1. None is ever removed.
     inodes: Vec<FileAttr>,
     names: BTreeMap<(u64, OsString), INodeNo>,
     zeros: Vec<u8>,

@@ -26,12 +26,13 @@ use super::convert::Root;
 use super::expiry::{Expiry, Name};
 use super::plain_inodes::PlainInodes;
 
-/// The kernel takes a reply in, and starts its lifetime, only when the caller wakes. This long is allowed for that.
+/// The kernel processes a reply, and starts its cache lifetime, only when the calling process wakes up. This is the
+/// time allowed for that.
 const WAKE_TIME: Duration = Duration::from_millis(20);
-/// Inodes of which it is remembered that they had an ACL.
+/// The most inodes for which it is remembered that they have had an ACL.
 const HAD_ACL_MAX: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
-/// A reply with a lifetime.
+/// A reply that the kernel was allowed to cache for some time.
 #[derive(Clone, Copy)]
 struct Given {
     inode: u64,
@@ -41,7 +42,7 @@ struct Given {
     until: Instant,
 }
 
-/// What the kernel may have of one unit.
+/// The names and attributes of one unit that the kernel may have cached.
 #[derive(Default)]
 struct Copies {
     names: BTreeMap<Bytes, Given>,
@@ -49,7 +50,7 @@ struct Copies {
 }
 
 impl Copies {
-    /// Returns whether any is left.
+    /// Keeps only the cached replies that `keeps` accepts. Returns whether any is left.
     fn retain(&mut self, keeps: impl Fn(&Given) -> bool) -> bool {
         self.names.retain(|_, given| keeps(given));
         self.attributes.retain(|_, given| keeps(given));
@@ -61,12 +62,13 @@ pub(super) struct KernelCache {
     clock: Clock,
     root: Root,
     cache: Option<Rc<TreeCache>>,
-    /// Names get no lifetime.
+    /// In strict mode the kernel may not cache names at all.
     is_strict: bool,
     expiry: Expiry,
     plain: PlainInodes,
     copies: RefCell<BTreeMap<u64, Copies>>,
-    /// By inode, until when a recalled name may still lead to it, if its caller woke after the expiry.
+    /// For each inode, the time until which a recalled name may still lead to it. That happens if the process that
+    /// looked the name up woke only after the name was expired.
     doubtful: RefCell<BTreeMap<u64, Instant>>,
     next_sweep: Cell<Instant>,
     /// The kernel keeps an ACL without a lifetime, also after it was removed.
@@ -156,7 +158,7 @@ impl KernelCache {
                 let moved = Given { at: self.clock.now(), ..given };
                 self.copies.borrow_mut().entry(to.parent).or_default().names.insert(to.name.clone(), moved);
             } else {
-                // The next rename from there need not wait.
+                // Mark the source directory as shared, so that the next rename out of it need not wait.
                 cache.mark_shared(from.parent);
                 uncovered_until = uncovered_until.max(Some(given.until));
             }
@@ -209,7 +211,7 @@ impl KernelCache {
         if !self.clock.timeout(until.saturating_since(self.clock.now()), forgetting).await.unwrap_or(false) {
             self.clock.sleep_until(until).await;
         }
-        // Only now, since a rename meanwhile had to know of them.
+        // Remove the records only at this point, because a concurrent rename had to see them.
         for unit in units {
             self.copies.borrow_mut().get_mut(unit).map(|copies| copies.retain(|given| given.at > began));
         }
@@ -226,8 +228,9 @@ impl Downstream for KernelCache {
         inodes.iter().for_each(|inode| self.expiry.forget_attributes(self.root.ino(*inode)));
     }
 
-    /// The kernel follows its own requests, with two gaps. An inode that has left a unit is no longer recalled with it. And a
-    /// `getattr` that overlaps a change of names could bring the directory's old attributes back.
+    /// The kernel updates its cache after its own requests, except in two cases that are handled here. An inode that
+    /// has left a unit is no longer recalled with that unit. And a `getattr` that overlaps a change of names could
+    /// bring the directory's old attributes back.
     fn changed(&self, updates: &[UnitFacts]) {
         let all = self.copies.borrow();
         for update in updates {

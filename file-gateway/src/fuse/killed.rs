@@ -13,7 +13,7 @@ use super::process::Process;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Of names, attributes or content.
+    /// A request that changes names, attributes or content.
     Change,
     Other,
 }

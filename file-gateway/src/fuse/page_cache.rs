@@ -23,10 +23,11 @@ const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 struct CachedFile {
     /// The file's version and the write verifier at its last cached open. While both stay, the kernel's pages are right.
     last_opened: Option<(u64, u64)>,
-    /// The pages are certain to be no older than this version. What the kernel was told is not certain: it ignores some replies.
+    /// The cached pages are certain to be no older than this version. The version last reported to the kernel gives no
+    /// such certainty, because the kernel ignores some replies.
     dropped_version: u64,
     has_pages: bool,
-    /// As the kernel was last told.
+    /// The file's state as it was last reported to the kernel.
     told: Stamp,
     /// The content has changed in a way that the kernel cannot tell from the attributes.
     is_outdated: bool,
@@ -38,7 +39,8 @@ struct Stamp {
     version: u64,
     size: u64,
     modified: Time,
-    /// It changes when writes are lost. The pages may have them, and versions may go back.
+    /// The mount's write verifier, which changes when writes are lost. The cached pages may still contain those writes,
+    /// and versions may go backwards.
     write_verifier: u64,
 }
 
@@ -52,11 +54,13 @@ impl Stamp {
 struct OpenFile {
     cached: CachedFile,
     handle_count: usize,
-    /// The handles through which a mapping can store. The kernel releases a handle after its last mapping.
+    /// The number of open handles through which a memory mapping can write. The kernel releases a handle after its last
+    /// mapping.
     mappable_count: usize,
 }
 
-/// By inode. An open file is never forgotten, since only its next open would drop its pages then.
+/// The page cache state of files, by inode. An open file is never evicted, since its pages would then be dropped only
+/// at its next open.
 struct Files {
     open: BTreeMap<u64, OpenFile>,
     closed: LruCache<u64, CachedFile>,
@@ -116,7 +120,8 @@ impl PageCache {
 
     /// Notes attributes that the kernel is about to get, and returns whether it may keep them. If not, it asks before each read.
     pub fn tell(&self, attributes: &Attributes, write_verifier: u64) -> bool {
-        // A store to a mapping would change the answer of `attributes`.
+        // For a file with a size but no stored bytes, a write through a memory mapping would change the result of
+        // `attributes`, so the kernel must not cache it.
         let may_hide_data = attributes.size > 0 && attributes.stored_bytes == 0 && mode::is_file(attributes.mode);
         let mut files = self.files.borrow_mut();
         let Some(file) = files.get(attributes.inode) else { return !may_hide_data };
@@ -145,7 +150,8 @@ impl PageCache {
         let inode = attributes.inode;
         let told_size = self.files.borrow_mut().get(inode).map(|file| file.told.size);
         self.tell(attributes, write_verifier);
-        // The kernel ignores a reply that a drop has overtaken, and must not miss a new size. For that it drops the pages itself.
+        // Drop the pages only if the size is unchanged. The kernel ignores a reply that a drop has overtaken, and it
+        // must not miss a new size. On a new size it drops the pages itself.
         let is_due = |file: &mut CachedFile| file.is_outdated && told_size == Some(attributes.size);
         if self.files.borrow_mut().get(inode).is_some_and(is_due) {
             self.drop_pages(attributes).await?;
@@ -169,13 +175,14 @@ impl PageCache {
         }
     }
 
-    /// The attributes for `stat`. Programs such as `tar` do not read a file that has no blocks.
+    /// Adjusts the attributes for `stat`, so that a file that may have dirty pages does not show zero blocks. Programs
+    /// such as `tar` do not read a file that has no blocks.
     pub fn attributes(&self, attributes: Attributes) -> Attributes {
         let may_hide_data = attributes.stored_bytes == 0 && attributes.size > 0 && self.may_be_dirty(attributes.inode);
         if may_hide_data { Attributes { stored_bytes: 1, ..attributes } } else { attributes }
     }
 
-    /// `SEEK_DATA`, with the pages written back that it would skip.
+    /// Implements `SEEK_DATA`. Dirty pages in the range that it would skip are written back first.
     pub async fn seek_data(&self, handle: &Handle, offset: u64) -> Result<u64> {
         let found = handle.seek_data(offset).await;
         let skipped_len = match found {
@@ -188,7 +195,8 @@ impl PageCache {
         handle.seek_data(offset).await
     }
 
-    /// `SEEK_HOLE`: the first hole that still is one after its pages were written back.
+    /// Implements `SEEK_HOLE`. It returns the first hole that is still a hole after the dirty pages in it were written
+    /// back.
     pub async fn seek_hole(&self, handle: &Handle, offset: u64) -> Result<u64> {
         let mut hole = handle.seek_hole(offset).await?;
         while self.may_be_dirty(handle.inode()) {

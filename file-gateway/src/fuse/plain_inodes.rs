@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// By inode, until when. The reactor writes it. Cheap to clone.
+/// For each inode, the time until which it is known to have no extended attributes. The reactor writes it. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub(super) struct PlainInodes(Arc<Mutex<BTreeMap<u64, Instant>>>);
 

@@ -19,7 +19,7 @@ const ALL_USERS: [&str; 3] = ["0", "0", "4294967295"];
 /// How often the process of a request that takes long is looked at.
 const WATCH_PERIOD: Duration = Duration::from_millis(200);
 const SIGKILL_BIT: u64 = 1 << (libc::SIGKILL - 1);
-/// They look at a mount before they unmount it, and go on if that fails.
+/// Programs that examine a mount before they unmount it, and that continue if the examination fails.
 const UNMOUNT_PROGRAMS: [&str; 3] = ["umount", "fusermount", "fusermount3"];
 
 /// The ids in the header of a request.
@@ -28,7 +28,7 @@ pub(super) struct Process {
     pid: u32,
     uid: Option<u32>,
     gid: Option<u32>,
-    /// The kernel has said that it may keep set-id bits.
+    /// The kernel has indicated that this process may keep set-id bits.
     keeps_set_id: bool,
 }
 
@@ -37,13 +37,14 @@ impl Process {
         Process { pid: request.pid(), uid: request.uid(), gid: request.gid(), keeps_set_id: false }
     }
 
-    /// For a write that the kernel has not marked as one that clears set-id bits. Only kernels that withhold the user are
-    /// certain to mark all.
+    /// Adjusts the process for a write that the kernel has not flagged as clearing set-id bits. The missing flag is
+    /// trusted only if the request names no user, because only such kernels are certain to flag every write that must
+    /// clear them.
     pub fn keeping_set_id(self) -> Process {
         Process { keeps_set_id: self.uid.is_none(), ..self }
     }
 
-    /// Without its groups.
+    /// The process as a caller of the tree, without its supplementary groups.
     pub fn caller(self) -> Caller {
         if self.keeps_set_id {
             return Caller::default();
@@ -58,10 +59,11 @@ impl Process {
         platform.blocking_pool().run(finding).await.unwrap_or_else(|| self.caller())
     }
 
-    /// Whether its call is `open_by_handle_at`, as far as the mount may see that.
+    /// Whether the process is in the system call `open_by_handle_at`, as far as the mount is allowed to see that in
+    /// `/proc`.
     pub async fn opens_by_handle(self, platform: &Platform) -> bool {
         let finding = move || {
-            // It may not have gone to sleep yet.
+            // Poll, because `/proc` shows the system call only once the process has gone to sleep.
             let call = (0..100).map_while(|_| self.read("syscall")).find(|call| !call.starts_with("running"))?;
             call.split_whitespace().next()?.parse::<libc::c_long>().ok()
         };

@@ -27,9 +27,9 @@ use super::process::Process;
 use super::replies::{add_entry, created, entry};
 
 const WRITE_LEN_MAX: u32 = 1 << 20;
-/// Reads ahead and page write-backs that the kernel has under way.
+/// The most read-ahead and write-back requests that the kernel may have in flight.
 const BACKGROUND_MAX: u16 = 64;
-/// A reply can name no more than 32 bits of bytes.
+/// The most bytes that one copy request handles, because the byte count in its reply has only 32 bits.
 const COPY_LEN_MAX: u64 = 1 << 30;
 const BLOCK_SIZE: u32 = 4096;
 /// The smallest entry in a reply to readdir, and to readdirplus.

@@ -39,7 +39,7 @@ pub(super) struct Service {
     pub pages: PageCache,
     pub kernel: Rc<KernelCache>,
     pub killed: KilledRequests,
-    /// Each with the flags it was opened with.
+    /// The open handles by id, each with the flags that it was opened with.
     handles: RefCell<BTreeMap<u64, (Rc<Handle>, i32)>>,
     /// Requests that wait for a lock, and whether a signal has interrupted them.
     waiters: RefCell<BTreeMap<u64, Rc<Cell<bool>>>>,
@@ -78,7 +78,7 @@ impl Service {
         if is_for_writing(flags) && tree::inode::is_in_snapshot(inode) {
             return Err(Errno::ReadOnly);
         }
-        // An open by handle has used no name, and would not be tried again.
+        // An open by file handle has not gone through a name, and the kernel would not retry it after ESTALE.
         if self.kernel.take_doubt(inode) && !process.opens_by_handle(&self.platform).await {
             return Err(Errno::Stale);
         }
@@ -92,7 +92,8 @@ impl Service {
         if may_keep { self.kernel.attributes_lifetime(attributes) } else { Duration::ZERO }
     }
 
-    /// The same for attributes that come with a name. The kernel then keeps an ACL that it has, which a `getattr` makes it forget.
+    /// Like `lifetime`, for attributes that are sent with a name. It is zero if the inode has had an ACL, because the
+    /// kernel keeps its cached ACL after such a reply and forgets it only on a `getattr`.
     pub fn lifetime_with_name(&self, attributes: &Attributes) -> Duration {
         let lifetime = self.lifetime(attributes);
         if self.kernel.has_had_acl(attributes.inode) { Duration::ZERO } else { lifetime }
@@ -102,7 +103,7 @@ impl Service {
         match whiteout_owner {
             None => self.mount.rename(&convert::checked(), rename.clone()).await?,
             Some(owner) => match self.mount.change(&owner, Change::RenameWithWhiteout(rename.clone())).await {
-                // What `renameat2` says of flags that a file system lacks.
+                // `renameat2` reports flags that a file system does not support as EINVAL.
                 Err(Errno::Unsupported) => return Err(Errno::Invalid),
                 renamed => drop(renamed?),
             },
@@ -125,7 +126,8 @@ impl Service {
         }
     }
 
-    /// Opens a file whose permissions the kernel has not seen. In all but the plain case ESTALE makes it look again itself.
+    /// Opens a file whose permissions the kernel has not checked. In all but the simple case it fails with ESTALE,
+    /// which makes the kernel look the file up again itself.
     async fn open_unchecked(
         &self,
         caller: Caller,
@@ -224,7 +226,8 @@ impl Service {
         self.mount.set_xattr(set).await
     }
 
-    /// Commits all that the mount has buffered. It reports what was lost in this directory, and any loss that no directory has.
+    /// Commits everything that the mount has buffered. It reports writes that were lost in this directory, and any loss
+    /// that is not attributed to a directory.
     pub async fn sync_directory(&self, handle: FileHandle) -> Result<()> {
         let synced = self.mount.sync().await;
         self.handle(handle)?.flush().await.and(synced)
@@ -250,7 +253,8 @@ impl Service {
         } else {
             let writer = process.writer(&self.platform).await;
             let truncated = self.mount.set_attributes(&Caller { uid: writer.uid, ..convert::checked() }, set).await?;
-            // Afterwards, because the kernel may have sent a mode along that keeps the set-gid bit.
+            // Clear the bits after the change, because the kernel may have sent a mode along with it that keeps the
+            // set-gid bit.
             self.mount.clear_set_id(&writer, truncated).await?
         };
         self.pages.attributes_set(&new, self.mount.foreign_version(new.inode));
@@ -273,7 +277,7 @@ impl Service {
         Ok(())
     }
 
-    /// Releases what the kernel had not when it unmounted.
+    /// Releases the handles that the kernel had not released when it unmounted.
     pub async fn release_all(&self) {
         for (handle, _) in self.handles.take().into_values() {
             handle.release().await;
@@ -296,7 +300,8 @@ impl Service {
         }
     }
 
-    /// The kernel copies from its pages without asking whether they are still right.
+    /// Makes the kernel do the copy itself. Outdated pages of the source are dropped first, because the kernel copies
+    /// from its page cache without revalidating it.
     async fn leave_copy_to_kernel(&self, source: u64) -> Result<u64> {
         let attributes = self.mount.attributes(source).await?;
         self.pages.drop_if_changed(&attributes, self.mount.foreign_version(source)).await?;

@@ -17,7 +17,7 @@ const GROUPS_MAX: u32 = 16;
 
 #[derive(Debug)]
 pub struct Call {
-    /// As the client states it.
+    /// The user and groups that the client claims in its credentials.
     pub caller: Caller,
     pub procedure: Procedure,
     /// The encoded arguments, by which a retransmission is recognised.
@@ -26,11 +26,11 @@ pub struct Call {
 
 #[derive(Debug)]
 pub enum Procedure {
-    /// NULL, and UMNT and UMNTALL, since no list of clients is kept.
+    /// A call that needs no work: NULL, and also UMNT and UMNTALL, since no list of clients is kept.
     Nothing,
     /// MNT of a path.
     Mount(Bytes),
-    /// DUMP.
+    /// The DUMP procedure of the MOUNT protocol, which lists the clients.
     ListClients,
     ListExports,
     /// A procedure of NFS, with the handle that is its first argument.

@@ -19,7 +19,8 @@ pub struct Config {
 /// Which trees clients mount as `/BUCKET`. Such a client has shown no key.
 #[derive(Clone, Debug)]
 pub enum PlainNames {
-    /// Those of the root account, and of the accounts that have these keys: system administrators create trees in their own.
+    /// The trees of the root account, and those of the accounts that have these keys. The latter are included because
+    /// system administrators create trees in their own accounts.
     OfOperator {
         access_keys: Vec<String>,
     },

@@ -39,7 +39,7 @@ pub(super) struct Connection {
     pub all_calls: Arc<Semaphore>,
     pub peer: Rc<Peer>,
     pub permit: Permit,
-    /// When it was accepted.
+    /// The gateway's stall count at the time when the connection was accepted.
     pub stalls_before: StallCount,
 }
 

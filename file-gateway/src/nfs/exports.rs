@@ -1,6 +1,7 @@
-//! The exports of directories: who may mount one and use its handles.
+//! The exports of directories: which clients may mount one and use its handles.
 //!
-//! What decides admission never changes, and is cached here. Whether an export still exists, the metadata checks with every query and command.
+//! The rules that admit a client never change, so they are cached here. The metaserver checks with every query and
+//! command whether an export still exists.
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
@@ -33,7 +34,7 @@ pub(super) struct Exports {
 
 pub(super) struct Export {
     pub row: ExportRow,
-    /// Its inode is out of date after a restore.
+    /// The exported directory. Its inode number is out of date after a restore.
     pub target: DirectoryTarget,
     pub key: HandleKey,
 }
@@ -51,7 +52,8 @@ impl Exports {
         Exports { meta: meta.clone(), client, connections, cached: RefCell::new(LruCache::new(CACHED_MAX)) }
     }
 
-    /// Whether a client that `--nfs-allow` does not name may have any business here.
+    /// Whether any directory export exists. If none does, a client that `--nfs-allow` does not name cannot use this
+    /// gateway.
     pub async fn are_any(&self) -> bool {
         self.client.page(Some(Selection::AnyDirectory(AskAll {})), 0).await.is_ok_and(|page| !page.is_empty())
     }
@@ -84,12 +86,14 @@ impl Exports {
         Ok((export, file))
     }
 
-    /// Its root may have been replaced by a restore, so the next call reads its row again.
+    /// Drops an export from the cache, so that the next call reads its row again. Its root may have been replaced by a
+    /// restore.
     fn forget(&self, id: u64) {
         self.cached.borrow_mut().pop(&id);
     }
 
-    /// A forged handle costs no query. Without a leader it waits, as the calls of a tree do.
+    /// Reads an export's row. The handle is verified first, so that a forged one causes no query. Without a leader this
+    /// waits, as the calls of a tree do.
     async fn load(&self, id: u64, handle: &[u8]) -> Result<Rc<Export>> {
         loop {
             match self.try_load(id, handle).await {
@@ -108,7 +112,8 @@ impl Exports {
         Ok(export)
     }
 
-    /// Handles from before a recovery of the metadata are not taken: their clients have cached what may be lost.
+    /// The key for an export's file handles. It rejects handles from before a recovery of the metadata, because their
+    /// clients have cached state that may be lost.
     async fn key(&self, id: u64) -> client::trees::Result<Option<HandleKey>> {
         let purpose = format!("export handles {}", self.meta.peers().incarnation().own());
         Ok(self.client.key(&purpose).await.map_err(errno)?.map(|key| HandleKey::of_export(key.expose(), id)))

@@ -28,7 +28,7 @@ pub struct FileId {
 /// Makes and checks the handles of one export, or those of a cluster's plain names.
 pub struct HandleKey {
     mac: FrameMac,
-    /// What they begin with.
+    /// The bytes with which every handle of this key begins.
     head: Vec<u8>,
 }
 

@@ -67,7 +67,8 @@ impl OpenTrees {
         mode::is_directory(found.mode).then_some(FileId { bucket, inode: found.inode }).ok_or(Errno::NotDirectory)
     }
 
-    /// The caller has checked that the client may use the bucket.
+    /// Returns the open tree of a bucket, and starts its mount if necessary. The caller must have checked that the
+    /// client may use the bucket.
     pub async fn get(&self, bucket: u64) -> Result<Rc<OpenTree>> {
         if let Some(tree) = self.touch(bucket) {
             return Ok(tree);

@@ -13,7 +13,7 @@ const UNPRIVILEGED_PORT: u16 = 1024;
 pub(super) struct Peer {
     pub address: IpAddr,
     pub has_privileged_port: bool,
-    /// `--nfs-allow` names it. Otherwise it can only use exports.
+    /// Whether `--nfs-allow` names the client. If not, it can only use exports.
     pub may_use_plain_names: bool,
     /// By id, the exports that have admitted it.
     used: RefCell<BTreeMap<u64, Rc<Connection>>>,

@@ -106,6 +106,6 @@ fn decode_write(reader: &mut Reader) -> Option<Request> {
     let len = reader.word()?;
     let stable = reader.fixed()?;
     let data = reader.opaque(IO_LEN_MAX as usize)?;
-    // Buffered data keeps its whole record in memory, so nothing may follow it.
+    // Reject trailing bytes, because buffered write data keeps its whole RPC record in memory.
     (data.len() == len as usize && reader.0.is_empty()).then_some(Request::Write { offset, stable, data })
 }

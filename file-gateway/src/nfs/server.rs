@@ -60,7 +60,8 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     stall_check.abort();
 }
 
-/// Anybody may connect to ask for an export, and must not push out the clients that `--nfs-allow` names.
+/// Separate connection limits. Any client may connect to ask for an export, and such clients must not evict those that
+/// `--nfs-allow` names.
 struct Limiters {
     allowed: ConnectionLimiter,
     others: ConnectionLimiter,
@@ -76,7 +77,8 @@ async fn listen(platform: &Platform, listener: Listener, service: &Rc<Service>, 
     }
 }
 
-/// The kernel completes connections during a stall too, and they hold calls that are as old.
+/// Closes the connections in the listener's backlog after a stall. The kernel completes connections during a stall too,
+/// and the calls in them are just as outdated.
 async fn close_backlog(platform: &Platform, listener: &Listener) {
     for _ in 0..BACKLOG_MAX {
         if platform.clock().timeout(BACKLOG_WAIT, listener.accept()).await.is_err() {

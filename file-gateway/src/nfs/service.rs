@@ -82,7 +82,8 @@ impl Service {
         self.stalls.unless_stalled(stalls_before, operation.run(request)).await.transpose()
     }
 
-    /// Clients get such handles only of the trees that are served by plain names.
+    /// Checks a handle that belongs to no export. Clients receive such handles only for trees that are served by their
+    /// plain names.
     fn admit_plain(&self, peer: &Peer, handle: &[u8]) -> Result<FileId> {
         let file = self.key.decode(handle).ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
         if self.serves_plain_names(peer) { Ok(file) } else { Err(Errno::Stale.into()) }

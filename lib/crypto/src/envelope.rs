@@ -30,7 +30,7 @@ pub struct RootKey(Secret<[u8; ROOT_LEN]>);
 pub struct BadRootKey;
 
 impl RootKey {
-    /// Of bytes drawn at random.
+    /// Makes a root key from bytes that must be random.
     #[cfg(test)]
     fn new(bytes: [u8; ROOT_LEN]) -> RootKey {
         RootKey(Secret::new(bytes))
@@ -59,7 +59,7 @@ impl RootKey {
         Secret::new(format!("{}\n", hex_encode(self.0.expose())))
     }
 
-    /// Draws one: `fill` fills bytes with random ones.
+    /// Generates a new root key. `fill` must fill its argument with random bytes.
     pub fn draw(fill: impl FnOnce(&mut [u8])) -> RootKey {
         let mut key = RootKey(Secret::new([0; ROOT_LEN]));
         fill(key.0.expose_mut());
@@ -103,8 +103,7 @@ impl RootKey {
 
     /// Wraps a volume's key: `nonce || encrypted || tag`. The nonce must be fresh each time.
     ///
-    /// # Errors
-    /// None for a key of that suite.
+    /// It never fails for a key of that suite.
     pub fn wrap(
         &self,
         suite: Suite,

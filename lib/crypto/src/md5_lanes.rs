@@ -8,7 +8,7 @@
 //!
 //! Invariant: a stream's digest does not depend on the streams hashed alongside it.
 
-/// Messages that go side by side.
+/// The number of messages that are hashed in parallel.
 pub const LANES: usize = 8;
 /// Bytes of a block.
 const BLOCK: usize = 64;
@@ -144,7 +144,7 @@ pub fn update_all(jobs: &mut [Job<'_>]) {
 /// Runs all lanes for as many blocks as the one with the fewest has.
 fn side_by_side(lanes: &mut [LaneJob<'_>]) {
     let count = lanes.iter().map(|lane| lane.whole.len()).min().unwrap_or(0);
-    // A lane without a message repeats the first one's.
+    // An unused lane hashes the first lane's message again.
     let of = |lane: usize| if lane < lanes.len() { lane } else { 0 };
     let blocks: [&[[u8; BLOCK]]; LANES] = std::array::from_fn(|lane| &lanes[of(lane)].whole[..count]);
     let mut state = std::array::from_fn(|word| std::array::from_fn(|lane| lanes[of(lane)].stream.state[word]));
@@ -186,7 +186,7 @@ trait Word: Copy {
     fn of(constant: u32) -> Self;
     fn plus(self, other: Self) -> Self;
     fn and(self, other: Self) -> Self;
-    /// Bits of `self` that `other` has not.
+    /// The bits that are set in `self` and clear in `other`.
     fn without(self, other: Self) -> Self;
     fn or(self, other: Self) -> Self;
     fn xor(self, other: Self) -> Self;
@@ -275,7 +275,7 @@ mod x86 {
     #[derive(Clone, Copy)]
     struct Vector(__m256i);
 
-    /// SAFETY of all: see [`Vector`].
+    /// SAFETY: for all methods here, a [`Vector`] exists only after a check that the processor has AVX2.
     impl Word for Vector {
         #[inline(always)]
         fn of(constant: u32) -> Vector {
@@ -340,7 +340,7 @@ mod x86 {
     // On the same registers, AVX-512 has one instruction for a rotation and one for each round's logic.
     kernel!(run_avx512, "avx512vl");
 
-    /// Of half a block (0 or 1) of each lane its eight words, each as a vector of the lanes.
+    /// Transposes one half (0 or 1) of each lane's block into eight vectors. Vector `i` holds word `i` of every lane.
     #[inline]
     #[target_feature(enable = "avx2")]
     fn transposed(blocks: [&[u8; BLOCK]; LANES], half: usize) -> [Vector; 8] {
@@ -370,11 +370,12 @@ mod x86 {
     }
 }
 
-/// A block's sixteen words into the state (RFC 1321, section 3.4).
+/// Mixes the sixteen words of a block into the state (RFC 1321, section 3.4).
 #[inline(always)]
 fn compress<W: Word>(state: &mut [W; 4], words: &[W; 16]) {
     let [mut a, mut b, mut c, mut d] = *state;
-    // The compiler adds a constant that it knows last, which makes the chain of each step one addition longer.
+    // Hide the constants from the compiler. It would add a known constant last, which makes the dependency chain of
+    // each step one addition longer.
     let sines = std::hint::black_box(&SINES);
     // Unrolled, so that words and rotations are constants.
     macro_rules! step {
@@ -401,7 +402,8 @@ fn compress<W: Word>(state: &mut [W; 4], words: &[W; 16]) {
         };
     }
     round!(0, |step: usize| step, |x: W, y: W, z: W| z.xor(x.and(y.xor(z))));
-    // A sum, not an or: the halves do not overlap, and the one does not wait for the other.
+    // Use an addition instead of an OR. The two terms have no bits in common, and with an addition neither has to wait
+    // for the other.
     round!(1, |step: usize| 5 * step + 1, |x: W, y: W, z: W| x.and(z).plus(y.without(z)));
     round!(2, |step: usize| 3 * step + 5, |x: W, y: W, z: W| x.xor(y).xor(z));
     round!(3, |step: usize| 7 * step, |x: W, y: W, z: W| y.xor(x.or(W::of(u32::MAX).without(z))));

@@ -16,7 +16,7 @@ use zeroize::{Zeroize, Zeroizing};
 pub struct Secret<T: Zeroize>(Zeroizing<T>);
 
 impl<T: Zeroize> Secret<T> {
-    /// Takes the value into keeping.
+    /// Wraps `value` as a secret.
     pub fn new(value: T) -> Secret<T> {
         Secret(Zeroizing::new(value))
     }

@@ -48,7 +48,7 @@ pub const UNIT: u64 = 4096;
 /// Which suite a volume's bytes are encrypted by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Suite {
-    /// The usual one.
+    /// AES-256 in XTS mode, the usual choice.
     Aes256Xts,
     /// For sites that must use national ciphers.
     Sm4Xts,
@@ -67,7 +67,7 @@ pub struct NoSuite(String);
 pub struct BadKey;
 
 impl Suite {
-    /// As it is stored.
+    /// The number by which the suite is stored.
     pub fn number(self) -> u32 {
         match self {
             Suite::Aes256Xts => 1,
@@ -75,12 +75,12 @@ impl Suite {
         }
     }
 
-    /// The suite of a stored number; `None`: a later version's.
+    /// The suite that a stored number stands for; `None` if only a later version knows the number.
     pub fn of_number(number: u32) -> Option<Suite> {
         SUITES.into_iter().find(|suite| suite.number() == number)
     }
 
-    /// As people write it.
+    /// The suite's name, as users write it.
     pub fn name(self) -> &'static str {
         match self {
             Suite::Aes256Xts => "aes-256-xts",
@@ -104,10 +104,7 @@ impl Suite {
         }
     }
 
-    /// The cipher for this key.
-    ///
-    /// # Errors
-    /// [`BadKey`].
+    /// Creates the cipher for this key. Fails with [`BadKey`] if the key has the wrong length or its halves are equal.
     pub fn cipher(self, key: &Secret<Vec<u8>>) -> Result<Box<dyn BlockSuite>, BadKey> {
         let key = key.expose();
         if key.len() != self.key_len() {

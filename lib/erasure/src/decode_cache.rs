@@ -13,9 +13,9 @@ use crate::kernel::Plan;
 /// Which shards are read and which are made: sets of shard indexes as bit masks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Erasure {
-    /// Shards the product is made from.
+    /// The shards that the reconstruction reads.
     pub used: u32,
-    /// Shards that are made.
+    /// The shards that the reconstruction computes.
     pub missing: u32,
 }
 

@@ -111,7 +111,7 @@ const fn product_table() -> [[u8; 256]; 256] {
 mod tests {
     use super::{Factor, PRODUCTS, invert, multiply, power};
 
-    /// Product by the schoolbook, bit by bit.
+    /// Multiplies by the schoolbook method, bit by bit, as a reference for the tables.
     fn multiply_slowly(a: u8, b: u8) -> u8 {
         let mut product = 0u16;
         for bit in 0..8 {

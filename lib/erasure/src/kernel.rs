@@ -39,7 +39,7 @@ pub enum Kernel {
     Avx2,
     /// aarch64: two shuffles of 16 bytes per product.
     Neon,
-    /// Tables, one byte at a time. Everywhere.
+    /// Table lookups, one byte at a time. It works on every machine.
     Portable,
 }
 

@@ -36,10 +36,10 @@ const VERIFY_BLOCK: usize = 16 * 1024;
 /// Why a call was refused. Nothing was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
-    /// The code does not exist: choose another redundancy.
+    /// This combination of data and parity shards is not supported, so the caller must choose another redundancy.
     #[error("no code of {data}+{parity} shards: needs a data shard and at most 32 shards")]
     Shape { data: usize, parity: usize },
-    /// A slice is lacking or left over: the caller's mistake.
+    /// The caller has passed too few or too many shards.
     #[error("{given} shards given, {expected} expected")]
     ShardCount { given: usize, expected: usize },
     /// Shards of one call differ in length: the caller's mistake.

@@ -98,7 +98,7 @@ proptest! {
             present.reverse();
         }
         if seed & 2 == 2 {
-            // Neither does a surplus.
+            // Surplus shards do not matter either: exactly `data` shards give the same result.
             present.truncate(data);
         }
         let made = reconstructed(&coder, &shards, &present, &lost);

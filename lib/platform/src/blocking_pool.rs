@@ -29,7 +29,7 @@ enum Kind {
     Simulated(Rc<Process>),
 }
 
-/// What a simulated job takes, nanoseconds: at least, and how much more at most.
+/// How long a simulated job takes, in nanoseconds: the minimum, and the most that is added to it at random.
 const SIMULATED_NS: (u64, u64) = (10_000, 100_000);
 
 type Job = Box<dyn FnOnce() + Send>;

@@ -35,7 +35,7 @@ thread_local! {
 #[derive(Default)]
 struct Pool {
     classes: Vec<Vec<(NonNull<u8>, usize)>>,
-    /// In all of them.
+    /// The total bytes of free memory in all size classes.
     bytes: usize,
 }
 
@@ -96,7 +96,7 @@ impl Buffer {
     pub fn zeroed(len: usize) -> Buffer {
         let mut buffer = Buffer::with_capacity(len);
         if len > POOLED_MAX {
-            // Fresh pages.
+            // Memory that is not recycled comes as fresh pages, which are zero already.
             buffer.len = len;
         } else {
             buffer.resize(len);
@@ -293,9 +293,10 @@ fn fresh(capacity: usize) -> NonNull<u8> {
     NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout(capacity)))
 }
 
-/// Gives memory of [`fresh`] back to where it came from.
+/// Frees memory that [`fresh`] has allocated.
 ///
-/// # Safety It came from there with this capacity, and has no other owner.
+/// # Safety
+/// The memory must come from [`fresh`] with this capacity, and must have no other owner.
 unsafe fn release(start: NonNull<u8>, capacity: usize) {
     if class_of(capacity).is_some() {
         // SAFETY: as the caller says.

@@ -67,7 +67,8 @@ impl ConnectionLimiter {
         Some(Permit { limiter: self.clone(), number: state.entered, taken })
     }
 
-    /// Ends the connection that has paused longest in the middle of an answer, because its memory is needed.
+    /// Evicts the connection whose client has stopped reading a response for the longest time, because its memory is
+    /// needed.
     pub fn end_a_pause(&self) {
         self.0.lock().evict_oldest(|waiting| waiting.is_paused);
     }
@@ -80,7 +81,7 @@ impl LimiterState {
             .permits
             .iter()
             .filter_map(|(number, taken)| Some((taken.waiting.lock().filter(&may_go)?.since, *number)));
-        // It counts as gone at once: many may be accepted before its task runs again.
+        // Free the permit at once, because many connections may be accepted before the evicted one's task runs again.
         let evicted = waiting.min().and_then(|(_, number)| self.permits.remove(&number));
         evicted.inspect(|taken| taken.evicted.notify_one()).is_some()
     }
@@ -102,7 +103,7 @@ impl Permit {
         *self.taken.waiting.lock() = None;
     }
 
-    /// Since when it waits for its client, if it does.
+    /// The time since which the connection has been waiting for its client, if it is waiting.
     pub fn waiting_since(&self) -> Option<Instant> {
         self.taken.waiting.lock().map(|waiting| waiting.since)
     }

@@ -66,7 +66,7 @@ pub enum Open {
     Existing,
     /// The file must not be there, else [`DiskError::AlreadyExists`].
     CreateNew,
-    /// Either.
+    /// The file is opened if it exists, and created otherwise.
     CreateOrExisting,
 }
 
@@ -98,7 +98,7 @@ pub enum DiskError {
     /// No space left: free some, or write elsewhere.
     #[error("no space left for {op} of {}", path.display())]
     Full {
-        /// What was tried.
+        /// The operation that failed.
         op: &'static str,
         path: PathBuf,
     },
@@ -108,7 +108,7 @@ pub enum DiskError {
     /// An earlier flush failed, so the device's contents are unknown: write elsewhere, repair, replace the disk.
     #[error("{} refuses {op} since a flush failed", path.display())]
     Poisoned {
-        /// What was tried.
+        /// The operation that was refused.
         op: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -116,7 +116,7 @@ pub enum DiskError {
     /// The device or the file system failed.
     #[error("{op} of {} failed", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         op: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -126,7 +126,7 @@ pub enum DiskError {
 }
 
 impl DiskError {
-    /// Sorts what the operating system answered into the variant that says what to do.
+    /// Converts an error of the operating system into the variant that tells the caller what to do.
     pub(crate) fn from_io(op: &'static str, path: PathBuf, source: io::Error) -> DiskError {
         match source.raw_os_error() {
             Some(libc::ENOENT) => DiskError::NotFound { path },
@@ -319,11 +319,10 @@ impl File {
         inside!(FileKind, self, file => file.written().await)
     }
 
-    /// Gives the space of a range back to the file system: it reads as zeros then. A crash before the next
-    /// flush leaves any part of it as it was.
+    /// Gives the space of a range back to the file system, after which the range reads as zeros. A crash before the
+    /// next flush may leave any part of it as it was.
     ///
-    /// # Errors
-    /// The disk; where a file system cannot do it, nothing is done.
+    /// Fails if the disk fails. On a file system that cannot punch holes it does nothing.
     ///
     /// # Panics
     /// If `offset` or `len` is no multiple of [`BLOCK`].

@@ -151,8 +151,7 @@ impl Journal {
     /// such chunk is available or chunks are too small. It never shares a chunk with changes that will be striped,
     /// because replay recognises a striped chunk of moved data by its first record and skips it.
     ///
-    /// # Errors
-    /// No chunk can be had.
+    /// Fails if no chunk is granted.
     pub(crate) async fn moving(&self) -> Result<MoveLayout, WriteError> {
         if let Some(policy) = self.chunk_policy.target_redundancy {
             match self.writer.shape_from_reserve(self.partition, policy.into()).await {
@@ -208,7 +207,8 @@ impl Journal {
         self.writer.release_unused()
     }
 
-    /// Whether this owner filled a chunk with moved bytes alone: as stripes, where the volume has any.
+    /// Whether this owner has filled the chunk with moved data only. Such a chunk is written as stripes if the volume's
+    /// redundancy has stripes.
     pub(crate) fn is_moved(&self, chunk: u64) -> bool {
         self.moved.borrow().contains(&chunk)
     }
@@ -245,7 +245,7 @@ pub(crate) struct MoveLayout {
     pub room: u64,
 }
 
-/// What is appended.
+/// One record to append to the journal.
 pub(crate) struct Record {
     pub kind: u8,
     /// 0 for records that are never replayed: pages of the index and moved bytes.
@@ -256,7 +256,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Bytes of the whole.
+    /// The encoded length of the whole record in bytes.
     fn len(&self) -> usize {
         HEAD_LEN + self.entries.len() * ENTRY_LEN + self.data.iter().map(Bytes::len).sum::<usize>()
     }

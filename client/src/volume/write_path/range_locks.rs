@@ -99,7 +99,7 @@ mod tests {
         let mut first = range_locks.lock(0, 10).now_or_never();
         let mut large = Box::pin(range_locks.lock(0, 1000));
         assert!(first.is_some() && (&mut large).now_or_never().is_none());
-        // Later requests wait for it if they overlap, and overtake it if not.
+        // Later requests wait for the waiting large lock if they overlap it, and overtake it if they do not.
         let mut small = Box::pin(range_locks.lock(20, 30));
         let given_up = Box::pin(range_locks.lock(2000, 2010));
         assert!((&mut small).now_or_never().is_none() && range_locks.lock(2000, 2010).now_or_never().is_some());

@@ -39,10 +39,9 @@ impl<'a> Records<'a> {
         Records { reader, chunk, sealed, volume, at: 0, window: Bytes::new(), window_at: 0 }
     }
 
-    /// The next record; `None` at the chunk's end, or where the last one was cut.
+    /// The next record. Returns `None` at the end of the chunk, or at a last record that the seal has truncated.
     ///
-    /// # Errors
-    /// The chunk cannot be read, or holds something else.
+    /// Fails if the chunk cannot be read, or if it holds anything but this volume's records.
     pub(crate) async fn next(&mut self) -> Result<Option<StoredRecord>, VolumeError> {
         let len = self.sealed.len;
         let stripe = self.sealed.stripe;

@@ -7,7 +7,7 @@ use proto::volume::VolumeRow;
 
 /// The size that requests are checked against.
 pub(crate) struct SizeGuard {
-    /// Bytes, and the row's revision that said so.
+    /// The size in bytes. The next field is the revision of the volume row that it came from.
     pub size: Cell<u64>,
     revision: Cell<u64>,
     /// While the volume is made smaller: its new size.
@@ -28,7 +28,7 @@ impl SizeGuard {
         }
     }
 
-    /// Takes the size of a row, unless a later one is known.
+    /// Takes the size from a volume row, unless a newer row has been seen.
     pub(crate) fn apply_row(&self, row: &VolumeRow) {
         if row.revision >= self.revision.get() {
             self.size.set(row.size);

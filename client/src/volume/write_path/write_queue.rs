@@ -15,7 +15,7 @@ use crate::volume::index::mapped::PagePin;
 
 /// Records in flight at once. Those that are written together share a flush.
 const DEPTH: usize = 8;
-/// With so many bytes waiting, the next record begins although others are in flight.
+/// Once this many bytes are waiting, the next record is started even though others are in flight.
 const MERGE: usize = 128 << 10;
 /// The most bytes queued for a record; further writes wait.
 const WAITING_MAX: usize = 16 << 20;

@@ -49,9 +49,10 @@ impl Operation<'_> {
         let transition = loop {
             let file = self.tree.open(self.file.inode).await?;
             let written = file.write_together(&self.caller, Position::At(offset), data.clone()).await;
-            // The next write starts with a handle that knows of no failure.
+            // After an error, close the file, so that the next write starts with a fresh handle that has no pending
+            // failure.
             match written.inspect_err(|_| self.tree.close(self.file.inode)) {
-                // It was queued behind a write of another export, which was deleted.
+                // The write was queued behind a write through another export that has been deleted, so retry it.
                 Err(Errno::Stale) if retries < STALE_RETRIES && self.committed().await.is_ok() => retries += 1,
                 written => break written?,
             }

@@ -23,7 +23,7 @@ use super::request::Request;
 /// One call: the caller, and the file that its first handle names.
 pub(super) struct Operation<'a> {
     pub tree: &'a OpenTree,
-    /// `None` for a plain name.
+    /// The export that the call came through; `None` if the tree was mounted by its plain name.
     pub export: Option<&'a Export>,
     pub key: &'a HandleKey,
     pub caller: Caller,
@@ -79,7 +79,8 @@ impl Operation<'_> {
         self.export.is_some_and(|export| export.row.is_read_only)
     }
 
-    /// Each export is a file system of its own, or a client would share what it has cached, and `ro`, between them.
+    /// The file system id. Each export has its own, because a client would otherwise share its cache and the `ro`
+    /// option between exports.
     fn file_system(&self) -> u64 {
         self.export.map_or(self.file.bucket, |export| export.row.id)
     }
@@ -108,7 +109,7 @@ impl Operation<'_> {
     }
 }
 
-/// A file without a name is gone for NFS, although it is purged only later.
+/// Fails for a file that has no name left. Such a file is gone for NFS, although it is purged only later.
 fn linked(attributes: Attributes) -> Result<Attributes> {
     if attributes.links == 0 { Err(Errno::Stale.into()) } else { Ok(attributes) }
 }

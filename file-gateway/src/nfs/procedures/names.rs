@@ -65,7 +65,8 @@ impl Operation<'_> {
     }
 
     pub(super) async fn link(&self, at: Dentry) -> Result<Vec<u8>> {
-        // A file without a name may be waiting for its first, from the process that has it open.
+        // Refuse to link a file that has no name. It may be a temporary file that the process that has it open is about
+        // to link.
         self.committed().await?;
         let changed = self.change(Change::Link(Link { inode: self.file.inode, at })).await?;
         let linkdir_wcc = self.wcc(changed.transitions.first());

@@ -13,7 +13,7 @@ use crate::secret::Secret;
 /// A cipher, by the number under which it is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GcmSuite {
-    /// The usual one.
+    /// AES-256-GCM, the usual choice.
     Aes256 = 1,
     /// For sites that must use national ciphers.
     Sm4 = 2,

@@ -33,7 +33,8 @@ pub struct ScryptCosts {
 }
 
 impl Poly1305AesKey {
-    /// `None` if the costs are not possible, or too high. It takes a part of a second.
+    /// Derives a key from a passphrase by scrypt, which takes a fraction of a second. Returns `None` if the cost
+    /// parameters are invalid or too high.
     pub fn of_passphrase(
         passphrase: &[u8],
         salt: &[u8],
@@ -60,7 +61,7 @@ impl Poly1305AesKey {
         sealed
     }
 
-    /// `None` if another key has sealed it, or it was changed.
+    /// Verifies and decrypts `sealed`. Returns `None` if it was sealed with another key or has been modified.
     pub fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
         let (ciphertext, tag) = rest.split_last_chunk::<TAG_LEN>()?;

@@ -21,7 +21,8 @@ fn own(suite: Suite) -> Box<dyn BlockSuite> {
 
 #[test]
 fn aes_256_xts_is_that_of_ieee_1619() {
-    // IEEE 1619-2007, annex B, vector 10: unit 255 of 512 bytes. Ours have 4096, so it is the first eighth.
+    // IEEE 1619-2007, annex B, vector 10, which is data unit 255 with 512 bytes. Our units have 4096 bytes, so the
+    // vector covers the first eighth of one.
     let key = hex(concat!(
         "2718281828459045235360287471352662497757247093699959574966967627",
         "3141592653589793238462643383279502884197169399375105820974944592"
@@ -43,7 +44,8 @@ fn aes_256_xts_is_that_of_ieee_1619() {
 
 #[test]
 fn sm4_xts_is_that_of_gb_t_17964() {
-    // GB/T 17964-2021's example, also in OpenSSL's evpciph_sm4.txt: 56 bytes, of which stealing leaves two blocks.
+    // The example of GB/T 17964-2021, also in OpenSSL's evpciph_sm4.txt. It has 56 bytes, of which ciphertext stealing
+    // leaves the first two blocks comparable.
     let key = hex("2b7e151628aed2a6abf7158809cf4f3c000102030405060708090a0b0c0d0e0f");
     let (one, other) = key.split_at(16);
     let xts = super::Xts::<super::Sm4, super::National>::new(one, other).expect("a key");
@@ -56,7 +58,7 @@ fn sm4_xts_is_that_of_gb_t_17964() {
 
 #[test]
 fn aes_256_xts_takes_any_number_for_a_unit() {
-    // NIST's XTSGenAES256.rsp, the first of 256 bits.
+    // The first test vector with 256 bits in NIST's XTSGenAES256.rsp.
     let key = hex(concat!(
         "1ea661c58d943a0e4801e42f4b0947149e7f9f8e3e68d0c7505210bd311a0e7c",
         "d6e13ffdf2418d8d1911c004cda58da3d619b7e2b9141e58318eea392cf41b08"

@@ -13,14 +13,14 @@ const BLOCKS: usize = (UNIT / BLOCK) as usize;
 /// How a tweak becomes the next one: times alpha in a field of 2^128 elements, whose bits two standards write
 /// down in opposite orders.
 pub trait Doubling {
-    /// From the bytes of a block.
+    /// Reads a tweak from the bytes of a block.
     fn read(bytes: [u8; 16]) -> u128;
-    /// To the bytes of a block.
+    /// Writes a tweak as the bytes of a block.
     fn write(tweak: u128) -> [u8; 16];
     fn next(tweak: u128) -> u128;
 }
 
-/// IEEE 1619.
+/// The bit order of tweaks in IEEE 1619.
 pub struct Ieee;
 
 impl Doubling for Ieee {
@@ -37,7 +37,7 @@ impl Doubling for Ieee {
     }
 }
 
-/// GB/T 17964-2021.
+/// The bit order of tweaks in the Chinese national standard GB/T 17964-2021.
 pub struct National;
 
 impl Doubling for National {
@@ -62,7 +62,7 @@ pub struct Xts<C, D> {
 }
 
 impl<C: KeyInit + BlockCipherEncrypt + BlockSizeUser<BlockSize = U16>, D: Doubling> Xts<C, D> {
-    /// `None`: a key of another length.
+    /// Creates the cipher from the data key and the tweak key. Returns `None` if a key has the wrong length.
     pub fn new(data: &[u8], tweaks: &[u8]) -> Option<Xts<C, D>> {
         let data = C::new_from_slice(data).ok()?;
         Some(Xts { data, tweaks: C::new_from_slice(tweaks).ok()?, doubling: PhantomData })

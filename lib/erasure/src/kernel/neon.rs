@@ -15,7 +15,7 @@ pub fn has_neon() -> bool {
 /// As [`multiply`].
 #[target_feature(enable = "neon")]
 pub unsafe fn multiply_neon(plan: &Plan, inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
-    // SAFETY: the caller's promise is the same.
+    // SAFETY: this function has the same safety requirements as `multiply`, and its caller meets them.
     unsafe { multiply::<Neon, 4>(plan, inputs, outputs) }
 }
 
@@ -26,7 +26,7 @@ struct Neon(uint8x16_t);
 // the bytes behind the pointers.
 impl Vector for Neon {
     const LEN: usize = 16;
-    /// Products with the low halves, products with the high halves.
+    /// Two lookup tables: the factor's products with a byte's low nibble, and with its high nibble.
     type Factor = (uint8x16_t, uint8x16_t);
 
     #[inline(always)]

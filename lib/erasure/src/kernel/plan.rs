@@ -8,7 +8,8 @@ use crate::matrix::Matrix;
 pub struct Plan {
     pub(super) outputs: usize,
     pub(super) inputs: usize,
-    /// Input after input; within one, output after output.
+    /// The matrix entries in column-major order: all outputs' factors for the first input, then those for the next
+    /// input.
     pub(super) factors: Vec<Factor>,
 }
 

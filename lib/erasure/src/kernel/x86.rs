@@ -35,7 +35,7 @@ pub fn has_avx2() -> bool {
 /// As [`multiply`].
 #[target_feature(enable = "gfni,avx512f,avx512bw")]
 pub unsafe fn multiply_gfni512(plan: &Plan, inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
-    // SAFETY: the caller's promise is the same.
+    // SAFETY: this function has the same safety requirements as `multiply`, and its caller meets them.
     unsafe { multiply::<Gfni512, 4>(plan, inputs, outputs) }
 }
 
@@ -43,7 +43,7 @@ pub unsafe fn multiply_gfni512(plan: &Plan, inputs: &[&[u8]], outputs: &mut [&mu
 /// As [`multiply`].
 #[target_feature(enable = "gfni,avx2")]
 pub unsafe fn multiply_gfni256(plan: &Plan, inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
-    // SAFETY: the caller's promise is the same.
+    // SAFETY: this function has the same safety requirements as `multiply`, and its caller meets them.
     unsafe { multiply::<Gfni256, 2>(plan, inputs, outputs) }
 }
 
@@ -51,7 +51,7 @@ pub unsafe fn multiply_gfni256(plan: &Plan, inputs: &[&[u8]], outputs: &mut [&mu
 /// As [`multiply`].
 #[target_feature(enable = "avx2")]
 pub unsafe fn multiply_avx2(plan: &Plan, inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
-    // SAFETY: the caller's promise is the same.
+    // SAFETY: this function has the same safety requirements as `multiply`, and its caller meets them.
     unsafe { multiply::<Avx2, 2>(plan, inputs, outputs) }
 }
 
@@ -148,7 +148,7 @@ struct Avx2(__m256i);
 
 impl Vector for Avx2 {
     const LEN: usize = 32;
-    /// Products with the low halves, products with the high halves.
+    /// Two lookup tables: the factor's products with a byte's low nibble, and with its high nibble.
     type Factor = (__m256i, __m256i);
 
     #[inline(always)]

@@ -1,4 +1,5 @@
-//! What a file system can do, found out with one block: some take a flag and then refuse every write with it.
+//! Probes what a file system supports by writing one block. Some file systems accept an open flag and then refuse every
+//! write with it.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,12 +11,13 @@ use crate::buffer::{BLOCK, Buffer};
 use crate::disk::durability::Durability;
 use crate::disk::plain;
 
-/// Of one directory.
+/// What the file system of one directory supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Abilities {
-    /// Reads and writes past the page cache. Without it they go through the cache, with the same promises.
+    /// Whether direct IO works, which bypasses the page cache. Without it, IO goes through the cache with the same
+    /// guarantees.
     pub(crate) direct: bool,
-    /// Writes that are durable when they are answered. Without them a flush follows.
+    /// Whether a write can be made durable by a flag of its own. Without that, a flush follows each such write.
     pub(crate) durable_writes: bool,
     /// It is a tmpfs, which has nothing to flush.
     pub(crate) is_in_memory: bool,

@@ -3,9 +3,9 @@
 /// When a write must be durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Durability {
-    /// With the next flush.
+    /// The write must be durable after the next flush.
     Later,
-    /// When it is answered.
+    /// The write must be durable when it completes.
     Now,
 }
 

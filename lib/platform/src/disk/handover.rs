@@ -40,14 +40,14 @@ impl Outstanding {
         Rc::new(Outstanding { in_flight: Cell::new(0), since: Cell::new(Instant::now()), kept: Cell::new(0) })
     }
 
-    /// An operation goes to the kernel.
+    /// Records that an operation is submitted to the kernel.
     pub(crate) fn begins(&self, now: Instant) {
         if self.in_flight.replace(self.in_flight.get() + 1) == 0 {
             self.since.set(now);
         }
     }
 
-    /// The kernel has answered one.
+    /// Records that the kernel has completed an operation.
     pub(crate) fn ends(&self, now: Instant) {
         self.in_flight.set(self.in_flight.get() - 1);
         self.since.set(now);
@@ -83,7 +83,7 @@ pub(crate) struct RingFile {
 /// The kernel's coarse clock: seconds and nanoseconds.
 pub(crate) type Tick = (i64, i64);
 
-/// What the coarse clock says, by which inodes are stamped.
+/// Reads the kernel's coarse clock, from which inodes get their timestamps.
 pub(crate) fn tick() -> Tick {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call fills `now`, which outlives it; without the clock it stays as it is.

@@ -75,7 +75,7 @@ pub(crate) fn open(path: &Path, engine: Engine, ring: impl FnOnce() -> Option<Rc
     Ok(Disk::new(shared.open(|| ring)))
 }
 
-/// What a handle on another reactor is made from.
+/// The state of a real disk from which a handle on another reactor is made.
 pub(crate) struct SharedRealDisk {
     path: PathBuf,
     directory: Shared<Option<Arc<OsFile>>>,
@@ -517,7 +517,7 @@ fn replace_file(temporary: &Path, target: &Path, directory: &OsFile, bytes: &[u8
     let written =
         write_temporary(temporary, bytes).and_then(|()| std::fs::rename(temporary, target).map_err(step("renaming")));
     if let Err(failure) = written {
-        // The old content stands; the leftover only wastes space.
+        // The file keeps its old content. If removing the temporary file fails, that only wastes space.
         let _ = std::fs::remove_file(temporary);
         return Err(failure);
     }
@@ -563,7 +563,7 @@ fn written(file: &OsFile) -> io::Result<Vec<Range<u64>>> {
 /// The ranges of the first `end` bytes of a file that are not holes; the whole range if that is unknown, as for a
 /// device. Moves the file's position.
 pub fn written_before(file: &OsFile, end: u64) -> io::Result<Vec<Range<u64>>> {
-    // Nothing else goes by the descriptor's position.
+    // Seeking is harmless, because no other code uses the descriptor's file position.
     let next = |from: u64, what: libc::c_int| {
         let from = i64::try_from(from).map_err(|_| io::Error::from_raw_os_error(libc::EFBIG))?;
         // SAFETY: lseek on an open descriptor touches no memory.

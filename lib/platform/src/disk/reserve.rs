@@ -13,14 +13,14 @@ use crate::shared::Shared;
 const NAME: &str = "reserve";
 /// The least released at once: the file system needs some of it for its own tables.
 const PIECE: u64 = 1 << 20;
-/// Added at once, at most.
+/// The most bytes by which the reserve grows in one step.
 const STEP: u64 = 16 << 20;
-/// The part of a file system that a reserve takes at most.
+/// A reserve takes at most the file system's size divided by this number.
 const SHARE: u64 = 16;
 /// How often a write is tried again: another program may take the released space first.
 const TRIES: u32 = 8;
 
-/// What the handles on a directory know of its file.
+/// The state of a directory's reserve file, shared by all handles on the directory.
 #[derive(Default)]
 pub(crate) struct Reserve {
     /// Bytes; `None` until it is first read.
@@ -28,19 +28,19 @@ pub(crate) struct Reserve {
     changing: tokio::sync::Mutex<()>,
 }
 
-/// What a reserve of `wanted` bytes has on a file system of `total`: little on a small one.
+/// The size of the reserve on a file system of `total` bytes: `wanted`, or less if the file system is small.
 pub fn reserve_on(total: u64, wanted: u64) -> u64 {
     wanted.min(total / SHARE)
 }
 
 impl Disk {
-    /// Bytes that are kept, as far as is known.
+    /// The size of the reserve in bytes, as last known.
     pub fn reserve(&self) -> u64 {
         self.reserve.len.get().unwrap_or(0)
     }
 
-    /// Brings the reserve nearer to `wanted` bytes, by a step at a time, as long as others have `beyond` bytes left.
-    /// The first call finds what an earlier process kept.
+    /// Grows the reserve toward `wanted` bytes by one step, as long as `beyond` bytes stay available on the file
+    /// system. The first call finds the reserve that an earlier process has left.
     #[boxed(?Send)]
     pub async fn fill_reserve(&self, wanted: u64, beyond: u64) -> Result<(), DiskError> {
         let _one = self.reserve.changing.lock().await;
@@ -71,8 +71,7 @@ impl Disk {
 
     /// Runs `op`, which needs `size` bytes; if the disk is full, releases reserved space and retries.
     ///
-    /// # Errors
-    /// Those of `op`; `Full` once nothing of the reserve is left.
+    /// Fails with the errors of `op`, and with `Full` once nothing of the reserve is left.
     pub async fn at_any_rate<T>(&self, size: u64, op: impl AsyncFn() -> Result<T, DiskError>) -> Result<T, DiskError> {
         let mut tries = 0;
         loop {
@@ -88,7 +87,7 @@ impl Disk {
         }
     }
 
-    /// Returns whether there was anything to give up.
+    /// Shrinks the reserve to free `bytes`. Returns whether there was any reserve left to release.
     #[boxed(?Send)]
     async fn give_up(&self, bytes: u64) -> Result<bool, DiskError> {
         let _one = self.reserve.changing.lock().await;

@@ -135,7 +135,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// A folder is a device of its own.
+    /// Moves files into a folder, which is simulated as a separate device.
     pub(crate) async fn move_into(&self, folder: &str, prefix: &str) -> Result<(), DiskError> {
         let path = self.path.join(folder);
         let target = self.process.world.disk(self.process.host, &path);
@@ -162,7 +162,7 @@ impl SimDisk {
         check_name(name);
         let path = self.path.join(name);
         self.start_change("writing", &path).await?;
-        // Old and new stand beside each other until the rename.
+        // The old and the new content both take space until the rename.
         if !self.device.has_room((bytes.len() as u64).next_multiple_of(BLOCK as u64)) {
             return Err(DiskError::Full { op: "writing", path });
         }
@@ -348,7 +348,7 @@ impl SimFile {
         Ok(self.state.borrow().written())
     }
 
-    /// A hole is so many sectors of zeros here.
+    /// Simulates punching a hole by writing zeros to its sectors.
     pub(crate) async fn punch(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         let mut at = 0;
         while at < len {

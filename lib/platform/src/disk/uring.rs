@@ -46,9 +46,9 @@ struct RingState {
     slots: Vec<Slot>,
     free: Vec<usize>,
     backlog: VecDeque<Built>,
-    /// Held back from disks that are stuck, by slot.
+    /// Operations that are held back because their disk is stuck, by slot.
     kept: BTreeMap<usize, Built>,
-    /// In the submission queue or with the kernel.
+    /// The number of operations that are in the submission queue or with the kernel.
     in_flight: u32,
     driver: Option<Waker>,
     driver_woken: bool,
@@ -58,12 +58,12 @@ struct RingState {
 struct Keep {
     target: Rc<RingFile>,
     memory: Memory,
-    /// When a write was made.
+    /// For a write, the tick of the kernel's coarse clock at which it was created.
     tick: Option<Tick>,
 }
 
 impl Keep {
-    /// The kernel has answered.
+    /// Records that the kernel has completed the operation.
     fn ends(&self, now: Instant) {
         self.target.outstanding.ends(now);
         self.tick.into_iter().for_each(|tick| self.target.is_written(tick));
@@ -96,7 +96,7 @@ enum Slot {
         waker: Option<Waker>,
         keep: Keep,
     },
-    /// Its future was dropped.
+    /// The operation's future was dropped before the kernel completed it.
     Orphan {
         keep: Keep,
     },
@@ -350,7 +350,7 @@ impl Drop for Operation {
         }
         state.free.push(self.slot);
         drop(state);
-        // Memory that was never collected goes after the borrow has ended.
+        // Drop uncollected memory only after the borrow of the ring's state has ended.
         drop(old);
     }
 }
@@ -395,7 +395,7 @@ impl Future for Driver {
         loop {
             let reaped = state.reap();
             if !state.submit() {
-                // The kernel is short of something: come again next turn.
+                // The kernel is temporarily short of resources, so try again in the next turn of the scheduler.
                 cx.waker().wake_by_ref();
             }
             if reaped || !state.uring.completion().is_empty() {
@@ -431,7 +431,7 @@ mod tests {
         std::fs::write(&file, vec![7; 4096]).expect("file");
         crate::run(move |platform| async move {
             let Some(ring) = Ring::start() else { return };
-            // Opened for both, so that neither opening waits.
+            // Open the pipe for both reading and writing, so that neither open call blocks.
             let mut writer = OpenOptions::new().read(true).write(true).open(&pipe).expect("pipe");
             let stuck = RingFile::new(File::open(&pipe).expect("pipe"), &Outstanding::none());
             let sound = RingFile::new(File::open(&file).expect("file"), &Outstanding::none());
