@@ -102,8 +102,7 @@ pub enum StoreError {
     Disk(#[from] Rc<DiskError>),
 }
 
-/// The number of slots above the configured capacity that compaction may take. Fences and seals may go beyond even
-/// that.
+/// The number of slots above the configured capacity that compaction may take. Fences and seals may take as many again.
 const RESERVE_SLOTS: u64 = 8;
 /// The most slots that one append spans.
 const SLOTS_FOR_A_RECORD: u64 = 2;

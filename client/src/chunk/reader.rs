@@ -410,7 +410,7 @@ impl ChunkReader {
                 match order.next() {
                     Some(shard) => running.push(ask(shard)),
                     None => {
-                        // The shard that is being reconstructed may be merely slow, so it is a candidate too.
+                        // No other shard is left to ask. Try the wanted shard itself, which may be merely slow.
                         if let Some(own) = row.shards.iter().find(|shard| shard.index as usize == column) {
                             return self.timed(chunk, *own, start, end - start).await.map_err(|_| last);
                         }

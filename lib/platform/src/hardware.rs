@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// A drive. What is unknown is empty.
+/// A physical drive. Fields whose value is unknown are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drive {
     /// The kernel's name, such as `sda`.
@@ -30,7 +30,8 @@ fn block_device_of(directory: &Path) -> Option<PathBuf> {
     Some(format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)).into())
 }
 
-/// A partition has no queue of its own. That of a mapped device or an array is rotational if any member's is.
+/// Whether a block device is rotational according to its queue in sysfs. A partition has no queue of its own. The queue
+/// of a mapped device or an array is rotational if that of any member is.
 fn rotates(block: &Path) -> Option<bool> {
     let block = block.canonicalize().ok()?;
     let whole = if block.join("partition").exists() { block.parent()? } else { &block };

@@ -63,7 +63,7 @@ impl<T> Join<T> {
                     waker.wake();
                 }
             }
-            // Finished before; dropping the task changes nothing.
+            // The task had already finished, so dropping it changes nothing.
             other => *self.state.borrow_mut() = other,
         }
     }

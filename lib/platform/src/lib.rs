@@ -71,7 +71,7 @@ struct PlatformParts {
     clock: Clock,
     random: Random,
     tasks: Tasks,
-    /// A started reactor gets those of the one that started it.
+    /// The latency meters of the process. A reactor shares those of the reactor that started it.
     meters: OnceCell<Meters>,
     call_spans: CallSpans,
     net: Net,

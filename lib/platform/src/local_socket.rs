@@ -34,7 +34,8 @@ pub(crate) fn listen(path: &Path) -> io::Result<LocalListener> {
             let text = format!("somebody listens on {} already", path.display());
             return Err(io::Error::new(ErrorKind::AddrInUse, text));
         }
-        // A socket whose process is dead, or a file of another kind.
+        // The connection is refused both by the socket of a dead process and by a file that is no socket. Only the
+        // former is replaced.
         Err(refused) if refused.kind() == ErrorKind::ConnectionRefused && is_socket(path) => {
             std::fs::remove_file(path)?;
         }

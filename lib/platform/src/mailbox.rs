@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-/// It is given the receiver's platform, a type that is built on this module.
+/// A closure for the receiving reactor to run. It gets that reactor's `Platform` as `dyn Any`, because `Platform` is
+/// built on this module.
 type Message = Box<dyn FnOnce(&dyn Any) + Send>;
 
 thread_local! {
@@ -20,7 +21,8 @@ thread_local! {
 #[derive(Default)]
 pub(crate) struct Mailbox {
     queue: Mutex<MessageQueue>,
-    /// A sender has left the waking to the running thread. Only a hint: parking decides under the lock.
+    /// Set when a sender has not woken the receiver because its thread was running. It is only a hint: the decision to
+    /// park is made under the lock.
     is_wake_due: AtomicBool,
 }
 

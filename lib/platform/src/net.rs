@@ -27,7 +27,7 @@ use crate::local_socket::{self, LocalListener};
 use crate::world::Process;
 use crate::world::network::SimStream;
 
-/// How an address begins that is a socket file.
+/// The prefix of an address that names a socket file.
 const UNIX: &str = "unix:";
 /// Connections the kernel holds for a listener before it refuses.
 const BACKLOG: u32 = 1024;
@@ -61,7 +61,7 @@ pub enum NetError {
     /// The address is unreachable: try later or elsewhere.
     #[error("cannot connect to {addr}")]
     Connect {
-        /// What was asked for.
+        /// The address that the caller wanted to connect to.
         addr: String,
         #[source]
         source: io::Error,
@@ -69,7 +69,7 @@ pub enum NetError {
     /// The address cannot be listened on: a mistake of configuration, or still in use.
     #[error("cannot listen on {addr}")]
     Listen {
-        /// What was asked for.
+        /// The address that the caller wanted to listen on.
         addr: String,
         #[source]
         source: io::Error,
@@ -199,7 +199,7 @@ impl Listener {
             ListenerKind::Simulated(listener) => std::future::poll_fn(|cx| listener.poll_accept(cx)).await,
             ListenerKind::Tcp(listeners) => loop {
                 match accept_any(listeners).await {
-                    // If it cannot be set up, the peer has gone again.
+                    // If the stream cannot be set up, the peer has already disconnected.
                     Ok((stream, _)) => match Stream::tcp(stream) {
                         Ok(stream) => return Ok(stream),
                         Err(_) => continue,
@@ -219,8 +219,8 @@ impl Listener {
         }
     }
 
-    /// Waits through a failure to accept that passes. accept(2) hands on what is wrong with the network or with one
-    /// peer, so only what is wrong with the socket itself ends a listener.
+    /// Waits after a transient failure to accept, and returns any other failure. accept(2) also reports errors of the
+    /// network or of one peer, so only an error of the listening socket itself ends a listener.
     async fn survive(&self, failure: io::Error) -> Result<(), NetError> {
         match failure.raw_os_error() {
             Some(libc::EBADF | libc::EFAULT | libc::EINVAL | libc::ENOTSOCK) => {
@@ -252,7 +252,7 @@ impl Stream {
         Ok(Stream { kind: StreamKind::Tcp(stream), peer, local })
     }
 
-    /// The stream as TLS runs over it.
+    /// Wraps the stream in the read buffer over which TLS runs.
     pub(crate) fn buffered(self) -> BufReader<Stream> {
         BufReader::with_capacity(TLS_READ_BYTES, self)
     }
@@ -287,7 +287,7 @@ impl Stream {
 
 /// Two ends of a stream inside this process, for tests and for parts that share a process.
 pub fn pair(platform: &Platform) -> (Stream, Stream) {
-    // Memory needs no machine; the handle is asked for so that a later kind of pair may use it.
+    // An in-memory pair does not need the platform. The parameter exists so that another kind of pair could use it.
     let _ = platform;
     let (one, two) = tokio::io::duplex(PAIR_CAPACITY);
     let end = |kind| Stream { kind: StreamKind::Memory(kind), peer: "memory".to_owned(), local: "memory".to_owned() };

@@ -89,7 +89,7 @@ impl Generator {
         mix(state)
     }
 
-    /// By Lemire's multiplication; its bias is below n / 2^64.
+    /// A number in `0..n`, by Lemire's multiplication method. Its bias is below n / 2^64.
     pub(crate) fn below(&self, n: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
     }

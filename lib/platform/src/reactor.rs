@@ -24,7 +24,7 @@ use crate::mailbox::{Mailbox, Receiver};
 use crate::meter::Meters;
 use crate::{Machine, Platform, RunOptions};
 
-/// From this many reactors on, the first one is busy enough with the metadata.
+/// With at least this many reactors, the first one is left to the metadata, which keeps it busy enough.
 const MANY_REACTORS: usize = 4;
 
 /// The reactors, out of `count`, over which stores, volumes and the connections of other nodes are spread. With few

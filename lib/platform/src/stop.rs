@@ -19,7 +19,7 @@ struct StopState {
     finishing: Notify,
 }
 
-/// Something that a stop waits for, until it is dropped.
+/// A guard for work in progress. The shutdown waits until it is dropped.
 pub struct Working(Stop);
 
 impl Stop {
@@ -34,7 +34,7 @@ impl Stop {
         self.0.is_begun.load(SeqCst)
     }
 
-    /// Waits until it is.
+    /// Waits until the shutdown has begun.
     pub async fn begun(&self) {
         wait_until(&self.0.beginning, || self.is_begun()).await;
     }
@@ -53,7 +53,7 @@ impl Stop {
 
 async fn wait_until(news: &Notify, is_so: impl Fn() -> bool) {
     loop {
-        // Made before the check, so that it misses no news from another thread.
+        // Register for the notification before the check, so that none from another thread is missed.
         let notified = news.notified();
         if is_so() {
             return;

@@ -45,7 +45,7 @@ pub struct TaskHandle<T> {
 
 enum Started {
     Real(tokio::task::AbortHandle),
-    /// No key if the process was dead already.
+    /// A task of a simulation. It has no key if its process was already dead when it was spawned.
     Simulated {
         process: Rc<Process>,
         key: Option<TaskKey>,
@@ -151,7 +151,8 @@ impl Future for AbortOnPanic {
     }
 }
 
-/// Dropped only while unwinding: the panic's message has been printed by then.
+/// Aborts the process when it is dropped. That happens only while a panic unwinds, by which time the panic's message
+/// has been printed.
 pub(crate) struct AbortWhenDropped;
 
 impl Drop for AbortWhenDropped {

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The path may name a device that has no end.
+/// The most bytes that are read, since the path may name a device that has no end.
 const LEN_MAX: u64 = 16 << 20;
 
 /// The text of a file, as [`decode`] gives it.
@@ -14,7 +14,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     read_from(File::open(path)?)
 }
 
-/// The same for standard input or any other source.
+/// Like [`read`], for standard input or any other source.
 pub fn read_from(source: impl Read) -> io::Result<String> {
     decode(&bytes(source)?)
 }
@@ -24,7 +24,8 @@ pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
     bytes(File::open(path)?).map(pem)
 }
 
-/// PEM as its parser wants it. What stands around the blocks may be in any encoding, so this cannot fail.
+/// Converts PEM text into the form that its parser expects. Text around the PEM blocks may be in any encoding, so this
+/// cannot fail.
 pub fn pem(bytes: Vec<u8>) -> Vec<u8> {
     decode(&bytes).map_or(bytes, String::into_bytes)
 }
@@ -33,7 +34,7 @@ pub fn pem(bytes: Vec<u8>) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let text = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(invalid("it is UTF-32; save it as UTF-8")),
-        // Without a mark, the zero beside the first ASCII character gives UTF-16 away.
+        // Without a byte order mark, UTF-16 is recognised by the zero byte next to the first ASCII character.
         [0xff, 0xfe, ..] | [1..0x80, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
         [0xfe, 0xff, ..] | [0, 1..0x80, ..] => utf16(bytes, u16::from_be_bytes)?,
         _ => utf8(bytes)?,

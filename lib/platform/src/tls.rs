@@ -98,10 +98,9 @@ impl ServerTls {
         Ok(ServerTls { config: Arc::new(config), shown })
     }
 
-    /// Shows another certificate from now on; connections that are open stay.
+    /// Presents another certificate from now on. Open connections are not affected.
     ///
-    /// # Errors
-    /// It cannot be used: the one before stays.
+    /// Fails if the new certificate or key is unusable, in which case the previous one stays in use.
     pub fn renew(&self, cert_pem: &[u8], key_pem: &[u8]) -> Result<(), TlsError> {
         self.shown.exchange(certified_key(cert_pem, key_pem)?);
         Ok(())
@@ -131,8 +130,8 @@ impl ClientTls {
         ClientTls::believing(Trust::new(provider(), roots, given, None))
     }
 
-    /// Trusts the authorities of this machine, of which some may be of a kind that is not known here, and besides them
-    /// the certificate whose SHA-256 is `fingerprint`.
+    /// Trusts the certificate authorities of this machine, some of which may be of a kind that cannot be parsed here.
+    /// It also trusts the one certificate whose SHA-256 is `fingerprint`.
     pub fn with_system_roots(roots_pem: &[u8], fingerprint: Option<[u8; 32]>) -> Result<ClientTls, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(roots_pem).flatten());

@@ -20,7 +20,7 @@ use crate::request::within;
 pub struct Call {
     /// The store it is meant for; 0 = the process.
     pub store: StoreId,
-    /// One id from the gateway to the disk.
+    /// The request id, which stays the same from the gateway down to the disk.
     pub request: RequestId,
     /// When the caller stops waiting.
     pub deadline: Instant,
@@ -28,7 +28,7 @@ pub struct Call {
     pub roles: Roles,
     /// What is asked.
     pub body: Request,
-    /// Raw bytes beside it.
+    /// The raw bytes that accompany the request.
     pub payload: Bytes,
 }
 
@@ -36,7 +36,7 @@ pub struct Call {
 #[derive(Clone, Debug)]
 pub struct Reply {
     pub answer: Answer,
-    /// Raw bytes beside it.
+    /// The raw bytes that accompany the answer.
     pub payload: Bytes,
 }
 
@@ -115,7 +115,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Whether it is this refusal.
+    /// Whether the callee refused the call with the failure code `wanted`.
     pub fn is_code(&self, wanted: u32) -> bool {
         matches!(self, CallError::Refused(failure) if failure.code == wanted)
     }

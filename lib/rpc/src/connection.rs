@@ -89,7 +89,7 @@ impl Connection {
                         let answer = proto::decode::<AnswerMessage>(&frame.message);
                         if let (Some(waiter), Ok(AnswerMessage { body: Some(answer), incarnation })) = (waiter, answer)
                         {
-                            // A caller that gave up is no error.
+                            // The send fails if the caller has stopped waiting, which is harmless.
                             let _ =
                                 waiter.send(Answered { reply: Reply { answer, payload: frame.payload }, incarnation });
                         }

@@ -27,9 +27,9 @@ pub(crate) struct Keys {
 pub(crate) struct Opened {
     pub stream: Stream,
     pub peer: Roles,
-    /// Absent inside TLS.
+    /// The MAC key for outgoing frames. It is absent inside TLS, where frames need no MAC.
     pub send: Option<FrameMac>,
-    /// Absent inside TLS.
+    /// The MAC key for incoming frames. It is absent inside TLS, where frames need no MAC.
     pub receive: Option<FrameMac>,
 }
 

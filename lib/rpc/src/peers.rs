@@ -48,7 +48,7 @@ const SLOW: Duration = Duration::from_secs(1);
 type Routes = Shared<BTreeMap<String, Remote<Handler>>>;
 
 enum Link {
-    /// With the generation of certificates it was opened under.
+    /// An open connection, with the generation of certificates under which it was opened.
     Open(Rc<Connection>, u64),
     Opening(Rc<tokio::sync::Notify>),
     Failed(Instant, String),
@@ -151,7 +151,8 @@ impl Peers {
         self.0.follower_terms.get_or_init(FollowerTerms::default)
     }
 
-    /// The same number wherever the same authorities are trusted; 0 without TLS.
+    /// A checksum of the trusted certificate authorities, equal in all processes that trust the same ones; 0 without
+    /// TLS.
     pub fn trust(&self) -> u64 {
         self.0.tls.as_ref().map_or(0, MutualTls::trust)
     }
@@ -161,7 +162,7 @@ impl Peers {
         self.0.tls.as_ref()
     }
 
-    /// Calls to `address` become function calls to `handler`, as the whole of it says.
+    /// Makes calls to `address` function calls to `handler`. The whole address must match.
     pub fn register_local(&self, address: &str, handler: Handler) {
         if let Some(routes) = self.0.routes.get() {
             routes.lock().insert(address.to_owned(), self.for_other_reactors(&handler));
@@ -350,7 +351,8 @@ impl Peers {
             let wait = {
                 let mut links = self.0.links.borrow_mut();
                 match links.get(address) {
-                    // A connection under older certificates ends with the calls it carries.
+                    // A connection that was opened under older certificates is not reused. It ends when its calls in
+                    // flight do.
                     Some(Link::Open(connection, generation))
                         if !connection.is_closed() && *generation == self.generation() =>
                     {

@@ -30,7 +30,7 @@ use crate::wire::{Incoming, Outgoing, WireError, read_frame, write_queued};
 pub struct ServerConfig {
     /// The cluster served; frames of another one end the connection.
     pub cluster: ClusterId,
-    /// What both ends must hold.
+    /// The cluster secret, which both ends must prove that they hold.
     pub secret: Vec<u8>,
     /// The process's certificate. Only a simulated machine goes without.
     pub tls: Option<MutualTls>,
@@ -69,7 +69,8 @@ pub async fn serve_spread(
     others: Vec<Remote<Handler>>,
 ) {
     let mut turns: VecDeque<usize> = platform::reactor::storing(1 + others.len()).collect();
-    // A socket on its way to a reactor holds a clone, so one that hangs is passed over.
+    // One counter for each reactor. A socket on its way to a reactor holds a clone, so a reactor that hangs is
+    // recognised and skipped.
     let in_transit: Vec<Arc<()>> = (0..=others.len()).map(|_| Arc::default()).collect();
     loop {
         let stream = match listener.accept().await {
@@ -189,7 +190,8 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
         return Reply::failed(class::GIVE_UP, code::NOT_PERMITTED, text);
     }
     if !body.ignores_incarnation() && !platform.injected(InjectedBug::IncarnationIgnored) {
-        // A host outside the cluster must not be able to stop a node.
+        // Accept a higher incarnation only from a peer with the metaserver role, because a host outside the cluster
+        // must not be able to stop a node.
         if peer.meets(Roles::META) {
             config.incarnation.hear(incarnation);
         }

@@ -119,7 +119,7 @@ fn encode(frame: Outgoing, mac: Option<&FrameMac>, out: &mut Vec<u8>) -> Bytes {
 
 async fn write<W: AsyncWrite + Unpin>(stream: &mut W, gathered: Vec<u8>, payload: Bytes) -> Result<(), WireError> {
     stream.write_all_buf(&mut bytes::Buf::chain(gathered.as_slice(), payload)).await?;
-    // TLS may hold a part of it back.
+    // Flush, because TLS may have buffered part of the write.
     stream.flush().await?;
     Ok(())
 }
@@ -170,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// Keeps each write apart.
+    /// A test writer that records each write call separately.
     #[derive(Default)]
     struct Writes(Vec<Vec<u8>>);
 

@@ -158,9 +158,10 @@ fn a_damaged_frame_ends_the_connection_whichever_byte_it_is() {
             let mut bytes = request(CLUSTER, b"payload", Some(&key));
             bytes[at] ^= 0x10;
             stream.write_all(&bytes).await.expect("sent");
-            // A longer length makes it wait for what never comes; the end of ours settles it.
+            // If the flip made a length field larger, the server waits for bytes that never come. Closing our side ends
+            // that wait.
             stream.shutdown().await.expect("no more from us");
-            // "refused" with what is wrong with it, or "ended" where more was to come.
+            // The log says "refused" and what is wrong with the frame, or "ended" if the server expected more bytes.
             served.assert_refuses(stream, &format!("byte {at} flipped"), " error=").await;
         }
         assert_eq!(served.handled.get(), 0);

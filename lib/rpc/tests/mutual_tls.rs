@@ -31,7 +31,7 @@ struct Authority {
     pem: String,
 }
 
-/// What a test may get wrong.
+/// The properties of a test certificate, which a test may set wrong on purpose.
 struct CertificateSpec {
     roles: Roles,
     cluster: ClusterId,
@@ -228,7 +228,7 @@ fn plain_bytes_on_the_port_end_the_connection() {
         stream.write_all(b"BXIF anybody there? This is not TLS at all.").await.unwrap();
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer);
-        // An alert at most, then the end.
+        // The server sends at most a TLS alert, and then closes the connection.
         let _ = platform.clock().timeout(Duration::from_secs(10), read).await.expect("the connection was kept");
         assert!(answer.len() < 64, "{} bytes were answered to a stranger", answer.len());
     });
@@ -250,7 +250,7 @@ fn certificates_are_exchanged_without_a_restart() {
         let (certificate, key) = new.issue(&CertificateSpec::default());
         gateway.replace(new.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
         ask(&peers, &address, append(), Bytes::new()).await.unwrap();
-        // The old authority counts for nothing now; an unusable exchange changes nothing.
+        // The old authority is no longer trusted, and a replacement with unusable certificates changes nothing.
         assert!(gateway.replace(b"rubbish", certificate.as_bytes(), key.as_bytes()).is_err());
         ask(&peers, &address, append(), Bytes::new()).await.unwrap();
         let left_behind = caller(&platform, Some(old.member(&CertificateSpec::default())));

@@ -1,6 +1,6 @@
-//! Turns another store's bucket settings into documents that this one takes, and names what is left. Pure.
+//! Converts another store's bucket settings into documents that Bixi accepts, and reports what is left out. Pure.
 //!
-//! Invariant: leaving something out never widens a rule. A rule whose filter is not understood is left whole.
+//! Invariant: leaving something out never widens a rule. A rule whose filter is not understood is left out entirely.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ pub fn adapt(setting: &str, mut root: Element, left: &mut Vec<String>) -> Option
             false
         })
     });
-    // This store names a rule that has no id.
+    // Drop duplicate rule ids. Bixi gives a name to a rule that has no id.
     let mut ids = BTreeSet::new();
     for rule in rules.iter_mut() {
         rule.children.retain(|child| !["ID", "Id"].contains(&child.name.as_str()) || ids.insert(child.text.clone()));
@@ -82,7 +82,8 @@ pub fn destination(rule: &Element) -> Option<&str> {
     rule.child_text(rule.name.strip_suffix("Configuration")?).map(str::trim)
 }
 
-/// `Ok(false)` drops a rule whose loss is named already; an error says why it is left.
+/// Whether a rule is kept. `Ok(false)` drops a rule whose loss has already been reported, and an error says why the
+/// rule is left out.
 type Kept = Result<bool, String>;
 
 fn accepted(refusal: Option<String>) -> Kept {
@@ -109,7 +110,8 @@ pub fn says_nothing(element: &Element) -> bool {
     is_off || MEANINGLESS.contains(&element.name.as_str())
 }
 
-/// An unknown element of an action may be a condition, so the action cannot do without it.
+/// Drops the actions of a rule that contain an unknown element. That element may be a condition, so the action is not
+/// safe to keep without it.
 fn drop_unknown_actions(setting: &Setting, rule: &mut Element, left: &mut Vec<String>) {
     let name = describe(rule);
     rule.children.retain_mut(|action| {
@@ -119,7 +121,7 @@ fn drop_unknown_actions(setting: &Setting, rule: &mut Element, left: &mut Vec<St
         }
         let is_unknown = |term: &&Element| match term.name.as_str() {
             "StorageClass" => class::number(term.text.trim()).is_none_or(|number| number == 0),
-            // MinIO's; without it the action removes less.
+            // This element is MinIO's own. It is safe to ignore, because without it the action removes less.
             "ExpiredObjectAllVersions" => false,
             other => !known.contains(&other) && !says_nothing(term),
         };
@@ -205,7 +207,7 @@ fn cors_rule(rule: &mut Element, left: &mut Vec<String>) -> Kept {
     Ok(keep_values(rule, "AllowedMethod", |method| CORS_METHODS.contains(&method), &name, left))
 }
 
-/// Objects are encrypted once here.
+/// Converts an encryption rule. Bixi encrypts objects only once, so dual-layer `aws:kms:dsse` becomes `aws:kms`.
 fn encryption_rule(rule: &mut Element, left: &mut Vec<String>) -> bool {
     for algorithm in
         rule.children.iter_mut().flat_map(|child| &mut child.children).filter(|term| term.text.trim() == "aws:kms:dsse")

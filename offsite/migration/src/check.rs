@@ -26,7 +26,7 @@ pub const NO_REGION: &str = "migration-check";
 #[derive(PartialEq, Eq, Serialize)]
 struct Difference {
     what: String,
-    /// What keeps it working, in the server's configuration.
+    /// The setting in the server's configuration that keeps this working, if there is one.
     setting: Option<String>,
 }
 
@@ -116,7 +116,7 @@ impl Check<'_> {
             && matches!(old.setting(bucket, "cors").await, Ok(None))
     }
 
-    /// Asks for the first objects, since no listing tells whether one can be read.
+    /// Requests the first objects of a bucket, since a listing does not tell whether an object can be read.
     async fn sample(&mut self, bucket: &str) -> Result<(), Failure> {
         let Migration { old, findings, .. } = &mut *self.migration;
         let has_versions =
@@ -143,7 +143,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// What applications may rely on and S3 does not allow. Only CORS and regions can be probed without writing.
+    /// Checks for behaviour of the old store that applications may rely on and that S3 does not allow. Only CORS and
+    /// regions can be probed without writing.
     async fn applications(&mut self, buckets: &[String], elsewhere: &S3) {
         let is_minio = self.migration.old.is_minio();
         let path = buckets.first().map_or("", String::as_str);

@@ -13,7 +13,8 @@ use platform::Platform;
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 const NAMED_MAX: usize = 3;
 
-/// Empty too if the admin API is out of reach, or too old for the route.
+/// Lists the buckets that follow another store. The list is also empty if the admin API is unreachable, or too old to
+/// have this route.
 pub async fn list(platform: &Platform, admin: &Admin) -> Vec<Following> {
     let asked = platform.clock().timeout(OPTIONAL_TIMEOUT, admin.call(&ListFollowing)).await;
     asked.ok().and_then(Result::ok).map(|list| list.body.buckets).unwrap_or_default()

@@ -46,7 +46,7 @@ use self::policy::WantedPolicy;
 use self::settings::BucketSettings;
 use self::translate::Findings;
 
-/// The pause between two questions for progress doubles from the first to the second.
+/// The shortest and the longest pause between two polls for progress. The pause doubles each time.
 const POLL: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(200)];
 
 pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
@@ -72,7 +72,8 @@ pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
         return Check::run(&mut migration, &buckets, &elsewhere, args.change.output).await;
     }
     let (mut results, mut failures) = migration.run(&buckets, args.follow).await;
-    // With one bucket and nothing else to tell, the exit code says what its trouble is.
+    // With a single bucket and no users to import, return that bucket's failure, so that the exit code says what went
+    // wrong.
     if buckets.len() == 1
         && users.is_none()
         && let Some((_, failure)) = failures.pop_first()
@@ -93,7 +94,7 @@ struct Migration {
     new: S3,
     admin: Admin,
     server: Compatibility,
-    /// The request for any bucket.
+    /// The template of the migration request, which is used for every bucket.
     request: MigrateBucket,
     exported: Archive,
     /// The buckets that were here before this run.

@@ -17,9 +17,10 @@ const PAUSES_MS: [u64; 4] = [100, 400, 1500, 4000];
 pub struct OldStore {
     pub s3: S3,
     is_minio: Cell<bool>,
-    /// A request has used up its pauses, and none has succeeded since. Others then fail at once.
+    /// Set when a request has used up its retries and none has succeeded since. Further requests then fail at once.
     is_down: Cell<bool>,
-    /// Until it has, a refused connection more likely means a wrong address than a restart.
+    /// Whether the old store has ever answered. Until it has, a refused connection more likely means a wrong address
+    /// than a restart.
     has_answered: Cell<bool>,
 }
 
@@ -39,7 +40,7 @@ impl OldStore {
         loop {
             let query = [("continuation-token", token.as_str())];
             let page = self.call("GET", "", if token.is_empty() { &[] } else { &query }).await?.document()?;
-            // A proxy may have replaced the headers.
+            // Recognise MinIO by the owner's name too, since a proxy may have replaced the response headers.
             if page.child("Owner").and_then(|owner| owner.child_text("DisplayName")) == Some("minio") {
                 self.is_minio.set(true);
             }
@@ -110,7 +111,8 @@ fn present(answer: Result<S3Response, Failure>) -> Result<Option<S3Response>, Fa
     }
 }
 
-/// The usual advice is about this cluster's key.
+/// Rewrites a failure so that it refers to the old store. Its usual advice would be about the access key of this
+/// cluster.
 fn about_old_store(failure: Failure) -> Failure {
     let facts = failure.message.split_once("); ").map_or(failure.message.clone(), |(facts, _)| format!("{facts})"));
     let is_about_key =

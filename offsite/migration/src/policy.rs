@@ -18,19 +18,21 @@ pub const QUESTION: &str = "";
 
 #[derive(Default)]
 pub struct WantedPolicy {
-    /// Before the objects are copied.
+    /// The policy to set before the objects are copied.
     pub now: Option<Bytes>,
     /// The whole policy, if its Allow statements must wait.
     pub waiting: Option<Bytes>,
 }
 
-/// Asks the server, in the form of a rule that removes everything, for any version that was written here.
+/// Builds pseudo lifecycle rules that would remove every version. The server's check of them reveals whether clients
+/// have written any version here.
 pub fn question() -> [Expiry; 2] {
     [false, true].map(|noncurrent| Expiry { rule: QUESTION.into(), prefix: String::new(), noncurrent })
 }
 
 impl BucketSettings<'_> {
-    /// A policy that is here stays, unless an earlier run has left it untranslated or without its Allow statements.
+    /// Decides which policy to set. An existing policy in this store is kept, unless an earlier run has left it
+    /// untranslated or without its Allow statements.
     pub async fn wanted_policy(&mut self) -> WantedPolicy {
         let Some((source, own)) = self.both_policies().await else { return WantedPolicy::default() };
         let mut found = Findings::default();
@@ -76,7 +78,7 @@ impl BucketSettings<'_> {
         }
     }
 
-    /// Names the Allow statements as left out.
+    /// Reports that the policy's Allow statements are left out.
     pub fn withhold_allows(&mut self, why: &str) {
         self.left("policy", &format!("its Allow statements, {why}"));
     }
@@ -90,7 +92,8 @@ impl BucketSettings<'_> {
         Some((source, self.own_policy().await?))
     }
 
-    /// `None` if it cannot be read.
+    /// Reads the bucket's policy in this store. The outer `None` means that it cannot be read, and the inner one that
+    /// there is none.
     async fn own_policy(&mut self) -> Option<Option<Bytes>> {
         match self.send("GET", "policy", Bytes::new()).await {
             Err(failure) if failure.is_not_found() => Some(None),

@@ -38,7 +38,7 @@ impl BucketSettings<'_> {
         let own = old_store::document(self.send("GET", name, Bytes::new()).await);
         let own = own.inspect_err(|failure| self.failed(name, failure)).ok()?;
         match &own {
-            // An earlier run has left the rules whose target was not set up then.
+            // An earlier run has left out the notification rules whose target was not set up at that time.
             Some(own) if name == "notification" => {
                 root.children.retain(|rule| {
                     own.children.iter().all(|kept| adapt::destination(kept) != adapt::destination(rule))
@@ -89,7 +89,7 @@ impl BucketSettings<'_> {
         }
     }
 
-    /// Warns of what the old store has and no run brings. A store may refuse these questions.
+    /// Warns about settings that the old store has and that are never migrated. A store may refuse these requests.
     pub async fn name_the_rest(&mut self) {
         for name in migrated(|stage| stage == MigrationStage::Unsupported) {
             if let Ok(Some(_)) = self.old.setting(self.bucket, name).await {

@@ -35,7 +35,7 @@ impl SiteContext {
         Rc::new(SiteContext {
             meta: Metadata(volumes.meta.clone()),
             objects: objects.clone(),
-            // A volume is taken over at once from an owner of the same name.
+            // Use a distinct owner name, because a volume is taken over at once from an owner of the same name.
             volumes: VolumeContext { owner: format!("{} (mirror)", volumes.owner), ..volumes.clone() },
             links: Links::new(&volumes.meta, objects.accounts()),
             address,

@@ -1,4 +1,4 @@
-//! Why work on a site did not get done. A variant says what the caller does next.
+//! Errors of the mirror between two sites. Each variant tells the caller what to do next.
 
 use client::chunk::reader::ReadError;
 use client::error::ObjectError;
@@ -27,13 +27,15 @@ pub enum SiteError {
     /// Another worker or an operator has changed the dataset: read it again.
     #[error("the dataset has changed meanwhile")]
     Outdated,
-    /// Undo the transfer, and begin another.
+    /// The snapshot that was being transferred no longer exists. The caller undoes the transfer and begins another.
     #[error("the primary no longer has the snapshot")]
     SnapshotGone,
-    /// The history reaches from `oldest_ms`, if there is any, to `now_ms`.
+    /// The requested time lies outside the snapshot history, which reaches from `oldest_ms`, if there is any history,
+    /// to `now_ms`.
     #[error("the time is outside the history")]
     OutsideHistory { oldest_ms: Option<u64>, now_ms: u64 },
-    /// This site was the primary from `from_ms` on. The history goes on at `until_ms`, if it is a standby again.
+    /// The history has a gap at the requested time, because this site was the primary from `from_ms` on. It continues
+    /// at `until_ms` if the site is a standby again.
     #[error("the time is outside the history")]
     GapInHistory { from_ms: u64, until_ms: Option<u64> },
     /// A switchover waits until these datasets have caught up.
@@ -59,7 +61,7 @@ impl SiteError {
         SiteError::Conflict("this cluster is not paired with a site".into())
     }
 
-    /// As the peer is told.
+    /// Converts the error into the RPC failure that is sent to the other site.
     pub(crate) fn into_failure(self) -> Failure {
         let (class, code) = match self {
             SiteError::SnapshotGone => (class::REFETCH, code::NO_SNAPSHOT),
@@ -76,7 +78,7 @@ impl SiteError {
         let CallError::Refused(failure) = error else {
             return SiteError::Unreachable(format!("site {peer} does not answer: {error}"));
         };
-        // The peer's text reaches logs and terminals.
+        // Strip control characters and limit the length, because the other site's text ends up in logs and terminals.
         let text: String = failure.text.chars().filter(|character| !character.is_control()).take(500).collect();
         match failure.code {
             code::NO_SNAPSHOT => SiteError::SnapshotGone,

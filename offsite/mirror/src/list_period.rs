@@ -8,9 +8,11 @@ use std::time::Duration;
 use proto::site::rows::SiteSettings;
 
 const PERIOD_PER_DATASET_AND_WORKER: Duration = Duration::from_micros(500);
-/// A primary sees a lag of up to two periods, and one list may fail, before that is a finding.
+/// How many list periods must fit into the allowed lag. A primary sees a lag of up to two periods, and one listing may
+/// fail, before the lag is reported as a finding.
 const PERIODS_IN_MAX_LAG: u64 = 4;
-/// A worker that is woken lists so many times sooner. Thousands of datasets may change one after the other.
+/// A worker that is woken may list this many times sooner than usual. It still waits, because thousands of datasets may
+/// change one after the other.
 const HASTE: u32 = 4;
 
 /// The least time between two lists of a worker that nothing has woken.
@@ -20,7 +22,7 @@ pub(crate) fn usual(dataset_count: usize, worker_count: usize, settings: &SiteSe
     period.min(Duration::from_millis(settings.max_lag_ms / PERIODS_IN_MAX_LAG))
 }
 
-/// The same for one that is woken.
+/// The least time between two listings by a worker that has been woken.
 pub(crate) fn hasty(list_period: Duration) -> Duration {
     list_period / HASTE
 }

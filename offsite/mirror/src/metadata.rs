@@ -20,7 +20,7 @@ use crate::error::{Result, SiteError};
 
 /// Commands or queries under way at once where each of many datasets needs one. Raft commits them in batches.
 pub(crate) const AT_ONCE: usize = 64;
-/// A pool is nearly full with less than its size divided by this available.
+/// A pool counts as nearly full if its available space is below its size divided by this number.
 const FREE_SHARE: u64 = 20;
 
 #[derive(Clone)]
@@ -95,7 +95,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Does the next step at a standby, and follows it in `row`.
+    /// Applies the next step of a transfer at a standby, and updates `row` with the result.
     pub async fn receive(&self, row: &mut DatasetRow, volume_epoch: u64, step: ReceiveStep) -> Result<()> {
         let at = AtStep { dataset: row.id, step: row.step, volume_epoch };
         *row = self.change_dataset(SiteChange::Receive(Receive { at, step: Some(step) })).await?;
@@ -110,12 +110,12 @@ impl Metadata {
         })
     }
 
-    /// The default if the cluster has never had a token or a peer.
+    /// The site's row, or a default row if the cluster has never had a pairing token or a peer.
     pub async fn site(&self) -> Result<SiteRow> {
         Ok(self.ask(questions::Site).await?.site.unwrap_or_default())
     }
 
-    /// By id.
+    /// All datasets, ordered by id.
     pub async fn datasets(&self) -> Result<Vec<DatasetView>> {
         let mut all: Vec<DatasetView> = Vec::new();
         loop {

@@ -7,7 +7,8 @@ use platform::clock::{Clock, Instant};
 
 /// The usual size of a read.
 const READ_LEN: u64 = 1 << 20;
-/// Under a limit a read takes this part of a second, so that a long copy leaves turns to the other datasets.
+/// Under a bandwidth limit, reads are sized so that this many fit into a second. A long copy then leaves turns to the
+/// other datasets.
 const READS_PER_SECOND: u64 = 32;
 const READ_LEN_MIN: u64 = 4096;
 /// Unused time that may be made up for.
@@ -17,7 +18,7 @@ const CREDIT: Duration = Duration::from_millis(100);
 pub struct Throttle {
     /// 0 = no limit.
     bytes_per_second: Cell<u64>,
-    /// When the bytes that were let through so far are paid for.
+    /// The time at which the bytes admitted so far will have been within the bandwidth limit.
     paid_at: Cell<Option<Instant>>,
     /// All bytes so far.
     pulled_bytes: Cell<u64>,
@@ -34,7 +35,7 @@ impl Throttle {
         self.pulled_bytes.get()
     }
 
-    /// Whole blocks of a cipher, and of a disk.
+    /// The size of one read under the current limit. It is a multiple of both the cipher's and the disk's block size.
     pub fn read_len(&self) -> u64 {
         match self.bytes_per_second.get() {
             0 => READ_LEN,

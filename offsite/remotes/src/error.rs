@@ -1,4 +1,4 @@
-//! Why work with a remote did not get done. A variant says what the caller does next.
+//! Errors of work with a remote. Each variant tells the caller what to do next.
 
 use client::chunk::reader::ReadError;
 use client::error::ObjectError;

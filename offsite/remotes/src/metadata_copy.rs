@@ -72,7 +72,7 @@ pub struct CopyList {
 #[derive(Clone, Serialize, Deserialize)]
 struct CopiedFile {
     name: String,
-    /// Of its first bytes.
+    /// The hash of the file's first bytes, which distinguishes it from an earlier file of the same name.
     hash: Id,
     len: u64,
     /// The next update may replace its last piece.
@@ -110,12 +110,12 @@ impl MetadataCopy {
     ) -> Result<()> {
         let remote = Rc::clone(&self.files.remote);
         let directory = format!("{DIRECTORY}{backup:016x}/");
-        // After a failure it is listed again.
+        // If this update fails, the set stays empty, and the next update lists the remote again.
         let present = match self.present.take() {
             Some(present) => present,
             None => remote.list(&directory).await?.into_keys().collect(),
         };
-        // A damaged directory is taken anew, and must not replace a copy that reaches further.
+        // A damaged backup directory is started afresh, and it must not replace a copy that reaches a later log index.
         if present
             .iter()
             .filter_map(|path| path.strip_prefix(&directory)?.strip_prefix(LIST)?.get(..16))
@@ -192,9 +192,11 @@ impl MetadataCopy {
             .max_by_key(|path| path.rsplit('-').next())
             .ok_or_else(|| no_copy(&self.files))?;
         let mut list: CopyList = serde_json::from_slice(&self.get(newest).await?).map_err(|_| damaged(newest))?;
-        // Without its label a directory is no backup, so a fetch that was cut short is not taken for one.
+        // Write the label last. A directory without its label does not count as a backup, so an interrupted fetch is
+        // not mistaken for one.
         list.files.sort_by_key(|file| file.name == "label");
-        // A running backup replaces this piece long before a large snapshot has arrived.
+        // Fetch the last piece of each growing file first, because a running backup replaces it long before a large
+        // snapshot has arrived.
         let directory = format!("{DIRECTORY}{:016x}/", list.backup);
         let mut early = BTreeMap::new();
         for (path, _) in

@@ -22,20 +22,19 @@ use crate::repository::blobs::MarkedPacks;
 pub(crate) struct RemoteMetadata {
     pub client: MetaClient,
     pub remote: u64,
-    /// 0 for an operator.
+    /// The number of the lease under which commands are sent; 0 for an operator's commands.
     pub lease: u64,
 }
 
 impl RemoteMetadata {
-    /// # Errors
-    /// `Outdated` if another worker has the lease.
+    /// Sends a command about the remote. Fails with `Outdated` if another worker has the lease.
     pub async fn change(&self, change: RemoteChange) -> Result<Box<Outcome>> {
         let body = ChangeRemote { remote: self.remote, lease: self.lease, change: Some(change) };
         Ok(self.client.command(Partition(0), Body::ChangeRemote(Box::new(body))).await?)
     }
 
-    /// # Errors
-    /// `Outdated` also if the stream's rules have changed.
+    /// Sends a command about a replication stream. Fails with `Outdated` if another worker has the lease, or if the
+    /// stream's rules have changed.
     pub async fn change_stream(&self, stream: &StreamRow, change: StreamChange) -> Result<Box<Outcome>> {
         self.change(RemoteChange::Replicate(ChangeStream {
             bucket: stream.bucket,
@@ -55,8 +54,8 @@ impl RemoteMetadata {
         self.page(question, Bytes::new()).await
     }
 
-    /// # Errors
-    /// `SnapshotGone` if the dataset or its snapshot is.
+    /// Fetches one page of the answer to a query. Fails with `SnapshotGone` if the dataset or its snapshot no longer
+    /// exists.
     pub async fn page<Q: Question<RemoteQuestion>>(&self, question: Q, cursor: Bytes) -> Result<Q::Answer> {
         Ok(self.view(question.into(), cursor).await?.into())
     }
@@ -67,7 +66,7 @@ impl RemoteMetadata {
         if view.is_gone { Err(RemoteError::SnapshotGone) } else { Ok(*view) }
     }
 
-    /// With the cluster clock.
+    /// The tiering state of the remote, and the time on the cluster clock.
     pub(crate) async fn tier(&self) -> Result<(TierView, u64)> {
         let view = self.ask(questions::Tier).await?;
         Ok((view.tier.ok_or(RemoteError::Outdated)?, view.clock_ms))
@@ -77,7 +76,7 @@ impl RemoteMetadata {
         self.change(RemoteChange::Tier(ChangeTier { change: Some(change) })).await
     }
 
-    /// What `part` takes from all pages.
+    /// Fetches all pages of a query, and collects what `part` extracts from each.
     pub async fn all<Q: Question<RemoteQuestion, Answer: Page>, T>(
         &self,
         question: Q,

@@ -109,8 +109,8 @@ fn a_ring_stops_when_everything_is_answered() {
     (1..=2).for_each(|number| _ = offer_write(&mut guest, number));
     guest.kick(0);
     disk.wait_for(2);
-    // Depending on thread timing, the requests may still be held when the frontend asks. Its answer is the same either
-    // way.
+    // Depending on thread timing, the requests may not have completed when the frontend asks. Its answer is the same
+    // either way.
     disk.let_through(2);
     assert_eq!(guest.frontend.get_vring_base(0).unwrap(), 2);
     assert_eq!(guest.used_index(0), 2);

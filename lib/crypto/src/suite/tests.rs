@@ -58,7 +58,7 @@ fn sm4_xts_is_that_of_gb_t_17964() {
 
 #[test]
 fn aes_256_xts_takes_any_number_for_a_unit() {
-    // The first test vector with 256 bits in NIST's XTSGenAES256.rsp.
+    // The first test vector with 256 bits of data in NIST's XTSGenAES256.rsp.
     let key = hex(concat!(
         "1ea661c58d943a0e4801e42f4b0947149e7f9f8e3e68d0c7505210bd311a0e7c",
         "d6e13ffdf2418d8d1911c004cda58da3d619b7e2b9141e58318eea392cf41b08"

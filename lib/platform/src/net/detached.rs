@@ -37,7 +37,7 @@ impl Stream {
         }
     }
 
-    /// Takes it from this reactor.
+    /// Deregisters the stream from this reactor, so that it can be sent to another one.
     pub fn detach(self) -> io::Result<DetachedStream> {
         Ok(DetachedStream { socket: Socket::detach(self.kind)?, peer: self.peer, local: self.local })
     }

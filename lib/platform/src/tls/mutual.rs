@@ -44,7 +44,7 @@ struct TlsState {
 pub struct Shown(CertificateDer<'static>);
 
 impl Shown {
-    /// Of a stream; none outside TLS.
+    /// The peer certificate of a stream; `None` if the stream does not use TLS.
     pub fn on(stream: &Stream) -> Option<Shown> {
         match &stream.kind {
             StreamKind::Tls(inside) => {
@@ -65,11 +65,10 @@ struct Configs {
 }
 
 impl MutualTls {
-    /// From the authorities trusted, the own chain (leaf first) and its key, all PEM. `name` is
-    /// the DNS name that the certificates of all members carry.
+    /// Creates the configuration from the trusted authorities, this process's certificate chain (leaf first) and its
+    /// key, all PEM. `name` is the DNS name that the certificates of all members carry.
     ///
-    /// # Errors
-    /// What is unusable: a mistake of configuration.
+    /// Fails if any of them is unusable, which is a configuration mistake.
     pub fn new(name: &str, ca_pem: &[u8], cert_pem: &[u8], key_pem: &[u8]) -> Result<MutualTls, TlsError> {
         if ServerName::try_from(name.to_owned()).is_err() {
             return Err(TlsError::ServerName(name.to_owned()));
@@ -97,7 +96,8 @@ impl MutualTls {
         Ok(())
     }
 
-    /// The same number wherever the same authorities are trusted, in the same order.
+    /// A checksum of the trusted authorities. It is equal in all processes that trust the same authorities in the same
+    /// order.
     pub fn trust(&self) -> u64 {
         self.0.trust.get()
     }

@@ -20,7 +20,7 @@ impl Exchangeable {
         Exchangeable { now: RwLock::new(Arc::new(key)) }
     }
 
-    /// New connections see this one.
+    /// Replaces the certificate and key for new connections.
     pub(super) fn exchange(&self, key: CertifiedKey) {
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(key);
     }

@@ -24,7 +24,8 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// In `roots` as authorities and in `exactly` as they are; `fingerprint` is the SHA-256 of one more certificate.
+    /// Trusts the certificates that descend from `roots`, those in `exactly` as they are, and the one whose SHA-256 is
+    /// `fingerprint`.
     pub(super) fn new(
         provider: Arc<CryptoProvider>,
         roots: RootCertStore,

@@ -22,7 +22,8 @@ pub fn of_pem(pem: &[u8]) -> Option<Validity> {
 pub(super) fn of_der(certificate: &[u8]) -> Option<Validity> {
     let fields = |der: &[u8]| yasna::parse_der(der, |all| all.collect_sequence_of(|one| one.read_der())).ok();
     let signed = fields(fields(certificate)?.first()?)?;
-    // It follows serial number, algorithm and issuer. Version 1 lacks the tagged version before these.
+    // The validity field follows the serial number, the algorithm and the issuer. A version 1 certificate lacks the
+    // tagged version field before these.
     let validity = signed.get(3 + usize::from(signed.first()?.starts_with(&[0xa0])))?;
     match yasna::parse_der(validity, |times| times.collect_sequence_of(unix_seconds)).ok()?[..] {
         [not_before_s, not_after_s] => Some(Validity { not_before_s, not_after_s }),

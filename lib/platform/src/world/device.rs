@@ -23,7 +23,8 @@ const BLOCK_U64: u64 = BLOCK as u64;
 pub(crate) struct Device {
     pub(crate) files: RefCell<BTreeMap<String, Rc<RefCell<FileState>>>>,
     pub(crate) faults: RefCell<Faults>,
-    /// Only a hard disk has one; other devices serve any number of operations at once.
+    /// The head and queue of a simulated hard disk. Other devices have none, and serve any number of operations at
+    /// once.
     pub(crate) arm: RefCell<Option<Arm>>,
     capacity: u64,
     locked: Cell<bool>,
@@ -151,7 +152,8 @@ impl Device {
         self.files.borrow().iter().map(|(name, file)| (name.clone(), file.borrow().len())).collect()
     }
 
-    /// Puts back those files of `image` that `chosen` takes, and removes the others that it takes.
+    /// Restores from `image` the files whose names `chosen` accepts. Such files that the image does not have are
+    /// removed.
     pub(crate) fn restore_files(&self, image: &DiskImage, chosen: impl Fn(&str) -> bool) {
         let mut files = self.files.borrow_mut();
         files.retain(|name, _| !chosen(name));
@@ -185,8 +187,8 @@ impl Device {
         }
     }
 
-    /// The process that wrote is gone at `now`: the machine has what was in flight, and the next
-    /// flush covers it.
+    /// Called when the writing process dies at `now`. Its writes in flight count as completed, so the next flush covers
+    /// them.
     pub(crate) fn writer_died(&self, now: u64) {
         if let Some(arm) = self.arm.borrow_mut().as_mut() {
             arm.clear();

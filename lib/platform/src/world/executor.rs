@@ -148,7 +148,7 @@ impl Executor {
         match slot.task.as_mut() {
             Some(task) if slot.generation == key.generation => task.future = Some(future),
             _ => {
-                // Aborted or crashed while it ran.
+                // The task was aborted, or its process crashed, while it was being polled.
                 drop(table);
                 drop(future);
             }
@@ -193,7 +193,7 @@ impl Executor {
         }
     }
 
-    /// Whether a task still lives.
+    /// Whether no task is left.
     pub(crate) fn is_empty(&self) -> bool {
         self.table.borrow().tasks.iter().all(|slot| slot.task.is_none())
     }

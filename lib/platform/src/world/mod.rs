@@ -263,7 +263,8 @@ impl World {
         let wakers = self.timers.borrow_mut().clear();
         drop(wakers);
         self.network.clear();
-        // A process's parts refer to each other and to this world, so some outlive it. The disks' bytes must not.
+        // The parts of a process refer to each other and to this world, so some of them are leaked. Free the disks'
+        // contents explicitly, so that they are not.
         for device in self.hosts.borrow().iter().flat_map(|host| host.disks.values()) {
             device.discard();
         }

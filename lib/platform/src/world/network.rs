@@ -41,7 +41,7 @@ struct NetworkState {
     connections: Vec<Weak<RefCell<Connection>>>,
     /// Dead entries are swept when there are more than this.
     sweep_at: usize,
-    /// Units from the first to the second are dropped.
+    /// The partitioned pairs of hosts. Data sent from the first host of a pair to the second is dropped.
     cut: BTreeSet<(HostId, HostId)>,
     next_port: u16,
 }
@@ -67,7 +67,7 @@ pub(crate) struct SimStream {
 
 impl Drop for SimStream {
     fn drop(&mut self) {
-        // A dead process says nothing; the network has reset its connections already.
+        // A dead process sends no close, because the network has reset its connections already.
         if self.process.is_alive() {
             self.connection.borrow_mut().close(&self.process.world, self.side);
         }
@@ -87,7 +87,7 @@ pub(crate) struct Pipe {
     pub(crate) units: VecDeque<Unit>,
     /// Bytes not read yet.
     pub(crate) unread: usize,
-    /// When the last unit or end arrives: the next comes no earlier.
+    /// The arrival time of the last unit, or of the end of the stream. The next one arrives no earlier.
     pub(crate) last_at: u64,
     /// When the reader sees the end.
     pub(crate) end_at: Option<u64>,
@@ -259,7 +259,7 @@ fn close_listener(accepting: &Rc<RefCell<Accepting>>) {
 }
 
 impl Connection {
-    /// Takes one unit from `side`. What becomes of it is drawn here.
+    /// Sends one unit from `side`. Its delay and any fault are drawn here at random.
     pub(crate) fn send(&mut self, world: &World, side: usize, mut bytes: Vec<u8>) {
         let from = self.processes[side].host;
         let to = self.processes[1 - side].host;

@@ -1,4 +1,5 @@
-//! What the seed does to simulated reactors: messages take time, and a reactor stands still while the others go on.
+//! Random delays of simulated reactors, drawn from the seed: messages take time, and a reactor may stall while the
+//! others keep running.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -5,7 +5,7 @@ use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, Open};
 
-/// All of it, on an empty disk.
+/// Checks the whole disk contract on an empty disk.
 pub async fn holds(platform: Platform, disk: Disk) {
     files_open_as_asked(&disk).await;
     bytes_written_are_read(&disk).await;
@@ -43,7 +43,7 @@ async fn bytes_written_are_read(disk: &Disk) {
     file.flush().await.unwrap();
     assert_eq!(file.len().await.unwrap(), 4 * BLOCK as u64);
 
-    // Short at the end, empty behind it, zeros in a hole.
+    // A read is short at the end of the file, empty beyond the end, and returns zeros in a hole.
     assert_eq!(file.read_at(2 * BLOCK as u64, 8 * BLOCK).await.unwrap().len(), 2 * BLOCK);
     assert_eq!(file.read_at(100 * BLOCK as u64, BLOCK).await.unwrap().len(), 0);
     file.write_at(8 * BLOCK as u64, vec![pattern(3, BLOCK)]).await.unwrap();
@@ -56,7 +56,7 @@ async fn bytes_written_are_read(disk: &Disk) {
     let again = disk.open("bytes", Open::Existing).await.unwrap();
     assert_eq!(&again.read_at(8 * BLOCK as u64, BLOCK).await.unwrap()[..], &pattern(3, BLOCK)[..]);
     disk.remove("bytes").await.unwrap();
-    // A handle outlives the name.
+    // An open handle stays usable after the file is removed.
     assert_eq!(file.read_at(0, BLOCK).await.unwrap().len(), BLOCK);
 }
 
@@ -128,7 +128,8 @@ async fn dropped_operations_leave_memory_sound(platform: &Platform, disk: &Disk)
         for task in &tasks {
             task.abort();
         }
-        // Memory that came back too early would be handed out here and be overwritten by the device.
+        // If the memory of a cancelled operation were freed too early, it would be handed out here and then overwritten
+        // by the device.
         let mut canaries: Vec<Buffer> = (0..16).map(|_| Buffer::zeroed(256 * BLOCK)).collect();
         for task in tasks {
             let _ = task.await;

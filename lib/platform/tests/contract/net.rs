@@ -7,7 +7,7 @@ use platform::net::{Listener, Stream};
 use platform::tls::{ClientTls, ServerTls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// All of it. `server` listens on `addr` (whose port may be 0), `client` connects.
+/// Checks the whole stream contract. `server` listens on `addr` (whose port may be 0), and `client` connects.
 pub async fn holds(server: Platform, client: Platform, addr: &str) {
     let listener = server.net().listen(addr).await.unwrap();
     let addr = listener.local_addr();

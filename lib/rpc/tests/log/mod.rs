@@ -38,7 +38,7 @@ impl Log {
         Log { written, _until: tracing::subscriber::set_default(subscriber.finish()) }
     }
 
-    /// What was said since the last look of connections that ended, a line for each.
+    /// The lines about ended connections that were logged since the last call, one for each connection.
     pub fn take(&self) -> Vec<String> {
         let bytes = std::mem::take(&mut *self.written.0.lock().expect("nobody panicked"));
         let text = String::from_utf8(bytes).expect("text");

@@ -1,10 +1,10 @@
-//! For each action that Bixi asks about, the action that MinIO asks about in the same request.
+//! Maps each action that Bixi authorizes to the action that MinIO checks for the same request.
 
 use policy::pattern::Pattern;
 
 use super::terms::Callers;
 
-/// Asked about a bucket, under the same name in both.
+/// The actions on a bucket that have the same name in both stores.
 const OF_BUCKET: &str = "CreateBucket DeleteBucket DeleteBucketPolicy GetBucketCORS GetBucketLocation \
     GetBucketNotification GetBucketObjectLockConfiguration GetBucketPolicy GetBucketPolicyStatus GetBucketTagging \
     GetBucketVersioning GetEncryptionConfiguration GetLifecycleConfiguration GetReplicationConfiguration \
@@ -12,11 +12,12 @@ const OF_BUCKET: &str = "CreateBucket DeleteBucket DeleteBucketPolicy GetBucketC
     PutBucketObjectLockConfiguration PutBucketPolicy PutBucketTagging PutBucketVersioning PutEncryptionConfiguration \
     PutLifecycleConfiguration PutReplicationConfiguration";
 
-/// Asked about an object, under the same name in both.
+/// The actions on an object that have the same name in both stores.
 const OF_OBJECT: &str = "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectTagging GetObject \
     GetObjectLegalHold GetObjectRetention GetObjectTagging ListMultipartUploadParts PutObject RestoreObject";
 
-/// MinIO asks about these for a stored object. In an upload's headers they need no more than the right to upload.
+/// MinIO checks these actions only for a stored object. In the headers of an upload they need no more than the right to
+/// upload.
 const FREE_IN_UPLOADS: [&str; 2] = ["PutObjectLegalHold", "PutObjectTagging"];
 
 /// Bixi's actions, their scope, and the action that MinIO asks about instead.
@@ -36,8 +37,8 @@ const REPLACED: [(&str, Scope, &str); 9] = [
     ("TagResource", Scope::Bucket, "PutBucketTagging"),
 ];
 
-/// Actions that MinIO lacks, and the one that gives as much power there. A wildcard allows them only along with it:
-/// otherwise `s3:*` would open a way around a Deny of that action.
+/// Actions that MinIO does not have, each with the MinIO action that gives as much power. A wildcard allows them only
+/// if it also allows that action. Otherwise `s3:*` would open a way around a Deny of that action.
 const UNKNOWN_TO_MINIO: [(&str, Scope, &str); 3] = [
     ("GetBucketOwnershipControls GetBucketPublicAccessBlock", Scope::Bucket, "GetBucketPolicy"),
     (
@@ -58,7 +59,7 @@ const ONLY_IN_MINIO: &str = "ForceDeleteBucket HeadBucket ListenBucketNotificati
 pub enum Scope {
     Bucket,
     Object,
-    /// The bucket, while Bixi asks about an object in it.
+    /// MinIO matches the bucket, whereas Bixi checks an object in that bucket.
     ObjectsOfBucket,
 }
 
@@ -136,7 +137,7 @@ impl Actions<'_> {
         self.named.iter().copied().filter(is_lost).chain(everything_else).collect()
     }
 
-    /// Whether MinIO finds the action `s3:{name}` among them.
+    /// Whether these actions match `s3:{name}` under MinIO's rules.
     pub fn cover(&self, name: &str) -> bool {
         let action = format!("s3:{name}");
         let matches = |pattern: &&str| {
@@ -155,7 +156,8 @@ impl Actions<'_> {
         if self.cover("DeleteObject") {
             meant.push(of_object("DeleteObjectVersion", Occasion::Always));
         }
-        // MinIO lists versions if either action is allowed. One Deny cannot know of the other action's Allow.
+        // MinIO lists versions if either action is allowed. A Deny of either is translated to a Deny of the listing,
+        // because one statement cannot tell whether the other action is allowed.
         if self.cover("ListBucket") || self.cover("ListBucketVersions") {
             meant.extend(always("ListBucketVersions", Scope::Bucket));
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::resources::{USER_NAME_KEYS, with_variables};
 use super::terms::{Callers, members};
 
-/// Keys that hold the same in both stores.
+/// The condition keys that have the same value in both stores.
 const ALIKE: &str = "aws:CurrentTime aws:EpochTime aws:SecureTransport aws:SourceIp s3:LocationConstraint \
     s3:delimiter s3:max-keys s3:object-lock-legal-hold s3:object-lock-mode s3:object-lock-remaining-retention-days \
     s3:object-lock-retain-until-date s3:prefix s3:signatureAge s3:x-amz-copy-source s3:x-amz-metadata-directive \
@@ -84,7 +84,8 @@ impl Conditions {
         values: Vec<String>,
     ) -> Result<(), String> {
         let is_negated = name.contains("Not");
-        // MinIO negates the result for all of a key's values, AWS the comparison of each.
+        // With a negated operator, MinIO negates the result for all of a key's values together, whereas AWS negates the
+        // comparison of each value.
         let needs_all = (qualifier == "ForAllValues") != is_negated;
         let matches_empty = |value: &String| match name.ends_with("Like") {
             true => value.chars().all(|letter| letter == '*'),
@@ -102,7 +103,7 @@ impl Conditions {
     }
 }
 
-/// The key that holds here what `key` holds in MinIO.
+/// The condition key that has the same value in Bixi as `key` has in MinIO.
 fn own_key(key: &str, action: &str, callers: Callers) -> Result<String, String> {
     let sees_stored_tags = is_listed(SEE_STORED_TAGS, action);
     match key.split_once('/') {

@@ -52,8 +52,7 @@ impl IdentityPolicy {
 
 /// Translates the policy of a user, group or key. `subject` names it in `findings`.
 ///
-/// # Errors
-/// Why it cannot be translated. Its holders must get no key then.
+/// Fails with the reason if it cannot be translated. The users that have the policy must then get no access key.
 pub fn identity_policy(subject: &str, policy: &Value, findings: &mut Findings) -> Result<IdentityPolicy, String> {
     let rules = translate(subject, policy, Callers::Signed, findings)?;
     let document = rules.document(Callers::Signed)?;

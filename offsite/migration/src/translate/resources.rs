@@ -20,7 +20,8 @@ impl Resource {
     /// ARNs for actions on buckets.
     pub fn buckets(&self) -> Vec<String> {
         let stem = self.0.trim_end_matches('*');
-        // The bucket's slash is matched by a last `*`, or by what stands before the last stars.
+        // MinIO matches a bucket as `box/`. That slash is matched either by a trailing `*`, or by the character before
+        // the trailing stars.
         let by_star = (stem.len() < self.0.len()).then(|| format!("{stem}*"));
         let by_character = stem.strip_suffix(['/', '?']).map(str::to_owned);
         let by_equality = is_literal(&self.0).then(|| self.0.clone());
@@ -63,7 +64,7 @@ pub fn with_variables(text: &str) -> Result<String, String> {
         match piece.split_once('}') {
             Some((key, rest)) if USER_NAME_KEYS.contains(&key) => rewritten += &format!("${{aws:username}}{rest}"),
             Some((key, _)) if key.contains(':') => return Err(format!("the variable ${{{key}}} has no counterpart")),
-            // Plain text in MinIO.
+            // Any other variable is plain text in MinIO, so escape its `$`.
             _ => rewritten += &format!("${{$}}{{{piece}"),
         }
     }

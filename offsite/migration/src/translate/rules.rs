@@ -12,12 +12,12 @@ const DOCUMENT_LEN_MAX: usize = 20 << 10;
 
 #[derive(Clone)]
 pub struct Rule {
-    /// Of the statement that it comes from; may be empty.
+    /// The `Sid` of the statement that the rule comes from. It may be empty.
     pub sid: String,
     pub allows: bool,
     pub actions: BTreeSet<String>,
     pub resources: BTreeSet<String>,
-    /// They are in `NotResource`.
+    /// Whether the resources are those of a `NotResource` element.
     pub excepts_resources: bool,
     pub conditions: Conditions,
 }

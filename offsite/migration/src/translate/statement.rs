@@ -22,7 +22,7 @@ pub struct Statement<'a> {
     callers: Callers,
     allows: bool,
     actions: Actions<'a>,
-    /// They are in `NotResource`.
+    /// Whether the resources are those of a `NotResource` element.
     excepts_resources: bool,
 }
 
@@ -49,7 +49,8 @@ impl<'a> Statement<'a> {
         Ok(Statement { element, callers, allows, actions, excepts_resources })
     }
 
-    /// Its meaning here. Rules that differ only in their action are left for the caller to merge.
+    /// Translates the statement into Bixi's rules. Rules that differ only in their action are left for the caller to
+    /// merge.
     pub fn rules(&self) -> Result<Vec<Rule>, String> {
         let meant = if self.allows { self.actions.allowed(self.callers) } else { self.actions.denied(self.callers) };
         if meant.is_empty() || !self.binds_anyone() {
@@ -69,7 +70,7 @@ impl<'a> Statement<'a> {
         Ok(rules)
     }
 
-    /// What MinIO allowed and its rules do not.
+    /// Describes what the statement allowed in MinIO and its translated rules do not allow.
     pub fn losses(&self) -> Vec<String> {
         if !self.binds_anyone() {
             return vec!["left out: it names a principal, and MinIO applies a bucket policy to none".into()];
@@ -116,7 +117,8 @@ impl<'a> Statement<'a> {
         by_bucket || by_name && (self.excepts_resources || resources.iter().any(is_inexact))
     }
 
-    /// MinIO compares a bucket policy's principals with the empty name of an anonymous caller.
+    /// Whether the statement applies to any caller in MinIO. MinIO compares a bucket policy's principals with the empty
+    /// name of an anonymous caller, so only `*` matches.
     fn binds_anyone(&self) -> bool {
         let principal = &self.element["Principal"];
         self.callers == Callers::Signed || principal == "*" || members(&principal["AWS"]).iter().any(|one| one == "*")
@@ -131,7 +133,8 @@ impl<'a> Statement<'a> {
             && conditions("GetObject")? == conditions("PutObject")?)
     }
 
-    /// Object ACLs go by the right to the bucket, so an Allow of objects alone and a Deny of a bucket alone do not.
+    /// Whether a resource means the same for all actions, so that `s3:*` can be kept. Object ACLs are authorized by the
+    /// right to the bucket, so this is not so for an Allow of only objects or a Deny of only a bucket.
     fn means_the_same_to_all_actions(&self, resource: &Resource) -> bool {
         resource.is_whole_buckets() || if self.allows { resource.is_bucket() } else { resource.is_only_objects() }
     }

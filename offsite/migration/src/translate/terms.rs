@@ -5,9 +5,9 @@ use serde_json::Value;
 /// The callers that a policy binds in MinIO.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
-    /// The users and keys that it is attached to.
+    /// Signed requests of the users and keys that the policy is attached to.
     Signed,
-    /// A bucket policy is never asked about a signed request.
+    /// Anonymous requests. MinIO never consults a bucket policy for a signed request.
     Anonymous,
 }
 

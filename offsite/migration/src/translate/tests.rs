@@ -1,4 +1,5 @@
-//! What no MinIO at hand can show. `tests/e2e/test_minio_rights.py` compares the rest with the real one.
+//! Tests of the cases that cannot be checked against an available MinIO. `tests/e2e/test_minio_rights.py` compares the
+//! rest with a real one.
 
 use policy::context::ConditionKey;
 use policy::policy::{Policy, PolicyKind, Request, Verdict};

@@ -79,7 +79,7 @@ impl Key {
         is_enabled(self.status.as_deref())
     }
 
-    /// When it ends. MinIO writes the first second of 1970, or of year 1, for "never".
+    /// When the key expires. MinIO writes the first second of 1970, or of year 1, for "never".
     pub fn expiration(&self) -> Option<&str> {
         self.expiration.as_deref().filter(|time| *time > "1971")
     }
@@ -110,7 +110,7 @@ fn entries<T: serde::de::DeserializeOwned>(archive: &Archive, name: &str) -> Res
     archive.json::<Option<_>>(&format!("iam-assets/{name}.json")).map(Option::unwrap_or_default)
 }
 
-/// The parser's message is not shown: it may quote a secret.
+/// Parses the keys of the export. The parser's error message is not shown, because it may quote a secret.
 fn keys(entries: BTreeMap<String, Value>, findings: &mut Findings) -> BTreeMap<String, Key> {
     let mut keys = BTreeMap::new();
     for (id, entry) in entries {

@@ -1,4 +1,5 @@
-//! Names for what MinIO tells apart and IAM would not: IAM ignores case, and allows fewer characters.
+//! Chooses IAM names for MinIO's entities. Names that differ in MinIO may collide in IAM, which ignores case and allows
+//! fewer characters.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ pub const OTHER_LEN_MAX: usize = 128;
 
 /// The names of one kind of entity.
 pub struct Names {
-    /// In lower case.
+    /// The names that are already in use, in lower case.
     taken: BTreeSet<String>,
     len_max: usize,
 }

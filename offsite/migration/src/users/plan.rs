@@ -12,7 +12,8 @@ use crate::translate::terms::Reach;
 use crate::translate::{self, Findings, IdentityPolicy};
 use crate::untranslated;
 
-/// What MinIO allows with any of the first actions, while Bixi needs the last.
+/// Rights that MinIO implies and Bixi does not. Each entry has the actions that suffice in MinIO, the action that Bixi
+/// needs, and what happens without it.
 const IMPLIED: [(&[&str], &str, &str); 3] = [
     (&["s3:ListBucket", "s3:GetBucketLocation"], "s3:ListAllMyBuckets", "ListBuckets is refused, not filtered"),
     (&["s3:GetObject"], "s3:ListBucket", "a missing key answers 403, not 404"),
@@ -53,7 +54,7 @@ struct Plan<'a> {
     export: &'a Export,
     present: &'a Present,
     findings: &'a mut Findings,
-    /// The names here, by those in MinIO.
+    /// The user names in Bixi, by their names in MinIO.
     users: BTreeMap<&'a str, String>,
     groups: BTreeMap<&'a str, String>,
     /// The policies that say something about S3, with their ARNs.
@@ -62,7 +63,7 @@ struct Plan<'a> {
     key_policies: BTreeMap<String, IdentityPolicy>,
     /// An untranslated policy was found here.
     has_earlier_import: bool,
-    /// The subjects that stay behind.
+    /// The subjects that are not imported.
     unfit: BTreeSet<String>,
     steps: Vec<ImportStep>,
 }
@@ -92,7 +93,7 @@ impl<'a> Plan<'a> {
                     self.unfit.insert(subject);
                 }
             }
-            // A policy that is attached to nothing costs no one a right.
+            // Report problems only for attached policies, because an unattached one takes no right from any user.
             if attached.contains(name.as_str()) {
                 self.findings.errors.append(&mut found.errors);
                 self.findings.warnings.append(&mut found.warnings);
@@ -199,7 +200,8 @@ impl<'a> Plan<'a> {
             Ok((needs, calls))
         };
         if planned.as_ref().is_ok_and(|(_, calls)| calls.is_empty()) && self.blocker(&planned).is_some() {
-            // It came in an earlier run, and one of its groups has changed since. Only new keys are withheld.
+            // The user was imported in an earlier run, and one of its groups has changed since. Only its new keys are
+            // withheld.
             self.unfit.insert(format!("user {name}"));
         } else {
             self.finish(format!("user {name}"), planned);
@@ -303,7 +305,7 @@ impl<'a> Plan<'a> {
         policies.map(|(arn, _)| arn.clone()).collect()
     }
 
-    /// Its own and those of its groups.
+    /// The policies of a user and of its groups.
     fn policies_of<'p>(&'p self, user: &'p str) -> impl Iterator<Item = &'p IdentityPolicy> {
         let of_groups = self.export.groups_of(user).filter_map(|(group, _)| self.export.group_policies.get(group));
         let names = of_groups.chain(self.export.user_policies.get(user)).flat_map(Mapping::names);

@@ -18,7 +18,7 @@ pub struct Present {
     pub root_keys: BTreeSet<String>,
 }
 
-/// Of a user or group.
+/// The policies and memberships of a user or group.
 #[derive(Default)]
 pub struct Rights {
     /// ARNs of managed policies.

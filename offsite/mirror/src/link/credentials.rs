@@ -18,7 +18,7 @@ pub type Issuer = fn(&Platform, ClusterId) -> std::result::Result<Issued, String
 /// Two certificates of one new authority. Their secrets are left empty.
 pub struct Issued {
     pub own: LinkCredentials,
-    /// It can only ask to pair.
+    /// The credentials that go into the pairing token. They allow only the request to pair.
     pub for_token: LinkCredentials,
 }
 

@@ -26,13 +26,14 @@ use crate::metadata::Metadata;
 const BULK_CONNECTIONS: usize = 4;
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Reads in flight on a link, whatever the number of transfers. They arrive in time at 2 Mbit/s.
+/// The most reads in flight on a link, whatever the number of transfers. That many still complete within their timeout
+/// at 2 Mbit/s.
 const READS_MAX: usize = 32;
 const READ_TIMEOUT: Duration = Duration::from_secs(150);
-/// No site has more.
+/// An upper bound on the number of datasets that a site may list.
 const DATASETS_MAX: usize = 1_000_000;
 
-/// Keeps the link for as long as the site's row names the same.
+/// Caches the link to the other site for as long as the site's row names the same link.
 pub(crate) struct Links {
     meta: Metadata,
     accounts: Accounts,
@@ -66,7 +67,8 @@ impl Survey {
         self.datasets.binary_search_by_key(&id, |dataset| dataset.id).ok().map(|index| &self.datasets[index])
     }
 
-    /// The groups with a member whose primary neither site is. The members of a promoted group become primary one by one.
+    /// The groups that have a member for which neither site is the primary. This happens because the members of a
+    /// promoted group become primary one by one.
     pub fn unsettled_groups(&self, is_standby_here: impl Fn(u64) -> bool) -> BTreeSet<String> {
         let members = self.datasets.iter().filter(|peer| !peer.group.is_empty() && !peer.is_deleted);
         let unsettled = members.filter(|peer| peer.role() == Role::Standby && is_standby_here(peer.id));
@@ -118,7 +120,7 @@ impl Link {
         Ok(self.call(&self.control, question, TIMEOUT).await?.0)
     }
 
-    /// For a question whose answer is bytes.
+    /// Sends a request to the other site whose reply is bulk data.
     pub async fn read(&self, question: PeerQuestion) -> Result<Bytes> {
         let _place = self.read_places.acquire().await;
         let turn = self.read_count.replace(self.read_count.get().wrapping_add(1));

@@ -51,7 +51,8 @@ pub async fn start(
             if clone.name != drill_names::plain(&view.name) {
                 with_hashed_names.push(view.row.id);
             }
-            // A clone that exists already is of an earlier time.
+            // A clone that exists already was made from an earlier snapshot, so this snapshot's time does not apply to
+            // it.
             let complete_before_ms = Some(snapshot.asked_ms).filter(|ms| *ms > 0 && !clone.exists);
             outcomes.push(RoleOutcome {
                 id: view.row.id,

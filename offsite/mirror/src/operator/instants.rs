@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 
 use proto::site::rows::MirrorSnapshotRow;
 
-/// A dataset with the snapshots that would do for it alone, oldest first.
+/// A dataset with the snapshots that would be suitable if it were chosen alone, oldest first.
 pub(super) struct Candidates<'a> {
     pub dataset: u64,
-    /// Empty if it is in none.
+    /// The name of the dataset's group; empty if it is in none.
     pub group: &'a str,
     pub snapshots: Vec<&'a MirrorSnapshotRow>,
-    /// It is known to have received nothing after the last of those until this time of the cluster clock.
+    /// The time on the cluster clock until which the dataset is known to have received nothing after the last of
+    /// `snapshots`.
     pub unchanged_until_clock_ms: u64,
 }
 
@@ -22,7 +23,8 @@ impl Candidates<'_> {
         self.snapshots.iter().any(|own| own.instant == snapshot.instant)
     }
 
-    /// Whether another member's snapshot arrived without one of its own, as it does while this one is deleted at the primary.
+    /// Whether another member's `snapshot` arrived without a matching one for this dataset. That happens while this
+    /// dataset is deleted at the primary.
     fn was_left_out_of(&self, snapshot: &MirrorSnapshotRow) -> bool {
         let arrived = |snapshot: &MirrorSnapshotRow| snapshot.history.map(|period| period.arrived_clock_ms);
         let since = self.snapshots.last().and_then(|last| arrived(last));
@@ -30,8 +32,9 @@ impl Candidates<'_> {
     }
 }
 
-/// The newest snapshot of each dataset, by its id. A member passes over those that another member lacks, unless that one took
-/// no part in them: it was left out, or it joined the group later, so that the two have no older instant in common either.
+/// Chooses the newest snapshot of each dataset, by dataset id. A group member skips the instants that another member
+/// lacks, unless that member took no part in them: it was left out, or it joined the group later, so that the two have
+/// no older instant in common either.
 pub(super) fn newest<'a>(all: &[Candidates<'a>]) -> BTreeMap<u64, &'a MirrorSnapshotRow> {
     let mut groups: BTreeMap<&str, Vec<&Candidates<'a>>> = BTreeMap::new();
     all.iter().filter(|one| !one.group.is_empty()).for_each(|one| groups.entry(one.group).or_default().push(one));

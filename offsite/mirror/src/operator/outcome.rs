@@ -4,7 +4,7 @@
 pub struct RoleOutcome {
     pub id: u64,
     pub name: String,
-    /// Why it is left as it was.
+    /// Why the dataset was left unchanged, if it was.
     pub obstacle: Option<String>,
     /// After a failover: it has everything that was written before this time.
     pub complete_before_ms: Option<u64>,

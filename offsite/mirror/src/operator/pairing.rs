@@ -33,7 +33,8 @@ pub async fn token(context: &SiteContext, name: Option<String>, lifetime: Durati
     Ok(format!("{TOKEN_PREFIX}{}", base64_encode(&proto::encode(&Token { link, issuer, credentials: for_token }))))
 }
 
-/// Makes this site the standby of the token's, and returns that one's name. If either refuses, nothing has changed.
+/// Makes this site the standby of the site that issued the token, and returns that site's name. If either site refuses,
+/// nothing is changed.
 #[boxed(?Send)]
 pub async fn pair(
     context: &SiteContext,
@@ -65,7 +66,7 @@ pub async fn pair(
     Ok(issuer.name)
 }
 
-/// Ends the link, without a word to the peer.
+/// Ends the link to the other site without notifying it.
 #[boxed(?Send)]
 pub async fn unpair(context: &SiteContext) -> Result<()> {
     context.meta.change(SiteChange::Unpair(Nothing {})).await?;
@@ -80,7 +81,7 @@ pub async fn configure(context: &SiteContext, settings: SiteSettings) -> Result<
     Ok(())
 }
 
-/// It may have been pasted with line breaks.
+/// Parses a pairing token, which may have been pasted with line breaks in it.
 fn parse(token: &str) -> Option<Token> {
     let text: String = token.split_whitespace().collect();
     proto::decode::<Token>(&base64_decode(text.strip_prefix(TOKEN_PREFIX)?)?)

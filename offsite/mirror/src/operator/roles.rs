@@ -23,12 +23,12 @@ use crate::list_period;
 use crate::metadata::{AT_ONCE, Dataset, by_group};
 use crate::receiving::role_changes;
 
-/// A switchover begins below this lag, beside the time that the lists of many datasets take.
+/// A switchover begins only if the lag is below this, not counting the time that listing many datasets takes.
 const SWITCHOVER_LAG_MS: u64 = 10_000;
 /// How long the request to stop writes is repeated while connections break.
 const DEMOTION_PATIENCE: Duration = Duration::from_secs(15);
 const DEMOTION_PAUSE: Duration = Duration::from_millis(200);
-/// Names in one message.
+/// The most dataset names that one message lists.
 const LISTED_MAX: usize = 10;
 
 /// What a failover does with one dataset.
@@ -42,7 +42,7 @@ struct Planned<'a> {
 pub struct FailoverOptions {
     /// Go back to the newest snapshot that has nothing written after this time.
     pub at_ms: Option<u64>,
-    /// Also if the primary answers.
+    /// Fail over even if the primary answers.
     pub is_forced: bool,
     pub is_dry_run: bool,
 }
@@ -119,8 +119,9 @@ pub async fn switchover(
     Ok(moved.into_iter().map(|peer| outcome(peer, None)).chain(left).collect())
 }
 
-/// If a connection breaks, the peer may have heard the request, and may even have handed datasets over, for which it refuses
-/// another. Its list tells what is left.
+/// Asks the primary to stop writes, and retries. If a connection breaks, the primary may have received the request and
+/// even handed some datasets over, for which it refuses a second request. Its list of datasets tells which ones are
+/// left.
 async fn ask_to_stop_writes(context: &SiteContext, link: &Link, mut demote: Demote) -> Result<()> {
     let deadline = context.clock().now() + DEMOTION_PATIENCE;
     let mut may_have_heard = false;
@@ -174,7 +175,8 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
         }
         role_changes::hear(context, &views, &survey).await?;
     }
-    // The peer may have been silent for seconds, in which copies were made and completed.
+    // Load the datasets again. The wait for the other site may have taken seconds, in which copies were made and
+    // completed.
     let datasets = selection::load_whole_groups(context, names, is_meant).await?;
     at_ms.map(|at_ms| selection::check_time(context, &datasets, !names.is_empty(), at_ms)).transpose()?;
     let earlier = at_ms.map(|at_ms| selection::snapshots_at(&datasets, at_ms)).unwrap_or_default();
@@ -214,7 +216,8 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
 
 /// Returns why datasets were not promoted, by their ids.
 async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<u64, String> {
-    // Retired copies come first, then those that go back in time: each may take its name back from one that is still a standby.
+    // Promote retired copies first, and then those that go back in time, because each may take its name back from a
+    // dataset that is still a standby.
     let turn_of =
         |one: &&Planned<'_>| (one.view.row.retired.is_none(), one.promotion.is_none_or(|one| one.back_to == 0));
     let mut turns: BTreeMap<_, Vec<Vec<Promotion>>> = BTreeMap::new();
@@ -234,7 +237,8 @@ async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<u64
     errors
 }
 
-/// The peer's datasets of which this site has nothing. The workers know more of them, but forget at a restart.
+/// The other site's datasets of which this site has no copy. The workers know more about them, but forget it at a
+/// restart.
 fn without_copy(state: &SiteState) -> Vec<RoleOutcome> {
     const UNCOPIED: &str = "its first copy is not complete";
     let awaited = &state.site.awaited;
@@ -251,7 +255,7 @@ fn without_copy(state: &SiteState) -> Vec<RoleOutcome> {
     lacking.into_iter().map(|(id, (name, why))| RoleOutcome::left_out(id, name, why)).chain(unnamed).collect()
 }
 
-/// Makes the fenced datasets standbys. Each keeps what the peer never got.
+/// Turns the fenced datasets into standbys. Each keeps the writes that the other site never received.
 #[boxed(?Send)]
 pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -> Result<Vec<RoleOutcome>> {
     let link = context.links.of(&context.meta.site().await?).await?;
@@ -303,7 +307,7 @@ async fn at_both<'a>(link: &Link, Dataset { view, snapshots, .. }: &'a Dataset) 
     Ok(Candidates { dataset: view.row.id, group: &view.group, snapshots, unchanged_until_clock_ms: 0 })
 }
 
-/// `None` if there are none.
+/// Joins names into a list for a message; `None` if there are none.
 fn listed(names: impl Iterator<Item = String>) -> Option<String> {
     let mut names: Vec<String> = names.collect();
     let more = names.len().checked_sub(LISTED_MAX).filter(|more| *more > 0).map(|more| format!("{more} more"));

@@ -81,7 +81,7 @@ pub(super) async fn load_whole_groups(
     }
 }
 
-/// Those that still exist.
+/// Loads those of the listed datasets that still exist.
 pub(super) async fn load(context: &SiteContext, views: &[DatasetView]) -> Result<Vec<Dataset>> {
     let found: Vec<Option<Dataset>> =
         stream::iter(views).map(|view| context.meta.find(view.row.id)).buffered(AT_ONCE).try_collect().await?;
@@ -101,7 +101,8 @@ pub(super) fn snapshots_at(datasets: &[Dataset], at_ms: u64) -> BTreeMap<u64, &M
     instants::newest(&Vec::from_iter(candidates))
 }
 
-/// The same for the present. The members of a group are read one after the other, and may have got a later snapshot meanwhile.
+/// Like `snapshots_at`, for the present time. The members of a group are read one after the other, so some may have
+/// received a later snapshot meanwhile.
 pub(super) fn newest_snapshots(datasets: &[Dataset]) -> BTreeMap<u64, &MirrorSnapshotRow> {
     let candidates = datasets.iter().map(|dataset| {
         let DatasetView { row, group, .. } = &dataset.view;

@@ -12,12 +12,13 @@ use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 
 pub struct SiteState {
-    /// The default if the cluster has never had a token or a peer.
+    /// The site's row, or a default row if the cluster has never had a pairing token or a peer.
     pub site: SiteRow,
     pub workers: Vec<WorkerState>,
     /// By id.
     pub datasets: Vec<DatasetView>,
-    /// By id. It also has the peer's datasets of which there is no copy here.
+    /// The progress of each dataset, ordered by id. It includes the other site's datasets of which there is no copy
+    /// here.
     pub progress: Vec<Progress>,
     /// The cluster clock.
     pub clock_ms: u64,

@@ -16,7 +16,7 @@ use crate::error::{Result, SiteError};
 
 /// Reads under way at once for one caller.
 const READS_AT_ONCE: usize = 16;
-/// Compaction may move bytes between their map and their read.
+/// How often a read is tried, since compaction may move bytes between the lookup of their map and the read.
 const ATTEMPTS: usize = 3;
 
 pub async fn open_volume(context: &SiteContext, volume: u64, number: u64) -> Result<StoredBytes> {
@@ -26,7 +26,7 @@ pub async fn open_volume(context: &SiteContext, volume: u64, number: u64) -> Res
     }
 }
 
-/// The sources, one behind the other.
+/// Reads the given ranges of a volume and concatenates them.
 pub async fn of_volume(volume: &StoredBytes, sources: &[Source]) -> Result<Bytes> {
     let reads = stream::iter(sources).map(|source| volume.read(source.offset, source.len)).buffered(READS_AT_ONCE);
     Ok(joined(reads.try_collect().await.map_err(|error: VolumeError| SiteError::Unreadable(error.to_string()))?))
@@ -39,7 +39,7 @@ pub enum BucketSnapshot {
     OfBackup { bucket: u64, tick: u64 },
 }
 
-/// The same for blobs and files. A hole in a file reads as zeroes.
+/// Reads the given ranges of a bucket's blobs and files and concatenates them. A hole in a file reads as zeroes.
 pub async fn of_bucket(context: &SiteContext, snapshot: BucketSnapshot, sources: &[Source]) -> Result<Bytes> {
     let mut attempts = 1;
     loop {
@@ -50,7 +50,7 @@ pub async fn of_bucket(context: &SiteContext, snapshot: BucketSnapshot, sources:
     }
 }
 
-/// Maps of the first of the sources, at least one.
+/// Fetches the extent maps of a prefix of `sources`, at least of the first one.
 pub async fn maps(context: &SiteContext, snapshot: BucketSnapshot, sources: Vec<Source>) -> Result<Vec<FileMap>> {
     maps_and_partition(context, snapshot, sources).await.map(|(maps, _)| maps)
 }

@@ -56,8 +56,8 @@ pub(crate) fn within_block(range: &ChangedRange, block: u64) -> Option<ChangedRa
     (start < end).then(|| ChangedRange { start, len: end - start, ..*range })
 }
 
-/// The rows of a bucket from a position on, each followed by the blocks of its object or file. Offset 0 stands for the row, and
-/// one more than its first byte for a block.
+/// Hashes the rows of a bucket from a position on, each followed by the blocks of its object or file. In a position,
+/// offset 0 stands for the row, and a block's offset is its first byte plus one.
 pub(crate) async fn of_bucket(
     context: &SiteContext,
     dataset: &DatasetRow,
@@ -98,7 +98,7 @@ struct RowHasher<'a> {
 }
 
 impl RowHasher<'_> {
-    /// Returns `start` too.
+    /// Hashes one row from position `start` on. It returns `start` along with the hashes.
     async fn row(&self, row: &RowChange, start: Position) -> Result<(Position, HashPage)> {
         let mut page = HashPage::default();
         let at = |offset| Position { key: start.key.clone(), offset };
@@ -179,7 +179,8 @@ impl RowHasher<'_> {
     }
 }
 
-/// Each site counts for itself what its snapshots keep of an orphan.
+/// A row's value in the form that is compared between sites. It omits the bytes that snapshots keep of an orphan, which
+/// each site counts for itself.
 fn comparable(row: &RowChange) -> Vec<u8> {
     match proto::decode::<OrphanRow>(&row.value) {
         Ok(orphan) if row.key[0] == ORPHAN => proto::encode(&OrphanRow { snapshot_bytes: 0, ..orphan }),

@@ -86,7 +86,8 @@ pub async fn seal_secrets(context: &SiteContext, row: &mut RowChange) -> Result<
     convert_secrets(row, seal).await
 }
 
-/// A travelling row's value without what goes by a site's own clock, so that it is the same at both.
+/// A row's value as it is sent, without the fields that depend on a site's own clock, so that it is the same at both
+/// sites.
 pub(crate) fn without_clocks(row: &RowChange) -> Vec<u8> {
     let stripped = match row.key.first().copied() {
         Some(OBJECT | OLD_VERSION) => proto::decode::<ObjectRow>(&row.value).ok().map(|mut row| {

@@ -56,9 +56,9 @@ pub(super) async fn receive(fetcher: &Fetcher<'_>, row: &mut DatasetRow, is_to_u
 struct PageReceiver<'a> {
     fetcher: &'a Fetcher<'a>,
     row: &'a mut DatasetRow,
-    /// The next command.
+    /// The stored blobs and rows that the next command will commit.
     stored: Page,
-    /// They keep the chunks of its blobs.
+    /// Keeps the chunks of the blobs in `stored` from being released until that command is applied.
     pins: Vec<Pin>,
 }
 
@@ -95,14 +95,15 @@ impl PageReceiver<'_> {
         Ok(())
     }
 
-    /// Removes this site's rows that a whole page lacks, and leaves those out of the page that this site has.
+    /// For a full page (one that is no diff): removes this site's rows that the page lacks, and drops from the page the
+    /// rows that this site already has.
     async fn compare_with_own(&mut self, page: &mut RowPage, cursor: Bytes, is_to_user_snapshot: bool) -> Result<()> {
         let offered: BTreeMap<&Bytes, &RowChange> = page.rows.iter().map(|row| (&row.key, row)).collect();
         let is_before_end = |cursor: &[u8]| page.next.as_ref().is_none_or(|end| cursor < &end[..]);
         let mut same = BTreeSet::new();
         let mut from = Some(cursor);
         let mut is_inside = true;
-        // It reads up to a row beyond the page, since a piece that ends there may begin inside.
+        // Read up to one row beyond the page, because a file piece that ends beyond the page may begin inside it.
         while let Some(cursor) = from.filter(|from| is_inside && (is_before_end(from) || from.get(1) == Some(&PIECE))) {
             let ask = AskRows { dataset: self.row.id, cursor, is_to_user_snapshot, ..AskRows::default() };
             let own = rows::page(self.fetcher.context, self.row, ask).await?;
@@ -131,7 +132,7 @@ impl PageReceiver<'_> {
         Ok(())
     }
 
-    /// Each range once.
+    /// The blob ranges that `rows` need and this site lacks, each listed once.
     async fn lacking(&self, rows: &[RowChange]) -> Result<Vec<LackingBlob>> {
         let mut seen = BTreeSet::new();
         let mut named = Vec::new();
@@ -173,7 +174,7 @@ impl PageReceiver<'_> {
             let mut reads =
                 pin!(stream::iter(fetcher.plan(&sources)).map(|parts| fetcher.read(parts)).buffered(READS_AT_ONCE));
             while let Some(parts) = reads.try_next().await? {
-                // The other half has failed, and says why.
+                // The storing half of the pipeline has failed, and it reports the error.
                 if arrived.send(parts).await.is_err() {
                     break;
                 }

@@ -37,7 +37,8 @@ impl Fetcher<'_> {
         Ok(answer)
     }
 
-    /// Cuts and joins the sources into reads, in order. A source of 5 TiB is not cut ahead.
+    /// Splits and joins the sources into reads, in order. This is lazy, so that a source of 5 TiB is not split in
+    /// advance.
     pub fn plan<'a>(&self, sources: &'a [Source]) -> impl Iterator<Item = Vec<Part>> + use<'a> {
         let read_len = self.throttle.read_len();
         let parts = sources.iter().enumerate().flat_map(move |(index, whole)| {

@@ -26,7 +26,8 @@ pub(super) async fn receive(
         DatasetKind::Volume => Some(receiver.attachments.take(&receiver.context, &dataset.view).await?),
         _ => None,
     };
-    // An open increment goes on with writes to the volume, which name no step. From here on the volume's epoch fences them.
+    // Check the dataset's step first. An open increment continues with writes to the volume, which carry no step
+    // number. From here on the volume's epoch fences them.
     if volume.is_some() && row.transfer.is_some() {
         receiver.at_step_of(&row).await?;
     }
@@ -37,7 +38,8 @@ pub(super) async fn receive(
             receiver.undo(&mut row).await?;
             return Err(SiteError::Outdated);
         }
-        // The volume's next owner waits for no write that is still under way, and fences it.
+        // The volume is not kept attached after an error. Its next owner does not wait for writes still in flight, but
+        // fences them.
         Err(error) => return Err(error),
     }
     Ok(row)

@@ -33,17 +33,18 @@ pub(crate) struct Receiver {
     pub context: Rc<SiteContext>,
     pub throttle: Throttle,
     pub attachments: Attachments,
-    /// Of the peer's KMS keys, when they were last fetched.
+    /// The hash of the other site's KMS keys when they were last fetched.
     keys_hash: Cell<Option<u64>>,
 }
 
 /// How a round has ended.
 pub(crate) struct Pulled {
     pub asked: Instant,
-    /// The standby has everything that was written up to this long before; absent if it has received an older offer.
+    /// The standby has all writes up to this long before the snapshot was requested. It is `None` if the standby has
+    /// received an older offer.
     pub age_ms: Option<u64>,
     pub has_committed: bool,
-    /// The primary wants no snapshot asked for sooner.
+    /// The least pause that the primary wants before the next snapshot is requested.
     pub pause_ms: u64,
 }
 
@@ -124,7 +125,7 @@ impl Receiver {
         Ok(Pulled { asked, age_ms: first.age_ms, has_committed: true, pause_ms })
     }
 
-    /// Undoes the half-received diff of a dataset, and follows that in `row`.
+    /// Undoes the half-received diff of a dataset, and updates `row` with the result.
     pub async fn undo(&self, row: &mut DatasetRow) -> Result<()> {
         self.context.meta.receive(row, 0, ReceiveStep::Undo(Nothing {})).await?;
         let undone = role_changes::finish(self, row.id).await?;
@@ -179,11 +180,12 @@ impl Receiver {
             let parent = meta.find(base.dataset).await?.filter(|parent| !parent.view.is_deleted);
             let has_base = |parent: &Dataset| {
                 let found = parent.description.user_snapshots.iter().find(|own| own.is_same(&base.snapshot));
-                // One of a transfer that is under way may yet be undone.
+                // A snapshot that belongs to a transfer in progress does not count, because the transfer may still be
+                // undone.
                 found.is_some_and(|found| found.local < parent.view.row.newest)
             };
             copy.is_clone = parent.as_ref().is_some_and(has_base);
-            // A parent that has received a later snapshot will never bring it.
+            // A parent that has already received a later snapshot will never receive the clone's base snapshot.
             let has_passed = |parent: &Dataset| {
                 parent.view.newest.as_ref().is_some_and(|newest| {
                     newest.name.epoch == parent.view.row.epoch && newest.name.number > base.snapshot.local
@@ -215,7 +217,8 @@ impl Receiver {
         if row.step == dataset.view.row.step { Ok(dataset) } else { self.at_step_of(&row).await }
     }
 
-    /// An offer is good only while no other worker has moved the dataset: that one may have received a later snapshot.
+    /// Reloads the dataset, and fails if it is no longer at the step of `row`. An offer is valid only while no other
+    /// worker has advanced the dataset, since that worker may have received a later snapshot.
     async fn at_step_of(&self, row: &DatasetRow) -> Result<Dataset> {
         let dataset = self.context.meta.dataset(row.id).await?;
         if dataset.view.row.step == row.step { Ok(dataset) } else { Err(SiteError::Outdated) }

@@ -32,7 +32,8 @@ pub(crate) async fn finish(receiver: &Receiver, id: u64) -> Result<DatasetRow> {
     measure_diverged(receiver, row).await
 }
 
-/// Takes the peer's epochs where they are higher, which fences a primary. Returns the datasets for which they were.
+/// Adopts the other site's epochs where they are higher than this site's, which fences a primary. Returns the datasets
+/// whose epoch was lower here.
 pub(crate) async fn hear<'a>(
     context: &SiteContext,
     views: impl IntoIterator<Item = &'a DatasetView>,

@@ -46,7 +46,7 @@ pub(crate) async fn run(context: &SiteContext, link: &Link, id: u64) -> Result<(
             state.ended_count += 1;
             state.is_repairing = state.wants_repair && state.difference_count > 0;
         }
-        // It begins again at the newest.
+        // The snapshot is gone, so the verification starts again at the newest one.
         Err(SiteError::SnapshotGone) => {}
         Err(error) => return Err(error),
     }
@@ -120,7 +120,7 @@ impl HashQueue {
         Ok(())
     }
 
-    /// It has nothing before this; `None` at its end.
+    /// The position of the next hash, before which nothing is left to compare; `None` when all hashes are consumed.
     fn position(&self) -> Option<&Position> {
         self.hashes.front().map(|hash| &hash.position).or(self.next.as_ref())
     }

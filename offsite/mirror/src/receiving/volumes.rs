@@ -61,7 +61,7 @@ impl Attachments {
         self.0.borrow().get(&dataset).is_some_and(|(used, _)| *used + IDLE_MAX <= now)
     }
 
-    /// Forgets those that another owner has taken.
+    /// Forgets the attached volumes that another owner has taken over.
     pub fn forget_ended(&self) {
         self.0.borrow_mut().retain(|_, (_, volume)| volume.ended().is_none());
     }
@@ -143,7 +143,7 @@ async fn compared(fetcher: &Fetcher<'_>, volume: &Volume, start: u64) -> Result<
     Ok(RangePage { ranges, next })
 }
 
-/// Clears first. Returns the bytes that it has written.
+/// Applies changed ranges to the volume, clearing ranges before it writes any. Returns the number of bytes written.
 async fn write(fetcher: &Fetcher<'_>, volume: &Volume, ranges: &[ChangedRange]) -> Result<u64> {
     let (written, cleared): (Vec<ChangedRange>, Vec<ChangedRange>) = ranges.iter().partition(|range| range.has_data);
     let clears = stream::iter(cleared).map(|range| volume.clear_stored(range.start, range.len));

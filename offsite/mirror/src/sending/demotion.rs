@@ -11,11 +11,13 @@ use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 use crate::metadata::{AT_ONCE, by_group};
 
-/// Mounts that do not flush are left out after five seconds.
+/// How long to wait for mounts to flush. It is longer than the five seconds after which mounts that do not flush are
+/// skipped.
 const FLUSH_PATIENCE: Duration = Duration::from_secs(8);
 const FLUSH_POLL: Duration = Duration::from_millis(20);
 
-/// Volumes come first, since an attached one refuses. Mounts flush before their tree stops writes.
+/// Stops writes to the datasets. Volumes come first, because an attached volume refuses the demotion. Mounts flush
+/// before their tree stops taking writes.
 pub(super) async fn demote(context: &SiteContext, Demote { datasets, detaches }: Demote) -> Result<()> {
     let meta = &context.meta;
     let all = context.meta.datasets().await?;
@@ -30,7 +32,7 @@ pub(super) async fn demote(context: &SiteContext, Demote { datasets, detaches }:
         let of_kind = Vec::from_iter(asked.iter().filter(|(_, view)| view.row.kind() == kind));
         let groups = by_group(&of_kind, |(_, view)| view).into_iter();
         let groups = groups.map(|group| group.into_iter().map(|(at, _)| *at).collect());
-        // A command recalls the leases of one tree.
+        // Demote trees one at a time, because a command can recall the leases of only one tree.
         let batches = packed(groups, if kind == DatasetKind::Tree { 1 } else { DATASETS_MAX });
         meta.change_each(batches.into_iter().map(|datasets| SiteChange::Demote(Demote { datasets, detaches }))).await?;
     }

@@ -45,7 +45,8 @@ impl Sender {
         Sender { context: Rc::clone(context), open_snapshots: RefCell::new(LruCache::new(OPEN_SNAPSHOTS)) }
     }
 
-    /// `link` is the one whose certificates the caller has shown. It may have ended since.
+    /// Answers one request of the other site. `link` is the link whose certificates the caller has presented, and it
+    /// may have ended since.
     pub async fn answer(
         &self,
         link: u64,
@@ -77,7 +78,7 @@ impl Sender {
                 }))
                 .await?;
                 self.context.wake_workers().await;
-                // Its first survey finds them all.
+                // Register all datasets now, so that the other site's first survey finds them all.
                 meta.change_all_pages(SiteChange::Register(Nothing {})).await?;
             }
             _ if !is_peer => return Err(SiteError::Conflict("it is unpaired".into())),

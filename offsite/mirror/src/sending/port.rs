@@ -1,4 +1,5 @@
-//! The port on which the other site calls. It serves nothing else, and nobody while there is neither a peer nor a token.
+//! The port on which the other site calls. It serves nothing else, and accepts no caller while there is neither a peer
+//! nor a pairing token.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::context::SiteContext;
 use crate::error::Result;
 use crate::link::credentials;
 
-/// No request has a payload.
+/// The memory budget of the port. It can be small, because no request has a payload.
 const BUDGET_BYTES: usize = 1 << 20;
 const SLOW: Duration = Duration::from_secs(20);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

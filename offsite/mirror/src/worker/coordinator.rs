@@ -20,7 +20,7 @@ use crate::error::Result;
 use crate::receiving::role_changes;
 
 const PERIOD: Duration = Duration::from_millis(500);
-/// While the cluster has no site.
+/// The polling period while the cluster has no site row.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const EXPIRY_PERIOD: Duration = Duration::from_secs(20);
 /// With many datasets, it looks for expired snapshots once in so many lists.
@@ -31,14 +31,14 @@ const UNCONFIRMED_MAX_MS: u64 = 60_000;
 pub(super) struct Coordinator {
     shared: Rc<Shared>,
     has_level: bool,
-    /// This worker's share, and when it was listed.
+    /// The datasets that this worker is responsible for. The next field says when they were listed.
     datasets: Vec<DatasetView>,
     listed: Option<Instant>,
-    /// Something has changed at this site since.
+    /// Whether something has changed at this site since the datasets were listed.
     is_outdated: bool,
     /// When it next looks for expired snapshots of all datasets.
     expiry_due: Instant,
-    /// As the leader last had it.
+    /// The site's wake-up counter, as the leader last reported it.
     wake_count: u64,
     /// When the leader's last answer arrived, and the time in it.
     answered: Option<(Instant, LeaderTime)>,
@@ -205,7 +205,7 @@ fn look_after(shared: &Rc<Shared>, view: &DatasetView) {
     let is_idle = attachments.is_idle(id, shared.context().clock().now());
     if row.role_change.is_some() || row.diverged.iter().any(|diverged| diverged.bytes.is_none()) {
         shared.tracker.borrow_mut().hurry(id);
-        // A transfer undoes its own diff.
+        // Detect a role change that only undoes a half-received diff, which a running transfer does by itself.
         let is_undo = row
             .role_change
             .as_ref()
@@ -242,7 +242,8 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
             let from_arrival = context.platform().injected(InjectedBug::HistoryFromArrival);
             let since_ms = period.replaced_clock_ms.filter(|_| !from_arrival).unwrap_or(period.arrived_clock_ms);
             let age_ms = dataset.clock_ms.saturating_sub(since_ms);
-            // It marks where the history has a gap, so it must outlast all older ones.
+            // A snapshot at which this site was promoted marks a gap in the history, so it must outlast all older
+            // snapshots.
             if snapshot.promoted_ms.is_some() {
                 age_ms >= history_ms
             } else {
@@ -257,7 +258,8 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
     };
     let is_stuck = is_older_than(UNCONFIRMED_MAX_MS);
     let keeps_old_bytes = dataset.view.unchanged_ms.is_none() || offered.clone().count() > 1;
-    // Sites that pair again go on from a common snapshot.
+    // An unpaired site keeps the snapshot for the length of the history, because sites that pair again continue from a
+    // common snapshot.
     let is_obsolete = !is_paired && is_older_than(history_ms);
     let gives_up = is_obsolete || is_stuck && keeps_old_bytes && meta.is_nearly_full().await?;
     let offered: Vec<u64> = offered.filter(|_| gives_up).map(|snapshot| snapshot.local).collect();

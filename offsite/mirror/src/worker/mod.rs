@@ -48,7 +48,8 @@ pub async fn ask_peer_first(context: &SiteContext) {
     }
 }
 
-/// What the peer has said by the deadline is taken in whole, however long that takes.
+/// Asks the other site for its epochs. Whatever it has answered by the deadline is applied completely, however long
+/// that takes.
 async fn hear_peer(context: &SiteContext, deadline: Instant) -> Result<()> {
     let patience = deadline.saturating_since(context.clock().now());
     let asked = context.clock().timeout(patience, survey_if_cold(context)).await;

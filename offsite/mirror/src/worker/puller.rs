@@ -27,7 +27,7 @@ use crate::receiving::{role_changes, verification};
 
 const PERIOD: Duration = Duration::from_secs(1);
 const VERIFICATION_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
-/// A primary's word on a pause between snapshots counts up to this.
+/// The longest pause between snapshots that a primary's request is honoured for.
 const PAUSE_MAX_MS: u64 = 600_000;
 
 pub(super) struct Puller {
@@ -72,7 +72,7 @@ impl Worker for Puller {
         }
         context.clock().sleep_until(began + shared.hasty_list_period()).await;
         let due = began + period.max(least_period);
-        // Either end of the wait is fine.
+        // It does not matter whether the wait ends by a change or by the timeout.
         let _ = context.clock().timeout(due.saturating_since(context.clock().now()), changed).await;
         problem.map_or(Ok(Next::Now), Err)
     }
@@ -86,7 +86,8 @@ impl Puller {
     async fn round(&self, site: SiteRow) -> Result<()> {
         let shared = &self.shared;
         let context = self.shared.context();
-        // This site's list comes first: a copy that the peer's then lacks has been deleted there.
+        // List this site's datasets first. A copy that is then missing from the other site's list must have been
+        // deleted there.
         let link = context.links.of(&site).await?;
         let own = context.meta.datasets().await?;
         let asked = context.clock().now();
@@ -194,7 +195,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Whether this site is, or is to become, its standby.
+    /// Whether this site is, or is to become, the standby for this dataset of the other site.
     fn is_pulled(&self, peer: &PeerDataset) -> bool {
         let is_standby = |own: &DatasetView| {
             own.row.role() == Role::Standby && own.row.epoch == peer.epoch && own.row.role_change.is_none()
@@ -209,7 +210,8 @@ impl Round<'_> {
         let id = view.row.id;
         let peer = self.survey.find(id);
         if view.is_gone && row.role() == Role::Primary && peer.is_none_or(|peer| peer.epoch == row.epoch) {
-            // Until the peer has this epoch, only this row can fence it.
+            // The row of a deleted dataset stays until the other site has reached this epoch, because until then only
+            // this row can fence that site.
             shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
                 shared
                     .context()
@@ -223,7 +225,8 @@ impl Round<'_> {
             return;
         }
         if peer.is_none_or(|peer| peer.is_deleted && peer.epoch == row.epoch) && id != ACCOUNTS {
-            // One with diverged writes stays. It lacks nothing, but must give its name up to a successor.
+            // A copy with diverged writes is kept. It has nothing left to receive, but must give up its name to a new
+            // dataset of that name.
             let stays = !row.diverged.is_empty();
             let is_successor = |peer: &PeerDataset| {
                 is_offered(peer)
@@ -294,7 +297,7 @@ impl Round<'_> {
             tracker.of(member.id).advance(member.epoch, self.asked, age_ms);
         }
         let every = Duration::from_millis(self.site.settings.every_ms);
-        // Rounds do not come on the dot.
+        // Allow some slack, because rounds do not start exactly on time.
         let is_due = is_demoted || tracker.of(ids[0]).due.is_none_or(|due| due <= now + PERIOD.min(every) / 2);
         if is_demoted {
             ids.iter().for_each(|id| tracker.hurry(*id));
@@ -339,7 +342,7 @@ impl Round<'_> {
             .collect()
     }
 
-    /// Present if all members have the final snapshot of this epoch.
+    /// Returns the promotions for a takeover, if all members have the final snapshot of this epoch.
     fn handovers(&self, members: &[&DatasetView]) -> Option<Vec<Promotion>> {
         let skips_final = self.shared.context().platform().injected(InjectedBug::TakeOverBeforeFinal);
         let promotion = |view: &&DatasetView| {

@@ -23,11 +23,11 @@ pub(super) struct Shared {
     pub id: u64,
     pub receiver: Receiver,
     pub tracker: RefCell<Tracker>,
-    /// As the leader last had it.
+    /// The site's row, as the leader last reported it.
     pub site: RefCell<Option<SiteRow>>,
     /// The workers among which the datasets are divided.
     pub team: RefCell<Vec<u64>>,
-    /// How many the longer of the two sites' lists had last time.
+    /// The number of datasets in the longer of the two sites' lists, at the last comparison.
     pub dataset_count: Cell<usize>,
     /// When the peer last answered.
     pub heard: Cell<Option<Instant>>,
@@ -39,7 +39,8 @@ pub(super) struct Shared {
 /// Jobs wait only for those of their own queue, so that long ones hold up no urgent ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Queue {
-    /// The dataset takes writes at neither site meanwhile, or at both.
+    /// Role changes. They are urgent, because until one is finished the dataset takes writes at neither site, or at
+    /// both.
     RoleChanges,
     Diffs,
     FirstCopies,
@@ -81,7 +82,8 @@ impl Shared {
         self.team.borrow().iter().copied().max_by_key(rank) == Some(self.id)
     }
 
-    /// Runs a job in a task, unless the same work runs or pauses on one of the datasets. It answers with that pause.
+    /// Runs a job in a task, unless the same kind of work is running or paused on one of the datasets. The job returns
+    /// the pause before that work may run again.
     pub fn spawn<F>(
         self: &Rc<Shared>,
         datasets: Vec<u64>,

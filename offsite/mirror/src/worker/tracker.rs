@@ -18,7 +18,8 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 pub(super) enum Work {
     /// Transfers, and all else that needs the peer to move its step.
     Mirroring,
-    /// It must not wait for a transfer that hangs on a dead link. Apply refuses what that one sends afterwards.
+    /// A role change. It must not wait for a transfer that hangs on a dead link. Apply refuses whatever that transfer
+    /// sends afterwards.
     ChangingRole,
     Verifying,
     Expiring,
@@ -36,13 +37,14 @@ pub(super) struct Tracked {
     /// At a standby: an epoch, and the time before which it has everything that was written. This and the next are by
     /// [`steady_ms`], so a lag goes on rising when the wall clock is set back.
     current: Option<(u64, i64)>,
-    /// The same as the row of the newest snapshot says it, which another process may have written.
+    /// The name of the newest snapshot, and the time up to which its row says that the standby is complete. Another
+    /// process may have written that row.
     stored: Option<(SnapshotName, i64)>,
     /// The peer's revision at which nothing was left to do.
     pub seen_revision: Option<u64>,
     /// When the next snapshot is asked for.
     pub due: Option<Instant>,
-    /// The primary wants none asked for sooner.
+    /// The primary wants no snapshot to be requested before this time.
     pub paused_until: Option<Instant>,
     /// At a primary: what the standby has last said, and when.
     pub heard: Option<(Instant, Progress)>,
@@ -105,7 +107,7 @@ impl Tracker {
         }
     }
 
-    /// No snapshot waits for its interval.
+    /// Makes the next snapshot of every dataset due at once, regardless of its interval.
     pub fn make_all_due(&mut self) {
         self.datasets.values_mut().for_each(|tracked| tracked.due = tracked.paused_until);
     }
@@ -163,7 +165,8 @@ impl Tracked {
         self.with_problem(progress)
     }
 
-    /// Of all that the wall clock has said about the snapshot's age, the highest counts. A time that is still to come says nothing.
+    /// The time of the newest snapshot on the steady clock. Of all ages that the wall clock has given for the snapshot,
+    /// the highest counts. A snapshot time in the future is ignored.
     fn stored_ms(&mut self, newest: &MirrorSnapshotRow, now: Instant, now_ms: u64) -> Option<i64> {
         let age_ms = now_ms.checked_sub(newest.asked_ms).filter(|_| newest.asked_ms > 0);
         let read_ms = age_ms.map(|age_ms| steady_ms(now).saturating_sub_unsigned(age_ms));
@@ -187,7 +190,8 @@ fn is_leaving_newest(row: &DatasetRow) -> bool {
     rejoin.is_some_and(|change| (change.keeps_present || change.back_to != 0) && change.back_to != row.newest)
 }
 
-/// Signed, since a snapshot can be older than the steady clock.
+/// Converts an instant to milliseconds on the steady (monotonic) clock. The result is signed, since a snapshot can be
+/// older than that clock's origin.
 fn steady_ms(at: Instant) -> i64 {
     at.saturating_since(Instant(0)).as_millis() as i64
 }

@@ -15,7 +15,7 @@ use crate::repository::files::{FILES_AT_ONCE, Files};
 /// One dataset at one time.
 #[derive(Clone)]
 pub struct Backup {
-    /// Of its snapshot file.
+    /// The id of the backup's restic snapshot file.
     pub id: Id,
     pub kind: DatasetKind,
     pub name: String,
@@ -36,7 +36,7 @@ pub struct Catalog {
 }
 
 impl Backup {
-    /// As restic shows it.
+    /// The backup's path, as restic shows it.
     pub fn path(&self) -> String {
         self.kind.path_of(&self.name)
     }
@@ -107,7 +107,7 @@ impl Catalog {
         existing.filter_map(newest_with_members).collect()
     }
 
-    /// The same for the datasets or the group of a name or path, also if they were deleted before.
+    /// Like `all_at`, for the datasets or the group with this name or path, even if they were deleted before that time.
     pub fn named_at(&self, name: &str, at_ms: u64) -> Vec<&Backup> {
         let datasets = || self.by_dataset().map(|all| until(all, at_ms));
         let is_named = |backup: &&Backup| backup.kind.is_called(&backup.name, name);

@@ -19,14 +19,15 @@ use crate::repository::locks::LockKind;
 use crate::repository::walk::{Visit, Walk};
 
 const PACKS_AT_ONCE: usize = 4;
-/// Each backup reads back one pack in so many.
+/// Each backup reads back one in this many packs to verify it.
 const READ_BACK_SHARE: usize = 100;
 /// Blobs of a damaged pack that are read together.
 const BLOBS_AT_ONCE: usize = 16;
 
 pub(super) async fn check(job: &Job<'_>) -> Result<()> {
     job.lock(LockKind::Shared).await?;
-    // A backup of restic's that ends meanwhile must not look damaged, so the index is read last.
+    // Read the snapshot files before the index, so that a backup that restic itself finishes meanwhile does not look
+    // damaged.
     let catalog = Catalog::read(&job.files, &job.key).await?;
     let repository = job.open_repository().await?;
     let reads_data = job.row.kind() == JobKind::Check;
@@ -106,7 +107,7 @@ pub(super) async fn reach_all(job: &Job<'_>, repository: &Repository, catalog: &
         })
         .await?;
     }
-    // The next backup must not build on one of those.
+    // The next backup must not build on a backup whose tree is damaged.
     for chain in job.meta.all_chains().await?.into_iter().filter(|chain| chain.base != 0) {
         if chain.last.and_then(|last| Id::from_bytes(&last.tree)).is_some_and(|tree| damaged_trees.contains(&tree)) {
             job.meta.change(RemoteChange::DropSnapshots(chain.id)).await?;
@@ -115,7 +116,7 @@ pub(super) async fn reach_all(job: &Job<'_>, repository: &Repository, catalog: &
     Ok(first)
 }
 
-/// The same for one tree. What a walk of this number has reached before is left out.
+/// Like `reach_all`, for one tree. It skips what a walk with the same number has already reached.
 pub(super) async fn reach(
     repository: &Repository,
     tree: Id,

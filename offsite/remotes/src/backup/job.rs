@@ -22,7 +22,7 @@ const NOTE_LEN_MAX: usize = 1200;
 pub(super) struct Job<'a> {
     pub site: &'a SiteContext,
     pub meta: &'a RemoteMetadata,
-    /// As it was when the job began.
+    /// The remote's row as it was when the job began.
     pub remote: &'a RemoteRow,
     pub row: &'a JobRow,
     pub files: Files,
@@ -39,7 +39,7 @@ pub(super) struct JobReporter {
     failure: RefCell<Option<String>>,
     /// A backup has dealt with all its datasets, so a later error does not make it incomplete.
     has_saved_all: Cell<bool>,
-    /// The oldest of the earlier backups that it counts instead of making another.
+    /// The time of the oldest earlier backup that this job counts as current instead of making a new one.
     pub oldest_counted: Cell<Option<Moment>>,
 }
 
@@ -56,7 +56,7 @@ impl JobReporter {
         self.update(|progress| progress.activity = activity.into());
     }
 
-    /// The total rises with it where it was not known.
+    /// Adds to the bytes done. Where the total was not known in advance, it rises too.
     pub fn add_done(&self, bytes: u64) {
         self.update(|progress| {
             progress.done_bytes += bytes;
@@ -143,7 +143,7 @@ impl Job<'_> {
         self.row.is_scheduled && !self.remote.record.failure.is_empty()
     }
 
-    /// Without the packs that are marked for deletion, whether they are still there or not.
+    /// Opens the repository without the packs that are marked for deletion, whether or not they still exist.
     pub async fn open_repository(&self) -> Result<Repository> {
         self.reporter.set_activity("reading the index");
         let repository = Repository::open(&self.files, &self.key, &self.meta.marked_packs().await?).await?;

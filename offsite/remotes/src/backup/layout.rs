@@ -12,13 +12,13 @@ use crate::error::{RemoteError, Result};
 
 /// Beside the directory of its kind, a bucket's backup has its old versions here.
 pub(super) const VERSIONS: &str = "versions";
-/// And a tree's has the directories that were removed and are still being emptied.
+/// The directory of a tree's backup that holds the directories that were removed and are still being emptied.
 pub(super) const REMOVED: &str = "removed";
 /// A volume is cut into blobs of this length, and into files of so many blobs.
 pub(super) const BLOCK_LEN: u64 = 1 << 20;
 pub(super) const FILE_BLOCKS: u64 = 16 << 10;
 
-/// No name that stands for itself has this in it.
+/// Marks an encoded node name. A name that is stored unchanged never contains it.
 const MARK: &str = "%%";
 const BESIDE_DIRECTORY: &str = "%%file";
 const NAME_LEN_MAX: usize = 255;
@@ -67,7 +67,8 @@ pub(super) struct FileLayout {
 }
 
 impl FileLayout {
-    /// `listed` counts only if the file has holes.
+    /// Builds the layout from a file's attributes. `listed` has its data ranges, and is used only if the file has
+    /// holes.
     pub fn new(attributes: &Attributes, listed: &[ByteRange]) -> FileLayout {
         let size = attributes.size;
         let mut data = Vec::<Range<u64>>::new();
@@ -84,7 +85,7 @@ impl FileLayout {
         FileLayout { size, data }
     }
 
-    /// What [`FileLayout::new`] needs.
+    /// The data ranges to store for [`FileLayout::new`]; empty if the file has no holes.
     pub fn listed(&self) -> Vec<ByteRange> {
         let has_holes = self.data_len(0..self.size) != self.size;
         self.data.iter().filter(|_| has_holes).map(|range| ByteRange { start: range.start, end: range.end }).collect()
@@ -103,7 +104,7 @@ impl FileLayout {
         self.data_in(range).map(|data| data.end - data.start).sum()
     }
 
-    /// The same, joined over short holes.
+    /// Like `data_in`, but ranges that only a short hole separates are joined.
     pub fn runs_in(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let mut runs: Vec<Range<u64>> = Vec::new();
         for data in self.data_in(range) {

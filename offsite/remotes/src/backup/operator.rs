@@ -38,11 +38,11 @@ pub struct NewRemote {
     pub name: String,
     pub url: String,
     pub is_virtual_hosted: bool,
-    /// Without its secret.
+    /// How the remote is reached, without the secret key.
     pub access: RemoteAccess,
     pub secret_key: Secret<String>,
     pub is_read_only: bool,
-    /// Also if another cluster writes to it, which then stops.
+    /// Take the remote even if another cluster writes to it. That cluster then stops writing.
     pub takes_over: bool,
 }
 
@@ -51,19 +51,19 @@ pub struct NewPlan {
     pub every_ms: u64,
     pub keep: KeepRules,
     pub only: Vec<String>,
-    /// It may be absent if the remote has a plan.
+    /// The repository's passphrase. It may be absent if the remote already has a backup plan.
     pub passphrase: Option<Secret<String>>,
 }
 
 /// How a repository is read.
 pub struct RepositoryAccess {
-    /// It may be absent if the remote has a plan.
+    /// The repository's passphrase. It may be absent if the remote has a backup plan.
     pub passphrase: Option<Secret<String>>,
     pub as_of_ms: Option<u64>,
 }
 
 pub struct RestoreChoice {
-    /// None means all.
+    /// The datasets to restore. An empty list means all of them.
     pub names: Vec<String>,
     pub new_name: Option<String>,
     pub at_ms: Option<u64>,
@@ -124,7 +124,7 @@ pub async fn set_class(context: &BackupContext, remote: &RemoteRow, class: u32, 
     change(context, remote, RemoteChange::SetClass(SetClassRemote { class, is_local, sealed_key })).await.map(drop)
 }
 
-/// A dry run only reads.
+/// Adds a remote. A dry run only reads from it.
 #[boxed(?Send)]
 pub async fn add(context: &BackupContext, new: NewRemote, is_dry_run: bool) -> Result<RemoteRow> {
     let is_name = |one: char| one.is_ascii_lowercase() || one.is_ascii_digit() || ".-".contains(one);
@@ -138,7 +138,8 @@ pub async fn add(context: &BackupContext, new: NewRemote, is_dry_run: bool) -> R
     }
     let location = Location::parse(&new.url, new.is_virtual_hosted)?;
     let row = RemoteRow {
-        // The numbers of the accounts and of buckets hold snapshots too.
+        // Set the top bit, so that the id cannot collide with the numbers of the accounts and of buckets, which also
+        // identify holders of snapshots.
         id: context.site.platform().random().next_u64() | 1 << 63,
         name: new.name,
         url: location.url(),
@@ -203,7 +204,7 @@ pub async fn set_access(
     Ok(remote)
 }
 
-/// What lies in the remote stays there.
+/// Removes a remote from the cluster. The data in the remote is not deleted.
 #[boxed(?Send)]
 pub async fn remove(context: &BackupContext, remote: &RemoteRow) -> Result<()> {
     context.metadata(remote.id).change_all_pages(RemoteChange::Remove(Nothing {})).await?;
@@ -225,7 +226,7 @@ pub async fn set_plan(context: &BackupContext, remote: &RemoteRow, new: NewPlan,
             remote.name
         )));
     }
-    // Apply refuses it too, but only after the repository is made.
+    // Check this here. Apply would refuse it too, but only after the repository has been created.
     if let Some(other) =
         context.remotes().await?.remotes.iter().find(|other| other.stream_count > 0 && other.overlaps(remote))
     {
@@ -273,7 +274,7 @@ pub async fn set_plan(context: &BackupContext, remote: &RemoteRow, new: NewPlan,
     Ok(is_new)
 }
 
-/// The repository stays as it is.
+/// Ends the backup plan. The repository is left unchanged.
 #[boxed(?Send)]
 pub async fn end_plan(context: &BackupContext, remote: &RemoteRow) -> Result<()> {
     context.metadata(remote.id).change_all_pages(RemoteChange::EndPlan(Nothing {})).await?;
@@ -392,7 +393,8 @@ async fn open(context: &BackupContext, remote: &RemoteRow, access: &RepositoryAc
     Ok((files, key.ok_or_else(|| RemoteError::NotFound(format!("the remote {} has no backups", remote.name)))?))
 }
 
-/// An operator's request is short, and does not wait for its share of the bandwidth.
+/// A client of the remote for an operator's request. Such a request is short, and does not wait for its share of the
+/// bandwidth.
 async fn hasty(context: &BackupContext, remote: &RemoteRow) -> Result<Rc<Remote>> {
     let mut config = context.secrets.config_of(remote).await?;
     config.access.bandwidth = 0;

@@ -23,7 +23,7 @@ use crate::repository::blobs::Repository;
 use crate::repository::index::{INDEX_FILE_BLOBS, Index, PrunePlan};
 use crate::repository::writer::Writer;
 
-/// The walks of trees that the metadata names have this number.
+/// The walk number that is used for the trees that the metadata refers to.
 const OF_METADATA: u32 = u32::MAX - 1;
 
 /// Deletes the snapshot files of expired backups, and returns the rest.
@@ -55,7 +55,7 @@ pub(super) async fn prune(job: &Job<'_>) -> Result<()> {
     let repository = job.open_repository().await?;
     let lost = checking::reach_all(job, &repository, &catalog).await?;
     reach_unlisted(job, &repository, &catalog).await?;
-    // Of two copies of a blob one goes, so the other must be sound.
+    // If a blob is stored twice, one copy is deleted, so first verify that the other is sound.
     let mut verified = BTreeSet::new();
     loop {
         let doubled = Vec::from_iter(&repository.study_index(Index::packs_with_used_doubles).await - &verified);
@@ -85,7 +85,7 @@ pub(super) async fn prune(job: &Job<'_>) -> Result<()> {
     going.extend(repository.study_index(Index::missing_packs).await);
     let unmarked = Vec::from_iter(going.iter().copied());
     rewrite_index(job, &repository, going).await?;
-    // No backup needs what only they name.
+    // Delete the unreadable index files. No backup needs a blob that only they list.
     job.files.delete(FileKind::Index, &Vec::from_iter(repository.problems.keys().copied())).await?;
     job.reporter.set_activity("deleting packs");
     job.files.delete(FileKind::Pack, &deleted).await?;
@@ -137,7 +137,7 @@ struct BlobBatch {
     ids: Vec<Id>,
 }
 
-/// A small pack can hold GiBs of compressed bytes.
+/// Splits a pack's blobs into batches, because even a small pack can hold GiBs once they are decompressed.
 fn batches(pack: &IndexedPack) -> Vec<BlobBatch> {
     const PLAIN_LEN_MAX: u64 = 16 << 20;
     let mut all = Vec::<BlobBatch>::new();

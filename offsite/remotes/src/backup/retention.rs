@@ -33,7 +33,8 @@ pub(super) fn expired(backups: &[Backup], rules: KeepRules, now_ms: u64) -> Vec<
 
 fn kept_by_rules(backups: &[Backup], rules: KeepRules, counts: fn(&Backup) -> bool) -> Vec<bool> {
     let KeepRules { last, hours, days, weeks, months, years } = rules;
-    // Those after the newest that its whole group has do not count, and stay.
+    // Backups that are newer than the last one that the whole group has are always kept, and do not count toward the
+    // rules.
     let counted = backups
         .iter()
         .rposition(|backup| !backup.lacks_members && !backup.facts.is_last_of_name)

@@ -29,7 +29,7 @@ pub(super) struct LeasedRemote {
     pub store: Rc<Remote>,
 }
 
-/// After an error the job is still open, and the next worker takes it up.
+/// Runs a job. After an error the job is still open, and the next worker takes it up.
 pub(super) async fn run(context: &BackupContext, remote: &LeasedRemote, row: &JobRow) -> Result<()> {
     let reporter = JobReporter::resuming(if row.kind() == JobKind::Restore {
         row.progress.clone()
@@ -139,7 +139,7 @@ async fn back_up(context: &BackupContext, job: &Job<'_>) -> Result<()> {
     let is_due = record.is_some_and(|record| {
         record.has_garbage && view.clock_ms >= record.pruned_clock_ms.max(record.planned_clock_ms) + PRUNE_PERIOD_MS
     });
-    // While restic reads the repository, a later backup prunes.
+    // If restic is using the repository, skip the prune and leave it to a later backup.
     if is_due && job.locker.try_take(LockKind::Exclusive).await?.is_none() {
         Box::pin(pruning::prune(job)).await?;
     }

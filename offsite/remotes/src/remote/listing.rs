@@ -31,7 +31,8 @@ impl Remote {
         self.for_each_page(directory, None, add).await.map(|()| all.take())
     }
 
-    /// The same without holding them all, and perhaps only those `after` a path. An object may be in two pages.
+    /// Like `list`, but page by page without holding all objects, and optionally only those `after` a path. An object
+    /// may appear in two pages.
     pub async fn for_each_page(
         &self,
         directory: &str,
@@ -55,7 +56,7 @@ impl Remote {
         }
     }
 
-    /// The same as it was at a time, by the versions that the bucket has kept.
+    /// Like `list`, but as of an earlier time, using the versions that the bucket has kept.
     pub async fn list_as_of(&self, directory: &str, at_ms: u64) -> Result<Listing> {
         let mut newest: BTreeMap<String, (u64, Option<ListedObject>)> = BTreeMap::new();
         let mut position = Vec::new();
@@ -67,7 +68,7 @@ impl Remote {
                 let written_ms =
                     entry.child_text("LastModified").and_then(parse_rfc3339).ok_or_else(|| self.malformed())?;
                 let Some((name, len)) = self.entry(entry).filter(|_| written_ms <= at_ms) else { continue };
-                // Of two with one time the first in the listing is the newer.
+                // Of two versions with the same time, the one that is listed first is the newer.
                 if newest.get(&name).is_none_or(|(known_ms, _)| *known_ms < written_ms) {
                     let object =
                         (entry.name == "Version").then(|| ListedObject { len, version: text_of(entry, "VersionId") });
@@ -104,7 +105,8 @@ impl Remote {
         Some((name.to_owned(), entry.child_text("Size").and_then(|size| size.trim().parse().ok()).unwrap_or(0)))
     }
 
-    /// A listing that ends early would make packs look lost, so one that does not go on is an error.
+    /// Checks that a listing has advanced to a new position. One that does not is an error, because a listing that ends
+    /// early would make packs look lost.
     fn advanced<T: Clone + Ord>(&self, seen: &mut BTreeSet<Vec<T>>, position: Vec<T>) -> Result<Vec<T>> {
         if !position.is_empty() && seen.insert(position.clone()) { Ok(position) } else { Err(self.malformed()) }
     }

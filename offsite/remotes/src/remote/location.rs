@@ -13,7 +13,7 @@ pub struct Location {
     host: String,
     port: u16,
     pub(super) bucket: String,
-    /// Empty, or it ends with a slash.
+    /// The key prefix. It is empty, or ends with a slash.
     pub(super) prefix: String,
     pub is_virtual_hosted: bool,
 }
@@ -63,7 +63,7 @@ impl Location {
         Ok(Location { is_https, host, port, bucket: bucket.to_owned(), prefix, is_virtual_hosted })
     }
 
-    /// The same for all spellings of it.
+    /// The canonical URL, which is the same for all spellings of this location.
     pub fn url(&self) -> String {
         let scheme = if self.is_https { "https" } else { "http" };
         format!("{scheme}://{}{}/{}/{}", self.host, self.port_suffix(), self.bucket, self.prefix)
@@ -71,7 +71,8 @@ impl Location {
             .to_owned()
     }
 
-    /// HOST:PORT to connect to. Names below `localhost` are that itself (RFC 6761), which not every resolver knows.
+    /// The HOST:PORT to connect to. Subdomains of `localhost` are mapped to `localhost` itself (RFC 6761), which not
+    /// every resolver does.
     pub(super) fn address(&self) -> String {
         let host = if self.host == "localhost" { self.host.clone() } else { self.host_name() };
         format!("{host}:{}", self.port)

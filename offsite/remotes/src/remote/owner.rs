@@ -33,7 +33,7 @@ impl RemoteOwner {
 }
 
 impl Remote {
-    /// `None` if it has none.
+    /// The cluster that is recorded as the remote's owner; `None` if there is none.
     pub async fn owner(&self) -> Result<Option<RemoteOwner>> {
         Ok(self.get(OWNER, None, Some(0..OWNER_LEN_MAX)).await?.and_then(|bytes| RemoteOwner::parse(&bytes)))
     }
@@ -54,7 +54,7 @@ impl Remote {
         self.put_text(OWNER, own.text()).await
     }
 
-    /// Leaves the remote to any cluster.
+    /// Removes this cluster's ownership record, so that any cluster may use the remote.
     pub async fn clear_owner(&self, own: RemoteOwner) -> Result<()> {
         if self.owner().await? == Some(own) { self.delete(OWNER).await } else { Ok(()) }
     }

@@ -46,7 +46,7 @@ impl RemoteSecrets {
         Ok(self.accounts.open_secret(SEALED_FOR, sealed).await?.ok_or_else(cannot_open)?.text)
     }
 
-    /// One that was sealed in hex.
+    /// Decrypts a data key that was sealed in hex form.
     pub async fn open_data_key(&self, sealed: &[u8]) -> Result<DataKey> {
         let secret = Secret::new(hex_decode(self.open(sealed).await?.expose()).ok_or_else(cannot_open)?);
         Ok(DataKey { suite: GcmSuite::Aes256, secret })

@@ -24,7 +24,7 @@ use crate::error::{RemoteError, Result};
 
 const PAUSES_MS: [u64; 7] = [50, 200, 500, 1000, 2000, 4000, 8000];
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// For a request that an operator or the monitor waits for.
+/// The pauses between the retries of a request that an operator or the monitor waits for.
 const HASTY_PAUSES_MS: [u64; 3] = [50, 200, 500];
 const HASTY_TIMEOUT: Duration = Duration::from_secs(5);
 const ERROR_DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 256 };
@@ -39,7 +39,7 @@ pub(crate) struct Remote {
     client: Client,
     throttle: Rc<Throttle>,
     pauses_ms: &'static [u64],
-    /// A bucket with object lock asks for it.
+    /// Whether requests carry a `Content-MD5` header, which a bucket with object lock requires.
     sends_md5: Cell<bool>,
     sent_bytes: Cell<u64>,
 }
@@ -96,7 +96,8 @@ impl Failed {
         retry::is_transient(self.status) || self.code == "RequestTimeout"
     }
 
-    /// Not that the bucket is missing, nor a proxy's page.
+    /// Whether the store itself says that the object does not exist. A 404 for a missing bucket, or from a proxy, does
+    /// not count.
     fn is_no_such_key(&self) -> bool {
         self.status == Some(404) && ["NoSuchKey", "NoSuchVersion"].contains(&self.code.as_str())
     }
@@ -107,12 +108,12 @@ impl Failed {
 }
 
 impl Remote {
-    /// It waits for a slow or failing store for a while.
+    /// Creates a client that waits for a while for a slow or failing store.
     pub fn patient(platform: &Platform, config: RemoteConfig) -> Result<Remote> {
         Remote::new(platform, config, &PAUSES_MS, TIMEOUT)
     }
 
-    /// It gives up within seconds.
+    /// Creates a client that gives up within seconds.
     pub fn hasty(platform: &Platform, config: RemoteConfig) -> Result<Remote> {
         Remote::new(platform, config, &HASTY_PAUSES_MS, HASTY_TIMEOUT)
     }
@@ -130,7 +131,7 @@ impl Remote {
         };
         let client =
             Client::new(platform, Endpoint { addr: location.address(), tls }, credentials, &access.region, timeout);
-        // Only an operator names a remote, and it is often private.
+        // Refuse only link-local addresses. Only an operator configures a remote, and it is often on a private network.
         let client = client.with_host(&location.host_header()).refusing_link_local();
         let throttle = Rc::new(Throttle::default());
         throttle.set_limit(access.bandwidth);
@@ -149,12 +150,12 @@ impl Remote {
         self.client.platform()
     }
 
-    /// With a limit that other clients of the remote use too.
+    /// Makes this client share a bandwidth limit with other clients of the remote.
     pub fn sharing(self, throttle: &Rc<Throttle>) -> Remote {
         Remote { throttle: Rc::clone(throttle), ..self }
     }
 
-    /// Of the objects that it has written.
+    /// The total size of the objects that this client has written.
     pub fn sent_bytes(&self) -> u64 {
         self.sent_bytes.get()
     }
@@ -295,7 +296,8 @@ impl Remote {
         Ok(Received { head: response, body: whole.into() })
     }
 
-    /// Hands a body to its request piece by piece. It gives up if the connection takes none, which that reports.
+    /// Feeds a body to its request piece by piece. It gives up if the connection accepts nothing, and the request then
+    /// reports the error.
     async fn feed(&self, sender: mpsc::Sender<Bytes>, mut bytes: Bytes) {
         let clock = self.platform().clock();
         while !bytes.is_empty() && !sender.is_closed() {
@@ -317,7 +319,8 @@ impl Remote {
         Failed { status: Some(status), code, why }
     }
 
-    /// The store's text reaches logs and terminals.
+    /// Builds the error for a failed request. The store's text is shortened and stripped of control characters, because
+    /// it ends up in logs and terminals.
     fn error(&self, action: &str, name: &str, failed: Failed) -> RemoteError {
         let why: String = failed.why.chars().filter(|character| !character.is_control()).take(TEXT_LEN_MAX).collect();
         let text =

@@ -13,7 +13,7 @@ pub struct RetryTimes {
 }
 
 impl Default for RetryTimes {
-    /// A signature expires after 15 minutes. The rest is for the clocks.
+    /// A request's signature expires after 15 minutes. The rest of `request_lifetime` allows for clock differences.
     fn default() -> RetryTimes {
         RetryTimes {
             request_lifetime: Duration::from_secs(20 * 60),

@@ -15,7 +15,7 @@ const PAGE_MAX: u32 = 256;
 
 pub(super) struct History<'a> {
     meta: &'a RemoteMetadata,
-    /// For the next page; `None` after the last.
+    /// The query for the next page; `None` after the last page.
     ask: Option<AskHistory>,
     read: VecDeque<VersionPair>,
 }

@@ -35,7 +35,7 @@ pub(super) struct KeySender<'a> {
 /// What one page of a diff asks for.
 #[derive(Default)]
 struct KeyPlan<'a> {
-    /// The newest first.
+    /// The versions that still have to be sent, newest first.
     unsent: Vec<Version<'a>>,
     /// The newest version that is replicated, if it has other tags now.
     retagged: Option<Version<'a>>,
@@ -55,7 +55,8 @@ impl<'a> KeySender<'a> {
         if is_unsure && !unsent.is_empty() {
             self.has_doubt.set(true);
             let current = self.replica().current().await?;
-            // All older ones went before it, unless other rules have sent it.
+            // If the remote's current version is one of ours, all older ones were sent before it, unless it was sent
+            // under other rules.
             let stream = self.source.stream;
             let is_plain = !stream.has_lost_round && stream.round.as_ref().is_some_and(|round| !round.scans);
             let found = unsent.iter().position(|version| !version.is_marker && self.replica().is(&current, version));
@@ -83,7 +84,7 @@ impl<'a> KeySender<'a> {
 
     pub async fn retry(self, retry: &RetryRow) -> Result<()> {
         let Some(refused) = &retry.refused else {
-            // This attempt may end without an answer too.
+            // Record the key for another retry first, because this attempt may end without an answer too.
             self.note(None).await?;
             self.restore_order(None).await?;
             return if self.has_doubt.get() { self.note(None).await } else { self.clear(retry).await };
@@ -114,7 +115,7 @@ impl<'a> KeySender<'a> {
         let mut history = self.history(u64::MAX);
         let mut plan = KeyPlan::default();
         let lowest = changed.first().copied().unwrap_or(0);
-        // Whether the run that goes on is this page's.
+        // Whether the current run of versions belongs to this page.
         let mut run: Option<bool> = None;
         while let Some(pair) = history.next().await? {
             let number = pair.row.version;
@@ -137,7 +138,8 @@ impl<'a> KeySender<'a> {
         Ok(plan)
     }
 
-    /// Makes the newest version that the remote accepts its current one. `last_sent` is known to be that now.
+    /// Makes the newest version that the remote accepts its current version. `last_sent` is the version that is known
+    /// to be current there at this moment.
     async fn restore_order(&self, last_sent: Option<u64>) -> Result<()> {
         let current = if last_sent.is_some() { Current::Unknown } else { self.replica().current().await? };
         // No mark: a client of the remote wrote this version after our last replica, so it stays the current one.
@@ -168,7 +170,8 @@ impl<'a> KeySender<'a> {
         self.noting_refusal(version, result).await
     }
 
-    /// While the remote works, an error is the version's own and holds nothing else up.
+    /// Records a failure to send a version. As long as the remote itself works, the error concerns only that version
+    /// and does not hold up the others.
     async fn noting_refusal(&self, version: &Version<'_>, result: Result<bool>) -> Result<bool> {
         match result {
             Ok(is_sent) => return Ok(is_sent),
@@ -186,13 +189,15 @@ impl<'a> KeySender<'a> {
         Some(Version { number: row.version, id: row.id(), is_marker: row.delete_marker, rule })
     }
 
-    /// For a version that an earlier rule has selected, and those above it. A changed rule may count as newer than they are.
+    /// Applies the rules to a version regardless of its age. This is for a version that an earlier rule has selected,
+    /// and for newer ones, because a changed rule may count as newer than they are.
     fn selected_at_any_age(&self, VersionPair { row, .. }: &VersionPair) -> Option<Version<'a>> {
         let as_new = VersionPair { row: ObjectRow { version: u64::MAX, ..row.clone() }, before: None };
         self.selected(&as_new).map(|version| Version { number: row.version, id: row.id(), ..version })
     }
 
-    /// In the round's snapshot, or between rounds in the base.
+    /// The key's versions below `below`, read from the snapshot of the current round or, between rounds, from the base
+    /// snapshot.
     fn history(&self, below: u64) -> History<'a> {
         let stream = self.source.stream;
         let to = stream.round.as_ref().map_or(stream.base, |round| round.snapshot);

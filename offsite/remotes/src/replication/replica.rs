@@ -65,7 +65,7 @@ pub(super) enum Current {
         mark: String,
         version_id: Option<String>,
     },
-    /// The remote's key may not read.
+    /// The current version is unknown, because the remote's access key has no right to read.
     Unknown,
 }
 
@@ -90,7 +90,8 @@ impl Destination {
         }
     }
 
-    /// Without versions a replica or a delete marker would destroy what is there. A store that does not tell is trusted.
+    /// Fails if the remote bucket has no versioning, because a replica or a delete marker would then destroy what is
+    /// there. A store that does not report its versioning is trusted.
     pub async fn require_versioning(&self) -> Result<()> {
         if self.site.clock().now() < self.versioned_until.get() {
             return Ok(());
@@ -141,7 +142,7 @@ impl Replica<'_> {
     /// # Errors
     /// `Invalid` or `Unreadable` if it cannot be sent at all, or cannot be read here.
     pub async fn send(&self, version: &Version<'_>) -> Result<bool> {
-        // A proxy could resolve it, and leave the remote's prefix.
+        // Refuse a key with a `..` segment, because a proxy could resolve it to a path outside the remote's prefix.
         if self.key.split('/').any(|part| part == "..") {
             return Err(RemoteError::Invalid("a key with the part .. is not replicated".into()));
         }
@@ -164,7 +165,8 @@ impl Replica<'_> {
         }
     }
 
-    /// The remote's ids of older versions are not known, so only its current one gets them.
+    /// Replicates a version's tags. The remote's ids of older versions are not known, so this is done only if it is the
+    /// remote's current version.
     pub async fn set_tags(&self, version: &Version<'_>) -> Result<()> {
         let (current, Some(object)) = (self.current().await?, self.open(version).await?) else { return Ok(()) };
         let (true, Current::Present { version_id, .. }) = (self.is(&current, version), &current) else {
@@ -277,7 +279,7 @@ impl Replica<'_> {
             let answer = self
                 .request("POST", &[("uploadId", &id)], Vec::new(), document.finish("CompleteMultipartUpload").into())
                 .await?;
-            // An error can follow the status 200.
+            // S3 can send an error document even with status 200, so check the body.
             if read::parse(&answer.body, &ANSWER).is_ok_and(|root| root.name != "Error") {
                 return Ok(());
             }

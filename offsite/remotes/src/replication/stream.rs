@@ -24,7 +24,7 @@ pub(super) fn has_work(view: &StreamView, clock_ms: u64) -> bool {
     match view.pause.map(|_| view.pause()) {
         _ if view.row.rules.is_empty() => true,
         None => view.has_changes || view.row.round.is_some() || are_retries_due(&view.row, clock_ms),
-        // The age of its round then shows how far behind it is.
+        // A stream that is not granted still opens a round, whose age then shows how far behind the stream is.
         Some(Pause::NotGranted) => view.has_changes && view.row.round.is_none(),
         Some(Pause::InTrash | Pause::Standby) => false,
     }
@@ -144,7 +144,8 @@ async fn retry_all(source: Source<'_>, clock_ms: u64) -> Result<()> {
         first_due_ms = page.retries.iter().map(|retry| retry.due_clock_ms(row)).chain(first_due_ms).min();
         (next, ended_ms) = (page.next, page.clock_ms);
     }
-    // Rows come due one by one, and each pass reads them all. New versions go in between.
+    // Pause between passes, because retry rows come due one by one and each pass reads them all. New versions are sent
+    // in between.
     let pause_ms = source.destination.times.request_lifetime.as_millis() as u64 / 20;
     let due_ms = first_due_ms.map_or(0, |due_ms| due_ms.max(ended_ms + pause_ms));
     meta.change_stream(row, StreamChange::ScheduleRetries(due_ms)).await.map(drop)

@@ -106,8 +106,7 @@ impl Repository {
         }
     }
 
-    /// # Errors
-    /// `Damaged` if it is missing or has other bytes.
+    /// Reads and decodes a tree blob. Fails with `Damaged` if it is missing or corrupt.
     pub async fn tree(&self, id: Id) -> Result<Vec<Node>> {
         let damaged = |why: &str| RemoteError::Damaged(format!("the tree {} {why}", id.short()));
         loop {
@@ -126,7 +125,7 @@ impl Repository {
         }
     }
 
-    /// Those of the blobs that are there and sound. Neighbours in a pack are read together.
+    /// Reads those of the blobs that exist and are intact. Neighbours in a pack are read together.
     pub async fn read(&self, kind: BlobKind, ids: impl IntoIterator<Item = Id>) -> Result<BTreeMap<Id, Bytes>> {
         let mut ids = BTreeSet::from_iter(ids);
         let mut all = BTreeMap::new();
@@ -209,7 +208,7 @@ async fn read_index(
     key: &MasterKey,
     marked: &MarkedPacks,
 ) -> Result<Option<(Index, BTreeMap<Id, String>)>> {
-    // In this order a pack that is written meanwhile is not taken for lost.
+    // List the index files before the packs, so that a pack that is written meanwhile is not mistaken for a lost one.
     let ids = files.list(FileKind::Index).await?.into_keys();
     let mut listed = files.list(FileKind::Pack).await?;
     if !files.platform().injected(InjectedBug::MarkedPacksUsed) {

@@ -16,9 +16,10 @@ use crate::error::Result;
 
 /// The most entries, and bytes of JSON, of a directory that is not split.
 const WHOLE: Size = Size { entries: 100_000, weight: 256 << 20 };
-/// What a new part has. It is split again at twice as much.
+/// The size of a new part of a split directory. A part is split again when it reaches twice this size.
 const PART: Size = Size { entries: 1000, weight: 2 << 20 };
-/// The directories in memory should be saved beyond this, and twice the largest of them.
+/// The directories in memory should be saved once their weight exceeds this plus twice the weight of the largest of
+/// them.
 const LOADED_WEIGHT_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
@@ -29,9 +30,9 @@ struct Size {
 
 pub(crate) struct Editor<'a> {
     repository: &'a Repository,
-    /// As it was last saved; `None` for an empty one.
+    /// The root tree as it was last saved; `None` for an empty tree.
     root: Option<Id>,
-    /// The first is the root.
+    /// The directories in memory. The first is the root.
     loaded: Vec<Directory>,
     weight: usize,
     heaviest: usize,

@@ -24,7 +24,7 @@ pub(crate) const FILES_AT_ONCE: usize = 16;
 #[derive(Clone)]
 pub(crate) struct Files {
     pub remote: Rc<Remote>,
-    /// Present if they are read as they were.
+    /// The listing as of an earlier time. It is present if the repository is read as it was then.
     past: Option<Rc<Listing>>,
 }
 
@@ -33,7 +33,7 @@ impl Files {
         Files { remote: Rc::clone(remote), past: None }
     }
 
-    /// With a time they can only be read.
+    /// Opens the files as they were at `at_ms`, which makes them read-only, or without a time as they are.
     pub async fn as_of(remote: &Rc<Remote>, at_ms: Option<u64>) -> Result<Files> {
         let Some(at_ms) = at_ms else { return Ok(Files::new(remote)) };
         let mut past = Listing::new();
@@ -62,7 +62,7 @@ impl Files {
         self.platform().hashing_pool().run(job).await
     }
 
-    /// Each with its length.
+    /// Lists the files of one kind, each with its length.
     pub async fn list(&self, kind: FileKind) -> Result<BTreeMap<Id, u64>> {
         let listing = match &self.past {
             Some(past) => past

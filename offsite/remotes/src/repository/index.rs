@@ -14,7 +14,7 @@ pub(crate) const INDEX_FILE_BLOBS: usize = 50_000;
 pub(crate) struct Index {
     /// The packs that may be read, with their lengths.
     listed: BTreeMap<Id, u64>,
-    /// Backups use none of their blobs.
+    /// The damaged packs. New backups use none of their blobs.
     damaged: BTreeSet<Id>,
     packs: Vec<Id>,
     blobs: BTreeMap<(BlobKind, Id), BlobPlace>,
@@ -51,9 +51,9 @@ pub(crate) struct LocatedBlob {
 /// What a prune does, after walks have reached all that must stay.
 #[derive(Default)]
 pub(crate) struct PrunePlan {
-    /// Nothing in them is used.
+    /// The packs in which no blob is used.
     pub unused: Vec<Id>,
-    /// They go once these blobs are copied.
+    /// The packs that are deleted once the blobs listed here have been copied out of them.
     pub to_repack: Vec<IndexedPack>,
 }
 
@@ -99,7 +99,7 @@ impl Index {
         self.blobs.get(&(kind, id)).map(|place| self.located(kind, id, *place))
     }
 
-    /// Whether a backup may name it without writing it.
+    /// Whether an undamaged pack has the blob, so that a backup may refer to it without writing it.
     pub fn has_sound(&self, kind: BlobKind, id: Id) -> bool {
         self.find(kind, id).is_some_and(|found| !self.is_damaged(found.pack))
     }
@@ -108,7 +108,8 @@ impl Index {
         self.damaged.contains(&pack)
     }
 
-    /// Returns whether that is new. Its blobs are then read from other packs, if any has them.
+    /// Marks a pack as damaged, and returns whether it was not marked before. Its blobs are then read from other packs,
+    /// if any has them.
     pub fn note_damaged(&mut self, pack: Id) -> bool {
         if !self.damaged.insert(pack) {
             return false;
@@ -136,12 +137,12 @@ impl Index {
         self.listed.get(&pack).copied()
     }
 
-    /// Those that an index file names, each once.
+    /// The packs that any index file lists, each once.
     pub fn packs(&self) -> BTreeSet<Id> {
         self.packs.iter().copied().collect()
     }
 
-    /// Those that an index file names, and that are not listed.
+    /// The packs that an index file lists, but that are missing from the remote's listing.
     pub fn missing_packs(&self) -> BTreeSet<Id> {
         self.files.iter().flat_map(|file| &file.packs).filter(|pack| !self.listed.contains_key(pack)).copied().collect()
     }

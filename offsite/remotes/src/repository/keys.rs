@@ -8,7 +8,7 @@ use restic::key::MasterKey;
 use super::files::Files;
 use crate::error::{RemoteError, Result};
 
-/// Each takes a part of a second to try.
+/// The most key files that are tried. Each takes a fraction of a second.
 const KEY_FILES_MAX: usize = 20;
 
 /// `None` if the remote has no repository.

@@ -36,7 +36,8 @@ impl Locker {
         Locker { files: files.clone(), key: key.clone(), held: Cell::new(None) }
     }
 
-    /// Returns who is in the way, if it has not got the lock. Locks that an earlier worker has left are removed.
+    /// Tries to take the lock. If that fails, returns a description of the program that holds a conflicting lock. Locks
+    /// that an earlier worker has left are removed.
     pub async fn try_take(&self, kind: LockKind) -> Result<Option<String>> {
         self.write(kind).await?;
         let mut left = Vec::new();
@@ -45,7 +46,8 @@ impl Locker {
         for id in self.files.list(FileKind::Lock).await?.into_keys().filter(|id| Some((*id, kind)) != self.held.get()) {
             let lock: LockFile = match self.files.open(&self.key, FileKind::Lock, id).await {
                 Ok(Some(lock)) => lock,
-                // restic may have replaced it by one that the listing lacks.
+                // The lock file is gone, but restic may have renewed it under a name that the listing does not have
+                // yet.
                 Ok(None) => {
                     obstacle = Some("a program that is just renewing it".into());
                     continue;

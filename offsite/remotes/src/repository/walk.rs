@@ -26,7 +26,7 @@ struct OpenDirectory {
 #[derive(Clone, Default)]
 pub(crate) struct NodePath {
     pub text: String,
-    /// Of the node, or for a part of its directory.
+    /// The inode number of the node. For a part of a split directory, it is that of the directory.
     pub inode: u64,
 }
 

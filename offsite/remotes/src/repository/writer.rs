@@ -17,7 +17,7 @@ use super::index::INDEX_FILE_BLOBS;
 use crate::error::{RemoteError, Result};
 
 const DATA_PACK_LEN: u64 = 16 << 20;
-/// These are read whole.
+/// The size of a pack of tree blobs. Such packs are read whole.
 const TREE_PACK_LEN: u64 = 4 << 20;
 const PACK_BLOBS_MAX: usize = 10_000;
 const UPLOADS_AT_ONCE: usize = 4;
@@ -25,10 +25,11 @@ const UPLOADS_AT_ONCE: usize = 4;
 const INDEXED_EVERY_BYTES: u64 = 256 << 20;
 const INDEXED_EVERY: Duration = Duration::from_secs(20);
 
-/// It ends with the pack and its length.
+/// The task that uploads a pack. It returns the pack and its length.
 type PackUpload = TaskHandle<Result<(IndexedPack, u64)>>;
 
-/// After an error it must not be used again: it would take blobs for written that are not.
+/// Writes blobs to a repository. After an error it must not be used again, because it would treat blobs as written that
+/// are not.
 pub(crate) struct Writer<'a> {
     repository: &'a Repository,
     data: RefCell<PackBuilder>,
@@ -53,13 +54,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes those that are new. Several calls may run at once.
+    /// Writes the chunks that the repository does not have yet. Several calls may run at once.
     pub async fn store(&self, kind: BlobKind, mut chunks: Vec<Chunk>) -> Result<()> {
         chunks.retain(|chunk| !self.repository.index().has_sound(kind, chunk.id));
         self.copy(kind, chunks).await
     }
 
-    /// Also writes those that the repository has.
+    /// Like `store`, but also writes the chunks that the repository already has.
     pub async fn copy(&self, kind: BlobKind, mut chunks: Vec<Chunk>) -> Result<()> {
         chunks.retain(|chunk| self.pending.borrow_mut().insert((kind, chunk.id)));
         if chunks.is_empty() {
@@ -107,7 +108,7 @@ impl<'a> Writer<'a> {
         }));
     }
 
-    /// Takes in those that have ended, and waits until no more than so many are left.
+    /// Collects the uploads that have finished, and waits until at most `left_max` are still running.
     async fn wait_for_uploads(&self, left_max: usize) -> Result<()> {
         loop {
             let is_over = self.uploads.borrow().len() > left_max;

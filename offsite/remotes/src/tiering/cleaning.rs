@@ -23,7 +23,7 @@ pub(super) struct Cleaner<'a> {
     site: &'a SiteContext,
     meta: &'a RemoteMetadata,
     pieces: &'a Pieces,
-    /// The last one, until its name is deleted.
+    /// The last delete that failed. It is kept until that name has been deleted.
     failed_delete: RefCell<Option<FailedDelete>>,
     /// Why the inventory does not get further.
     inventory_problem: RefCell<Option<String>>,
@@ -44,7 +44,7 @@ impl<'a> Cleaner<'a> {
         of_delete.or_else(|| self.inventory_problem.borrow().clone())
     }
 
-    /// A remote that is down holds this up, but does not end it.
+    /// Deletes freed names and takes inventories for ever. A remote that is down delays this, but does not end it.
     pub async fn run(&self, inventory_period: Duration) -> Result<Infallible> {
         Ok(try_join(self.keep_deleting(), self.keep_taking_inventory(inventory_period)).await?.0)
     }

@@ -13,7 +13,7 @@ use proto::remote_place::{PIECE_LEN, RemotePlace};
 use crate::error::{RemoteError, Result};
 use crate::remote::store::Remote;
 
-/// No blob has more. An object with a higher number is not ours.
+/// The most pieces that a blob can have. An object with a higher piece number was not written by Bixi.
 const PIECES_MAX: u64 = 1 << 20;
 
 pub(super) struct Pieces {
@@ -60,7 +60,8 @@ impl Pieces {
         Ok(())
     }
 
-    /// Hands over the names in each page of the listing, `from` one on, with as many pieces as it shows.
+    /// Lists the blob names in the remote, starting at `from`. It passes the names of each page to `take`, each with
+    /// the number of pieces that the page shows.
     pub async fn list(&self, from: u64, take: impl AsyncFn(Vec<FreedName>) -> Result<()>) -> Result<()> {
         let parse = |path: &String| {
             let (name, index) = path.strip_prefix(&self.directory)?.split_once('-')?;

@@ -28,7 +28,7 @@ const KEPT: Duration = Duration::from_secs(60);
 struct RemoteReader {
     meta: MetaClient,
     secrets: RemoteSecrets,
-    /// By remote, each until when.
+    /// The cached client of each remote, with the time until which it may be used.
     known: RefCell<BTreeMap<u64, (Instant, Rc<Pieces>)>>,
 }
 
@@ -47,7 +47,8 @@ impl RemoteBlobs for RemoteReader {
         Box::pin(async move {
             let read = async { self.pieces(place.remote).await?.read(place, range).await }.await;
             read.map_err(|error| {
-                // It names the operator's remote and store, which a tenant need not learn.
+                // The detailed error goes only to the log, because it names the operator's remote and store, which a
+                // tenant need not learn.
                 tracing::warn!(%error, "a blob cannot be read from its remote");
                 self.known.borrow_mut().remove(&place.remote);
                 "the store that holds this object's storage class cannot be read now".to_owned()

@@ -28,7 +28,7 @@ use crate::error::{RemoteError, Result};
 use crate::lease::Lease;
 use crate::remote_metadata::RemoteMetadata;
 
-/// Of one blob.
+/// The most pieces of one blob that are transferred at once.
 const PIECES_AT_ONCE: usize = 4;
 /// The pieces in memory, in MiB for each direction. While it is encrypted, a piece takes twice that.
 const MEMORY_MIB: usize = 96;
@@ -123,7 +123,8 @@ impl Mover<'_> {
                         Err(error @ RemoteError::Outdated) => return Err(error),
                         Err(error) => (has_failed, *problem.borrow_mut()) = (true, error.to_string()),
                     }
-                    // Each failed move leaves a name to delete.
+                    // Pause after many failures, because each failed move leaves a name that has to be deleted in the
+                    // remote.
                     if failures_in_a_row > BLOBS_AT_ONCE {
                         self.site.clock().sleep(PAUSE_AFTER_PROBLEM).await;
                     }
@@ -139,7 +140,8 @@ impl Mover<'_> {
         }
     }
 
-    /// Those of an earlier worker, or whose command got no answer. None may be under way.
+    /// Abandons the pending attempts to move blobs: those of an earlier worker, and those whose command got no answer.
+    /// No move may be in progress.
     async fn give_up_attempts(&self) -> Result<()> {
         while self.meta.change_tier(TierChange::GiveUp(0)).await?.read::<Progress>().has_more {}
         Ok(())
@@ -208,7 +210,8 @@ impl Mover<'_> {
             if tier.needs_maintenance {
                 self.meta.change_tier(TierChange::Maintain(Nothing {})).await?;
             }
-            // Half of the time is left to clients.
+            // If maintenance is left, pause for as long as the last step took, which leaves half of the time to
+            // clients.
             clock.sleep(if tier.needs_maintenance { clock.now().saturating_since(began) } else { PERIOD }).await;
         }
     }

@@ -11,7 +11,7 @@ use super::rows::{KeyImporter, RowSender};
 use crate::backup::layout;
 use crate::error::{RemoteError, Result};
 
-/// Entities name each other, so all are read before any is written.
+/// Restores the accounts. IAM entities refer to each other, so all are read before any is written.
 pub(super) async fn restore(destination: &Destination<'_>, directory: &Node, kms_keys: Vec<OpenKmsKey>) -> Result<()> {
     let mut rows = Vec::new();
     let lost = || RemoteError::Damaged("a part of its backup is lost".into());

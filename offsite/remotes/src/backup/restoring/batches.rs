@@ -21,7 +21,7 @@ use crate::repository::blobs::{Repository, ZEROES};
 use crate::repository::walk::{NodePath, Visit, Walk};
 
 const BATCH_LEN: u64 = 16 << 20;
-/// What a node or a blob of zeroes counts as.
+/// The size that a node, or a blob of zeroes, counts as in a batch.
 const ENTRY_LEN: u64 = 32 << 10;
 const BATCHES_AT_ONCE: usize = 4;
 
@@ -30,7 +30,8 @@ pub(super) struct Destination<'a> {
     pub job: &'a Job<'a>,
     pub repository: &'a Repository,
     pub name: &'a str,
-    /// A bucket gets another name at a feature level at which the metaserver cannot withhold its objects.
+    /// Set if a bucket is restored under another name at a feature level at which the metaserver cannot withhold its
+    /// objects. The objects' ACLs are then dropped.
     pub strips_acls: bool,
     /// The number of its bucket or volume.
     pub local: u64,
@@ -53,7 +54,7 @@ pub(super) enum BatchEntry {
 
 pub(super) struct Batch {
     pub entries: Vec<BatchEntry>,
-    /// It lacks those that are missing or damaged.
+    /// The contents of the batch's blobs, except those that are missing or damaged.
     pub blobs: BTreeMap<Id, Bytes>,
 }
 
@@ -78,7 +79,7 @@ impl Destination<'_> {
             let mut batches = std::pin::pin!(
                 planned.map(async |entries: Result<_>| self.fetch(entries?).await).buffered(BATCHES_AT_ONCE)
             );
-            // If it cannot be sent, the other half has failed and says why.
+            // If a batch cannot be sent, the writing half of the pipeline has failed, and it reports the error.
             while let Some(batch) = batches.try_next().await?
                 && arrived.send(batch).await.is_ok()
             {}

@@ -38,7 +38,8 @@ pub(super) async fn restore(destination: &Destination<'_>, root: Node, removed: 
         destination.for_each_batch(directory, async |batch| writer.write(batch).await).await?;
     }
     let linked = if writer.has_lost_names { files_with_lost_names(destination, &tops).await? } else { Vec::new() };
-    // They are removed as any file is, so that the directories above them count right.
+    // Files that could not be restored are removed like any other file, so that the totals of the directories above
+    // them are right.
     for (inodes, action) in [(&linked, RestoreAction::CountNames as fn(u64) -> _), (&writer.lost, RestoreAction::Omit)]
     {
         for some in inodes.chunks(OMITTED_AT_ONCE) {
@@ -84,7 +85,7 @@ struct FileWriter<'a> {
 struct OpenFile {
     inode: u64,
     layout: FileLayout,
-    /// What the rest of its content stands for, the next range last.
+    /// The ranges of the file that the rest of its content fills, in reverse order, so that the next range is last.
     unwritten: Vec<Range<u64>>,
     piece: Option<(BlobWriter, Range<u64>)>,
 }

@@ -105,7 +105,7 @@ async fn restore_one(job: &Job<'_>, repository: &Repository, backup: &Backup, na
         DatasetKind::Tree => Box::pin(files::restore(&destination, main, removed)).await?,
         DatasetKind::Volume => Box::pin(volumes::restore(&destination, &main)).await?,
     }
-    // What is missing must be on record before the dataset passes for restored.
+    // Record what is missing before the dataset counts as restored.
     job.report().await?;
     job.meta
         .change(RemoteChange::FinishRestore(FinishRestore {

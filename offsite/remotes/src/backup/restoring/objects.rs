@@ -41,7 +41,7 @@ struct OpenVersion {
     row: ObjectRow,
     /// How many of its blobs are complete.
     done_count: usize,
-    /// The next one, and the bytes that it still takes.
+    /// The writer of the blob that is being filled, and the number of bytes that it still needs.
     blob: Option<(BlobWriter, u64)>,
 }
 
@@ -77,7 +77,7 @@ impl VersionWriter<'_> {
     async fn begin(&mut self, found: &FoundNode) -> Result<()> {
         let mut archived = layout::rows_of(&found.node)?.rows.pop().ok_or_else(layout::malformed)?;
         let mut row: ObjectRow = proto::decode(&archived.value).map_err(|_| layout::malformed())?;
-        // Rights that were taken away since must not come back with a copy.
+        // Drop the ACL, so that rights that were revoked since the backup do not come back with a copy.
         if self.destination.strips_acls && !std::mem::take(&mut row.meta.acl).is_empty() {
             archived.value = proto::encode(&row).into();
         }
@@ -90,7 +90,8 @@ impl VersionWriter<'_> {
         Ok(())
     }
 
-    /// The blobs of the repository end elsewhere than the parts of the object.
+    /// Appends bytes to the open version. The repository's blobs do not end where the object's parts do, so the bytes
+    /// may span parts.
     async fn append(&mut self, mut bytes: Bytes) -> Result<()> {
         let Some(version) = &mut self.open else { return Ok(()) };
         self.destination.job.reporter.add_done(bytes.len() as u64);

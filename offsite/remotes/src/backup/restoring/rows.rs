@@ -62,7 +62,7 @@ impl<'a> RowSender<'a> {
                 len += proto::encode(&item).len();
                 page.push(item);
             }
-            // Ages and locks have gone on since the backup.
+            // Object ages and lock periods have kept running since the backup was made.
             let clock_ms = manifest
                 .taken
                 .clock_ms

@@ -41,7 +41,7 @@ pub(super) async fn restore(destination: &Destination<'_>, directory: &Node) -> 
     Ok(volume.detach().await?)
 }
 
-/// Those with data, each with its place in the volume.
+/// The blocks of a batch that hold data, each with its offset in the volume.
 fn blocks_of(destination: &Destination<'_>, Batch { entries, blobs }: Batch, size: u64) -> Result<Vec<(u64, Bytes)>> {
     let first_block = |path: &str| {
         path.split('/').nth(1).and_then(|file| file.parse::<u16>().ok()).map(|file| u64::from(file) * FILE_BLOCKS)

@@ -33,7 +33,8 @@ pub(super) async fn save(draft: &mut Draft<'_>) -> Result<()> {
     Ok(())
 }
 
-/// They have no snapshot, so several pages count only if two readings agree.
+/// Reads all rows of the accounts. They have no snapshot, so a result of several pages is accepted only if two readings
+/// agree.
 async fn read_all(draft: &Draft<'_>) -> Result<Vec<ArchivedRow>> {
     let meta = draft.job.meta;
     let question = questions::AccountRows;

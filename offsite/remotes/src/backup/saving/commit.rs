@@ -29,7 +29,7 @@ pub(super) async fn finish(job: &Job<'_>, source: &BackupSource, pending: &Pendi
 
 /// Repeats the last backup, to say that no dataset has its name any more.
 pub(super) async fn end_name(job: &Job<'_>, chain: ChainId, last: &CommittedBackup) -> Result<()> {
-    // By the leader's clock, like the backups that it must lie between.
+    // Take the time from the leader's clock, like that of the backups between which this one must be ordered.
     let facts = SnapshotFacts {
         unix_ms: job.row.asked_ms.max(last.taken.unix_ms + 1),
         is_last_of_name: true,

@@ -21,9 +21,9 @@ const BATCHES_AT_ONCE: usize = 4;
 
 /// A part of the content of a file.
 pub(super) enum Segment {
-    /// The backup before has it.
+    /// Content that the previous backup already has, as these blobs.
     Stored(Vec<Id>),
-    /// A run of bytes, which is cut by itself.
+    /// A run of bytes that still has to be read. It is split into blobs independently of its neighbours.
     Unread(Vec<Source>),
     Zeroes(u64),
 }
@@ -54,7 +54,7 @@ impl Run<'_> {
 }
 
 impl ContentSaver<'_> {
-    /// The blobs of each.
+    /// Stores the contents, and returns the blob ids of each.
     pub async fn save(&self, contents: &[Content]) -> Result<Vec<Vec<Id>>> {
         let runs = contents.iter().flat_map(|content| {
             let unread = content
@@ -86,7 +86,7 @@ impl ContentSaver<'_> {
         }
         let sources = Vec::from_iter(runs.iter().flat_map(|run| run.sources).copied());
         let mut bytes = match self.read(&sources).await {
-            // One by one, the error names which of them it is.
+            // Retry the runs one by one, so that the error names the one that is unreadable.
             Err(RemoteError::Unreadable(_)) => {
                 return stream::iter(runs).then(|run| self.save_run(run)).try_collect().await;
             }
@@ -167,7 +167,7 @@ fn batches<'a>(runs: impl Iterator<Item = Run<'a>>) -> Vec<Vec<Run<'a>>> {
     all
 }
 
-/// Cuts and joins the sources into reads. A source of 5 TiB is not cut ahead.
+/// Splits and joins the sources into reads. This is lazy, so that a source of 5 TiB is not split in advance.
 fn windows(sources: &[Source]) -> impl Iterator<Item = Vec<Source>> {
     let parts = sources.iter().flat_map(|whole| {
         let part =

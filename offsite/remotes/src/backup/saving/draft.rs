@@ -56,7 +56,8 @@ impl<'a> Draft<'a> {
     ) -> Result<Draft<'a>> {
         let former = chain.last.as_ref().filter(|_| chain.base != 0).and_then(|last| Id::from_bytes(&last.tree));
         let mut checkpoint = pending.checkpoint.as_ref().filter(|checkpoint| checkpoint.base == chain.base);
-        // restic's prune does not know it.
+        // Check that the checkpoint's tree is still complete, because restic's own prune does not know of it and may
+        // have deleted its blobs.
         if let Some(tree) = checkpoint.and_then(|checkpoint| Id::from_bytes(&checkpoint.tree)) {
             let number = job.site.platform().random().next_u64() as u32 | 1 << 30;
             checking::reach(repository, tree, number, |_| checkpoint = None).await?;
@@ -96,7 +97,7 @@ impl<'a> Draft<'a> {
         dataset_directory(&mut self.editor, top, &self.source.name, is_main).await
     }
 
-    /// The same in the backup before.
+    /// Like `directory`, in the previous backup.
     pub async fn former_directory(&mut self, top: &str) -> Result<DirectoryHandle> {
         dataset_directory(&mut self.former, top, &self.source.name, false).await
     }
@@ -132,7 +133,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// All before the cursor is in the tree. Handles are void afterwards.
+    /// Records that everything before `cursor` is in the tree, and stores a checkpoint if one is due. Directory handles
+    /// are invalid afterwards.
     pub async fn reach(&mut self, cursor: Bytes) -> Result<()> {
         self.limit_memory().await?;
         if self.job.site.clock().now() < self.checkpointed + CHECKPOINT_PERIOD {
@@ -170,7 +172,8 @@ impl<'a> Draft<'a> {
         self.writer.flush().await.map(|()| root)
     }
 
-    /// They are read after the snapshot, so they have every version that it needs. The repository's key protects them.
+    /// Adds the KMS keys to the backup. They are read after the snapshot, so they include every key version that it
+    /// needs. The repository's key protects them.
     async fn add_keys(&mut self) -> Result<()> {
         let meta = &self.job.site.meta;
         let id = self.source.id;
@@ -186,7 +189,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Makes it if there is none, and gives it the dataset's present name. Only the main one stays while it is empty.
+/// Returns the dataset's directory. It is created if there is none, and given the dataset's current name. Only the main
+/// one is kept while it is empty.
 async fn dataset_directory(
     editor: &mut Editor<'_>,
     top: &str,

@@ -142,7 +142,8 @@ async fn former_node(draft: &mut Draft<'_>, inode: u64, former: &Places) -> Resu
     for name in names {
         directory = draft.former.enter(directory, name).await?.ok_or_else(lacks_file)?;
     }
-    // A directory that was taken for new would lose all that has not changed in it.
+    // A missing node is an error, because a directory that was mistaken for a new one would lose all its unchanged
+    // entries.
     draft
         .former
         .get(directory, last)
@@ -190,7 +191,7 @@ async fn plan_content(
     let mut segments = Vec::new();
     let mut planned = 0;
     let mut offset = 0;
-    // The last blob ends where the file did, and not where its bytes say.
+    // Skip the last blob, because it was cut at the old end of the file and not at a content-defined boundary.
     for (id, old_layout) in old.iter().flat_map(|(node, layout)| {
         node.blobs().split_last().into_iter().flat_map(|(_, ids)| ids).map(move |id| (id, layout))
     }) {
@@ -211,7 +212,7 @@ async fn plan_content(
     Ok((layout, segments))
 }
 
-/// Neighbours of one age are joined.
+/// The pieces of a file. Adjacent pieces of the same age are joined.
 async fn pieces_of(draft: &Draft<'_>, inode: u64) -> Result<Vec<PieceRange>> {
     let question = questions::Pieces(AskPieces { diff: draft.diff(), inode });
     let mut all = Vec::<PieceRange>::new();
@@ -251,7 +252,7 @@ fn unread(inode: u64, run: Range<u64>) -> Segment {
     Segment::Unread(vec![Source { inode, offset: run.start, len: run.end - run.start, ..Source::default() }])
 }
 
-/// Without its name and content.
+/// Builds the restic node of a file, without its name and content.
 fn node_of(inode: u64, file: &proto::tree::rows::Node, rows: NodeRows, layout: &FileLayout) -> Node {
     let attributes = &file.attributes;
     let kind = match attributes.mode & mode::KIND {

@@ -23,7 +23,8 @@ use super::job::{Job, ends_job};
 use crate::error::{RemoteError, Result};
 use crate::repository::blobs::Repository;
 
-/// A dataset is tried so often: the owner of a volume may be slow, or a damaged pack may void the last backup.
+/// How often the backup of a dataset is tried. The owner of a volume may be slow, or a damaged pack may invalidate the
+/// last backup.
 const ATTEMPTS: u32 = 4;
 const ATTEMPT_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -109,7 +110,7 @@ async fn follow_changes(
     if !is_selected {
         job.meta.change(RemoteChange::DropChain(chain.id)).await?;
     } else if last.is_none() && chain.base != 0 {
-        // restic has forgotten it, and may have pruned its blobs.
+        // The last backup was removed with `restic forget`, and its blobs may have been pruned.
         job.meta.change(RemoteChange::DropSnapshots(chain.id)).await?;
     }
     Ok(last.is_some() && chain.base != 0)
@@ -129,7 +130,7 @@ async fn save_patiently(job: &Job<'_>, repository: &Repository, members: &[&Back
             job.note_damage(why.clone()).await?;
         }
         let existing = sources(job).await?;
-        // The next backup follows that.
+        // If all members have been deleted meanwhile, that is no error. The next backup records their deletion.
         if members.iter().all(|member| existing.iter().all(|source| source.id != member.id)) {
             return Ok(());
         }

@@ -137,7 +137,7 @@ async fn descend(
     Ok(Some(all))
 }
 
-/// Directories that it leaves empty go too.
+/// Removes a version from the backup's tree, and also the directories that this leaves empty.
 async fn remove(draft: &mut Draft<'_>, path: &VersionPath) -> Result<()> {
     let top = draft.directory(top_of(draft, path)).await?;
     let editor = &mut draft.editor;

@@ -35,7 +35,7 @@ pub(super) async fn save(draft: &mut Draft<'_>) -> Result<()> {
     let mut next = Some(proto::keys::last_u64(&draft.cursor).unwrap_or(0));
     if draft.cursor.is_empty() && old_size != size {
         resize(draft, old_size, size).await?;
-        // The block in which the shorter one ends has another length now.
+        // Save the block in which the smaller of the two sizes ends again, because its length has changed.
         let last = old_size.min(size) / BLOCK_LEN;
         save_blocks(draft, &newer, &Vec::from_iter((old_size != 0 && last * BLOCK_LEN < size).then_some(last))).await?;
     }
@@ -102,7 +102,7 @@ async fn resize(draft: &mut Draft<'_>, old_size: u64, size: u64) -> Result<()> {
             .editor
             .put(directory, Node { size: len, content: Some(blobs), ..Node::plain(NodeKind::File, FILE_NAME) })
             .await?;
-        // After a crash it begins again, since the cursor is still empty.
+        // After a crash the resize starts over, since the cursor is still empty.
         draft.reach(Bytes::new()).await?;
     }
     Ok(())
