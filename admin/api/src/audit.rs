@@ -23,11 +23,11 @@ pub struct AuditRecord {
     pub source: String,
     /// Such as `s3:PutObject`, `iam:CreateUser`, `admin:CreateVolume` or `console:SignIn`.
     pub action: String,
-    /// What it was aimed at.
+    /// The resource that the request acted on.
     pub resource: String,
     /// Further parameters.
     pub details: BTreeMap<String, Vec<String>>,
-    /// The action changes nothing.
+    /// Whether the action only reads and changes nothing.
     pub read_only: bool,
     /// The HTTP status; 0 if there was no response.
     pub status: u16,

@@ -35,13 +35,13 @@ pub struct RemoteBackups {
     pub plan: Option<BackupPlan>,
     /// When the last backup of all datasets began.
     pub last_complete_ms: Option<u64>,
-    /// That was more than two intervals ago.
+    /// Whether the last complete backup began more than two backup intervals ago.
     pub overdue: bool,
     /// Why the last backup was not complete.
     pub failure: Option<String>,
-    /// What was found damaged.
+    /// A description of the damage that was found in the repository, if any.
     pub damage: Option<String>,
-    /// Those that wait or run, and the last ones that have ended; oldest first.
+    /// The jobs that are waiting or running, and the most recent finished ones, oldest first.
     pub jobs: Vec<BackupJob>,
 }
 
@@ -49,7 +49,7 @@ pub struct RemoteBackups {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupPlan {
-    /// 0 = only on request.
+    /// The interval between backups in milliseconds; 0 means that backups run only on request.
     pub every_ms: u64,
     /// Which backups of a dataset stay.
     pub keep: KeepRules,
@@ -57,26 +57,28 @@ pub struct BackupPlan {
     pub only: Vec<String>,
 }
 
-/// With any period, all backups of the last day stay too. The newest always does. A count of 0 is left out.
+/// The retention rules that decide which backups of a dataset are kept. The newest backup is always kept. If any rule
+/// by hours, days, weeks, months or years is set, all backups of the last day are kept too. A count of 0 is left out of
+/// the JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KeepRules {
-    /// So many of the last ones.
+    /// Keeps this many of the most recent backups.
     #[serde(skip_serializing_if = "is_zero")]
     pub last: u32,
-    /// The newest of each of so many hours that have one.
+    /// Keeps the newest backup of each hour, for this many hours that have a backup.
     #[serde(skip_serializing_if = "is_zero")]
     pub hours: u32,
-    /// The same for days, in UTC.
+    /// Keeps the newest backup of each day (UTC), for this many days that have a backup.
     #[serde(skip_serializing_if = "is_zero")]
     pub days: u32,
-    /// The same for weeks.
+    /// Keeps the newest backup of each week, for this many weeks that have a backup.
     #[serde(skip_serializing_if = "is_zero")]
     pub weeks: u32,
-    /// The same for months.
+    /// Keeps the newest backup of each month, for this many months that have a backup.
     #[serde(skip_serializing_if = "is_zero")]
     pub months: u32,
-    /// The same for years.
+    /// Keeps the newest backup of each year, for this many years that have a backup.
     #[serde(skip_serializing_if = "is_zero")]
     pub years: u32,
 }
@@ -91,11 +93,12 @@ fn is_zero(count: &u32) -> bool {
 pub struct SetBackupPlan {
     /// Where the backups go.
     pub remote: String,
-    /// 0 or at least 1,000; by default a day.
+    /// The interval between backups in milliseconds: at least 1,000, or 0 for backups on request only. The default is a
+    /// day.
     pub every_ms: Option<u64>,
     /// By default 7 days, 4 weeks and 12 months.
     pub keep: Option<KeepRules>,
-    /// Replaces all patterns.
+    /// Patterns for the names of the datasets to back up. They replace all earlier patterns.
     pub only: Option<Vec<String>>,
     /// Opens the repository, or protects a new one. The first plan of a remote needs it.
     pub passphrase: Option<String>,
@@ -109,7 +112,7 @@ pub struct SetBackupPlan {
 pub struct PlanOutcome {
     /// With the defaults filled in.
     pub plan: BackupPlan,
-    /// The remote had no repository.
+    /// Whether a new repository is created because the remote had none.
     pub new_repository: bool,
 }
 
@@ -129,15 +132,15 @@ pub struct StopBackups {
 pub enum JobKind {
     /// Backs all datasets up.
     Backup,
-    /// Deletes expired backups and what only they need.
+    /// Deletes expired backups and the data that no other backup needs.
     Prune,
     /// Reads the whole repository.
     Check,
-    /// Reads its trees, but no data.
+    /// Reads the directory trees of the repository, but no file data.
     QuickCheck,
     /// Restores datasets.
     Restore,
-    /// Something that a newer server knows.
+    /// A kind of job that was added in a newer server version.
     #[default]
     #[serde(other)]
     Other,
@@ -151,7 +154,7 @@ display_as_serialized!(JobKind);
 pub struct StartBackupJob {
     /// The remote.
     pub remote: String,
-    /// Any but `restore`.
+    /// The kind of job to start; any kind except `restore`.
     pub kind: JobKind,
 }
 
@@ -175,7 +178,7 @@ pub struct CancelBackupJobs {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupJob {
-    /// Counted for each remote.
+    /// The job's number. Each remote numbers its jobs separately.
     pub number: u64,
     /// What it does.
     pub kind: JobKind,
@@ -189,11 +192,11 @@ pub struct BackupJob {
     pub activity: String,
     /// Bytes that it has read.
     pub done_bytes: u64,
-    /// About; the size of a diff is not known ahead.
+    /// An estimate of the bytes that the job has to read, since the size of a diff is not known in advance.
     pub total_bytes: u64,
     /// Datasets that it has dealt with.
     pub done_datasets: u64,
-    /// All of its datasets.
+    /// The number of datasets that the job has to process in total.
     pub total_datasets: u64,
     /// Bytes that it has written to the remote.
     pub sent_bytes: u64,
@@ -201,19 +204,19 @@ pub struct BackupJob {
     pub freed_bytes: u64,
     /// Backups that it has deleted because they had expired.
     pub expired_backups: u64,
-    /// At most 200.
+    /// The job's messages, at most 200.
     pub notes: Vec<JobNote>,
-    /// What it could not do or has found damaged, with a note or not.
+    /// How many things the job could not do or found damaged, including those that have no entry in `notes`.
     pub problem_count: u64,
     /// Why it did not reach its end.
     pub error: Option<String>,
 }
 
-/// What a job has to say.
+/// A message that a job has reported.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JobNote {
-    /// Null if it is about the repository.
+    /// The dataset that the message is about; null if it is about the repository.
     pub dataset: Option<String>,
     /// In English.
     pub text: String,
@@ -253,17 +256,17 @@ pub struct Backup {
     pub id: String,
     /// The dataset.
     pub name: String,
-    /// What it is.
+    /// The kind of the dataset.
     pub kind: DatasetKind,
     /// restic's path of it.
     pub path: String,
-    /// It has all that was written before, Unix milliseconds.
+    /// The backup contains everything that was written before this time, in Unix milliseconds.
     pub time_ms: u64,
-    /// Of the dataset, about.
+    /// The approximate size of the dataset in bytes.
     pub bytes: u64,
-    /// Of a volume.
+    /// The group of volumes that the dataset belongs to, if it is a volume in a group.
     pub group: Option<String>,
-    /// The dataset was deleted or renamed by then. This repeats its last backup.
+    /// Whether the dataset had been deleted or renamed by this time. If so, this entry repeats its last backup.
     pub deleted: bool,
 }
 
@@ -275,9 +278,9 @@ pub struct RestoreBackups {
     pub remote: String,
     /// Datasets or groups; none means all that existed at the time.
     pub datasets: Vec<String>,
-    /// Another name for the only dataset.
+    /// The name to restore the dataset under, if only one dataset is restored.
     pub new_name: Option<String>,
-    /// Use no later backup.
+    /// Only backups that are not later than this time are used, in Unix milliseconds.
     pub at_ms: Option<u64>,
     /// Read the repository as it was at this time, from the versions in its bucket.
     pub as_of_ms: Option<u64>,
@@ -295,7 +298,7 @@ pub struct StartedRestore {
     pub job: Option<u64>,
     /// The backups that it takes.
     pub backups: Vec<Backup>,
-    /// Only if a bucket gets a new name.
+    /// The policies that contain the bucket's old name. Present only if a bucket is restored under a new name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policies: Option<RenamedPolicies>,
 }

@@ -75,11 +75,12 @@ pub struct BucketSnapshot {
     pub name: String,
     /// Creation time, Unix milliseconds.
     pub created_ms: u64,
-    /// The schedule took it.
+    /// Whether the snapshot was taken automatically by the schedule.
     pub automatic: bool,
     /// The bucket's size then.
     pub bytes: u64,
-    /// Its current and old versions, or its files and directories.
+    /// The number of object versions (current and old) in the snapshot, or for a tree bucket the number of files and
+    /// directories.
     pub objects: u64,
 }
 
@@ -116,7 +117,7 @@ pub struct BucketDiff {
 pub struct BucketChange {
     /// What has happened.
     pub change: ChangeKind,
-    /// What it has happened to.
+    /// The kind of thing that has changed.
     pub kind: ChangedThing,
     /// The key, the path, or the setting. Bytes of a path that are not UTF-8 are written as `\xNN`.
     pub name: String,
@@ -142,7 +143,7 @@ pub enum ChangeKind {
     Metadata,
     /// It has another path.
     Renamed,
-    /// Something that a newer server knows.
+    /// A kind of change that was added in a newer server version.
     #[default]
     #[serde(other)]
     Other,
@@ -164,7 +165,7 @@ pub enum ChangedThing {
     Setting,
     /// A user, policy or key, among the diverged writes of the dataset `accounts`.
     Account,
-    /// Something that a newer server knows.
+    /// A kind of thing that was added in a newer server version.
     #[default]
     #[serde(other)]
     Other,
@@ -176,7 +177,7 @@ pub enum ChangedThing {
 pub struct CloneBucket {
     /// The source.
     pub bucket: String,
-    /// Its snapshot. Without it, the source as it is now.
+    /// The snapshot of the source to clone. If absent, the current state of the source is cloned.
     pub snapshot: Option<String>,
     /// The new bucket.
     pub name: String,
@@ -219,7 +220,7 @@ pub struct CancelBucketClone {
 pub struct BucketClone {
     /// The new bucket.
     pub name: String,
-    /// It tells this clone from others of its name. Empty in a dry run.
+    /// An id that distinguishes this clone from other clones with the same name. Empty in a dry run.
     pub id: String,
     /// The bucket is complete and can be used.
     pub done: bool,
@@ -227,7 +228,8 @@ pub struct BucketClone {
     pub bytes: u64,
     /// The part of its rows that is copied, from 0 to 1. It is an estimate.
     pub share: f64,
-    /// Only in the answer to the request that begins it.
+    /// The policies that contain the name of the source. Present only in the response to the request that begins the
+    /// clone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policies: Option<RenamedPolicies>,
 }

@@ -138,7 +138,7 @@ pub struct RestoredBucket {
     pub owner: String,
     /// `restored`.
     pub state: Disposition,
-    /// Only if it has a new name.
+    /// The policies that contain the bucket's old name. Present only if the bucket is restored under a new name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policies: Option<RenamedPolicies>,
 }
@@ -160,7 +160,7 @@ pub struct PurgeBucket {
 pub struct DetachBucket {
     /// The copy.
     pub bucket: String,
-    /// Only show what it is a copy of.
+    /// Only report which buckets this bucket is a copy of, and change nothing.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -171,7 +171,7 @@ pub struct DetachBucket {
 pub struct DetachedBucket {
     /// Its name.
     pub bucket: String,
-    /// The buckets whose denials held in it. Empty if it was no copy.
+    /// The source buckets whose policy denials also applied to this bucket. Empty if it was not a copy.
     pub sources: Vec<String>,
     /// Its bucket policy allowed nothing on the objects that the source had deleted or changed.
     pub withheld: bool,

@@ -29,9 +29,9 @@ pub struct ClassList {
 pub struct Class {
     /// Its name in S3.
     pub name: String,
-    /// That of new objects: `copies:N` or `ec:K+M`.
+    /// The redundancy of new objects in this class: `copies:N` or `ec:K+M`.
     pub redundancy: String,
-    /// The redundancy is its own, not the cluster's.
+    /// Whether the class has a redundancy of its own, instead of using the cluster's.
     pub is_set: bool,
     /// The disks that it prefers: `ssd` or `hdd`. Absent if it has no preference.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,13 +49,14 @@ pub struct SetClass {
     pub name: String,
     /// `copies:N` or `ec:K+M`. Without it and without `devices`, the class is stored like `STANDARD` again.
     pub redundancy: Option<String>,
-    /// `ssd`, `hdd` or `any`; without it they stay. Stored objects move there too.
+    /// The kind of disks that the class prefers: `ssd`, `hdd` or `any`. If absent, the preference does not change.
+    /// Objects that are already stored move to these disks too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<String>,
     /// Its objects move to this remote, also those that are stored already. Its redundancy then stays as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote: Option<String>,
-    /// Its objects come back from their remote.
+    /// Moves the objects of the class back from their remote into this cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
     /// Change nothing.
@@ -68,16 +69,16 @@ pub struct SetClass {
 pub struct Tier {
     /// Its name.
     pub remote: String,
-    /// They lie there.
+    /// The bytes that are stored in the remote.
     pub stored_bytes: u64,
-    /// They wait to go there.
+    /// The bytes that are waiting to be moved to the remote.
     pub to_move_bytes: u64,
-    /// They wait to come here, for a restore or for good.
+    /// The bytes that are waiting to be fetched from the remote, either for a restore or to stay in this cluster.
     pub to_fetch_bytes: u64,
-    /// They have come here since the last time that none waited to.
+    /// The bytes that have been fetched from the remote since the last time that nothing was waiting to be fetched.
     pub fetched_bytes: u64,
-    /// It still looks for more that must move.
+    /// Whether the search for further objects that must move is still running.
     pub searching: bool,
-    /// Why some do not move.
+    /// Why some objects cannot be moved, if that is the case.
     pub problem: Option<String>,
 }

@@ -163,13 +163,14 @@ pub struct RemovedNode {
     pub state: Disposition,
 }
 
-/// Begins or ends a time in which a node's silence starts no rebuild.
+/// Begins or ends the maintenance of a node, during which its data is not rebuilt elsewhere even if it does not
+/// respond.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetMaintenance {
     /// Its name.
     pub node: String,
-    /// From now on, up to 7 days; 0 ends it.
+    /// The length of the maintenance from now, up to 7 days; 0 ends the maintenance.
     pub seconds: u64,
     /// Change nothing.
     #[serde(default)]

@@ -40,7 +40,8 @@ pub struct Disk {
     pub unknown_shards: u64,
     /// Its scrub, as last reported.
     pub scrub: ScrubProgress,
-    /// Until then its silence starts no rebuild; Unix milliseconds.
+    /// The end of the disk's maintenance in Unix milliseconds. Until then its data is not rebuilt even if it does not
+    /// respond.
     pub maintenance_until_ms: Option<u64>,
 }
 

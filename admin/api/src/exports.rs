@@ -31,9 +31,10 @@ pub struct CreateExport {
     /// For a volume: clients use NVMe/TCP and prove a second secret by DH-HMAC-CHAP.
     #[serde(default)]
     pub chap: bool,
-    /// For a volume: the one machine that it is for. A volume has at most one export for each holder.
+    /// For a volume: the one machine that the export is meant for (its holder). A volume has at most one export for
+    /// each holder.
     pub holder: Option<String>,
-    /// With a holder: no other holder has an export of the volume beside it.
+    /// If `holder` is set: no other holder may have an export of the same volume at the same time.
     #[serde(default)]
     pub exclusive: bool,
     /// Only check the request. The response then has no `id` and no `name`.
@@ -48,9 +49,9 @@ pub enum Squash {
     /// User and group 0.
     #[default]
     Root,
-    /// All.
+    /// All users.
     All,
-    /// Nobody.
+    /// No user.
     None,
 }
 
@@ -90,7 +91,7 @@ pub struct Export {
     pub expires_ms: Option<u64>,
     /// It is deleted, but a write that came through it may still be running.
     pub closing: bool,
-    /// As the nodes have reported them within the last seconds.
+    /// The client connections to the export, as the nodes have reported them within the last seconds.
     pub connections: Vec<ExportConnection>,
 }
 
@@ -138,7 +139,8 @@ pub struct NvmeAccess {
 pub struct NvmePort {
     /// The node.
     pub node: String,
-    /// HOST:PORT. An unspecified host stands for that of the admin API.
+    /// HOST:PORT. If the host is an unspecified address such as `0.0.0.0`, the client uses the host of the admin API
+    /// instead.
     pub address: String,
 }
 

@@ -12,7 +12,7 @@ request_without_body! {
     GetHistory
 }
 
-/// Periods in which this server did not run are absent.
+/// The history of requests and space usage that this server has recorded. Periods in which it did not run are absent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct History {
@@ -20,7 +20,7 @@ pub struct History {
     pub step_ms: u64,
     /// The last 6 hours, oldest first; the last step is still growing.
     pub steps: Vec<HistoryStep>,
-    /// This time of day in the last 7 days.
+    /// The usual latency at this time of day during the last 7 days.
     pub usual: UsualLatency,
     /// The last 90 days, oldest first, with today.
     pub days: Vec<DayOfUse>,
@@ -49,7 +49,7 @@ pub struct UsualLatency {
     pub files: Option<u64>,
 }
 
-/// The room at the last observation of a day (UTC).
+/// The space usage at the last observation of a day (UTC).
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DayOfUse {
@@ -57,9 +57,9 @@ pub struct DayOfUse {
     pub at_ms: u64,
     /// Users' data.
     pub stored_bytes: u64,
-    /// What still fitted.
+    /// The bytes of user data that could still have been stored.
     pub free_bytes: u64,
-    /// What would have fitted on empty disks.
+    /// The bytes of user data that would have fitted if the disks had been empty.
     pub total_bytes: u64,
 }
 

@@ -28,7 +28,7 @@ pub struct KmsKey {
     pub arn: String,
     /// Objects can be written and read with it.
     pub is_enabled: bool,
-    /// One, and one more for each rotation.
+    /// The number of versions of the key: one at first, and one more after each rotation.
     pub versions: u64,
     /// Creation time, Unix milliseconds.
     pub created_ms: u64,
@@ -52,7 +52,7 @@ pub enum KmsKeyAction {
     Create,
     /// Refuse reads and writes of its objects.
     Disable,
-    /// Allow them again.
+    /// Allow reads and writes of the key's objects again.
     Enable,
     /// Add a version for new objects.
     Rotate,

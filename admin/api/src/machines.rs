@@ -43,7 +43,7 @@ pub struct Machine {
     pub answering: bool,
     /// It has a replica of the metadata.
     pub holds_metadata: bool,
-    /// The worst of its findings.
+    /// The severity of the worst finding about this machine.
     pub level: Level,
     /// All data stays readable without it, and new data can be written.
     pub may_stop: bool,
@@ -51,7 +51,8 @@ pub struct Machine {
     pub if_it_fails: Verdict,
     /// Its disks.
     pub disks: Vec<MachineDisk>,
-    /// Until then its silence starts no rebuild; Unix milliseconds.
+    /// The end of the machine's maintenance in Unix milliseconds. Until then its data is not rebuilt even if it does
+    /// not respond.
     pub maintenance_until_ms: Option<u64>,
 }
 
@@ -59,12 +60,12 @@ pub struct Machine {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MachineDisk {
-    /// As in the status.
+    /// The disk as `GET /v1/status` reports it.
     #[serde(flatten)]
     pub disk: Disk,
     /// Its number, machine, and bay and serial number where known.
     pub name: Sentence,
-    /// The worst of its findings.
+    /// The severity of the worst finding about this disk.
     pub level: Level,
     /// The kernel's name of its block device.
     pub device: Option<String>,

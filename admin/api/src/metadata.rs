@@ -9,7 +9,8 @@ use crate::body::request_without_body;
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetVoters {
-    /// 3 or 5. Null: five from seven nodes on, else three.
+    /// The number of voting replicas, 3 or 5. Null selects five in a cluster of seven or more nodes, and three
+    /// otherwise.
     pub voters: Option<u32>,
 }
 
@@ -17,7 +18,7 @@ pub struct SetVoters {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VotersSetting {
-    /// As in the request.
+    /// The configured number of voting replicas; null if it follows from the number of nodes.
     pub voters: Option<u32>,
 }
 
@@ -47,14 +48,16 @@ pub struct MetadataBackup {
     pub place: String,
     /// It has its first snapshot.
     pub complete: bool,
-    /// How long ago it last held everything.
+    /// How long ago the backup was last fully up to date.
     pub behind_seconds: u64,
-    /// Deletions wait for it. If not, a recovery from it may lose old data too.
+    /// Whether the deletion of shards waits for this backup. If it does not, a recovery from this backup may lose old
+    /// data too.
     pub waited_for: bool,
 }
 
 request_without_body! {
-    /// Accepts the last recovery: shards are deleted again, and so are the old replicas.
+    /// Accepts the last recovery of the metadata. The deletion of shards resumes, and the replicas from before the
+    /// recovery are deleted.
     FinishRecovery
 }
 

@@ -23,9 +23,10 @@ pub struct MigrateBucket {
     pub secret_key: String,
     /// Certificates to trust; empty = those that the server's machine trusts.
     pub ca_pem: String,
-    /// The same number asks for progress; another one starts again.
+    /// A number that identifies the run. Repeating the request with the same number asks for progress, and another
+    /// number starts the copy again.
     pub run: u64,
-    /// Copy nothing now, but serve missing keys from there until a copy has succeeded.
+    /// Copy nothing now, but serve missing keys from the other store until a copy has succeeded.
     pub follow: bool,
     /// The old store's rules that remove objects. The result names those that apply to what was written here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -40,7 +41,7 @@ pub struct Expiry {
     pub rule: String,
     /// Keys that begin with this.
     pub prefix: String,
-    /// Their noncurrent versions; otherwise their current ones.
+    /// Whether the rule removes the noncurrent versions of those keys, instead of their current versions.
     pub noncurrent: bool,
 }
 
@@ -58,9 +59,9 @@ pub struct MigrationProgress {
     pub skipped_bytes: u64,
     /// Versions and delete markers copied.
     pub copied: u64,
-    /// Those that an earlier run has copied.
+    /// Versions and delete markers that an earlier run has copied.
     pub present: u64,
-    /// Those that a client has replaced or deleted here.
+    /// Versions and delete markers that a client has replaced or deleted in this cluster.
     pub superseded: u64,
     /// The number of errors.
     pub failed: u64,
@@ -77,17 +78,18 @@ pub struct MigrationProgress {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Comparison {
-    /// All of them.
+    /// All current objects of the old store.
     pub source: ObjectCount,
-    /// Those that are the current object here too.
+    /// Objects that are the current version in this cluster too.
     pub same: ObjectCount,
-    /// Those whose key a client has written or deleted here.
+    /// Objects whose key a client has written or deleted in this cluster.
     pub changed_here: ObjectCount,
-    /// Those that were copied only now: the old store was written to during the run.
+    /// Objects that were copied only during the comparison, because the old store was written to during the run.
     pub late: ObjectCount,
-    /// Those that are here below a newer version or delete marker, which was removed in the old store after its copy.
+    /// Objects that are hidden in this cluster by a newer version or delete marker, which was removed from the old
+    /// store after it had been copied.
     pub hidden_here: ObjectCount,
-    /// The others.
+    /// The remaining objects, which are missing in this cluster.
     pub missing: ObjectCount,
 }
 

@@ -33,7 +33,7 @@ pub struct RestorePreview {
     pub id: String,
     /// The name it would get.
     pub name: String,
-    /// Only for a bucket that would get a new name.
+    /// The policies that contain the old name. Present only for a bucket that would get a new name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policies: Option<RenamedPolicies>,
 }

@@ -12,7 +12,8 @@ request_without_body! {
     GetOverview
 }
 
-/// The three answers with their figures. Findings, work and the slowest disk are for the root user only.
+/// Says whether the cluster is safe, fast and full, with the figures behind each answer. Findings, work and the slowest
+/// disk are shown to the root user only.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Overview {
@@ -26,7 +27,7 @@ pub struct Overview {
     pub now_ms: u64,
     /// The metadata has not answered since then; figures are the last known.
     pub stale_since_ms: Option<u64>,
-    /// Something is stored.
+    /// Whether any data is stored in the cluster.
     pub used: bool,
     /// Why nothing can be written, if so.
     pub read_only: Option<Sentence>,
@@ -47,7 +48,7 @@ pub struct Overview {
     pub safety: Safety,
     /// The requests of the last minute, in the whole cluster.
     pub rates: Rates,
-    /// Of the disks that were read in the last minute.
+    /// The slowest of the disks that were read in the last minute.
     pub slowest_disk: Option<SlowestDisk>,
     /// The figures behind `full`.
     pub room: Capacity,
@@ -132,13 +133,13 @@ pub struct Work {
     pub until_ms: Option<u64>,
 }
 
-/// What may fail now, taking the smaller of data and metadata.
+/// How many failures the cluster survives now. Each figure is the smaller of those for data and for metadata.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Safety {
-    /// Arbitrary disks; directories on one file system are one disk.
+    /// How many arbitrary disks may fail. Directories on one file system count as one disk.
     pub survives_disks: u64,
-    /// Arbitrary machines.
+    /// How many arbitrary machines may fail.
     pub survives_machines: u64,
     /// File systems in use.
     pub disks: u64,

@@ -30,19 +30,19 @@ pub struct Remote {
     pub url: String,
     /// Requests go to `BUCKET.HOST`.
     pub virtual_hosted: bool,
-    /// For which requests are signed.
+    /// The region that requests to the remote are signed for.
     pub region: String,
-    /// By which they are signed.
+    /// The access key that requests to the remote are signed with.
     pub access_key: String,
     /// Bytes a second, both ways together; 0 = no limit.
     pub bandwidth: u64,
     /// The tenants whose buckets may replicate to it.
     pub accounts: Vec<String>,
-    /// It only serves restores.
+    /// Whether the remote is only read, for restores, and never written to.
     pub read_only: bool,
     /// Why it does not work; null if it does.
     pub problem: Option<String>,
-    /// Since when, Unix milliseconds.
+    /// Since when the remote has not worked, in Unix milliseconds.
     pub down_since_ms: Option<u64>,
 }
 
@@ -56,13 +56,13 @@ pub struct AddRemote {
     pub url: String,
     /// Send requests to `BUCKET.HOST`.
     pub virtual_hosted: bool,
-    /// It must have a key and its secret.
+    /// The remote's settings, which must include an access key and its secret.
     pub settings: RemoteSettings,
     /// Write nothing there. It may belong to another cluster.
     pub read_only: bool,
-    /// Also if another cluster writes to it.
+    /// Add the remote even if another cluster writes to it.
     pub take_over: bool,
-    /// Only read.
+    /// Only read from the remote, and change nothing.
     pub dry_run: bool,
 }
 
@@ -80,7 +80,8 @@ pub struct RemoteSettings {
     pub ca_pem: Option<String>,
     /// Bytes a second; by default 0, which is no limit.
     pub bandwidth: Option<u64>,
-    /// The tenants whose buckets may replicate to it; it replaces all. The root account always may.
+    /// The tenants whose buckets may replicate to the remote. The list replaces the earlier one. The root account may
+    /// always replicate.
     pub accounts: Option<Vec<String>>,
 }
 

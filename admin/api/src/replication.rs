@@ -32,9 +32,9 @@ pub struct BucketReplication {
     pub state: ReplicationState,
     /// The age of the changes that it is sending.
     pub lag_ms: u64,
-    /// Of the versions that it has looked at in this round.
+    /// The bytes of the object versions that the replication has examined in its current round.
     pub done_bytes: u64,
-    /// Null unless it goes through the whole bucket.
+    /// The bytes to examine in the current round; null unless the round scans the whole bucket.
     pub total_bytes: Option<u64>,
     /// Versions that were refused. They are tried again each hour.
     pub failed_count: u64,
@@ -54,7 +54,7 @@ pub enum ReplicationState {
     InTrash,
     /// It waits until this site is the primary.
     Standby,
-    /// Something that a newer server knows.
+    /// A state that was added in a newer server version.
     #[default]
     #[serde(other)]
     Other,
@@ -92,6 +92,6 @@ pub struct FailedVersion {
     pub key: String,
     /// Its id in the source.
     pub version_id: String,
-    /// In English.
+    /// Why the version was refused, in English.
     pub why: String,
 }

@@ -42,7 +42,7 @@ pub struct BucketSummary {
     pub public: bool,
     /// Users with a key who may read it, except root; empty if it is public. Only its owner and root are told.
     pub readers: Vec<String>,
-    /// The same for writing.
+    /// Users with a key who may write to the bucket. They are reported by the same rules as `readers`.
     pub writers: Vec<String>,
     /// The store from which it reads the keys that it lacks, during a migration. Only its owner and root are told.
     pub follows: Option<String>,

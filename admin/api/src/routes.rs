@@ -37,7 +37,8 @@ pub enum Access {
     Public,
     /// A signature with the own key of any account, not with one from IAM or STS.
     AnyKey,
-    /// A signature with any key whose policies allow one of these actions. It is the first, unless the handler says otherwise.
+    /// A signature with any key whose policies allow one of these actions. The first action is the one that is checked,
+    /// unless the handler chooses another.
     Policy(&'static [&'static str]),
     /// A signature with a key of the root user.
     Root,

@@ -27,7 +27,7 @@ pub struct SiteStatus {
     pub name: String,
     /// The other site; null unless they are paired.
     pub peer: Option<String>,
-    /// Who is the standby, and how far behind.
+    /// Sentences that say which site is the standby and how far behind it is.
     pub summary: Vec<Sentence>,
     /// The longest lag of a dataset; null while a first copy is not complete.
     pub lag_ms: Option<u64>,
@@ -49,7 +49,7 @@ pub struct SiteSettings {
     pub every_ms: u64,
     /// For how long a standby keeps what the primary has replaced or deleted.
     pub history_ms: u64,
-    /// A longer lag is a finding.
+    /// A lag that is longer than this is reported as a finding.
     pub max_lag_ms: u64,
     /// Bytes a second that this site pulls; 0 = no limit.
     pub bandwidth: u64,
@@ -95,7 +95,7 @@ pub struct Dataset {
     pub kind: Option<DatasetKind>,
     /// The group of a volume.
     pub group: Option<String>,
-    /// What this site is for it.
+    /// The role that this site has for the dataset.
     pub role: DatasetRole,
     /// It is on its way to another role, and takes no writes.
     pub changing: bool,
@@ -103,17 +103,17 @@ pub struct Dataset {
     pub epoch: u64,
     /// The primary has deleted it, and its history remains here.
     pub deleted: bool,
-    /// The standby has everything that is older; null until the first copy is complete.
+    /// The standby has all writes that are older than this. Null until the first copy is complete.
     pub lag_ms: Option<u64>,
     /// Why it does not advance.
     pub problem: Option<String>,
     /// The standby has another bucket or volume of this name.
     pub name_taken: bool,
-    /// Present while all of it is being copied.
+    /// The progress of the first full copy, present while that is running.
     pub first_copy: Option<FirstCopy>,
     /// The last comparison with the primary.
     pub verification: Verification,
-    /// Oldest first.
+    /// The sets of diverged writes that were set aside, oldest first.
     pub diverged: Vec<DivergedState>,
 }
 
@@ -129,7 +129,7 @@ pub enum DatasetKind {
     Tree,
     /// All users, policies, access keys and KMS keys.
     Accounts,
-    /// Something that a newer server knows.
+    /// A kind of dataset that was added in a newer server version.
     #[default]
     #[serde(other)]
     Other,
@@ -137,7 +137,7 @@ pub enum DatasetKind {
 
 display_as_serialized!(DatasetKind);
 
-/// What a site is for one dataset.
+/// The role that a site has for one dataset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DatasetRole {
@@ -149,7 +149,7 @@ pub enum DatasetRole {
     Demoted,
     /// It was the primary until the other site took over. A rejoin makes it the standby.
     Fenced,
-    /// Something that a newer server knows.
+    /// A role that was added in a newer server version.
     #[default]
     #[serde(other)]
     Other,
@@ -173,7 +173,7 @@ pub struct FirstCopy {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Verification {
-    /// One is due or going on, or its repair is.
+    /// Whether a comparison, or the repair of the differences that it found, is due or running.
     pub running: bool,
     /// When the last one ended; null if none has.
     pub ended_ms: Option<u64>,
@@ -226,7 +226,7 @@ pub struct PairSite {
     pub token: String,
     /// What this site is called; by default its last name, or its address.
     pub name: Option<String>,
-    /// Both sites begin with these.
+    /// The settings that both sites begin with.
     #[serde(default)]
     pub settings: SettingsChange,
     /// Check, and change nothing.
@@ -253,7 +253,7 @@ pub struct ConfigureSite {
     pub dry_run: bool,
 }
 
-/// Ends the link, without a word to the other site. Datasets keep their roles and their history.
+/// Ends the link between the sites without informing the other site. Datasets keep their roles and their history.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UnpairSite {
@@ -301,7 +301,7 @@ pub struct FailOver {
     pub datasets: Vec<String>,
     /// Go back to this time, in Unix milliseconds.
     pub at_ms: Option<u64>,
-    /// Also if the primary answers.
+    /// Fail over even if the primary responds.
     #[serde(default)]
     pub force: bool,
     /// Check, and change nothing.
@@ -352,7 +352,7 @@ pub struct StopDrill {
 pub struct DatasetOutcomes {
     /// Version of this document: 1.
     pub schema: u32,
-    /// One for each that was meant.
+    /// One entry for each dataset that the request selected.
     pub datasets: Vec<DatasetOutcome>,
 }
 
@@ -393,9 +393,9 @@ pub struct ListDiverged {
 pub struct DivergedPage {
     /// The diverged state.
     pub number: u32,
-    /// Of a bucket, a tree or the accounts.
+    /// The diverged changes, if the dataset is a bucket, a tree or the accounts.
     pub changes: Vec<BucketChange>,
-    /// Of a volume.
+    /// The diverged byte ranges, if the dataset is a volume.
     pub ranges: Vec<DivergedRange>,
     /// The cursor of the next page; null on the last.
     pub next: Option<String>,
@@ -423,7 +423,7 @@ pub struct DiscardDiverged {
     pub id: Option<String>,
     /// Which of its diverged states; by default the newest.
     pub number: Option<u32>,
-    /// Also if versions in it have a legal hold or an event hold.
+    /// Delete the writes even if object versions among them have a legal hold or an event hold.
     #[serde(default)]
     pub release_holds: bool,
     /// Check, and change nothing.

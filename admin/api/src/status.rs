@@ -50,7 +50,7 @@ pub struct Status {
     pub survives: Option<FaultTolerance>,
     /// Failure domains in use. Older servers omit it.
     pub spread: Option<FailureDomains>,
-    /// Something is stored, if only in the trash.
+    /// Whether any data is stored, even if only in the trash.
     pub used: bool,
     /// Referenced bytes in chunks, without redundancy.
     pub live_bytes: u64,

@@ -30,7 +30,7 @@ pub struct Tree {
     pub bucket: String,
     /// Its number in calls to the metaservers.
     pub number: u64,
-    /// Replicas of the metadata, which decide whether small files are stored in it.
+    /// The number of metadata replicas, which decides whether small files are stored in the metadata.
     pub metadata_copies: usize,
 }
 
@@ -45,9 +45,9 @@ pub struct IssueMountCredentials {
 /// The secrets and addresses with which a host mounts trees, or backs the metadata up.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct MountCredentials {
-    /// Their certificate has the role `mount` or `backup`.
+    /// The host's credentials, whose certificate has the role `mount` or `backup`.
     pub credentials: HostCredentials,
-    /// Of a standalone server: the loopback address to which all calls go, until it restarts.
+    /// Only for a standalone server: the loopback address to which all calls go. It is valid until the server restarts.
     pub standalone: Option<String>,
 }
 
@@ -144,7 +144,7 @@ pub struct TreeSnapshot {
     pub name: String,
     /// Creation time, Unix milliseconds.
     pub created_ms: u64,
-    /// The schedule took it.
+    /// Whether the snapshot was taken automatically by the schedule.
     pub automatic: bool,
 }
 

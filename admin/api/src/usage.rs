@@ -26,7 +26,7 @@ pub struct UsageReport {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Totals {
-    /// Of all versions and of unfinished uploads, before redundancy.
+    /// The bytes of all object versions and of unfinished uploads, not counting redundancy.
     pub bytes: u64,
     /// Current versions; files in a tree bucket.
     pub objects: u64,
@@ -70,7 +70,7 @@ pub struct AccountUsage {
     pub tree_bytes: u64,
     /// The sizes of its volumes.
     pub volume_bytes: u64,
-    /// What only their snapshots hold. Those of the root account's volumes are not measured.
+    /// The bytes that only snapshots hold. Snapshots of the root account's volumes are not measured.
     pub snapshot_bytes: u64,
     /// What `quota_bytes` is compared with: the sum of all these for a tenant, `bytes` for the root account.
     pub quota_used_bytes: Option<u64>,

@@ -11,7 +11,7 @@ use crate::outcome::Disposition;
 
 /// The error code with which [`FindVolume`] says that there is no such volume.
 pub const NO_SUCH_VOLUME: &str = "NoSuchVolume";
-/// The error code for a snapshot that was to be unique.
+/// The error code for a snapshot whose name was requested to be unique, but is already in use.
 pub const SNAPSHOT_NAME_TAKEN: &str = "SnapshotNameTaken";
 
 request_without_body! {
@@ -52,7 +52,7 @@ pub struct Volume {
     pub cloned_from: Option<String>,
     /// Bytes that a clone still reads from that snapshot.
     pub borrowed: u64,
-    /// Those bytes are being copied.
+    /// Whether the clone is being flattened, which copies the bytes that it still reads from its base snapshot.
     pub flattening: bool,
     /// Its cipher.
     pub encryption: Option<String>,
@@ -67,7 +67,8 @@ pub struct Volume {
     /// When the newest was taken, Unix milliseconds. Only in the list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_snapshot_ms: Option<u64>,
-    /// Only if a provisioner, such as the CSI driver, has made it.
+    /// What the provisioner stores with the volume. Present only if a provisioner, such as the CSI driver, has created
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provisioning: Option<Provisioning>,
 }
@@ -82,7 +83,7 @@ pub struct Provisioning {
     pub format: Format,
 }
 
-/// How far a provisioned volume is from its first use.
+/// Whether a provisioned volume is still unused, is being formatted, or may hold data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
@@ -95,13 +96,14 @@ pub enum Format {
     Done,
 }
 
-/// Notes that a host begins to format a new volume, which is refused unless that is empty; or that it is about to use it.
+/// Records that a host begins to format a new volume, or that a host is about to use it. Beginning to format is refused
+/// unless the volume is empty.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoteFormat {
     /// The volume's name or id.
     pub name: String,
-    /// From now on it may hold data.
+    /// Whether the host is about to use the volume, which may hold data from then on.
     #[serde(default)]
     pub done: bool,
 }
@@ -112,9 +114,11 @@ pub struct NoteFormat {
 pub struct FindVolume {
     /// Its name, or its id, which also finds it in the trash.
     pub name: String,
-    /// The request is refused unless this is the cluster's id. Then `NoSuchVolume` cannot come from a wrong address.
+    /// The request is refused unless this is the cluster's id. This ensures that `NoSuchVolume` is not the result of
+    /// asking the wrong cluster.
     pub cluster: Option<String>,
-    /// The request is refused unless the caller can see this account's volumes. Then `NoSuchVolume` cannot come from a wrong key.
+    /// The request is refused unless the caller can see this account's volumes. This ensures that `NoSuchVolume` is not
+    /// the result of using the wrong key.
     pub account: Option<String>,
 }
 

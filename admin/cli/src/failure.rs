@@ -68,7 +68,7 @@ impl Failure {
         Failure::new(UNREACHABLE, message)
     }
 
-    /// Some was done and some was not.
+    /// The failure of a command that did only a part of its work.
     pub fn partial(message: impl Into<String>) -> Failure {
         Failure::new(PARTIAL, message)
     }

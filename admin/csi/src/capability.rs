@@ -14,7 +14,7 @@ pub struct Usage {
 
 #[derive(Clone)]
 pub struct Mount {
-    /// `None`: the one that is there, or else ext4.
+    /// The requested file system. `None` means the one that is already on the volume, or ext4 for an empty volume.
     pub file_system: Option<FileSystem>,
     pub flags: Vec<String>,
 }
@@ -51,7 +51,7 @@ impl Usage {
         Ok(Usage { mount, is_read_only, is_for_one_node })
     }
 
-    /// Returns the smallest size of a volume that has all of them.
+    /// Validates all capabilities, and returns the smallest volume size that their file systems need.
     pub fn check_all(capabilities: &[VolumeCapability]) -> Result<u64, Status> {
         Usage::of(capabilities.first())?;
         capabilities.iter().try_fold(0, |size: u64, capability| {

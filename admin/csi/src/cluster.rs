@@ -20,8 +20,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// # Errors
-    /// The credentials cannot be read. The cluster need not answer yet.
+    /// Creates the client. Fails if the credentials cannot be read. The cluster does not have to be reachable yet.
     pub fn new(platform: &Platform, access: Access) -> Result<Cluster, Failure> {
         Admin::new(platform, &access).map(|_| Cluster { platform: platform.clone(), access })
     }
@@ -35,7 +34,7 @@ impl Cluster {
         Ok(self.admin()?.call(request).await?.body)
     }
 
-    /// Of a volume or snapshot.
+    /// Deletes a volume or a snapshot.
     pub async fn delete(&self, request: DeleteVolume) -> Result<(), Status> {
         Ok(self.admin()?.apply(&request).await.map(drop)?)
     }
@@ -44,7 +43,7 @@ impl Cluster {
         self.look_up(&FindVolume { name: name.to_owned(), ..FindVolume::default() }).await
     }
 
-    /// Also in the trash. `None` proves that it is gone.
+    /// Looks a volume up, also in the trash. `None` proves that the volume does not exist.
     pub async fn find(&self, id: &VolumeId) -> Result<Option<FoundVolume>, Status> {
         self.look_up(&id.request()).await
     }

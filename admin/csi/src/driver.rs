@@ -85,7 +85,8 @@ impl Driver {
                 all.capabilities.push(Capability { service: None, volume_expansion });
                 Ok(frame(all))
             }
-            // A restart would not help while the cluster is away.
+            // The probe always reports ready, because restarting the driver would not help while the cluster is
+            // unreachable.
             Call::Probe(_) => Ok(frame(ProbeResponse { ready: Some(Number { value: true.into() }) })),
             Call::ControllerGetCapabilities(_) => Ok(frame(capabilities(CONTROLLER))),
             Call::CreateVolume(request) => volumes::create(cluster, request).await.map(frame),
@@ -113,7 +114,8 @@ fn capabilities(values: &[i32]) -> Capabilities {
     Capabilities { capabilities: values.iter().map(capability).collect() }
 }
 
-/// What no second call may work on beside this one. A node knows a volume by its serial number.
+/// Returns the volume or snapshot that a call works on, which no other call may work on at the same time. Calls to a
+/// node identify a volume by its serial number.
 fn subject_of(call: &Call) -> Option<String> {
     let on_node = |id: &str| VolumeId::parse(id).map(|id| id.serial());
     match call {

@@ -23,13 +23,15 @@ pub enum FileSystem {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Content {
     FileSystem(FileSystem),
-    /// Zeroes, or what an interrupted `mkfs` leaves. That of ext4 writes this block last, and that of XFS marks it.
+    /// The block holds zeroes, or what an interrupted `mkfs` leaves behind: `mkfs.ext4` writes this block last, and
+    /// `mkfs.xfs` marks it as in progress.
     NoSignature,
     Other,
 }
 
 impl Content {
-    /// Reads it from the device, past the cache. `blkid` alone would answer the same for a device that is unreadable as for an empty one.
+    /// Reads the first block from the device, bypassing the cache. `blkid` alone would give the same answer for an
+    /// unreadable device as for an empty one.
     pub fn read(device: &Path) -> Result<Content, Status> {
         let mut block = Buffer::zeroed(FIRST_BLOCK_LEN);
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(device);
@@ -68,7 +70,7 @@ impl FileSystem {
         }
     }
 
-    /// `mkfs.xfs` refuses less.
+    /// The smallest volume size for this file system; `mkfs.xfs` refuses smaller devices.
     pub fn size_min(self) -> u64 {
         if self == FileSystem::Xfs { 300 << 20 } else { 0 }
     }
@@ -86,7 +88,7 @@ impl FileSystem {
         run("mount", &["-t", self.name(), "-o", &flags.join(",")], &[device, place])
     }
 
-    /// Makes a mounted one fill its device, if it does not.
+    /// Grows a mounted file system to the size of its device, if it is smaller.
     pub fn grow(self, device: &Path, place: &Path) -> Result<(), Status> {
         match self {
             FileSystem::Ext4 => run("resize2fs", &[], &[device]),
@@ -95,7 +97,7 @@ impl FileSystem {
     }
 }
 
-/// Whether `blkid` finds one of the many that lie behind the first block.
+/// Whether `blkid` finds a signature on the device. Many formats keep theirs beyond the first block.
 fn has_signature(device: &Path) -> Result<bool, Status> {
     const NOTHING_FOUND: i32 = 2;
     let output = Command::new("blkid").arg("-p").arg(device).stdin(Stdio::null()).output();

@@ -20,7 +20,7 @@ use types::volume::{VolumeName, parse_id};
 
 use crate::protocol::status::{Code, Status};
 
-/// The interface's limit.
+/// The longest node id that the Container Storage Interface allows.
 const NODE_ID_LEN_MAX: usize = 256;
 const HOST_NQN_PREFIX: &str = "nqn.2026-12.bixi:csi:";
 const HASHED_PREFIX: &str = "csi-";
@@ -60,7 +60,7 @@ impl VolumeId {
         FindVolume { name: self.in_cluster(), cluster, account: Some(self.account.clone()) }
     }
 
-    /// For a call that needs the volume to exist.
+    /// Parses a volume id for a call that needs the volume to exist.
     pub fn required(text: &str) -> Result<VolumeId, Status> {
         VolumeId::parse(required("volume_id", text)?).ok_or_else(|| no_volume(text))
     }
@@ -71,7 +71,7 @@ impl VolumeId {
         VolumeId::parse(&text).ok_or_else(|| Code::Internal.because("the server has not sent the volume's id"))
     }
 
-    /// As the admin API takes it.
+    /// Returns the volume's id in the form that the admin API takes.
     pub fn in_cluster(&self) -> String {
         admin_server::handlers::trash::id(self.number)
     }
@@ -106,7 +106,7 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// It carries the node's addresses, because the controller has no other way to learn them.
+/// The id of a node. It includes the node's addresses, because the controller has no other way to learn them.
 pub struct NodeId {
     pub name: String,
     pub addresses: Vec<Network>,

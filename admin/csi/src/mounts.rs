@@ -32,7 +32,7 @@ impl Mounted {
     }
 }
 
-/// A path of a request, as the mount table has it.
+/// Converts a path from a request to the form in which the mount table lists it.
 pub fn place(field: &str, text: &str) -> Result<PathBuf, Status> {
     let path = Path::new(required(field, text)?);
     let (Some(parent), Some(name), true) =
@@ -47,7 +47,8 @@ pub fn at(place: &Path) -> Result<Option<Mounted>, Status> {
     let table = std::fs::read("/proc/self/mountinfo").map_err(failed("read the mounts for", place))?;
     let escape = |byte: &u8| if b" \t\n\\".contains(byte) { format!("\\{byte:03o}").into_bytes() } else { vec![*byte] };
     let wanted = Vec::from_iter(place.as_os_str().as_bytes().iter().flat_map(escape));
-    // The last line is the mount on top. One whose source was deleted has a suffix on its root, not on its place.
+    // The last matching line is the topmost mount. If the source of a mount was deleted, the kernel adds a suffix to
+    // its root field, but not to its mount point.
     let line =
         table.rsplit(|byte| *byte == b'\n').find(|line| line.split(|byte| *byte == b' ').nth(4) == Some(&wanted));
     let Some(line) = line.map(String::from_utf8_lossy) else { return Ok(None) };
@@ -107,7 +108,7 @@ pub fn bind_read_only(source: &Path, place: &Path) -> Result<(), Status> {
     bind().map(drop).map_err(failed("mount read-only, which needs Linux 5.12,", place))
 }
 
-/// It succeeds if nothing is mounted there.
+/// Unmounts the path. Succeeds also if nothing is mounted there.
 pub fn unmount(place: &Path) -> Result<(), Status> {
     let path = text_of(place);
     while at(place)?.is_some() {

@@ -27,7 +27,7 @@ pub fn publish(request: NodePublish) -> Result<(), Status> {
     let not_staged = || Code::FailedPrecondition.because(format!("volume {id} is not staged"));
     let (source, device, is_staged_read_only) = if usage.mount.is_some() {
         let staged = mounts::place("staging_target_path", &request.staging_target_path).map_err(|_| not_staged())?;
-        // Otherwise the pod would write to this machine's own disk.
+        // The volume must be mounted at the staging path, or the pod would write to this machine's own disk.
         let (mounted, device, _) = volume_at(id, &staged).map_err(|_| not_staged())?;
         (staged, device, mounted.is_read_only)
     } else {

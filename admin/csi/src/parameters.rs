@@ -10,7 +10,8 @@ use types::volume::SIZE_MAX;
 use crate::protocol::messages::CapacityRange;
 use crate::protocol::status::{Code, Status};
 
-/// The key of `chap` in a volume's context too, which is all that ControllerPublish gets of the class.
+/// The name of the `chap` parameter. It is also a key in the volume's context, which is all that ControllerPublish
+/// learns about the StorageClass.
 pub const CHAP: &str = "chap";
 /// Kubernetes adds such parameters by itself.
 const RESERVED_PREFIX: &str = "csi.storage.k8s.io/";
@@ -19,10 +20,10 @@ const SIZE_STEP: u64 = 4096;
 
 #[derive(Default)]
 pub struct Parameters {
-    /// These two are empty for the default.
+    /// `redundancy` and `cipher` are empty if the default applies.
     pub redundancy: String,
     pub cipher: String,
-    /// These two are 0 for no limit.
+    /// `iops` and `bytes_per_second` are 0 if there is no limit.
     pub iops: u64,
     pub bytes_per_second: u64,
     pub requires_chap: bool,
@@ -46,7 +47,8 @@ impl Parameters {
         Ok(all)
     }
 
-    /// The same text for requests that mean the same. It is stored, so it must never change.
+    /// Returns a summary that is identical for equivalent requests. It is stored with the volume, so its format must
+    /// never change.
     pub fn summary(&self, source: &str) -> String {
         let Parameters { redundancy, cipher, iops, bytes_per_second, requires_chap } = self;
         format!(
@@ -55,7 +57,7 @@ impl Parameters {
     }
 }
 
-/// Those that are meant for the driver.
+/// Returns the parameters that are meant for the driver, without those that Kubernetes adds.
 pub fn own(given: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
     given.iter().filter(|(name, _)| !name.starts_with(RESERVED_PREFIX))
 }

@@ -1,5 +1,5 @@
-//! Keeps a node's volumes connected to the cluster as that is now, whose nodes come, go and move. It also ends the paths of
-//! deleted exports: the kernel would retry them for ever, and their pods could never end.
+//! Keeps a node's volumes connected while the nodes of the cluster are added, removed or change their address. It also
+//! disconnects the paths of deleted exports: the kernel would retry them forever, and their pods could never terminate.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use super::under_way::UnderWay;
 use crate::protocol::status::Status;
 
 const PERIOD: Duration = Duration::from_secs(15);
-/// A cluster may have fewer nodes than a volume should have paths, so more are looked for only in each round of this number.
+/// A volume with too few paths is checked for more only once in this many rounds, because the cluster may simply have
+/// fewer nodes than the wanted number of paths.
 const ROUNDS_FOR_MORE: u64 = 40;
 
 pub struct PathRepair {
@@ -39,7 +40,8 @@ impl PathRepair {
         let Some(id) = subsystem.controllers.iter().find_map(|path| VolumeId::of_host_nqn(&path.host_nqn)) else {
             return Ok(());
         };
-        // No call that is under way is waited for, since it may hang on just this.
+        // This does not wait for a running call on the volume, since that call may be blocked by exactly these fenced
+        // paths.
         drop_fenced(&self.cluster, &id).await?;
         if sysfs::of_export(&subsystem.export).is_none() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Gives a node a volume by making an export for it, and takes it away by deleting that. This fences a node that is dead or cut off.
+//! Publishes a volume to a node by creating an export for that node, and unpublishes it by deleting the export. The
+//! deletion fences a node that is dead or cut off.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use super::parameters::CHAP;
 use crate::protocol::messages::{ControllerPublish, ControllerUnpublish, Published};
 use crate::protocol::status::{Code, Status};
 
-/// The key of the export's public id in the context. The orchestrator shows that to many, so it holds no secret.
+/// The key under which the publish context holds the export's public id. The orchestrator shows the context to many
+/// users, so it holds no secret.
 pub const EXPORT: &str = "export";
 
 pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Network]) -> Result<Published, Status> {
@@ -34,7 +36,7 @@ pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Net
     };
     let own = |found: &FoundVolume| node_exports(found).into_iter().find(|export| is_of(export, &node.name));
     let export = match own(&found) {
-        // One for the node's former addresses stays only while it is in use.
+        // An export that was made for the node's former addresses is kept only while it has connections.
         Some(export) if !export.closing && (export.holder == wanted.holder || !export.connections.is_empty()) => export,
         former => {
             if let Some(export) = former {
@@ -42,7 +44,7 @@ pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Net
             }
             match cluster.call(&wanted).await {
                 Ok(made) => made.export,
-                // The request of a driver that was killed may have come first.
+                // An earlier request, from a driver that was killed, may have created the export already.
                 Err(status) => own(&cluster.existing(id).await?).filter(|export| !export.closing).ok_or(status)?,
             }
         }
@@ -55,7 +57,7 @@ pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Net
     Ok(Published { publish_context: BTreeMap::from([(EXPORT.to_owned(), export.id)]) })
 }
 
-/// Returns when the node can write no more.
+/// Deletes the node's exports of the volume, and returns once the node cannot write to it any more.
 pub async fn unpublish(cluster: &Cluster, request: ControllerUnpublish) -> Result<(), Status> {
     let Some(id) = &VolumeId::parse(required("volume_id", &request.volume_id)?) else { return Ok(()) };
     let name = request.node_id.rsplit_once('@').map_or(request.node_id.as_str(), |(name, _)| name);
@@ -67,7 +69,7 @@ pub async fn unpublish(cluster: &Cluster, request: ControllerUnpublish) -> Resul
     Ok(())
 }
 
-/// A node stays the same when its addresses change.
+/// Whether an export belongs to the node. Only names are compared, because a node's addresses may change.
 fn is_of(export: &Export, node_name: &str) -> bool {
     export.holder.as_deref().and_then(NodeId::parse).is_some_and(|node| node.name == node_name)
 }
@@ -79,7 +81,7 @@ async fn delete(cluster: &Cluster, volume: &VolumeId, export: &str) -> Result<()
     }
 }
 
-/// Also if it is closing.
+/// Whether the volume has this export, even one that is closing.
 pub async fn has_export(cluster: &Cluster, volume: &VolumeId, export: &str) -> Result<bool, Status> {
     Ok(cluster.find(volume).await?.is_some_and(|found| found.held_exports.iter().any(|held| held.id == export)))
 }

@@ -25,7 +25,7 @@ pub async fn create(cluster: &Cluster, request: CreateSnapshot) -> Result<Create
         None => {
             match cluster.call(&TakeSnapshot { name: source.volume.name, snapshot: name.clone(), unique: true }).await {
                 Ok(snapshot) => snapshot,
-                // The request of a driver that was killed may have come first.
+                // An earlier request, from a driver that was killed, may have taken the snapshot already.
                 Err(status) => cluster.find(volume).await?.and_then(named).ok_or(status)?,
             }
         }
@@ -50,7 +50,7 @@ pub async fn delete(cluster: &Cluster, id: &str) -> Result<(), Status> {
     }
 }
 
-/// It succeeds if there is none.
+/// Deletes the snapshot with this name. Succeeds also if there is no such snapshot.
 pub async fn delete_named(cluster: &Cluster, volume: &VolumeId, name: &str) -> Result<(), Status> {
     let request = DeleteVolume { name: format!("{}@{name}", volume.in_cluster()), ..DeleteVolume::default() };
     let is_there = async || {

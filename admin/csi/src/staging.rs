@@ -128,7 +128,7 @@ impl Connected<'_> {
 pub async fn unstage(cluster: &Cluster, request: VolumeAtPath) -> Result<(), Status> {
     let place = mounts::place("staging_target_path", &request.path)?;
     let Some(id) = &VolumeId::parse(required("volume_id", &request.volume_id)?) else { return Ok(()) };
-    // An unmount would wait for ever to write to those.
+    // An unmount would wait forever to write to a fenced export, so such exports are disconnected first.
     if sysfs::of_serial(&id.serial()).iter().any(|subsystem| !subsystem.is_served()) {
         drop_fenced(cluster, id).await?;
     }
@@ -144,7 +144,7 @@ pub async fn unstage(cluster: &Cluster, request: VolumeAtPath) -> Result<(), Sta
     cluster.on_own_thread(disconnect).await
 }
 
-/// Disconnects the volume's exports that are deleted. What waits for them gets I/O errors.
+/// Disconnects the volume's exports that have been deleted. Requests that are waiting on them fail with I/O errors.
 pub async fn drop_fenced(cluster: &Cluster, id: &VolumeId) -> Result<(), Status> {
     for subsystem in sysfs::of_serial(&id.serial()) {
         if !has_export(cluster, id, &subsystem.export).await? {

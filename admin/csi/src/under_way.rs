@@ -8,7 +8,7 @@ use std::rc::Rc;
 #[derive(Clone, Default)]
 pub struct UnderWay(Rc<RefCell<BTreeSet<String>>>);
 
-/// Keeps other work away until it is dropped.
+/// A guard that blocks other work on the same volume or snapshot until it is dropped.
 pub struct Work(UnderWay, String);
 
 impl UnderWay {

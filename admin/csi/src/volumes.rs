@@ -31,7 +31,7 @@ enum Source {
 struct Order {
     name: String,
     capacity: Capacity,
-    /// What its file system needs.
+    /// The smallest size that the volume's file system needs.
     size_min: u64,
     parameters: Parameters,
     source: Source,
@@ -88,7 +88,8 @@ impl Order {
                 let snapshot = interim_snapshot(&self.name);
                 self.require_cipher_of(&source)?;
                 self.capacity.size(source.volume.size)?;
-                // One that an earlier attempt has left may be long out of date.
+                // An interim snapshot that an earlier attempt has left behind may be long out of date, so it is deleted
+                // first.
                 self.drop_interim_snapshot(cluster).await?;
                 let snapshot =
                     cluster.call(&TakeSnapshot { name: source.volume.name, snapshot, unique: false }).await?;
@@ -129,7 +130,8 @@ pub async fn create(cluster: &Cluster, request: CreateVolume) -> Result<CreatedV
     let order = Order::of(&request)?;
     let made = if cluster.named(&order.name).await?.is_none() { order.make(cluster).await } else { Ok(()) };
     order.drop_interim_snapshot(cluster).await?;
-    // After a failure it may be there all the same: the request of a driver that was killed may have come first.
+    // The volume may exist even after a failure: an earlier request, from a driver that was killed, may have created
+    // it.
     let Some(found) = cluster.named(&order.name).await? else {
         return made.and(Err(Code::Aborted.because("the volume was deleted meanwhile")));
     };
@@ -152,7 +154,7 @@ pub async fn create(cluster: &Cluster, request: CreateVolume) -> Result<CreatedV
     Ok(CreatedVolume { volume: Some(volume) })
 }
 
-/// It goes to the trash, and stays there while it has snapshots.
+/// Moves the volume to the trash, where it stays for as long as it has snapshots.
 pub async fn delete(cluster: &Cluster, id: &str) -> Result<(), Status> {
     let Some(id) = &VolumeId::parse(required("volume_id", id)?) else { return Ok(()) };
     let clock = cluster.platform.clock();
@@ -180,7 +182,8 @@ pub async fn expand(cluster: &Cluster, request: ControllerExpand) -> Result<Expa
     if capacity.required > volume.size {
         volume = cluster.call(&ResizeVolume { name: volume.name, size: capacity.size(0)?, discard: false }).await?;
     }
-    // For a raw block device too: the node's call returns when its kernel has the new size.
+    // Node expansion is required for a raw block device too, because the node's call waits until its kernel sees the
+    // new size.
     Ok(Expanded { capacity_bytes: volume.size as i64, node_expansion_required: true })
 }
 

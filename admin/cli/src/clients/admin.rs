@@ -21,7 +21,8 @@ use crate::failure::Failure;
 use crate::flags::Access;
 use crate::input::credentials;
 
-/// Each request waits 20 s for the count, so this is ten minutes.
+/// How often a request is sent while the leader is still counting chunks. Each request waits 20 s, so this is ten
+/// minutes.
 const COUNT_REQUESTS_MAX: usize = 30;
 
 pub struct Admin {
@@ -29,12 +30,12 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// For the server that `access` names.
+    /// Creates a client for the server that `access` names.
     pub fn new(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
         Admin::with_credentials(platform, access, credentials::read(&access.credentials)?)
     }
 
-    /// The same with a key that is in no file.
+    /// Creates a client that uses the given credentials instead of reading them from a file.
     pub fn with_credentials(platform: &Platform, access: &Access, credentials: Credentials) -> Result<Admin, Failure> {
         let endpoint = super::s3_endpoint::of_admin(access)?;
         Ok(Admin { client: Client::new(platform, endpoint, credentials, REGION, Duration::from_secs(access.timeout)) })
@@ -73,8 +74,8 @@ impl Admin {
         }
     }
 
-    /// Sends a request and returns the body of the response. One about full disks is repeated while the leader counts their
-    /// chunks; it has changed nothing until then.
+    /// Sends a request and returns the body of the response. A request about full disks is repeated for as long as the
+    /// leader is still counting their chunks, which is safe because it changes nothing until then.
     pub async fn call_for_bytes<R: Request>(&self, request: &R) -> Result<Bytes, Failure> {
         let (parameters, body) = request.encode();
         let path = format!("{}{parameters}", R::ROUTE.prefix());

@@ -17,7 +17,7 @@ pub struct Iam {
 }
 
 impl Iam {
-    /// For `account`, or for the account of the credentials.
+    /// Creates an IAM client for `account`, or by default for the account of the credentials.
     pub async fn find(platform: &Platform, access: &Access, account: Option<String>) -> Result<Iam, Failure> {
         Ok(Iam { s3: S3::find(platform, access).await?, account })
     }
@@ -59,7 +59,7 @@ impl Iam {
         Err(Failure::not_found(format!("there is no policy {name}; `bixi policy list` shows them")))
     }
 
-    /// The document in force of a policy from a listing.
+    /// Fetches the policy document that is in force for a policy taken from a listing.
     pub async fn document(&self, policy: &Element) -> Result<String, Failure> {
         let wanted = [("PolicyArn", field(policy, "Arn")), ("VersionId", field(policy, "DefaultVersionId"))];
         let version = self.call("GetPolicyVersion", &wanted).await?.children.pop().unwrap_or_default();

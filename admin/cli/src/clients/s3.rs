@@ -25,7 +25,7 @@ const DOCUMENT: Limits = Limits { bytes: 64 << 20, elements: 1 << 20 };
 
 pub struct S3 {
     pub client: Client,
-    /// What to do if nothing answers at the endpoint. Empty once something has.
+    /// The advice to print if nothing responds at the endpoint. It is cleared after the first response.
     advice: Cell<&'static str>,
 }
 
@@ -128,7 +128,7 @@ impl S3 {
         if is_iam {
             return Failure::refused("IAM", status, &code, &message);
         }
-        // A HEAD is answered without a document.
+        // The response to a HEAD request has no error document, so code and message are derived from the status.
         let (code, message) = match status {
             _ if !code.is_empty() => (code, message),
             404 => ("NotFound".to_owned(), "it does not exist".to_owned()),

@@ -13,10 +13,8 @@ use s3_client::connection::Connection;
 use crate::failure::Failure;
 use crate::flags::Access;
 
-/// From `http://HOST[:PORT]`, `https://...` or `HOST:PORT`.
-///
-/// # Errors
-/// It is none of these.
+/// Parses an endpoint from `http://HOST[:PORT]`, `https://...` or `HOST:PORT`. Fails if the text has none of these
+/// forms.
 pub fn of_url(url: &str, access: &Access) -> Result<Endpoint, Failure> {
     of_flag("--s3-url", url, access)
 }
@@ -47,10 +45,8 @@ fn of_flag(flag: &str, url: &str, access: &Access) -> Result<Endpoint, Failure> 
     Ok(Endpoint { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
 }
 
-/// The endpoint that the server's status reports.
-///
-/// # Errors
-/// The status has no address, or `--ca-file` is unusable.
+/// Returns the S3 endpoint that the server's status reports. Fails if the status has no address, or if `--ca-file` is
+/// unusable.
 pub async fn from_status(platform: &Platform, status: &Status, access: &Access) -> Result<Endpoint, Failure> {
     let advertised = status.s3.as_str();
     let (addr, with_tls) = match (advertised.strip_prefix("https://"), advertised.strip_prefix("http://")) {
@@ -125,7 +121,7 @@ mod tests {
         assert_eq!(of("0.0.0.0:9000", "10.0.0.5"), "10.0.0.5:9000");
         assert_eq!(of("[::]:9000", "[fd00::5]"), "[fd00::5]:9000");
         assert_eq!(of("172.17.0.2:9000", "store.example"), "store.example:9000 172.17.0.2:9000");
-        // The admin API of a server on this machine, whose S3 listens elsewhere only.
+        // The admin API is reached on this machine, but the server's S3 listens only on another address.
         assert_eq!(of("10.0.0.5:9000", "localhost"), "10.0.0.5:9000 localhost:9000");
     }
 }

@@ -12,13 +12,13 @@ use super::package::PackageSettings;
 use crate::failure::Failure;
 use crate::flags::CREDENTIALS_FILE;
 
-/// Semicolons tried as the end of one command; each costs a pass over the line.
+/// The most semicolons that are tried as the end of one shell command. Each try costs a pass over the line.
 const COMMANDS_MAX: usize = 256;
 const KEYS: [&str; 3] = ["access_key", "secret_key", "session_token"];
-/// How the values begin and end that only a shell could tell.
+/// The opening and closing delimiters of values that only a shell could expand.
 const EXPANSIONS: [(&str, char); 5] = [("${", '}'), ("$(", ')'), ("$'", '\''), ("\"$", '"'), ("`", '`')];
 
-/// A command may read the file once for each of its clients.
+/// Warnings are printed only once, because a command may read the file once for each of its clients.
 static WARNED: Once = Once::new();
 
 /// The file to read for `--credentials`: the packaged service's stands in for a default that does not exist.
@@ -73,8 +73,8 @@ fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Credentials, String> 
     Ok(Credentials { access_key, secret_key: Secret::new(secret_key), session_token })
 }
 
-/// What a line assigns. A shell would not take `name = value`, or a bare value with spaces or a lone quote; they are
-/// read too.
+/// Returns the names and values that a line assigns. It also accepts forms that a shell would reject: `name = value`,
+/// and an unquoted value with spaces or a lone quote.
 fn assignments(line: &str) -> Result<Vec<(String, String)>, &'static str> {
     let Some((name, value)) = line.strip_prefix("export ").unwrap_or(line).split_once('=') else {
         return Ok(Vec::new());
@@ -110,7 +110,8 @@ fn as_shell(line: &str) -> Option<Vec<(String, String)>> {
     let mut assigned = Vec::new();
     let mut rest = line;
     while !rest.is_empty() {
-        // A semicolon ends a command unless it is quoted or in a comment. Only then does a word after it count.
+        // A semicolon ends a command unless it is quoted or in a comment. The test is whether a word appended at that
+        // position is parsed as a further word.
         let ends_command = |at: &usize| {
             let words = |text: String| shlex::split(&text).map(|words| words.len());
             words(rest[..*at].to_owned()).is_some_and(|count| words(format!("{} x", &rest[..*at])) == Some(count + 1))

@@ -14,7 +14,7 @@ pub struct SecretInput<'a> {
     /// What it is called in a prompt, such as `passphrase`.
     pub name: &'a str,
     pub flag: &'a str,
-    /// What that flag says; `-` is standard input.
+    /// The file that the flag names; `-` stands for standard input.
     pub file: Option<&'a Path>,
     pub variable: &'a str,
 }
@@ -34,7 +34,7 @@ impl SecretInput<'_> {
             }
         };
         let text = text.map_err(|error| Failure::usage(format!("cannot read {}: {error}", self.flag)))?;
-        // As restic reads such a file.
+        // Surrounding whitespace is trimmed, as restic does with a password file.
         self.checked(text.trim().to_owned()).map(Some)
     }
 
@@ -47,7 +47,7 @@ impl SecretInput<'_> {
         }
     }
 
-    /// Has a secret that was typed be typed once more.
+    /// Asks the user to type the secret a second time, if it was typed at a prompt.
     pub fn confirm(&self, secret: &str) -> Result<(), Failure> {
         let was_typed = self.file.is_none() && self.given()?.is_none() && std::io::stdin().is_terminal();
         if was_typed && self.prompt("the same again")? != secret {

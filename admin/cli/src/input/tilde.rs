@@ -11,7 +11,8 @@ pub fn expand(path: PathBuf) -> Result<PathBuf, String> {
     if first != "~" && !(first.starts_with(['~', '$']) && path.iter().count() > 1) {
         return Ok(path);
     }
-    // A server may keep its data there. Looking elsewhere would start it with an empty store.
+    // A path of this literal name exists, and a server may keep its data there. Expanding it would start the server
+    // with an empty store.
     if path.symlink_metadata().is_ok() {
         eprintln!("bixi: warning: ./{0} exists, so {0} is not expanded; write ./{0}, or move it", path.display());
         return Ok(path);

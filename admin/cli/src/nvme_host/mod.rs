@@ -12,7 +12,7 @@ use platform::Platform;
 
 use crate::failure::Failure;
 
-/// What keeps this machine from connecting. It loads the module first.
+/// Returns the reasons why this machine cannot connect by NVMe/TCP. It loads the kernel module first.
 pub fn obstacles() -> Vec<&'static str> {
     // SAFETY: it has no preconditions.
     let is_root = unsafe { libc::geteuid() } == 0;

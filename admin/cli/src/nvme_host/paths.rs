@@ -16,7 +16,7 @@ use super::sysfs::{self, Controller};
 use crate::failure::Failure;
 use crate::flags::Access;
 
-/// As many as the cluster names.
+/// The number of paths to a volume, which equals the number of nodes that the cluster offers for an export.
 pub const PATHS: usize = 3;
 /// With the kernel's defaults, a file system fails after ten minutes without a path, and a path returns only after ten seconds.
 const RECONNECT_OPTIONS: &str = "ctrl_loss_tmo=-1,reconnect_delay=2";
@@ -28,7 +28,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// A node's port that takes connections from this machine.
 pub struct ReachedPort {
     pub address: SocketAddr,
-    /// This machine's address on the way there.
+    /// The local address from which this machine connects to the port.
     pub source: IpAddr,
 }
 
@@ -39,7 +39,8 @@ pub fn nvme_of(export: &ExportAccess) -> Result<&NvmeAccess, Failure> {
         .ok_or_else(|| Failure::conflict("no running node serves NVMe/TCP: start the servers with --nvme-addr"))
 }
 
-/// `HOST:PORT` of a port. One on all addresses or on the loopback of its machine is reached as the admin API was.
+/// Returns the `HOST:PORT` at which this machine reaches a node's port. If the port listens on all addresses, or on the
+/// loopback of another machine, the host of the admin API is used.
 pub fn as_reached(address: &str, access: &Access) -> String {
     let admin_host =
         access.admin_host_and_port().rsplit_once(':').map_or(access.admin_host_and_port(), |(host, _)| host);
@@ -53,7 +54,7 @@ pub fn as_reached(address: &str, access: &Access) -> String {
     }
 }
 
-/// The ports that answer. It warns of the others, unless none does.
+/// Returns the ports that respond. It warns about those that do not, unless none responds at all.
 pub async fn probe(platform: &Platform, nvme: &NvmeAccess, access: &Access) -> Result<Vec<ReachedPort>, Failure> {
     let probes = nvme.ports.iter().map(async |port| {
         let address = as_reached(&port.address, access);
@@ -128,14 +129,14 @@ fn add_path(address: SocketAddr, nvme: &NvmeAccess, host_nqn: Option<&str>) -> R
     );
     options.extend(nvme.chap_secret.as_ref().map(|secret| format!(",dhchap_secret={secret}")));
     if let Some(nqn) = host_nqn {
-        // The kernel refuses one id for two names.
+        // The kernel refuses the same host id for two different host NQNs, so the id is derived from the NQN.
         let id = hex_encode(&sha256(nqn.as_bytes())[..16]);
         options +=
             &format!(",hostnqn={nqn},hostid={}", [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-"));
     }
     let device = OpenOptions::new().read(true).write(true).open("/dev/nvme-fabrics");
     device.and_then(|mut device| device.write_all(options.as_bytes())).map_err(|error| {
-        // The kernel's error number is the same for both.
+        // The kernel returns the same error number for missing DH-HMAC-CHAP support and for a refused address.
         let of_chap = if nvme.chap_secret.is_some() { "this kernel may lack DH-HMAC-CHAP, or " } else { "" };
         let advice = format!("{of_chap}the export may not admit this machine's address; see dmesg");
         Failure::failed(format!("the kernel cannot connect to {address}: {error}; {advice}"))

@@ -30,7 +30,7 @@ pub struct Controller {
     pub is_optimized: bool,
 }
 
-/// Those that have a controller.
+/// Returns the Bixi subsystems that have at least one controller.
 pub fn subsystems() -> Vec<Subsystem> {
     let all =
         entries(Path::new("/sys/class/nvme-subsystem")).into_iter().filter_map(|(_, path)| Subsystem::read(&path));
@@ -66,16 +66,14 @@ impl Subsystem {
         self.controllers.iter().any(|controller| controller.is_optimized)
     }
 
-    /// Of its device.
+    /// Returns the size of the subsystem's block device.
     pub fn size(&self) -> Option<u64> {
         let directory = Path::new("/sys/class/block").join(self.device.as_ref()?.file_name()?);
         Some(attribute(&directory, "size").parse::<u64>().ok()? * 512)
     }
 
-    /// Writes what the kernel has cached of its device.
-    ///
-    /// # Errors
-    /// The device is mounted, or otherwise claimed.
+    /// Writes out what the kernel has cached of the subsystem's block device. Fails if the device is mounted or
+    /// otherwise in exclusive use.
     pub fn flush_unused(&self) -> Result<(), Failure> {
         let Some(device) = self.device.as_ref().filter(|device| device.exists()) else { return Ok(()) };
         match OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(device).and_then(|file| file.sync_all()) {
@@ -119,7 +117,7 @@ fn parse_address(text: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(value("traddr=")?.parse().ok()?, value("trsvcid=")?.parse().ok()?))
 }
 
-/// Empty if it is not there.
+/// Reads a sysfs attribute. Returns an empty string if it does not exist.
 pub fn attribute(directory: &Path, name: &str) -> String {
     fs::read_to_string(directory.join(name)).unwrap_or_default().trim().to_owned()
 }

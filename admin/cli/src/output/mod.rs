@@ -60,7 +60,7 @@ pub fn print_would(output: Output, text: &str) -> Result<(), Failure> {
     print_result(output, &json!({ "dry_run": true, "would_change": text }), text)
 }
 
-/// Prints it, and fails with the exit code of a dry run that found something to change.
+/// Prints what a dry run would have done, and fails with the exit code of a dry run that found something to change.
 pub fn end_dry_run<T>(output: Output, text: &str) -> Result<T, Failure> {
     print_would(output, text)?;
     Err(Failure::would_change())

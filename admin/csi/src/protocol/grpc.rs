@@ -51,8 +51,7 @@ async fn serve_connection(platform: Platform, stream: Stream, handler: Handler) 
     Ok(())
 }
 
-/// # Errors
-/// The caller has gone.
+/// Handles one call and sends its response. Fails if the caller has disconnected.
 async fn answer(
     request: Request<RecvStream>,
     mut response: SendResponse<Bytes>,

@@ -58,7 +58,7 @@ pub struct PluginInfo {
     pub vendor_version: String,
 }
 
-/// Of the plugin, of its controller service or of its node service.
+/// The capabilities of the plugin, of its controller service or of its node service.
 #[derive(Clone, PartialEq, Message)]
 pub struct Capabilities {
     #[prost(message, repeated, tag = "1")]
@@ -69,7 +69,7 @@ pub struct Capabilities {
 pub struct Capability {
     #[prost(message, optional, tag = "1")]
     pub service: Option<Number>,
-    /// Only of the plugin.
+    /// Set only among the capabilities of the plugin.
     #[prost(message, optional, tag = "2")]
     pub volume_expansion: Option<Number>,
 }
@@ -203,7 +203,7 @@ pub struct Validate {
 pub struct Validated {
     #[prost(message, optional, tag = "1")]
     pub confirmed: Option<Confirmed>,
-    /// Why not.
+    /// Why the capabilities are not confirmed.
     #[prost(string, tag = "2")]
     pub message: String,
 }
@@ -268,7 +268,7 @@ pub struct ControllerExpand {
 pub struct Expanded {
     #[prost(int64, tag = "1")]
     pub capacity_bytes: i64,
-    /// Only from the controller.
+    /// Set only in the controller's response.
     #[prost(bool, tag = "2")]
     pub node_expansion_required: bool,
 }

@@ -91,7 +91,7 @@ impl Handle<CancelBucketClone> for AdminCall {
 }
 
 impl AdminCall {
-    /// Has the mounts of a tree commit what they have completed.
+    /// Makes the mounts of a tree commit the changes that they have completed locally.
     pub(super) async fn flush_mounts_of(&self, bucket: &BucketInfo) -> ApiResult<()> {
         if bucket.kind == BucketKind::Flat {
             return Ok(());

@@ -71,7 +71,8 @@ impl AdminCall {
         }
     }
 
-    /// Below the feature level at which a restore carries settings, they are changed right after it.
+    /// Changes the bucket's settings for its new name right after the restore. This is needed below the feature level
+    /// at which the restore command can carry settings.
     async fn rename_afterwards(
         &self,
         rename: Rename<'_>,

@@ -96,7 +96,8 @@ impl Handle<DiffBucket> for AdminCall {
 }
 
 impl AdminCall {
-    /// The bucket, if the caller may do the route's first action on a tree, or its second on a flat one.
+    /// Returns the bucket if the caller is authorized: a tree bucket needs the route's first action, and a flat bucket
+    /// its second.
     async fn bucket_by_kind(&self, name: &str) -> ApiResult<BucketInfo> {
         let (&[for_tree, for_flat], arn) = (self.route.actions(), bucket_arn(name)) else {
             unreachable!("these routes have an action for each kind")
@@ -112,7 +113,8 @@ impl AdminCall {
         Ok(bucket)
     }
 
-    /// `explain` words the errors that the action is known for.
+    /// Applies a change to a bucket's snapshots. `explain` supplies the messages for the errors that are typical of the
+    /// action.
     async fn change_snapshots(
         &self,
         bucket: BucketInfo,

@@ -113,7 +113,7 @@ impl Handle<ConfigureDisks> for AdminCall {
     }
 }
 
-/// `none` is the word that stands for no class.
+/// Parses a device class. The parameter `none` is the word that stands for no class.
 pub(super) fn device_class_named(name: &str, none: &str) -> ApiResult<DeviceClass> {
     let class = DeviceClass::named(name).or(name.eq_ignore_ascii_case(none).then_some(DeviceClass::Unknown));
     class.ok_or_else(|| ApiError::invalid(format!("`{name}` is no device class; give ssd, hdd or {none}")))

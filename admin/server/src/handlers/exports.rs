@@ -25,7 +25,8 @@ use super::errors::{object_error, unavailable, volume_error};
 use super::resources::{ExportTerms, bucket_arn, volume_arn};
 
 const LIFETIME_MAX_S: u64 = 36_525 * 86_400;
-/// Longer than it takes until an owner loses its volume by force, and shorter than `bixi` waits by default.
+/// How long a deletion waits for the export to be fenced. It is longer than it takes to detach a volume from its owner
+/// by force, and shorter than the default timeout of `bixi`.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(50);
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_MAX: Duration = Duration::from_millis(200);
@@ -86,7 +87,7 @@ impl Handle<DeleteExport> for AdminCall {
         if !request.dry_run {
             match self.exports().delete(export.row.id).await {
                 Ok(()) => self.wait_until_fenced(export.row.id).await?,
-                // Its end was confirmed meanwhile.
+                // The export was fenced and removed in the meantime.
                 Err(MetaError::Refused { refusal: Refusal::NoExport, .. }) => {}
                 Err(error) => return Err(export_error(error)),
             }
@@ -100,7 +101,7 @@ impl AdminCall {
         self.registries().exports()
     }
 
-    /// Returns the volume's number too.
+    /// Prepares the export of a volume. The result includes the volume's number.
     async fn plan_volume_export(&self, given: &str, request: &api::CreateExport) -> ApiResult<(u64, ListedExport)> {
         if request.squash.is_some() || request.any_port || !request.path.is_empty() {
             return Err(ApiError::invalid("only the export of a directory has a path, squash or any_port"));
@@ -129,14 +130,14 @@ impl AdminCall {
         Ok((volume, ListedExport { row, name, ..ListedExport::default() }))
     }
 
-    /// Returns the bucket's number too.
+    /// Prepares the export of a directory. The result includes the bucket's number.
     async fn plan_directory_export(&self, name: &str, request: &api::CreateExport) -> ApiResult<(u64, ListedExport)> {
         if request.chap || request.holder.is_some() || request.exclusive {
             return Err(ApiError::invalid("only the export of a volume has chap, a holder or exclusive"));
         }
         let path = request.path.trim_matches('/');
         let is_read_only = request.read_only;
-        // A condition on the path must see the one spelling that it has.
+        // Only the canonical spelling of a path is accepted, so that a policy condition on the path cannot be bypassed.
         if !path.is_empty() && !is_inside(path) {
             return Err(ApiError::invalid("give a path inside the bucket, without `.`, `..` or `.snap`"));
         }

@@ -14,9 +14,9 @@ use super::AdminCall;
 use super::errors::meta_error;
 
 const DAY_S: u64 = 86_400;
-/// A maintenance that is forgotten must end by itself.
+/// The longest maintenance, so that one that an operator forgets ends by itself.
 const MAINTENANCE_MAX_S: u64 = 7 * DAY_S;
-/// Less would rebuild a disk at every restart.
+/// The allowed rebuild delays. A shorter delay would rebuild a disk at every restart.
 const REBUILD_DELAYS_S: RangeInclusive<u64> = 10..=30 * DAY_S;
 
 impl Handle<SetMaintenance> for AdminCall {

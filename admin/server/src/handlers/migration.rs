@@ -26,7 +26,8 @@ impl Handle<MigrateBucket> for AdminCall {
         let objects = self.objects();
         let gateway = &self.parts.gateway;
         objects.needs_level(level::S3_SETTINGS, "migration").await.map_err(object_error)?;
-        // The command has just set its versioning, perhaps through another gateway.
+        // The cached bucket may be stale: the `migrate` command has just set its versioning, perhaps through another
+        // gateway.
         objects.forget_bucket(&bucket);
         let bucket = objects.bucket(&BucketName::new(&bucket).map_err(S3Error::from)?).await.map_err(object_error)?;
         if bucket.kind == BucketKind::Tree {
@@ -75,7 +76,8 @@ impl Handle<Unfollow> for AdminCall {
         let bucket = objects.bucket(&bucket_name(&name)?).await.map_err(|error| refused(error, &name))?;
         let url = followed(&bucket).map(|row| row.url);
         if url.is_some() && !dry_run {
-            // Deletes are no longer remembered, so a copy that went on could undo them.
+            // A bucket that does not follow another store does not remember deletions, so a copy that kept running
+            // could undo them.
             self.migrations.stop(&bucket);
             objects.configure(&bucket, vec![SettingEntry::removed(SettingKind::Source)]).await.map_err(object_error)?;
         }

@@ -13,11 +13,12 @@ use types::volume::without_snapshot;
 use super::AdminCall;
 use super::errors::{object_error, unavailable, volume_error};
 
-/// Two failures leave a host a path.
+/// With this many paths, a host still has one after two node failures.
 const PATHS: usize = 3;
 
 impl AdminCall {
-    /// Without the secrets. `None` if no node serves NVMe/TCP, or the export is of a directory.
+    /// Returns the NVMe/TCP ports for an export, without its secrets. `None` if no node serves NVMe/TCP, or if the
+    /// export is of a directory.
     pub(super) async fn nvme_ports(&self, export: &ListedExport) -> ApiResult<Option<NvmeAccess>> {
         let Some(target) = export.row.volume() else { return Ok(None) };
         let mut ports = self.exports().nvme_ports().await.map_err(object_error)?;
@@ -66,8 +67,9 @@ fn cut_off(export: &ListedExport, nodes: &[String]) -> Vec<String> {
     without_path.map(|(address, _)| format!("{address} (volume {})", export.name)).collect()
 }
 
-/// Of nodes with their failure domains: the owner, then those that share the least with the ones before. A hash breaks ties, so that
-/// all hosts of a volume get the same nodes, and volumes get different ones.
+/// Chooses the nodes that a volume's hosts connect to, from pairs of node and failure domain. The owner comes first,
+/// then the nodes whose failure domain overlaps least with those already chosen. A hash breaks ties, so that all hosts
+/// of a volume get the same nodes, and different volumes get different ones.
 fn choose(mut nodes: Vec<(&str, &str)>, volume: u64, owner: Option<&String>) -> Vec<String> {
     let mut chosen: Vec<(&str, &str)> = Vec::new();
     while chosen.len() < PATHS {

@@ -14,7 +14,7 @@ use crate::metrics::cluster;
 use crate::metrics::process::{self, ReactorReport};
 use crate::metrics::text::Page;
 
-/// A scrape waits no longer for a leader: its other metrics matter most during an outage.
+/// The longest that a metrics scrape waits for a leader, because its other metrics matter most during an outage.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Handle<GetLiveness> for AdminCall {

@@ -24,7 +24,8 @@ impl Handle<FindVolume> for AdminCall {
                 "volume {name:.100} is of another cluster, or of another account than this key"
             )));
         }
-        // A provisioner takes this code for proof that the volume is gone, which a proxy's 404 is not.
+        // A provisioner takes this error code as proof that the volume does not exist. A plain 404, which a proxy may
+        // send, proves nothing.
         let with_code =
             |error: ApiError| if error.status == 404 { ApiError { code: api::NO_SUCH_VOLUME, ..error } } else { error };
         let NumberedVolume { row, is_in_trash } = self.find_volume(self.action(), &name).await.map_err(with_code)?;
@@ -83,7 +84,7 @@ impl AdminCall {
         Ok(Some(Provisioning { request, format: Format::New.into() }))
     }
 
-    /// Refuses a snapshot's name that another volume of the same account has given one.
+    /// Refuses a snapshot name that another volume of the same account already uses.
     pub(super) async fn require_unique_snapshot(&self, volume: &str, snapshot: &str) -> ApiResult<()> {
         self.require_level(level::PROVISIONING).await?;
         for number in volume::with_snapshot(self.meta(), snapshot).await.map_err(volume_error)? {
@@ -99,7 +100,8 @@ impl AdminCall {
         Ok(())
     }
 
-    /// Stores the indexes of a volume's snapshots, which nothing can do in the trash. An owner does so before it detaches.
+    /// Stores the indexes of a volume's snapshots, which is impossible once the volume is in the trash. An owner stores
+    /// them before it detaches the volume.
     pub(super) async fn finish_snapshots(&self, name: &str) -> ApiResult<()> {
         let row = volume::named(self.meta(), name).await.map_err(volume_error)?;
         if !row.is_in_use()

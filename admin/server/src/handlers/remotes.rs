@@ -14,7 +14,7 @@ use super::errors::{meta_error, remote_error};
 const DEFAULT_REGION: &str = "us-east-1";
 const ACCOUNTS_MAX: usize = 1000;
 const KEY_LEN_MAX: usize = 256;
-/// A slower transfer would look like a stalled one.
+/// The lowest bandwidth limit. A slower transfer would look like a stalled one.
 const BANDWIDTH_MIN: u64 = 16 << 10;
 
 impl Handle<ListRemotes> for AdminCall {
@@ -63,7 +63,7 @@ impl Handle<RemoveRemote> for AdminCall {
         if remote.plan.is_some() {
             return Err(ApiError::conflict(format!("backups go to {name}; end that first: bixi backup stop {name}")));
         }
-        // What is still to be deleted there is given up only if the remote does not work.
+        // Pending deletions in the remote block its removal, unless the remote does not work.
         let tier = operator::tier(&self.backups, &remote).await.map_err(remote_error)?;
         if tier.is_some_and(|tier| remote.outage.is_none() || !tier.classes.is_empty() || tier.row.stored.count > 0) {
             return Err(ApiError::conflict(format!(
@@ -83,7 +83,7 @@ impl AdminCall {
         operator::named(&self.backups, name).await.map_err(remote_error)
     }
 
-    /// With the cluster clock. A cluster of a lower feature level has none.
+    /// Returns the remotes and the time of the cluster clock. A cluster of a lower feature level has no remotes.
     pub(super) async fn remotes(&self) -> ApiResult<(Vec<RemoteRow>, u64)> {
         if self.meta().query(ask::Cluster).await.map_err(meta_error)?.unwrap_or_default().feature_level < level::REMOTES
         {
@@ -119,7 +119,7 @@ fn changed(known: RemoteAccess, settings: RemoteSettings) -> ApiResult<(RemoteAc
             "a remote is granted to at most {ACCOUNTS_MAX} accounts, each with a name"
         )));
     }
-    // They go into headers.
+    // The access key and the region go into HTTP headers, so their characters are restricted.
     let is_word = |text: &String| {
         (1..=KEY_LEN_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
     };

@@ -1,8 +1,9 @@
-//! From the names in a request to the volumes and trees that its caller may use.
+//! Resolves the names in a request to the volumes and trees that its caller may use.
 //!
-//! The operator reaches those of every account. Everybody else reaches those of the own account, as far as policies allow.
+//! The operator reaches the volumes and trees of every account. Any other caller reaches those of its own account, as
+//! far as policies allow.
 //!
-//! Invariant: what another account owns gets the answer of something that does not exist.
+//! Invariant: a resource of another account gets the same response as one that does not exist.
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::{CONNECT_DIRECT, GET_USAGE};
@@ -29,14 +30,14 @@ impl AdminCall {
         self.volume_for(self.action(), given)
     }
 
-    /// The same for another action.
+    /// Returns the stored name of a volume or snapshot, if the caller may do `action` on it.
     pub(super) fn volume_for(&self, action: &str, given: &str) -> ApiResult<String> {
         let missing = || volume_error(VolumeError::no_volume(without_snapshot(given)));
         let name = self.stored_name(given).ok_or_else(missing)?;
         self.require(action, &volume_arn(&name)).map(|()| name)
     }
 
-    /// The same for a name that a volume is to get.
+    /// Returns the stored name for a name that a volume is to get, if the caller may do the route's action on it.
     pub(super) async fn new_volume(&self, given: &str) -> ApiResult<String> {
         let invalid = |why: &str| ApiError::invalid(format!("volume name \"{given:.150}\" is not valid: {why}"));
         let name = self.stored_name(given).ok_or_else(|| match self.caller.is_root {
@@ -59,7 +60,7 @@ impl AdminCall {
         self.require_for_empty_list(rows, &volume_arn(&in_account(self.own_account(), "*")))
     }
 
-    /// A stored name as the caller writes it.
+    /// Converts a stored volume name to the form in which the caller writes it.
     pub(super) fn shown_name(&self, stored: &str) -> String {
         match (account_of(stored), split_account(stored).1) {
             (account, name) if account == self.own_account() => name.to_owned(),
@@ -67,7 +68,7 @@ impl AdminCall {
         }
     }
 
-    /// `None` if the name leads out of the caller's reach.
+    /// Converts a name from a request to the stored name. `None` if it names an account that the caller cannot reach.
     pub(super) fn stored_name(&self, given: &str) -> Option<String> {
         let (account, name) = split_account(given);
         let account = account.unwrap_or(self.own_account());
@@ -122,9 +123,10 @@ impl AdminCall {
         if self.caller.is_root {
             return Ok(());
         }
-        // Below this level they hold the key that seals session tokens.
+        // Below this feature level, host credentials contain the key that seals session tokens.
         self.require_level(level::TENANTS).await?;
-        // A host can delete what the history keeps, so the other site must not be able to grant that.
+        // A direct host can delete what the standby's history keeps, so a key that is mirrored from the other site must
+        // not get host credentials.
         if mirror::operator::status::has_mirrored_accounts(&self.parts.site).await.map_err(site_error)? {
             return Err(denied(
                 "this key is mirrored from the other site; a direct host needs this site's own root key",
@@ -138,7 +140,7 @@ impl AdminCall {
         self.require_with(action, resource, None)
     }
 
-    /// The same for an action on an export, whose terms conditions can test.
+    /// Like `require`, but for an action on an export, whose `terms` can be tested by policy conditions.
     pub(super) fn require_with(&self, action: &str, resource: &str, terms: Option<ExportTerms<'_>>) -> ApiResult<()> {
         if self.is_for_system_role(action) {
             return Err(denied("only the system administrator may do this"));
@@ -155,7 +157,7 @@ impl AdminCall {
         self.route.actions().first().expect("only routes with an action name resources")
     }
 
-    /// A caller that may list nothing is told so, not shown an empty list.
+    /// Returns a denial instead of an empty list to a caller that may not list anything.
     pub(super) fn require_for_empty_list<T>(&self, rows: &[T], all: &str) -> ApiResult<()> {
         if rows.is_empty() { self.require_policies(self.action(), all, None) } else { Ok(()) }
     }
@@ -197,7 +199,8 @@ impl AdminCall {
             && decide(&request, &identity.policies, &ResourcePolicies::default()) == Decision::Allowed
     }
 
-    /// With roles, the volumes and trees of the root account are the system administrator's, not those of its keys.
+    /// Whether the action needs the system administrator's role. With administrator roles, the root account's volumes
+    /// and trees belong to that role, and not to the keys of the account.
     fn is_for_system_role(&self, action: &str) -> bool {
         let has_roles = self.parts.gateway.config.audit.roles.is_some();
         has_roles && !self.caller.is_root && self.caller.user == ROOT_ACCOUNT && action != GET_USAGE
@@ -227,7 +230,7 @@ pub(super) fn bucket_arn(name: &str) -> String {
 #[derive(Clone, Copy)]
 pub(super) struct ExportTerms<'a> {
     pub is_read_only: bool,
-    /// Of a directory, without a slash at either end.
+    /// The path of an exported directory, without a slash at either end.
     pub path: Option<&'a str>,
 }
 

@@ -122,7 +122,7 @@ impl AdminCall {
             let may = |identity: &Identity| !identity.is_root && self.may(identity, bucket, action);
             let allowed = holders.iter().filter(|(_, identity)| identity.as_ref().is_some_and(may));
             let names = allowed.map(|(entry, _)| match &entry.iam_user {
-                // The users of other accounts are not the caller's to know.
+                // The names of users in other accounts are not revealed to the caller.
                 Some(user) if self.manages(&entry.key.user) => user,
                 _ => &entry.key.user,
             });

@@ -19,7 +19,7 @@ const DAY_MS: u64 = 86_400_000;
 const EVERY_MS: u64 = 2000;
 const HISTORY_MS: u64 = 14 * DAY_MS;
 const MAX_LAG_MS: u64 = 60_000;
-/// A healthy lag reaches two intervals.
+/// The default lag limit in snapshot intervals. The lag of a healthy standby reaches two intervals.
 const MAX_LAG_INTERVALS: u64 = 3;
 /// No period is longer, so that sums of them cannot overflow.
 const PERIOD_MAX_MS: u64 = 36_500 * DAY_MS;
@@ -40,7 +40,7 @@ impl Handle<PairSite> for AdminCall {
             max_lag_ms: MAX_LAG_MS,
             ..SiteSettings::default()
         };
-        // Pairing again must not shorten the history unasked.
+        // Earlier settings are kept, so that pairing again does not shorten the history unless the request asks for it.
         let known = Some(self.site_row().await?.settings).filter(|known| known.every_ms != 0);
         let settings = changed(known.unwrap_or(defaults), settings)?;
         let peer = pairing::pair(&self.parts.site, &token, name, settings, dry_run).await;

@@ -21,7 +21,8 @@ use crate::monitor::second_site;
 
 impl Handle<GetSite> for AdminCall {
     async fn handle(&self, _: GetSite) -> ApiResult<SiteStatus> {
-        // With a later time, the lags would claim more than the standby has.
+        // The time is read before the state. With a later time, the lags would claim that the standby has more than it
+        // does.
         let now_ms = self.now_ms();
         let state = status::state(self.site().await?).await.map_err(site_error)?;
         let health = health_of(&state);

@@ -14,10 +14,7 @@ pub fn keep_time(days: f64) -> Option<Duration> {
 
 pub const TRASH_DAYS: f64 = 7.0;
 
-/// The time for which buckets and volumes are kept in the trash.
-///
-/// # Errors
-/// `days` is out of range.
+/// Converts `days` to the time for which buckets and volumes are kept in the trash. Fails if it is out of range.
 pub fn trash_keep(days: f64) -> Result<Duration, NodeError> {
     let text = format!("--trash-days {days} is not between 0 and 36525");
     keep_time(days).ok_or(NodeError { text, exit: 2 })

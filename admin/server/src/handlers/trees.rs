@@ -42,7 +42,7 @@ impl Handle<CreateTree> for AdminCall {
     async fn handle(&self, CreateTree { bucket }: CreateTree) -> ApiResult<Tree> {
         self.require(self.action(), &bucket_arn(&bucket))?;
         if !self.caller.is_root && self.caller.user != ROOT_ACCOUNT {
-            // An older node would serve it to every NFS client.
+            // This needs the feature level for tenants, because an older node would serve the tree to every NFS client.
             self.require_level(level::TENANTS).await?;
         }
         match self.objects().create_bucket_of_kind(&bucket_name(&bucket)?, &self.caller.user, BucketKind::Tree).await {

@@ -72,7 +72,7 @@ impl Handle<SetQuota> for AdminCall {
 }
 
 impl AdminCall {
-    /// Of all accounts.
+    /// Returns the usage report for all accounts.
     pub(super) async fn usage_report(&self) -> ApiResult<UsageReport> {
         let view = self.usage().await?;
         let buckets = view.usage.iter().map(|entry| BucketUsage {
@@ -101,7 +101,7 @@ impl AdminCall {
         }
     }
 
-    /// Those that own something or have a quota, by name.
+    /// Returns the usage of the accounts that own something or have a quota, sorted by name.
     async fn accounts(&self, view: &UsageView) -> ApiResult<Vec<AccountUsage>> {
         let mut all: BTreeMap<&str, AccountSum> = BTreeMap::new();
         for entry in &view.account_quotas {

@@ -257,7 +257,8 @@ impl AdminCall {
         }
     }
 
-    /// The operator may have cloned it from another account.
+    /// Returns the name of a clone's base for display. It is hidden if the operator has cloned the volume from an
+    /// account that the caller cannot reach.
     fn describe_base(&self, name: &str) -> String {
         if self.reaches(account_of(name)) { self.shown_name(name) } else { "(another account)".to_owned() }
     }
@@ -268,7 +269,8 @@ impl AdminCall {
         Volume { nbd, ..self.describe(row) }
     }
 
-    /// Brings the account's usage up to date around a change of a volume's snapshots. What fails here is left to the meter.
+    /// Updates the account's usage around a change of a volume's snapshots. If that fails, the periodic measurement
+    /// corrects the usage later.
     pub(super) async fn measure_snapshots(&self, name: &str) {
         if account_of(name) == ROOT_ACCOUNT {
             return;

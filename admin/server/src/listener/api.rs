@@ -40,7 +40,7 @@ pub struct Admitted {
     pub route: &'static Route,
     /// The part of the path that holds its parameters.
     pub parameters: String,
-    /// The default for a public route.
+    /// The identity of the sender; the default identity on a public route.
     pub caller: Identity,
     /// Policies can have conditions on the peer and the headers.
     pub peer: Peer,
@@ -70,7 +70,8 @@ impl AdminApi {
         AdminApi { gateway, tls, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
     }
 
-    /// With `needs_tls` the request came in plain text, although only health checks may.
+    /// Responds to one request. `needs_tls` means that it arrived in plain text although TLS is required for everything
+    /// but health checks.
     pub(super) async fn respond(
         &self,
         request: Request<RequestBody>,

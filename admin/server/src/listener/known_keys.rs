@@ -17,7 +17,8 @@ use s3_gateway::accounts::sender::Credential;
 use s3_gateway::errors::S3Result;
 use s3_gateway::gateway::Gateway;
 
-/// Signing in is among them, because a session grants nothing by itself.
+/// The paths for which a remembered key is accepted. Signing in is among them, because a session grants nothing by
+/// itself.
 const HEALTH_PATHS: [&str; 5] = ["/v1/overview", "/v1/machines", "/v1/history", "/v1/events", "/console/session"];
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const KEYS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
@@ -41,7 +42,8 @@ impl KnownKeys {
         self.or_remembered(parts, seen.map(Some), self.look_up(id)).await
     }
 
-    /// The answer of a lookup. For the paths that report health, `remembered` stands in if none comes at once.
+    /// Returns the result of a key lookup. For the paths that report health, `remembered` is used instead if the lookup
+    /// does not finish at once.
     pub async fn or_remembered<T>(
         &self,
         parts: &Parts,

@@ -66,7 +66,8 @@ pub fn may_be_allowed(roles: Option<&Roles>, sender: &Identity, action: &str) ->
     if action != CONNECT_DIRECT {
         return is_account_root || sender.policies.identity.iter().any(|policy| policy.may_allow(action));
     }
-    // A host reaches the data of every account, which no `*` has meant. With roles the root account has no such right to grant.
+    // A direct host reaches the data of every account, so a policy must name this action, and a `*` does not grant it.
+    // With administrator roles, the root account cannot grant it at all.
     roles.is_none()
         && sender.user == ROOT_ACCOUNT
         && granting(sender).iter().any(|policy| policy.may_allow_by_name(action))

@@ -86,7 +86,7 @@ pub fn describe_body(note: &AuditNote, body: &[u8]) {
             match value {
                 // A secret name may have been given in place of the id.
                 Value::String(text) if name == "export" => note.detail(name, types::export::public_part(text)),
-                // One that is refused may have a password.
+                // Such a URL is refused and may contain a password, so it is not recorded.
                 Value::String(text) if name == "url" && text.contains(['@', '?']) => {}
                 Value::String(text) if !text.is_empty() => note.detail(name, text),
                 Value::Number(_) | Value::Bool(_) => note.detail(name, &value.to_string()),

@@ -134,7 +134,8 @@ impl Sessions {
         Ok(self.keys.or_remembered(parts, Some(false), lookup).await?)
     }
 
-    /// Either sealing key will do: a ticket counts only with a token that was made from its key's secret.
+    /// Returns the valid ticket in the request's cookie. Either sealing key is accepted, because a ticket counts only
+    /// with a token that was derived from the secret of its access key.
     async fn valid_ticket(&self, parts: &Parts) -> S3Result<Option<Ticket>> {
         let prefix = format!("{}=", cookie_name(parts));
         let sealed = header(parts, "cookie").split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix));
@@ -152,7 +153,7 @@ async fn revoke(gateway: Rc<Gateway>, session: ConsoleSession, stored: oneshot::
     while gateway.objects.accounts().revoke_session(session).await.is_err() && clock.unix_ms() < session.expires_ms {
         clock.sleep(SIGN_OUT_WAIT).await;
     }
-    // The response may have left already.
+    // The receiver is gone if the sign-out response has been sent already.
     let _ = stored.send(());
 }
 

@@ -1,4 +1,5 @@
-//! Answers on a node's ports while it waits for the metadata: it is alive, it is not ready, and on the admin port why.
+//! Responds on a node's ports while the node waits for the metadata. It reports that the node is alive but not ready,
+//! and on the admin port also the reason.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -11,7 +11,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct AdminTls {
     pub certificate: ServerTls,
-    /// Only health checks are answered without it.
+    /// Whether TLS is required. If so, only health checks are answered in plain text.
     pub is_required: bool,
 }
 

@@ -146,7 +146,8 @@ fn write_site(page: &mut Page, survey: &Survey) {
     let is_up =
         site.map(|site| (Labels::of("peer", &site.peer), u8::from(site.has_workers && site.problem.is_empty())));
     page.family("bixi_site_link_up", "1 if the other site answers.", is_up);
-    // A standby may wait for a name that an older dataset still has, and a series must not repeat.
+    // Two datasets can have the same name while a standby waits for an older one to free it. A series must not repeat,
+    // so only one per name is kept.
     let by_name: BTreeMap<&str, &Progress> =
         site.iter().flat_map(|site| &site.progress).map(|progress| (&progress.name[..], progress)).collect();
     let each = |value: fn(&Progress) -> Option<f64>| {

@@ -14,7 +14,7 @@ impl Labels {
         Labels::default().and(name, value)
     }
 
-    /// These and one more.
+    /// Returns these labels with one more label appended.
     pub fn and(&self, name: &str, value: impl Display) -> Labels {
         let value = value.to_string().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         Labels(format!("{}{}{name}=\"{value}\"", self.0, if self.0.is_empty() { "" } else { "," }))

@@ -156,7 +156,7 @@ impl Assessor {
         self.memory.keys_used_ms.get(access_key).copied()
     }
 
-    /// The overview if the last survey is current.
+    /// Computes the overview on the assumption that the last survey is current.
     fn judge(&self, now_ms: u64) -> Overview {
         let survey = &self.survey;
         let Memory { progress, requests, room, .. } = &self.memory;

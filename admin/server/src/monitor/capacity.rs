@@ -40,7 +40,7 @@ struct Trend(Vec<(u64, u64)>);
 impl CapacityHistory {
     pub(super) fn observe(&mut self, now_ms: u64, survey: &Survey) {
         let Capacity { stored_bytes, free_bytes, total_bytes, .. } = measure(survey);
-        // Today's entry is replaced. Later ones stem from a clock that was ahead.
+        // Today's entry is replaced. Entries for later days come from a clock that was ahead.
         let today = now_ms / DAY_MS;
         self.days.retain(|day| (today.saturating_sub(DAYS_KEPT - 1)..today).contains(&(day.at_ms / DAY_MS)));
         self.days.push(DayOfUse { at_ms: now_ms, stored_bytes, free_bytes, total_bytes });
@@ -109,13 +109,14 @@ impl Trend {
         }
     }
 
-    /// Judges all samples, and the last hour's alone, which show a new writer sooner.
+    /// Forecasts when the space runs out, from the faster of two rates: that of all samples, and that of the last hour,
+    /// which shows a new writer sooner.
     fn full_at_ms(&self, now_ms: u64, free_bytes: u64) -> Option<u64> {
         let hour_ago = self.0.iter().rposition(|(at_ms, _)| at_ms + HOUR_MS <= now_ms)?;
         let pace = |from: (u64, u64), to: (u64, u64)| {
             from.1.saturating_sub(to.1) as f64 / to.0.saturating_sub(from.0).max(1) as f64
         };
-        // The slower half counts, so that a single large upload is no trend.
+        // The rate of the slower half of the samples is used, so that a single large upload does not count as a trend.
         let sustained = |samples: &[(u64, u64)]| {
             let middle = samples[(samples.len() - 1) / 2];
             pace(samples[0], middle).min(pace(middle, (now_ms, free_bytes)))

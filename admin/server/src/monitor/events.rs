@@ -1,4 +1,4 @@
-//! The log of events. A finding makes one when it appears and one when it has stayed away for a while.
+//! The log of events. A finding creates one event when it appears, and another when it has been absent for a while.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,8 @@ use i18n::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 const EVENTS_MAX: usize = 500;
-/// A new leader lacks reports at first, which must not end a finding.
+/// How long a finding must be absent to count as resolved. A new leader lacks reports at first, which must not end a
+/// finding.
 const RESOLVED_AFTER_MS: u64 = 10_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -44,7 +45,7 @@ impl EventLog {
         }
     }
 
-    /// Takes all present findings.
+    /// Updates the log from the complete list of current findings.
     pub(super) fn observe(&mut self, at_ms: u64, findings: &[Finding]) {
         for open in self.open.values_mut() {
             open.absent_since_ms.get_or_insert(at_ms);
