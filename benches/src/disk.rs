@@ -102,10 +102,7 @@ struct Figure {
 }
 
 /// Measures the disk under `dir`, the network stack and the CPU (about 10 seconds, 270 MiB of scratch), and prints a
-/// table, or JSON.
-///
-/// # Errors
-/// See [`BenchDiskError`]. Nothing is left in `dir` in any case.
+/// table, or JSON. Fails for the reasons that [`BenchDiskError`] lists. Nothing is left in `dir` in any case.
 pub async fn run(platform: Platform, dir: &Path, json: bool) -> Result<(), BenchDiskError> {
     if !dir.is_dir() {
         return Err(BenchDiskError::NotADirectory { path: dir.to_owned() });
@@ -336,7 +333,7 @@ fn coders(clock: &Clock) -> Result<Vec<Figure>, BenchDiskError> {
     Ok(figures)
 }
 
-/// The median of five windows: neighbours on the machine disturb single ones.
+/// Measures a rate as the median of five time windows, because other load on the machine can disturb a single window.
 fn rated<T>(clock: &Clock, name: &'static str, len: usize, mut work: impl FnMut() -> T) -> Figure {
     let mut window = || {
         let start = clock.now();

@@ -14,7 +14,7 @@ const MIB: usize = 1 << 20;
 
 type Operation = fn(&Path) -> io::Result<()>;
 
-/// Each works on the files that the one before it left.
+/// The operations on small files, in order. Each works on the files that the previous one has left.
 const SMALL_OPERATIONS: [(&str, Operation); 5] = [
     ("create", |path| File::create_new(path).map(drop)),
     ("stat", |path| fs::metadata(path).map(drop)),
@@ -45,11 +45,11 @@ pub struct FileBench<'a> {
 /// Measures FUSE alone, mounted on `place`.
 pub fn measure_fuse(place: &Path, args: &FileBench<'_>) -> io::Result<Vec<Rate>> {
     let mut command = Command::new(std::env::current_exe()?);
-    // In its own process group it survives Ctrl-C, and unmounts.
+    // In its own process group the child survives Ctrl-C, so it can still unmount.
     command.args(["bench", "fuse-in-memory", "--"]).arg(place).process_group(0);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let is_mounted = child.stdout.as_mut().is_some_and(|pipe| pipe.read_exact(&mut [0]).is_ok());
-    // One level down, because every name in a path costs a lookup.
+    // The benchmark runs in a subdirectory of the mount, because every name in a path costs a lookup.
     let dir = place.join("bench");
     let rates = match is_mounted {
         true => fs::create_dir(&dir).and_then(|()| measure(&dir, args)),
@@ -61,7 +61,7 @@ pub fn measure_fuse(place: &Path, args: &FileBench<'_>) -> io::Result<Vec<Rate>>
 pub fn measure(dir: &Path, args: &FileBench<'_>) -> io::Result<Vec<Rate>> {
     let mut rates = Vec::new();
     for (round, &threads) in args.threads.iter().enumerate() {
-        // The kernel changes a directory for one thread at a time, so each has its own.
+        // Each thread gets its own directory, because the kernel lets only one thread at a time change a directory.
         let dirs: Vec<_> = (0..threads).map(|thread| dir.join(format!("{round}-{thread}"))).collect();
         dirs.iter().try_for_each(fs::create_dir)?;
         let files_each = args.files.div_ceil(threads);

@@ -1,7 +1,8 @@
-//! A client that costs next to nothing: prebuilt request bytes out, status and length in. `bixi bench` uses it so that
-//! it measures the server and not itself. It is in this crate because the program's own is not always optimised.
+//! A minimal HTTP client that sends prebuilt request bytes and reads only the status and length of a response. `bixi
+//! bench` uses it so that it measures the server and not itself. It is in this crate because the program's own crate is
+//! not always compiled with optimisations.
 //!
-//! It understands what our own server sends (Content-Length answers) and nothing more.
+//! It understands what our own server sends (responses with Content-Length) and nothing more.
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -17,7 +18,7 @@ pub struct LeanHttp {
     stream: Stream,
     buffer: Vec<u8>,
     filled: usize,
-    /// Of the last response.
+    /// The head of the last response.
     head: Vec<u8>,
 }
 
@@ -53,7 +54,7 @@ impl LeanHttp {
         see: &mut dyn FnMut(&[u8]),
     ) -> Result<ResponseSummary, LeanHttpError> {
         if body.len() <= 16 << 10 {
-            // Small ones go out in one write.
+            // A small request is sent with its body in one write.
             let mut whole = Vec::with_capacity(head.len() + body.len());
             whole.extend_from_slice(head);
             whole.extend_from_slice(body);

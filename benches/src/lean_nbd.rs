@@ -46,10 +46,8 @@ pub struct NbdReply {
 }
 
 impl LeanNbd {
-    /// Connects to `HOST:PORT` or `unix:PATH` and opens an export of that many bytes at least.
-    ///
-    /// # Errors
-    /// The connection fails, the export does not exist, or the server violates the protocol.
+    /// Connects to `HOST:PORT` or `unix:PATH` and opens an export of at least `size_min` bytes. Fails if the connection
+    /// fails, the export does not exist, or the server violates the protocol.
     pub async fn open(platform: &Platform, addr: &str, export: &str, size_min: u64) -> Result<LeanNbd, LeanNbdError> {
         let mut stream = platform.net().connect(addr).await.map_err(|error| bad(error.to_string()))?;
         if stream.read_u64().await? != INIT || stream.read_u64().await? != OPTION {
@@ -116,10 +114,8 @@ impl LeanNbd {
         self.upto - self.from >= REPLY_LEN
     }
 
-    /// Sends the queued requests and reads the next reply. `data_len` returns the payload length of a successful one.
-    ///
-    /// # Errors
-    /// The connection broke.
+    /// Sends the queued requests and reads the next reply. `data_len` returns the payload length of a successful reply.
+    /// Fails if the connection breaks.
     pub async fn answer(&mut self, data_len: impl Fn(u64) -> usize) -> Result<NbdReply, LeanNbdError> {
         if !self.out.is_empty() {
             self.stream.write_all(&self.out).await?;

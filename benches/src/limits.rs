@@ -34,8 +34,8 @@ pub async fn measure(platform: &Platform, size: usize, concurrency: u32, disk: &
     })
 }
 
-/// Three durable writes of `size` bytes at once, each to a file of its own that has been written before, one round
-/// after the other: what three copies on this disk cost at least. Rounds a second.
+/// Measures the best rate at which this disk can store three copies, in rounds per second. Each round makes three
+/// concurrent durable writes of `size` bytes, each to its own file that has been written before.
 pub async fn flushed_copies(platform: &Platform, directory: &Path, size: usize) -> Option<f64> {
     let path = directory.join(format!(".bixi-bench-{:016x}", platform.random().next_u64()));
     let disk = platform.open_disk(&path).ok()?;
@@ -91,8 +91,8 @@ async fn flushed_writes(platform: &Platform, directory: &Path, size: usize) -> O
     Some(f64::from(count) / clock.now().saturating_since(start).as_secs_f64())
 }
 
-/// Reads a second of `size` bytes past the page cache, `depth` at once, from a file of its own that
-/// is removed again.
+/// Measures direct reads (bypassing the page cache) of `size` bytes with `depth` in flight, in reads per second. They
+/// go to a scratch file that is removed again.
 pub async fn direct_reads(platform: &Platform, directory: &Path, size: usize, depth: u32) -> Option<f64> {
     let path = directory.join(format!(".bixi-bench-{:016x}", platform.random().next_u64()));
     let disk = platform.open_disk(&path).ok()?;

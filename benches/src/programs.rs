@@ -102,12 +102,13 @@ impl Sources {
     fn measure_git(&self, dir: &Path) -> io::Result<(f64, f64)> {
         let origin = self.dir.join("repository");
         let clone = seconds(|| git(dir, &["clone", "--no-local", &origin.to_string_lossy(), "clone"]))?;
-        // Git reads every file that is as young as its index, until it can write an index in a later second.
+        // Waits a second, because Git rereads every file whose timestamp is as recent as its index, until it can write
+        // the index in a later second.
         run(Command::new("sleep").arg("1"))?;
         Ok((clone, median_seconds(|| git(&dir.join("clone"), &["status"]))?))
     }
 
-    /// The time of reads from the page cache, and of a tenth as many from the file system.
+    /// Measures the time of reads from the page cache, and of a tenth as many reads from the file system.
     fn measure_reads(&self, path: &Path) -> io::Result<(f64, f64)> {
         let mut file = File::create_new(path)?;
         io::copy(&mut File::open("/dev/urandom")?.take(self.size), &mut file)?;

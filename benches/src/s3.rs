@@ -24,15 +24,15 @@ use types::size::format_size;
 use crate::lean_http::{LeanHttp, LeanHttpError, ResponseSummary, request_head};
 use crate::{BenchError, limits};
 
-/// Bytes of the working set of reads, at most; and its least and most objects.
+/// The largest working set of reads in bytes, followed by its smallest and largest number of objects.
 const WORKING_SET: u64 = 64 << 20;
 const OBJECTS_MIN: u64 = 16;
 const OBJECTS_MAX: u64 = 1_000;
-/// Bytes that are read once when reads are cold, at most; and the most objects.
+/// The most bytes, followed by the most objects, that a run of cold reads covers. Each object is read once.
 const COLD_SET: u64 = 1 << 30;
 const COLD_OBJECTS_MAX: u64 = 50_000;
-/// Cold reads step through the objects by this prime, which is above any count of them: each comes once, and not after
-/// its neighbour on the disk.
+/// Cold reads step through the objects by this prime, which is larger than any number of objects. So each object is
+/// read once, and not right after its neighbour on the disk.
 const COLD_STRIDE: u64 = 2_654_435_761;
 /// Keys a list is measured over.
 const LIST_KEYS: u64 = 5_000;
@@ -70,7 +70,7 @@ pub struct S3Bench<'a> {
     pub disk: &'a Path,
     pub op: BenchOperation,
     pub size: u64,
-    /// Of a multipart upload; not 0.
+    /// The part size of a multipart upload, which must not be 0.
     pub part_size: u64,
     pub concurrency: u32,
     pub secs: u64,
@@ -87,7 +87,7 @@ struct Load {
     body: Bytes,
     part_len: usize,
     objects: u64,
-    /// Objects read so far; each once.
+    /// Present for cold reads: how many objects have been read so far, each of them once.
     cold: Option<Cell<u64>>,
     end: Instant,
     op: BenchOperation,
@@ -95,7 +95,7 @@ struct Load {
 }
 
 impl Load {
-    /// Cold, and every object has been asked for.
+    /// Whether reads are cold and every object has been requested.
     fn is_all_read(&self) -> bool {
         self.cold.as_ref().is_some_and(|read| read.get() >= self.objects)
     }
@@ -325,7 +325,8 @@ async fn post(
     Ok((heard, String::from_utf8_lossy(&text).into_owned()))
 }
 
-/// A refusal is counted by its status; a success without what it must have is an error.
+/// The outcome of a response that lacks something expected. A refusal is counted by its status, and a success counts as
+/// an error.
 fn lacks(heard: ResponseSummary, what: &str) -> Outcome {
     if heard.status == 200 { Err(LeanHttpError(format!("a response has no {what}"))) } else { Ok(heard) }
 }

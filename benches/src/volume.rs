@@ -60,7 +60,7 @@ impl VolumeOperation {
 #[derive(Clone, Copy)]
 pub struct VolumeBench<'a> {
     pub endpoint: Endpoint<'a>,
-    /// Bytes of it that are used.
+    /// How many bytes of the volume the benchmark uses.
     pub volume_size: u64,
     /// Connections that share the requests, at most.
     pub connections: u32,
@@ -167,7 +167,7 @@ struct Load {
     noise: Vec<u8>,
     next: u64,
     end: Instant,
-    /// Requests to go.
+    /// The number of requests that are still to be sent.
     left: u64,
     figures: Figures,
 }

@@ -38,7 +38,7 @@ impl Connection {
         Ok(match endpoint {
             Endpoint::Nbd { address, name } => Connection::Nbd(LeanNbd::open(platform, address, name, size_min).await?),
             Endpoint::Nvme { address, nqn } => {
-                // One host gets only one optimized controller.
+                // Each connection uses a host name of its own, because one host gets only one optimized controller.
                 let host = format!("nqn.2026-12.bixi:bench-{:016x}", platform.random().next_u64());
                 Connection::Nvme(Box::new(HostPath::connect(platform, address, nqn, &host, Duration::ZERO).await?))
             }

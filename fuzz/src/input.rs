@@ -47,7 +47,7 @@ impl Input {
         }
     }
 
-    /// `len` random bytes; half the time of few different values.
+    /// Returns `len` random bytes. Half of the time they are drawn from only a few different values.
     pub fn exactly(&mut self, len: usize) -> Vec<u8> {
         let mask = if self.once_in(2) { 0xff } else { 0x03 };
         let mut bytes = Vec::with_capacity(len + 8);
@@ -122,8 +122,8 @@ impl Input {
         }
     }
 
-    /// Protobuf of up to `fields_max` fields, all of which `accepts` took together: each field is
-    /// drawn at random and kept if the bytes so far still decode.
+    /// Generates a protobuf message of up to `fields_max` fields. Each field is drawn at random, and is kept only if
+    /// `accepts` still decodes the bytes so far.
     pub fn protobuf(&mut self, fields_max: usize, accepts: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut bytes = Vec::new();
         for _ in 0..self.below(fields_max + 1) {

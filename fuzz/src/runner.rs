@@ -18,10 +18,8 @@ pub struct FuzzTarget {
     pub run: fn(&mut Input),
 }
 
-/// Runs cases `seed`, `seed + 1`, ... of `target`; returns how many were run.
-///
-/// # Errors
-/// The seed of the first case that panicked; its message has been printed by the panic hook.
+/// Runs cases `seed`, `seed + 1`, ... of `target`, and returns how many were run. If a case panics, its seed is
+/// returned as the error; the panic hook has already printed its message.
 pub fn run(target: &FuzzTarget, seed: u64, cases_max: u64, mut is_over: impl FnMut() -> bool) -> Result<u64, u64> {
     let mut done = 0;
     while done < cases_max {

@@ -1,5 +1,5 @@
-//! Coders: any loss within the parity is made good, by every kernel alike; CRCs do not depend on
-//! how their bytes come.
+//! Fuzzes the coders. Every kernel must reconstruct any loss within the parity to the same bytes, and a CRC must not
+//! depend on how its input is split.
 
 use erasure::kernel::{Kernel, available_kernels};
 use erasure::{Coder, SHARDS_MAX};

@@ -13,7 +13,7 @@ pub fn image(input: &mut Input) {
     if input.once_in(16) { written(input) } else { made_up(input) }
 }
 
-/// What was written is read back, and damaged it is read or refused.
+/// Checks that an image that was written reads back the same, and that a damaged one is either read or refused.
 fn written(input: &mut Input) {
     let size = input.any() % (20 * CLUSTER);
     let mut writer = Writer::new(size).expect("a small disk");

@@ -21,7 +21,8 @@ struct Codec {
     recode: fn(&[u8]) -> Option<Vec<u8>>,
 }
 
-/// `proto` alone names prost, so the type stands here instead of a bound.
+/// Builds a codec for each message type. It is a macro because only `proto` may depend on prost, so a generic function
+/// here could not name the trait bound.
 macro_rules! codecs {
     ($($message:ident),* $(,)?) => {
         [$(Codec {

@@ -59,7 +59,7 @@ impl Disk {
     }
 }
 
-/// Of the snapshot `s`.
+/// The number of the snapshot `s`.
 const NUMBER: u64 = 7;
 
 impl Device for Disk {
@@ -111,7 +111,7 @@ impl Device for Disk {
     }
 }
 
-/// `disk`, and `disk@s`, which can only be read.
+/// In-memory exports: the volume `disk`, and its read-only snapshot `disk@s`.
 struct Memory(Rc<Disk>);
 
 impl Memory {
@@ -144,7 +144,7 @@ impl Exports for Memory {
     }
 }
 
-/// What a client sends, and what it knows of that.
+/// The bytes that a client sends, with the facts that are needed to check the replies.
 #[derive(Default)]
 struct Script {
     bytes: Vec<u8>,
@@ -166,7 +166,7 @@ pub fn session(input: &mut Input) {
     parse(&out, known);
 }
 
-/// Sends it in pieces and reads all that comes.
+/// Sends the bytes to the server in pieces, and returns everything that it replies.
 fn talk(input: &mut Input, bytes: Vec<u8>) -> Vec<u8> {
     let simulation = Simulation::new(1, SimOptions::default());
     let platform = simulation.platform();
@@ -190,7 +190,7 @@ fn talk(input: &mut Input, bytes: Vec<u8>) -> Vec<u8> {
             let _ = writer.shutdown().await;
         });
         let mut out = Vec::new();
-        // A connection that is cut ends, too.
+        // A read error is ignored, because a connection that is cut has ended too.
         let _ = reader.read_to_end(&mut out).await;
         drop(reader);
         let _ = (served.await, writing.await);
@@ -290,7 +290,7 @@ fn request(input: &mut Input, script: &mut Script, cookie: u64) {
         (0..input.below(3)).for_each(|_| payload.extend_from_slice(&(input.below(3) as u32).to_be_bytes()));
         len = payload.len() as u64;
     } else if command == cmd::WRITE || is_extended && flags & cmd_flag::PAYLOAD_LEN != 0 {
-        // A longer one never comes to its end.
+        // The payload is capped, so a request that declares a greater length is never completed.
         payload = vec![1 + cookie as u8; len.min(40_000) as usize];
     }
     let magic: u32 = if is_extended { 0x21e4_1c71 } else { 0x2560_9513 };
@@ -324,7 +324,7 @@ impl<'a> Taken<'a> {
     }
 }
 
-/// Replies to options, and to requests if it is known what was sent.
+/// Parses the replies to options, and also the replies to requests if `script` says what was sent.
 fn parse(out: &[u8], script: Option<&Script>) {
     let mut out = Taken(out);
     assert_eq!((out.number(8), out.number(8), out.number(2)), (wire::INIT, wire::OPTION, 3), "the hello");

@@ -1,5 +1,5 @@
-//! What an NVMe/TCP host sends. A PDU that is not damaged reads back, no command gets past the end of its volume, and nobody
-//! authenticates without the key.
+//! Fuzzes what an NVMe/TCP host sends. An undamaged PDU reads back, no command reaches past the end of its volume, and
+//! no host authenticates without the key.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

@@ -69,7 +69,7 @@ fn record_header(input: &mut Input, len: usize) -> RecordHeader {
     }
 }
 
-/// One flipped bit of a payload names the block that contains it.
+/// Checks that a flipped bit in a payload is reported for the block that contains it.
 fn damaged_payload(input: &mut Input, block: &[u8], payload: &[u8]) {
     if payload.is_empty() {
         return;
@@ -80,7 +80,7 @@ fn damaged_payload(input: &mut Input, block: &[u8], payload: &[u8]) {
     assert_eq!(record::verify_blocks(block, payload.len(), 0, &bad), Err(at / BLOCK), "rot is seen and named");
 }
 
-/// Random fields under right checksums.
+/// Forges a record with random fields and valid checksums.
 fn forge_record(input: &mut Input, block: &mut [u8], store: StoreId) {
     block[0..4].copy_from_slice(b"BXR1");
     block[4..6].copy_from_slice(&1u16.to_le_bytes());
@@ -256,7 +256,8 @@ pub fn checkpoint(input: &mut Input) {
     }
 }
 
-/// Keys: their order is the order of what they name; foreign keys never panic.
+/// Checks that encoded keys sort in the same order as the values that they encode, and that decoding arbitrary keys
+/// never panics.
 pub fn keys(input: &mut Input) {
     let partition = Partition(input.any() as u16);
     let bucket = input.number();

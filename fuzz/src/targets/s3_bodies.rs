@@ -14,7 +14,8 @@ const LIMITS: Limits = Limits { bytes: 1 << 16, elements: 1_000 };
 
 type Decoded = Option<(Vec<u8>, Vec<(String, String)>)>;
 
-/// Chunked bodies: any pieces decode alike; damage under signatures never changes the data.
+/// Checks that a chunked body decodes the same however it is split, and that damage to a signed body never yields
+/// different data.
 pub fn chunked(input: &mut Input) {
     let is_signed = input.once_in(2);
     let trailer = input.once_in(2).then(|| ("x-amz-checksum-crc32".to_owned(), "DUoRhQ==".to_owned()));
@@ -102,7 +103,7 @@ pub fn xml(input: &mut Input) {
     check(&input.bytes(80));
 }
 
-/// Characters that XML 1.0 can say and that no reader folds into others.
+/// Whether XML 1.0 can represent the character, and no parser normalises it to another one.
 fn is_sayable(character: char) -> bool {
     character >= ' ' && character != '\u{fffe}' && character != '\u{ffff}'
 }

@@ -1,4 +1,5 @@
-//! Forms that browsers post: taken apart the same however they arrive, policies that fail closed.
+//! Fuzzes the forms that browsers post. They must parse the same however their bytes are split, and their policies must
+//! fail closed.
 
 use crypto::hash::base64_encode;
 use s3_gateway::authentication::policy_document::PolicyDocument;
@@ -21,7 +22,7 @@ fn read(form: &[u8], step: &mut dyn FnMut() -> usize) -> Option<(Vec<u8>, String
     reader.is_done().then(|| (file, reader.fields().get("key").unwrap_or_default().to_owned()))
 }
 
-/// Forms: any pieces read alike, rubbish is refused and never panics.
+/// Checks that a form reads the same however it is split, and that garbage is refused without a panic.
 pub fn forms(input: &mut Input) {
     let mut file = input.bytes(400);
     if input.once_in(3) {

@@ -77,8 +77,8 @@ struct Wire {
     headers: Vec<(String, String)>,
 }
 
-/// A signed request is taken; a changed one is taken only if it means the same; a mangled one
-/// never panics.
+/// Checks that a signed request is accepted, that an altered one is accepted only if it means the same, and that a
+/// mangled one never causes a panic.
 pub fn sigv4(input: &mut Input) {
     let now_ms = 1_400_000_000_000 + input.number() % 1_000_000_000_000;
     let Some(wire) = signed(input, now_ms) else { return };
@@ -160,7 +160,7 @@ fn damaged(input: &mut Input, text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// `None` if it is no HTTP.
+/// Parses a request's head. `None` if it is not valid HTTP.
 fn parts_of(wire: &Wire) -> Option<Parts> {
     let mut builder = http::Request::builder().method(wire.method.as_str()).uri(wire.target.as_str());
     for (name, value) in &wire.headers {

@@ -8,7 +8,7 @@ use types::ids::{PlacementId, StoreId};
 
 use crate::input::Input;
 
-/// A damaged frame is refused, or says what it said before.
+/// Checks that a damaged frame is either refused or decodes to the same content as before.
 pub fn frames(input: &mut Input) {
     let id = FrameId { store: StoreId(input.number()), generation: input.number(), number: input.number() };
     let body = input.protobuf(24, |bytes| proto::decode::<JournalRecord>(bytes).is_ok());

@@ -56,7 +56,7 @@ fn entry(input: &mut Input) -> Entry {
     Entry { kind, start: input.number() & ((1 << 56) - 1), len }
 }
 
-/// Right marks and checksum over what was damaged.
+/// Gives a damaged record a valid magic number, entry count and checksum.
 fn forge(bytes: &mut [u8]) {
     bytes[..4].copy_from_slice(b"BXVJ");
     let count = usize::from(u16::from_le_bytes([bytes[6], bytes[7]])) % 8;
@@ -67,7 +67,7 @@ fn forge(bytes: &mut [u8]) {
     bytes[48..56].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Carries out what a record says, as a take-over does.
+/// Applies the entries of a record to an index, as a new owner does when it replays the journal.
 fn replay(entries: &[Entry]) {
     let mut index = Index::default();
     let mut at = 0u64;
@@ -87,7 +87,7 @@ fn replay(entries: &[Entry]) {
     }
 }
 
-/// A lookup is pieces in order, without gaps.
+/// Checks that a lookup returns pieces in order and without gaps.
 fn check(index: &Index, start: u64, len: u64) {
     let mut at = start;
     for piece in index.lookup(start, len) {
@@ -106,7 +106,7 @@ pub fn index(input: &mut Input) {
     let row = |page| PageRow { page, chunk: 9, offset: page as u32, len: 10 };
     let pages: Vec<(PageRow, IndexPage)> = (0..PAGES).map(|number| (row(number), page(input))).collect();
     let root = |live: Vec<LiveRow>| IndexRoot { pages: pages.iter().map(|(row, _)| *row).collect(), live };
-    // Which of them can be, and what they hold: an index whose sums are right.
+    // Finds out which pages are valid and how many bytes they hold, to build an index whose sums are consistent.
     let mut tried = Index::from_root(&root(Vec::new())).expect("pages are named once");
     let good: Vec<bool> = pages.iter().map(|(row, page)| tried.install(row, page).is_ok()).collect();
     let mut live: BTreeMap<u64, u64> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! Words of the domain as text: refused or read, and written back as they were read.
+//! Fuzzes the text forms of the domain's types. Any text is refused or parsed, and a parsed value is written back as it
+//! was read.
 
 use types::extent::Extent;
 use types::ids::{ChunkId, Partition};
@@ -56,7 +57,7 @@ pub fn names(input: &mut Input) {
     let key = input.text("a/.é", KEY_LEN_MAX + 8);
     assert_eq!(ObjectKey::new(&key).is_ok(), (1..=KEY_LEN_MAX).contains(&key.len()), "{} bytes", key.len());
 
-    // Extents are ours, so their ends fit 64 bits; the window asked for is untrusted.
+    // Extents come from our own code, so their ends fit in 64 bits. The requested window is untrusted.
     let extent = Extent {
         logical: input.number() >> 1,
         chunk: ChunkId::new(Partition(input.any() as u16), input.any() >> 16),

@@ -62,10 +62,8 @@ impl IdentityFiles {
         found
     }
 
-    /// Writes the files that a directory lacks or has in an older version.
-    ///
-    /// # Errors
-    /// A disk error. Files already copied stay.
+    /// Writes the files that a directory lacks or has in an older version. Fails on a disk error, in which case the
+    /// files that were already copied stay.
     pub async fn copy_to(&self, data_dir: &DataDir) -> Result<(), NodeError> {
         let disk = &data_dir.disk;
         for (name, text) in [(root_key::FILE, &self.root_key), (CREDENTIALS, &self.credentials)] {
@@ -105,11 +103,8 @@ pub async fn spread(platform: &Platform, data_dirs: &[DataDir], is_given: bool) 
     }
 }
 
-/// The authority that signs, and the authorities that the process trusts; none if no directory has one. Damaged copies
-/// are replaced by whole ones.
-///
-/// # Errors
-/// Some are damaged and none is whole.
+/// Returns the authority that signs, and the authorities that the process trusts; `None` if no directory has one.
+/// Damaged copies are replaced by intact ones. Fails if some copies are damaged and none is intact.
 pub async fn authority(platform: &Platform, data_dirs: &[DataDir]) -> Result<Option<(Authority, String)>, NodeError> {
     let Some((_, first)) = read_copies::<Authority>(data_dirs, AUTHORITY_FILE).await? else { return Ok(None) };
     let (held, authority) = IdentityFiles::of(platform, data_dirs, true).await.trust();
@@ -120,10 +115,7 @@ pub async fn authority(platform: &Platform, data_dirs: &[DataDir]) -> Result<Opt
     Ok(Some((authority, trusted)))
 }
 
-/// Writes a file to all directories, continuing after failures.
-///
-/// # Errors
-/// Every write failed.
+/// Writes a file to all directories, continuing after failures. Fails only if every write fails.
 pub async fn put<T: Serialize>(data_dirs: &[DataDir], name: &str, value: &T) -> Result<(), NodeError> {
     let mut written = false;
     let mut last = NodeError::new("there is no directory");

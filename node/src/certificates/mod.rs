@@ -110,10 +110,7 @@ fn named(common: &str) -> DistinguishedName {
 }
 
 impl Authority {
-    /// A new authority for a cluster, with a key of its own.
-    ///
-    /// # Errors
-    /// The system's source of randomness.
+    /// Creates a new authority for a cluster, with a key of its own. Fails if the system's source of randomness fails.
     pub fn new(platform: &Platform, cluster: ClusterId) -> Result<Authority, NodeError> {
         let key = new_key(platform)?;
         let mut this = Authority {
@@ -138,10 +135,7 @@ impl Authority {
         Ok(params)
     }
 
-    /// The cluster it belongs to.
-    ///
-    /// # Errors
-    /// The file was altered.
+    /// Returns the cluster that the authority belongs to. Fails if its file was altered.
     pub fn cluster(&self) -> Result<ClusterId, NodeError> {
         u64::from_str_radix(&self.cluster, 16)
             .map(ClusterId)
@@ -149,10 +143,7 @@ impl Authority {
     }
 
     /// Issues a certificate with `roles` for the process `name`, valid for `days`. The process is to trust
-    /// `authorities`.
-    ///
-    /// # Errors
-    /// The authority's key is unusable.
+    /// `authorities`. Fails if the authority's key is unusable.
     pub fn issue(
         &self,
         platform: &Platform,
@@ -184,10 +175,7 @@ impl Authority {
     }
 }
 
-/// Builds the mutual TLS configuration.
-///
-/// # Errors
-/// The certificates are unusable.
+/// Builds the mutual TLS configuration. Fails if the certificates are unusable.
 pub fn secured(cluster: ClusterId, held: &NodeCertificates) -> Result<MutualTls, NodeError> {
     let authorities = &held.authorities;
     let certificate = &held.certificate;
@@ -196,10 +184,8 @@ pub fn secured(cluster: ClusterId, held: &NodeCertificates) -> Result<MutualTls,
         .map_err(|error| NodeError::new(format!("{FILE}: {error}")))
 }
 
-/// Loads the mutual TLS configuration of a process with one directory, and starts the worker that reloads it.
-///
-/// # Errors
-/// No certificates in the directory, or unusable ones.
+/// Loads the mutual TLS configuration of a process with one directory, and starts the worker that reloads it. Fails if
+/// the directory has no certificates, or unusable ones.
 pub async fn load(platform: &Platform, disk: &Disk, cluster: ClusterId) -> Result<MutualTls, NodeError> {
     let place = disk.path().join(FILE).display().to_string();
     let held: NodeCertificates = read(disk, FILE).await?.ok_or_else(|| {

@@ -30,10 +30,7 @@ impl DirectoryList {
         self.generation
     }
 
-    /// Reads the newest list in the directories from the command line.
-    ///
-    /// # Errors
-    /// A copy is damaged and none is intact.
+    /// Reads the newest list in the directories from the command line. Fails if a copy is damaged and none is intact.
     pub async fn read(bases: &[DataDir]) -> Result<DirectoryList, NodeError> {
         let mut found = DirectoryList { version: 1, ..DirectoryList::default() };
         let mut are_read = 0;

@@ -60,8 +60,7 @@ pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
 /// Opens the directories and names each by its position in the list, from 1. A directory on a failed or unmounted disk
 /// is skipped if others belong to a cluster.
 ///
-/// # Errors
-/// In use, given twice, copies of each other, or none can be opened.
+/// Fails if a directory is in use or is given twice, if directories are copies of each other, or if none can be opened.
 pub async fn open_data_dirs(
     platform: &Platform,
     dirs: &[PathBuf],
@@ -118,8 +117,7 @@ pub async fn open_data_dirs(
 /// Creates a cluster if all directories are new; otherwise adds the new ones to the cluster of the others. `root_key`
 /// is the operator's key file. Returns the founding replicas.
 ///
-/// # Errors
-/// The directories belong to several clusters, or a disk fails.
+/// Fails if the directories belong to several clusters, or if a disk fails.
 pub async fn found_or_join(
     platform: &Platform,
     data_dirs: &mut [DataDir],
@@ -167,7 +165,7 @@ pub async fn found_or_join(
         .filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id))
         .collect();
     let mut missing = members.founders().keys().filter(|id| !present.contains(id)).count();
-    // Replicas that replaced founders stand in the place of missing ones.
+    // A founding replica that has been replaced does not count as missing.
     let joined = present.iter().filter(|id| **id != 0 && !members.founders().contains_key(id)).count();
     missing = missing.saturating_sub(joined);
     data_dirs.iter().filter(|data_dir| data_dir.members.is_none()).try_for_each(DataDir::check_new)?;

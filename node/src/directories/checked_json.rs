@@ -27,10 +27,7 @@ pub enum DocumentError {
     Text(#[from] serde_json::Error),
 }
 
-/// Encodes a value with its checksum.
-///
-/// # Errors
-/// The value cannot be serialized.
+/// Encodes a value with its checksum. Fails if the value cannot be serialized.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut text = serde_json::to_vec_pretty(value)?;
     let check = crc64(&text);
@@ -40,10 +37,8 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
     Ok(text)
 }
 
-/// Decodes a file. A missing checksum is accepted: older programs wrote none, and operators edit files.
-///
-/// # Errors
-/// Damaged.
+/// Decodes a file, and fails if it is damaged. A missing checksum is accepted: older programs wrote none, and operators
+/// edit files.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DocumentError> {
     let text = bytes.trim_ascii_end();
     let blanks: Vec<u8> = bytes[text.len()..].iter().copied().filter(|byte| *byte != b'\n').collect();

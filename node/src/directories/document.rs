@@ -12,10 +12,7 @@ use super::checked_json::{decode, encode};
 use super::identity::DataDir;
 use crate::NodeError;
 
-/// Reads a file of a directory; `None` if it is not there.
-///
-/// # Errors
-/// Unreadable or damaged.
+/// Reads a file of a directory; `None` if it does not exist. Fails if it is unreadable or damaged.
 pub async fn read<T: DeserializeOwned>(disk: &Disk, name: &str) -> Result<Option<T>, NodeError> {
     let failed =
         |error: &dyn std::fmt::Display| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
@@ -37,10 +34,7 @@ pub async fn write<T: Serialize>(disk: &Disk, name: &str, value: &T) -> Result<(
 }
 
 /// Reads a file that every directory has a copy of, and returns the first intact copy with its directory. Damaged
-/// copies are overwritten; after a crash the next start does it.
-///
-/// # Errors
-/// A copy is damaged and none is intact.
+/// copies are overwritten; after a crash the next start does that. Fails if a copy is damaged and none is intact.
 pub async fn read_copies<'a, T: Serialize + DeserializeOwned>(
     data_dirs: &'a [DataDir],
     name: &str,

@@ -79,10 +79,7 @@ impl DataDir {
         detect_device(&self.disk)
     }
 
-    /// Checks that a new store can be created here.
-    ///
-    /// # Errors
-    /// The directory is not empty.
+    /// Checks that a new store can be created here. Fails if the directory is not empty.
     pub fn check_new(&self) -> Result<(), NodeError> {
         let path = self.disk.path().display();
         if self.lacks_members {
@@ -105,7 +102,7 @@ pub fn detect_device(disk: &Disk) -> DeviceClass {
         .map_or(DeviceClass::Unknown, |rotates| if rotates { DeviceClass::Hdd } else { DeviceClass::Ssd })
 }
 
-/// Files of a directory that was served. Until then it has only [`IDENTITY_FILES`].
+/// Whether a file name shows that the directory has been served. Before that, a directory has only [`IDENTITY_FILES`].
 pub fn is_of_a_store(name: &str) -> bool {
     is_store_file(name)
         || matches!(name, "reserve" | "ballot")
@@ -154,10 +151,8 @@ fn failed(disk: &Disk, error: &DiskError) -> NodeError {
     NodeError::new(format!("{}: {error}", disk.path().display()))
 }
 
-/// Opens and locks a directory and reads its identity.
-///
-/// # Errors
-/// Locked by another process, unreadable, or its identity is damaged.
+/// Opens and locks a directory and reads its identity. Fails if another process has locked it, if it is unreadable, or
+/// if its identity is damaged.
 pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<DataDir, OpenError> {
     let disk = platform.open_disk(path).map_err(|error| {
         let text = format!("{}: {error}; choose another directory or fix its permissions", path.display());
@@ -205,10 +200,8 @@ async fn lock(platform: &Platform, disk: &Disk) -> Result<(), DiskError> {
     disk.try_lock()
 }
 
-/// The identity of a directory, without locking it; `None` if it has none.
-///
-/// # Errors
-/// Unreadable or damaged.
+/// Reads the identity of a directory without locking it; `None` if it has none. Fails if the identity file is
+/// unreadable or damaged.
 pub async fn read_identity(disk: &Disk) -> Result<Option<Identity>, OpenError> {
     let unreadable = |error: DiskError| OpenError::Disk(failed(disk, &error));
     let Some(bytes) = disk.read_file(IDENTITY).await.map_err(unreadable)? else { return Ok(None) };

@@ -29,9 +29,9 @@ pub struct IncarnationFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UnfinishedRecovery {
-    /// Its source, unless that is a replica of this node.
+    /// The path that the recovery reads from; `None` if its source is a replica of this node.
     pub from: Option<PathBuf>,
-    /// The node's incarnation when it began, and the one that it leads to.
+    /// The node's incarnation when the recovery began. `after` is the incarnation that the recovery leads to.
     pub before: u64,
     pub after: u64,
 }
@@ -58,10 +58,7 @@ pub async fn of_node(data_dirs: &[DataDir]) -> Result<(u64, Option<UnfinishedRec
     Ok((number, recovery))
 }
 
-/// Stores a higher number that the node has heard of.
-///
-/// # Errors
-/// No directory takes it.
+/// Stores a higher incarnation number that the node has heard of. Fails if it cannot be written to any directory.
 pub async fn store(data_dirs: &[DataDir], number: u64) -> Result<(), NodeError> {
     let mut stored = Err(NodeError::new("there is no directory"));
     for data_dir in data_dirs {

@@ -32,7 +32,7 @@ struct KnownMount {
 }
 
 impl KnownMounts {
-    /// What any of these directories knows.
+    /// Reads and merges the mounts that are recorded in these directories.
     pub async fn read<'a>(platform: &Platform, dirs: impl IntoIterator<Item = &'a Path>) -> KnownMounts {
         let mut known = KnownMounts::default();
         for dir in dirs {
@@ -45,10 +45,12 @@ impl KnownMounts {
         self.directories.extend(other.directories);
     }
 
-    /// The mount point that `path` belongs on, if it lies on `now` instead.
+    /// Returns the mount point on which `path` was recorded, if that mount is missing and `path` is on the mount `now`
+    /// instead.
     pub fn missing_mount(&self, path: &Path, now: &Mount) -> Option<&Path> {
         let known = self.directories.get(path)?;
-        // A container always has its mount: a bare mount point of its host shows as a directory of another file system.
+        // Inside a container the mount point always exists. If the host has not mounted the disk, it shows up as a mere
+        // directory of another file system.
         let is_missing = if now.point == known.point {
             known.is_whole && !now.is_whole
         } else {

@@ -32,18 +32,12 @@ pub struct NodeFile {
 }
 
 impl NodeFile {
-    /// The file of the first directory that has one.
-    ///
-    /// # Errors
-    /// Unreadable or damaged.
+    /// Reads `node.json` from the first directory that has one. Fails if it is unreadable or damaged.
     pub async fn find(data_dirs: &[DataDir]) -> Result<Option<NodeFile>, NodeError> {
         Ok(read_copies(data_dirs, NODE_FILE).await?.map(|(_, found)| found))
     }
 
-    /// Validates the values from the command line.
-    ///
-    /// # Errors
-    /// A name or the address is invalid.
+    /// Validates the values from the command line. Fails if a name or the address is invalid.
     pub fn check(&self) -> Result<(), NodeError> {
         let usage = |text: String| NodeError { text, exit: 2 };
         let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -112,10 +106,7 @@ impl Naming {
     }
 }
 
-/// Validates the node address given with `flag`.
-///
-/// # Errors
-/// It is not `HOST:PORT`.
+/// Validates the node address given with `flag`. Fails if it is not `HOST:PORT`.
 pub fn check_address(flag: &str, address: &str) -> Result<(), NodeError> {
     let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
     if port.is_none_or(|port| port.parse::<u16>().is_err()) || address.contains('#') {

@@ -75,7 +75,8 @@ pub async fn replace(disk: &Disk, all: &[RootKey], current: &RootKey) -> Result<
     if held.is_some_and(|held| held.name() == current.name()) { Ok(()) } else { write(disk, current).await }
 }
 
-/// The keys that these directories keep under their names. A damaged one has another name, and is left out.
+/// Returns the keys that these directories keep as `root-key.NAME`. A damaged key does not match the name of its file,
+/// and is left out.
 async fn named(disks: &[&Disk]) -> Vec<RootKey> {
     let mut found = Vec::new();
     for disk in disks {
@@ -161,10 +162,8 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
     Ok(found.into_iter().next().map(|(root, _)| root))
 }
 
-/// Ensures that all directories hold the root key. If none has one and `may_make` is set, generates it.
-///
-/// # Errors
-/// A disk error, a damaged file, or conflicting keys.
+/// Ensures that all directories hold the root key. If none has one and `may_make` is set, generates it. Fails on a disk
+/// error, if a key file is damaged, or if the directories hold conflicting keys.
 pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Result<Option<RootKey>, NodeError> {
     let root = match held(disks).await? {
         Some(root) => root,
@@ -181,10 +180,8 @@ pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Resul
     Ok(Some(root))
 }
 
-/// Creates the root key of a new cluster, before anything else is stored.
-///
-/// # Errors
-/// A disk error or an invalid key file.
+/// Creates the root key of a new cluster, before anything else is stored. Fails on a disk error, or if the key file is
+/// invalid.
 pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Path>) -> Result<(), NodeError> {
     match path {
         Some(path) => make_at(platform, path),
@@ -195,8 +192,7 @@ pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Pat
 /// Loads the root key at startup. With `is_source` no other node can have one, so a cluster that predates encryption
 /// gets its key here.
 ///
-/// # Errors
-/// A disk error, a damaged file, conflicting keys, or a missing `--root-key` file.
+/// Fails on a disk error, if a key file is damaged, if keys conflict, or if the `--root-key` file is missing.
 pub async fn load(
     platform: &Platform,
     data_dirs: &[DataDir],
@@ -266,7 +262,8 @@ fn make_at(platform: &Platform, path: &Path) -> Result<(), NodeError> {
     let removed = std::fs::remove_file(&temporary);
     done.and(removed).map_err(failed)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // Before anything is encrypted under it, its name must outlive a power cut too.
+    // The parent directory is synced, so that the key file survives a power cut before anything is encrypted with the
+    // key.
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)
 }
 

@@ -1,6 +1,6 @@
-//! What a node remembers outside its data directories, for the day when those are found empty.
+//! What a node records outside its data directories, so that it can notice when those have been emptied.
 //!
-//! It is only a guard: a node works without it, so a failure to write is logged and nothing else.
+//! It is only a safeguard: a node works without it, so a failure to write is only logged.
 
 use std::path::{Path, PathBuf};
 

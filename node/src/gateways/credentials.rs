@@ -31,10 +31,8 @@ impl CredentialsFiles {
         CredentialsFiles { accounts: accounts.clone(), directories: Rc::new(directories), access_key: Rc::default() }
     }
 
-    /// Writes a key to every directory. Returns whether none of them had it.
-    ///
-    /// # Errors
-    /// No directory takes it.
+    /// Writes a key to every directory, and returns whether none of them had it before. Fails if it cannot be written
+    /// to any directory.
     pub async fn write(&self, root: &AccessKey) -> Result<bool, NodeError> {
         let text = text(&root.access_key, root.secret_key.expose());
         let disks = (self.directories)();

@@ -44,8 +44,7 @@ impl DrillPort {
         port
     }
 
-    /// # Errors
-    /// This server cannot listen there.
+    /// Checks that this server can listen on `address`, and fails if it cannot.
     pub async fn check(&self, address: &str) -> Result<(), NodeError> {
         if address.is_empty() || *self.address.borrow() == address {
             return Ok(());

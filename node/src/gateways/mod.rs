@@ -67,10 +67,7 @@ impl ChunkLayer {
     }
 }
 
-/// The cluster's row and policy.
-///
-/// # Errors
-/// No leader in time.
+/// Returns the cluster's row and redundancy policy. Fails if no leader responds in time.
 pub async fn cluster(meta: &MetaClient) -> Result<(ClusterRow, Redundancy), NodeError> {
     let cluster = meta.query(ask::Cluster).await.map_err(|error| NodeError::new(error.to_string()))?;
     let row = cluster.ok_or_else(|| NodeError::new("the cluster is not initialised"))?;
@@ -102,10 +99,8 @@ pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, owner: &str) -> Registry 
     Registry::new(meta.clone(), chunks.shards.clone(), chunks.reader.clone(), owner)
 }
 
-/// The volume registries of a server. Its last reactor also maintains the detached volumes and measures snapshots.
-///
-/// # Errors
-/// The process is stopping.
+/// Starts the volume registries of a server. Its last reactor also maintains the detached volumes and measures
+/// snapshots. Fails if the process is stopping.
 pub async fn spawn_volumes(
     first: &ClientStack,
     others: &[Remote<ClientStack>],
@@ -134,8 +129,8 @@ pub async fn spawn_volumes(
     Ok(registries)
 }
 
-/// Derives the connection limits from memory and descriptors, and stores S3's in `config`. The admin listener
-/// would take `admin`.
+/// Derives the connection limits from memory and file descriptors, and stores the limit for S3 in `config`. `admin` is
+/// the number of connections that the admin listener asks for.
 pub fn connections(config: &mut s3_gateway::config::Config, admin: usize) -> Connections {
     let s3 = config.connections_max.min(memory::shares().connections);
     if s3 < config.connections_max && config.connections_max != s3_gateway::config::Config::default().connections_max {
@@ -179,10 +174,8 @@ pub fn spawn_nvme(
     address
 }
 
-/// Serves S3 here and on the `others`. The returned gateway holds the metrics of all.
-///
-/// # Errors
-/// The process is stopping.
+/// Serves S3 on this reactor and on the `others`. The returned gateway holds the metrics of all of them. Fails if the
+/// process is stopping.
 pub async fn spawn_s3(
     platform: &Platform,
     listener: Listener,
@@ -225,7 +218,7 @@ pub async fn spawn_s3(
 /// The grace period for requests in flight at shutdown.
 const LAST_REQUESTS: Duration = Duration::from_secs(25);
 
-/// Takes no new clients and lets those that are there finish.
+/// Stops accepting new clients and lets the current ones finish.
 pub async fn finish(platform: &Platform, stop: &Stop) {
     stop.begin();
     if platform.clock().timeout(LAST_REQUESTS, stop.finished()).await.is_err() {

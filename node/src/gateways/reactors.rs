@@ -20,7 +20,7 @@ use crate::NodeError;
 use crate::resources::memory;
 use crate::resources::memory_release::MemoryRelease;
 
-/// Beyond this, a process for each NUMA node serves better.
+/// The most reactors in a process. With more cores, one process for each NUMA node performs better.
 const REACTORS_MAX: usize = 32;
 
 const SESSION_PERIOD: Duration = Duration::from_secs(1);
@@ -65,19 +65,14 @@ pub struct ClientStack {
     pub objects: Objects,
 }
 
-/// Starts reactors 1 to `count - 1`.
-///
-/// # Errors
-/// The system refuses a thread.
+/// Starts reactors 1 to `count - 1`. Fails if the system refuses to create a thread.
 pub fn start_others(platform: &Platform, ReactorCount(count): ReactorCount) -> Result<Vec<Reactor>, NodeError> {
     let started: Result<_, _> = (1..count).map(|index| platform.start_reactor(&format!("reactor-{index}"))).collect();
     started.map_err(|error| NodeError::new(format!("cannot start {count} threads: {error}; lower --threads")))
 }
 
-/// For each of the `others`, a handler that sends requests for stores straight to them, and the rest to `first`.
-///
-/// # Errors
-/// The process is stopping.
+/// Returns a handler for each of the `others` that sends requests for stores straight to those stores, and all other
+/// requests to `first`. Fails if the process is stopping.
 pub async fn spread_handler(
     platform: &Platform,
     others: &[Reactor],
@@ -96,11 +91,8 @@ pub async fn spread_handler(
 }
 
 impl ClientStack {
-    /// Builds a stack like this one on the reactor of each handler, which serves `address` there. They share the read
-    /// cache.
-    ///
-    /// # Errors
-    /// The process is stopping.
+    /// Builds a stack like this one on the reactor of each handler, which serves `address` there. The stacks share the
+    /// read cache. Fails if the process is stopping.
     pub async fn spread(
         &self,
         address: &str,
@@ -142,7 +134,8 @@ impl From<ReactorEnded> for NodeError {
     }
 }
 
-/// Keeps a reactor's session alive, and its list of replicas and the leader's advice like those of reactor 0.
+/// Keeps a reactor's session alive, and keeps its list of replicas and the leader's advice in sync with those of
+/// reactor 0.
 struct SessionHeartbeat {
     meta: MetaClient,
     first: Remote<MetaClient>,

@@ -15,7 +15,8 @@ use super::reactors::ClientStack;
 use crate::NodeError;
 use crate::certificates::Authority;
 
-/// A link ends by an unpairing and not by a date: nobody could renew its certificates, since the authority's key is not kept.
+/// The lifetime of the link's certificates. A link is ended by unpairing and not by expiry: the certificates cannot be
+/// renewed, since the authority's key is not kept.
 const LINK_DAYS: u64 = 36_500;
 
 /// The port for the other site.

@@ -32,9 +32,9 @@ const RESULTS_MAX: usize = 1024;
 pub struct TreeRestorer {
     /// Opened on first use.
     session: OnceCell<(MetaClient, Objects)>,
-    /// By bucket, what its restores hold in turn.
+    /// A lock for each bucket, which makes its restores run one at a time.
     turns: RefCell<BTreeMap<u64, Weak<Mutex<()>>>>,
-    /// Those to which a client has given an id, oldest first.
+    /// The restores to which a client has given an id, oldest first.
     named: RefCell<VecDeque<NamedRestore>>,
 }
 
@@ -42,7 +42,7 @@ pub struct TreeRestorer {
 pub struct Restore {
     pub source: Attributes,
     pub to: Dentry,
-    /// Of `to`, without a slash at either end.
+    /// The path of `to`, without a slash at either end.
     pub path: Vec<u8>,
 }
 
@@ -68,7 +68,7 @@ impl RunningRestore {
 }
 
 impl TreeRestorer {
-    /// With an `id`, [`TreeRestorer::find`] finds it again.
+    /// Starts a restore. If it has an `id`, [`TreeRestorer::find`] can find it later.
     pub fn start(
         self: &Rc<Self>,
         tree: &TreeClient,
@@ -96,7 +96,7 @@ impl TreeRestorer {
         self.named.borrow().iter().find(|one| (one.bucket, one.id) == (bucket, id)).map(|one| one.running.clone())
     }
 
-    /// It must run to its end, or the mount stays registered.
+    /// Runs one restore. The future must not be dropped early, or its mount would stay registered.
     async fn restore(
         &self,
         tree: &TreeClient,
@@ -117,7 +117,8 @@ impl TreeRestorer {
             exports.list(Some(Selection::Bucket(tree.bucket())), is_replaced).await.map_err(|_| Errno::Io)?;
         let mount = Mount::start(tree.clone(), objects.blobs().clone()).await?;
         let restored = client::file::restore::restore(&mount, source, to).await.and(mount.stop().await);
-        // It may have failed after the swap.
+        // Exports are moved even if the restore has failed, because it may have failed after the directory was
+        // replaced.
         restored.and(move_exports(&exports, &tree, replaced).await)
     }
 
@@ -130,7 +131,8 @@ impl TreeRestorer {
     }
 }
 
-/// Gives each export the directory that has its path now. If there is none, it stays without one.
+/// Points each export at the directory that is at its path after the restore. If there is none, the export is left
+/// without a directory.
 async fn move_exports(exports: &ExportClient, tree: &TreeClient, replaced: Vec<ListedExport>) -> Result<(), Errno> {
     for export in replaced {
         let inode = match tree.resolve(&export.path.unwrap_or_default()).await {
@@ -138,7 +140,7 @@ async fn move_exports(exports: &ExportClient, tree: &TreeClient, replaced: Vec<L
             found => found?.attributes.inode,
         };
         match exports.move_to(export.row.id, inode).await {
-            // It was deleted meanwhile, or that is no directory.
+            // A refusal means that the export was deleted meanwhile, or that the path is not a directory.
             Ok(()) | Err(MetaError::Refused { .. }) => {}
             Err(_) => return Err(Errno::Io),
         }

@@ -15,19 +15,18 @@ use super::replicas::Replicas;
 use crate::NodeError;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// For a question on behalf of another node, which waits for `ASK_TIMEOUT`.
+/// The timeout for a query on behalf of another node, which itself waits for `ASK_TIMEOUT`.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 const ASKED_IN_TURN: usize = 8;
 
-/// The group's members, according to the responding replica with the highest applied index.
-///
-/// # Errors
-/// No replica responds.
+/// Returns the group's members, according to the responding replica with the highest applied index. Fails if no replica
+/// responds.
 pub async fn ask_group(meta: &MetaClient, known: &BTreeSet<String>) -> Result<LogEnd, NodeError> {
     newest_answer(meta, known, ASK_TIMEOUT).await.ok_or_else(|| NodeError::new("no metaserver replica answers"))
 }
 
-/// The answer of a node without a replica. The asking node may have been off while all replicas that it knew moved away.
+/// Finds the group's members for another node, when this node has no replica itself. The asking node may have been down
+/// while all replicas that it knew moved away.
 pub(super) async fn relay_group(meta: &MetaClient) -> Option<LogEnd> {
     // Only replicas are asked, not nodes, so the question is never passed on twice.
     let replicas = meta.addresses().into_iter().filter(|address| split_address(address).1 != 0).collect();

@@ -68,11 +68,8 @@ struct SharedDirectories {
 pub struct Directories(Rc<SharedDirectories>);
 
 impl Directories {
-    /// `bases` are the directories from the command line, at least one of which belongs to a cluster; `added` is the
-    /// list read from them.
-    ///
-    /// # Errors
-    /// None belongs to a cluster.
+    /// `bases` are the directories from the command line, and `added` is the list read from them. Fails unless at least
+    /// one of `bases` belongs to a cluster.
     pub fn new(bases: &[DataDir], added: DirectoryList, parts: DirectoryContext) -> Result<Directories, NodeError> {
         let identity = bases.iter().find_map(|data_dir| Some((data_dir.identity.clone()?, data_dir.members.clone()?)));
         let (own, members) = identity.ok_or_else(|| NodeError::new("no directory belongs to a cluster"))?;
@@ -164,7 +161,7 @@ impl Directories {
                 .await?;
         }
         let path = data_dir.disk.path().to_owned();
-        // First the list: from the moment that the store is served, every heartbeat may register it.
+        // The list is written first, because any heartbeat may register the store once it is served.
         let is_new = self.remember(&data_dir.disk).await?;
         let store = match self.serve(&data_dir).await {
             Ok(store) => store,
@@ -211,8 +208,8 @@ impl Directories {
         parts.registered_disks.starting(&parts.platform, parts.stores.service())
     }
 
-    /// Durably records a raised feature level in every directory, so that older programs refuse it. Only then may its
-    /// store write what the level knows.
+    /// Durably records a raised feature level in every directory, so that older programs refuse the directory. Only
+    /// then may its store write the formats of that level.
     pub async fn raise(&self, level: u64) {
         let is_behind = |data_dir: &DataDir| data_dir.identity.as_ref().is_some_and(|own| own.feature_level < level);
         if !self.0.data_dirs.borrow().iter().any(is_behind) {
@@ -308,10 +305,7 @@ impl Directories {
     }
 
     /// Removes a local replica from the group. Its directory can take a new replica immediately or, if its files are
-    /// still open, after the next start.
-    ///
-    /// # Errors
-    /// The leader refuses, or the disk fails.
+    /// still open, after the next start. Fails if the leader refuses, or if the disk fails.
     pub async fn remove_replica(&self, replicas: &Replicas, raft_id: u64) -> Result<(), NodeError> {
         let its = self.data_dirs().into_iter().find(|data_dir| replicas.raft_id_in(data_dir) == raft_id);
         let is_closed = replicas.leave_group(raft_id).await?;
@@ -386,7 +380,7 @@ impl Directories {
         let bytes = checked_json::encode(&added).map_err(|error| NodeError::new(error.to_string()))?;
         let mut written = 0;
         let mut last = String::new();
-        // The next start may name any of them.
+        // Every directory gets the list, because the next start may have any of them on its command line.
         let served = self.data_dirs().into_iter().map(|data_dir| data_dir.disk);
         for disk in served.chain(new.cloned()) {
             match disk.write_file(FILE, &bytes).await {

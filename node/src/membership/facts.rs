@@ -24,7 +24,8 @@ pub(super) struct DiskFacts {
 
 impl DiskFacts {
     pub(super) fn of(cluster: &ClusterRow, disks: Vec<DiskEntry>) -> DiskFacts {
-        // An older node would undo what it does not understand.
+        // The newer placement rules wait for their feature level, because an older node would undo a placement that it
+        // does not understand.
         let is_spread = cluster.feature_level >= level::SPREAD_VOTERS;
         let given = disks.iter().filter(|disk| !disk.row.removed && !disk.row.draining);
         let node_count = given.map(|disk| &disk.row.node).collect::<BTreeSet<_>>().len();

@@ -39,7 +39,7 @@ pub struct NodeOptions {
     /// Zone and rack, empty = none.
     pub zone: String,
     pub rack: String,
-    /// That of the server which will run on the directories.
+    /// The state directory of the server that will run on the directories.
     pub state_dir: Option<StateDir>,
 }
 
@@ -62,8 +62,7 @@ fn machine_name() -> Option<String> {
 /// Makes directories the first node of a cluster that others can join. They may hold the data of a stopped standalone
 /// server. Returns the new `node.json`.
 ///
-/// # Errors
-/// They are in use or belong to several clusters, or a disk fails.
+/// Fails if the directories are in use or belong to several clusters, or if a disk fails.
 pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -> Result<NodeFile, NodeError> {
     let file = options.file()?;
     let (mut data_dirs, _) = open_data_dirs(platform, dirs, options.state_dir.as_ref()).await?;
@@ -104,10 +103,8 @@ async fn certify(platform: &Platform, data_dirs: &[DataDir], file: &NodeFile) ->
     Ok(())
 }
 
-/// Makes empty directories a node of the token's cluster. Returns the new `node.json`.
-///
-/// # Errors
-/// The join is refused, a directory is not empty, or a disk fails.
+/// Makes empty directories a node of the token's cluster, and returns the new `node.json`. Fails if the join is
+/// refused, a directory is not empty, or a disk fails.
 pub async fn join(
     platform: &Platform,
     token: &str,
@@ -170,8 +167,7 @@ pub fn is_source(data_dirs: &[DataDir]) -> bool {
 /// server becomes the first node of a cluster, and a node changes its address. In that case the old address is returned
 /// too, and `move_to` must persist the change.
 ///
-/// # Errors
-/// A disk error or an invalid address.
+/// Fails on a disk error, or if the address is invalid.
 pub async fn node_file(
     platform: &Platform,
     data_dirs: &[DataDir],
@@ -196,10 +192,8 @@ pub async fn node_file(
     }
 }
 
-/// Two machines that joined by one name would pass for one node, and be removed as one.
-///
-/// # Errors
-/// Another machine serves disks under the node's name.
+/// Fails if another machine serves disks under this node's name. Two machines that joined under one name would be taken
+/// for one node, and be removed together.
 pub async fn check_name_unique(meta: &MetaClient, own: &NodeFile) -> Result<(), NodeError> {
     let disks = meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
     let is_other = |row: &DiskRow| row.node == own.name && row.state() == DiskState::In && row.address != own.internal;
@@ -223,11 +217,8 @@ pub async fn check_name_unique(meta: &MetaClient, own: &NodeFile) -> Result<(), 
 /// The timeout for probing whether another process serves the same node.
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Persists a new address. Refused while a process serves the same stores at the old address: these directories are
-/// then copies, and two voters with one Raft id could undo committed entries.
-///
-/// # Errors
-/// The stores are served at the old address, or a disk fails.
+/// Persists a new address. Fails if a disk fails, or if a process serves the same stores at the old address: these
+/// directories are then copies, and two voters with one Raft id could undo committed entries.
 pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, before: &str) -> Result<(), NodeError> {
     for data_dir in data_dirs {
         let Some(own) = &data_dir.identity else { continue };
@@ -251,9 +242,7 @@ pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, befo
 }
 
 /// Persists another zone or rack. The disks are registered with it at this start, and their shards move as it requires.
-///
-/// # Errors
-/// A name is invalid, or a disk fails.
+/// Fails if a name is invalid, or if a disk fails.
 pub async fn relocate(
     data_dirs: &[DataDir],
     known: NodeFile,
@@ -282,10 +271,7 @@ async fn remember(data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeErro
 }
 
 /// Loads a node's certificates at startup. If the authority is here, old ones are renewed before the first connection,
-/// because peers refuse an expired certificate.
-///
-/// # Errors
-/// No directory has certificates, or a disk fails.
+/// because peers refuse an expired certificate. Fails if no directory has certificates, or if a disk fails.
 pub async fn certificates(
     platform: &Platform,
     data_dirs: &[DataDir],

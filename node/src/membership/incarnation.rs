@@ -28,7 +28,8 @@ pub async fn ask_node(peers: &Peers, address: &str) -> Result<Reply, CallError> 
     peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), ASK_TIMEOUT).await
 }
 
-/// For a node with a replica, before that votes. Nodes that were absent from a recovery may hold an old majority.
+/// Asks all other nodes for their incarnation, before a replica on this node votes. Nodes that missed a recovery may
+/// still hold a majority of the old group.
 pub async fn ask_all(peers: &Peers, addresses: &[String]) {
     join_all(addresses.iter().map(|address| ask_node(peers, address))).await;
 }

@@ -172,7 +172,8 @@ impl ReplicaMembership {
         Ok(DiskFacts::of(&cluster, disks))
     }
 
-    /// Starts a replica in the best free directory. For a move, only the one that the rule has counted on will do.
+    /// Starts a replica in the best free directory. If a replica is being moved, the directory must be as suitable as
+    /// the one that the placement rule has assumed.
     async fn begin(&self, facts: &ClusterFacts, staying: &BTreeMap<u64, ReplicaFitness>) -> Result<(), NodeError> {
         let _one = self.directories.changing().await;
         let counted_on =

@@ -214,12 +214,13 @@ impl Replicas {
         !self.0.naming.is_cluster_node() && self.0.running.borrow().len() < self.known().len()
     }
 
-    /// Happens when a replaced replica returns with its directory. On a cluster node `membership` handles it.
+    /// Whether the process has surplus replicas, which happens when a replaced replica returns with its directory. On a
+    /// cluster node `membership` handles that.
     fn has_too_many(&self) -> bool {
         !self.0.naming.is_cluster_node() && self.known().len() > REPLICAS
     }
 
-    /// Decides the next change.
+    /// Decides the next change. Fails if no leader responds in time.
     ///
     /// With more than three replicas one leaves, preferably one that is not running, because each raises the quorum.
     ///
@@ -229,9 +230,6 @@ impl Replicas {
     ///
     /// With enough directories the group grows to three, and a replica whose disk was given up gets a successor.
     /// Without a free directory, the replica of a removed directory is dropped before another directory goes.
-    ///
-    /// # Errors
-    /// No leader in time.
     pub async fn next_step(&self, data_dirs: &[DataDir]) -> Result<ReplicaAction, NodeError> {
         let runs = |id: &u64| self.runs(*id);
         if self.has_too_many() {
@@ -285,7 +283,8 @@ impl Replicas {
                 }
                 ReplicaAction::Nothing
             }
-            // In a cluster of several nodes there may be more to come (`voters`).
+            // A group of two shrinks to one, except on a cluster node, where `voters` may be about to add more
+            // replicas.
             ([], [one, other])
                 if group.len() == 2 && !self.0.naming.is_cluster_node() && votes(*one) && votes(*other) =>
             {
@@ -309,10 +308,8 @@ impl Replicas {
         self.start_in(data_dir, 0, self.contacts()).await
     }
 
-    /// Removes a local replica from the group. Returns whether all its files are closed.
-    ///
-    /// # Errors
-    /// The leader refuses.
+    /// Removes a local replica from the group, and returns whether all its files are closed. Fails if the leader
+    /// refuses.
     pub async fn leave_group(&self, raft_id: u64) -> Result<bool, NodeError> {
         self.0.meta.leave_replica(raft_id).await.map_err(|error| NodeError::new(error.to_string()))?;
         let gone = {

@@ -58,10 +58,8 @@ impl RootKeys {
         Ok(self.keyring.current(&self.cluster().await?))
     }
 
-    /// Replaces the key here and on the nodes at `others`. Returns when nothing is wrapped by the old one any more.
-    ///
-    /// # Errors
-    /// A node does not answer or cannot keep the key; the old one then stays in use.
+    /// Replaces the key here and on the nodes at `others`. Returns when nothing is wrapped by the old key any more.
+    /// Fails if a node does not respond or cannot store the key; the old key then stays in use.
     pub async fn rotate(&self, others: &BTreeSet<String>, is_dry_run: bool) -> Result<Rotated, NodeError> {
         let lacking = || NodeError::conflict("this node does not have the root encryption key; ask another node");
         let previous = self.current().await?.ok_or_else(lacking)?;
@@ -92,8 +90,8 @@ impl RootKeys {
         Ok(Rotated { name: hex_encode(&new.name()), previous: hex_encode(&previous.name()) })
     }
 
-    /// Refuses while a root key is missing that something is encrypted under. The operator may have moved the wrong file,
-    /// and would move more.
+    /// Fails if this node lacks a root key that a volume or KMS key is encrypted under. The operator may have moved the
+    /// wrong key file, and would move more files during a rotation.
     async fn check_keyring(&self) -> Result<(), NodeError> {
         let volumes = client::volume::list(&self.meta).await.map_err(|error| NodeError::new(error.to_string()))?;
         let kms_keys = self.meta.query(ask::KmsKeys).await.map_err(failed)?;
@@ -133,7 +131,7 @@ impl RootKeys {
         let previous =
             previous.ok_or_else(|| NodeError::conflict("it lacks the key in use; put back its file `root-key`"))?;
         let new = match &self.given {
-            // The next start would find two different keys.
+            // With a key both in `--root-key` and in the directories, the next start would find two different keys.
             Some(_) if root_key::is_in(&self.directories.data_dirs()).await => {
                 return Err(NodeError::conflict("it has --root-key, and `root-key` is still in its data directories"));
             }

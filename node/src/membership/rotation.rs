@@ -49,10 +49,8 @@ fn trusted(step: u32, held: &str, new: &str) -> String {
 }
 
 impl NodeService {
-    /// Rotates the authority on all nodes, in about 20 seconds. Returns the number of nodes.
-    ///
-    /// # Errors
-    /// The message names the node that failed a phase.
+    /// Rotates the authority on all nodes, in about 20 seconds, and returns the number of nodes. If a node fails a
+    /// phase, the error names that node.
     pub async fn exchange_authority(&self) -> Result<usize, NodeError> {
         let new = Authority::new(&self.platform, self.cluster.0)?;
         let text = serde_json::to_string(&new).map_err(|error| NodeError::new(error.to_string()))?;
@@ -78,18 +76,13 @@ impl NodeService {
         Ok(taking_part.len())
     }
 
-    /// How many nodes would take part.
-    ///
-    /// # Errors
-    /// The metaserver does not answer.
+    /// Returns how many nodes would take part. Fails if the metaserver does not respond.
     pub async fn count_nodes(&self) -> Result<usize, NodeError> {
         Ok(self.nodes().await?.len())
     }
 
-    /// Where the other nodes are reached, those that are down too.
-    ///
-    /// # Errors
-    /// The metaserver does not answer.
+    /// Returns the addresses of the other nodes, including those that are down. Fails if the metaserver does not
+    /// respond.
     pub async fn other_nodes(&self) -> Result<BTreeSet<String>, NodeError> {
         let mut nodes = self.nodes().await?;
         nodes.remove(&self.file.internal);

@@ -69,10 +69,7 @@ impl Token {
         Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
     }
 
-    /// Parses a token.
-    ///
-    /// # Errors
-    /// It is malformed or of another version.
+    /// Parses a token. Fails if it is malformed or of another version.
     pub fn parse(text: &str) -> Result<Token, NodeError> {
         let bad = |why: &str| NodeError { text: format!("this is no token of `bixi cluster token`: {why}"), exit: 2 };
         let body = text.trim().strip_prefix(TOKEN_PREFIX).ok_or_else(|| bad("it does not begin like one"))?;
@@ -80,27 +77,18 @@ impl Token {
         serde_json::from_slice(&json).map_err(|_| bad("it is cut short or altered"))
     }
 
-    /// The cluster to join.
-    ///
-    /// # Errors
-    /// It is altered.
+    /// Returns the cluster to join. Fails if the token was altered.
     pub fn cluster(&self) -> Result<ClusterId, NodeError> {
         let number = u64::from_str_radix(&self.cluster, 16);
         number.map(ClusterId).map_err(|_| NodeError { text: "the token is altered".into(), exit: 2 })
     }
 
-    /// The cluster's secret.
-    ///
-    /// # Errors
-    /// It is altered.
+    /// Returns the cluster's secret. Fails if the token was altered.
     pub fn secret(&self) -> Result<[u8; 32], NodeError> {
         secret_of(&self.secret).ok_or_else(|| NodeError { text: "the token is altered".into(), exit: 2 })
     }
 
-    /// Requests to join as node `name`.
-    ///
-    /// # Errors
-    /// Not reached, or refused, with the cause.
+    /// Requests to join as node `name`. Fails with the cause if the issuing node cannot be reached or refuses.
     pub async fn ask(&self, platform: &Platform, name: &str) -> Result<NodeJoined, NodeError> {
         let cluster = self.cluster()?;
         let held = &self.certificates;
@@ -262,7 +250,8 @@ impl NodeService {
         let refused = |code: u32, text: String| Answer::Failed(Failure::new(class::GIVE_UP, code, text));
         let other = |error: &dyn std::fmt::Display| refused(code::OTHER, error.to_string());
         let (authority, trusted) = self.authority_here().await.map_err(|error| refused(code::CONFLICT, error.text))?;
-        // This also keeps the new authority from a caller that has only a certificate of the old one.
+        // Joins are refused during a rotation. This also keeps a caller with only a certificate of the old authority
+        // from obtaining the new authority.
         if self.exchange.is_on(self.platform.clock().now()) {
             return Err(refused(code::CONFLICT, "the cluster's authority is being exchanged; join in a minute".into()));
         }
@@ -300,10 +289,7 @@ impl NodeService {
         })))
     }
 
-    /// Issues a join token that is valid for `days`.
-    ///
-    /// # Errors
-    /// The authority's key is not here.
+    /// Issues a join token that is valid for `days`. Fails if this node does not have the authority's key.
     pub async fn token(&self, days: u64) -> Result<String, NodeError> {
         let (authority, trusted) = self.authority_here().await?;
         let name = format!("token of {}", self.file.name);
@@ -328,10 +314,8 @@ impl NodeService {
         Ok(group.member_ids.into_iter().zip(group.members).collect())
     }
 
-    /// Issues the credentials with which a host attaches volumes or mounts trees.
-    ///
-    /// # Errors
-    /// The authority's key is not here.
+    /// Issues the credentials with which a host attaches volumes or mounts trees. Fails if this node does not have the
+    /// authority's key.
     pub async fn host_credentials(&self, host: &str, roles: Roles) -> Result<HostCredentials, NodeError> {
         let (authority, trusted) = self.authority_here().await?;
         let credentials = super::host_credentials::credentials(&self.meta, &authority, &trusted, host, roles)?;

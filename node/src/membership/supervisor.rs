@@ -56,7 +56,7 @@ pub trait StateEngine {
         data_dir: &'a DataDir,
     ) -> LocalBoxFuture<'a, Result<OpenedState, String>>;
 
-    /// Learns how the start on that state has ended, before the replica applies anything.
+    /// Is told the result of starting a replica on the opened state, before the replica applies any entry.
     fn started(&self, _result: &Result<MetaServer, StartError>) {}
 }
 
@@ -130,10 +130,8 @@ struct SharedReplica {
 pub struct SupervisedReplica(Rc<SharedReplica>);
 
 impl SupervisedReplica {
-    /// Starts the replica.
-    ///
-    /// # Errors
-    /// A disk error, or damage that only peers could repair when there are none.
+    /// Starts the replica. Fails on a disk error, or if it has damage that only peers could repair and there are no
+    /// peers.
     pub async fn start(start: ReplicaSpec) -> Result<SupervisedReplica, NodeError> {
         let server = start_once(&start, None).await?;
         let platform = start.platform.clone();

@@ -16,9 +16,9 @@ use std::time::Duration;
 use proto::rows::ReplicaFitness;
 use rpc::peers::split_address;
 
-/// As many replicas as a cluster needs, and as many nodes as it takes to have them apart.
+/// The usual number of replicas, which is also the number of nodes that it takes to put each on a node of its own.
 const WANTED: usize = 3;
-/// A cluster of so many nodes has more, and survives the loss of any two.
+/// A cluster of at least this many nodes gets more replicas, so that it survives the loss of any two nodes.
 const MANY_NODES: usize = 7;
 const WANTED_OF_MANY: usize = 5;
 /// How long a need must last before the first candidate acts, and the extra delay for each further one.
@@ -37,12 +37,12 @@ pub struct Node {
     pub lost: usize,
     /// The zone and rack that it is in, as paths, as far as it has them.
     pub places: Vec<String>,
-    /// That of the best directory that could take a new replica.
+    /// How well the node's best free directory suits a new replica.
     pub best_free: Option<ReplicaFitness>,
 }
 
 impl Node {
-    /// One that has no disks yet and is in no zone or rack.
+    /// Creates a node that has no disks yet and is in no zone or rack.
     pub fn at(address: &str) -> Node {
         Node { address: address.to_owned(), alive: false, disks: 0, lost: 0, places: Vec::new(), best_free: None }
     }
@@ -66,7 +66,7 @@ pub struct ClusterFacts {
     pub gone: BTreeSet<u64>,
     /// All nodes by address.
     pub nodes: Vec<Node>,
-    /// That of the directory of each member, where it is known.
+    /// How well each member's directory suits a replica, where that is known.
     pub fitness: BTreeMap<u64, ReplicaFitness>,
     /// See [`voters_wanted`].
     pub voters_wanted: usize,
@@ -85,7 +85,7 @@ pub fn voters_wanted(setting: Option<u32>, node_count: usize) -> usize {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MembershipAction {
-    /// All is well, or it is for others to act.
+    /// No change is needed, or another node has to make it.
     Nothing,
     /// Start a replica once the need has lasted this long.
     Begin(Duration),
@@ -125,7 +125,7 @@ fn gone_here(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str
     (!is_few || node.lost == 0 || node.disks > alive).then_some(gone)
 }
 
-/// One node, or two.
+/// The placement rule for a cluster of one or two nodes.
 fn with_few(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> MembershipAction {
     let held = |node: &str| by_node.get(node).map_or(0, Vec::len);
     let staying: Vec<&Node> = facts.nodes.iter().filter(|node| node.stays()).collect();
@@ -164,7 +164,7 @@ fn with_few(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str)
     ids.last().filter(|_| actor == own).map_or(MembershipAction::Nothing, |id| MembershipAction::Leave(*id))
 }
 
-/// Three nodes or more.
+/// The placement rule for a cluster of three or more nodes.
 fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> MembershipAction {
     let which = |is: fn(&Node) -> bool| -> BTreeSet<&str> {
         facts.nodes.iter().filter(|node| is(node)).map(|node| &*node.address).collect()
@@ -194,7 +194,8 @@ fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str
         with.push(VoterPlace::new(facts, &node.address, u64::MAX, node.best_free));
         let flaws = match voters.len() < facts.voters_wanted {
             true => (!holds_one).then(|| Flaws::of(&with)),
-            // A further voter raises the quorum, so while one is silent only a grave flaw is mended.
+            // An additional voter raises the quorum, so while a voter is silent a replica is moved only to fix a grave
+            // flaw.
             false => best_without_one(&with).map(|(then, _)| then).filter(|then| {
                 (then.grave() < now.grave() && !holds_one)
                     || (then.grave() == now.grave() && *then < now && are_all_alive)
@@ -229,7 +230,7 @@ impl<'a> VoterPlace<'a> {
     }
 }
 
-/// What speaks against a set of voters, the gravest first. Fewer is better.
+/// The weaknesses of a set of voters, the gravest first. Fewer is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flaws {
     departing: usize,
@@ -266,7 +267,8 @@ impl Flaws {
     }
 }
 
-/// The voter that is missed least, and the flaws of the others. Older programs break ties the same way.
+/// Returns the voter whose removal leaves the best set, and the flaws of that remaining set. Older programs break ties
+/// the same way.
 fn best_without_one<'a>(voters: &[VoterPlace<'a>]) -> Option<(Flaws, VoterPlace<'a>)> {
     let without = |at: usize| Flaws::of(&[&voters[..at], &voters[at + 1..]].concat());
     let each = voters.iter().enumerate().map(|(at, voter)| (without(at), *voter));

@@ -51,14 +51,15 @@ const SLOW_FACTOR: u64 = 5;
 /// A disk that takes this long is slow without comparison.
 const VERY_SLOW_US: u64 = 1_000_000;
 const LAG_MAX_MS: u64 = 5000;
-/// A new leader may take a backup for a minute older than it is.
+/// A metadata backup that is this far behind is reported. The margin is needed because a new leader may overestimate a
+/// backup's age by a minute.
 const BACKUP_BEHIND_MS: u64 = 120_000;
 const WORKER_FAILING_MS: u64 = 10 * 60_000;
 const WRONG_COUNTER_SHOWN_MS: u64 = 7 * DAY_MS;
 const DRIFT_MAX_MS: u64 = 2000;
 const CERTIFICATE_WARN_MS: u64 = 14 * DAY_MS;
 
-/// What findings are drawn from.
+/// The data from which findings are derived.
 pub(super) struct Evidence<'a> {
     pub now_ms: u64,
     pub survey: &'a Survey,
@@ -66,14 +67,14 @@ pub(super) struct Evidence<'a> {
     pub room: &'a CapacityHistory,
 }
 
-/// The finding while no leader answers. `survey` is the last one before.
+/// Returns the finding that is reported while no leader responds. `survey` is the last survey from before the outage.
 pub(super) fn no_quorum(since_ms: u64, survey: &Survey) -> Finding {
     let machines: BTreeSet<&String> = survey.voters.iter().map(|voter| &voter.machine).collect();
     finding("no_quorum", Level::Trouble, sentence!("finding.no_quorum.cause", since = since_ms, machines = machines))
 }
 
 impl Evidence<'_> {
-    /// The worst first.
+    /// Returns all findings, the most severe first.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut all = self.of_data();
         all.extend(self.one_copy());
@@ -98,7 +99,7 @@ impl Evidence<'_> {
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
         all.extend(self.mixed_versions());
-        // Each is one series in `/metrics`, which must not repeat.
+        // Duplicates are removed, because each finding is one series in `/metrics`, and a series must not repeat.
         let mut seen = BTreeSet::new();
         all.retain(|found| seen.insert((found.code.clone(), found.machine.clone(), found.disk)));
         all.sort_by_key(|found| found.level);
@@ -118,7 +119,8 @@ impl Evidence<'_> {
         causes.into_iter().filter_map(|(code, cause)| Some(finding(code, Level::Trouble, cause?))).collect()
     }
 
-    /// A cluster keeps the redundancy of its first day, however it has grown.
+    /// Reports a cluster that has grown but still stores data without redundancy. A cluster keeps its initial
+    /// redundancy however much it grows.
     fn one_copy(&self) -> Option<Finding> {
         let has_grown = self.survey.storing_machines().len().max(self.survey.filesystems().len()) >= 3;
         (has_grown && self.survey.policy().parity() == 0)
@@ -194,7 +196,8 @@ impl Evidence<'_> {
         ))
     }
 
-    /// These lag too, and come first because they name the cause. A replica that does not vote yet is listed only here.
+    /// Reports replicas that lack disk space. They also count as lagging, but this finding comes first because it names
+    /// the cause. A replica that does not vote yet is listed only here.
     fn replicas_without_room(&self) -> impl Iterator<Item = Finding> {
         self.survey.health.replicas_without_room.iter().map(|replica| {
             let machine = self.survey.machine_at(&replica.address);
@@ -217,7 +220,8 @@ impl Evidence<'_> {
         })
     }
 
-    /// Of the backup that is worst off. A first snapshot may take its time.
+    /// Reports the metadata backup that is furthest behind. A backup that is still taking its first snapshot is not
+    /// reported, as long as the cluster waits for it.
     fn backup_behind(&self) -> Option<Finding> {
         let is_late = |backup: &&BackupProgress| {
             !backup.is_waited_for || backup.is_complete && backup.behind_ms >= BACKUP_BEHIND_MS
@@ -231,7 +235,8 @@ impl Evidence<'_> {
         Some(finding("backup_behind", Level::Care, sentence!(code, place = backup.name.place, id = id, by = by)))
     }
 
-    /// The median clock counts as right, because the leader's may be the wrong one. Of two, the leader's does.
+    /// Reports servers whose clocks have drifted. The median clock is the reference, because the leader's may be the
+    /// wrong one. With two servers, the leader's clock is the reference.
     fn drifting_clocks(&self) -> impl Iterator<Item = Finding> {
         let servers = &self.survey.health.servers;
         let mut offsets: Vec<i64> = servers.iter().map(|server| server.clock_ahead_ms).collect();
@@ -285,7 +290,7 @@ pub fn certificates(server: &ServerReport) -> impl Iterator<Item = (&'static str
     ["gateway", "node", "authority"].into_iter().zip(expiries).filter(|(_, expiry_s)| *expiry_s > 0)
 }
 
-/// The remedy takes the values of the cause.
+/// Builds a finding whose remedy sentence is filled in with the same values as its cause.
 fn finding(code: &str, level: Level, cause: Sentence) -> Finding {
     let title = sentence!(&format!("finding.{code}.title"));
     let remedy = Sentence::new(&format!("finding.{code}.remedy"), cause.values.clone());

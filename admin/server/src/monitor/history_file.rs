@@ -10,7 +10,7 @@ use platform::disk::Disk;
 use super::assessor::{Assessor, Memory};
 
 const FILE: &str = "history.json";
-/// Directories that get a copy, so that the history outlives the disk whose death it records.
+/// How many directories get a copy of the file, so that the history survives the disk failure that it records.
 const COPIES: usize = 2;
 /// A hanging disk must not stop the monitor.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);

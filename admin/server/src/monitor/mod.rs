@@ -43,13 +43,13 @@ use tokio::sync::{Mutex, OnceCell};
 use self::assessor::Assessor;
 use self::history_file::HistoryFile;
 
-/// Between two observations in the background.
+/// The interval between two observations in the background.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Entries of disks that all monitors together aim to ask of the leader.
+/// The target rate of disk entries that all monitors together request from the leader.
 const ENTRIES_PER_SECOND: u64 = 1000;
 /// Without an answer for this long, the metadata counts as unavailable. A change of leader takes less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two saves of the history.
+/// The interval between two saves of the history.
 const SAVE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Feeds the [`Assessor`] and stores what it remembers.
@@ -130,7 +130,7 @@ impl Monitor {
     }
 }
 
-/// Observes while no request does.
+/// The background worker that observes the cluster when no request has triggered an observation.
 struct Watch {
     monitor: Rc<Monitor>,
     saved: Instant,

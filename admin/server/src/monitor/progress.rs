@@ -1,4 +1,5 @@
-//! How far rebuilds and drains are. The leader tells what is left; the share done follows from the peak of that.
+//! The progress of rebuilds and drains. The leader reports the remaining work, and the completed share is computed from
+//! the highest amount that it has reported.
 
 use admin_api::overview::Work;
 use i18n::{Sentence, sentence};

@@ -8,7 +8,8 @@ use platform::worker::{Next, StepResult, Worker};
 use s3_gateway::gateway::Gateway;
 
 const PERIOD: Duration = Duration::from_millis(250);
-/// Heartbeats are a second apart. A change of leader takes less, so load balancers do not drop all nodes for one.
+/// How long the leader may be unreachable before the process reports that it is not ready. Heartbeats are a second
+/// apart. A change of leader takes less than this, so it does not make load balancers drop all nodes.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 pub struct ReadinessWatch {

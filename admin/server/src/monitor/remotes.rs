@@ -3,7 +3,8 @@
 use i18n::{Sentence, sentence};
 use proto::remote::query::RemoteHealth;
 
-/// S3 promises replication within this time to those who pay for a promise.
+/// A longer replication lag is reported. S3 guarantees replication within this time to customers who pay for that
+/// guarantee.
 const LAG_MS_MAX: u64 = 15 * 60_000;
 /// A replication that stands still is reported sooner.
 const STUCK_MS_MAX: u64 = 10_000;

@@ -23,7 +23,7 @@ use types::latency::{Histogram, LastMinute};
 const PERIOD: Duration = Duration::from_secs(1);
 /// A disk's typical latency is the median over this many seconds with traffic, so that one stall does not count.
 const SAMPLES: usize = 7;
-/// Clients avoid a slow disk, so its samples must last.
+/// How long a latency sample stays valid. Clients avoid a slow disk, so it gets few new samples.
 const SAMPLE_LIFE_S: u64 = 600;
 
 /// What a server process consists of.
@@ -70,7 +70,7 @@ impl Reporter {
 
     async fn server_report(&mut self) -> Option<ServerReport> {
         let ServerParts { stores, volumes, .. } = self.server.as_ref()?;
-        // Together, so that a reactor that hangs delays the report only once.
+        // These are awaited together, so that a reactor that hangs delays the report only once.
         let unsealed = OptionFuture::from(volumes.as_ref().map(Registries::unsealed_bytes));
         let (statuses, unsealed_bytes) = join(stores.statuses(self.meta.platform()), unsealed).await;
         let stores = self.store_reports(statuses).await;
@@ -178,7 +178,8 @@ struct TypicalLatency {
 }
 
 impl TypicalLatency {
-    /// Takes the meter's histogram. Returns the latency that most of [`SAMPLES`] reach, or 0 with too few.
+    /// Records a sample from the meter's cumulative histogram. Returns the latency that a majority of the last
+    /// [`SAMPLES`] samples reach, or 0 if there are too few samples.
     fn sample(&mut self, now_s: u64, total: Histogram) -> u64 {
         if let Some(median_us) = total.since(&self.total).percentile_us(50) {
             self.samples.push_front((now_s, median_us));

@@ -29,7 +29,8 @@ pub async fn correct(meta: &MetaClient, machines: &mut [Machine]) {
     stream::iter(machines).for_each_concurrent(ASKED_AT_ONCE, ask).await;
 }
 
-/// A refusal is an answer too. A stopped process still accepts connections, so connecting would not do.
+/// Whether a machine responds to a request; a refusal counts as a response. Merely connecting would prove nothing,
+/// because a stopped process still accepts connections.
 async fn answers(meta: &MetaClient, machine: &Machine) -> bool {
     let peers = meta.peers();
     let request = match machine.disks.is_empty() {

@@ -11,7 +11,7 @@ use super::capacity;
 use super::survey::Survey;
 use super::survival::folded;
 
-/// That of leaders which do not report it.
+/// The rebuild delay of older leaders, which do not report theirs.
 const OLD_REBUILD_DELAY_S: u64 = 600;
 
 /// What may fail now. `rebuild` is the rebuild under way.
@@ -105,7 +105,8 @@ pub(super) fn share_unreadable(survey: &Survey) -> f64 {
         / 100.0
 }
 
-/// The leader's count. Without one, shards are taken to be spread evenly.
+/// Returns which failures the chunks survive, as the leader has counted it. If the leader reports no count, shards are
+/// assumed to be spread evenly.
 fn exposure(survey: &Survey) -> Exposure {
     survey.status.exposure.as_deref().cloned().unwrap_or_else(|| {
         let policy = survey.policy();
@@ -148,7 +149,8 @@ fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
         (false, 0) => (Level::Unknown, sentence!("safe.empty_disk")),
         (false, _) => (Level::Unknown, sentence!("safe.empty_machine")),
         (true, 0) if safety.machines == 1 => (Level::Whole, sentence!("safe.one_machine")),
-        // Only the metadata holds anything, and it needs no one machine. The sentence is about the chunks to come.
+        // No chunks exist yet, and the metadata depends on no single machine. The sentence is about the chunks that
+        // will be written.
         (true, 0) if safety.must_run.is_empty() => (Level::Care, sentence!("safe.empty_disk")),
         (true, 0) => (Level::Care, sentence!("safe.few_machines", machines = safety.must_run)),
         (true, 1) => (Level::Whole, sentence!("safe.any_machine")),

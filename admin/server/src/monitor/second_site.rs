@@ -22,7 +22,8 @@ pub fn answer(site: &SiteHealth) -> Verdict {
     let uncopied = mirrored(site).filter(|progress| progress.lag_ms.is_none()).count();
     let seconds = longest_lag_ms(site).map(|lag_ms| lag_ms.div_ceil(1000));
     let lag = match seconds {
-        // A primary learns of the copies from the standby.
+        // A primary learns the state of the copies only from the standby, so it reports no lag while the link has a
+        // problem.
         None if uncopied == 0 || code != "site.standby" && !site.problem.is_empty() => None,
         None => Some(sentence!("site.first_copy", count = uncopied)),
         Some(0..SECONDS_BELOW) if code == "site.standby" => Some(sentence!("site.own_lag", seconds = seconds)),

@@ -23,7 +23,7 @@ pub struct Survey {
     pub machines: BTreeMap<String, bool>,
     pub saturated_counter: Option<Box<SaturatedCounter>>,
     policy: Option<Redundancy>,
-    /// Those of storage classes that have their own.
+    /// The redundancies of the storage classes that have one of their own.
     class_policies: Vec<Redundancy>,
     stores: BTreeMap<u64, StoreReport>,
 }
@@ -152,7 +152,8 @@ impl Survey {
         self.disk_beside(replica).or_else(in_process).map(|entry| &entry.row.node).or_else(reported)
     }
 
-    /// An older leader lists only Raft ids, which end the replicas' addresses in the disks' rows.
+    /// Returns the metadata replicas. An older leader lists only their Raft ids, so each address is found as the one in
+    /// the disks' rows that ends with the id.
     fn replicas(&self) -> Vec<ReplicaProgress> {
         let StatusView { voters, answering, .. } = &self.status;
         let of_id = |id: &u64| {

@@ -57,7 +57,7 @@ pub fn survives(policy: Redundancy, status: &StatusView, (chunks, metadata): (Sp
     Spread { disks: of(chunks.disks, metadata.disks), nodes: of(chunks.nodes, metadata.nodes) }
 }
 
-/// Bytes of all disks and those that are free: what directories of one file system share counts once.
+/// Returns the total and the free bytes of all disks. Directories on the same file system are counted once.
 pub fn space(disks: &[DiskEntry]) -> (u64, u64) {
     let mut seen = std::collections::BTreeMap::<(u64, u64), (u64, u64)>::new();
     for entry in disks.iter().filter(|entry| !entry.row.is_metadata_only) {

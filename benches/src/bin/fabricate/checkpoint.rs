@@ -14,7 +14,7 @@ use types::ids::PlacementId;
 use crate::{Fallible, directories, stores};
 
 const TICK: Duration = Duration::from_millis(1);
-/// As the leader asks of a hard disk.
+/// How many shards are deleted at once, which is what the leader asks of a hard disk.
 const DELETED_AT_ONCE: usize = 16;
 const DELETE_PAUSE: Duration = Duration::from_millis(250);
 

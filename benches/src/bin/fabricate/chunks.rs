@@ -23,7 +23,7 @@ const PLACEMENTS_MAX: u64 = 4096;
 
 /// The shards of the new chunks.
 pub struct PlacedShards {
-    /// Bytes of each.
+    /// The length of each shard in bytes.
     pub len_bytes: u64,
     /// By the number of their disk, in order of placement.
     pub by_disk: BTreeMap<u64, Vec<ShardName>>,

@@ -56,8 +56,8 @@ impl Commands {
         let result = work(&mut batch)?;
         let mut changes = Batch::new();
         for (key, value) in batch.txn.into_batch() {
-            // Rows that came and went within the batch would leave millions of tombstones, which a real cluster has
-            // compacted away over the years.
+            // Rows that were created and deleted within the batch are skipped. They would leave millions of tombstones,
+            // which a real cluster has compacted away over the years.
             if value.is_some() || first.get(&key)?.is_some() {
                 changes.push((key, value));
             }

@@ -122,7 +122,7 @@ async fn catch_up(platform: &Platform, replicas: &[Replica]) -> Fallible<Vec<u64
     }
 }
 
-/// Unlike a server's, it refuses a damaged state.
+/// Opens a replica's state in RocksDB. Unlike a server's engine, it refuses a damaged state.
 struct Rocks;
 
 impl StateEngine for Rocks {

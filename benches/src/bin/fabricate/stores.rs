@@ -48,7 +48,7 @@ impl Stores {
         Ok(Stores(found))
     }
 
-    /// One store after the other, since each needs as much memory as in a server.
+    /// Adds the shards to one store after the other, since each store needs as much memory as it does in a server.
     pub async fn add(&self, platform: &Platform, placed: &PlacedShards) -> Fallible {
         for (number, shards) in &placed.by_disk {
             let StoreDirectory { disk, identity } = &self.0[number];

@@ -15,7 +15,7 @@ const OBJECTS: u64 = 32;
 #[derive(Clone, Copy)]
 pub struct Workload {
     pub title: &'static str,
-    /// In all reactors together.
+    /// The number of connections of all reactors together.
     pub connections: usize,
     method: &'static str,
     len_bytes: usize,

@@ -1,7 +1,8 @@
-//! How S3 scales with the reactors of a process: one against all cores, in turns, with six stores and `ec:4+2`.
+//! Measures how S3 scales with the reactors of a process. It alternates between one reactor and one for each core, with
+//! six stores and `ec:4+2`.
 //!
 //! Each reactor also runs the clients of its own connections, so no core is lost to another process, and the clients'
-//! work grows with the server's. The stores lie in memory by default, so that no disk bounds the uploads.
+//! work grows with the server's. The stores are in memory by default, so that no disk limits the uploads.
 //!
 //! Run: `cargo run --release -p bixi-benches --bin reactors [DIR]`
 

@@ -152,7 +152,7 @@ async fn start_replica(peers: &Peers, dir: &Path) {
     peers.register_local(REPLICA, handler);
 }
 
-/// Returns the number of its disk.
+/// Starts a store and returns the number of its disk.
 async fn start_store(meta: &MetaClient, reactor: &Reactor, service: &ChunkService, dir: &Path, id: StoreId) -> u64 {
     let disk = meta.platform().open_disk(dir).expect("a directory").share();
     let service = service.clone();
@@ -191,7 +191,7 @@ async fn start_gateway(peers: Peers, service: ChunkService, cache: Cache) -> Rem
     let reader = ChunkReader::with_cache(meta.clone(), shards, writer.clone(), cache);
     let objects = Objects::new(meta, writer, reader, &cluster_row(), BlobConfig::new(POLICY, 3));
     let root = objects.accounts().root_key().await.expect("a key");
-    // Only the first reactor finds the name free.
+    // The result is ignored: every reactor tries to create the bucket, and only the first succeeds.
     _ = objects.create_bucket(&BucketName::new(BUCKET).expect("a valid name"), &root.user).await;
 
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");

@@ -1,4 +1,4 @@
-//! Where the rule brings the replicas, when all nodes follow it.
+//! Tests where the replicas end up when all nodes follow the placement rule.
 
 use super::{ClusterFacts, MembershipAction, Node, ReplicaFitness, SETTLED, step, voters_wanted};
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ fn three_replicas_come_to_live_on_three_nodes() {
     assert!(one_each(settled(facts(&[(1, "a")], &["a", "b", "c"], &[]))));
     assert!(one_each(settled(facts(&[(1, "a"), (2, "a"), (3, "a")], &["a", "b", "c"], &[]))));
     assert!(one_each(settled(facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b", "c", "d"], &[]))));
-    // Four by a race.
+    // A race has left four replicas.
     assert!(one_each(settled(facts(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")], &["a", "b", "c", "d"], &[]))));
     // Six nodes are no reason to move anything.
     let six = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b", "c", "d", "e", "f"], &[]);
@@ -160,20 +160,21 @@ fn with_two_nodes_one_holds_the_majority() {
 #[test]
 fn replica_whose_disk_is_gone_makes_room_on_its_node() {
     let held = |facts: &ClusterFacts| -> Vec<u64> { facts.group.keys().copied().collect() };
-    // Of two nodes: a second disk of the first one is gone, and it has no other.
+    // With two nodes: the first node has lost its second disk, and has no spare one.
     let mut two = facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b"], &[]);
     (two.gone, two.nodes[0].lost) = ([2].into(), 1);
     assert!(
         ["a", "b"].iter().all(|node| step(&two, node) == MembershipAction::Nothing),
         "the operator has not asked for fewer"
     );
-    // It has another one.
+    // The first node gets a spare disk.
     two.nodes[0].disks = 2;
     assert_eq!((step(&two, "a"), step(&two, "b")), (MembershipAction::Leave(2), MembershipAction::Nothing));
     two.group.remove(&2);
     two.voters.remove(&2);
     assert_eq!((step(&two, "a"), held(&two)), (MembershipAction::Begin(SETTLED), vec![1, 3]));
-    // Of three nodes, and when there are four replicas the dead one leaves, not the last.
+    // With three nodes: the dead replica leaves. With four replicas too it is the dead one that leaves, not the last
+    // one.
     for group in [&[(1, "a"), (2, "b"), (3, "c")][..], &[(1, "a"), (2, "a"), (3, "b"), (4, "c")]] {
         let mut many = facts(group, &["a", "b", "c"], &[]);
         many.gone = [1].into();
