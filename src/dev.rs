@@ -51,12 +51,13 @@ pub struct ProcessConfig {
     pub dir: PathBuf,
     /// Its RPC address; for the gateway, its S3 address.
     pub listen: String,
-    /// S3: where the admin API listens.
+    /// For the gateway process: the address on which the admin API listens.
     pub admin: String,
-    /// S3: where volumes are exported by NBD; empty in what an earlier version wrote.
+    /// For the gateway process: the address at which volumes are served by NBD. It is empty in a file that an earlier
+    /// version wrote.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub nbd: String,
-    /// S3: where the other site reaches it; empty without one.
+    /// For the gateway process: the address at which the other site reaches it; empty without a second site.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub site: String,
     /// Raft id (hex) to address of the founding metaserver replicas.
@@ -135,7 +136,7 @@ struct DevCluster {
 }
 
 impl DevCluster {
-    /// Founds it, unless it exists.
+    /// Opens the cluster in the directory, and founds it first if it does not exist.
     async fn open(
         platform: &Platform,
         args: &DevArgs,

@@ -27,7 +27,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 const TRUST_PERIOD: Duration = Duration::from_secs(1);
 /// Without an acknowledged heartbeat for this long, the host's certificate may have become invalid.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same for a standalone server. Each restart changes its port and authority, and the session must outlive that.
+/// The heartbeat timeout with a standalone server. It is short because each restart changes the server's port and
+/// authority, and the session must survive that.
 const STANDALONE_HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy)]
@@ -51,7 +52,8 @@ pub async fn connect(platform: &Platform, admin: Admin, purpose: Purpose, owner:
     let key = held.key.as_bytes();
     let tls = MutualTls::new(&member_name(cluster), authorities, certificate, key)
         .map_err(|error| Failure::caused("the server's certificate", &error))?;
-    // It is never renewed: what this host has cached or attached may not exist after a recovery.
+    // The host's incarnation is never updated, because what it has cached or attached may not exist after a recovery of
+    // the metadata.
     let incarnation = Incarnation::new(credentials.incarnation);
     let peers = Peers::in_incarnation(platform.clone(), cluster, secret.to_vec(), Some(tls.clone()), incarnation);
     let is_standalone = standalone.is_some();
@@ -88,7 +90,7 @@ pub async fn name(platform: &Platform) -> String {
     read.map_or_else(|_| "host".to_owned(), |name| name.trim().to_owned())
 }
 
-/// Also returns the address of a standalone server.
+/// Fetches the host's credentials. For a standalone server it also returns that server's address.
 async fn fetch_credentials(
     admin: &Admin,
     purpose: Purpose,

@@ -260,7 +260,8 @@ async fn start_gateways(
     Ok(running)
 }
 
-/// Clients are asked to wait while a site that starts cold asks whether it is still the primary.
+/// Starts this process's part in a pair of sites. Clients are told to wait while a site that starts cold asks its peer
+/// whether it is still the primary.
 async fn start_site(
     args: &ServerArgs,
     listeners: &mut Listeners,

@@ -124,7 +124,7 @@ codes! {
     UnresolvableGrantByEmailAddress 400 "The e-mail address you provided does not match any account on record.";
     UserKeyMustBeSpecified 400 "The key of the object must be specified.";
     XAmzContentSHA256Mismatch 400 "The provided 'x-amz-content-sha256' header does not match what was computed.";
-    // Of IAM and STS.
+    // The codes from here on belong to IAM and STS.
     ConcurrentModification 409 "The account is being changed by other requests. Please try again.";
     DeleteConflict 409 "The entity is still in use.";
     EntityAlreadyExists 409 "The entity already exists.";
@@ -259,7 +259,7 @@ impl From<ObjectError> for S3Error {
     }
 }
 
-/// A delete marker hides its key, and cannot be read by its id either.
+/// The error for reading a delete marker, which hides its key and cannot be read by its version id either.
 fn delete_marker(version: String, modified_ms: u64, is_named: bool) -> S3Error {
     let error = if is_named {
         let error = S3Error::from(Code::MethodNotAllowed).field("ResourceType", "DeleteMarker");

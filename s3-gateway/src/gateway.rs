@@ -23,10 +23,10 @@ use crate::config::Config;
 use crate::errors::{Code, S3Result};
 use crate::metrics::Metrics;
 
-/// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and the appends in
-/// flight with their parity.
+/// The most memory that one large incoming body may hold: two hash jobs, the connection's buffer, decoding, and the
+/// appends in flight with their parity.
 const BODY_IN_MAX: u64 = 8 << 20;
-/// And on its way out: the pieces that are read ahead.
+/// The most memory that one large outgoing body may hold, in pieces that are read ahead.
 const BODY_OUT_MAX: u64 = 6 << 20;
 /// The memory budget for all bodies, unless one is configured.
 const BUDGET_DEFAULT: u64 = 256 << 20;

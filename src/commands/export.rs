@@ -193,7 +193,8 @@ fn with_client_lines(ExportAccess { export, name, nbd, nvme, nfs, .. }: &ExportA
     format!("{}\n{:<10} {name}\n\nThe name is a secret.\n\n{}", describe(export), "name", lines.join("\n"))
 }
 
-/// A host runs all of them, and gets one device with a path to each node.
+/// Returns the commands that connect by NVMe/TCP. A host runs all of them, and gets one device with a path to each
+/// node.
 fn nvme_lines(NvmeAccess { nqn, chap_secret, ports }: &NvmeAccess, access: &Access) -> Vec<String> {
     let secret = chap_secret.as_ref().map(|secret| format!(" --dhchap-secret {secret}")).unwrap_or_default();
     let line = |address: String| {
@@ -223,7 +224,8 @@ fn nbd_lines(address: &str, has_tls: bool, name: &str, is_read_only: bool, acces
     )
 }
 
-/// Host and port of a listener. One that listens on all addresses is reached as the admin API was.
+/// Returns the host and port at which a listener is reached. If it listens on all addresses, the host of the admin API
+/// is used.
 fn reachable<'a>(address: &'a str, access: &'a Access) -> (&'a str, &'a str) {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let admin_host = access.admin_host_and_port().rsplit_once(':').unwrap_or_default().0;

@@ -8,7 +8,7 @@ use cli::output::progress::{bar, period};
 use cli::output::{print_result, table};
 use platform::Platform;
 
-/// More are not read, since they mostly have one cause.
+/// The most failed versions that are listed. More are not read, since they mostly have the same cause.
 const FAILED_MAX: usize = 10_000;
 
 pub async fn status(platform: &Platform, read: &ReadArgs) -> Result<(), Failure> {

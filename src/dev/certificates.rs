@@ -33,10 +33,7 @@ pub(super) fn directory(platform: &Platform, path: &Path) -> Result<Disk, NodeEr
 }
 
 /// Before the processes start, gives each a certificate that is not near expiry. After a crash the next start completes
-/// it.
-///
-/// # Errors
-/// A disk error, or a damaged file.
+/// the work. Fails on a disk error, or if a file is damaged.
 pub async fn ensure(platform: &Platform, root: &Disk, config: &DevConfig) -> Result<(), NodeError> {
     let authority: Authority = match read(root, AUTHORITY_FILE).await? {
         Some(authority) => authority,
@@ -79,7 +76,7 @@ pub async fn rotate(platform: &Platform, data: &Path, args: &RotateArgs) -> Resu
     exchange(platform, data, args).await
 }
 
-/// Long enough forevery process to reload its file.
+/// A pause that is long enough for every process to reload its certificate file.
 const TAKEN_OVER: Duration = Duration::from_secs(2 * RELOAD_PERIOD.as_secs() + 2);
 
 fn print_rotated(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failure> {
@@ -104,7 +101,7 @@ async fn exchange_of_node(
     }
     let missing = || NodeError::conflict(format!("{} has no {AUTHORITY_FILE} yet", data.display()));
     let authority: Authority = read(disk, AUTHORITY_FILE).await?.ok_or_else(missing)?;
-    // A damaged one is replaced.
+    // A damaged certificate file counts as absent, and is replaced.
     let held: Option<NodeCertificates> = read(disk, FILE).await.ok().flatten();
     let trusted = held.map(|held| held.authorities).filter(|trusted| trusted.contains(&authority.certificate));
     let trusted = trusted.unwrap_or_else(|| authority.certificate.clone());

@@ -57,8 +57,8 @@ pub struct DevArgs {
     pub ports: RangeInclusive<u16>,
 }
 
-/// Below the ephemeral range of Linux: a client could hold such a port when a process restarts, and a client of the
-/// dead process could even connect to itself.
+/// The default ports, which are below the ephemeral range of Linux. A client could hold an ephemeral port when a
+/// process restarts, and a client of the dead process could even connect to itself.
 const DEV_PORTS: &str = "24000-31999";
 
 fn port_range(text: &str) -> Result<RangeInclusive<u16>, String> {

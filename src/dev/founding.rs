@@ -14,10 +14,7 @@ use types::redundancy::Redundancy;
 use super::flags::DevArgs;
 use super::{DevConfig, LOOPBACK, ProcessConfig, Role, io};
 
-/// Whether the cluster is the one that was asked for.
-///
-/// # Errors
-/// It is not.
+/// Checks that the existing cluster matches the flags, and fails if it does not.
 pub fn check_same(config: &DevConfig, args: &DevArgs) -> Result<(), NodeError> {
     if let Some(text) = &args.redundancy {
         let known = config.processes.first().map(|process| process.redundancy.clone()).unwrap_or_default();
@@ -54,10 +51,8 @@ pub fn check_same(config: &DevConfig, args: &DevArgs) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Creates a cluster. The listeners on its ports are added to `held`, so that no two are the same.
-///
-/// # Errors
-/// Invalid flags, a disk error, or another cluster in the directory.
+/// Creates a cluster. The listeners on its ports are added to `held`, so that no two ports are the same. Fails if the
+/// flags are invalid, on a disk error, or if the directory holds another cluster.
 pub async fn found(
     platform: &Platform,
     data: &Path,

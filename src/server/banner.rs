@@ -11,16 +11,18 @@ use types::redundancy::Redundancy;
 /// The root user's key in the banner: the secret at the first start, later only its file.
 pub struct RootCredentials<'a> {
     pub root: &'a AccessKey,
-    /// It was not shown yet.
+    /// Whether the key has not been shown before.
     pub is_new: bool,
     /// This start has founded the cluster.
     pub has_founded: bool,
-    /// The server drew the secret; one that an operator chose is never shown.
+    /// Whether the secret may be shown, which is so only if the server generated it. A secret that an operator chose is
+    /// never shown.
     pub may_show: bool,
     pub file: &'a Path,
 }
 
-/// How many of `dirs` directories can be lost: with fewer of them than shards some hold several of a chunk.
+/// Returns how many of `dirs` directories can be lost. With fewer directories than shards, some directories hold
+/// several shards of a chunk.
 pub fn survived(policy: Redundancy, dirs: usize) -> usize {
     policy.losses_on(dirs)
 }
@@ -58,7 +60,8 @@ pub fn print_banner(
     let program = std::env::args().next().unwrap_or_else(|| "bixi".to_owned());
     let key = &shown.root.access_key;
     let file = shown.file.display();
-    // The output of a service goes to a journal, which more people read. Only a first try with one server needs it there.
+    // The output of a service goes to a journal that more people can read, so the secret belongs there only when a
+    // standalone server has just been created.
     let is_first_try = shown.has_founded && node.is_none();
     let (secret, exports) = if shown.is_new && shown.may_show && (is_first_try || std::io::stdout().is_terminal()) {
         let secret = shown.root.secret_key.expose().as_str();

@@ -19,11 +19,12 @@ const PERIOD: Duration = Duration::from_secs(30);
 #[derive(Clone, Default)]
 pub struct Certificate {
     files: Option<CertificateFiles>,
-    /// For S3, if it is given.
+    /// The TLS configuration for S3, if a certificate is given.
     pub s3: Option<ServerTls>,
-    /// For NBD, if that is asked for.
+    /// The TLS configuration for NBD, if the flags ask for it.
     pub nbd: Option<ServerTls>,
-    /// For the admin port, likewise. It shares the certificate of S3, also after a renewal.
+    /// The TLS configuration for the admin port, if the flags ask for it. It shares the certificate of S3, also after a
+    /// renewal.
     pub admin: Option<AdminTls>,
 }
 
@@ -37,10 +38,7 @@ struct CertificateFiles {
 type Pem = (Vec<u8>, Vec<u8>);
 
 impl Certificate {
-    /// Loads the files that the flags name.
-    ///
-    /// # Errors
-    /// A file cannot be read or used, with the reason.
+    /// Loads the files that the flags name. Fails with the reason if a file cannot be read or used.
     pub fn load(args: &ServerArgs) -> Result<Certificate, NodeError> {
         let (Some(cert), Some(key)) = (&args.tls_cert, &args.tls_key) else { return Ok(Certificate::default()) };
         let cert_pem = named_file(cert)?;

@@ -1,9 +1,11 @@
 //! `bixi server --join`: empty directories become a node without an operator, as the pods of a StatefulSet must.
 //!
-//! The server joins the cluster that answers, and waits as long as none does. Meanwhile it tells whoever connects to its internal port
-//! that it is empty. The first of the founders starts a cluster only when all founders and all other peers have said so.
+//! The server joins the cluster that responds, and waits as long as none does. Meanwhile it tells every peer that
+//! connects to its internal port that it is empty. The first of the founders starts a cluster only when all founders
+//! and all other peers have reported that they are empty.
 //!
-//! Invariant: silence proves nothing. A peer that is down, slow or not yet scheduled may have data.
+//! Invariant: a peer that does not respond never counts as empty. A peer that is down, slow or not yet scheduled may
+//! have data.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -25,7 +27,8 @@ const ANSWER_LEN_MAX: u64 = 512;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A directory that cannot be read is not empty; the start then says what is wrong with it.
+/// Whether the directories are empty and have to join a cluster. A directory that cannot be read does not count as
+/// empty; the start then reports what is wrong with it.
 pub fn is_needed(settings: &Settings) -> bool {
     let is_empty = |dir: &PathBuf| matches!(dir.join(NODE_FILE).try_exists(), Ok(false));
     settings.args.joining.join.is_some() && settings.node.dirs.iter().all(is_empty)
@@ -71,7 +74,7 @@ impl Candidate<'_> {
     async fn join_or_found(&self) -> Result<(), Failure> {
         let dirs = &self.settings.node.dirs;
         loop {
-            // It stops saying that it is empty before it writes anything.
+            // The server stops reporting that it is empty before it writes anything.
             let decision = tokio::select! {
                 biased;
                 never = self.say_empty() => match never {},

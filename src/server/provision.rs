@@ -61,7 +61,7 @@ impl Provision {
                 || !constant_time_eq(secret_key.as_bytes(), root.secret_key.expose().as_bytes())
         };
         if given.is_some_and(differs) {
-            // Serving on would let an operator believe that the old key is revoked.
+            // The start fails, because continuing to serve would let an operator believe that the old key is revoked.
             return Err(NodeError::conflict(format!(
                 "{ACCESS_KEY} and {SECRET_KEY} are not the root user's key, which was set at the first start and is in \
                  the file `credentials` of each directory; give that key, or none. `bixi key create --user root` makes another"
@@ -78,7 +78,8 @@ impl Provision {
     /// Creates the missing buckets for the root user.
     pub async fn create_buckets(&self, objects: &Objects, root: &AccessKey) -> Result<(), NodeError> {
         for name in &self.buckets {
-            // Looks first, so that a cluster with full disks, which refuses the command, still starts.
+            // The bucket is looked up first, so that a cluster with full disks, which refuses to create buckets, still
+            // starts.
             if objects.bucket(name).await.is_ok() {
                 continue;
             }

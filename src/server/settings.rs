@@ -81,7 +81,8 @@ impl Settings {
     }
 }
 
-/// Below the directory that systemd gives the service, or else the user's by the XDG specification.
+/// Returns the node's state directory. It is below the directory that systemd gives the service, or else below the
+/// user's XDG state directory.
 pub fn state_dir(dirs: &[std::path::PathBuf]) -> Option<StateDir> {
     let variable = |name| std::env::split_paths(&std::env::var_os(name)?).next().filter(|path| path.is_absolute());
     let of_user =

@@ -129,7 +129,7 @@ mod tests {
             let command = Command { body: Some(Body::InitCluster(cluster)), ..Command::default() };
             before.replica().propose(&command).await.expect("proposed");
             let (_, hash) = before.replica().state_hash().expect("hash");
-            // Its log has everything from the beginning on.
+            // The replica's log still has every entry from the beginning.
             before.replica().drop_state("a test");
             let after = leads().await;
             assert!(before.replica().stopped().is_some() && after.replica().stopped().is_none());

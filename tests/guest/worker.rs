@@ -52,7 +52,8 @@ fn main() {
     }
 }
 
-/// The whole line at once, because another worker uses the same port; and sent when this returns.
+/// Writes a report line in one call, because another worker uses the same serial port. Returns once the line has been
+/// sent.
 fn report(mut port: &File, line: &str) -> io::Result<()> {
     port.write_all(format!("{line}\n").as_bytes())?;
     // SAFETY: it takes a number and touches no memory of ours.
@@ -135,7 +136,7 @@ impl Worker<'_> {
         self.synced(number, &bytes)
     }
 
-    /// Some bytes in the middle, the length stays.
+    /// Overwrites some bytes in the middle of a file, without changing its length.
     fn rewrite(&self, number: u64, random: &mut Random) -> io::Result<()> {
         let mut bytes = fs::read(self.path(number))?;
         let start = random.below(bytes.len() as u64) as usize;
@@ -149,7 +150,7 @@ impl Worker<'_> {
         self.synced(number, &bytes)
     }
 
-    /// Bytes behind the end; a file that has grown large is cut first.
+    /// Appends bytes to a file. A file that has grown large is truncated first.
     fn append(&self, number: u64, random: &mut Random) -> io::Result<()> {
         let mut bytes = fs::read(self.path(number))?;
         let new = random.some();
@@ -215,7 +216,7 @@ impl Random {
         (0..len_bytes.div_ceil(8)).flat_map(|_| self.next().to_le_bytes()).take(len_bytes as usize).collect()
     }
 
-    /// 1 byte to LEN_BYTES_MAX, small ones more often.
+    /// Returns between 1 and LEN_BYTES_MAX random bytes, preferring short lengths.
     fn some(&mut self) -> Vec<u8> {
         let most = 1 << self.below(21);
         let len_bytes = 1 + self.below(most);

@@ -1,7 +1,9 @@
-//! `bixi meta backup`: follows the leader into a directory, with a snapshot and then the committed entries.
+//! `bixi meta backup`: copies the metadata from the leader into a directory, first as a snapshot and then continuously
+//! as committed log entries.
 //!
-//! Each request for entries says how far the directory is whole and flushed, and the leader deletes shards only behind
-//! that. When the entries have outgrown the snapshot, a new one is taken while they go on.
+//! Each request for entries reports up to which index the directory is complete and flushed, and the leader deletes a
+//! shard only once that index covers the deletion. When the entries have grown larger than the snapshot, a new snapshot
+//! is taken while entries keep being appended.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -41,7 +43,7 @@ impl Default for BackupConfig {
 /// What a backup tells its operator.
 pub enum BackupEvent {
     SnapshotBegun,
-    /// So many bytes of it were written.
+    /// This many bytes of the snapshot were written.
     Page(u64),
     /// The directory is a whole backup up to this log index, and follows from there.
     Following(u64),
@@ -73,10 +75,8 @@ enum Setback {
 }
 
 impl<'a> Backup<'a> {
-    /// Takes an empty directory, or one with an earlier run of this backup. `host` names this machine to operators.
-    ///
-    /// # Errors
-    /// It is in use, or holds something else.
+    /// Opens an empty directory, or one that holds an earlier run of this backup. `host` names this machine to
+    /// operators. Fails if the directory is in use, or holds something else.
     pub async fn open(
         meta: &'a MetaClient,
         disk: &Disk,
@@ -111,12 +111,14 @@ impl<'a> Backup<'a> {
         Ok((index, self.directory.whole_files(self.last_file.get().unwrap_or((index, 0))).await?))
     }
 
-    /// From now on deletions wait for a copy of the directory, which reaches so far.
+    /// Records the log index that the copy of this directory in another store has reached. From then on, shard
+    /// deletions wait for that copy too.
     pub fn note_copied(&self, index: u64) {
         self.copied_index.set(Some(index));
     }
 
-    /// Runs until the directory cannot be written or the cluster refuses. What was whole by then stays so.
+    /// Runs until the directory cannot be written or the cluster refuses. The backup that was complete by then stays
+    /// usable.
     pub async fn run(&self) -> NodeError {
         let Err(error) = self.keep_up().await;
         self.directory.discard_snapshot().await;
@@ -212,7 +214,7 @@ impl<'a> Backup<'a> {
         Ok(file.len_bytes() - before)
     }
 
-    /// Ends only with an error.
+    /// Keeps taking new snapshots when they are due. It returns only with an error.
     async fn renew_snapshots(&self) -> Result<(), NodeError> {
         loop {
             self.meta.platform().clock().sleep(RETRY_PAUSE).await;
@@ -224,7 +226,7 @@ impl<'a> Backup<'a> {
         }
     }
 
-    /// Takes a snapshot, as often as it takes. Returns its index.
+    /// Takes a snapshot, retrying until it succeeds, and returns its log index.
     async fn snapshot(&self) -> Result<u64, NodeError> {
         loop {
             match self.try_snapshot().await {

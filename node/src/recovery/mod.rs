@@ -1,5 +1,6 @@
-//! The metadata's way back after the loss of its majority: `backup` follows it into a directory, and `recover` makes a new
-//! group from that or from a replica (docs/decisions/recovery.md).
+//! Backup and recovery of the metadata, for when its Raft group loses its majority. `backup` continuously copies the
+//! metadata into a directory, and `recover` makes a new group from such a backup or from a replica
+//! (docs/decisions/recovery.md).
 
 pub mod backup;
 mod other_nodes;

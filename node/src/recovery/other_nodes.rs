@@ -14,8 +14,9 @@ use types::ids::StoreId;
 
 use crate::membership::incarnation::ask_node;
 
-/// How long a node is waited for that does not answer. Without a leader it ends and is started again, and after a new
-/// incarnation it opens its directories again.
+/// How long to wait for a node that does not respond, in the survey and (next constant) when it is told the new
+/// incarnation. A node without a leader exits and is restarted, and a node that learns of a new incarnation reopens its
+/// directories.
 const SURVEY_PATIENCE: Duration = Duration::from_secs(10);
 const STORE_PATIENCE: Duration = Duration::from_secs(60);
 /// Even an idle leader adds an entry to the log within this time.
@@ -29,7 +30,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct OtherNodes {
     /// Name to HOST:PORT.
     pub addresses: BTreeMap<String, String>,
-    /// The names of those that the operator has given up. They are asked once, and not waited for.
+    /// The names of the nodes that the operator has declared absent. They are asked once, and not waited for.
     pub absent: Vec<String>,
 }
 
@@ -37,22 +38,23 @@ pub(super) struct OtherNodes {
 pub(super) enum NodeState {
     Silent,
     WithoutReplica,
-    /// With the end of its replica's log.
+    /// The node has a replica, whose log ends at this position.
     Replica(LogPosition),
-    /// Its replica leads, or follows a leader.
+    /// The node's replica is the leader, or follows a leader.
     Led,
-    /// It is of this higher incarnation.
+    /// The node belongs to this higher incarnation of the cluster.
     Recovered(u64),
 }
 
 impl OtherNodes {
-    /// Each node is asked by `peers` of its own, because those end when they hear of a higher incarnation.
+    /// Asks every node for its state. Each node gets an RPC client of its own from `peers`, because a client stops
+    /// working when it hears of a higher incarnation.
     pub(super) async fn survey(&self, peers: impl Fn() -> Peers) -> BTreeMap<String, NodeState> {
         self.ask_each(peers, SURVEY_PATIENCE).await
     }
 
-    /// Calls each node until it answers in the incarnation of `peers`, which it has stored then. Returns those that did
-    /// not, and are not absent.
+    /// Calls each node until it responds with the incarnation of `peers`, which shows that it has stored that number.
+    /// Returns the nodes that did not respond so and were not declared absent.
     pub(super) async fn announce(&self, peers: impl Fn() -> Peers) -> Vec<String> {
         self.missed(&self.ask_each(peers, STORE_PATIENCE).await)
     }
@@ -82,7 +84,8 @@ impl OtherNodes {
     }
 }
 
-/// A replica may name a leader that is gone. If its log grows, there is one, even if this node cannot reach it.
+/// Finds out the state of a node. Its replica may name a leader that is gone. A growing log proves that a leader
+/// exists, even if this node cannot reach it.
 async fn state_of(peers: &Peers, address: &str) -> NodeState {
     let clock = peers.platform().clock();
     let began = clock.now();

@@ -45,7 +45,7 @@ pub struct RecoverOptions {
     pub from: Option<PathBuf>,
     /// Nodes that are not waited for.
     pub absent: Vec<String>,
-    /// A source whose entries are damaged may be used up to there.
+    /// Whether a source with damaged log entries may be used up to the first damage.
     pub up_to_damage: bool,
     pub engine: Rc<dyn StateEngine>,
 }
@@ -58,7 +58,7 @@ pub struct RecoveryPlan {
     pub reach: Reach,
     /// About the bytes that are copied; 0 for a replica that stays where it is.
     pub copied_bytes: u64,
-    /// The source is from before an earlier recovery, so all since that is lost.
+    /// Whether the source predates an earlier recovery, so that all changes since that recovery are lost.
     pub undoes_recovery: bool,
     pub damage: Option<String>,
     pub incarnation: u64,
@@ -87,8 +87,8 @@ struct StoppedNode {
 }
 
 impl Recovery {
-    /// # Errors
-    /// There is no usable source, the cluster needs no recovery, or it should be done on another node.
+    /// Checks and plans a recovery. Fails if there is no usable source, if the cluster needs no recovery, or if the
+    /// recovery should be done on another node.
     pub async fn prepare(platform: &Platform, options: RecoverOptions) -> Result<Recovery, NodeError> {
         let mut node = StoppedNode::open(platform, &options.dirs).await?;
         let mut others = node.other_nodes(&options.absent).await;
@@ -160,7 +160,8 @@ impl Recovery {
         self.node.mark(None).await
     }
 
-    /// Marks the directories, and sets aside all replicas but a source that stays. Returns the directory for the state.
+    /// Marks the directories as being recovered, and sets all replicas aside except a source that is recovered in
+    /// place. Returns the index of the directory for the new state.
     async fn make_room(&mut self) -> Result<usize, NodeError> {
         let node = &mut self.node;
         let in_place = node.data_dirs.iter().position(|data_dir| data_dir.disk.path() == self.source.path);
@@ -239,7 +240,7 @@ impl StoppedNode {
         self.unfinished.as_ref().map_or(self.incarnation, |unfinished| unfinished.before)
     }
 
-    /// Returns a maker of peers that call in this incarnation.
+    /// Returns a function that creates RPC clients which call with this incarnation number.
     async fn peers(&self, number: u64) -> Result<impl Fn() -> Peers + use<>, NodeError> {
         let platform = self.platform.clone();
         let cluster = self.own.cluster;
@@ -272,7 +273,8 @@ impl StoppedNode {
         others.addresses.len() > known
     }
 
-    /// Asks the other nodes, and refuses if the cluster lives or a node is missed.
+    /// Asks the other nodes for their state. Fails if the cluster is still working, or if a node that was not declared
+    /// absent is silent.
     async fn check_cluster(&mut self, others: &OtherNodes) -> Result<BTreeMap<String, NodeState>, NodeError> {
         let states = others.survey(self.peers(self.incarnation_before()).await?).await;
         let own_number = self.unfinished.as_ref().map(|unfinished| unfinished.after);
@@ -293,7 +295,7 @@ impl StoppedNode {
         if let Some((name, _)) =
             states.iter().find(|(_, state)| **state == NodeState::Led || other_recovery(state).is_some())
         {
-            // A node that has stored the new number would stop that group sooner or later.
+            // A node that has stored the new incarnation number would sooner or later stop the group that works again.
             if own_number == Some(self.incarnation) {
                 return Err(NodeError::conflict(format!(
                     "the metadata works again on node {name}, but this recovery can no longer be taken back. Stop the nodes \
@@ -322,7 +324,8 @@ impl StoppedNode {
         self.mark(None).await
     }
 
-    /// A source that the operator names counts as the furthest if it is of another incarnation.
+    /// Chooses the most up-to-date source. A source that the operator names always wins if it is of another
+    /// incarnation.
     async fn furthest_source(&self, options: &RecoverOptions) -> Result<Source, NodeError> {
         let platform = &self.platform;
         let engine = &*options.engine;
@@ -383,7 +386,8 @@ impl StoppedNode {
         identity::begin_founding(data_dir).await?;
         let own = data_dir.identity.clone().ok_or_else(|| NodeError::new("directory without identity"))?;
         identity::write_identity(data_dir, Identity { raft_id, ..own }).await?;
-        // This directory first, or a crash would have its state set aside with the others.
+        // This directory is updated first. Otherwise, after a crash, its state would be set aside with the old
+        // replicas.
         incarnation::change(data_dir, |file| (file.number, file.of_replica) = (number, number)).await?;
         self.incarnation = number;
         for data_dir in &mut self.data_dirs {

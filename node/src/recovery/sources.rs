@@ -24,7 +24,7 @@ pub(super) struct Source {
     pub incarnation: u64,
     /// About the bytes that restoring it reads.
     pub bytes: u64,
-    /// Why it ends there although it has later entries.
+    /// A description of the damage at which the source ends although it has later entries.
     pub damage: Option<String>,
     pub kind: SourceKind,
 }
@@ -121,7 +121,7 @@ impl Source {
     }
 }
 
-/// Returns when the store's files may be moved.
+/// Closes a state store, and returns when its files may be moved.
 pub(super) async fn close(platform: &Platform, store: &StateStore) {
     while !store.close(platform) {
         platform.clock().sleep(CLOSE_POLL).await;

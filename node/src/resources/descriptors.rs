@@ -23,7 +23,8 @@ pub fn connections(wanted: Connections) -> Connections {
     raise_limit().map_or(wanted, |limit| share_out(wanted, limit, open_now()))
 }
 
-/// As many of `wanted` NVMe/TCP connections as fit beside `nbd` others into the share of volumes.
+/// Returns how many of the `wanted` NVMe/TCP connections fit into the descriptors for volumes, beside `nbd` NBD
+/// connections.
 pub fn nvme_connections(wanted: usize, nbd: usize) -> usize {
     let fitting = raise_limit().map_or(wanted, |limit| (limit / 4).saturating_sub(nbd).max(limit / 32).min(wanted));
     if fitting < wanted {

@@ -13,10 +13,10 @@ const IDLE_PERIODS: u32 = 8;
 /// The release is repeated in the next periods, because the other reactors and the metadata free their memory by their
 /// own clocks.
 const REPEATS: u32 = 3;
-/// What the read cache keeps meanwhile.
+/// The bytes that the read cache keeps while the process is idle.
 const IDLE_CACHE_BYTES: usize = 16 << 20;
 
-/// Each reactor has one, because each has its own pool of buffers.
+/// The worker that releases memory. Each reactor has one, because each has its own pool of buffers.
 pub struct MemoryRelease {
     reader: ChunkReader,
     requests: u64,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Of all its threads, in user space and in the kernel.
+/// Returns the CPU time that all threads of this process have used, in user space and in the kernel.
 pub fn time_used() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: it writes only the struct that it is given, which stays zero if it fails.

@@ -10,7 +10,7 @@ const SYSTEM_ROOTS: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Their certificates in PEM; empty if there are none.
+/// Returns the certificates of the authorities that this machine trusts, in PEM; empty if there are none.
 #[allow(clippy::disallowed_methods, reason = "a file of the machine, read once at the start")]
 pub fn system_roots() -> Vec<u8> {
     let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);

@@ -32,10 +32,8 @@ pub struct RoleProcess {
 }
 
 impl RoleProcess {
-    /// Starts and serves one of the `founders`.
-    ///
-    /// # Errors
-    /// The port is taken, or the replica does not start.
+    /// Starts and serves the replica of one of the `founders`. Fails if the port is in use, or if the replica does not
+    /// start.
     pub async fn start_replica(
         &self,
         founders: BTreeMap<u64, String>,
@@ -60,10 +58,8 @@ impl RoleProcess {
         Ok(replica)
     }
 
-    /// Starts and serves a store in the failure domain `domain`, with the executor of background jobs.
-    ///
-    /// # Errors
-    /// The port is taken, or the store does not open.
+    /// Starts and serves a store in the failure domain `domain`, with the executor of background jobs. Fails if the
+    /// port is in use, or if the store cannot be opened.
     pub async fn start_store(&self, domain: String, settings: StoreSettings) -> Result<ChunkService, NodeError> {
         let RoleProcess { meta, data_dir, address, .. } = self;
         let platform = meta.platform();

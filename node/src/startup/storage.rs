@@ -57,7 +57,8 @@ pub struct Storage {
     pub root_keys: RootKeys,
     /// Runs on a cluster node until the leader has responded once.
     discovery: Option<TaskHandle<()>>,
-    /// A cluster node that runs a replica or knows another node. Any other would wait for a leader in vain.
+    /// Whether this is a cluster node that runs a replica or knows another node. Any other process would wait for a
+    /// leader in vain.
     may_expect_leader: bool,
 }
 
@@ -101,7 +102,8 @@ impl Storage {
         let knows_others = !machines.is_empty() || !other_nodes.is_empty() || peers.incarnation().own() > 0;
         let may_expect_leader = naming.is_cluster_node() && (knows_others || !servers.is_empty());
         if addresses.is_empty() {
-            // Its replicas were set aside before it had learned of any other; discovery finds the new ones.
+            // No replica is known: a recovery set this node's replicas aside before it had learned of any other.
+            // Discovery finds the new ones.
             addresses.push(naming.replica(0));
         }
         let meta = MetaClient::new(peers.clone(), &naming.node, addresses);
@@ -211,7 +213,7 @@ impl Storage {
         }
     }
 
-    /// What [`Storage::wait_for_leader`] waits for, and what an operator can do.
+    /// Describes what [`Storage::wait_for_leader`] is waiting for, and what an operator can do about it.
     pub fn awaited(&self) -> String {
         let addresses = self.meta.addresses();
         let nodes: BTreeSet<&str> = addresses.iter().map(|address| split_address(address).0).collect();
@@ -402,7 +404,8 @@ async fn start_replicas(
             Ok(replica) => {
                 let server = replica.server();
                 peers.register_local(server.replica().address(), replica.handler());
-                // Its address from before the process became a cluster node, which local replicas may still use.
+                // The replica is also registered under its address from before the process became a cluster node, which
+                // local replicas may still use.
                 peers.register_local(&local(server.replica().raft_id()), replica.handler());
                 servers.push(replica);
             }

@@ -34,9 +34,7 @@ pub struct StoreSettings {
 }
 
 impl StoreSettings {
-    /// For this machine, with a scrub round of `scrub_days`; 0 turns it off.
-    ///
-    /// # Errors
+    /// Returns the settings for this machine, with a scrub round of `scrub_days`; 0 turns the scrub off. Fails if
     /// `scrub_days` is negative or not a number.
     pub fn new(scrub_days: f64) -> Result<StoreSettings, NodeError> {
         let cycle = Duration::try_from_secs_f64(scrub_days * 86_400.0)
@@ -114,7 +112,7 @@ impl Stores {
         Ok(id)
     }
 
-    /// `None` is reactor 0.
+    /// Chooses the reactor for the next store. `None` stands for reactor 0.
     fn next_reactor(&self) -> Option<&Reactor> {
         let turn = self.started.replace(self.started.get() + 1);
         let index = platform::reactor::storing(1 + self.others.len()).cycle().nth(turn)?;

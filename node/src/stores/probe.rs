@@ -18,7 +18,7 @@ const AVAILABLE_MIN: u64 = 16 << 20;
 
 #[derive(Default)]
 pub(super) struct Probe {
-    /// `None` until it is first asked.
+    /// When the next probe is due; `None` before the first check.
     next: Cell<Option<Instant>>,
     is_running: Cell<bool>,
     failures: Cell<u32>,
@@ -61,7 +61,7 @@ async fn write(dir: &Disk) -> Result<(), DiskError> {
 fn is_of_device(error: &DiskError) -> bool {
     match error {
         DiskError::Io { source, .. } => is_device_error(source),
-        // A replica's log in the same directory was the first to meet the failure.
+        // The disk is poisoned, because the log of a replica in the same directory has hit the failure first.
         DiskError::Poisoned { .. } => true,
         _ => false,
     }

@@ -113,10 +113,8 @@ impl RegisteredDisks {
         !members.is_empty() && members.iter().all(|member| member.refused)
     }
 
-    /// Registers every store that is not yet known.
-    ///
-    /// # Errors
-    /// No leader in time, or the store was declared lost.
+    /// Registers every store that is not yet known. Fails if no leader responds in time, or if a store was declared
+    /// lost.
     pub async fn register(&self, meta: &MetaClient) -> Result<(), MetaError> {
         let wanted: Vec<DiskRow> = {
             let members = self.0.borrow();

@@ -12,9 +12,9 @@ pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1024 };
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogDestination {
     pub bucket: String,
-    /// The beginning of their keys.
+    /// The prefix of the keys of the log objects.
     pub prefix: String,
-    /// Keys go on with account, region, source bucket and date.
+    /// Whether the prefix in each key is followed by account, region, source bucket and date.
     pub is_partitioned: bool,
 }
 
@@ -31,7 +31,7 @@ impl LogDestination {
             require(format.allow(&["SimplePrefix", "PartitionedPrefix"], &[])?.children.len() <= 1)?;
             partitioned = format.child("PartitionedPrefix");
         }
-        // Delivery follows the events within seconds, so both sources give the same date.
+        // Logs are delivered within seconds of the events, so `EventTime` and `DeliveryTime` are treated alike.
         let source = partitioned.and_then(|prefix| prefix.child_text("PartitionDateSource"));
         require(matches!(source, None | Some("EventTime" | "DeliveryTime")))?;
         Ok(Some(LogDestination {
@@ -41,7 +41,7 @@ impl LogDestination {
         }))
     }
 
-    /// That of a bucket, if it has logging.
+    /// Returns where a bucket's access logs go, if it has logging enabled.
     pub fn of(bucket: &BucketInfo) -> Option<&LogDestination> {
         let parse = |bytes: &[u8]| LogDestination::read(&read::parse(bytes, &DOCUMENT).ok()?).ok()?;
         bucket.settings.parsed(SettingKind::Logging, parse)?.as_ref()

@@ -33,9 +33,9 @@ pub struct AccessRecord {
     pub error: Option<&'static str>,
     pub response: HeaderMap,
     pub object: LoggedObject,
-    /// Of a copy, which also gets a line in the log of its source.
+    /// The source object of a copy request, which also gets a line in the log of the source bucket.
     pub copy_source: Option<LoggedObject>,
-    /// Of a DeleteObjects, which also gets a line for each key.
+    /// The results of a DeleteObjects request, which also gets a line for each key.
     pub deletions: Vec<LoggedDeletion>,
 }
 
@@ -48,7 +48,7 @@ pub struct LoggedObject {
 
 pub struct LoggedDeletion {
     pub object: LoggedObject,
-    /// Why it was not.
+    /// Why the object was not deleted, if it was not.
     pub error: Option<Code>,
 }
 

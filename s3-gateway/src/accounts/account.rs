@@ -86,7 +86,7 @@ impl Account {
         }
     }
 
-    /// The command that turns `old` into this.
+    /// Returns the command that changes the stored account from `old` to this state.
     pub fn change_from(&self, old: &Account) -> ChangeAccount {
         let only_in = |these: &BTreeMap<String, Rc<Entity>>, those: &BTreeMap<String, Rc<Entity>>| -> Vec<String> {
             these.keys().filter(|key| !those.contains_key(*key)).cloned().collect()

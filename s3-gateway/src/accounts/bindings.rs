@@ -15,8 +15,8 @@ use super::account::Account;
 use super::directory::Directory;
 use super::entity::{Entity, Kind};
 
-/// Names that an account remembers. Beyond it the oldest is forgotten, and policies that are older than that name's
-/// release bind no further new holder of any name.
+/// The most released names that an account remembers. Beyond this the oldest is forgotten. A policy that is older than
+/// the release of a forgotten name then does not bind to any new holder of any name.
 const FREED_NAMES_MAX: usize = 1_000;
 const HISTORY_ID: &str = "history";
 
@@ -41,7 +41,7 @@ impl NamedAccounts {
         NamedAccounts(BTreeMap::from([(account.id, account.clone())]))
     }
 
-    /// What each of these ARNs stands for now.
+    /// Resolves each of these ARNs to the user or role that it stands for now.
     pub fn bind<'a>(&self, arns: impl Iterator<Item = &'a str>) -> Bindings {
         let bind = |arn: &str| {
             let (id, resource) = split(arn)?;

@@ -38,7 +38,7 @@ type Lookup<T> = Result<T, ObjectError>;
 struct CachedAccount {
     account: Rc<Account>,
     read_at: Instant,
-    /// [`Objects::change_count`] before it was read.
+    /// The value of [`Objects::change_count`] just before the account was read.
     change_count: u64,
 }
 
@@ -118,7 +118,7 @@ impl Directory {
             || !name.is_empty() && self.current_account(AccountId::of(name)).await?.row.name == name)
     }
 
-    /// An account with every change that has been acknowledged.
+    /// Returns the account's current state, which includes every acknowledged change.
     pub async fn current_account(&self, id: AccountId) -> Lookup<Rc<Account>> {
         let cached = self.accounts.borrow_mut().get(&id).map(|cached| cached.account.clone());
         let change_count = self.objects.accounts().change_count();
@@ -135,7 +135,8 @@ impl Directory {
 
     /// Stores an edited copy of `old`.
     pub async fn store(&self, old: &Account, mut new: Account) -> Lookup<AccountChange> {
-        // Its own change raises the count, so the next lookup also sees what other reactors have changed meanwhile.
+        // Storing this change raises the count, so the next lookup also sees what other reactors have changed
+        // meanwhile.
         let change_count = self.objects.accounts().change_count();
         let outcome = self.objects.accounts().change_account(new.change_from(old)).await?;
         if outcome == AccountChange::Done {

@@ -61,7 +61,7 @@ pub struct Entity {
     /// Never reused, and kept through renames.
     pub id: String,
     pub created_ms: u64,
-    /// Of a role or policy.
+    /// The description of a role or policy.
     pub description: Option<String>,
     pub tags: BTreeMap<String, String>,
     pub inline: BTreeMap<String, Document>,
@@ -70,15 +70,16 @@ pub struct Entity {
     /// Ids of a user's groups.
     pub groups: BTreeSet<String>,
     pub keys: BTreeMap<String, Key>,
-    /// Who may assume a role.
+    /// A role's trust policy, which says who may assume the role.
     pub trust: Document,
     /// What the principals of the trust policy stand for.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub trust_bindings: Bindings,
-    /// Of a user or role, see [`Holder::name_free_since`]. Of the history: the same for the names that it has forgotten.
+    /// For a user or role, see [`Holder::name_free_since`]. For the history entity, it is the value that applies to all
+    /// names that the history has forgotten.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name_free_since: Option<u64>,
-    /// Of the history: the generation at which each name was given up, by the key of its row.
+    /// For the history entity: the generation at which each name was released, by the key of its row.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub freed_names: BTreeMap<String, u64>,
     /// A role's longest session.
@@ -98,7 +99,7 @@ pub struct Entity {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Key {
-    /// In base64. The leader finds it by this name when it seals secrets anew.
+    /// The encrypted secret key, in base64. The leader looks for this field name when it re-encrypts secrets.
     pub sealed_secret: String,
     /// An inactive key signs nothing.
     pub is_active: bool,
@@ -123,7 +124,7 @@ pub struct Document {
 }
 
 impl Document {
-    /// Of text that has been validated.
+    /// Creates a document from policy text that has already been validated.
     pub fn new(text: &str) -> Document {
         Document { text: text.to_owned(), parsed: OnceCell::new() }
     }
@@ -150,7 +151,7 @@ impl Entity {
         self.kind.row_name(&self.name)
     }
 
-    /// What tells it from others that have had its name.
+    /// Returns the facts that distinguish this entity from earlier holders of the same name.
     pub fn holder(&self) -> Holder {
         Holder { id: self.id.clone(), name_free_since: self.name_free_since.unwrap_or(0) }
     }

@@ -1,7 +1,7 @@
 //! The signing keys of OpenID Connect providers, found by discovery and cached.
 //!
-//! Invariants: anybody can present a token, so a provider is asked at most once in a few seconds, whatever arrives, and
-//! only its answer replaces keys: a fetch that fails takes none away.
+//! Invariants: any client can present a token, so a provider is asked at most once in a few seconds, however many
+//! tokens arrive. Only a provider's response replaces keys, so a failed fetch removes none.
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;

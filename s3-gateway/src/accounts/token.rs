@@ -14,7 +14,7 @@ pub struct Token {
     pub secret: String,
     /// The id of the account that it acts for.
     pub account: u64,
-    /// Whose rights it has at most.
+    /// The role or key whose rights are the upper limit of the session's rights.
     pub subject: Subject,
     pub policy: Option<Document>,
     /// ARNs of managed session policies.
@@ -26,7 +26,8 @@ pub struct Token {
     pub transitive_tags: Vec<String>,
     pub issued_ms: u64,
     pub expires_ms: u64,
-    /// It was sealed before the cluster had a key that hosts lack, so its time is limited.
+    /// Whether the token was sealed with the older key that direct hosts also hold. Such a token is accepted only for a
+    /// limited time.
     #[serde(skip)]
     pub has_old_key: bool,
 }

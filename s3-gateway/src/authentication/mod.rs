@@ -72,7 +72,7 @@ pub struct SessionKey(pub String);
 struct Proof;
 
 impl Authenticated {
-    /// The store itself, working for an account.
+    /// Returns the authentication for a request that Bixi itself makes on behalf of an account.
     pub(crate) fn internal(account: &str) -> Authenticated {
         let caller = Caller::Root(AccountId::of(account));
         Authenticated {
@@ -98,7 +98,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// For the region clients must sign for, and Signature Version 4 alone.
+    /// Creates a verifier for the region that clients must sign for. It accepts only Signature Version 4.
     pub fn new(region: &str) -> Verifier {
         Verifier {
             region: region.to_owned(),
@@ -144,7 +144,7 @@ impl Verifier {
         Ok(Credential { identity: self.check(parts, authorization, credential)?.identity, secret })
     }
 
-    /// Authenticates an S3 request from anybody.
+    /// Authenticates an S3 request, which may be anonymous.
     pub async fn authenticate_s3(
         &self,
         parts: &Parts,
@@ -287,7 +287,8 @@ fn string_to_sign(authorization: &Authorization, canonical: &[u8]) -> String {
     format!("AWS4-HMAC-SHA256\n{}\n{}\n{digest}", authorization.amz_date, authorization.scope)
 }
 
-/// What the signed `x-amz-content-sha256` promises about the body, and one that was added to a presigned request.
+/// Returns what the request promises about its body: by the signed `x-amz-content-sha256`, and by an unsigned one that
+/// was added to a presigned request.
 fn payload(authorization: &Authorization, key: Secret<[u8; 32]>, head: SignedHead) -> S3Result<SignedPayload> {
     let is_new = |added: &&str| *added != authorization.payload_hash && *added != UNSIGNED_PAYLOAD;
     if let Some(added) = authorization.added_hash.as_deref().filter(is_new) {

@@ -37,10 +37,7 @@ fn denied(why: impl std::fmt::Display) -> S3Error {
 }
 
 impl PolicyDocument {
-    /// Reads the form's field `policy`.
-    ///
-    /// # Errors
-    /// `InvalidPolicyDocument` with what is wrong.
+    /// Parses the form's field `policy`. Fails with `InvalidPolicyDocument`, whose message says what is wrong.
     pub fn read(encoded: &str) -> S3Result<PolicyDocument> {
         if encoded.len() > LEN_MAX {
             return Err(invalid("it is too long."));
@@ -65,10 +62,8 @@ impl PolicyDocument {
         Ok(PolicyDocument { ends_ms, conditions })
     }
 
-    /// Checks the policy against the form. `bucket` is the one that was posted to; `fields` has its key expanded.
-    ///
-    /// # Errors
-    /// `AccessDenied` with the condition that does not hold.
+    /// Checks the policy against the form. `bucket` is the one that was posted to; `fields` has its key expanded. Fails
+    /// with `AccessDenied`, whose message names the condition that does not hold.
     pub fn check(&self, bucket: &str, fields: &Fields, now_ms: u64) -> S3Result<()> {
         if now_ms >= self.ends_ms {
             return Err(denied("Policy expired."));

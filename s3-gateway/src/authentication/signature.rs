@@ -29,18 +29,18 @@ pub enum SignatureLocation {
 pub struct Authorization {
     pub location: SignatureLocation,
     pub access_key: String,
-    /// `20260131`, of the scope.
+    /// The date in the credential scope, such as `20260131`.
     pub date: String,
     /// `20260131/us-east-1/s3/aws4_request`.
     pub scope: String,
     /// Lower-case names in the order they were signed.
     pub signed_headers: Vec<String>,
-    /// The same as it was written.
+    /// The list of signed headers exactly as the client wrote it.
     pub signed_headers_text: String,
     pub signature: String,
     /// `20260131T120000Z`.
     pub amz_date: String,
-    /// The same in milliseconds since 1970.
+    /// The time of `amz_date` in milliseconds since 1970.
     pub signed_ms: u64,
     /// Seconds a presigned request lives.
     pub expires_s: Option<u64>,

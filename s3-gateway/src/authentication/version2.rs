@@ -115,7 +115,8 @@ fn amz_headers(parts: &Parts, query: &Query) -> String {
 fn subresources(query: &Query) -> S3Result<String> {
     let mut signed: Vec<_> = query.pairs().iter().filter(|(name, _)| is_subresource(name)).collect();
     signed.sort_by_key(|(name, _)| name);
-    // Values are signed decoded, so one could swallow the subresource that follows it, a version id say.
+    // Values are signed in decoded form, so a value with `&` could absorb the subresource after it, such as a version
+    // id, without changing the signature.
     let swallows = |value: &str| value.split('&').skip(1).filter_map(|rest| rest.split('=').next()).any(is_subresource);
     if signed.iter().any(|(_, value)| swallows(value)) {
         return Err(Code::SignatureDoesNotMatch.into());

@@ -42,7 +42,8 @@ pub fn has_acls(bucket: &BucketInfo) -> bool {
     ownership(bucket) != Some(ObjectOwnership::BucketOwnerEnforced)
 }
 
-/// The account that owns an object whose row names `stored`. Files that a mount wrote name nobody.
+/// Returns the account that owns an object whose row has `stored` as its owner. Files that a mount wrote have no stored
+/// owner.
 pub fn object_owner<'a>(bucket: &'a BucketInfo, stored: &'a str) -> &'a str {
     if has_acls(bucket) && !stored.is_empty() { stored } else { &bucket.owner }
 }

@@ -18,7 +18,7 @@ use crate::accounts::sender::Identity;
 use crate::config::Config;
 use crate::gateway::Gateway;
 
-/// A request that is only imagined.
+/// A hypothetical request, whose authorization is evaluated without executing it.
 #[derive(Clone, Copy)]
 pub struct Question<'a> {
     pub identity: &'a Identity,

@@ -10,7 +10,7 @@ use crate::protocol::target::RequestTarget;
 use crate::protocol::{acl_request, headers, lock, tags};
 
 const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
-/// Storing tags with a new object.
+/// The right that is needed to store tags with a new object.
 pub const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
 pub const TAG_NEW_BUCKET: Right = Right::new("s3:TagResource");
 
@@ -68,7 +68,7 @@ pub fn on_key(
     }
 }
 
-/// What it takes to send access logs to keys with this prefix.
+/// Returns the rights that are needed to send access logs to keys with this prefix.
 pub fn to_write_logs(prefix: &str) -> RequiredPermissions {
     let rights = vec![Right::new(PUT.action)];
     RequiredPermissions { rights, key: Some(prefix.to_owned()), ..RequiredPermissions::default() }
@@ -147,7 +147,8 @@ fn add_for_new_bucket(need: &mut RequiredPermissions, headers: &HeaderMap) {
     }
 }
 
-/// Headers that are malformed state nothing here; the handler refuses them.
+/// Adds what the headers of a write require. Malformed headers set no condition keys here, since the handler refuses
+/// them.
 fn add_for_new_object(need: &mut RequiredPermissions, operation: Operation, headers: &HeaderMap, now_ms: u64) {
     let text = |name| headers::text(headers, name).ok().flatten();
     if acl_request::grants_to_others(headers) {

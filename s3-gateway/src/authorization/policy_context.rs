@@ -43,7 +43,8 @@ impl PolicyContext<'_> {
     pub fn allow(&self) -> bool {
         let identity = self.global.identity;
         let bucket_owner = AccountId::of(&self.bucket.owner);
-        // Nothing opens such a bucket to another account, and nothing restricts its own account's root.
+        // A shortcut for a bucket without policy and ACLs: no other account has access, and the root of its own account
+        // has full access unless a session policy limits it.
         if controls::policy(self.bucket).is_none() && !controls::has_acls(self.bucket) {
             if identity.user != self.bucket.owner && !identity.is_root {
                 return false;
@@ -54,13 +55,14 @@ impl PolicyContext<'_> {
         self.need.rights_in(&self.bucket.owner).all(|right| self.decide(right, bucket_owner) == Decision::Allowed)
     }
 
-    /// The decision about one right.
+    /// Decides whether the sender has one right.
     ///
-    /// A path into a snapshot needs the right to old versions of the live path. A Deny refuses it under either path and
-    /// either action, so that no policy has to know about snapshots.
+    /// A path into a snapshot needs the right to old versions of the corresponding live path. A Deny on either path,
+    /// for either the current or the old-version action, refuses the request, so that no policy has to know about
+    /// snapshots.
     pub(super) fn decide(&self, right: &Right, bucket_owner: AccountId) -> Decision {
         if self.is_withheld(right) {
-            // The source has it at most as an old version.
+            // The source bucket has a withheld object at most as an old version, so a Deny on old versions applies too.
             let old = Right { action: snapshot_path::of_old_version(right.action), ..*right };
             if self.evaluate(&old, bucket_owner) == Decision::ExplicitDeny {
                 return Decision::ExplicitDeny;
@@ -68,7 +70,7 @@ impl PolicyContext<'_> {
         }
         let Some(live) = self.live_need() else { return self.evaluate(right, bucket_owner) };
         let live = PolicyContext { need: &live, ..*self };
-        // The ACL of a file in a snapshot could never be taken back.
+        // The ACL of a file in a snapshot is ignored, because what it grants could never be revoked.
         let permission = right.permission.filter(|_| !right.on_stored_object);
         let old = Right { action: snapshot_path::of_old_version(right.action), permission, ..*right };
         let current = Right { action: snapshot_path::of_current_version(right.action), ..old };
@@ -79,14 +81,16 @@ impl PolicyContext<'_> {
         live.evaluate(&old, bucket_owner)
     }
 
-    /// Whether the right concerns an object that this bucket, a copy, has and its source no longer had.
+    /// Whether the right concerns a withheld object, which is an object of a bucket copy that the source bucket has
+    /// deleted or changed.
     fn is_withheld(&self, right: &Right) -> bool {
         right.on_stored_object
             && self.object.is_some_and(|object| object.is_withheld)
             && self.bucket.copied_from().is_some_and(|copied_from| copied_from.withholds)
     }
 
-    /// The need with its key or prefix outside the snapshot, if it reaches into one.
+    /// If the request reaches into a snapshot, returns the same required permissions for the corresponding key or
+    /// prefix outside the snapshot.
     fn live_need(&self) -> Option<RequiredPermissions> {
         if self.bucket.kind != BucketKind::Tree {
             return None;
@@ -126,7 +130,8 @@ impl PolicyContext<'_> {
         let context = &CopyContext {
             request: self,
             source_resources: self.bucket.restricting_names().map(|name| resource_in(name)).collect(),
-            // The owner could change the policy, and must be able to get old objects back.
+            // The root of the owning account is exempt: it could change the policy anyway, and must be able to get old
+            // objects back.
             has_old_tags: is_withheld
                 && (identity.caller != Caller::Root(bucket_owner) || !identity.policies.session.is_empty()),
         };

@@ -1,7 +1,8 @@
-//! A request's access to one bucket, from its first judgement to its commit.
+//! A request's access to one bucket, from its first authorization to its commit.
 //!
-//! Caches may allow, because the metaserver refuses what names an old generation. They never deny: a denial is first
-//! confirmed. A right to a stored object is decided on the very row that the handler gets.
+//! Cached policies may allow a request, because the metaserver refuses a request that was authorized under an outdated
+//! generation. They never deny one: a denial is first confirmed against the current state. A right to a stored object
+//! is decided on the very row that the handler gets.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -34,7 +35,8 @@ pub struct RequestAuthorizer {
     parts: Rc<Parts>,
     mechanism: Option<Mechanism>,
     need: Rc<RequiredPermissions>,
-    /// When the request was first judged. A long upload is not failed by the time that it took.
+    /// The time at which the request was first authorized. Later checks use it too, so that a long upload does not fail
+    /// because of the time that it took.
     now_ms: u64,
     identity: RefCell<Identity>,
     bucket: RefCell<BucketInfo>,
@@ -113,7 +115,7 @@ impl RequestAuthorizer {
         self.need.rights.iter().any(|right| right.on_stored_object)
     }
 
-    /// Judges by what is stored now.
+    /// Authorizes the request again, against what is stored now.
     async fn reconsider(self: &Rc<RequestAuthorizer>) -> Result<(), ObjectError> {
         let objects = &self.gateway.objects;
         let bucket = self.bucket();

@@ -1,4 +1,4 @@
-//! What a request must be allowed.
+//! The permissions that a request requires.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub const LIST: Right = Right::new("s3:ListBucket").or_acl(Permission::Read);
 
 #[derive(Clone, Debug, Default)]
 pub struct RequiredPermissions {
-    /// All of them are needed.
+    /// The rights that the request needs, all of which must be granted.
     pub rights: Vec<Right>,
     pub key: Option<String>,
     pub version: Option<String>,
@@ -50,9 +50,9 @@ pub struct RequiredPermissions {
     pub stated: Vec<(ConditionKey, String)>,
     /// The request continues a multipart upload, whose headers were judged when it was created.
     pub continues_upload: bool,
-    /// Of a write: whether it makes an object visible.
+    /// For a write: whether it makes an object visible.
     pub creates_object: Option<bool>,
-    /// Of a new object or bucket: the account that its ACL gives full control, if it grants nothing else.
+    /// For a new object or bucket: the account that its ACL gives full control, if the ACL grants nothing else.
     pub sole_grantee: Option<String>,
 }
 
@@ -77,9 +77,10 @@ impl RequiredPermissions {
         }
     }
 
-    /// States the lock that the request stores.
+    /// Sets the condition keys that describe the object lock which the request stores.
     ///
-    /// An event hold keeps a version for its duration at least, so that duration counts against limits on retention too.
+    /// An event hold keeps a version for its duration at least, so that duration counts against limits on retention
+    /// too.
     pub fn state_lock(&mut self, lock: &RequestedLock<'_>, now_ms: u64) {
         let number = |text: Option<&str>| text?.trim().parse::<u64>().ok();
         // AWS counts no leap days here.

@@ -47,9 +47,9 @@ pub struct Decoder {
     signing: Option<ChunkSigning>,
     trailer: bool,
     trailer_len: usize,
-    /// Of the chunk in flight, when chunks are signed.
+    /// The running hash of the current chunk's data, used when chunks are signed.
     data_hash: Sha256,
-    /// What the chunk in flight says its signature is.
+    /// The signature that the current chunk's header has declared.
     signature: String,
     /// Trailing headers, names in lower case.
     trailers: Vec<(String, String)>,

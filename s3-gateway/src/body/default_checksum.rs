@@ -10,8 +10,8 @@ use types::checksum::{CrcKind, combine, crc64_after};
 
 use crate::protocol::checksum::ChecksumKind;
 
-/// Its name among the checksums of a part. That is no kind's name, so no response shows it, and it can stand beside a
-/// checksum that came with the part.
+/// The name under which the default checksum is stored among the checksums of a part. No checksum kind has this name,
+/// so no response shows it, and it can be stored beside a checksum that the client sent with the part.
 const OF_PART: &str = "default";
 
 /// The running checksum of a body that may need it.

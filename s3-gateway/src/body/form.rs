@@ -86,7 +86,8 @@ pub fn boundary(content_type: &str) -> Option<String> {
 
 impl FormReader {
     pub fn new(boundary: &str) -> FormReader {
-        // The first delimiter may be the very beginning; this stands for the line before it.
+        // The first delimiter may be at the very beginning of the body, so the buffer starts with the line end that
+        // would precede it.
         let buffer = BytesMut::from(&b"\r\n"[..]);
         FormReader {
             delimiter: format!("\r\n--{boundary}").into_bytes(),
@@ -112,10 +113,8 @@ impl FormReader {
         self.state == FormState::Done
     }
 
-    /// Consumes bytes, and returns those that are now known to belong to the file.
-    ///
-    /// # Errors
-    /// The form is malformed or its fields are too long.
+    /// Consumes bytes, and returns those that are now known to belong to the file. Fails if the form is malformed or
+    /// its fields are too long.
     pub fn push(&mut self, data: &[u8]) -> S3Result<Bytes> {
         if self.state == FormState::Done {
             return Ok(Bytes::new());
@@ -168,7 +167,7 @@ impl FormReader {
                         self.state = FormState::Done;
                         return Ok(data);
                     }
-                    // The end of what is held may be the beginning of the delimiter.
+                    // The end of the buffer may be the beginning of the delimiter, so it is held back.
                     let sure = std::mem::take(&mut self.searched);
                     return Ok(self.buffer.split_to(sure).freeze());
                 }

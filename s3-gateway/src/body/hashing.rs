@@ -48,7 +48,7 @@ pub struct Digests {
     pub md5: Option<[u8; 16]>,
     /// For x-amz-content-sha256.
     pub sha256: Option<[u8; 32]>,
-    /// Of the announced kind.
+    /// The checksum of the kind that the request has announced.
     pub checksum: Option<(ChecksumKind, Vec<u8>)>,
 }
 
@@ -81,7 +81,7 @@ impl Hashes {
         self.others.update(bytes);
     }
 
-    /// Ends them; `kind` is what [`Hashes::new`] was given.
+    /// Finishes the hashes and returns their digests. `kind` must be what [`Hashes::new`] was given.
     pub fn finish(self, kind: Option<ChecksumKind>) -> Digests {
         Digests { md5: self.md5.map(md5_lanes::Stream::finish), ..self.others.finish(kind) }
     }
@@ -193,7 +193,7 @@ pub struct HashPipeline {
     platform: Platform,
     queue: Md5Queue,
     kind: Option<ChecksumKind>,
-    /// `None` once the task has them.
+    /// The running hashes; `None` once they have been handed to the hashing task.
     hashes: Option<Hashes>,
     task: Option<HashingTask>,
     batch: Vec<Bytes>,

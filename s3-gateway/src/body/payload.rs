@@ -24,7 +24,7 @@ pub const BODY_MAX: u64 = 5 << 30;
 const PIECE_MIN: usize = 4 << 10;
 
 pub enum SignedPayload {
-    /// The signature says nothing about it.
+    /// The signature does not cover the body.
     Unsigned,
     /// Its SHA-256 must be this, in hex as the client wrote it. A presigned request may carry a value that is not a
     /// valid hash.

@@ -1,7 +1,7 @@
-//! From a payload into a writer, with everything that was announced about it checked.
+//! Streams a request's payload into a writer, and verifies everything that the request has announced about it.
 //!
-//! Invariant: `Received` exists only if length, signatures, Content-MD5, signed SHA-256 and
-//! checksum were right; callers commit with nothing less.
+//! Invariant: a `Received` exists only if length, signatures, Content-MD5, signed SHA-256 and checksum were all
+//! correct, and callers commit only with a `Received`.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// Makes them the ETag and the checksums of a whole object.
+    /// Stores these digests in `meta` as the ETag and the checksums of a whole object.
     pub fn store_in(self, meta: &mut ObjectMeta) {
         (meta.etag, meta.checksums) = (self.etag, self.checksums);
         if !meta.checksums.is_empty() {
@@ -141,13 +141,14 @@ pub async fn document(payload: Payload, headers: &HeaderMap, len_max: usize) -> 
     Ok(bytes)
 }
 
-/// `spelled` = how S3 repeats the MD5 that the client sent: in hex for an object, in base64 for a document.
+/// Verifies a body against what was announced. `spelled` formats the client's MD5 for an error as S3 does: in hex for
+/// an object, in base64 for a document.
 fn check(payload: &Payload, expected: &Expected, digests: &Digests, spelled: fn(&[u8]) -> String) -> S3Result<()> {
     let announced = expected.announced.kind.filter(|_| expected.announced.in_trailer).map(ChecksumKind::header);
     if payload.trailers().iter().any(|(name, _)| Some(name.as_str()) != announced) {
         return Err(Code::MalformedTrailerError.into());
     }
-    // Of several the last one counts.
+    // If there are several trailing headers, the last one counts.
     let trailer = payload.trailers().last().map(|(_, value)| value.as_str());
     check_digests(payload.signed_sha256(), trailer, expected, digests, spelled)
 }

@@ -18,7 +18,7 @@ type Handler = fn(&mut IamCall<'_>) -> S3Result<()>;
 /// How a request names its subject.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum About {
-    /// It has none.
+    /// The action has no subject other than the account.
     Account,
     /// An entity that is to be made.
     New,
@@ -86,7 +86,7 @@ const ACTIONS: &[(&str, &[Kind], About, Handler)] = &[
     ("Update_Thumbprint", &[Provider], About::Named, providers::update_thumbprints),
     ("SimulatePrincipalPolicy", &[User], About::PolicySource, simulate::principal),
     ("SimulateCustomPolicy", &[User], About::Account, simulate::custom),
-    // None of these can be made here. Tools look for them before they delete a user or role.
+    // Bixi has no such entities, so their lists are empty. Tools ask for them before they delete a user or role.
     ("ListInstanceProfilesFor_", &[Role], About::Named, |call| none(call, "InstanceProfiles")),
     ("ListMFADevices", &[User], About::NamedOrSender, |call| none(call, "MFADevices")),
     ("ListVirtualMFADevices", &[User], About::Account, |call| none(call, "VirtualMFADevices")),

@@ -12,7 +12,7 @@ use crate::accounts::entity::{Document, Entity, Key};
 use crate::errors::{Code, S3Error, S3Result};
 
 const CREATED_MAX: usize = 2;
-/// Other stores give one user many keys.
+/// The most keys that a user may have through imports. Other stores give one user many keys.
 const IMPORTED_MAX: usize = 100;
 
 pub fn create(call: &mut IamCall<'_>) -> S3Result<()> {
@@ -24,7 +24,8 @@ pub fn create(call: &mut IamCall<'_>) -> S3Result<()> {
     Ok(())
 }
 
-/// Bixi's own action, for moving in: a key with a given id and secret, and optionally a `Policy` that limits it.
+/// Imports a key with a given id and secret, and optionally a `Policy` that limits it. This action is Bixi's own, for
+/// migration from another store.
 pub fn import(call: &mut IamCall<'_>) -> S3Result<()> {
     if !call.request.identity.is_root {
         return Err(S3Error::new(Code::AccessDenied, "Only the cluster's root imports keys"));

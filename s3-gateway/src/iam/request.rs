@@ -22,7 +22,7 @@ pub struct QueryRequest<'a> {
     pub parameters: Parameters,
     pub identity: Identity,
     pub now_ms: u64,
-    /// For the secrets and tokens that it makes.
+    /// Encrypts the secrets and session tokens that the request creates.
     pub sealer: Rc<Sealer>,
 }
 

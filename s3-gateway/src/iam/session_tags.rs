@@ -17,7 +17,7 @@ const CONDITION_KEY: &str = "aws:PrincipalTag/";
 #[derive(Default)]
 pub struct SessionTags {
     pairs: Vec<(String, String)>,
-    /// The keys of those that pass on to further sessions.
+    /// The keys of the tags that are passed on to further sessions.
     transitive: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ impl SessionTags {
         self.pairs.is_empty()
     }
 
-    /// Shows them to the trust policy.
+    /// Adds the tags to the condition keys that the trust policy sees.
     pub fn add_to(&self, context: &mut QueryContext<'_>) {
         context.add_request_tags(&self.borrowed());
         context.add("sts:TransitiveTagKeys", self.transitive.iter().map(String::as_str));

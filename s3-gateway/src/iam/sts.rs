@@ -19,7 +19,7 @@ use crate::accounts::token::{Subject, Token};
 use crate::errors::{Code, S3Error, S3Result};
 
 pub const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
-/// Its token is its proof.
+/// The one action that needs no signature, because its web identity token authenticates it.
 pub const UNSIGNED_ACTION: &str = "AssumeRoleWithWebIdentity";
 pub const ACTIONS: [&str; 4] = ["GetCallerIdentity", "GetSessionToken", "AssumeRole", UNSIGNED_ACTION];
 
@@ -27,7 +27,7 @@ const HOUR_S: u64 = 3_600;
 const DURATION_MIN_S: u64 = 900;
 const POLICY_LEN_MAX: usize = 2_048;
 const POLICY_ARNS_MAX: usize = 10;
-/// A token travels in a header of every request.
+/// The longest session token. It is limited because the token is sent in a header of every request.
 const TOKEN_LEN_MAX: usize = 6_000;
 
 pub async fn run(request: &QueryRequest<'_>) -> S3Result<Writer> {
@@ -59,8 +59,9 @@ pub async fn run(request: &QueryRequest<'_>) -> S3Result<Writer> {
     Ok(out)
 }
 
-/// MinIO's clients send no role, or a placeholder because their SDK demands one. One that could be a real ARN counts
-/// as a placeholder only if the operator says so, and if there is no such role.
+/// Whether an AssumeRole request names no real role. MinIO's clients send no role, or a placeholder because their SDK
+/// demands one. A value that could be a real ARN counts as a placeholder only if the operator has configured that, and
+/// if there is no such role.
 async fn names_no_role(request: &QueryRequest<'_>) -> S3Result<bool> {
     let arn = request.parameters.get("RoleArn").unwrap_or("");
     if arn.is_empty() || arn.starts_with("arn:") && !arn.starts_with("arn:aws") {

@@ -37,7 +37,8 @@ pub fn set(call: &mut IamCall<'_>) -> S3Result<()> {
     call.set(|role| (role.trust, role.trust_bindings) = (trust, bindings))
 }
 
-/// The subject; a role with the present names of the principals that it trusts in other accounts too.
+/// Returns the call's subject as the response shows it. For GetRole, the trust policy gets the current names of its
+/// principals, including those in other accounts.
 pub fn shown(call: &IamCall<'_>) -> Rc<Entity> {
     let role = &call.subject;
     let is_asked_for = call.parameters.action() == "GetRole";

@@ -16,8 +16,9 @@ use super::source::Source;
 use crate::errors::S3Result;
 use crate::operations::bucket::list::PAGE_MAX;
 
-/// Uses ListObjects, so that it does not share a fault of the listing that the copy went by. `recheck` copies a key that
-/// seems to differ and tells what became of its latest version; `go_on` can end the comparison early.
+/// Compares the source's objects with the local bucket. It uses ListObjects, so that it does not repeat a fault of the
+/// listing that the copy used. `recheck` copies a key that seems to differ and reports what became of its latest
+/// version; `go_on` can end the comparison early.
 pub(super) async fn with_source(
     objects: &Objects,
     bucket: &BucketInfo,
@@ -68,7 +69,7 @@ pub(super) async fn endangered(
     let mut marker = None;
     while expiries.iter().any(|expiry| !found.contains_key(&expiry.rule)) {
         let page = objects.list_own_versions(bucket, &query, marker.as_deref()).await?;
-        // Without the time at which the following began, everything counts.
+        // If it is unknown when the bucket began to follow its source, every object counts as written earlier.
         let is_earlier = |object: &ObjectSummary| since_ms == 0 || object.modified_ms <= since_ms;
         for own in page.versions.iter().filter(|own| !own.delete_marker && is_earlier(&own.object)) {
             let applies =
@@ -83,7 +84,8 @@ pub(super) async fn endangered(
     Ok(found)
 }
 
-/// `None` if the key's latest version here is neither the object's copy nor a client's work.
+/// Looks a source object up in the local bucket. `None` if the key's latest local version is neither the copy of that
+/// object nor written by a client.
 async fn look_up(objects: &Objects, bucket: &BucketInfo, object: &ObjectSummary) -> S3Result<Option<Pulled>> {
     let Ok(key) = ObjectKey::new(&object.key) else { return Ok(None) };
     Ok(match objects.head_version(bucket, &key, None).await {

@@ -32,13 +32,13 @@ pub struct JobRequest {
     pub bucket: BucketInfo,
     /// The address of the other store.
     pub url: String,
-    /// The bucket there.
+    /// The bucket in the source store.
     pub source: Source,
     /// Names one run of the command.
     pub run: u64,
-    /// The rules that the command is going to bring.
+    /// The lifecycle rules of the source that `bixi migrate` is going to install here.
     pub expiries: Vec<Expiry>,
-    /// What clients write from this time on, they write under the source's rules.
+    /// Objects that clients write from this time on are meant to fall under the source's lifecycle rules.
     pub since_ms: u64,
 }
 
@@ -131,7 +131,7 @@ impl MigrationJob {
         self.progress.borrow_mut().is_finished = true;
     }
 
-    /// Lists the source ahead of the copy, for the time that is left.
+    /// Lists the source ahead of the copy, so that the remaining time can be estimated.
     async fn count(&self) -> S3Result<()> {
         let mut walk = VersionWalk::new(&self.request.source, "");
         let mut bytes = 0;
@@ -154,7 +154,7 @@ impl MigrationJob {
         let keys = stream::try_unfold((&mut walk, 0), |(walk, mut bytes)| async move {
             self.next_key(walk, &mut bytes).await.map(|versions| versions.map(|versions| (versions, (walk, bytes))))
         });
-        // An error drops no other key's copy, which would leave its unfinished upload behind.
+        // An error does not cancel the copies of other keys, because that would leave their unfinished uploads behind.
         let copies = keys.map_ok(|versions| self.copy_key(versions)).try_buffer_unordered(KEYS_AT_ONCE);
         copies.fold(S3Result::<()>::Ok(()), |all, one| future::ready(all.and(one))).await?;
         if !walk.lists_versions() && self.source_has_versions().await {
@@ -163,7 +163,7 @@ impl MigrationJob {
         Ok(())
     }
 
-    /// A store without versions may not know the question either.
+    /// Whether the source bucket has versioning. A store without versions may not support this request at all.
     async fn source_has_versions(&self) -> bool {
         match self.request.source.document("", &[("versioning", "")]).await {
             Ok(setting) => matches!(setting.child_text("Status"), Some("Enabled" | "Suspended")),
@@ -176,7 +176,7 @@ impl MigrationJob {
         let objects = &self.gateway.objects;
         let JobRequest { bucket, source, expiries, since_ms, .. } = &self.request;
         let is_whole = || self.progress.borrow().failed == 0;
-        // What has failed is named already, and is not fetched once more.
+        // Keys whose copy has failed are reported already, and are not fetched again.
         let recheck = async |key: &str| if is_whole() { self.recheck(key).await } else { Ok(None) };
         let compared = compare::with_source(objects, bucket, source, recheck, || self.check_watched()).await?;
         let ObjectCount { objects: count, bytes, first_key } = compared.missing.clone();
@@ -206,7 +206,8 @@ impl MigrationJob {
         Ok(pulled)
     }
 
-    /// The latest version comes first, and no other without it: an older one would be served as the current one.
+    /// Copies the versions of a key. The latest is copied first, and no older one without it, since an older one would
+    /// then be served as the current version.
     async fn copy_key(&self, versions: Vec<SourceVersion>) -> S3Result<()> {
         for (index, version) in versions.iter().enumerate() {
             self.check_watched()?;

@@ -95,7 +95,7 @@ pub(super) fn is_usual(etag: &str) -> bool {
     md5_of(etag).is_some() || parts_count(etag).is_some()
 }
 
-/// Whether these parts give the ETag. Garage hashes their MD5s as text, S3 as bytes.
+/// Whether these parts yield the ETag. Garage computes it over the parts' MD5s as text, and S3 over their bytes.
 pub(super) fn explains(parts: &[CompletePart], etag: &str) -> bool {
     let md5s = || parts.iter().map(|part| part.etag.as_str());
     let of_text = format!("{}-{}", hex_encode(&md5(md5s().collect::<String>().as_bytes())), parts.len());

@@ -15,7 +15,7 @@ use crate::gateway::Gateway;
 pub async fn merged(gateway: &Gateway, bucket: &BucketInfo, query: &ListQuery, local: ListPage) -> S3Result<ListPage> {
     let Some(source) = Source::of(gateway, bucket).await? else { return Ok(local) };
     let (mut rows, source_end) = source_page(&source, query).await?;
-    // Behind the end of either page, rows of that side are unknown.
+    // The merged page stops at the earlier end of the two pages, because the rows of that side are unknown beyond it.
     let mut end = source_end.into_iter().chain(local.truncated.then_some(local.next_after)).min();
     let objects = local.objects.into_iter().map(|object| (object.key.clone(), Some(object)));
     let local: PageRows = objects.chain(local.common_prefixes.into_iter().map(|prefix| (prefix, None))).collect();

@@ -172,8 +172,8 @@ impl Listing {
         name.ok_or_else(|| failed(format!("a listing lacks {child}")))
     }
 
-    /// The marker of the next page, decoded or as it stands, whichever is one of the page's `names`. MinIO appends a
-    /// note to itself in brackets. An empty page's marker cannot be checked.
+    /// Returns the marker of the next page, either decoded or as sent, whichever is one of the page's `names`. MinIO
+    /// appends internal data in brackets to it. The marker of an empty page cannot be checked.
     fn marker<'a>(&self, child: &str, names: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
         let text = self.root.child_text(child).filter(|text| !text.is_empty())?;
         let forms = || self.decode(text).into_iter().chain([text.to_owned()]);

@@ -57,7 +57,7 @@ pub(super) enum Pulled {
     Superseded,
 }
 
-/// One version on its way in.
+/// The copy of one object version from the source.
 pub(super) struct Pull<'a> {
     pub gateway: &'a Rc<Gateway>,
     pub source: &'a Source,
@@ -104,7 +104,8 @@ impl Pull<'_> {
         }
     }
 
-    /// What can be told without fetching the version. The metaserver decides again when it arrives.
+    /// Returns the outcome of the copy if it is known without fetching the version. The metaserver checks again when a
+    /// fetched version is committed.
     async fn settled(&self, key: &ObjectKey) -> S3Result<Option<Pulled>> {
         let SourceVersion { object, imported, is_marker, .. } = self.version;
         let has_versions = self.bucket.versioning != Versioning::Unversioned;
@@ -125,8 +126,8 @@ impl Pull<'_> {
         })
     }
 
-    /// Below level 13 a version would go over an object that was written without versioning. This bucket has versioning,
-    /// so no such object can appear after the check.
+    /// Below feature level 13, an imported version would hide an object that was written here without versioning, so
+    /// that case is refused. This bucket has versioning, so no such object can appear after the check.
     async fn check_level(&self, key: &ObjectKey) -> S3Result<()> {
         let objects = &self.gateway.objects;
         if self.version.imported.is_null || objects.has_level(level::SAFE_IMPORTS).await? {
@@ -226,7 +227,7 @@ impl Pull<'_> {
         }
     }
 
-    /// Returns the error, unless another attempt is left and may succeed.
+    /// Waits before a retry, or returns the error if no attempt is left or none could succeed.
     async fn pause(&self, error: S3Error, pause: Option<&Duration>) -> S3Result<()> {
         let broke_off = matches!(error.code, Code::IncompleteBody | Code::RequestTimeout | Code::BadDigest);
         let is_busy = matches!(error.code, Code::SlowDown | Code::ServiceUnavailable | Code::InternalError);

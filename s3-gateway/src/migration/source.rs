@@ -31,7 +31,7 @@ pub struct Source {
     bucket: String,
     /// Empty while a client waits for the answer, since clients repeat their requests themselves.
     pauses_ms: &'static [u64],
-    /// A request has used up its pauses, and none has succeeded since. Requests for objects then fail at once.
+    /// Whether a request has used up its retries, and none has succeeded since. Requests for objects then fail at once.
     is_down: Cell<bool>,
 }
 
@@ -97,7 +97,8 @@ impl Source {
         let credentials = Credentials::new(row.access_key.clone(), secret_key);
         let endpoint = Endpoint { addr: address.into(), tls };
         Ok(Source {
-            // Only the cluster's root names a source, and it is usually private.
+            // Private addresses are allowed, because only the cluster's root can name a source, and a source usually
+            // has one.
             client: Client::new(&gateway.platform, endpoint, credentials, &row.region, TIMEOUT).refusing_link_local(),
             bucket: if row.bucket.is_empty() { bucket } else { &row.bucket }.into(),
             pauses_ms: &[],

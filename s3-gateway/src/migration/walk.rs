@@ -36,7 +36,7 @@ pub(super) struct VersionWalk<'a> {
 }
 
 enum Pages<'a> {
-    /// Where the next one begins; none after the last.
+    /// The marker at which the next page of versions begins; `None` after the last page.
     Versions(Option<VersionMarker>),
     Objects(ObjectPages<'a>),
 }
@@ -46,7 +46,7 @@ impl<'a> VersionWalk<'a> {
         VersionWalk { source, prefix, read: VecDeque::new(), pages: Pages::Versions(Some(VersionMarker::default())) }
     }
 
-    /// False once the source has refused to.
+    /// Whether the source lists versions; false once it has refused such a listing.
     pub fn lists_versions(&self) -> bool {
         matches!(self.pages, Pages::Versions(_))
     }
@@ -97,9 +97,10 @@ impl<'a> VersionWalk<'a> {
     }
 }
 
-/// Numbers follow from times, so a later run gives a version the same one. Ties keep the source's order.
+/// Numbers the versions of a key by their times, so that a later run gives each version the same number. Versions with
+/// equal times keep the source's order.
 fn numbered(mut rows: Vec<ListedVersion>) -> Vec<SourceVersion> {
-    // Only times tell where delete markers stand that were listed apart.
+    // Delete markers may have been listed separately, and only their times tell where they belong among the versions.
     if rows.iter().any(|row| row.is_marker) {
         rows.sort_by_key(|row| Reverse(row.object.modified_ms));
     }

@@ -54,7 +54,8 @@ impl Call {
         Call { gateway, parts, target, caller, need, incoming: None, reservation: None, deletions: Vec::new() }
     }
 
-    /// What it needs, for a handler that finds condition keys in the body before it opens the bucket.
+    /// Gives access to the required permissions, for a handler that finds condition keys in the body before it opens
+    /// the bucket.
     pub fn need_mut(&mut self) -> &mut RequiredPermissions {
         Rc::make_mut(&mut self.need)
     }
@@ -100,7 +101,8 @@ impl Call {
         self.authorize(self.own_bucket().await?, self.need.clone()).await
     }
 
-    /// The same with its settings and the caller's rights as they are now, for answers that need no other query.
+    /// Returns the authorized bucket with its current settings and the caller's current rights instead of cached ones.
+    /// It is for responses that need no other query.
     pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
         match self.authorize_current(self.own_bucket().await?, self.need.clone()).await {
             // The cached bucket is gone, and another may have its name.
@@ -111,7 +113,7 @@ impl Call {
         }
     }
 
-    /// Any bucket (of a copy's source, say), under the same rules.
+    /// Opens any bucket, such as the source of a copy, with the same checks as for the request's own bucket.
     pub async fn open_bucket(
         &self,
         name: &BucketName,
@@ -126,7 +128,7 @@ impl Call {
         self.authorizer(bucket, need).open().await
     }
 
-    /// The same by the bucket's settings and the caller's rights as they are now.
+    /// Like `authorize`, but with the bucket's current settings and the caller's current rights instead of cached ones.
     pub async fn authorize_current(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
         self.authorizer(bucket, need).open_current().await
     }
@@ -149,7 +151,7 @@ impl Call {
         self.find_bucket(&self.bucket_name()?, self.header("x-amz-expected-bucket-owner")?).await
     }
 
-    /// The owner may be expected by its account's name or id.
+    /// Looks a bucket up and checks its expected owner, which may be given as an account name or an account id.
     async fn find_bucket(&self, name: &BucketName, expected_owner: Option<&str>) -> S3Result<BucketInfo> {
         let bucket = self.gateway.objects.bucket(name).await?;
         let is_owner =

@@ -52,7 +52,7 @@ pub fn remove_headers(headers: &mut HeaderMap) {
 pub fn from_headers(given: &HeaderMap, owner: &str, bucket_owner: &str) -> S3Result<Option<Acl>> {
     let mut grants = Vec::new();
     for (permission, _, name) in PERMISSIONS {
-        // Conditions see only a header's first line.
+        // A repeated header is refused, because policy conditions see only its first line.
         if given.get_all(name).iter().nth(1).is_some() {
             return Err(invalid_argument(name, "", "This header must not be repeated"));
         }

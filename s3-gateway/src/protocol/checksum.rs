@@ -101,10 +101,8 @@ const SINGLE: &str = "Expecting a single x-amz-checksum- header";
 /// Headers with the checksum prefix that carry no checksum.
 const NO_CHECKSUMS: [&str; 3] = ["x-amz-checksum-algorithm", "x-amz-checksum-type", "x-amz-checksum-mode"];
 
-/// Reads `x-amz-checksum-*`, `x-amz-trailer` and `x-amz-sdk-checksum-algorithm`.
-///
-/// # Errors
-/// One that is malformed, several, or of a kind that would not be checked.
+/// Reads `x-amz-checksum-*`, `x-amz-trailer` and `x-amz-sdk-checksum-algorithm`. Fails if a checksum is malformed, if
+/// there are several, or if one is of a kind that would not be checked.
 pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
     let mut found = DeclaredChecksum::default();
     let is_unknown = |name: &&str| {

@@ -118,10 +118,8 @@ const OF_SIGNATURE: [&str; 8] =
     ["algorithm", "credential", "date", "signedheaders", "expires", "signature", "security-token", "content-sha256"];
 
 /// Turns the query parameters of a presigned request into the headers they stand for; some clients send all headers
-/// that way. Checksums are skipped: they describe the empty body at signing time.
-///
-/// # Errors
-/// A parameter is not a valid header.
+/// that way. Checksums are skipped: they describe the empty body at signing time. Fails if a parameter is not a valid
+/// header.
 pub fn take_from_query(headers: &mut HeaderMap, query: &Query) -> S3Result<()> {
     if !query.has("X-Amz-Signature") && !query.has("Signature") {
         return Ok(());
@@ -157,7 +155,8 @@ fn user_metadata(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
             })
             .or_insert(value);
     }
-    // The source of a replica may have used all the room.
+    // The replica mark does not count toward the limit, because the source object may have used all the space for user
+    // metadata.
     let counted = user.iter().filter(|(name, value)| *name != REPLICA_FIELD || value.len() > REPLICA_MARK_LEN_MAX);
     let size: usize = counted.map(|(name, value)| name.len() + value.len()).sum();
     if size > USER_METADATA_MAX {
@@ -189,7 +188,8 @@ pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo) {
     if !info.meta.storage_class.is_empty() && info.meta.storage_class != "STANDARD" {
         set(out, "x-amz-storage-class", &info.meta.storage_class);
     }
-    // A local class can be read at once; without this header clients would refuse to try.
+    // An object of a local archive class can be read at once, so it is reported as restored. Without this header
+    // clients would refuse to try.
     if proto::class::number(&info.meta.storage_class).is_some_and(proto::class::is_archive) {
         set(out, "x-amz-restore", "ongoing-request=\"false\"");
     }

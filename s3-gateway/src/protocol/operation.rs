@@ -2,7 +2,7 @@
 
 use super::target::RequestTarget;
 
-/// Declares the operations whose names are their own, beside those on settings.
+/// Declares the operations that have a name of their own, as opposed to the operations on bucket settings.
 macro_rules! operations {
     ($($name:ident,)*) => {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]

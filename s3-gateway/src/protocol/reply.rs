@@ -27,11 +27,11 @@ pub enum ReplyBody {
     Empty,
     Whole(Bytes),
     Stream(ObjectStream),
-    /// A document that is not known yet.
+    /// A document that is sent once a slow operation has finished.
     Delayed(DelayedDocument),
 }
 
-/// Blanks, and then a document.
+/// A stream of spaces that keep the connection alive, followed by the document.
 pub type DelayedDocument = Pin<Box<dyn Stream<Item = Bytes>>>;
 
 /// The bytes of an object as hyper asks for them.

@@ -75,7 +75,8 @@ fn host(headers: &HeaderMap) -> S3Result<String> {
     Ok(name.to_ascii_lowercase())
 }
 
-/// The first label of AWS's own hosts: no bucket can have a name of two letters.
+/// The first label of AWS's own host names. It cannot be mistaken for a bucket, because bucket names have at least
+/// three characters.
 const API: &str = "s3";
 
 /// `bucket` of `bucket.domain`; of several domains the longest counts, as one may be a subdomain of another.

@@ -20,14 +20,12 @@ const KEPT_CONNECTIONS: usize = 2;
 struct Admission {
     permit: Permit,
     working: Working,
-    /// Its reactor's load is the number of clones of this.
+    /// The number of clones of this `Arc` is the number of connections on the reactor.
     load: Arc<()>,
 }
 
-/// Serves S3 until shutdown, here and on the `others`. Clients that are connected by then get one more request.
-///
-/// # Errors
-/// The listener is broken.
+/// Serves S3 until shutdown, here and on the `others`. Clients that are connected by then get one more request. Fails
+/// if the listener breaks.
 #[boxed(?Send)]
 pub async fn serve_s3(
     gateway: Rc<Gateway>,

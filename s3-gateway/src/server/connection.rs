@@ -40,11 +40,11 @@ const BUFFER_MAX: usize = 128 << 10;
 const HEADERS_MAX: usize = 200;
 /// The most bytes drained from an unread body, so that the client sees the response.
 const DRAIN_MAX: usize = 64 << 20;
-/// And for this long.
+/// The longest time for which an unread body is drained.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Of what follows a head that could not be read, this much is read.
+/// The most bytes that are read and discarded after a request head that could not be parsed.
 const LINGER_MAX: usize = 4 << 20;
-/// And for this long.
+/// The longest time for which bytes after such an unparsable head are discarded.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// At shutdown, a keep-alive client has this long to send one more request, whose response closes the connection.
 /// Closing between requests could cut off one in transit.
@@ -172,8 +172,8 @@ fn finish(gateway: &Gateway, reply: Reply, request_id: RequestId, tracked: Track
     response
 }
 
-/// Reads on what a client still sends after its request was refused: closing at once would reset the connection and the
-/// client might never see the response.
+/// Reads and discards what a client still sends after its request was refused. Closing at once would reset the
+/// connection, and the client might never see the response.
 fn drain(gateway: &Gateway, mut unread: RequestBody) {
     // Most bodies of refused requests have already arrived with the head.
     let mut read = 0;

@@ -34,7 +34,7 @@ pub async fn reply(clock: &Clock, patience: Duration, mut work: LocalBoxFuture<'
             }
         }
     });
-    // The declaration must be the first thing there is; blanks may follow it.
+    // The XML declaration must be the first bytes of the body, and spaces may follow it.
     let first = stream::iter([Bytes::from_static(DECLARATION.as_bytes())]);
     let mut reply = Reply::empty(StatusCode::OK);
     reply.headers.insert("content-type", HeaderValue::from_static("application/xml"));

@@ -70,7 +70,7 @@ pub(super) async fn run_to_reply(operation: Operation, mut call: Call, request_i
     }
 }
 
-/// Adds what AWS names in the errors about absent things.
+/// Adds to a "not found" error the name of the missing resource, as AWS does.
 pub(super) fn with_names(mut error: S3Error, target: &RequestTarget) -> S3Error {
     let (field, value) = match error.code {
         Code::NoSuchKey | Code::NoSuchVersion => ("Key", target.key.clone()),

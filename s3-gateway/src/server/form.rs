@@ -88,7 +88,7 @@ pub(super) async fn post(
     let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned();
     // From here on the form stands for the headers of a PUT.
     let sent = std::mem::replace(&mut parts.headers, as_headers(&fields)?);
-    // Conditions of policies look at these.
+    // These headers of the real request are kept, because policy conditions can test them.
     for name in [http::header::REFERER, http::header::USER_AGENT] {
         parts.headers.extend(sent.get(&name).map(|value| (name, value.clone())));
     }

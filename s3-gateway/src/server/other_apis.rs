@@ -37,7 +37,8 @@ pub(super) async fn refuse(gateway: &Gateway, parts: &Parts, target: &RequestTar
     Ok(())
 }
 
-/// Such a path is also a key in a bucket called `minio`, if there is one and the client is not MinIO's admin library.
+/// Whether a request under `/minio/` is meant for MinIO's own API. It addresses a key instead if a bucket called
+/// `minio` exists and the client is not MinIO's admin library.
 async fn means_minio(gateway: &Gateway, parts: &Parts) -> bool {
     let agent = parts.headers.get(http::header::USER_AGENT).and_then(|agent| agent.to_str().ok());
     let name = BucketName::new("minio").expect("a valid name");
@@ -45,8 +46,8 @@ async fn means_minio(gateway: &Gateway, parts: &Parts) -> bool {
         || matches!(gateway.objects.bucket(&name).await, Err(ObjectError::NoSuchBucket))
 }
 
-/// S3 Control's paths look like keys in a bucket `v20180820`. Terraform's provider asks there for a bucket's tags, and
-/// falls back to S3's own calls after this code, in this form.
+/// Refuses requests to the S3 Control API, whose paths look like keys in a bucket `v20180820`. Terraform's provider
+/// asks that API for a bucket's tags, and falls back to S3's own calls after an error with this code and in this form.
 pub(super) fn refuse_s3_control(parts: &Parts, audit: &AuditNote, request_id: RequestId) -> Option<Reply> {
     if !parts.uri.path().starts_with("/v20180820/") || !parts.headers.contains_key("x-amz-account-id") {
         return None;

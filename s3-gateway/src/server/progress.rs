@@ -1,4 +1,4 @@
-//! What is known of a request so far. The logs need it also of one that is refused in the middle.
+//! The facts that are known about a request so far. The logs need them even for a request that is refused halfway.
 
 use telemetry::audit::note::AuditNote;
 use telemetry::audit::trail::PendingRecord;

@@ -133,7 +133,8 @@ async fn try_handle(
     }
     let taken = headers::take_from_query(&mut parts.headers, &target.query);
     let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
-    // What is no operation cannot have been granted to the public.
+    // An anonymous request that maps to no operation gets AccessDenied, since it cannot have been granted to the
+    // public.
     let operation =
         operation.map_err(|error| if caller.mechanism.is_some() { error } else { Code::AccessDenied.into() });
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;

@@ -183,7 +183,7 @@ struct Outcome {
 }
 
 impl Tracked {
-    /// The service was called.
+    /// Starts tracking a request, when hyper hands it to the service.
     pub fn start(gateway: &Rc<Gateway>, watch: &Rc<Watch>, id: RequestId, request: &Request<RequestBody>) -> Tracked {
         let start = gateway.platform.clock().now();
         watch.enter(Phase::InFlight, start);

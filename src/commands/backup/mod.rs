@@ -74,7 +74,8 @@ fn chosen(BackupStatus { mut remotes, .. }: BackupStatus, name: Option<&str>) ->
     }
 }
 
-/// The cluster has the key of a remote that it backs up to.
+/// Returns the passphrase to send. It is optional for a remote with a backup plan, because the cluster has its key
+/// already.
 fn passphrase_for(remote: &RemoteBackups, args: &PassphraseArgs) -> Result<Option<String>, Failure> {
     if remote.plan.is_some() { args.input().given() } else { args.input().required().map(Some) }
 }

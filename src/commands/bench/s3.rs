@@ -103,7 +103,7 @@ async fn remove_objects(s3: &S3, bucket: &str) -> Result<Option<Vec<String>>, Fa
     if keys.is_empty() { Ok(None) } else { delete_page(s3, bucket, &keys).await.map(Some) }
 }
 
-/// The same for versions.
+/// Removes a page of versions, and returns what was refused; `None` if there are none.
 async fn remove_versions(s3: &S3, bucket: &str) -> Result<Option<Vec<String>>, Failure> {
     let call = Call { method: "GET", path: bucket, query: &[("versions", "")], headers: &[] };
     let page = s3.document(&call, Bytes::new()).await?;

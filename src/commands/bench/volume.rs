@@ -79,7 +79,7 @@ async fn measure_with_export(
     };
     let volume = Some(name.to_owned());
     let from = vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()];
-    // It ends by itself if this program is killed.
+    // The export expires by itself, in case this program is killed.
     let expires_seconds = Some(20 * args.secs + 86_400);
     let export = admin.call(&CreateExport { volume, from, expires_seconds, ..CreateExport::default() }).await?;
     let measuring = async {

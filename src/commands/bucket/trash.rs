@@ -107,7 +107,7 @@ pub async fn purge(platform: &Platform, bucket: &str, yes: bool, change: &Change
         );
     }
     confirm(yes, "bucket", &name, "be removed for good")?;
-    // By its id: another one of this name may come to the trash meanwhile.
+    // The bucket is purged by its id, because another one of the same name may enter the trash meanwhile.
     let done = admin.apply(&PurgeBucket { bucket: id, dry_run: false }).await?;
     print_result(
         change.output,

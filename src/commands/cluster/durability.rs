@@ -94,7 +94,7 @@ struct FailureModel {
 /// The probability that `survives + 1` simultaneous failures destroy some chunk.
 fn hit(parts: &FailureModel) -> f64 {
     let fatal = parts.survives + 1;
-    // Of all sets of `fatal` parts, those that one chunk cannot lose; chunks are spread independently.
+    // The share of all sets of `fatal` parts whose failure destroys one given chunk. Chunks are placed independently.
     let one: f64 = (0..fatal).map(|i| (parts.width as f64 - i as f64) / (parts.count as f64 - i as f64)).product();
     -f64::exp_m1(parts.chunks as f64 * f64::ln_1p(-one.clamp(0.0, 1.0 - 1e-15)))
 }
@@ -337,7 +337,7 @@ mod tests {
         assert!(yearly_losses(&FailureModel { survives: 3, width: 7, ..parts }) < losses / 100.0);
         assert!(yearly_losses(&FailureModel { rebuild_s: 36_000.0, ..parts }) > losses * 90.0);
         assert!(yearly_losses(&FailureModel { chunks: 0, ..parts }) == 0.0);
-        // Every chunk is on all three: the next one always hits.
+        // Every chunk is on all three parts, so losing them always destroys data.
         assert!(hit(&FailureModel { count: 3, width: 3, survives: 2, chunks: 1, ..parts }) > 0.999);
     }
 }

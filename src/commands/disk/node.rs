@@ -23,7 +23,7 @@ use types::size::format_size;
 use super::flags::NodeCommand;
 use super::{POLL_PERIOD, all, print_draining, summary, wait_drained};
 
-/// Enough to copy a state of 50 GB at 30 MB/s.
+/// How long to wait for a metadata replica to move. It is enough to copy a state of 50 GB at 30 MB/s.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(1800);
 
 pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ use super::files::{self, Permissions};
 use super::finding::{Finding, Findings, Severity};
 use super::setup::Setup;
 
-/// The server's finding, whose words are used here too.
+/// The code of the server's finding about expiring certificates, whose texts are used here too.
 const EXPIRING: &str = "certificate_expiring";
 const WARN_BEFORE_MS: u64 = 14 * 86_400_000;
 
@@ -72,7 +72,8 @@ struct KeyPair {
     is_key_public: bool,
 }
 
-/// Carries no text of the PEM parser, which may quote a line of the key.
+/// What is wrong with a certificate or key. It carries no message from the PEM parser, because that may quote a line of
+/// the key.
 #[derive(Serialize, Deserialize)]
 enum Defect {
     Unreadable(String),

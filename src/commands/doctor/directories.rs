@@ -78,7 +78,7 @@ impl Directories {
     pub fn check(&self, now_ms: u64, found: &mut Findings) {
         for (index, dir) in self.list.iter().enumerate() {
             let path = shell_word(&dir.path);
-            // Whatever else seems wrong with such a directory is only a symptom.
+            // A directory with a disk error gets no other finding, since anything else is only a symptom of that.
             if let Some(why) = &dir.disk_error {
                 found.error(sentence!("disk_failing", path = path, why = why));
                 continue;
@@ -127,10 +127,10 @@ impl Directories {
 
 #[derive(Serialize, Deserialize)]
 struct Directory {
-    /// With links resolved.
+    /// The directory's path, with symbolic links resolved.
     path: String,
     state: DirState,
-    /// Of the nearest directory above, if it is missing.
+    /// The permissions of the directory or, if it does not exist, of the nearest directory above it.
     permissions: Option<Permissions>,
     /// The error of its device, if it gives one.
     disk_error: Option<String>,
@@ -139,7 +139,7 @@ struct Directory {
     file_system: Option<FileSystem>,
     /// The entries that Bixi makes.
     names: BTreeSet<String>,
-    /// One of the other entries.
+    /// The name of one entry that Bixi has not made, if there is any.
     foreign: Option<String>,
     damaged: Vec<String>,
     /// An entry that the server's user cannot write.
@@ -226,7 +226,8 @@ impl Directory {
     }
 
     fn check_permissions(&self, uid: u32, found: &mut Findings) {
-        // The server's user may be unknown then, and the remedy would give its data to ours.
+        // If the directory is unreadable, the server's user may be unknown, and the remedy would hand the server's data
+        // to the user who runs this command.
         if matches!(self.state, DirState::Unreadable(_)) {
             return;
         }

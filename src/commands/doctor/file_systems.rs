@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::files::text;
 use super::finding::Findings;
 
-/// With less a disk takes no new data.
+/// A disk with less free space than this takes no new data.
 const FREE_MIN: u64 = 96 << 20;
 const INODES_MIN: u64 = 256;
 
@@ -30,7 +30,7 @@ pub struct FileSystem {
 }
 
 impl FileSystem {
-    /// The one that holds `dir`, or would once it is created.
+    /// Inspects the file system that holds `dir`, or would hold it once it is created.
     pub fn gather(dir: &Path) -> Option<FileSystem> {
         let existing = dir.ancestors().find_map(|above| above.canonicalize().ok())?;
         let usage = statvfs(&existing)?;

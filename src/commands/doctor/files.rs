@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// More than any file of settings, kernel table or bundle has.
+/// The most bytes that are read from a file. No settings file, kernel table or support bundle is that large.
 const LEN_MAX: u64 = 16 << 20;
 
 /// Opens a file; does not wait if it is a pipe.

@@ -33,10 +33,10 @@ const HARD: usize = 1;
 pub struct Machine {
     pub host: String,
     kernel: String,
-    /// The machine's, or the limit of the control group.
+    /// The machine's memory, or the limit of the control group.
     memory_bytes: u64,
     memory_available_bytes: Option<u64>,
-    /// Those of [`LIMITS`] that are set.
+    /// The values of the limits in [`LIMITS`] that are set.
     limits: BTreeMap<String, u64>,
     /// Open files of the whole machine, and the most it allows.
     file_table: Option<(u64, u64)>,

@@ -22,7 +22,7 @@ pub struct Network {
     ports: Vec<Port>,
     /// Nodes with a replica of the metadata.
     peers: Vec<(String, Probe)>,
-    /// Those of `--s3-domain` without a wildcard record.
+    /// The domains from `--s3-domain` that have no wildcard DNS record.
     unresolved_domains: Vec<String>,
     /// The lowest port that the server's user may bind.
     port_min: u16,

@@ -19,7 +19,7 @@ const CLOCK_DIFFERENCE_MAX_S: u64 = 60;
 #[derive(Default, Serialize, Deserialize)]
 pub struct Server {
     address: String,
-    /// Of the program that gathered the facts.
+    /// The version of the program that gathered the facts.
     own_version: String,
     has_process: bool,
     is_program_replaced: bool,

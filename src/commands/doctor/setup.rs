@@ -104,7 +104,7 @@ impl Invocation {
         Ok((server, errors))
     }
 
-    /// Clap reads only this process's environment.
+    /// Converts the server's environment variables to flags, because clap reads only the environment of this process.
     fn environment_as_flags(&self) -> Vec<String> {
         let as_flag = |arg: &clap::Arg| {
             let flag = format!("--{}", arg.get_long()?);

@@ -1,4 +1,5 @@
-//! `bixi fs usage|quota|snapshots|restore|rm`. The server carries them out, so a tenant's key does for its own trees.
+//! `bixi fs usage|quota|snapshots|restore|rm`. The server carries them out, so a tenant's key is sufficient for its own
+//! trees.
 
 pub mod flags;
 pub mod mount;
@@ -24,7 +25,7 @@ use self::flags::{FsCommand, SnapDirectory, SnapshotsArgs};
 use self::tree::split;
 
 pub async fn run(platform: Platform, command: FsCommand) -> Result<(), Failure> {
-    // A script would take "not found" for a file that is gone already.
+    // A missing route is not reported as "not found", which a script would take to mean that the file is gone already.
     let too_old = || Failure::conflict("the server is older than this command; upgrade it, or ask another node");
     dispatch(platform, command).await.map_err(|failure| if failure.message == NO_ROUTE { too_old() } else { failure })
 }
@@ -113,7 +114,7 @@ async fn restore(platform: &Platform, source: &str, snapshot: &str, change: &Cha
     print_done(source, "restored", change.output)
 }
 
-/// A copy that runs out of room has failed on its way, as with `cp`. It was not refused.
+/// Reports running out of space as a failure rather than a refusal, because the copy has failed partway, as `cp` would.
 fn failed_if_out_of_room(failure: Failure) -> Failure {
     let is_out_of_room =
         [Errno::Quota, Errno::NoSpace].iter().any(|errno| failure.message.ends_with(&errno.to_string()));

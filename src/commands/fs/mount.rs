@@ -102,7 +102,8 @@ fn open_log(file: Option<&Path>) -> Result<OwnedFd, Failure> {
     opened.map(OwnedFd::from).map_err(|error| Failure::caused(&path.display().to_string(), &error))
 }
 
-/// The kernel would change whichever file system is mounted there.
+/// Changes the options of a mounted tree. It first checks that a tree is mounted there, because the kernel would change
+/// any file system at that path.
 fn remount(options: &Options) -> Result<(), Failure> {
     let subject = format!("cannot remount {}", options.place.display());
     let table = std::fs::read("/proc/self/mounts").map_err(|error| Failure::caused(&subject, &error))?;
@@ -174,7 +175,7 @@ impl Settings {
             ("writeback" | "nowriteback", None) => self.writes_back = option == "writeback",
             ("dirsync", None) => self.is_dirsync = true,
             ("remount", None) => self.is_remount = true,
-            // As mount(8), leaves them out where the kernel would refuse them.
+            // Like mount(8), this drops the SELinux label options on a machine where the kernel would refuse them.
             (name, Some(_)) if LABEL_OPTIONS.contains(&name) => {
                 self.fuse.labels.extend(Path::new("/sys/fs/selinux/enforce").exists().then(|| option.to_owned()));
             }
@@ -234,7 +235,7 @@ async fn serve(platform: Platform, settings: Settings, daemon_log: Option<OwnedF
     if !tree::mode::is_directory(root.mode) {
         return Err(failure(&fuse.source)(Errno::NotDirectory));
     }
-    // Before mounting, so that no signal leaves a dead mount.
+    // Signal handlers are installed before mounting, so that no signal leaves a dead mount behind.
     let signal = platform.tasks().spawn(platform::signal::wait_for_stop());
     let mount = Rc::new(tree.mount().await?);
     let subject = format!("{} on {}", fuse.source, fuse.place.display());
@@ -267,7 +268,7 @@ async fn serve(platform: Platform, settings: Settings, daemon_log: Option<OwnedF
 fn start_daemon(args: &MountArgs) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::caused("cannot start the background process", &error);
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    // It starts on this terminal, but does not log there.
+    // The background process starts on this terminal but does not log there, so colours are turned off.
     command.args(["mount", "--detached"]).env("NO_COLOR", "1");
     if args.is_from_helper {
         command.args(["-o", &args.options.join(","), "--", &args.source]).arg(&args.place);

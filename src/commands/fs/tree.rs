@@ -33,7 +33,7 @@ impl Tree {
     ) -> Result<Tree, Failure> {
         let admin = Admin::new(platform, access)?;
         let found = admin.call(&GetTree { bucket: bucket.to_owned() }).await?;
-        // Host names and process ids repeat among containers.
+        // The session's name has a random part, because host names and process ids repeat among containers.
         let owner = format!("{}:mount-{:016x}", host::name(platform).await, platform.random().next_u64());
         let meta = host::connect(platform, admin, Purpose::Mount, &owner).await?;
         Ok(Tree { client: TreeClient::new(meta, found.number, timeout), metadata_copies: found.metadata_copies })

@@ -28,7 +28,8 @@ struct Report {
     disks: Vec<DiskReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     trees: Vec<TreeReport>,
-    /// Not done in a cluster that is older than reference counts.
+    /// The result of the check of reference counts and usage, which is skipped in a cluster that predates reference
+    /// counts.
     objects: ObjectCheck,
 }
 
@@ -71,7 +72,8 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     }
 }
 
-/// Until a recovery is finished, the shards of the history that it has lost stay on purpose.
+/// Leaves out the shards that a recovery of the metadata has orphaned. They are kept on purpose until the recovery is
+/// finished.
 fn leave_out_kept_shards(disks: &mut [DiskReport]) {
     let is_kept = |one: &mut ShardDifference| one.kind == DifferenceKind::Unknown;
     let kept: usize = disks.iter_mut().map(|disk| disk.differences.extract_if(.., is_kept).count()).sum();

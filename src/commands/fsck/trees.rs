@@ -9,7 +9,7 @@ use cli::output::{printable, table};
 use platform::Platform;
 use serde::Serialize;
 
-/// The pause between two requests for a result doubles from the first to the second.
+/// The pause between two requests for a result starts at this value, and doubles up to the next constant.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 

@@ -26,7 +26,8 @@ pub fn read(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// `statement 2: `, if that one alone is refused for the same reason.
+/// Returns a prefix such as `statement 2: ` for an error message, if that statement on its own is refused for the same
+/// reason.
 fn faulty_statement(document: &Value, why: &str) -> Option<String> {
     let is_faulty = |statement: &Value| {
         let alone = json!({"Version": "2012-10-17", "Statement": [statement]}).to_string();
@@ -61,7 +62,7 @@ fn plain_json(mut text: &str) -> String {
     plain
 }
 
-/// Of the string that `text` begins with, or else of its first character.
+/// Returns the length of the JSON string that `text` begins with, or else of its first character.
 fn token_len(text: &str, first: char) -> usize {
     if first != '"' {
         return first.len_utf8();

@@ -51,7 +51,7 @@ fn of_resource(resource: &str) -> Option<&'static str> {
         let is_valid = path.contains(['*', '$']) || path.starts_with("volume/") && path.matches('/').count() == 2;
         return (!is_valid).then_some("write arn:aws:bixi:::volume/ACCOUNT/NAME");
     }
-    // What stands before the name, as far as it is spelt out.
+    // The part of the ARN before the resource name, or the whole text if it has too few colons.
     let head = resource.match_indices(':').nth(4).map_or(resource, |(colon, _)| &resource[..=colon]);
     let account = head.split(':').nth(4).filter(|account| account.len() == 12 || *account == "aws");
     let heads =
@@ -62,7 +62,7 @@ fn of_resource(resource: &str) -> Option<&'static str> {
     (!is_valid).then_some("write arn:aws:s3:::BUCKET/KEY, or arn:aws:iam::ACCOUNT:KIND/NAME")
 }
 
-/// An action on objects whose resources are all buckets, or the reverse.
+/// Returns a warning if an action on objects has only buckets as its resources, or the reverse.
 fn of_pair(action: &str, resources: &[&str]) -> Option<String> {
     let paths: Vec<&str> = resources.iter().map(|arn| arn.strip_prefix(S3_PREFIX)).collect::<Option<_>>()?;
     let name = action.strip_prefix("s3:").filter(|_| !paths.is_empty())?;

@@ -105,7 +105,8 @@ async fn exports_to_delete(
         (_, Some(ExportFate::Keep)) => return Ok(Vec::new()),
         (Ok(listed), _) => listed.body.exports,
         (Err(failure), Some(ExportFate::Delete)) => return Err(failure),
-        // Deleting a user needs no right to exports, and no server that has them.
+        // A failure to list exports is ignored: deleting a user requires neither the right to list them nor a server
+        // that supports them.
         (Err(_), None) => return Ok(Vec::new()),
     };
     let ids = Vec::from_iter(all.into_iter().filter(|export| export.created_by == arn).map(|export| export.id));

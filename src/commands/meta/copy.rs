@@ -22,7 +22,7 @@ use serde_json::json;
 
 use super::flags::{CopyArgs, FetchArgs};
 
-/// Each update costs a few requests, and deletions wait for it.
+/// The interval between updates of the copy. Each update costs a few requests, and shard deletions wait for it.
 const PERIOD: Duration = Duration::from_secs(5);
 
 pub async fn open(
@@ -54,7 +54,7 @@ pub async fn open(
     MetadataCopy::open(platform, place, may_create).await.map_err(failure)
 }
 
-/// A remote that is down holds up deletions, as a backup does that has stopped.
+/// Keeps the copy in the remote up to date. A remote that is down delays shard deletions, as a stopped backup does.
 pub async fn keep_up(platform: &Platform, mut copy: MetadataCopy, backup: &Backup<'_>, disk: &Disk) -> Infallible {
     let mut copied = 0;
     loop {

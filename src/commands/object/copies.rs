@@ -50,7 +50,7 @@ impl Job {
 #[derive(Default)]
 pub struct Copies {
     pub jobs: Vec<Job>,
-    /// Why the rest cannot, one by one.
+    /// One failure for each file or object that cannot be copied.
     pub left_out: Vec<Failure>,
 }
 
@@ -59,10 +59,8 @@ impl Copies {
         Copies { jobs: vec![job], left_out: Vec::new() }
     }
 
-    /// From this machine to `bucket/key`.
-    ///
-    /// # Errors
-    /// There is no such file, or the names do not fit each other.
+    /// Plans the copies from this machine to `bucket/key`. Fails if there is no such file, or if the source and target
+    /// names do not fit each other.
     pub fn up(source: &str, (bucket, key): (&str, &str), recursive: bool) -> Result<Copies, Failure> {
         let bucket = bucket.to_owned();
         if source == "-" {
@@ -142,10 +140,8 @@ impl Copies {
         self.left_out.push(Failure::failed(format!("cannot copy {}: {why}", printable(&path.to_string_lossy()))));
     }
 
-    /// From `bucket/key` to this machine.
-    ///
-    /// # Errors
-    /// The bucket cannot be listed, or the names do not fit each other.
+    /// Plans the copies from `bucket/key` to this machine. Fails if the bucket cannot be listed, or if the source and
+    /// target names do not fit each other.
     pub async fn down(s3: &S3, (bucket, key): (&str, &str), target: &str, recursive: bool) -> Result<Copies, Failure> {
         let bucket = bucket.to_owned();
         if !recursive {
@@ -180,10 +176,8 @@ impl Copies {
         Ok(copies)
     }
 
-    /// From object to object.
-    ///
-    /// # Errors
-    /// The bucket cannot be listed, or the names do not fit each other.
+    /// Plans the copies from objects to other objects. Fails if the bucket cannot be listed, or if the source and
+    /// target names do not fit each other.
     pub async fn across(
         s3: &S3,
         (from_bucket, from_key): (&str, &str),

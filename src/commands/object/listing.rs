@@ -50,7 +50,8 @@ impl<'a> Pages<'a> {
     /// The next page, `None` after the last.
     pub async fn next(&mut self) -> Result<Option<VecDeque<Row>>, Failure> {
         if let Some(name) = self.itself.take() {
-            // Of all keys that begin with a name the name itself is the first.
+            // Among all keys that begin with a name, the name itself sorts first, so the first page shows whether it
+            // exists.
             let mut first = Pages::new(self.s3, self.bucket, name, "");
             let rows = first.page(&[("max-keys", "1")]).await?;
             return Ok(Some(rows.into_iter().filter(|row| row.key == name).collect()));

@@ -19,7 +19,7 @@ use s3_client::dates::iso8601;
 
 use self::flags::{DrillCommand, SiteCommand};
 
-/// A token has a few thousand.
+/// The most bytes that are read as a token. A real token has a few thousand.
 const TOKEN_BYTES_MAX: u64 = 60_000;
 
 pub async fn run(platform: Platform, command: SiteCommand) -> Result<(), Failure> {

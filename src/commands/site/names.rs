@@ -19,7 +19,7 @@ pub fn is_called(dataset: &Dataset, typed: &str) -> bool {
     kind_of(dataset).map_or(dataset.name == typed, |kind| kind.is_called(&dataset.name, typed))
 }
 
-/// Whether `typed` calls the dataset or its group.
+/// Whether `typed` names the dataset or its group.
 pub fn is_named(dataset: &Dataset, typed: &str) -> bool {
     is_called(dataset, typed) || dataset.group.as_deref() == Some(typed)
 }

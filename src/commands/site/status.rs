@@ -19,7 +19,7 @@ use super::names::is_named;
 
 const POLL_FIRST: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// A pause lasts so many times as long as the poll before it, up to the next.
+/// The pause between polls is this many times as long as the previous poll took, up to `SLOW_POLL_MAX`.
 const PAUSE_PER_POLL: u32 = 4;
 const SLOW_POLL_MAX: Duration = Duration::from_secs(5);
 
@@ -71,12 +71,13 @@ pub async fn wait_until(
     }
 }
 
-/// Of the datasets that had no obstacle.
+/// Returns the ids of the datasets whose change has begun, which are those without an obstacle.
 pub fn begun_ids(outcomes: &[DatasetOutcome]) -> BTreeSet<&String> {
     outcomes.iter().filter(|outcome| outcome.obstacle.is_none()).map(|outcome| &outcome.id).collect()
 }
 
-/// Waits before the next poll. One that lists thousands of datasets takes long, and must leave the server time for the work.
+/// Waits before the next poll. A poll that lists thousands of datasets takes long, so the pause grows with it, to leave
+/// the server time for its work.
 pub async fn pause_after(platform: &Platform, asked: Instant, least: Duration) {
     let took = platform.clock().now().saturating_since(asked);
     platform.clock().sleep((took * PAUSE_PER_POLL).min(SLOW_POLL_MAX).max(least)).await;

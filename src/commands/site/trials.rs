@@ -1,4 +1,4 @@
-//! `bixi site verify` and `bixi site drill`: the two ways to find out whether the standby would do.
+//! `bixi site verify` and `bixi site drill`: the two ways to find out whether the standby could take over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -24,7 +24,8 @@ use types::volume::{parse_id, split_snapshot, without_snapshot};
 use super::flags::{ConnectArgs, DisconnectArgs};
 use crate::host;
 
-/// A node keeps a volume for a second after its last client, and hosts are reported each second.
+/// How long the cluster takes to notice that a host has disconnected. A node keeps a volume attached for a second after
+/// its last client, and hosts are reported each second.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(250);
 
@@ -141,7 +142,7 @@ async fn connect_anew(
     if args.change.dry_run {
         return end_dry_run(args.change.output, &format!("{} would be connected by {} paths", args.name, ports.len()));
     }
-    // It is from before this machine's last start.
+    // An export that this machine made before its last reboot is deleted first.
     if let Some(former) = former {
         admin.call(&DeleteExport { export: former.id, dry_run: false }).await?;
     }
@@ -178,7 +179,7 @@ fn request(args: &ConnectArgs, holder: &str) -> CreateExport {
     }
 }
 
-/// Says at once all that this machine and the cluster lack.
+/// Checks that this machine and the cluster can connect, and reports everything that is missing in one error.
 fn require_able(export: &ExportAccess) -> Result<(), Failure> {
     let of_cluster = nvme_of(export).err().map(|failure| failure.message);
     let all = Vec::from_iter(obstacles().into_iter().map(str::to_owned).chain(of_cluster));
@@ -194,7 +195,7 @@ pub async fn disconnect(
     }
     let admin = Admin::new(platform, &change.access)?;
     let Presence { export, subsystems, .. } = Presence::find(&admin, name, &holder(platform).await).await?;
-    // An export that has clients and no path here is that of another machine of the same name.
+    // An export that has clients but no path from this machine belongs to another machine of the same name.
     let export =
         export.filter(|export| export.connections.is_empty() || subsystems.iter().any(|one| one.export == export.id));
     let id = export.map(|export| export.id);
@@ -217,7 +218,7 @@ pub async fn disconnect(
     print_result(change.output, &result, &format!("disconnected {name}"))
 }
 
-/// Needs no cluster, and leaves the export.
+/// Removes the block device without contacting the cluster, so its export stays.
 async fn drop_device(platform: &Platform, device: &Path, force: bool, change: &ChangeArgs) -> Result<(), Failure> {
     let shown = device.display();
     let wanted = device.canonicalize().ok();

@@ -47,7 +47,7 @@ const CLEANUP_PAUSE: Duration = Duration::from_millis(100);
 struct MappedRange {
     start: u64,
     len: u64,
-    /// It is stored, or it has changed.
+    /// Whether the range is allocated or, in a map of changes, has changed.
     is_set: bool,
 }
 

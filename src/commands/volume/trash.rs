@@ -13,8 +13,8 @@ use crate::commands::bucket::trash::confirm;
 
 const DAY_S: f64 = 86_400.0;
 
-/// Deletes a snapshot permanently, or a volume: into the trash, unless it is to be kept for no time or the cluster has
-/// none.
+/// Deletes a snapshot permanently, or moves a volume to the trash. A volume is deleted permanently if its retention is
+/// zero or the cluster has no trash for volumes.
 pub async fn delete(
     platform: &Platform,
     name: &str,
@@ -107,7 +107,7 @@ pub async fn purge(platform: &Platform, volume: &str, yes: bool, change: &Change
         return end_dry_run(change.output, &format!("would be purged: {id}, volume {name}, {stored} on all disks"));
     }
     confirm(yes, "volume", &name, "be removed for good")?;
-    // By its id: another one of this name may come to the trash meanwhile.
+    // The volume is purged by its id, because another one of the same name may enter the trash meanwhile.
     let done = admin.apply(&PurgeVolume { volume: id, dry_run: false }).await?;
     print_result(
         change.output,

@@ -1,7 +1,7 @@
 //! One disk: a backing file, a thread that serves it, and the faults it has at the moment.
 //!
-//! A disk does one thing after the other, as cheap ones do. So a delay holds up what comes behind,
-//! and a frozen disk answers nothing until it is thawed.
+//! A disk executes one operation at a time, as cheap disks do. So a delay holds up the operations queued behind it, and
+//! a frozen disk answers nothing until it is thawed.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -51,7 +51,7 @@ struct Shared {
     stream: Arc<Stream>,
     faults: Mutex<Faults>,
     changed: Condvar,
-    /// Only a hard disk has one.
+    /// The timing model of the disk's arm, present only for a hard disk.
     arm: Mutex<Option<Arm>>,
 }
 
@@ -95,7 +95,7 @@ impl Disk {
         self.shared.arm().as_ref().map_or(0, |arm| arm.seeks)
     }
 
-    /// Changes or looks at what is wrong with it.
+    /// Runs `work` on the disk's current faults, to read or change them.
     pub fn with_faults<T>(&self, work: impl FnOnce(&mut Faults) -> T) -> T {
         let result = work(&mut self.shared.lock());
         self.shared.changed.notify_all();
@@ -168,8 +168,8 @@ impl Shared {
     }
 
     fn flush(&self) -> io::Result<()> {
-        // A disk whose flush fails may have lost what it held; what a crash would show is decided
-        // by the stream, in which no flush stands then.
+        // A disk whose flush fails may have lost its cached writes. A failed flush is not recorded in the stream, from
+        // which crash images are built.
         self.maybe_fail(|faults| &mut faults.flushes)?;
         self.stream.record(b'f', self.index, 0, &[], || Ok(()))
     }

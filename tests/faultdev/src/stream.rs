@@ -42,7 +42,7 @@ impl Stream {
         state.out.flush()
     }
 
-    /// Makes an effect and its record one step: nothing of another disk comes in between.
+    /// Performs an operation and records it atomically, so that no operation of another disk comes in between.
     pub fn record<T>(
         &self,
         kind: u8,

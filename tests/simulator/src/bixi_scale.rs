@@ -329,7 +329,7 @@ fn loss_row(policy: Redundancy, deaths: Deaths, leader: &Leader, stored: &Stored
     )
 }
 
-/// The same for other policies on 1,000 nodes.
+/// Estimates the chance of data loss for other redundancy policies on 1,000 nodes.
 fn small_losses(args: &Args, draw: &Draw) -> String {
     let map = Map { zones: 10, racks: 10, hosts: 10 };
     let mut rows = String::new();

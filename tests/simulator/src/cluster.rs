@@ -253,7 +253,8 @@ impl Cluster {
         }
     }
 
-    /// RocksDB's memtables die with the process; what was flushed stays, and a snapshot in place must be.
+    /// Simulates the crash of a replica's state. RocksDB's memtables die with the process and only flushed data stays,
+    /// so an installed snapshot must have been flushed.
     fn crash_state(&self, index: usize) {
         let last_snapshot = || StateStore::Memory(self.state(index)).get(&LAST_SNAPSHOT_ROW).ok();
         let before = last_snapshot();
@@ -332,7 +333,7 @@ impl Cluster {
         self.simulation.is_up(&node.name())
     }
 
-    /// What survives a replica's crashes.
+    /// Returns the metadata state of a replica, which survives its crashes.
     pub fn state(&self, index: usize) -> MemoryStore {
         self.states[index].clone()
     }

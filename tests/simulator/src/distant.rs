@@ -1,6 +1,8 @@
-//! A server that is far from its site's metadata and disks: its calls are late, and now and then held up for seconds.
+//! A server that is far from its site's metadata and disks. Its calls are delayed, and occasionally held up for
+//! seconds.
 //!
-//! So its volume hears of a group's snapshot after the other member, and its workers go on with datasets that others have taken.
+//! As a result, its volume learns of a group snapshot later than the other member of the group, and its workers keep
+//! working on datasets that other workers have taken over.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use rpc::peers::Peers;
 use crate::membership::site::Site;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// How often an answer of the metadata is late, and one of a disk.
+/// The probability that a response from the metadata is delayed. The next constant is that for a disk.
 const LATE_METADATA: f64 = 0.12;
 const LATE_DISK: f64 = 0.01;
 const LATE_MS_MAX: u64 = 500;
@@ -25,7 +27,7 @@ pub trait Distance {
     /// Its calls wait until then.
     fn held_until(&self) -> Instant;
     fn has_faults(&self) -> bool;
-    /// Sees each call first, and may begin a hold with it.
+    /// Is called before each request is sent, and may start holding the server's calls back.
     fn observe(&self, _request: &Request) {}
 }
 

@@ -105,8 +105,8 @@ pub(super) fn share_unreadable(survey: &Survey) -> f64 {
         / 100.0
 }
 
-/// Returns which failures the chunks survive, as the leader has counted it. If the leader reports no count, shards are
-/// assumed to be spread evenly.
+/// Returns the exposure of the chunks to failures, as the leader has counted it. If the leader reports no count, shards
+/// are assumed to be spread evenly.
 fn exposure(survey: &Survey) -> Exposure {
     survey.status.exposure.as_deref().cloned().unwrap_or_else(|| {
         let policy = survey.policy();

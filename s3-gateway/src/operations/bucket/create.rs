@@ -103,7 +103,7 @@ fn default_ownership(call: &Call) -> Option<SettingEntry> {
     match call.gateway.config.object_ownership {
         _ if call.parts.headers.contains_key("x-amz-object-ownership") => None,
         ObjectOwnership::BucketOwnerEnforced => None,
-        // The buckets that old clients know had no ownership controls.
+        // This is stored as "no ownership controls", which is what old clients expect of a bucket.
         ObjectOwnership::ObjectWriter => Some(ownership::entry(NO_OWNERSHIP_CONTROLS)),
         preferred => Some(ownership::entry(preferred.name())),
     }

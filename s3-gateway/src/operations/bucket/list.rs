@@ -28,7 +28,7 @@ impl<F: AsyncFn(&Gateway, &BucketInfo, &ListQuery, ListPage) -> S3Result<ListPag
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// As they are.
+    /// Names are sent without encoding.
     Plain,
     /// Percent-encoded, as `encoding-type=url` asks.
     Url,
@@ -110,7 +110,8 @@ impl Listing {
         loop {
             let local = call.gateway.objects.list(&self.bucket, &query).await?;
             let page = merge(&call.gateway, &self.bucket, &query, local).await?;
-            // During a migration all keys of a page may be deleted ones. Clients go on from the last row, so they need one.
+            // During a migration, all keys of a page may be deleted ones. Clients continue from the last row, so a
+            // truncated page needs at least one.
             if !page.truncated
                 || !page.objects.is_empty()
                 || !page.common_prefixes.is_empty()
@@ -173,7 +174,7 @@ pub async fn v1(call: &Call, merge: impl MergePage) -> S3Result<Reply> {
     let listing = Listing::read(call).await?;
     let marker = call.target.query.get("marker").unwrap_or("");
     let page = listing.page(call, marker, merge).await?;
-    // The first version's clients do not decode the prefix, so it is never encoded for them.
+    // Clients of ListObjects version 1 do not decode the prefix, so it is never encoded for them.
     let mut document = listing.start("ListBucketResult", page.objects.len(), Encoding::Plain);
     listing.encoding.name(&mut document, "Marker", marker);
     document.boolean("IsTruncated", page.truncated);

@@ -37,8 +37,9 @@ impl Rename<'_> {
         changed
     }
 
-    /// The policies of an account that name the old bucket, each as its entity's ARN and what it is there. They are not
-    /// changed: they may be meant for the bucket that has the old name now.
+    /// Lists the policies of an account that name the old bucket, each as the ARN of its entity and the function that
+    /// it has for that entity. They are not changed, because they may be meant for the bucket that has the old name
+    /// now.
     pub fn identity_policies(self, account: &Account) -> Vec<String> {
         let names_it = |document: &Document| rewrite::bucket(document.text(), self.old, self.new).is_some();
         let mut found = Vec::new();

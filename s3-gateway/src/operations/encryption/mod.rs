@@ -123,7 +123,8 @@ pub async fn unlock(
     object: &mut ObjectInfo,
     headers: &'static CustomerHeaders,
 ) -> S3Result<()> {
-    // With a customer's key the request must still be refused.
+    // Even if the object came with its data key, a customer's key in the request is checked, so that the request is
+    // refused.
     if object.data_key.is_none() || headers.key(&call.parts.headers)?.is_some() {
         object.data_key = Envelope { call, bucket, key: &object.key, headers }.unwrap(&object.meta).await?;
     }

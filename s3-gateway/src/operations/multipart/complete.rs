@@ -73,7 +73,7 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
     check_announced(call, &meta.checksums, &meta.checksum_type)?;
     if let Some(checksums) = default_checksum::combined(&chosen) {
         (meta.checksums, meta.checksum_type) = (checksums, FULL_OBJECT.to_owned());
-        // Like S3, this is the only kind that is checked although the upload did not name it.
+        // As in S3, CRC64NVME is the only checksum kind that is verified even if the upload did not name it.
         if call.parts.headers.contains_key(ChecksumKind::Crc64Nvme.header()) {
             check_announced(call, &meta.checksums, &meta.checksum_type)?;
         }
@@ -230,7 +230,8 @@ pub(crate) fn whole_etag<'a>(etags: impl ExactSizeIterator<Item = &'a str>) -> O
     Some(format!("{}-{count}", hex_encode(&crypto::hash::md5(&joined))))
 }
 
-/// The whole's checksum, from the parts': combined if it covers the object, else a checksum of them.
+/// Computes the object's checksum from those of its parts. They are combined for a full-object checksum, and hashed for
+/// a composite one.
 fn whole_checksum(upload: &UploadInfo, chosen: &[&PartInfo]) -> S3Result<BTreeMap<String, String>> {
     let Some(kind) = ChecksumKind::by_name(&upload.checksum_kind) else { return Ok(BTreeMap::new()) };
     let mut raw = Vec::with_capacity(chosen.len());

@@ -40,7 +40,8 @@ pub async fn get(call: &Call) -> S3Result<Reply> {
         let max = number("x-amz-max-parts")?.unwrap_or(1_000).min(1_000);
         document.open("ObjectParts").number("PartsCount", info.parts.len() as u64);
         document.number("PartNumberMarker", after as u64).number("MaxParts", max as u64);
-        // By their places in the object, as `partNumber` of a GET has them, whatever numbers they were uploaded with.
+        // Parts are numbered by their position in the object, as for `partNumber` in a GET, whatever numbers they were
+        // uploaded with.
         let behind: Vec<_> = info.parts.iter().zip(1u64..).skip(after).collect();
         let next = behind.iter().take(max).next_back().map_or(after as u64, |(_, number)| *number);
         document.number("NextPartNumberMarker", next).boolean("IsTruncated", behind.len() > max);

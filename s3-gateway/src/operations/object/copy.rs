@@ -43,7 +43,8 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let objects = &call.gateway.objects;
     let wanted_kind = call.header("x-amz-checksum-algorithm")?.map(checksum::named).transpose()?;
-    // If the source is replaced before it is shared, the second round streams, which needs no luck.
+    // If the source is replaced before its bytes can be shared, the second round copies them by streaming, which avoids
+    // that race.
     for may_share in [true, false] {
         let source = source(call).await?;
         check_source(call, &bucket, &source)?;
@@ -75,8 +76,9 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     Err(Code::OperationAborted.into())
 }
 
-/// How long a copy may run before its response begins. One that begins early cannot name the new version in a header,
-/// so a bucket with versions waits for half of the time after which clients give up. AWS's SDK for C++ does after 3 s.
+/// How long a copy may run before its response begins. A response that begins early cannot name the new version in a
+/// header, so for a bucket with versions the gateway waits half as long as clients do before they give up. AWS's SDK
+/// for C++ gives up after 3 s.
 pub async fn patience(call: &Call) -> Duration {
     let has_versions = call.bucket().await.is_ok_and(|bucket| bucket.versioning == Versioning::Enabled);
     let is_impatient = call.header("user-agent").ok().flatten().is_some_and(|agent| agent.contains("aws-sdk-cpp"));
@@ -117,7 +119,8 @@ fn check_source(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Resu
     Ok(())
 }
 
-/// Tags that go along are read at the source and written at the destination, and both need their right.
+/// Checks the rights for tags that are copied with the object: to read them at the source, and to write them at the
+/// destination.
 async fn check_copied_tags(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Result<()> {
     let ObjectInfo { key, version, meta, .. } = &source.object;
     if meta.tags.is_empty() || replaces_tags(call)? {
@@ -304,7 +307,8 @@ async fn stream(
     while left > 0 {
         let short = || S3Error::new(Code::InternalError, "The source is shorter than its size");
         let piece: Bytes = match reader.next().await {
-            // A source that was replaced has never been absent. The retry finds out which it was.
+            // The source may have been replaced rather than deleted, so `NoSuchKey` could be wrong. The client's retry
+            // finds out which it was.
             Err(ObjectError::NoSuchKey) => {
                 return Err(S3Error::new(
                     Code::ServiceUnavailable,

@@ -43,7 +43,7 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     Err(S3Error::new(Code::ServiceUnavailable, "The object was replaced each time it was read; try again."))
 }
 
-/// `None` if the object was found, but its bytes were gone a moment later.
+/// Serves the object. Returns `None` if it was found but its bytes were gone a moment later, because it was replaced.
 async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
     let bucket = call.bucket().await?;
 
@@ -139,7 +139,7 @@ struct SelectedRange {
     status: StatusCode,
     content_range: Option<String>,
     parts_count: Option<usize>,
-    /// Of the part that was asked for.
+    /// The checksum of the requested part, if the request names a part.
     checksum: Option<String>,
 }
 

@@ -112,7 +112,8 @@ pub fn response_headers(out: &mut HeaderMap, call: &Call, lock: &LockRow) {
     }
 }
 
-/// A retention until a date. It lasts from the request's signed date, so a server clock that runs ahead cannot shorten it.
+/// Builds a retention that ends at a date. Its duration is counted from the request's signed date, so that a server
+/// clock that runs ahead cannot shorten it.
 fn until(call: &Call, name: &str, until_ms: Option<u64>) -> S3Result<Retention> {
     let Some(until_ms) = until_ms else { return Ok(Retention::default()) };
     // The signed date has whole seconds.

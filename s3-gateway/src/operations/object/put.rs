@@ -39,7 +39,8 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     Ok(write::created(reply, call, &bucket, &info))
 }
 
-/// A failed condition says which: `If-Match` on an absent key is NoSuchKey, as AWS has it.
+/// Returns the S3 error for a refused write, which names the condition that failed. As in AWS, `If-Match` on an absent
+/// key gives NoSuchKey.
 pub async fn refusal(
     call: &Call,
     error: ObjectError,

@@ -1,4 +1,4 @@
-//! RestoreObject, and what keeps an archived object from being read without it.
+//! RestoreObject, and the check that an archived object is not read unless it has been restored.
 
 use client::object::api::ObjectInfo;
 use http::{HeaderMap, StatusCode};
@@ -58,7 +58,8 @@ pub fn require_readable(state: Option<ArchiveState>, object: &ObjectInfo) -> S3R
     }
 }
 
-/// Corrects the header by which an object of a local class passes for restored.
+/// Sets `x-amz-restore` from the object's real restore state, if it has one. This corrects the default header, which
+/// reports an object of a local archive class as restored.
 pub fn describe(out: &mut HeaderMap, state: Option<ArchiveState>) {
     match state.map(|state| (state.until_ms, state.is_ongoing)) {
         None => {}

@@ -71,7 +71,7 @@ pub async fn update_with(
     Err(Code::OperationAborted.into())
 }
 
-/// Names the version that was read.
+/// Adds the header with the id of the version that was read.
 pub fn with_id(mut reply: Reply, bucket: &BucketInfo, object: &ObjectInfo) -> Reply {
     id_header(&mut reply.headers, "x-amz-version-id", bucket, object);
     reply

@@ -46,8 +46,9 @@ pub fn created(mut reply: Reply, call: &Call, bucket: &BucketInfo, object: &Obje
     reply
 }
 
-/// Whether another site sends this write. That of a client must be replicated, even if it has the metadata of a replicated version.
-/// The release 6211faea does not send the header. Unlike S3's clients, it also sends no `User-Agent`.
+/// Whether this write comes from another cluster's replication. A client's write must be replicated even if it has the
+/// metadata of a replicated version. The release 6211faea does not send the replication header, and is recognised by
+/// sending no `User-Agent`, unlike S3's clients.
 fn is_from_replication(headers: &HeaderMap) -> bool {
     headers.contains_key(REPLICATION_HEADER) || !headers.contains_key(USER_AGENT)
 }

@@ -1,5 +1,5 @@
-//! Settings that S3 has and Bixi does not. Reading says truthfully that there is none, and storing is refused unless it
-//! asks for what applies anyway.
+//! Handlers for bucket settings that S3 has and Bixi does not. A read reports that the bucket has no such setting, and
+//! a write is refused unless it asks for the behaviour that applies anyway.
 
 use client::object::api::BucketInfo;
 use s3_client::xml::read::Limits;
@@ -22,7 +22,7 @@ pub async fn put(_: &Call, _: &BucketInfo, query: &str) -> S3Result<Reply> {
     Err(S3Error::new(Code::NotImplemented, format!("{query:?} is not implemented")))
 }
 
-/// There is nothing to remove.
+/// Accepts the deletion of such a setting, since there is nothing to remove.
 pub async fn delete(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::no_content())
 }

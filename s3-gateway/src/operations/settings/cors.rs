@@ -40,7 +40,7 @@ const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Reque
 struct CorsRule {
     origins: Vec<String>,
     methods: Vec<String>,
-    /// In lower case.
+    /// The request headers that the rule allows, in lower case.
     headers: Vec<String>,
     exposed: Vec<String>,
     max_age_s: Option<i32>,

@@ -44,13 +44,14 @@ pub struct Setting {
 /// What becomes of a setting when its bucket is copied from another store.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MigrationStage {
-    /// Clients need it from the start. A setting may depend on those of earlier steps.
+    /// It is copied before the objects, because clients need it from the start. A setting may depend on those of
+    /// earlier steps.
     BeforeObjects { step: u8 },
-    /// It would act on a half-copied bucket.
+    /// It is copied after the objects, because it would otherwise act on a half-copied bucket.
     AfterObjects,
     /// The operator is warned if the old store has it.
     Unsupported,
-    /// It is neither read nor mentioned.
+    /// The migration neither reads the setting nor mentions it.
     Ignored,
 }
 

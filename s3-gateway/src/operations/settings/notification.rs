@@ -90,7 +90,7 @@ fn read_rule(element: &Element) -> S3Result<NotificationRule> {
                 return Err(invalid_argument("FilterRule.Name", name, why));
             }
         };
-        // S3 wants them URL-encoded, like the keys in events.
+        // S3 expects the filter values URL-encoded, like the keys in events.
         *field = uri::decode_text_query(value).unwrap_or_else(|| value.clone());
     }
     Ok(rule)

@@ -56,7 +56,7 @@ pub async fn delete(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
 
 /// A policy and its bindings change together.
 async fn store(call: &Call, bucket: &BucketInfo, text: Option<Bytes>, bindings: Option<Bytes>) -> S3Result<()> {
-    // A policy that is written for a copy is meant for all that the copy holds.
+    // A policy that is set on a bucket copy is meant for all its objects, so it ends the withholding of objects.
     let withholding = bucket.copied_from().filter(|copied_from| copied_from.withholds && text.is_some());
     let mut settings = vec![SettingEntry { kind: SettingKind::Policy.into(), value: text }];
     settings.extend(withholding.map(|copied_from| CopiedFrom { withholds: false, ..copied_from.clone() }.to_setting()));

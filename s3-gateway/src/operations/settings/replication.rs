@@ -22,9 +22,10 @@ use crate::protocol::{headers, tags};
 const DOCUMENT: Limits = Limits { bytes: 2 << 20, elements: 50_000 };
 const RULES_MAX: usize = 1000;
 const ID_LEN_MAX: usize = 255;
-/// That of a key.
+/// The longest prefix in a rule, which is the longest object key.
 const PREFIX_LEN_MAX: usize = 1024;
-/// All prefixes and tags together. The leader reads them each second.
+/// The most bytes of all prefixes and tags in the rules together. They are limited because the leader reads them each
+/// second.
 const FILTER_BYTES_MAX: usize = 128 << 10;
 const CLASS_LEN_MAX: usize = 64;
 const STATUS: &str = "x-amz-replication-status";
@@ -48,7 +49,7 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     }
 }
 
-/// It asks the leader only for a bucket with rules.
+/// Adds the header with an object's replication status. The leader is asked only for a bucket with replication rules.
 pub async fn status_header(out: &mut HeaderMap, call: &Call, bucket: &BucketInfo, object: &ObjectInfo) -> S3Result<()> {
     if object.meta.user.get(REPLICA_FIELD).is_some_and(|mark| is_replica(mark, &bucket.name, &object.key)) {
         headers::set(out, STATUS, "REPLICA");
@@ -63,7 +64,8 @@ pub async fn status_header(out: &mut HeaderMap, call: &Call, bucket: &BucketInfo
     Ok(())
 }
 
-/// The role is kept and not used: the grant of the remote takes its place.
+/// Parses a replication configuration. Its IAM role is stored but not used, because the operator's grant of the remote
+/// takes its place.
 fn read(mut root: Element) -> S3Result<Replication> {
     require((1..=RULES_MAX).contains(&root.allow(&["Role"], &["Rule"])?.all("Rule").count()))?;
     let (mut elements, role): (Vec<_>, Vec<_>) = root.children.drain(..).partition(|child| child.name == "Rule");

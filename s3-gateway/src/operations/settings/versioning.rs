@@ -34,7 +34,8 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     }
     let state = root.read("Status", |text| STATES.into_iter().find(|(name, _)| *name == text))?;
     let (_, versioning) = state.ok_or(Code::IllegalVersioningConfigurationException)?;
-    // Apply refuses this too. Terraform's provider knows the case by AWS's wording, and only then goes on destroying.
+    // The metaserver refuses this too. But Terraform's provider recognises the case only by AWS's wording, and needs
+    // that to go on destroying the bucket.
     if versioning != Versioning::Enabled && call.fresh_bucket().await?.has_lock {
         let why = "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
         return Err(S3Error::new(Code::InvalidBucketState, why));

@@ -30,7 +30,8 @@ impl HealthGate<'_> {
         }
     }
 
-    /// Fails unless the cluster is healthy and serves without the node. A single node has no such choice.
+    /// Fails unless the cluster is healthy and can serve without the node. The second condition is waived for a cluster
+    /// of a single node.
     pub async fn may_restart(&self, node: &str) -> Result<(), Failure> {
         let status = self.healthy().await?;
         if self.args.yes || status.disks.iter().all(|disk| disk.node == node) {
@@ -44,8 +45,9 @@ impl HealthGate<'_> {
         Err(Failure::conflict(printable(&why)))
     }
 
-    /// Waits until the cluster has been healthy for `--settle`, which outlasts the time in which the leader misses a
-    /// node. Ends at once if `is_up` fails, which is asked whenever the cluster is not healthy, and at the end.
+    /// Waits until the cluster has been healthy for `--settle`, which is longer than the leader takes to notice a
+    /// missing node. It ends at once if `is_up` fails, which is called whenever the cluster is not healthy, and at the
+    /// end.
     pub async fn settle(&self, is_up: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
         let clock = self.platform.clock();
         let deadline = clock.now() + Duration::from_secs(self.args.health_timeout);

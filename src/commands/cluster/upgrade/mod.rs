@@ -51,10 +51,10 @@ pub async fn run(platform: &Platform, args: &UpgradeArgs) -> Result<(), Failure>
     plan.print(args)
 }
 
-/// The nodes by what happens to them.
+/// The nodes, grouped by what the upgrade does with them.
 #[derive(Default)]
 struct Plan {
-    /// They run the program already.
+    /// The nodes that run the new program already.
     current: Vec<String>,
     managed: Vec<ManagedNode>,
     by_hand: Vec<String>,

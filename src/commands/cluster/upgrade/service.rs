@@ -33,7 +33,7 @@ impl Program {
 #[derive(PartialEq)]
 pub struct Process {
     pid: String,
-    /// Of the program that runs, which may no longer be the one at `path`.
+    /// The SHA-256 of the running program, which may differ from the file at `path`.
     pub sha256: String,
     pub path: String,
 }
