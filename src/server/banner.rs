@@ -60,8 +60,8 @@ pub fn print_banner(
     let program = std::env::args().next().unwrap_or_else(|| "bixi".to_owned());
     let key = &shown.root.access_key;
     let file = shown.file.display();
-    // The output of a service goes to a journal that more people can read, so the secret belongs there only when a
-    // standalone server has just been created.
+    // The output of a service goes to a journal that more people can read. So outside a terminal the secret is printed
+    // only when a standalone server has just been created.
     let is_first_try = shown.has_founded && node.is_none();
     let (secret, exports) = if shown.is_new && shown.may_show && (is_first_try || std::io::stdout().is_terminal()) {
         let secret = shown.root.secret_key.expose().as_str();

@@ -43,7 +43,8 @@ fn check(root: &Path) -> bool {
     tidy && format && lints && check_faultdev(root)
 }
 
-/// The package outside the workspace, in a directory of its own below the target directory.
+/// Checks format and lints of `tests/faultdev`, which is outside the workspace. It is built in a directory of its own
+/// below the target directory.
 fn check_faultdev(root: &Path) -> bool {
     let [flag, path] = ["--manifest-path", "tests/faultdev/Cargo.toml"];
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
@@ -99,8 +100,8 @@ fn is_of_this_package(variable: &str) -> bool {
     variable.starts_with("CARGO_MANIFEST_") || variable.starts_with("CARGO_PKG_")
 }
 
-/// The folder above this package's own. Asked of cargo when it runs: a target directory that several
-/// checkouts share may hold a program that another one compiled.
+/// Returns the folder above this package's own. It is taken from cargo at run time, because a target directory that
+/// several checkouts share may hold a program that another checkout compiled.
 fn workspace_root() -> PathBuf {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("run it as `cargo xtask`"));
     package.parent().map(Path::to_path_buf).unwrap_or(package)

@@ -24,8 +24,8 @@ use types::volume::{parse_id, split_snapshot, without_snapshot};
 use super::flags::{ConnectArgs, DisconnectArgs};
 use crate::host;
 
-/// How long the cluster takes to notice that a host has disconnected. A node keeps a volume attached for a second after
-/// its last client, and hosts are reported each second.
+/// How long to wait for the cluster to notice that a host has disconnected. A node keeps a volume attached for a second
+/// after its last client, and hosts are reported each second.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(250);
 

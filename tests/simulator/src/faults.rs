@@ -1,8 +1,9 @@
-//! Faults, each kind by its own rate. They damage only what the promises cover.
+//! Injects faults, each kind at its own rate. They cause only damage that Bixi promises to survive.
 //!
 //! Crashes, partitions, pauses and transient errors come at any time and together. Losing a disk for good is different:
 //! the promise is "up to `parity` shards of a chunk", and a chunk that is sealed while a node is away goes on with
-//! fewer shards. So a disk is lost only at a calm moment, when the metadata says that every chunk can spare it.
+//! fewer shards. So a disk is lost only while other faults pause, and when the metadata says that every chunk can spare
+//! it.
 
 mod drains;
 mod full;
@@ -52,7 +53,7 @@ pub struct Faults {
     damaged_disks: RefCell<BTreeSet<usize>>,
     /// Disks lost so far, for good.
     lost: Cell<usize>,
-    /// The metaserver whose directory was damaged, until it is whole again: there is only one at a time.
+    /// The metaserver whose directory was damaged and has not recovered yet. Only one is damaged at a time.
     damaged: Cell<Option<usize>>,
     /// Older contents of the metaservers' directories.
     copies: RefCell<Vec<Option<Copied>>>,
@@ -144,7 +145,7 @@ impl Faults {
         self.every_by(|this| &this.cluster.draw, mean, inject);
     }
 
-    /// Injects now and then; the times come from `draw`.
+    /// Injects a fault repeatedly, at random intervals that come from the stream `draw`.
     fn every_by(
         self: &Rc<Faults>,
         draw: fn(&Faults) -> &Draw,
@@ -171,7 +172,7 @@ impl Faults {
         self.one_by_one(|this| &this.cluster.draw, mean, inject);
     }
 
-    /// The same; the times come from `draw`.
+    /// Injects faults that take time one after the other, with pauses that come from the random stream `draw`.
     fn one_by_one(
         self: &Rc<Faults>,
         draw: fn(&Faults) -> &Draw,
@@ -312,7 +313,7 @@ impl Faults {
         self.cluster
             .fault("seal behind the writer's back", &format!("chunk {chunk:x} is sealed behind its writer's back"));
         let meta = self.meta.clone();
-        // Whether it works does not matter.
+        // The result of the seal is ignored, since the fault need not succeed.
         self.spawn(async move { drop(meta.seal(chunk, false).await) });
         let address = leader.replica().address().to_owned();
         Some(address.trim_end_matches(":7000").to_owned())
@@ -328,7 +329,8 @@ impl Faults {
             let Either::Left(_) = select(trap, patience).await else { return };
             if this.on.get() && !this.calm.get() {
                 this.cluster.fault("chunkservers go dark behind a seal", "power cut of all chunkservers");
-                // A client that does not notice goes on with the chunk.
+                // In half of the cases the clients are paused, so that they miss the outage and keep writing to the
+                // chunk.
                 let clients: Vec<String> =
                     (0..this.cluster.shape.work.clients).map(|index| Node::Client(index).name()).collect();
                 let unnoticed = this.cluster.draw.chance(0.5);

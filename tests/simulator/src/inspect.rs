@@ -146,8 +146,8 @@ pub fn others_remember(cluster: &Cluster, index: usize) -> bool {
     })
 }
 
-/// Whether enough other shards of every open chunk hold as much as the one on that chunkserver. Where an append was
-/// aborted halfway they do not, and if the chunk is sealed with it, that shard is the only one that has it.
+/// Whether enough other shards of every open chunk are as long as the shard on that chunkserver. After an append that
+/// was aborted halfway they are not, and if the seal includes that append, only this shard has its bytes.
 pub fn others_hold(cluster: &Cluster, index: usize) -> bool {
     open_shards(cluster, index).is_some_and(|open| {
         open.iter().all(|OpenShard { needed, len, others }| {
@@ -263,7 +263,7 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
             out.push(format!("disk {disk} is drained and holds shards of {left} chunks"));
         }
     }
-    // Those on a disk that was given up wait for its return or its removal.
+    // Queued deletions on a disk that was given up wait for its return or its removal, so they are not counted.
     let away: BTreeSet<u64> = disks(meta).into_iter().filter(|(_, row)| row.may_return).map(|(disk, _)| disk).collect();
     let queued = rows(meta, table::DELETE).into_iter().map(|(_, value)| <DeleteRow as prost_row::Row>::read(&value));
     let deletes = queued.filter(|row| !away.contains(&row.disk)).count();
@@ -325,7 +325,8 @@ pub fn references(meta: &impl Metadata) -> Vec<String> {
     references_with_copies(meta, 0)
 }
 
-/// The same where files of one tree bucket are copied. Their blobs are shared, and so may have more bytes than a piece names.
+/// Checks the references where the files of one tree bucket are copied. Their blobs are shared, and so may have more
+/// bytes than a piece names.
 pub fn references_with_copies(meta: &impl Metadata, bucket: u64) -> Vec<String> {
     let mut out = without_parent(meta);
     for (_, value) in rows(meta, keys::cluster()[0]).into_iter().filter(|(key, _)| *key == keys::cluster()) {

@@ -1,4 +1,5 @@
-//! Injected bugs: for each, how many seeds with aimed faults it takes until a checker finds it, and how often ordinary seeds do.
+//! Searches for the injected bugs. For each bug it reports how many seeds with targeted faults it takes until a checker
+//! finds it, and how often ordinary seeds find it.
 
 #![allow(clippy::disallowed_methods, reason = "it runs seeds on threads")]
 

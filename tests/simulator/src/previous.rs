@@ -23,7 +23,7 @@ pub trait Previous {
     /// kill -9.
     fn kill(&self, node: Node);
 
-    /// The replica may stop: its disk fails.
+    /// Allows the replica to stop, because its disk is failing.
     fn excuse(&self, index: usize);
 
     /// A metaserver's state, for the version that replaces it; `None` if it was never started.

@@ -394,7 +394,8 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         eprintln!("cannot write {}: {error}", ledger.display());
     }
     println!("{line}");
-    // Some situations need the objects that seeds of volumes or files have little of.
+    // Seeds of volumes or files are not required to reach every coverage mark, because some marks need more work on
+    // objects than they do.
     let enough = sum.seeds < SEEDS_FOR_ALL
         || never == 0
         || !args.injected.is_empty()

@@ -23,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(900);
 const CALM: Duration = Duration::from_secs(3);
 /// A seed lasts at least this long.
 const VIRTUAL_MIN: Duration = Duration::from_secs(61);
-/// How long it may go on for [`OPERATIONS_MIN`].
+/// How long a seed may be extended to reach [`OPERATIONS_MIN`] operations.
 const OPERATIONS_PATIENCE: Duration = Duration::from_secs(60);
 /// Steps of the search for an order that explains a key's history.
 const STEPS_MAX: u64 = 300_000;
@@ -214,7 +214,8 @@ async fn story(cluster: Rc<Cluster>) {
     tracing::info!("LIVENESS: the faults stop");
     cluster.log_event("the faults stop");
     clock.sleep(CALM).await;
-    // These workloads would only go on without faults while the scrub is waited for.
+    // The file and version workloads stop here, since they would only keep running without faults during the wait for
+    // the scrub.
     cluster.stopping.set(cluster.shape.work.files || cluster.shape.work.versions);
     if faults.rot().await {
         // Two scrub cycles, because data may have rotted just after it was scrubbed.
@@ -245,7 +246,8 @@ async fn one_leader_a_term(cluster: Rc<Cluster>) {
     }
 }
 
-/// No snapshot replaces a state behind Raft's back. The next one would hide that, so it is checked often.
+/// Checks that no snapshot replaces a replica's state without Raft knowing. The next snapshot would hide that, so the
+/// check runs often.
 async fn states_are_as_applied(cluster: Rc<Cluster>) {
     while cluster.metas().iter().flatten().all(|meta| cluster.check_applied(meta.replica())) {
         cluster.simulation.platform().clock().sleep(Duration::from_millis(200)).await;

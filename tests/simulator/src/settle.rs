@@ -99,7 +99,7 @@ async fn until(clock: &Clock, limit: Duration, done: impl Fn() -> bool) -> bool 
 /// Puts, reads and lists once more.
 async fn works(actor: &Actor) -> Result<(), ObjectError> {
     let clock = actor.platform.clock().clone();
-    // The first operation may meet what the faults left: an old leader, a suspect disk.
+    // The first operation may still run into effects of the faults, such as an old leader or a suspect disk.
     let deadline = clock.now() + LEADER;
     loop {
         let tried: Result<(), ObjectError> = async {

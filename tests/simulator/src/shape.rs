@@ -111,9 +111,9 @@ pub struct Rates {
 #[derive(Clone, Debug)]
 pub struct Work {
     pub clients: usize,
-    /// Tasks in each that do one operation after the other.
+    /// The number of tasks in each client that run one operation after the other.
     pub workers: usize,
-    /// Tasks in each that append without a metadata command for each append.
+    /// The number of tasks in each client that append without a metadata command for each append.
     pub journals: usize,
     /// Mean pause between two appends of a journal.
     pub journal: Duration,
@@ -127,7 +127,7 @@ pub struct Work {
     pub write_back: bool,
     /// No fault of this seed keeps a mount from the next leader, so all that it has completed must be seen.
     pub loses_no_queues: bool,
-    /// Mean pause between the questions that fill a watching cache.
+    /// The mean pause between the queries that fill the cache of a read-only watcher.
     pub watch: Duration,
     /// Every client works in a bucket with versions, locks and lifecycle rules.
     pub versions: bool,
@@ -227,7 +227,7 @@ fn work(draw: &Draw) -> Work {
     let clients = draw.between(2, 3) as usize;
     let workers = draw.between(1, 3) as usize;
     let all = (clients * workers) as u32;
-    // So that a seed has some two to three hundred operations, however many workers do them.
+    // The pause grows with the number of workers, so that a seed always has about two to three hundred operations.
     let think = Duration::from_millis(draw.between(90, 200)) * all;
     let tilt = |base: f64| base * draw.fraction();
     Work {
@@ -278,7 +278,7 @@ fn times(draw: &Draw) -> ServerTimes {
     ServerTimes {
         backup_wait: ServerTimes::default().backup_wait,
         disk_silent: draw.millis(2000, 4000),
-        // Losing a disk by its silence is an injected fault, not a matter of luck.
+        // The timeout is long, so that a silent disk is declared lost only as an injected fault, and never by chance.
         disk_lost: Duration::from_secs(3600),
         session_silent: draw.millis(4_000, 30_000),
         fence_timeout: draw.millis(300, 1500),
@@ -433,7 +433,7 @@ impl Shape {
         let draw = Draw::new(self.seed ^ 0x6669_6c65);
         self.work.files = true;
         if self.rates.rot.is_some() {
-            // The seed waits for two cycles after its mounts have stopped.
+            // The scrub cycle is short, because the seed waits for two cycles after its mounts have stopped.
             self.scrub = Duration::from_secs(8);
         }
         self.times.session_silent = draw.millis(4000, 8000);

@@ -15,7 +15,7 @@ const fn often(seconds: u64) -> Option<Duration> {
     Some(Duration::from_secs(seconds))
 }
 
-/// Turns up what uncovers `bug`.
+/// Adjusts the shape so that the faults and the workload which expose `bug` are more frequent.
 pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
     let rates = &mut shape.rates;
     let work = &mut shape.work;
@@ -54,7 +54,7 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
         InjectedBug::ShardCutAtRot => {
             rates.rot_open = often(2);
             rates.crash_client = None;
-            // So few records that those of the rotten chunk are still remembered in the end.
+            // Journals append so few records that those in the rotten chunk are still remembered by the final check.
             (work.journals, work.journal) = (2, Duration::from_millis(400));
             shape.checkpoint_records = 20_000;
         }
@@ -67,7 +67,7 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             shape.machine.disk_flush.1 = Duration::from_millis(30);
         }
         InjectedBug::SlotsNotNamed | InjectedBug::DeletionNotJournaled => {
-            // All copies lose the same at once. Without rot, stores have several data files.
+            // A power cut makes all copies lose the same data at once. Without rot, stores have several data files.
             *rates = Rates { power_cut: often(3), crash_chunk: often(3), seal: often(1), ..Rates::default() };
             (work.journals, work.journal) = (2, busy);
             (shape.slot_size, shape.checkpoint_records) = (64 << 10, 20_000);
@@ -167,7 +167,7 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             work.registers = 6;
         }
         InjectedBug::StaleRead => {
-            // An old leader and a new one, and nothing else that keeps the others from electing it.
+            // Only the leader is cut off, so there is an old and a new leader, and no other fault delays the election.
             *rates = Rates { split: often(3), ..Rates::default() };
             (work.registers, work.mix) = (2, [3.0, 1.0, 6.0, 1.0, 0.0, 0.0, 0.0, 0.0]);
             work.think /= 4;

@@ -46,9 +46,9 @@ impl VolumeWork {
                 idle: draw.millis(100, 3000),
                 due_bytes: draw.between(32 << 10, 1 << 20),
                 extents_max: *draw.pick(&[0, 60, 4 << 20]),
-                // With the last one every chunk is worth copying out, again and again.
+                // With the largest of these lengths, every chunk is worth compacting, again and again.
                 chunk_len: *draw.pick(&[64 << 10, 128 << 10, 256 << 10, 64 << 20]),
-                // With the short ones moves race with writes.
+                // With the short delays, defragmentation races with writes.
                 defragment_after: Duration::from_millis(*draw.pick(&[0, 50, 300, 10_000])),
                 reads_per_mib_max: draw.between(1, 5) as usize,
             },

@@ -8,7 +8,7 @@ use super::workspace::{Source, Workspace};
 
 /// Where threads share state, as beginnings of paths.
 const PLACES: &[&str] = &[
-    // Between reactors: mailboxes, buffers, certificates, permits and meters.
+    // These paths share state between reactors: mailboxes, buffers, certificates, permits and meters.
     "lib/platform/",
     "lib/rpc/src/budget.rs",
     "lib/rpc/src/follower_terms.rs",
@@ -21,7 +21,7 @@ const PLACES: &[&str] = &[
     "s3-gateway/src/gateway.rs",
     "s3-gateway/src/accounts/directory.rs",
     "lib/telemetry/",
-    // With threads that are no reactors.
+    // These paths share state with threads that are not reactors.
     "block-gateway/src/vhost/",
     "lib/erasure/src/decode_cache.rs",
     "file-gateway/src/fuse/in_memory.rs",

@@ -1,5 +1,5 @@
-//! What every source file must be: opened by a module header, finished, and no longer than one
-//! sitting. And what every `select!` must be: `biased`, or its order comes from a random number.
+//! Rules for every source file: it opens with a module header, holds no unfinished code, and is short enough to read in
+//! one sitting. Every `select!` must be `biased`, because otherwise a random number decides its order.
 
 use super::Finding;
 use super::syntax::matches;
@@ -37,7 +37,8 @@ fn check_tokens(source: &Source, findings: &mut Vec<Finding>) {
                 findings.push(Finding::error(place(), format!("`{}` is not finished code", words.concat())));
             }
         }
-        // Checkouts share what is compiled, so the checkout that compiled a test may be another one, or gone.
+        // A compiled-in path of the checkout is refused: checkouts share compiled output, so the checkout that compiled
+        // a test may be another one, or may be gone.
         if begins(position, &["env", "!"])
             && source.text.lines().nth(token.line - 1).is_some_and(|line| line.contains("MANIFEST_"))
         {

@@ -30,8 +30,8 @@ impl HealthGate<'_> {
         }
     }
 
-    /// Fails unless the cluster is healthy and can serve without the node. The second condition is waived for a cluster
-    /// of a single node.
+    /// Fails unless the cluster is healthy and can serve without the node. The second condition is waived with `--yes`,
+    /// and for a cluster of a single node.
     pub async fn may_restart(&self, node: &str) -> Result<(), Failure> {
         let status = self.healthy().await?;
         if self.args.yes || status.disks.iter().all(|disk| disk.node == node) {

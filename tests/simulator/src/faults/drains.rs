@@ -13,7 +13,8 @@ use crate::inspect;
 use crate::shape::{CHUNKS, Node};
 
 impl Faults {
-    /// Drains a disk if none is; some are taken back after a while, others stay so.
+    /// Drains a disk unless one is being drained already. Some disks are returned to service after a while, and others
+    /// stay drained.
     pub(super) fn drain(self: &Rc<Faults>) {
         let Some(leader) = self.cluster.leader() else { return };
         let index = self.below(CHUNKS);
@@ -34,7 +35,7 @@ impl Faults {
 
     fn set_draining(&self, disk: u64, draining: bool) {
         let meta = self.meta.clone();
-        // It may be lost by now, or too few would be left: then it is not drained.
+        // The drain may be refused, because the disk is lost by now or too few disks would be left.
         self.spawn(async move {
             let body = Body::DrainDisks(DrainDisks { disks: vec![disk], draining });
             drop(meta.command(Partition(0), body).await);

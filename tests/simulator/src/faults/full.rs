@@ -13,7 +13,7 @@ use crate::shape::{CHUNKS, METAS, Node};
 const META_LEFT: u64 = 20 << 20;
 
 impl Faults {
-    /// One chunk disk, some or all have no room, or the disk of a metaserver has only its reserve.
+    /// Fills up one, some or all chunk disks, or fills the disk of a metaserver up to its reserve.
     pub(super) fn fill(self: &Rc<Faults>) {
         let draw = &self.apart;
         let (nodes, dir, left) = if draw.chance(0.25) {
@@ -22,7 +22,8 @@ impl Faults {
             let count = *draw.pick(&[1, 1, 2, CHUNKS]);
             let first = draw.below(CHUNKS as u64) as usize;
             let nodes = (first..first + count).map(|index| Node::Chunk(index % CHUNKS)).collect();
-            // At once, or within the store's reserve, or after some more slots.
+            // The free space that is left makes the disk full at once, or within the store's reserve, or after a few
+            // more slots.
             (nodes, chunk::DIR, *draw.pick(&[0, 0, 200 << 10, 2 << 20]))
         };
         let lasts = draw.millis(500, 8000);

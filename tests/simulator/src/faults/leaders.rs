@@ -37,7 +37,8 @@ impl Faults {
             this.cluster.fault("leader is left behind", &format!("{leader} is stopped until there is another leader"));
             this.simulation().pause(&leader);
             this.cut_off(&leader);
-            // It reaches no other metaserver, so it will ask the old leader to renew its lease.
+            // One client may be cut off from all other metaservers, so that its mount asks the old leader to renew its
+            // lease.
             let has_loyal_mount = this.cluster.shape.work.files && this.cluster.draw.chance(0.5);
             for other in
                 (0..METAS).map(|index| Node::Meta(index).name()).filter(|name| has_loyal_mount && *name != leader)
@@ -57,7 +58,7 @@ impl Faults {
                 this.wait(this.cluster.draw.millis(200, 1200)).await;
             }
             if has_loyal_mount {
-                // Until the new leader has waited for the old leases, and has made changes.
+                // Waits until the new leader has let the old leases expire, and has made changes.
                 this.wait(Duration::from_secs(3)).await;
             }
             this.simulation().resume(&leader);

@@ -34,12 +34,12 @@ pub const PLACES: [&str; 13] = [
     "old log entries are read",
 ];
 
-/// An older content of a directory.
+/// An older image of a metaserver's directory, which a fault can put back.
 pub(super) struct Copied {
     image: DiskImage,
     /// The latest (Raft id, log sequence) seen in the vote state.
     said: (u64, u64),
-    /// How often that changed since.
+    /// How often the position in the vote state has changed since the image was taken.
     marks: u32,
 }
 
@@ -73,7 +73,8 @@ impl Faults {
         self.cluster.fault("flushes of a metaserver fail", &format!("flushes of {} fail", node.name()));
         self.simulation().disk_fault(&node.name(), DIR, DiskFault::FlushFails);
         self.later(self.cluster.draw.millis(500, 8000), move |this| {
-            // A calm period began by curing the disk and restarting the replica, and admits no further fault.
+            // The start of a period without faults has already cured the disk and restarted the replica, and no further
+            // fault is allowed in it.
             if this.calm.get() {
                 return;
             }
@@ -118,7 +119,7 @@ impl Faults {
         let index = self.below(METAS);
         let damage = *self.cluster.draw.pick(&self.cluster.shape.damages);
         let node = Node::Meta(index);
-        // Down first; what is damaged while it runs is found at the next start anyway.
+        // The replica is crashed first. Damage done while it runs would be found only at its next start anyway.
         self.cluster.crash(node);
         self.back_later(node, self.cluster.draw.millis(10, 4000));
         if !self.do_damage(index, damage) {
@@ -128,7 +129,8 @@ impl Faults {
         self.damaged.set(Some(index));
         let this = self.clone();
         self.spawn(async move {
-            // Twice, so that what the replicas know has also reached their disks.
+            // The replica must be found healthy twice in a row, so that what the replicas know has also reached their
+            // disks.
             let mut times = 0;
             while this.on.get() && times < 2 {
                 this.wait(Duration::from_millis(500)).await;

@@ -113,7 +113,7 @@ impl Faults {
             self.wait(self.cluster.draw.millis(20, 500)).await;
             // The writer may have had it sealed before.
             drop(self.meta.seal(chunk, false).await);
-            // Another disk may fail when the rotten shard has been replaced, not before.
+            // The next disk fault must wait until the rotten shard has been replaced.
             while self.on.get() && self.is_named(chunk, placement) {
                 self.wait(Duration::from_millis(500)).await;
             }

@@ -27,7 +27,8 @@ impl Faults {
         self.cut_power_at(node, place, "power cut in a delicate place");
     }
 
-    /// Waits on every chunkserver, because a store seldom writes a base.
+    /// Arranges a power cut during a checkpoint. The trap is set on every chunkserver, because a store seldom writes a
+    /// new base.
     pub(super) fn checkpoint_trap(self: &Rc<Faults>) {
         for index in 0..CHUNKS {
             let place = *self.apart.pick(&CHECKPOINT_PLACES);

@@ -96,7 +96,7 @@ impl LogChecker {
         if self.ended_sessions.contains(&command.session) {
             return compare("the refusal", outcome.refusal(), Some(Refusal::NoSession));
         }
-        // None of these decides the call, or changes the tree.
+        // These refusals neither decide the call nor change the tree.
         if matches!(outcome.refusal(), Some(Refusal::BelowFloor | Refusal::Chunk | Refusal::NotRecalled)) {
             return Ok(());
         }
@@ -130,7 +130,7 @@ impl LogChecker {
             Some(Refusal::Tree(errno)) => Err(errno),
             Some(_) => Err(Errno::Io),
         };
-        // Other directories use up numbers too, so any that is higher than all before it will do.
+        // Other directories use up inode numbers too, so any number that is higher than all earlier ones is accepted.
         let fresh = attributes.inode.max(model.inodes.keys().next_back().map_or(0, |last| last + 1));
         let expected = model.after(session, change, fresh).map(|(next, inode)| {
             self.states.push(Rc::new(next));

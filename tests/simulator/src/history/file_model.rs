@@ -10,7 +10,7 @@ use proto::tree::errno::Errno;
 use proto::tree::rows::{Lock, LockKind, Quota, Usage};
 use tree::mode;
 
-/// Locks are kept byte by byte. This byte stands for all behind it too.
+/// The model tracks locks byte by byte. This byte also stands for all bytes after it.
 pub(crate) const LAST_LOCKED_BYTE: u64 = 3;
 
 /// A directory and a name in it.
@@ -20,7 +20,7 @@ type Name = (u64, Bytes);
 pub(crate) struct Model {
     pub top: u64,
     pub names: BTreeMap<Name, u64>,
-    /// Including those that have lost all names.
+    /// All inodes, including those that have lost all their names.
     pub inodes: BTreeMap<u64, PlainInode>,
     /// Each covers one byte of an inode.
     locks: Vec<(u64, Lock)>,

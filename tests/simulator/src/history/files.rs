@@ -22,7 +22,7 @@ pub struct Files {
     pub(crate) log: Cell<u64>,
     /// For each record, by its number, whether the append was acknowledged.
     pub(crate) records: RefCell<Vec<bool>>,
-    /// Of another bucket.
+    /// The history of the mounts with write-back, which use another bucket.
     pub(crate) write_back: RefCell<WriteBackHistory>,
 }
 
@@ -67,7 +67,7 @@ impl Files {
 }
 
 impl Directory {
-    /// `None` during another turn.
+    /// Begins a mount's exclusive turn in the directory. Returns `None` while another mount has its turn.
     pub fn begin_turn<'a>(&'a self, meta: &'a MetaClient) -> Option<DirectoryLease<'a>> {
         if self.is_taken.replace(true) { None } else { Some(DirectoryLease { directory: self, meta: Some(meta) }) }
     }
@@ -80,7 +80,7 @@ impl Directory {
 }
 
 impl DirectoryLease<'_> {
-    /// None of the turn's commands can be applied any more.
+    /// Ends the turn. The caller guarantees that none of its commands can still be applied.
     pub fn end(mut self) {
         self.meta = None;
     }

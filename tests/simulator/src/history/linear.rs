@@ -12,7 +12,7 @@ use super::objects::{Ask, Operation, Response};
 pub enum Verdict {
     /// There is an order that explains every answer.
     Linearizable,
-    /// There is none. The answered operation that no order got beyond, by index.
+    /// No order explains all answers. The value is the index of the answered operation that no order got beyond.
     Impossible(usize),
     /// Not decided within the given number of steps.
     TooHard,
@@ -64,8 +64,9 @@ impl Search<'_> {
         self.done[index / 64] ^= 1 << (index % 64);
     }
 
-    /// Whether the rest can be explained from `state`. `needed_from`: an unanswered operation was
-    /// just applied to that state, so the next one must not fit there.
+    /// Whether the remaining operations can be linearized from `state`. `needed_from` is the earlier state to which an
+    /// unanswered operation was just applied. The next operation must not fit that state, or the unanswered one was not
+    /// needed.
     fn explain(&mut self, state: u64, needed_from: Option<u64>, count: usize) -> Option<bool> {
         let Some(first) = (0..self.answered).find(|index| !self.is_done(*index)) else { return Some(true) };
         if self.steps_left == 0 {

@@ -49,7 +49,8 @@ pub struct Operation {
     pub key: u32,
     pub ask: Ask,
     pub start: Instant,
-    /// When the answer came; `None` = never, it may have happened or may still happen.
+    /// When the response arrived. `None` means that it never did, so the operation may have taken effect or may still
+    /// do so.
     pub end: Option<Instant>,
     pub response: Option<Response>,
 }

@@ -28,7 +28,7 @@ pub struct Op {
 }
 
 impl Op {
-    /// The time up to which it must have taken effect, if it must.
+    /// The time by which the operation must have taken effect; `None` if it need not take effect at all.
     fn due(&self) -> Option<u64> {
         self.end.map(|end| self.until.map_or(end, |until| until.min(end)).max(self.start))
     }
@@ -41,20 +41,20 @@ impl Op {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Everything has an explanation.
+    /// A valid order explains all operations.
     Possible,
     /// The operation, by index, that nothing explains.
     Impossible(usize),
-    /// Too many explanations to follow.
+    /// There are too many possible orders to follow, so the register stays undecided.
     TooHard,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct RegisterState {
     value: u64,
-    /// Since when; 0 = from the beginning.
+    /// Since when the register has had this value; 0 means from the beginning.
     since: u64,
-    /// Earlier values and until when.
+    /// The earlier values of the register, each with the time until which it held.
     before: BTreeSet<(u64, u64)>,
     /// Writes under way that took effect.
     used: BTreeSet<usize>,
@@ -68,7 +68,7 @@ impl RegisterState {
         next
     }
 
-    /// The value was there just before the present one.
+    /// Returns the state in which `value` was written just before the present value, and so was overwritten at once.
     fn hide(&self, value: u64) -> RegisterState {
         let mut next = self.clone();
         next.before.insert((value, self.since));
@@ -113,11 +113,12 @@ pub fn check(initial: u64, ops: &[Op]) -> Verdict {
                     state.used.remove(&index);
                     next.insert(state);
                 }
-                // It took effect up to now, or never does.
+                // A write without a response has either taken effect by now, or never does.
                 OpKind::Write(value) if op.end.is_none() => {
                     next.insert(state.write(value, now));
                     next.insert(state.clone());
-                    // Or it was overwritten, and a read that is still under way saw it before.
+                    // The write may also have been overwritten already, after a read that is still running saw its
+                    // value.
                     let is_read = open.iter().any(|other| ops[*other].what == OpKind::Read(value));
                     if is_read && state.since >= op.start {
                         next.insert(state.hide(value));
@@ -177,8 +178,8 @@ fn read(
     }
 }
 
-/// Whether there was a moment in `from..=upto` at which all registers (what they began with, their operations)
-/// can have had these values at once.
+/// Whether there was a moment in `from..=upto` at which all registers can have had the given values at once. Each
+/// register is given as its initial value, its operations and the value in question.
 pub fn is_cut(registers: &[(u64, Vec<Op>, u64)], from: u64, upto: u64) -> bool {
     let spans: Vec<Vec<(u64, u64)>> =
         registers.iter().map(|(initial, ops, value)| spans(*initial, ops, *value)).collect();
@@ -187,7 +188,7 @@ pub fn is_cut(registers: &[(u64, Vec<Op>, u64)], from: u64, upto: u64) -> bool {
     moments.iter().any(|at| spans.iter().all(|spans| spans.iter().any(|(start, end)| (start..=end).contains(&at))))
 }
 
-/// When a register can have had a value.
+/// Returns the time intervals in which a register can have had a value.
 fn spans(initial: u64, ops: &[Op], value: u64) -> Vec<(u64, u64)> {
     let overwritten = |last: u64| {
         let later = ops.iter().filter(|op| matches!(op.what, OpKind::Write(_)) && op.start > last);
@@ -260,7 +261,7 @@ mod tests {
         assert!(fine(&[one, two, read(2, 1, 20), read(1, 11, 12)]));
         assert!(!fine(&[one, two, read(2, 11, 12), read(1, 13, 14)]));
         assert!(!fine(&[one, two, read(1, 2, 3), read(2, 4, 5), read(1, 6, 7)]));
-        // Hidden behind the one that is read first, and seen by a slow reader.
+        // One write is overwritten by the one that is read first, but a slow reader still sees it.
         assert!(fine(&[write(2, 1, 9), write(3, 1, 30), read(2, 1, 10), read(3, 1, 20), read(2, 25, 26)]));
         assert!(fine(&[write(0, 1, 10), one, read(0, 11, 12)]), "zeroes are written too");
     }

@@ -44,10 +44,8 @@ pub fn bytes_of(value: u64, first: usize, count: usize) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the values of granules from `first` on; 0 = zeroes.
-///
-/// # Errors
-/// The number of a granule that holds bytes which were never written.
+/// Decodes the values of granules from `first` on; 0 stands for zeroes. If a granule holds bytes that were never
+/// written, its number is returned as the error.
 pub fn values_of(bytes: &[u8], first: usize) -> Result<Vec<u64>, usize> {
     let granules = bytes.chunks_exact(GRANULE as usize).enumerate();
     granules
@@ -97,7 +95,7 @@ struct Read {
 pub struct Snap {
     pub name: String,
     pub start: u64,
-    /// When it was known to be there.
+    /// When the snapshot was first known to exist.
     pub end: Option<u64>,
     /// The values read from it, by granule; `None` if not read yet.
     pub content: Vec<Option<u64>>,

@@ -1,14 +1,15 @@
 //! What mounts with write-back have done to their tree. It outlives their processes.
 //!
-//! They append numbered records to logs. A record that was synced is never lost, and of a mount's records a prefix survives. One
-//! that was only closed is seen by every later read, unless its mount has lost its lease since.
+//! The mounts append numbered records to log files. A record that was synced is never lost, and the surviving records
+//! of a mount are a prefix of those it wrote. A record whose file was only closed is seen by every later read, unless
+//! its mount has lost its lease since.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
 
-/// Between two looks of a mount at its lease.
+/// The interval at which a mount checks its lease.
 pub(crate) const LEASE_CHECK_PERIOD: Duration = Duration::from_millis(25);
 /// The leader waits ten seconds for a queue that is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(9);
@@ -16,7 +17,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(9);
 #[derive(Default)]
 pub(crate) struct WriteBackHistory {
     pub bucket: u64,
-    /// Their inodes, oldest first.
+    /// The inodes of the log files, oldest first.
     pub logs: Vec<u64>,
     /// By number.
     pub records: Vec<Record>,
@@ -29,7 +30,7 @@ pub(crate) struct WriteBackHistory {
 pub(crate) struct Record {
     pub log: u64,
     pub mount: usize,
-    /// The same for records that one mount has appended in a row, without an error or a discard between them.
+    /// An id shared by the records that one mount has appended in a row, without an error or a discard between them.
     pub chain: u64,
     pub began: Instant,
     pub closed: Option<Instant>,
@@ -55,7 +56,8 @@ impl LeaseHistory {
 }
 
 impl WriteBackHistory {
-    /// What is wrong with the content of a log that was read from `began` on. `excuses_lapses`: leases may have been lost.
+    /// Describes what is wrong with the content of a log whose read started at `began`. With `excuses_lapses`, the
+    /// check allows for mounts that have lost their lease.
     pub fn judge_read(
         &self,
         log: u64,

@@ -25,7 +25,8 @@ pub async fn tell(site: Rc<Site>) {
         volume::set_qos(&site.meta, VOLUME, limit).await.expect("a leader");
         let (export, name) = site.export().await;
         let sent = Rc::new(Cell::new(0));
-        // Then the writer's node most likely forwards.
+        // Half of the time another client attaches the volume first, so that the writer's node most likely has to
+        // forward.
         let _first = match site.draw.chance(0.5) {
             true => Guest::open(&site.driver, site.draw.pick::<&str>(&NODES), VOLUME).await.ok(),
             false => None,
@@ -42,7 +43,8 @@ pub async fn tell(site: Rc<Site>) {
 
         let sent_before = sent.get();
         let mut attempt = 0;
-        // A read would wait behind the writes that the limit holds back.
+        // A snapshot is taken instead of a read, because a read would wait behind the writes that the rate limit holds
+        // back.
         while operator.take_snapshot(VOLUME, &format!("{block}-{attempt}")).await.is_err() {
             attempt += 1;
             site.sleep(PAUSE).await;

@@ -27,7 +27,7 @@ pub enum Story {
 }
 
 impl Story {
-    /// The one that exposes a bug, if either does.
+    /// Returns the scenario that exposes an injected bug, if either of the two does.
     pub fn of_bug(bug: InjectedBug) -> Option<Story> {
         match bug {
             InjectedBug::ControllerOutlivesOwnership | InjectedBug::FormerControllerIgnored => Some(Story::Multipath),

@@ -18,7 +18,7 @@ use crate::checkers::Checker;
 
 const BLOCKS: usize = 6;
 const FAULTS: usize = 8;
-/// After the last fault: longer than any delay and any keep-alive timeout.
+/// How long to wait after the last fault. It is longer than any network delay and any keep-alive timeout.
 const CALM: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(100);
 /// The longest that the network holds something back.
@@ -93,7 +93,7 @@ async fn work(host: Rc<Host>, has_faults: Rc<Cell<bool>>) {
     }
 }
 
-/// It keeps a number in each block, and has one command running at a time.
+/// A simulated NVMe host. It keeps a number in each block, and has one command running at a time.
 pub struct Host {
     site: Rc<Site>,
     paths: [Path; 3],
@@ -110,7 +110,7 @@ struct Path {
     is_optimized: Cell<bool>,
     /// Rises when the host gives up the present connections.
     generation: Cell<u64>,
-    /// For how long the node hears nothing of that.
+    /// How long it takes until the node learns that the host has given up its connections.
     delay: Cell<Duration>,
 }
 
@@ -160,7 +160,8 @@ impl Host {
         }
     }
 
-    /// What the queue has not sent yet arrives just before its end.
+    /// Closes a queue after the path's delay. The commands that it has not sent yet arrive just before the connection
+    /// ends.
     fn close_later(&self, path: &Path, mut queue: HostQueue) {
         let site = Rc::clone(&self.site);
         let delay = path.delay.get();

@@ -110,12 +110,12 @@ impl Site {
         self.cluster.simulation.kill(name);
     }
 
-    /// One fault of any node, to its end.
+    /// Injects one fault into a random node, and waits until the fault is over.
     pub async fn suffer_fault(&self) {
         self.suffer_fault_of(self.draw.pick::<&str>(&NODES)).await;
     }
 
-    /// The same, but most likely of the volume's owner.
+    /// Injects one fault, most likely into the node that owns the volume, and waits until the fault is over.
     pub async fn suffer_aimed_fault(&self) {
         let owner = self.owner().await;
         match NODES.into_iter().find(|name| *name == owner) {
@@ -152,7 +152,7 @@ impl Site {
         Guest::open(&self.driver, node, VOLUME).await.expect("every node serves the volume")
     }
 
-    /// Its id and its secret name.
+    /// Creates an export of the volume, and returns its id and its secret name.
     pub async fn export(&self) -> (u64, String) {
         let exports = ExportClient::new(&self.meta);
         let volume = volume::named(&self.meta, VOLUME).await.expect("its row").id;

@@ -1,5 +1,5 @@
-//! What a seed with a recovery keeps track of, and what its nodes do besides storing objects: they have chunks striped,
-//! and write a volume.
+//! The bookkeeping of a seed with a metadata recovery, and the extra work of its nodes: besides storing objects, they
+//! have chunks transcoded to stripes, and write to a volume.
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -28,11 +28,12 @@ pub struct Disaster {
     /// What the backup's host got from the node that started last.
     pub credentials: RefCell<Option<HostCredentials>>,
     pub has_backup: Cell<bool>,
-    /// What was acknowledged before this time survives the recovery. Known once that has a source.
+    /// Everything that was acknowledged before this time must survive the recovery. It is known once the recovery has
+    /// chosen its source.
     pub source_ends_ms: Cell<Option<u64>>,
     /// The backup is cut off, and an operator wants to take a disk out meanwhile.
     pub wants_removal: Cell<bool>,
-    /// The disks of a chunk that was looked up since then.
+    /// The disks of a chunk that was looked up after the backup was cut off.
     disks_in_use: RefCell<Vec<u64>>,
     /// The highest placement number that was seen before the recovery.
     placement_before: Cell<u64>,
@@ -81,7 +82,7 @@ impl Disaster {
         Ok(Some(format!("disk {disk} is removed, although the backup lacks the moves of its shards")))
     }
 
-    /// After the recovery: what is wrong with the number of a new shard.
+    /// Checks the placement number of a shard that is created after the recovery, and describes what is wrong with it.
     pub async fn check_new_number(&self, meta: &MetaClient) -> Option<String> {
         let granted =
             meta.grant(Partition(0), Redundancy::Copies(1).into(), 1, false, Default::default()).await.ok()?;

@@ -67,7 +67,8 @@ async fn set_up(site: &Site, machine: &Machine, platform: &Platform) -> Result<(
     };
     match result {
         Ok(_) => site.log(&format!("{} is set up", machine.name)),
-        // The first attempt got far enough. If that is not so, the start fails or serves another cluster.
+        // An interrupted earlier attempt has already set the machine up. If it has not, the start fails or serves
+        // another cluster.
         Err(error) if error.text.contains("already") => site.log(&format!("{}: {error}", machine.name)),
         Err(error) => return Err(error),
     }

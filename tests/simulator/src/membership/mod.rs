@@ -27,13 +27,14 @@ const LIMIT: Duration = Duration::from_secs(900);
 /// How long faults last, and the mean time between two.
 const FAULTS: Duration = Duration::from_secs(60);
 const FAULT_MEAN: Duration = Duration::from_secs(6);
-/// How long the cluster may take to settle after them.
+/// How long the cluster may take to settle after the faults have stopped.
 const PATIENCE: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(500);
 
 pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, has_recovery: bool) -> Report {
     let simulation = Simulation::new(seed, SimOptions { trace_events, injected, ..SimOptions::rough() });
-    // The tasks hold the site, so it gets a handle. The world ends with the original.
+    // The tasks keep the site alive, so the site gets only a clone of the simulation's handle. The simulation ends when
+    // the original is dropped.
     let site = Rc::new(Site::draw(seed, simulation.clone(), has_recovery.then(Disaster::default)));
     match site.disaster {
         Some(_) => play(&site, seed, recovery::story(site.clone())),
@@ -142,7 +143,7 @@ fn inject_fault(site: &Site) {
     }
 }
 
-/// What is not yet as it must be in the end.
+/// Describes what has not yet reached the state that is required at the end, if anything.
 fn unsettled(site: &Site) -> Option<String> {
     let mut holders = BTreeSet::new();
     let mut voters_seen = Vec::new();

@@ -147,7 +147,7 @@ async fn recover_despite_crashes(
             let mark: &'static str = site.draw.pick::<&str>(&STEPS);
             let step = std::pin::pin!(site.simulation.trap(&machine.name, mark));
             futures_util::future::select(step, std::pin::pin!(end)).await;
-            // Somewhere in the step that follows.
+            // The machine runs on for a random moment, so that the power cut hits somewhere in the next step.
             site.simulation.resume(&machine.name);
             clock.sleep(Duration::from_micros(site.draw.below(3000))).await;
         }
@@ -162,7 +162,8 @@ async fn recover_despite_crashes(
 async fn recover(site: &Site, platform: &Platform, options: RecoverOptions) -> Result<(), String> {
     let recovery = Recovery::prepare(platform, options).await.map_err(|error| error.text)?;
     site.log(&format!("{:?}", recovery.plan));
-    // A repeated recovery may no longer know the time, but its source reaches as far.
+    // Only the first attempt records the time. A repeated recovery may not know it any more, but its source is just as
+    // up to date.
     if let Some(disaster) = site.disaster.as_ref().filter(|disaster| disaster.source_ends_ms.get().is_none()) {
         disaster.source_ends_ms.set(recovery.plan.reach.changed_ms);
     }

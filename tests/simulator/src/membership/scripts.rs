@@ -15,7 +15,7 @@ use crate::checkers::{Checker, Report};
 use crate::inspect;
 use crate::nodes::meta::VOTE_STATE;
 
-/// It draws nine machines.
+/// A seed that yields a site of nine machines.
 const SEED: u64 = 3;
 
 /// A store takes longer to start than a disk may be silent.
@@ -109,7 +109,8 @@ pub fn forgetful_replica_beside_a_dead_voter() -> Report {
 /// Runs a script on a settled cluster, which must then settle again and hold every object.
 fn run(times: ServerTimes, script: impl AsyncFnOnce(&Site) + 'static) -> Report {
     let mut site = Site::draw(SEED, Simulation::new(SEED, SimOptions::default()), None);
-    // Then the cluster keeps three copies. The disk of a single copy is never declared lost.
+    // With three directories on the founder, the cluster keeps three copies. With a single copy, a disk would never be
+    // declared lost.
     Rc::get_mut(&mut site.machines[0]).expect("it is new").dirs = ["/a", "/b", "/c"].map(Into::into).into();
     let site = Rc::new(site);
     site.has_faults.set(false);

@@ -48,12 +48,12 @@ pub struct Machine {
     pub times: Cell<ServerTimes>,
     /// The replicas of its process, once that has registered.
     pub serving: RefCell<Option<Replicas>>,
-    /// What stands in for RocksDB, by the number in a directory's file `state-current`.
+    /// The in-memory stores that replace RocksDB, keyed by the number in a directory's file `state-current`.
     states: RefCell<BTreeMap<Vec<u8>, MemoryStore>>,
 }
 
 impl Machine {
-    /// One that is a cluster by itself.
+    /// Creates a machine that forms a cluster by itself.
     pub fn alone(name: &str, dir_count: u64) -> Machine {
         let dirs = (0..dir_count).map(|dir| format!("/disk{dir}").into()).collect();
         Machine { name: name.to_owned(), dirs, reactors: 1, ..Machine::default() }
@@ -156,7 +156,7 @@ impl Site {
         }
     }
 
-    /// Also loses what was not flushed.
+    /// Cuts the machine's power, which kills its process and also loses all writes that were not flushed.
     pub fn cut_power(&self, machine: &Machine) {
         self.fault(format!("{} loses power", machine.name));
         self.kill(machine);

@@ -114,10 +114,7 @@ macro_rules! ensure {
     };
 }
 
-/// Runs a seed.
-///
-/// # Errors
-/// How the index differed from the map.
+/// Runs a seed. Fails with a description of how the index differed from the map.
 pub fn run(seed: u64) -> Result<(), String> {
     let stored = Stored { root: IndexRoot { pages: vec![], live: vec![] }, sequence: 0 };
     let mut story = Story {

@@ -1,5 +1,5 @@
-//! What may count of a disk that was given up and returns? One chunk has a copy on that disk and one on another. The disk
-//! may be away during an append, a seal and a rebuild, and may come back from an older image.
+//! A model of which shards may count again when a disk that was given up returns. One chunk has a copy on that disk and
+//! one on another. The disk may be away during an append, a seal and a rebuild, and may come back from an older image.
 
 use super::{SearchResult, search};
 
@@ -7,7 +7,7 @@ use super::{SearchResult, search};
 struct Rules {
     /// The chunk keeps naming the shard, marked absent, until it is replaced.
     keeps_shard: bool,
-    /// The mark goes only when the disk shows the sealed length.
+    /// The shard's absent mark is removed only when the disk shows that it has the sealed length.
     checks_length: bool,
     /// A shard that the chunk has stopped naming is never named again.
     forgets_for_good: bool,

@@ -12,7 +12,7 @@ enum Rule {
     AsItIs,
     /// A shard that did not answer is replaced by an empty one before the seal, to be filled then.
     ReplaceFirst,
-    /// The real rule, but a shard does not report that it cut a rotten tail.
+    /// Like the real rule, except that a shard does not report that it has truncated a corrupt tail.
     CutIsSecret,
     /// A shard that lost all that it had answers like one that was never written.
     LossIsSecret,
@@ -84,7 +84,8 @@ fn model(policy: Redundancy, rule: Rule, rot: u64, appends: u64) -> SearchResult
     )
 }
 
-/// The writer appends to the original shards and is acked when all have it; a tail may rot and be cut.
+/// Adds the writer's steps. It appends to the original shards, and an append is acknowledged when all of them have it.
+/// A shard's tail may rot and be truncated.
 fn write(state: &SealState, n: usize, appends: u64, next: &mut Vec<(String, SealState)>) {
     for shard in 0..n {
         if state.fences[shard] == 0 && state.lens[shard] < appends {

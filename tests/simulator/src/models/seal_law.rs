@@ -8,13 +8,14 @@ use super::search;
 /// One append. Shards are alike, so only their counts matter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct QuorumState {
-    /// Neither appended nor asked.
+    /// The number of shards that have received neither the append nor the sealer's query.
     fresh: usize,
-    /// Appended, not asked.
+    /// The number of shards that have the append, and that the sealer has not queried.
     appended: usize,
     answered_empty: usize,
     answered_full: usize,
-    /// Answered "empty", and appended after that: possible without a fence only.
+    /// The number of shards that told the sealer "empty" and took the append afterwards, which is possible only without
+    /// a fence.
     appended_late: usize,
     acked: bool,
     /// Whether the sealed length covers the append.

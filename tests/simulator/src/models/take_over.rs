@@ -7,7 +7,7 @@ use super::{SearchResult, search};
 enum Fenced {
     AllGranted,
     LastTwoGranted,
-    /// The last two that any shard knows of.
+    /// Only the last two chunks that any shard knows of are fenced.
     LastTwoUsed,
 }
 

@@ -1,5 +1,6 @@
-//! Is a bad record before a good one rot? Right after a power cut not always: what was not flushed
-//! survives in any order. With the durable mark in each record it is.
+//! A model of whether a bad record before a good one must be rot rather than a torn write. Right after a power cut it
+//! need not be, because unflushed writes survive in any order. The durable mark in each record makes the two
+//! distinguishable.
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {

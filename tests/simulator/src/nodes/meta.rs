@@ -94,7 +94,8 @@ async fn start(cluster: &Rc<Cluster>, peers: &Peers, index: usize) -> Result<Sup
     process.start_replica(founders, keyring, settings).await
 }
 
-/// The cluster's map for one replica. It shows each start of the replica to the checkers.
+/// The state engine of one replica, which uses the cluster's in-memory map. It reports each start of the replica to the
+/// checkers.
 struct CheckedState {
     cluster: Weak<Cluster>,
     index: usize,
@@ -115,7 +116,7 @@ impl StateEngine for CheckedState {
                 cluster.serves_meta(self.index, server.clone());
             }
             Err(StartError::Log(LogError::Disk(_))) => {}
-            // Damage is no excuse, because the peers can rebuild the replica.
+            // A failed start is a violation even with a damaged directory, because the peers can rebuild the replica.
             Err(error) => cluster.violated(Checker::Replicas, format!("{} cannot start: {error}", node.name())),
         }
     }

@@ -21,9 +21,9 @@ use crate::checkers::{Checker, Report};
 use crate::membership::play;
 
 const FAULTS: Duration = Duration::from_secs(70);
-/// The mean time between two.
+/// The mean time between two faults.
 const FAULT_MEAN: Duration = Duration::from_secs(7);
-/// How long the checks after them may take.
+/// How long the checks may take after the faults have stopped.
 const PATIENCE: Duration = Duration::from_secs(500);
 const POLL: Duration = Duration::from_millis(100);
 

@@ -74,7 +74,7 @@ impl Operator<'_> {
         Ok(operator::set_plan(self.backups, &self.remote(BACKUPS).await?, plan, false).await.map(drop)?)
     }
 
-    /// While the faults last.
+    /// Issues random operator commands for as long as faults are injected.
     pub async fn operate(&self) {
         let draw = &self.world.run.draw;
         while self.world.phase.get() == Phase::Faults {
@@ -92,7 +92,7 @@ impl Operator<'_> {
         }
     }
 
-    /// After the faults and the last write. It is repeated until it has got through.
+    /// Runs the final checks, after the faults and the last write. It is repeated until it runs to completion.
     pub async fn check_all(&self) -> Fallible<()> {
         let is_settled = |stream: &proto::remote::replication::StreamView| {
             !stream.has_changes && stream.row.round.is_none() && stream.row.retry_clock_ms.is_none()
@@ -124,7 +124,7 @@ impl Operator<'_> {
         Ok(operator::set_class(self.backups, &self.remote(BACKUPS).await?, class, is_local).await?)
     }
 
-    /// Each slot has what it had at some time during the read.
+    /// Reads the tiered bucket, and checks that each slot has a value that it held at some time during the read.
     async fn read_tiered(&self) -> Fallible<()> {
         let log = &self.world.logs[TIERED];
         let oldest = log.borrow().acknowledged();
@@ -182,7 +182,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Without a time it takes the newest backup.
+    /// Restores a dataset as of `at_ms`, or from the newest backup if no time is given.
     async fn restore(&self, index: usize, at_ms: Option<u64>) -> Fallible<()> {
         let log = &self.world.logs[index];
         let remote = self.remote(BACKUPS).await?;
@@ -234,7 +234,7 @@ impl Operator<'_> {
         self.ended(&remote, operator::ask_job(self.backups, &remote, kind).await?).await
     }
 
-    /// It may cancel the job while the faults last.
+    /// Waits for a job to end. While faults are injected, it may cancel the job.
     async fn ended(&self, remote: &RemoteRow, number: u64) -> Fallible<JobRow> {
         loop {
             self.sleep(POLL).await;

@@ -25,7 +25,8 @@ use crate::slots::{self, Fallible, SLOTS};
 
 const PAUSE: Duration = Duration::from_millis(300);
 const WRITE_MEAN: Duration = Duration::from_millis(900);
-/// Backed-up datasets have few different contents, so that backups want blobs again which a prune deletes.
+/// The number of different contents in backed-up datasets. It is small, so that backups need blobs again which a prune
+/// is deleting.
 const CONTENTS: u64 = 7;
 const TIMES: RetryTimes = RetryTimes {
     request_lifetime: LATE_MAX.saturating_add(Duration::from_secs(5)),
@@ -33,7 +34,7 @@ const TIMES: RetryTimes = RetryTimes {
     inventory: Duration::from_secs(3),
 };
 
-/// Until the process dies or gives up.
+/// Runs the cluster's process until it dies or exits with an error.
 pub async fn run(world: Rc<World>, platform: Platform) {
     if let Err(error) = Box::pin(serve(&world, &platform)).await {
         world.run.log(&format!("the cluster gives up: {error}"));
@@ -89,7 +90,7 @@ async fn serve(world: &Rc<World>, platform: &Platform) -> Result<(), NodeError> 
     std::future::pending().await
 }
 
-/// Until the faults have stopped and its last write is acknowledged.
+/// Writes to a dataset until the faults have stopped and the last write is acknowledged.
 async fn keep_writing(operator: &Operator<'_>, index: usize) {
     while let Err(error) = write(operator, index).await {
         tracing::trace!(%error, "a write is repeated");
@@ -107,7 +108,8 @@ async fn write(operator: &Operator<'_>, index: usize) -> Fallible<()> {
     while let Some((slot, content)) = next_write(world, index) {
         match &volume {
             Some(volume) => slots::write_volume(volume, slot, content).await?,
-            // Backups read some of theirs from the remote.
+            // One slot of the first dataset is in the remote storage class too, so that backups read some of their data
+            // from the remote.
             None if index == TIERED || index == 0 && slot == 0 => {
                 slots::write_in_class(operator.objects, name, slot, content, REMOTE_CLASS).await?
             }

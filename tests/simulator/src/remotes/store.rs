@@ -42,7 +42,7 @@ pub async fn serve(world: Rc<World>, platform: Platform) {
     }
 }
 
-/// Ends where the connection is closed without an answer.
+/// Serves the requests of one connection. It returns when the connection is to be closed without a response.
 async fn converse(world: Rc<World>, platform: Platform, mut stream: BufReader<Stream>) -> Option<()> {
     let run = &world.run;
     let clock = platform.clock();

@@ -48,7 +48,7 @@ pub struct World {
     /// In the order of [`NAMES`].
     pub logs: [RefCell<WriteLog>; NAMES.len()],
     pub restore_count: Cell<u32>,
-    /// For the report of a run that does not end.
+    /// What the run is waiting for, for the report if it never ends.
     pub waits_for: RefCell<String>,
 }
 
@@ -59,9 +59,9 @@ pub struct StoredVersion {
     pub headers: String,
 }
 
-/// A dataset has one writer, which repeats a write until it is acknowledged.
+/// The writes to one dataset. A dataset has one writer, which repeats a write until it is acknowledged.
 pub struct WriteLog {
-    /// After each write that has begun.
+    /// The dataset's state after each write that has begun.
     pub states: Vec<SlotState>,
     /// The slot of the last write, until that is acknowledged.
     pub open_slot: Option<usize>,

@@ -19,7 +19,7 @@ pub struct Repair {
     pub shards: u64,
     /// Chunks for which no disk was found.
     pub blocked: u64,
-    /// Chunks that are out of bounds afterwards.
+    /// Chunks that violate the placement limits for hosts, racks or zones after the repair.
     pub out_of_bounds: u64,
     /// Bytes read from each disk, by number.
     pub read: Vec<u64>,
@@ -67,8 +67,8 @@ pub fn planner(leader: &Leader, draw: &Draw) -> Planner {
     leader.planner(&mut || draw.word())
 }
 
-/// Plans all of it: the order, then one chunk after another. Rows are read again as the leader does. Returns the rows
-/// as they are after the moves.
+/// Plans the whole repair: first the order of the chunks, then one chunk after another. Rows are read again, as the
+/// leader does. Returns the rows as they are after the moves.
 pub fn plan(planner: &mut Planner, lacking: &[(u64, Vec<u8>)], now: Instant) -> Vec<(u64, ChunkRow)> {
     let decode = |bytes: &[u8]| proto::decode::<ChunkRow>(bytes).expect("a row that was encoded here can be read");
     let rows: Vec<(u64, ChunkRow)> = lacking.iter().map(|(chunk, bytes)| (*chunk, decode(bytes))).collect();

@@ -68,10 +68,12 @@ fn lost_rack_is_repaired_widely_within_the_bounds_and_near_its_copysets() {
 
 #[test]
 fn closed_form_agrees_with_counting_by_hand() {
-    // Three copies, all three dead: one of the 120 triples of ten.
+    // A chunk of three copies is lost only if the three dead nodes are its own, which is one of the 120 triples among
+    // ten nodes.
     let three = Deaths { nodes: 10, dead: 3 };
     assert!((three.of_one(Redundancy::Copies(3)) - 1.0 / 120.0).abs() < 1e-12);
-    // Two or three of three among four dead of ten: (3*C(7,2) + C(7,1)) / C(10,4).
+    // The chance that two or three of a chunk's three nodes are among the four dead nodes of ten: (3*C(7,2) + C(7,1)) /
+    // C(10,4).
     let four = Deaths { nodes: 10, dead: 4 };
     assert!((four.of_one(Redundancy::Erasure { data: 2, parity: 1 }) - 70.0 / 210.0).abs() < 1e-12);
     assert!((three.of_any(Redundancy::Copies(3), 2) - (1.0 - (119.0_f64 / 120.0).powi(2))).abs() < 1e-12);

@@ -12,13 +12,13 @@ use crate::slots::SlotState;
 pub struct Acknowledged {
     pub write: u64,
     pub at: Instant,
-    /// 0 before the dataset was mirrored.
+    /// The dataset's epoch at the time of the write; 0 before the dataset was mirrored.
     pub epoch: u64,
 }
 
 #[derive(Default)]
 pub struct Ledger {
-    /// With the writes that each includes. The empty state is implied.
+    /// Every state that the dataset has had, with the writes that it includes. The empty state is implied.
     states: BTreeMap<SlotState, BTreeSet<u64>>,
     acknowledged: Vec<Acknowledged>,
     /// The writes of the final state and of the diverged ones.
@@ -30,7 +30,7 @@ impl Ledger {
         state.iter().all(Option::is_none) || self.states.contains_key(state)
     }
 
-    /// Before a write is sent, since it may take effect without an answer.
+    /// Records a write before it is sent, since it may take effect without being acknowledged.
     pub fn begin(&mut self, write: u64, before: &SlotState, after: SlotState) {
         let included = self.states.get(before).cloned().unwrap_or_default();
         self.states.entry(after).or_default().extend(included.into_iter().chain([write]));
@@ -50,7 +50,7 @@ impl Ledger {
         self.kept.extend(self.states.get(state).into_iter().flatten());
     }
 
-    /// What is wrong in the end.
+    /// Checks the final result, and describes an acknowledged write that was lost, if there is one.
     pub fn lost(&self) -> Option<String> {
         let lost =
             Vec::from_iter(self.acknowledged.iter().map(|one| one.write).filter(|write| !self.kept.contains(write)));

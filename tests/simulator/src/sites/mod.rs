@@ -24,9 +24,9 @@ use crate::membership::play;
 /// How long faults last: longer while the clients have written little.
 const FAULTS_MIN: Duration = Duration::from_secs(55);
 const FAULTS_MAX: Duration = Duration::from_secs(150);
-/// The mean time between two.
+/// The mean time between two faults.
 const FAULT_MEAN: Duration = Duration::from_secs(4);
-/// How long the sites may take to become equal after them.
+/// How long the sites may take to become equal after the faults have stopped.
 const PATIENCE: Duration = Duration::from_secs(200);
 const POLL: Duration = Duration::from_millis(200);
 

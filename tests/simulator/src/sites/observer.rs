@@ -22,7 +22,7 @@ use crate::slots::{self, Fallible, SlotState};
 /// How long a standby keeps a snapshot after it is replaced.
 pub const HISTORY: Duration = Duration::from_secs(6);
 const PERIOD: Duration = Duration::from_millis(700);
-/// Clocks run at different speeds.
+/// A tolerance for comparing times, because the clocks run at different speeds.
 const CLOCK_MARGIN: Duration = Duration::from_millis(300);
 const ATTEMPTS: usize = 50;
 
@@ -123,7 +123,9 @@ impl<'a> Observer<'a> {
     async fn check_history(&self, view: &DatasetView, seen: Instant) -> Fallible<()> {
         let id = view.row.id;
         let epoch = view.row.epoch;
-        // A period begins at the commit's stamp. Once a transfer is received, that may be given long before a stalled site applies it.
+        // A snapshot's retention begins at the timestamp of the commit that replaces it. Once a transfer is received,
+        // that timestamp may be assigned long before a stalled site applies the commit, so the snapshot is not recorded
+        // as the newest then.
         if view.row.transfer.as_ref().is_none_or(|transfer| transfer.received.is_none()) {
             self.newest_at.borrow_mut().insert((id, epoch, view.row.newest), seen);
         }
@@ -234,7 +236,7 @@ impl<'a> Observer<'a> {
     }
 }
 
-/// With their places in [`ALL`], in that order.
+/// Returns the site's datasets with their indexes in [`ALL`], in that order.
 fn views_of(site: &SiteState) -> impl Iterator<Item = (usize, &DatasetView)> {
     ALL.iter().enumerate().filter_map(|(index, slots)| {
         Some((index, site.datasets.iter().find(|view| view.name == slots.name && view.row.kind() == slots.kind)?))

@@ -25,7 +25,7 @@ use crate::slots::SlotState;
 pub enum Phase {
     Pairing,
     Faults,
-    /// Nobody writes, and operators only rejoin.
+    /// Clients have stopped writing, and the only command that operators issue is a rejoin.
     Settling,
     Checking,
 }
@@ -37,7 +37,7 @@ pub struct Pair {
     pub shape: Shape,
     /// The calls of each site's distant server wait until then.
     pub held_until: [Cell<Instant>; 2],
-    /// The operator of each site fails over next.
+    /// For each site, whether its operator's next command is a failover.
     pub is_alarmed: [Cell<bool>; 2],
     /// A command that each site's operator began during the faults has not ended. A failover may wait for seconds.
     pub is_changing_roles: [Cell<bool>; 2],
@@ -74,7 +74,7 @@ impl Pair {
         self.views[side].take();
     }
 
-    /// What is not yet as it must be in the end.
+    /// Describes what has not yet reached the state that is required at the end, if anything.
     pub fn unsettled(&self) -> Option<String> {
         let east = self.views[0].borrow();
         let west = self.views[1].borrow();

@@ -160,7 +160,8 @@ impl Server<'_> {
         Ok(paired.map(drop)?)
     }
 
-    /// Faults and roles explain any error of an operator's command.
+    /// Issues the operator's commands. Their errors are not violations, since faults and changing roles can explain any
+    /// of them.
     async fn operate(&self) {
         let pair = self.pair;
         let draw = &self.pair.run.draw;
@@ -232,7 +233,8 @@ impl Server<'_> {
         }
     }
 
-    /// As a database does: each write waits for the one before, whichever volume that went to. Some come in bursts.
+    /// Writes to the group's volumes as a database does: each write waits for the previous one, whichever volume that
+    /// went to. Some writes come in bursts.
     async fn attach_and_write(&self) -> Fallible<()> {
         let draw = &self.pair.run.draw;
         let mut attached = Vec::new();
@@ -260,7 +262,7 @@ impl Server<'_> {
         Ok(())
     }
 
-    /// 0 if the dataset is not mirrored yet.
+    /// Returns the dataset's epoch while this site is its primary; 0 if the dataset is not mirrored yet.
     async fn epoch_as_primary(&self, index: usize) -> Fallible<u64> {
         let views = status::state(self.site).await?.datasets;
         match views.iter().find(|view| view.name == ALL[index].name) {

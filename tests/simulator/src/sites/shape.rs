@@ -6,15 +6,16 @@ use crate::draw::Draw;
 
 #[derive(Debug)]
 pub struct Shape {
-    /// Otherwise operators only switch over, and nothing may diverge.
+    /// Whether operators fail over. Without failovers they only switch over, and no write may diverge.
     pub has_failovers: bool,
     /// With failovers: the link often breaks in a switchover, and then the operators of both sites fail over.
     pub has_broken_switchovers: bool,
     /// Each site also runs the workers of a distant server.
     pub has_distant_workers: bool,
-    /// Those workers are held up whenever they send a page, for so long that the others take their datasets.
+    /// Whether the distant server's workers are held up whenever they send a page, for so long that other workers take
+    /// over their datasets.
     pub has_many_holds: bool,
-    /// That server owns one of the group's two volumes.
+    /// Whether the distant server owns one of the group's two volumes.
     pub has_distant_owner: bool,
     /// The flat bucket keeps versions.
     pub has_versions: bool,

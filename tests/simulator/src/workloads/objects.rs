@@ -250,7 +250,8 @@ impl Actor {
                         .violated(Checker::Bytes, format!("key {key}: {} of {} bytes came", at - start, end - start));
                     return Ok(None);
                 }
-                // Replaced between its row and its bytes: there must be something newer.
+                // The object was replaced between the lookup and the read of its bytes, so a retry must find something
+                // newer.
                 Err(ObjectError::NoSuchKey) => {}
                 Err(error) => return Err(error),
             }
@@ -313,7 +314,7 @@ impl Actor {
             }
             let part_etag = format!("part-{value}-{number}");
             if draw.chance(0.2) {
-                // Replaced by the one below.
+                // This part is uploaded only to be replaced by the next upload of the same part number.
                 let mut writer = self.objects.writer(bucket);
                 self.fill(&mut writer, value, 0, last.min(50_000)).await?;
                 self.objects.put_part(bucket, &name, id, number, writer, "old".into(), Default::default()).await?;

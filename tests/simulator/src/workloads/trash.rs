@@ -21,7 +21,7 @@ use crate::draw::Draw;
 
 /// Salt for a random stream that is separate from the other workers'.
 const STREAM: u64 = 0x7472_6173_6800;
-/// Longer than any clock jumps.
+/// The retention in the trash, which is longer than any jump of a clock.
 const KEEP: Duration = Duration::from_secs(30 * 86_400);
 /// How often a read restarts because its bytes were moved.
 const MOVED_MAX: usize = 5;

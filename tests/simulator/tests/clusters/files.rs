@@ -42,7 +42,7 @@ fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
     with_files(Duration::from_secs(60), async |cluster| {
         let (tree, objects) = new_tree(&cluster).await;
         let clock = cluster.simulation.platform().clock().clone();
-        // Without its worker, any sleep is a stall.
+        // The stall detector is created without its worker, so any sleep counts as a stall.
         let mount =
             Mount::start_with_stalls(tree, objects.blobs().clone(), Stalls::new(clock.clone())).await.expect("a mount");
         let create = Create { at: Dentry::new(ROOT, "file"), mode: tree::mode::FILE, ..Create::default() };

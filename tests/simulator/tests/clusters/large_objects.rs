@@ -1,4 +1,4 @@
-//! Objects that are too large to come with their blobs.
+//! Tests of objects that are too large for their blobs to be returned together with their metadata.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -18,7 +18,7 @@ use simulator::workloads::layers::Layers;
 use simulator::workloads::objects::{Actor, bucket_name};
 use simulator::{founding, settle};
 
-/// Those of `PLACES` that only a leader reaches.
+/// The coverage marks in `PLACES` that only a leader reaches.
 const LEADER_PLACES: [&str; 2] = ["log segment archived", "old log entries are read"];
 
 /// An initialised cluster without random faults, and a client.
@@ -270,7 +270,7 @@ fn older_directory_elects_no_replica_that_lacks_what_it_acknowledged() {
             scene.cluster.crash(Node::Meta(leader));
             scene.cluster.crash(Node::Meta(victim));
             scene.cluster.simulation.restore_files(&Scene::name(victim), DIR, &image, |_| true);
-            // Time alone does not count as waiting for the leader.
+            // The victim first runs alone, and that time must not count as waiting for the leader.
             scene.cluster.boot(Node::Meta(victim));
             scene.wait(10).await;
             scene.cluster.boot(Node::Meta(late));
@@ -404,7 +404,7 @@ fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
             scene.put(0..3).await;
             let [_, victim, _] = scene.roles();
             scene.cluster.crash(Node::Meta(victim));
-            // So much that the others no longer have the entries that the victim lacks.
+            // So many objects are written that the other replicas trim the log entries that the victim lacks.
             scene.put(3..40).await;
             scene.wait(3).await;
             if place == "recovering replica has all log ends" {

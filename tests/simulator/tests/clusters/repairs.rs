@@ -11,7 +11,8 @@ use proto::tree::change::{Caller, Create, Dentry};
 use simulator::inspect;
 use tree::inode::ROOT;
 
-/// Three of these are shorter than the life of the repair queue, so its rebuild cannot help in all rounds.
+/// The time within which a repair must begin. Three such periods are shorter than the lifetime of the repair queue, so
+/// the queue's periodic rebuild cannot be what starts the repair in all rounds.
 const SOON: Duration = Duration::from_secs(3);
 
 #[test]

@@ -44,8 +44,8 @@ impl PlainAccount {
         self.buckets.values().map(PlainBucket::usage).fold(Usage::default(), Usage::plus)
     }
 
-    /// Follows a command that was applied to `store`. It takes from there and from `outcome` only what apply is free to
-    /// choose: the numbers of versions, blobs and uploads, and where a page of the count ends.
+    /// Updates the model for a command that was applied to `store`. From `store` and `outcome` it takes only what apply
+    /// is free to choose: the numbers of versions, blobs and uploads, and where a page of the usage count ends.
     pub fn apply(&mut self, id: u64, body: &Body, outcome: &Outcome, store: &StateStore) -> Verdict {
         let bucket = self.buckets.get(&id).ok_or(Refusal::NoBucket)?.clone();
         let before = bucket.usage();
@@ -72,7 +72,7 @@ impl PlainAccount {
     }
 }
 
-/// Only growth is refused.
+/// Whether a change violates the quota. Only a change that increases the usage is refused.
 fn without(total: Usage, part: Usage) -> Usage {
     Usage {
         bytes: total.bytes - part.bytes,

@@ -12,7 +12,7 @@ use proto::version::{NULL, VersionRef};
 
 pub(super) type Verdict<T = ()> = Result<T, Refusal>;
 
-/// A moment by a wall clock, which may be years off, and in truth.
+/// A point in time, both as a wall clock shows it, which may be years off, and in true time.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(super) struct Moment {
     pub wall_ms: u64,
@@ -36,7 +36,7 @@ pub(super) struct PlainVersion {
     pub blobs: Vec<u64>,
     pub lock: PlainLock,
     pub written: Moment,
-    /// The true time since which it is not the latest; 0 while it is.
+    /// The true time at which a newer version replaced this one; 0 while it is the latest.
     pub replaced_ms: u64,
 }
 
@@ -60,7 +60,8 @@ pub(super) struct PlainBucket {
     /// The newest first.
     pub versions: BTreeMap<String, Vec<PlainVersion>>,
     pub uploads: BTreeMap<u64, PlainUpload>,
-    /// Empty objects before all other keys, which make the first page of the count end among the rows that change.
+    /// The number of empty objects that sort before all other keys. They make the first page of the usage count end
+    /// among the rows that change.
     pub filler_count: u64,
     /// Where the first count goes on; `None` once it is complete.
     pub uncounted_from: Option<Vec<u8>>,

@@ -16,7 +16,8 @@ use super::bucket::PlainBucket;
 use crate::draw::Draw;
 use crate::models::state_machine::{OWNER, StateMachine};
 
-/// The first is a prefix of all, and one needs an escape in the keys of rows.
+/// The object keys. The first is a prefix of all others, and one contains a byte that must be escaped in the keys of
+/// rows.
 pub(super) const KEYS: [&str; 4] = ["k", "k\0", "k/a", "kb"];
 /// Times are multiples of this, so that commands often come exactly when a period ends.
 pub(super) const TICK_MS: u64 = DAY_MS / 4;
@@ -219,7 +220,7 @@ impl CommandSource<'_> {
         }
     }
 
-    /// A limit is near the usage, above or below it, or there is none.
+    /// Draws a quota whose limits are each either absent, or slightly above or below the current usage.
     fn set_quota(&self) -> Body {
         let draw = self.draw;
         let (bucket, usage) = *draw.pick(&[(self.bucket.id, self.bucket.usage()), (0, self.account.usage())]);

@@ -28,7 +28,8 @@ use crate::workloads::real_tree::{RealTree, Request, difference};
 const THINK: Duration = Duration::from_millis(500);
 /// Offsets and lengths go up to one of these.
 const SCALES: [u64; 3] = [200, 10_000, 60_000];
-/// Caches: none, as for NFS and older releases; one that is always full; one that holds everything.
+/// The cache sizes to draw from: no cache, as for NFS and older releases, one that is always full, and one that holds
+/// everything.
 const CACHE_BYTES: [Option<usize>; 4] = [None, Some(20_000), Some(16 << 20), Some(16 << 20)];
 
 /// Mounts the tree and works in it until the cluster stops.

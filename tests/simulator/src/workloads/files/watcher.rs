@@ -99,7 +99,8 @@ impl Watcher {
 }
 
 impl Downstream for Watcher {
-    /// As a kernel, it is sometimes slow, so acknowledgements overtake each other and come after the lease's end.
+    /// Like a real kernel, this stand-in is sometimes slow, so acknowledgements of recalls overtake each other and
+    /// arrive after the lease has ended.
     fn recall(self: Rc<Self>, units: Vec<u64>) -> LocalBoxFuture<'static, ()> {
         self.cluster.situation("cached unit is recalled");
         async move {

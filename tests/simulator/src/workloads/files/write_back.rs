@@ -71,7 +71,7 @@ pub(super) async fn verify_logs(actor: &FileActor<'_>) -> Result<()> {
 
 struct Writer<'a> {
     actor: FileActor<'a>,
-    /// Its place in the history.
+    /// The mount's index in the history.
     number: usize,
     /// Its lease has run out since it last visited a log.
     has_lapsed: Cell<bool>,
@@ -105,7 +105,8 @@ impl Writer<'_> {
         self.actor.pause(self.actor.cluster.draw.wait(mean)).await
     }
 
-    /// After a discard, calls may find that what they were about never came to be.
+    /// Checks a call's result. If the mount has discarded its queued changes meanwhile, the result counts as an I/O
+    /// error, because the files that the call refers to may never have been created.
     fn judge(&self, what: &str, discard_count: u64, result: Result<()>) {
         self.actor.judge(what, if discard_count == self.tree().discard_count() { result } else { Err(Errno::Io) });
     }
@@ -154,7 +155,7 @@ impl Writer<'_> {
             .inode)
     }
 
-    /// Unlike a call of `fsync`, it fails for every caller whose changes a discard may have taken.
+    /// Syncs the mount. Unlike `fsync`, it fails for every caller whose queued changes may have been discarded.
     async fn sync(&self, discard_count: u64) -> Result<()> {
         self.actor.mount.sync().await?;
         if discard_count == self.tree().discard_count() { Ok(()) } else { Err(Errno::Io) }
@@ -217,7 +218,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A change that takes no time was completed by the mount itself.
+    /// Changes an inode. If that takes no virtual time, the mount has completed the change locally.
     async fn touch(&self, inode: u64) -> Result<()> {
         let began = self.now();
         let lease = self.lease();
@@ -245,7 +246,7 @@ impl Writer<'_> {
         let result = appending.await;
         let mut history = self.history();
         if discard_count != self.tree().discard_count() {
-            // It may have come before the discard or after it.
+            // The append may have come before or after the discard of the queue, so it gets a chain of its own.
             history.chain_count += 1;
             history.records[number].chain = history.chain_count;
             return Err(Errno::Io);
@@ -254,7 +255,8 @@ impl Writer<'_> {
         result
     }
 
-    /// Also just after the lease has lapsed, since the leader has probably changed, and other mounts still have queues.
+    /// Visits logs at random. It also does so right after the lease has lapsed, since the leader has then probably
+    /// changed while other mounts still have queued changes.
     async fn visit(&self) {
         let draw = &self.actor.cluster.draw;
         while self.think(VISIT_PAUSE / 10).await {
@@ -274,7 +276,7 @@ impl Writer<'_> {
         let cluster = self.actor.cluster;
         let began = self.now();
         if cluster.draw.chance(0.5) {
-            // As S3 or NFS would ask.
+            // Queries without a mount's cache, as S3 or NFS would.
             let plain = TreeClient::new(self.tree().meta().clone(), self.tree().bucket(), FOR_EVER);
             plain.ask(Question::Stat(AskInode { inode: log })).await?;
             let had_leader = self.history().mounts[self.number].has_held_since(began, self.now());
@@ -283,7 +285,7 @@ impl Writer<'_> {
             );
         }
         let bytes = read(&self.actor.mount, log).await?;
-        // Until the writer has noticed if it has just lost its lease.
+        // Waits long enough for the writer to notice if it has just lost its lease.
         self.actor.sleep(LEASE_CHECK_PERIOD * 3).await;
         let verdict = self.history().judge_read(log, &bytes, began, self.now(), !cluster.shape.work.loses_no_queues);
         self.actor.report(verdict);
@@ -374,7 +376,7 @@ impl Writer<'_> {
         Ok(own)
     }
 
-    /// Apply must make of each change exactly what the mount has shown.
+    /// Checks that apply has turned each change into exactly the attributes that the mount showed before the commit.
     async fn wrong_attributes(&self, own: &Scratch) -> Result<Option<String>> {
         let cached = |question: &Question| Some(self.tree().cache()?.answer(question)?.attributes);
         for path in own.plain.names.keys().map(String::as_str).chain([""]) {

@@ -19,10 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The space of deleted volumes must be freed within this time.
 const GONE: Duration = Duration::from_secs(90);
 
-/// Makes the volumes that are there from the beginning.
-///
-/// # Errors
-/// Those of the metaserver.
+/// Creates the volumes that exist from the beginning. Fails if a call to the metaserver fails.
 pub async fn found(cluster: &Rc<Cluster>, layers: &Layers) -> Result<(), VolumeError> {
     let Some(work) = &cluster.shape.work.volumes else { return Ok(()) };
     for number in 0..work.volumes {

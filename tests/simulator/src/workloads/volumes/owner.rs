@@ -102,7 +102,7 @@ impl VolumeActor {
                 self.read(volume_index, volume).await;
                 continue;
             }
-            // Bursts meet in one record, or in records under way at once.
+            // The writes of a burst end up in one journal record, or in records that are in flight together.
             let burst = if self.draw.chance(0.3) { self.draw.between(2, 8) } else { 1 };
             join_all((0..burst).map(|_| self.one(volume_index, volume))).await;
         }
@@ -124,7 +124,7 @@ impl VolumeActor {
         }
     }
 
-    /// Some granules of one area, most of them in its first ones.
+    /// Draws a range of granules in one area, most often among the area's first granules.
     fn some_granules(&self) -> (usize, usize) {
         let draw = &self.draw;
         let area = self.draw.below(AREAS.len() as u64);
@@ -173,10 +173,7 @@ impl VolumeActor {
         }
     }
 
-    /// Reads granules of one area, and notes them.
-    ///
-    /// # Errors
-    /// Those of the volume.
+    /// Reads granules of one area, and records their values in the history. Fails if reading the volume fails.
     pub async fn read_these(
         &self,
         volume_index: usize,
@@ -250,10 +247,7 @@ impl VolumeActor {
         self.cluster.volumes.histories.borrow_mut()[volume_index].snaps[snap].end.get_or_insert(now);
     }
 
-    /// Reads a snapshot, some or all of it.
-    ///
-    /// # Errors
-    /// Those of the volume.
+    /// Reads all or a part of a snapshot. Fails if reading the volume fails.
     pub async fn read_snap(&self, volume_index: usize, snap: usize, whole: bool) -> Result<(), VolumeError> {
         let (name, at) = {
             let histories = self.cluster.volumes.histories.borrow();
