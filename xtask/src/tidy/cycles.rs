@@ -143,7 +143,7 @@ impl<'a> CrateModules<'a> {
             for (inline, tokens) in scopes(&source.tokens) {
                 for path in paths(&tokens) {
                     let absolute = resolve([&module[..], &inline[..]].concat(), &path.segments);
-                    // Of the modules that a path begins with, the longest sorts last.
+                    // Among the modules that are a prefix of the path, the longest sorts last.
                     imported.extend(self.files.keys().rfind(|file| absolute.starts_with(file)).cloned());
                 }
             }

@@ -50,7 +50,8 @@ impl Ledger {
         self.kept.extend(self.states.get(state).into_iter().flatten());
     }
 
-    /// Checks the final result, and describes an acknowledged write that was lost, if there is one.
+    /// Checks the final result, and describes the acknowledged writes that are neither live nor kept as diverged, if
+    /// there are any.
     pub fn lost(&self) -> Option<String> {
         let lost =
             Vec::from_iter(self.acknowledged.iter().map(|one| one.write).filter(|write| !self.kept.contains(write)));

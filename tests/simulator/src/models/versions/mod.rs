@@ -93,7 +93,8 @@ impl Model {
         self.machine.clock_ms = self.plain.now.true_ms;
     }
 
-    /// Wall clocks jump only once there is a cluster clock: older rows have nothing but their date to age by.
+    /// Advances time. Wall clocks jump only once there is a cluster clock, because the age of older rows can be
+    /// computed only from their wall-clock date.
     fn advance(&mut self, passed_ms: u64) {
         let now = &mut self.plain.now;
         now.true_ms += passed_ms;
