@@ -42,8 +42,10 @@ impl Faults {
             let mut to = *self.apart.pick(&records);
             if self.apart.chance(0.5) {
                 // A record of the same length differs from the right one only in its identity.
-                let alike: Vec<(u64, u32)> = records.iter().copied().filter(|other| other.1 == from.1).collect();
-                to = *self.apart.pick(&alike);
+                let alike = Vec::from_iter(records.iter().copied().filter(|other| other.1 == from.1 && *other != from));
+                if !alike.is_empty() {
+                    to = *self.apart.pick(&alike);
+                }
             }
             self.overwrite(index, Some(from.0), to.0, from.1);
         }

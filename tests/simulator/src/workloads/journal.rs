@@ -9,6 +9,7 @@ use bytes::Bytes;
 use client::chunk::reader::ReadError;
 use client::chunk::writer::Pin;
 use client::meta::MetaError;
+use proto::disk::record::BLOCK;
 use proto::meta::{Conditions, DeleteObject};
 use proto::operations::Body;
 use types::extent::Extent;
@@ -69,7 +70,12 @@ impl Journal {
         let filling = if striped { shape.policy.into() } else { shape.policy.small() };
         let partition = Partition(0);
         let len = match filling.policy {
-            Redundancy::Copies(_) => draw.between(1, 12 << 10),
+            // Half of the appends are whole blocks, as a volume's are. Only then do many records have the same length, so
+            // that nothing but its name shows a misdirected one.
+            Redundancy::Copies(_) => match draw.between(1, 12 << 10) {
+                len if len.is_multiple_of(2) => len.next_multiple_of(BLOCK as u64),
+                len => len,
+            },
             Redundancy::Erasure { data, .. } => u64::from(data) * shape.cell_size,
         };
         let value = self.cluster.history.new_value(len);
@@ -136,9 +142,10 @@ impl Journal {
                 return false;
             }
             let Ok(bucket) = self.layers.objects.bucket(&bucket_name()).await else { continue };
-            let partition = Partition((bucket.id >> 48) as u16);
+            let partition = Partition((bucket.id.0 >> 48) as u16);
             let conditions = Conditions::default();
-            let body = DeleteObject { bucket: bucket.id, key: "nobody".into(), conditions, ..DeleteObject::default() };
+            let body =
+                DeleteObject { bucket: bucket.id.0, key: "nobody".into(), conditions, ..DeleteObject::default() };
             match self.layers.meta.command(partition, Body::DeleteObject(body)).await {
                 Ok(_) => return self.layers.meta.session() == session,
                 Err(MetaError::SessionEnded) => return false,
