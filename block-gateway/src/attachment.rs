@@ -10,6 +10,7 @@ use client::volume::{
     AttachOptions, Change, Counts, Snapshot, SnapshotId, Volume, VolumeContext, VolumeError, named, snapshots,
 };
 use platform::Platform;
+use types::ids::VolumeId;
 
 use crate::device::{Device, DeviceFuture, Run, Since, changed, first_runs, punch, stored};
 use crate::succession::Succession;
@@ -33,16 +34,16 @@ impl GatewayContext {
 
 /// Open snapshots of one volume that clients have compared against, by number; `None` if deleted.
 struct SnapshotCache {
-    volume: u64,
+    volume: VolumeId,
     known: RefCell<BTreeMap<u64, Option<Snapshot>>>,
 }
 
 impl SnapshotCache {
-    fn of(volume: u64) -> SnapshotCache {
+    fn of(volume: VolumeId) -> SnapshotCache {
         SnapshotCache { volume, known: RefCell::default() }
     }
 
-    async fn find(context: &GatewayContext, volume: u64, name: &str) -> Result<Option<u64>, VolumeError> {
+    async fn find(context: &GatewayContext, volume: VolumeId, name: &str) -> Result<Option<u64>, VolumeError> {
         let all = snapshots(&context.volumes.meta, volume).await?;
         Ok(all.into_iter().find(|row| !row.hidden && row.name == name).map(|row| row.number))
     }
@@ -133,7 +134,7 @@ impl Attachment {
         volume.ended()?;
         let ownership = volume.ownership();
         match named(&self.context.volumes.meta, &self.name).await {
-            Ok(row) if row.id != ownership.volume => Some("it was deleted, and another one has its name".to_owned()),
+            Ok(row) if row.id() != ownership.volume => Some("it was deleted, and another one has its name".to_owned()),
             Ok(row) if row.epoch > ownership.epoch && row.session != 0 && !row.is_maintained && !row.is_abandoned => {
                 (self.volume().epoch() == ownership.epoch).then(|| format!("{} has taken it", row.owner))
             }

@@ -39,7 +39,7 @@ impl ExportFencing {
         let meta = self.registries.meta();
         let row = named(meta, &export.name).await?;
         let now = meta.platform().clock().now();
-        let owner = Ownership { volume: row.id, epoch: row.epoch };
+        let owner = Ownership { volume: row.id(), epoch: row.epoch };
         let known = self.waiting.borrow().get(&export.row.id).copied();
         let Some((_, since)) = known.filter(|(known, _)| *known == owner) else {
             self.waiting.borrow_mut().insert(export.row.id, (owner, now));

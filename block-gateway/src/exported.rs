@@ -39,7 +39,7 @@ pub(crate) async fn open(registry: &Registry, admission: Admission) -> Result<Ex
 pub(crate) async fn open_snapshot(registry: &Registry, name: &str, target: VolumeTarget) -> Result<Lease, VolumeError> {
     let lease = registry.open(name).await?;
     // Check that the right device was opened: another volume may have been given the name meanwhile.
-    let is_meant = lease.snapshot() == Some(SnapshotId { volume: target.volume, number: target.snapshot });
+    let is_meant = lease.snapshot() == Some(SnapshotId { volume: target.volume(), number: target.snapshot });
     if is_meant { Ok(lease) } else { Err(VolumeError::no_export()) }
 }
 

@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 use platform::reactor::remote::Remote;
 use proto::service::{Request, class, code};
 use rpc::call::{Call, Handler, Reply};
+use types::ids::VolumeId;
 use types::volume::without_snapshot;
 
 use crate::exports::{Export, Opened, RemoteExport};
@@ -173,7 +174,7 @@ impl Registries {
     ///
     /// Fails if a reactor does not answer.
     #[boxed(?Send)]
-    pub async fn is_read(&self, volume: u64, snapshot: Option<u64>) -> Result<bool, VolumeError> {
+    pub async fn is_read(&self, volume: VolumeId, snapshot: Option<u64>) -> Result<bool, VolumeError> {
         let answers = self.on_all(QUESTION_TIMEOUT, async move |registry| registry.is_read(volume, snapshot)).await;
         let answers: Option<Vec<bool>> = answers.into_iter().collect();
         let silent = || VolumeError::Unavailable("a thread of this server does not answer; a disk may hang".into());

@@ -19,6 +19,7 @@ use client::volume::{
 use lru::LruCache;
 use platform::clock::Instant;
 use proto::volume::{SnapshotRow, VolumeRow};
+use types::ids::VolumeId;
 use types::volume::split_snapshot;
 
 use crate::attachment::{Attachment, GatewayContext, SnapshotDevice};
@@ -94,7 +95,7 @@ impl Registry {
     pub async fn size_of(&self, name: &str) -> Result<u64, VolumeError> {
         let meta = self.meta();
         let Some((volume, snapshot)) = split_snapshot(name) else { return Ok(named(meta, name).await?.size) };
-        let all = snapshots(meta, named(meta, volume).await?.id).await?;
+        let all = snapshots(meta, named(meta, volume).await?.id()).await?;
         let found = all.into_iter().find(|row| !row.hidden && row.name == snapshot);
         found.map(|row| row.size).ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {name}")))
     }
@@ -106,7 +107,7 @@ impl Registry {
     #[boxed(?Send)]
     pub async fn snapshots_of(&self, name: &str) -> Result<Vec<String>, VolumeError> {
         let (volume, upto) = split_snapshot(name).map_or((name, None), |(volume, upto)| (volume, Some(upto)));
-        let all = snapshots(self.meta(), named(self.meta(), volume).await?.id).await?;
+        let all = snapshots(self.meta(), named(self.meta(), volume).await?.id()).await?;
         let shown = all.into_iter().filter(|row| !row.hidden).map(|row| row.name);
         Ok(shown.take_while(|name| Some(name.as_str()) != upto).collect())
     }
@@ -233,7 +234,7 @@ impl Registry {
 
     async fn frozen(&self, volume: &str, snapshot: &str) -> Result<Rc<SnapshotDevice>, VolumeError> {
         let meta = self.meta();
-        let of = named(meta, volume).await?.id;
+        let of = named(meta, volume).await?.id();
         let row = snapshots(meta, of).await?.into_iter().find(|row| !row.hidden && row.name == snapshot);
         let row = row.ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {volume}@{snapshot}")))?;
         // Identify the snapshot by volume number, because another volume may have had the same name before.
@@ -253,7 +254,7 @@ impl Registry {
     }
 
     /// Whether a client of this process reads a snapshot, or one of the volume if none is named.
-    pub fn is_read(&self, volume: u64, snapshot: Option<u64>) -> bool {
+    pub fn is_read(&self, volume: VolumeId, snapshot: Option<u64>) -> bool {
         let recent = self.0.recent.borrow();
         let is_meant = |id: &SnapshotId| id.volume == volume && snapshot.is_none_or(|number| id.number == number);
         let kept = |id: &SnapshotId| usize::from(recent.contains(id));

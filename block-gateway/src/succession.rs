@@ -8,9 +8,10 @@ use std::cell::Cell;
 
 use client::volume::Ownership;
 use platform::clock::Instant;
+use types::ids::VolumeId;
 
 pub(crate) struct Succession {
-    volume: u64,
+    volume: VolumeId,
     /// The lowest epoch from which clients may resume: no new client was admitted while a client of this or a later
     /// epoch had no link.
     resumes_from: Cell<u64>,
@@ -49,17 +50,19 @@ impl Succession {
 
 #[cfg(test)]
 mod tests {
+    use types::ids::VolumeId;
+
     use super::{Ownership, Succession};
 
     fn at(epoch: u64) -> Ownership {
-        Ownership { volume: 7, epoch }
+        Ownership { volume: VolumeId(7), epoch }
     }
 
     #[test]
     fn clients_of_the_owner_before_resume_until_a_new_client_is_admitted() {
         let succession = Succession::new(at(5));
         assert_eq!([3, 4, 5].map(|epoch| succession.may_resume(at(epoch))), [false, true, true]);
-        assert!(!succession.may_resume(Ownership { volume: 8, epoch: 5 }));
+        assert!(!succession.may_resume(Ownership { volume: VolumeId(8), epoch: 5 }));
         assert!(succession.admit(5));
         assert_eq!([4, 5].map(|epoch| succession.may_resume(at(epoch))), [false, true]);
     }

@@ -13,7 +13,7 @@ use proto::operations::Body;
 use proto::refusal::Refusal;
 use proto::rows::ObjectRow;
 use thiserror::Error;
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 
 use crate::meta::{MetaClient, MetaError};
 
@@ -39,7 +39,7 @@ pub struct KeyUse<'a> {
     /// The key's name in the service.
     pub name: &'a str,
     /// The id of the object's bucket.
-    pub bucket: u64,
+    pub bucket: BucketId,
     /// The encryption context. A wrapped key can be unwrapped only with the same context bytes.
     pub context: &'a [u8],
 }
@@ -124,5 +124,5 @@ pub(crate) fn data_key_of(object: &ObjectRow, unwrapped: DataKeyView) -> Option<
 fn request(by: &KeyUse<'_>, suite: GcmSuite, key: &[u8]) -> Box<AskDataKey> {
     let name = by.name.to_owned();
     let context = by.context.to_vec();
-    Box::new(AskDataKey { name, bucket: by.bucket, context, suite: suite as u32, key: key.to_vec() })
+    Box::new(AskDataKey { name, bucket: by.bucket.0, context, suite: suite as u32, key: key.to_vec() })
 }

@@ -115,7 +115,7 @@ impl Worker for LeaseRenewer {
     fn state(&self) -> String {
         let bucket = self.tree.bucket();
         let bytes = self.cache.bytes();
-        format!("bucket {bucket}: {bytes} bytes cached, {} units recalled", self.recalled_count)
+        format!("bucket {}: {bytes} bytes cached, {} units recalled", bucket.0, self.recalled_count)
     }
 
     async fn step(&mut self) -> StepResult {

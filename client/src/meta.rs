@@ -28,7 +28,7 @@ use proto::volume::AskVolumeKey;
 use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
 use thiserror::Error;
-use types::ids::{Partition, RequestId, StoreId};
+use types::ids::{Partition, RequestId, StoreId, VolumeId};
 use types::redundancy::ChunkPolicy;
 
 use crate::owned::Owned;
@@ -530,8 +530,8 @@ impl MetaClient {
     ///
     /// # Errors
     /// The leader lacks the root key that wraps it; no leader in time.
-    pub async fn volume_key(&self, volume: u64) -> Result<(Vec<u8>, Secret<Vec<u8>>), MetaError> {
-        let ask = Request::VolumeKey(AskVolumeKey { volume });
+    pub async fn volume_key(&self, volume: VolumeId) -> Result<(Vec<u8>, Secret<Vec<u8>>), MetaError> {
+        let ask = Request::VolumeKey(AskVolumeKey { volume: volume.0 });
         match self.ask(self.0.peers.new_request(), &ask).await?.answer {
             Answer::VolumeKey(reply) => Ok((reply.number, Secret::new(reply.key))),
             _ => Err(unexpected_answer()),

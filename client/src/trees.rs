@@ -23,7 +23,7 @@ use proto::tree::query::{
 };
 use proto::tree::rows::SnapshotRow;
 use tree::inode::ROOT;
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 
 use crate::level::KnownLevel;
 use crate::meta::{MetaClient, MetaError};
@@ -72,7 +72,7 @@ pub(crate) struct Fence {
 #[derive(Clone)]
 pub struct TreeClient {
     meta: MetaClient,
-    bucket: u64,
+    bucket: BucketId,
     timeout: Duration,
     sees_hidden_snapshots: bool,
     wants_transitions: bool,
@@ -82,7 +82,7 @@ pub struct TreeClient {
 
 impl TreeClient {
     /// A call that no leader has answered after `timeout` fails with EIO. Calls to a bucket that is no tree fail with ESTALE.
-    pub fn new(meta: MetaClient, bucket: u64, timeout: Duration) -> TreeClient {
+    pub fn new(meta: MetaClient, bucket: BucketId, timeout: Duration) -> TreeClient {
         let level = Rc::new(KnownLevel::new(&meta, proto::level::TREES));
         TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false, wants_transitions: false, cache: None, level }
     }
@@ -127,7 +127,7 @@ impl TreeClient {
         TreeClient { sees_hidden_snapshots: true, ..self }
     }
 
-    pub fn bucket(&self) -> u64 {
+    pub fn bucket(&self) -> BucketId {
         self.bucket
     }
 
@@ -189,7 +189,7 @@ impl TreeClient {
     /// Carries out an operator's command.
     #[boxed(?Send)]
     pub async fn manage(&self, action: Action) -> Result<()> {
-        self.complete(self.fence(None), Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) }))
+        self.complete(self.fence(None), Body::ManageTree(ManageTree { bucket: self.bucket.0, action: Some(action) }))
             .await
             .map(drop)
     }
@@ -197,7 +197,7 @@ impl TreeClient {
     /// Switches `.snap` off or on. The error is no errno, so that it can name the feature level that the cluster lacks.
     #[boxed(?Send)]
     pub async fn set_snap_directory(&self, set: SetSnapDirectory) -> std::result::Result<(), MetaError> {
-        let body = Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(Action::SetSnapDirectory(set)) });
+        let body = Body::ManageTree(ManageTree { bucket: self.bucket.0, action: Some(Action::SetSnapDirectory(set)) });
         self.meta.command(self.partition(), body).await.map(drop)
     }
 
@@ -378,7 +378,7 @@ impl TreeClient {
         facts: Option<AskFacts>,
     ) -> Result<(TreeView, Vec<ChunkEntry>)> {
         let ask = ask::Tree(Box::new(AskTree {
-            bucket: self.bucket,
+            bucket: self.bucket.0,
             caller: caller.clone(),
             sees_hidden_snapshots: self.sees_hidden_snapshots,
             facts,
@@ -435,7 +435,12 @@ impl TreeClient {
 
     fn body(&self, caller: &Caller, change: Change) -> Body {
         let TreeClient { bucket, wants_transitions, .. } = *self;
-        Body::ChangeTree(ChangeTree { bucket, caller: caller.clone(), wants_transitions, change: Some(change) })
+        Body::ChangeTree(ChangeTree {
+            bucket: bucket.0,
+            caller: caller.clone(),
+            wants_transitions,
+            change: Some(change),
+        })
     }
 
     #[boxed(?Send)]

@@ -118,7 +118,7 @@ impl Caller {
         let clock = registry.meta().platform().clock();
         let deadline = clock.now() + RESUME_PATIENCE;
         let node = registry.owner().to_owned();
-        let resume = Resume { node, volume: since.volume, epoch: since.epoch, generation: self.generation };
+        let resume = Resume { node, volume: since.volume.0, epoch: since.epoch, generation: self.generation };
         // Ask the last known owner first, which needs no metadata lookup.
         let mut owner = last;
         let mut is_superseded = false;

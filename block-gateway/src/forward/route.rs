@@ -11,6 +11,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use proto::forward::{Forwarded, Operation, PIECE_LEN, Range, Scan, ScannedRun};
 use proto::service::code;
 use tokio::sync::{Notify, Semaphore};
+use types::ids::VolumeId;
 
 use super::errors;
 use super::locate::{Caller, Owner};
@@ -88,7 +89,7 @@ impl Route {
             state: RefCell::new(RouteState::Searching),
             state_changed: Notify::new(),
             size: Cell::new(0),
-            ownership: Cell::new(Ownership { volume: 0, epoch: 0 }),
+            ownership: Cell::new(Ownership { volume: VolumeId(0), epoch: 0 }),
             fenced: Cell::default(),
             is_draining: Cell::new(false),
             room: Semaphore::new(IN_FLIGHT_MAX),
@@ -139,7 +140,7 @@ impl Route {
 
     pub(super) fn note(&self, answer: &Forwarded) {
         self.size.set(answer.size);
-        self.ownership.set(Ownership { volume: answer.volume, epoch: answer.epoch });
+        self.ownership.set(Ownership { volume: answer.volume(), epoch: answer.epoch });
     }
 
     /// Sets the route's state after the search for the owner has ended. A client that has disconnected may be writing

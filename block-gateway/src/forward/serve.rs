@@ -59,7 +59,7 @@ async fn answer(registry: &Registry, mut call: ForwardVolume, payload: Bytes) ->
     }
     let volume = link.held.attachment.volume();
     let Ownership { volume: number, epoch } = volume.ownership();
-    let answer = Forwarded { volume: number, epoch, size: volume.size(), roll_call: links.roll_call(), ..answer };
+    let answer = Forwarded { volume: number.0, epoch, size: volume.size(), roll_call: links.roll_call(), ..answer };
     Ok(Reply { answer: Answer::Forwarded(Box::new(answer)), payload: data })
 }
 
@@ -74,7 +74,7 @@ async fn open(registry: &Registry, call: &ForwardVolume, node: &str) -> Result<R
 }
 
 async fn resume(registry: &Registry, call: &ForwardVolume, resume: &Resume) -> Result<Rc<Link>, Failure> {
-    let since = Ownership { volume: resume.volume, epoch: resume.epoch };
+    let since = Ownership { volume: resume.volume(), epoch: resume.epoch };
     // This attaches a volume again after a restart, or after a hand-over that the other node did not complete.
     let options =
         AttachOptions { since: Some(since), patience: Duration::ZERO, export: call.export, ..AttachOptions::default() };

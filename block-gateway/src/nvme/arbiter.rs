@@ -197,7 +197,7 @@ impl Arbiter {
         // With `since`, only one of the nodes that try this gets the volume.
         // An earlier process of this node may not have waited out the read lease of its predecessor, and `since` would skip that.
         let is_own = row.has_owner() && row.owner == registry.owner();
-        let since = (!is_own).then_some(Ownership { volume: row.id, epoch: row.epoch });
+        let since = (!is_own).then_some(Ownership { volume: row.id(), epoch: row.epoch });
         let options = AttachOptions { since, patience: Duration::ZERO, export, ..AttachOptions::default() };
         let held = registry.attach(&self.name, options).await?;
         registry.await_clients_of(row, &held);

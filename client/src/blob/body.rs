@@ -9,7 +9,7 @@ use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRef, BlobRow, ObjectRow};
 use proto::tree::query::{Span, TreeView};
 use types::extent::Extent;
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 
 /// A run of an object's bytes.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub(super) enum BodySegment {
     /// A hole in a file.
     Zeros(Range<u64>),
     /// The rest of a file that has more pieces than one answer holds; they are looked up as they are read.
-    Unmapped { bucket: u64, inode: u64, range: Range<u64> },
+    Unmapped { bucket: BucketId, inode: u64, range: Range<u64> },
     /// A part of a blob whose extents were not returned with its object. They are looked up when the part is read.
     Blob { blob: UnlistedBlob, range: Range<u64> },
 }
@@ -69,7 +69,7 @@ pub(crate) struct Body {
 
 impl Body {
     /// The body of a file in a tree bucket. `None` if the answer has no map.
-    pub(crate) fn of_file(bucket: u64, file: TreeView) -> Option<Body> {
+    pub(crate) fn of_file(bucket: BucketId, file: TreeView) -> Option<Body> {
         let map = file.map?;
         let mut segments = Vec::new();
         let mut at = 0;

@@ -62,7 +62,7 @@ impl Worker for Defragmenter {
     }
 
     fn state(&self) -> String {
-        format!("bucket {}: {} stretches rewritten", self.context.tree.bucket(), self.rewritten_count)
+        format!("bucket {}: {} stretches rewritten", self.context.tree.bucket().0, self.rewritten_count)
     }
 
     async fn step(&mut self) -> StepResult {

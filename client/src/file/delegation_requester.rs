@@ -48,7 +48,7 @@ impl Worker for DelegationRequester {
     }
 
     fn state(&self) -> String {
-        format!("bucket {}: {} directories delegated", self.tree.bucket(), self.cache.delegation_count())
+        format!("bucket {}: {} directories delegated", self.tree.bucket().0, self.cache.delegation_count())
     }
 
     async fn step(&mut self) -> StepResult {

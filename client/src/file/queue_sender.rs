@@ -53,7 +53,7 @@ impl QueueSender {
                     // The pins keep the chunks from being released before the command is applied.
                     let (changes, _pins): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
                     match tree
-                        .apply_queued(session, ApplyQueued { bucket: tree.bucket(), queue: self.id, changes })
+                        .apply_queued(session, ApplyQueued { bucket: tree.bucket().0, queue: self.id, changes })
                         .await
                     {
                         Err(SendError::NotApplied) => {}
@@ -78,7 +78,7 @@ impl QueueSender {
     async fn outcome_after_session(&self, batch: &[Rc<Entry>]) -> Result<Option<QueueApplied>> {
         let tree = self.context.tree.without_timeout();
         let changes = Vec::from_iter(batch.last().map(|last| QueuedChange { change: None, ..last.change.clone() }));
-        let probe = ApplyQueued { bucket: tree.bucket(), queue: self.id, changes };
+        let probe = ApplyQueued { bucket: tree.bucket().0, queue: self.id, changes };
         loop {
             match tree.apply_queued(tree.session().await?, probe.clone()).await {
                 Err(SendError::NotApplied | SendError::Unknown) => {
@@ -114,7 +114,7 @@ impl Worker for QueueSender {
     fn state(&self) -> String {
         format!(
             "bucket {}: {} changes queued",
-            self.context.tree.bucket(),
+            self.context.tree.bucket().0,
             self.cache.queue().map_or(0, |queue| queue.len())
         )
     }

@@ -77,7 +77,7 @@ impl Worker for Reporter {
     }
 
     fn state(&self) -> String {
-        format!("bucket {}: {} deleted files open", self.context.tree.bucket(), self.reported.1.open_orphans.len())
+        format!("bucket {}: {} deleted files open", self.context.tree.bucket().0, self.reported.1.open_orphans.len())
     }
 
     async fn step(&mut self) -> StepResult {

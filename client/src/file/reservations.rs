@@ -53,7 +53,7 @@ impl Worker for Reservations {
     }
 
     fn state(&self) -> String {
-        format!("bucket {}: locks of {} files reserved", self.tree.bucket(), self.files.with_reservation().len())
+        format!("bucket {}: locks of {} files reserved", self.tree.bucket().0, self.files.with_reservation().len())
     }
 
     async fn step(&mut self) -> StepResult {

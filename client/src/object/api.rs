@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::rows::Versioning;
 use proto::version::VersionRef;
+use types::ids::BucketId;
 
 use super::authorizer::Authorization;
 use super::metadata::ObjectMeta;
@@ -13,7 +14,7 @@ use super::settings::BucketSettings;
 pub struct BucketInfo {
     pub name: String,
     /// Stable number, never reused.
-    pub id: u64,
+    pub id: BucketId,
     /// Flat, or a file system.
     pub kind: proto::rows::BucketKind,
     pub owner: String,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proto::meta::Conditions;
 use proto::query::{AskObjects, ListedObject, ListedPart, ListedUpload};
 use proto::rows::{BucketRow, MetaRow, Pair, PartBound};
+use types::ids::BucketId;
 
 use super::api::{BucketInfo, DrillNames, ListQuery, ObjectPart, ObjectSummary, PartInfo, UploadInfo, WriteConditions};
 use super::metadata::ObjectMeta;
@@ -64,7 +65,7 @@ pub(super) fn bucket(row: BucketRow) -> BucketInfo {
             .name_in_drill()
             .map(|real| Box::new(DrillNames { real: real.to_owned(), stored: row.name.clone() })),
         name: row.name,
-        id: row.id,
+        id: BucketId(row.id),
         owner: row.owner,
         created_ms: row.created_ms,
         generation: row.generation,
@@ -75,7 +76,7 @@ pub(super) fn bucket(row: BucketRow) -> BucketInfo {
 
 pub(super) fn listing(bucket: &BucketInfo, query: &ListQuery) -> AskObjects {
     AskObjects {
-        bucket: bucket.id,
+        bucket: bucket.id.0,
         prefix: query.prefix.clone(),
         delimiter: query.delimiter.clone(),
         after: query.after.clone(),

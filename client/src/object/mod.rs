@@ -235,7 +235,7 @@ impl Objects {
     /// `NoSuchBucket`, `BucketState`.
     #[boxed(?Send)]
     pub async fn configure(&self, bucket: &BucketInfo, settings: Vec<SettingEntry>) -> Result<(), ObjectError> {
-        self.change_bucket(bucket, ConfigureBucket { bucket: bucket.id, settings, versioning: 0 }).await
+        self.change_bucket(bucket, ConfigureBucket { bucket: bucket.id.0, settings, versioning: 0 }).await
     }
 
     /// Enables or suspends versioning.
@@ -246,7 +246,7 @@ impl Objects {
     pub async fn set_versioning(&self, bucket: &BucketInfo, versioning: Versioning) -> Result<(), ObjectError> {
         self.change_bucket(
             bucket,
-            ConfigureBucket { bucket: bucket.id, settings: Vec::new(), versioning: versioning.into() },
+            ConfigureBucket { bucket: bucket.id.0, settings: Vec::new(), versioning: versioning.into() },
         )
         .await
     }
@@ -357,7 +357,7 @@ impl Objects {
         let buckets = self.list_buckets(owner).await?;
         let sums = self.0.meta.query(ask::UnfinishedUploads).await?;
         let named = sums.into_iter().filter_map(|sum| {
-            let bucket = buckets.iter().find(|bucket| bucket.id == sum.bucket)?.name.clone();
+            let bucket = buckets.iter().find(|bucket| bucket.id == sum.bucket())?.name.clone();
             Some(Unfinished { bucket, uploads: sum.uploads, bytes: sum.bytes, has_more: sum.has_more })
         });
         Ok(named.collect())
@@ -411,7 +411,7 @@ impl Objects {
     ) -> Result<ObjectInfo, ObjectError> {
         let version = wanted.version;
         let blobs_up_to_size = Some(self.0.blobs.config().blobs_up_to_size);
-        let ask = AskObject { bucket: bucket.id, key: key.as_str().to_owned(), blobs_up_to_size, ..wanted };
+        let ask = AskObject { bucket: bucket.id.0, key: key.as_str().to_owned(), blobs_up_to_size, ..wanted };
         let view = self.query_in(bucket, ask::Object(ask)).await?;
         if view.object.as_ref().is_none_or(|row| row.delete_marker) {
             bucket.authorization.admit(None)?;
@@ -461,7 +461,7 @@ impl Objects {
         pin_in_place(move || async move {
             let (body, pins) = body.finish().await?;
             let command = CommandBody::PutObject(PutObject {
-                bucket: bucket.id,
+                bucket: bucket.id.0,
                 key: key.as_str().to_owned(),
                 meta: convert::meta_row(&meta),
                 body,

@@ -32,7 +32,7 @@ impl Objects {
         checksum_kind: &str,
     ) -> Result<UploadInfo, ObjectError> {
         let body = CommandBody::CreateUpload(CreateUpload {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: key.as_str().to_owned(),
             meta: meta_row(&meta),
             checksum_kind: checksum_kind.to_owned(),
@@ -75,7 +75,7 @@ impl Objects {
         let upload = upload_number(upload_id).ok_or(ObjectError::NoSuchUpload)?;
         let (body, pins) = body.finish().await?;
         let command = CommandBody::PutPart(PutPart {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: key.as_str().to_owned(),
             upload,
             number,
@@ -104,7 +104,7 @@ impl Objects {
     ) -> Result<PartsPage, ObjectError> {
         let number = upload_number(upload_id).ok_or(ObjectError::NoSuchUpload)?;
         let ask = ask::Parts(AskParts {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: key.as_str().to_owned(),
             upload: number,
             after,
@@ -141,7 +141,7 @@ impl Objects {
             checksums: pairs(&part.checksums),
         });
         let body = CommandBody::CompleteUpload(CompleteUpload {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: key.as_str().to_owned(),
             upload,
             parts: named.collect(),
@@ -159,7 +159,7 @@ impl Objects {
     #[boxed(?Send)]
     pub async fn abort_upload(&self, bucket: &BucketInfo, key: &ObjectKey, upload_id: &str) -> Result<(), ObjectError> {
         let upload = upload_number(upload_id).ok_or(ObjectError::NoSuchUpload)?;
-        let body = CommandBody::AbortUpload(AbortUpload { bucket: bucket.id, key: key.as_str().to_owned(), upload });
+        let body = CommandBody::AbortUpload(AbortUpload { bucket: bucket.id.0, key: key.as_str().to_owned(), upload });
         self.command_in(bucket, &body).await?;
         Ok(())
     }
@@ -175,7 +175,7 @@ impl Objects {
         max: usize,
     ) -> Result<UploadsPage, ObjectError> {
         let ask = ask::Uploads(AskUploads {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             prefix: prefix.to_owned(),
             delimiter: delimiter.to_owned(),
             after_key: after.0.to_owned(),

@@ -20,7 +20,7 @@ impl Objects {
         object: &ObjectInfo,
     ) -> Result<ReplicationStatus, ObjectError> {
         let question =
-            RemoteQuestion::Status(AskStatus { bucket: bucket.id, key: object.key.clone(), number: object.number });
+            RemoteQuestion::Status(AskStatus { bucket: bucket.id.0, key: object.key.clone(), number: object.number });
         let ask = ask::Remote(Box::new(AskRemote { question: Some(question), ..AskRemote::default() }));
         Ok(self.0.meta.query(ask).await?.unwrap_or_default().status())
     }

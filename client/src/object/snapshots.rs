@@ -7,6 +7,7 @@ use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::refusal::Refusal;
 use proto::tree::change::{Action, ManageTree};
+use types::ids::BucketId;
 
 use super::Objects;
 use crate::meta::MetaError;
@@ -15,14 +16,14 @@ use crate::meta::MetaError;
 /// not possible.
 impl Objects {
     #[boxed(?Send)]
-    pub async fn snapshots(&self, bucket: u64) -> Result<SnapshotList, MetaError> {
-        of_bucket(self.0.meta.query(ask::BucketSnapshots(AskBucketSnapshots { bucket })).await?)
+    pub async fn snapshots(&self, bucket: BucketId) -> Result<SnapshotList, MetaError> {
+        of_bucket(self.0.meta.query(ask::BucketSnapshots(AskBucketSnapshots { bucket: bucket.0 })).await?)
     }
 
     /// Takes, deletes or schedules snapshots of a flat bucket. A tree has [`crate::trees::TreeClient`] for that.
     #[boxed(?Send)]
-    pub async fn manage_flat_snapshots(&self, bucket: u64, action: Action) -> Result<(), MetaError> {
-        let body = Body::ManageFlatSnapshots(ManageTree { bucket, action: Some(action) });
+    pub async fn manage_flat_snapshots(&self, bucket: BucketId, action: Action) -> Result<(), MetaError> {
+        let body = Body::ManageFlatSnapshots(ManageTree { bucket: bucket.0, action: Some(action) });
         self.0.meta.command(partition_of(bucket), body).await.map(drop)
     }
 

@@ -74,7 +74,7 @@ impl Objects {
         let is_plain = deletion.version == Some(NULL) && !self.has_level(level::S3_SETTINGS).await?;
         let version = deletion.version.filter(|_| !is_plain);
         let command = CommandBody::DeleteObject(DeleteObject {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: key.as_str().to_owned(),
             conditions: convert::conditions(&deletion.conditions),
             version,
@@ -125,7 +125,7 @@ impl Objects {
         conditions: &WriteConditions,
     ) -> Result<ObjectInfo, ObjectError> {
         let command = CommandBody::CopyObject(CopyObject {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: key.as_str().to_owned(),
             meta: convert::meta_row(&meta),
             source: source.reference.clone(),

@@ -20,7 +20,7 @@ pub(crate) async fn cipher_of(meta: &MetaClient, row: &VolumeRow) -> Result<Opti
     let Some(encryption) = &row.encryption else { return Ok(None) };
     let unknown = || VolumeError::Refused(format!("the cipher of volume {} is unknown to this version", row.name));
     let suite = Suite::of_number(encryption.suite).ok_or_else(unknown)?;
-    let (number, key) = match meta.volume_key(row.id).await {
+    let (number, key) = match meta.volume_key(row.id()).await {
         Ok(known) => known,
         // It may have been deleted since its row was read.
         Err(error) => {

@@ -11,6 +11,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::disk::journal::{Entry, EntryKind};
+use types::ids::VolumeId;
 
 use super::cipher::Cipher;
 use super::config::MaintenanceConfig;
@@ -48,7 +49,7 @@ pub(crate) struct VolumeState {
     pub map: Rc<Mapped>,
     pub journal: Journal,
     pub name: String,
-    pub id: u64,
+    pub id: VolumeId,
     pub epoch: u64,
     /// Attached only for maintenance: there are no clients.
     pub for_maintenance: bool,
@@ -127,7 +128,7 @@ impl Volume {
             map: Rc::new(Mapped::new(reader, found.index, config.extents_max, found.cipher)),
             journal,
             name: row.name.clone(),
-            id: row.id,
+            id: row.id(),
             epoch: row.epoch,
             for_maintenance: row.is_maintained && !found.is_for_mirror,
             size_guard: SizeGuard::new(row),

@@ -18,6 +18,7 @@ use proto::ask;
 use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::volume::{AskWatch, ResizeVolume, VolumeRow, WantSize, WantedSize};
+use types::ids::VolumeId;
 use types::volume::SIZE_MAX;
 
 use super::admin::{grow, named};
@@ -177,7 +178,7 @@ impl Volume {
 /// answer such a request in the same way.
 async fn want_size(
     meta: &MetaClient,
-    volume: u64,
+    volume: VolumeId,
     name: &str,
     wanted: Option<WantedSize>,
     epoch: u64,
@@ -226,7 +227,7 @@ async fn ask_owner(
     let clock = meta.platform().clock();
     let began = clock.now();
     let wanted = WantedSize { size, discard, ..WantedSize::default() };
-    let mut seen = match want_size(meta, row.id, &row.name, Some(wanted), 0).await {
+    let mut seen = match want_size(meta, row.id(), &row.name, Some(wanted), 0).await {
         // Detached meanwhile.
         Err(VolumeError::Busy(_)) => return Ok(None),
         asked => asked?,
@@ -240,7 +241,7 @@ async fn ask_owner(
         };
         let waited = clock.now().saturating_since(began);
         if wanted.stored > 0 || waited > if wanted.is_begun { PATIENCE } else { BEGIN_PATIENCE } {
-            want_size(meta, row.id, &row.name, None, 0).await?;
+            want_size(meta, row.id(), &row.name, None, 0).await?;
             return match (wanted.stored, wanted.is_begun) {
                 (0, false) => Ok(None),
                 (0, true) => Err(VolumeError::Unavailable(format!("{} is still at it", seen.owner))),

@@ -7,7 +7,7 @@ use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Time};
 use tree::mode;
 
-pub(super) fn attributes(bucket: u64, attributes: &Attributes) -> fattr3 {
+pub(super) fn attributes(file_system: u64, attributes: &Attributes) -> fattr3 {
     let device = attributes.device;
     fattr3 {
         type_: kind(attributes.mode),
@@ -18,7 +18,7 @@ pub(super) fn attributes(bucket: u64, attributes: &Attributes) -> fattr3 {
         size: attributes.size,
         used: attributes.stored_bytes,
         rdev: specdata3 { specdata1: (device >> 8) & 0xfff, specdata2: (device & 0xff) | (device >> 20 << 8) },
-        fsid: bucket,
+        fsid: file_system,
         fileid: attributes.inode,
         atime: nfs_time(attributes.accessed),
         mtime: nfs_time(attributes.modified),

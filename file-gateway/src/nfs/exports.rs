@@ -68,7 +68,7 @@ impl Exports {
         let export = export.filter(|export| export.admits(peer)).ok_or(Errno::NotFound)?;
         peer.note_use(export.row.id, &self.connections);
         self.forget(export.row.id);
-        Ok(export.key.encode(FileId { bucket: export.target.bucket, inode: export.target.inode }))
+        Ok(export.key.encode(FileId { bucket: export.target.bucket(), inode: export.target.inode }))
     }
 
     /// The export and the file of a handle that claims to be of export `id`.

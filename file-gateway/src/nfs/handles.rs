@@ -13,6 +13,7 @@
 use bytes::Buf;
 use crypto::hash::hmac_sha256;
 use crypto::mac::FrameMac;
+use types::ids::BucketId;
 
 const OF_PLAIN_NAME: [u8; 4] = 1_u32.to_be_bytes();
 const OF_EXPORT: [u8; 4] = 2_u32.to_be_bytes();
@@ -21,7 +22,7 @@ const FILE_LEN: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileId {
-    pub bucket: u64,
+    pub bucket: BucketId,
     pub inode: u64,
 }
 
@@ -43,7 +44,7 @@ impl HandleKey {
     }
 
     pub fn encode(&self, file: FileId) -> Vec<u8> {
-        let mut handle = [&self.head[..], &file.bucket.to_be_bytes(), &file.inode.to_be_bytes()].concat();
+        let mut handle = [&self.head[..], &file.bucket.0.to_be_bytes(), &file.inode.to_be_bytes()].concat();
         handle.extend(self.mac.tag(&[&handle]));
         handle
     }
@@ -52,7 +53,7 @@ impl HandleKey {
     pub fn decode(&self, handle: &[u8]) -> Option<FileId> {
         let (signed, tag) = handle.split_at_checked(self.head.len() + FILE_LEN)?;
         let mut file = signed.strip_prefix(&self.head[..]).filter(|_| self.mac.verify(&[signed], tag))?;
-        Some(FileId { bucket: file.get_u64(), inode: file.get_u64() })
+        Some(FileId { bucket: BucketId(file.get_u64()), inode: file.get_u64() })
     }
 }
 
@@ -63,11 +64,13 @@ pub fn export_of(handle: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use types::ids::BucketId;
+
     use super::{FileId, HandleKey, export_of};
 
     #[test]
     fn a_handle_opens_only_its_own_export() {
-        let file = FileId { bucket: 2, inode: 3 };
+        let file = FileId { bucket: BucketId(2), inode: 3 };
         let handle = HandleKey::of_export(&[7; 32], 5).encode(file);
         assert_eq!((export_of(&handle), HandleKey::of_export(&[7; 32], 5).decode(&handle)), (Some(5), Some(file)));
         let moved = [&handle[..11], &[6], &handle[12..]].concat();
@@ -77,7 +80,7 @@ mod tests {
 
     #[test]
     fn handle_keeps_its_bytes() {
-        let handle = HandleKey::new(&[7; 32]).encode(FileId { bucket: 2, inode: 3 });
+        let handle = HandleKey::new(&[7; 32]).encode(FileId { bucket: BucketId(2), inode: 3 });
         assert_eq!(
             crypto::hash::hex_encode(&handle),
             "000000010000000000000002000000000000000305d33e5c1d394dc25a9867b3f5adcfd2"

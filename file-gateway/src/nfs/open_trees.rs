@@ -18,6 +18,7 @@ use proto::rows::BucketKind;
 use proto::tree::errno::Errno;
 use tokio::sync::Mutex;
 use tree::mode;
+use types::ids::BucketId;
 use types::names::{BucketName, ROOT_ACCOUNT};
 
 use super::config::PlainNames;
@@ -33,7 +34,7 @@ pub(super) struct OpenTrees {
     stalls: Stalls,
     plain_names: PlainNames,
     /// By bucket, each with the time of its last use.
-    active: RefCell<BTreeMap<u64, (Rc<OpenTree>, Instant)>>,
+    active: RefCell<BTreeMap<BucketId, (Rc<OpenTree>, Instant)>>,
     /// Held while a mount starts or stops: a process may have only one for each bucket.
     changing: Mutex<()>,
 }
@@ -69,7 +70,7 @@ impl OpenTrees {
 
     /// Returns the open tree of a bucket, and starts its mount if necessary. The caller must have checked that the
     /// client may use the bucket.
-    pub async fn get(&self, bucket: u64) -> Result<Rc<OpenTree>> {
+    pub async fn get(&self, bucket: BucketId) -> Result<Rc<OpenTree>> {
         if let Some(tree) = self.touch(bucket) {
             return Ok(tree);
         }
@@ -87,13 +88,13 @@ impl OpenTrees {
     /// Stops the mounts that no call has used for `idle`.
     pub async fn stop_idle(&self, idle: Duration) {
         let _changing = self.changing.lock().await;
-        let is_idle = |_: &u64, (tree, used): &mut (Rc<OpenTree>, Instant)| {
+        let is_idle = |_: &BucketId, (tree, used): &mut (Rc<OpenTree>, Instant)| {
             Rc::strong_count(tree) == 1 && self.now().saturating_since(*used) >= idle
         };
         let removed: Vec<_> = self.active.borrow_mut().extract_if(.., is_idle).collect();
         for (bucket, (tree, _)) in removed {
             if let Err(errno) = tree.mount.stop().await {
-                tracing::warn!(bucket, %errno, "a tree that NFS has served did not stop cleanly");
+                tracing::warn!(bucket = bucket.0, %errno, "a tree that NFS has served did not stop cleanly");
             }
         }
     }
@@ -107,7 +108,7 @@ impl OpenTrees {
         Ok(accounts)
     }
 
-    fn touch(&self, bucket: u64) -> Option<Rc<OpenTree>> {
+    fn touch(&self, bucket: BucketId) -> Option<Rc<OpenTree>> {
         let mut active = self.active.borrow_mut();
         let (tree, used) = active.get_mut(&bucket)?;
         *used = self.now();
@@ -115,7 +116,7 @@ impl OpenTrees {
     }
 
     /// Calls wait for a leader without limit: when to give up is the client's choice (`hard` or `soft`).
-    fn tree(&self, bucket: u64) -> TreeClient {
+    fn tree(&self, bucket: BucketId) -> TreeClient {
         TreeClient::new(self.meta.clone(), bucket, FOR_EVER).with_transitions()
     }
 

@@ -3,13 +3,14 @@
 use file_gateway::nfs::call::{self, Procedure};
 use file_gateway::nfs::handles::{FileId, HandleKey};
 use file_gateway::nfs::request::{IO_LEN_MAX, Request};
+use types::ids::BucketId;
 
 use crate::input::Input;
 
 /// A call with a valid header and handle and arbitrary arguments, sometimes damaged.
 pub fn calls(input: &mut Input) {
     let key = HandleKey::new(&input.exactly(32));
-    let file = FileId { bucket: input.number(), inode: input.number() };
+    let file = FileId { bucket: BucketId(input.number()), inode: input.number() };
     let valid = key.encode(file);
     let program = if input.once_in(8) { 100_005 } else { 100_003 };
     let header = [input.any() as u32, 0, 2, program, 3, input.below(23) as u32];

@@ -11,7 +11,7 @@ use proto::disk::record::{self, BLOCK, HEADER_LEN, RecordHeader, RecordKind, blo
 use proto::frame::{self, FrameHeader, FrameKind};
 use proto::keys;
 use types::checksum::{crc32, crc64};
-use types::ids::{BlobId, ChunkId, ClusterId, Epoch, Partition, PlacementId, RequestId, ShardIndex, StoreId};
+use types::ids::{BlobId, BucketId, ChunkId, ClusterId, Epoch, Partition, PlacementId, RequestId, ShardIndex, StoreId};
 
 use crate::input::Input;
 
@@ -263,11 +263,11 @@ pub fn keys(input: &mut Input) {
     let bucket = input.number();
     let one = input.text("ab/\0\u{1}\u{ff}", 6);
     let two = input.text("ab/\0\u{1}\u{ff}", 6);
-    let object = |key: &str| keys::object(partition, bucket, key);
+    let object = |key: &str| keys::object(partition, BucketId(bucket), key);
     assert_eq!(object(&one).cmp(&object(&two)), one.as_bytes().cmp(two.as_bytes()), "objects sort by key");
     let a = input.number();
     let b = input.number();
-    let upload = |key: &str, number| keys::upload(partition, bucket, key, number);
+    let upload = |key: &str, number| keys::upload(partition, BucketId(bucket), key, number);
     let expected = one.as_bytes().cmp(two.as_bytes()).then(a.cmp(&b));
     assert_eq!(upload(&one, a).cmp(&upload(&two, b)), expected, "uploads sort by key, then number");
     assert_eq!(keys::upload_of(&upload(&one, a)), Some(a));

@@ -9,6 +9,7 @@ use proto::disk::journal::{
 };
 use proto::volume_index::{IndexPage, IndexRoot, LiveRow, PageRow};
 use types::checksum::crc64;
+use types::ids::VolumeId;
 
 use crate::input::Input;
 
@@ -20,7 +21,7 @@ pub fn journal(input: &mut Input) {
     let data_len: u64 = entries.iter().filter(written).map(|entry| u64::from(entry.len)).sum();
     let head = Head {
         kind: record_kind::CHANGES + input.below(3) as u8,
-        volume: input.number(),
+        volume: VolumeId(input.number()),
         epoch: input.number(),
         sequence: input.number(),
         entries: entries.len() as u16,

@@ -1,6 +1,8 @@
 //! The effects of a command on datasets, given in the last column of the table in `operations`. A standby site uses
 //! them to refuse commands, and a primary site to learn what it must mirror.
 
+use types::ids::{BucketId, VolumeId};
+
 use crate::account::ChangeAccount;
 use crate::snapshot_request::SetVolumeGroup;
 use crate::volume::{AttachVolume, Encryption};
@@ -12,9 +14,9 @@ pub enum Changes<'a> {
     NoDataset,
     /// It is a step of the mirror or of a restore, which checks the dataset's role itself.
     ByOwnRules,
-    Bucket(u64),
+    Bucket(BucketId),
     BucketNamed(&'a str),
-    Volume(u64),
+    Volume(VolumeId),
     VolumeNamed(&'a str),
     Volumes(&'a [u64]),
     /// The old and the new members of a group.

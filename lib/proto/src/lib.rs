@@ -53,6 +53,7 @@ pub mod site;
 pub mod snapshot_request;
 pub mod trash;
 pub mod tree;
+mod typed_ids;
 pub mod version;
 pub mod volume;
 pub mod volume_index;

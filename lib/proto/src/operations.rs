@@ -1,6 +1,8 @@
 //! One row for each command and each query of the metadata: its message and field number, its feature level, the roles
 //! that may send it, and for a command whether it may use the reserved space of the metadata's disk, and what it changes.
 
+use types::ids::VolumeId;
+
 use crate::bucket::{self, SettingEntry, SettingKind};
 use crate::effects::Changes::{self, Accounts, Bucket, BucketNamed, NoDataset, Volume, VolumeNamed};
 use crate::effects::{AddEffects, Effects, Mirrored, Removal};
@@ -94,15 +96,15 @@ operations! {
         DeleteBucket(meta::DeleteBucket) = 31 as body => FIRST, MEMBERS, ALWAYS,
             BucketNamed(&body.name).removing(Removal::Dataset);
         PutObject(meta::PutObject) = 32 as body => body.meta.level().max(body.conditions.level()), MEMBERS, GROWS,
-            Bucket(body.bucket);
+            Bucket(body.bucket());
         DeleteObject(meta::DeleteObject) = 33 as body
-            => body.level(), MEMBERS, ALWAYS, Bucket(body.bucket);
-        CreateUpload(meta::CreateUpload) = 34 as body => body.meta.level(), MEMBERS, GROWS, Bucket(body.bucket);
-        PutPart(meta::PutPart) = 35 as body => FIRST, MEMBERS, GROWS, Bucket(body.bucket);
+            => body.level(), MEMBERS, ALWAYS, Bucket(body.bucket());
+        CreateUpload(meta::CreateUpload) = 34 as body => body.meta.level(), MEMBERS, GROWS, Bucket(body.bucket());
+        PutPart(meta::PutPart) = 35 as body => FIRST, MEMBERS, GROWS, Bucket(body.bucket());
         CompleteUpload(meta::CompleteUpload) = 36 as body
-            => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS, Bucket(body.bucket);
-        AbortUpload(meta::AbortUpload) = 37 as body => FIRST, MEMBERS, ALWAYS, Bucket(body.bucket);
-        ExpireUpload(meta::ExpireUpload) = 39 as body => level::UPLOADS_EXPIRE, LEADER, ALWAYS, Bucket(body.bucket);
+            => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS, Bucket(body.bucket());
+        AbortUpload(meta::AbortUpload) = 37 as body => FIRST, MEMBERS, ALWAYS, Bucket(body.bucket());
+        ExpireUpload(meta::ExpireUpload) = 39 as body => level::UPLOADS_EXPIRE, LEADER, ALWAYS, Bucket(body.bucket());
         ReleaseBlobs(meta::ReleaseBlobs) = 126 => level::BOUNDED_DELETES, LEADER, ALWAYS, NoDataset;
         PutAccessKey(meta::PutAccessKey) = 40 as body => FIRST, GATEWAY, GROWS,
             if body.row.is_root { NoDataset } else { Accounts }.mirroring(Mirrored::AccessKey(&body.access_key));
@@ -116,18 +118,18 @@ operations! {
         ResealSecrets(sealing::ResealSecrets) = 136 => level::TENANTS, LEADER, ALWAYS, NoDataset;
         // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS,
-            Bucket(body.bucket);
-        CopyObject(version::CopyObject) = 93 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.bucket);
+            Bucket(body.bucket());
+        CopyObject(version::CopyObject) = 93 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.bucket());
         UpdateObject(version::UpdateObject) = 94 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
-            Bucket(body.target.bucket);
-        Transition(version::Transition) = 96 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket);
+            Bucket(body.target.bucket());
+        Transition(version::Transition) = 96 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket());
         SetQuota(bucket::SetQuota) = 92 as body => level::S3_SETTINGS, GATEWAY, ALWAYS, effects_of_quota(body);
         SetClass(class::SetClass) = 97 as body
             => if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
         AcknowledgeEvents(event::AcknowledgeEvents) = 99 => level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
-        RunLifecycle(lifecycle::RunLifecycle) = 95 as body => level::S3_SETTINGS, LEADER, ALWAYS, Bucket(body.bucket);
+        RunLifecycle(lifecycle::RunLifecycle) = 95 as body => level::S3_SETTINGS, LEADER, ALWAYS, Bucket(body.bucket());
         StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
         // Snapshots of flat buckets, and clones of both kinds. A tree's snapshots are changed by `ManageTree`.
         ManageFlatSnapshots(change::ManageTree) = 150 as body => level::BUCKET_SNAPSHOTS, GATEWAY, ALWAYS,
@@ -141,16 +143,16 @@ operations! {
             BucketNamed(&body.name).removing(Removal::Dataset);
         RestoreBucket(trash::RestoreBucket) = 51 as body
             => if body.settings.is_empty() { FIRST } else { level::RESTORED_SETTINGS }, MEMBERS, ALWAYS,
-            Bucket(body.bucket).mirroring(Mirrored::Outcome);
+            Bucket(body.bucket()).mirroring(Mirrored::Outcome);
         PurgeBucket(trash::PurgeBucket) = 52 as body => FIRST, MEMBERS, ALWAYS,
-            Bucket(body.bucket).removing(Removal::FromTrash);
+            Bucket(body.bucket()).removing(Removal::FromTrash);
         PurgePage(trash::PurgePage) = 53 => FIRST, LEADER, ALWAYS, NoDataset;
         TrashVolume(trash::TrashVolume) = 54 as body => level::VOLUME_TRASH, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).removing(Removal::Dataset);
         RestoreVolume(trash::RestoreVolume) = 55 as body => level::VOLUME_TRASH, MEMBERS, ALWAYS,
-            Volume(body.volume).mirroring(Mirrored::Outcome);
+            Volume(body.volume()).mirroring(Mirrored::Outcome);
         GiveUpVolume(trash::GiveUpVolume) = 56 as body => level::VOLUME_TRASH, MEMBERS, ALWAYS,
-            Volume(body.volume).removing(Removal::FromTrash);
+            Volume(body.volume()).removing(Removal::FromTrash);
         // Keys of encrypted objects.
         ChangeKmsKey(encryption::ChangeKmsKey) = 110 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
             effects_of_kms_key(body);
@@ -172,11 +174,11 @@ operations! {
         TakeSnapshot(volume::TakeSnapshot) = 69 as body => level::SNAPSHOTS, AND_HOSTS, ALWAYS,
             if body.request == 0 { VolumeNamed(&body.name) } else { NoDataset };
         DeleteSnapshot(volume::DeleteSnapshot) = 70 as body => level::SNAPSHOTS, MEMBERS, ALWAYS,
-            if body.trashed == 0 { VolumeNamed(&body.name) } else { Volume(body.trashed) }
+            if body.trashed == 0 { VolumeNamed(&body.name) } else { Volume(VolumeId(body.trashed)) }
                 .removing(Removal::Snapshot(&body.snapshot));
         CloneVolume(volume::CloneVolume) = 71 => level::SNAPSHOTS, MEMBERS, ALWAYS,
             NoDataset.mirroring(Mirrored::Outcome);
-        RollBack(volume::RollBack) = 72 as body => level::SNAPSHOTS, AND_HOSTS, ALWAYS, Volume(body.volume);
+        RollBack(volume::RollBack) = 72 as body => level::SNAPSHOTS, AND_HOSTS, ALWAYS, Volume(body.volume());
         SetQos(volume::SetQos) = 73 as body => level::SNAPSHOTS, MEMBERS, ALWAYS, VolumeNamed(&body.name);
         RenameVolume(volume::RenameVolume) = 74 as body => level::SNAPSHOTS, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).mirroring(Mirrored::Outcome);
@@ -184,7 +186,7 @@ operations! {
         WantSize(volume::WantSize) = 76 as body => level::VOLUME_TRASH, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
         FlattenVolume(volume::FlattenVolume) = 77 as body => level::FLATTEN, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
         NoteHeldBytes(volume::NoteHeldBytes) = 78 => level::TENANTS, GATEWAY, ALWAYS, NoDataset;
-        NoteFormat(volume::NoteFormat) = 79 as body => level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume);
+        NoteFormat(volume::NoteFormat) = 79 as body => level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume());
         RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => level::SITES,
             if matches!(body.step, Some(RequestStep::Confirm(_))) { AND_HOSTS } else { GATEWAY }, ALWAYS,
             if matches!(body.step, Some(RequestStep::Name(_))) { Changes::Volumes(&body.volumes) } else { NoDataset };
@@ -210,7 +212,7 @@ operations! {
         MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS, NoDataset;
         // A mount has already acknowledged these changes to applications, so they are accepted even if the metadata's
         // disk is full. A full disk ends the delegations instead.
-        ApplyQueued(ApplyQueued) = 83 as body => level::WRITE_BACK, MOUNTS, ALWAYS, Bucket(body.bucket);
+        ApplyQueued(ApplyQueued) = 83 as body => level::WRITE_BACK, MOUNTS, ALWAYS, Bucket(body.bucket());
     }
 }
 
@@ -306,8 +308,8 @@ fn level_of_settings(settings: &[SettingEntry]) -> u64 {
 
 fn effects_of_managing(body: &change::ManageTree) -> Effects<'_> {
     match &body.action {
-        Some(Action::DeleteSnapshot(snapshot)) => Bucket(body.bucket).removing(Removal::Snapshot(&snapshot.name)),
-        _ => Bucket(body.bucket).into(),
+        Some(Action::DeleteSnapshot(snapshot)) => Bucket(body.bucket()).removing(Removal::Snapshot(&snapshot.name)),
+        _ => Bucket(body.bucket()).into(),
     }
 }
 
@@ -315,7 +317,7 @@ fn effects_of_managing(body: &change::ManageTree) -> Effects<'_> {
 fn changes_of_tree(body: &change::ChangeTree) -> Changes<'_> {
     match body.change {
         Some(Change::Report(_) | Change::SetLock(_) | Change::ReserveLocks(_) | Change::ReturnLocks(_)) => NoDataset,
-        _ => Bucket(body.bucket),
+        _ => Bucket(body.bucket()),
     }
 }
 
@@ -323,7 +325,7 @@ fn effects_of_quota(body: &bucket::SetQuota) -> Effects<'_> {
     if body.bucket == 0 {
         Accounts.mirroring(Mirrored::AccountQuota(&body.account))
     } else {
-        Bucket(body.bucket).into()
+        Bucket(body.bucket()).into()
     }
 }
 

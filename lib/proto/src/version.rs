@@ -4,6 +4,7 @@
 
 use prost::Message;
 use prost::bytes::Bytes;
+use types::ids::BucketId;
 
 use crate::level;
 use crate::lock::Retention;
@@ -114,9 +115,9 @@ impl BodyRow {
 }
 
 impl VersionRef {
-    pub fn of(bucket: u64, key: &str, row: &ObjectRow) -> VersionRef {
+    pub fn of(bucket: BucketId, key: &str, row: &ObjectRow) -> VersionRef {
         VersionRef {
-            bucket,
+            bucket: bucket.0,
             key: key.to_owned(),
             version: row.id(),
             first_blob: row.body.first_blob(),

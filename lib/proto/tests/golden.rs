@@ -10,7 +10,8 @@ use proto::disk::record::{BLOCK, RecordHeader, RecordKind};
 use proto::frame::{FrameHeader, FrameKind, payload_checksum};
 use proto::keys::{self, Counter};
 use types::ids::{
-    BlobId, ChunkId, ClusterId, DiskId, Epoch, Partition, PlacementId, RequestId, SessionId, ShardIndex, StoreId,
+    BlobId, BucketId, ChunkId, ClusterId, DiskId, Epoch, Partition, PlacementId, RequestId, SessionId, ShardIndex,
+    StoreId,
 };
 
 const STORE: StoreId = StoreId(0x0a0b_0c0d_0e0f_1011);
@@ -415,10 +416,10 @@ fn golden_bytes_of_keys() {
         (keys::disk_chunk(disk, chunk), "08 0000000000000004 0003000000000009"),
         (keys::delete(disk, PlacementId(7)), "09 0000000000000004 0000000000000007"),
         (keys::bucket("b-1"), "10 622d31"),
-        (keys::bucket_number(p, 8), "11 0102 0000000000000008"),
-        (keys::trash(p, 8), "12 0102 0000000000000008"),
-        (keys::object(p, 8, "a/\u{0}z"), "20 0102 0000000000000008 612f007a"),
-        (keys::upload(p, 8, "a\u{0}z", 9), "22 0102 0000000000000008 6100ff7a 0001 0000000000000009"),
+        (keys::bucket_number(p, BucketId(8)), "11 0102 0000000000000008"),
+        (keys::trash(p, BucketId(8)), "12 0102 0000000000000008"),
+        (keys::object(p, BucketId(8), "a/\u{0}z"), "20 0102 0000000000000008 612f007a"),
+        (keys::upload(p, BucketId(8), "a\u{0}z", 9), "22 0102 0000000000000008 6100ff7a 0001 0000000000000009"),
         (keys::part(p, 9, 77), "23 0102 0000000000000009 0000004d"),
         (keys::blob(p, BlobId(10)), "30 0102 000000000000000a"),
         (keys::queued_blob(Partition(3), BlobId(10)), "32 0003 000000000000000a"),

@@ -4,6 +4,7 @@ use proto::bucket::{Quota, Usage, UsageRow};
 use proto::keys;
 use proto::lock::{LockMode, LockRow, Retention};
 use proto::rows::{BlobRow, ObjectRow};
+use types::ids::BucketId;
 
 #[track_caller]
 fn assert_bytes(bytes: &[u8], hex: &str) {
@@ -14,16 +15,19 @@ fn assert_bytes(bytes: &[u8], hex: &str) {
 fn keys_are_pinned() {
     let bucket = (1 << 48) + 2;
     assert_bytes(&keys::clock(), "0a");
-    assert_bytes(&keys::setting(bucket, 3), "13 0001 0001000000000002 03");
-    assert_bytes(&keys::usage(bucket), "14 0001 0001000000000002");
-    assert_bytes(&keys::lifecycle_scan(bucket), "15 0001 0001000000000002");
+    assert_bytes(&keys::setting(BucketId(bucket), 3), "13 0001 0001000000000002 03");
+    assert_bytes(&keys::usage(BucketId(bucket)), "14 0001 0001000000000002");
+    assert_bytes(&keys::lifecycle_scan(BucketId(bucket)), "15 0001 0001000000000002");
     assert_bytes(&keys::account_usage("a"), "16 61");
     assert_bytes(&keys::event_queue("a"), "17 61");
     assert_bytes(&keys::event("a", 1), "18 61 0001 0000000000000001");
-    assert_bytes(&keys::old_version(bucket, "a", 0), "21 0001 0001000000000002 61 0001 0000000000000000");
-    assert_bytes(&keys::old_version(bucket, "a\0", 1), "21 0001 0001000000000002 6100ff 0001 fffffffffffffffe");
-    assert_bytes(&keys::tombstone(bucket, "a", 1), "24 0001 0001000000000002 61 0001 0000000000000001");
-    assert_eq!(keys::object_key_of(&keys::old_version(bucket, "a\0", 1)).as_deref(), Some("a\0"));
+    assert_bytes(&keys::old_version(BucketId(bucket), "a", 0), "21 0001 0001000000000002 61 0001 0000000000000000");
+    assert_bytes(
+        &keys::old_version(BucketId(bucket), "a\0", 1),
+        "21 0001 0001000000000002 6100ff 0001 fffffffffffffffe",
+    );
+    assert_bytes(&keys::tombstone(BucketId(bucket), "a", 1), "24 0001 0001000000000002 61 0001 0000000000000001");
+    assert_eq!(keys::object_key_of(&keys::old_version(BucketId(bucket), "a\0", 1)).as_deref(), Some("a\0"));
 }
 
 #[test]

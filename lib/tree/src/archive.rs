@@ -15,6 +15,7 @@ use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, DentryRow, InodeRef, InodeRow, Node, Piece};
 use proto::version::NULL;
+use types::ids::{BucketId, Tick};
 
 use crate::inode::{Inode, ROOT};
 use crate::row_diff::{Next, RowChange, RowDiff, Visit};
@@ -48,19 +49,20 @@ pub fn versions(tree: &Tree<'_>, diff: BackupDiff, cursor: &[u8], budget: usize)
 /// Lists the versions of a key, newest first, in the newer state of the diff. That state may be the live bucket.
 pub fn history(tree: &Tree<'_>, AskHistory { diff, key, below, max }: &AskHistory) -> Result<Vec<VersionPair>> {
     if diff.to != tree.head.tick {
-        internal_snapshots::at(tree, diff.to)?;
+        internal_snapshots::at(tree, diff.to())?;
     }
     let current = keys::named(keys::OBJECT, &[], key.as_bytes());
     let max = (*max as usize).min(HISTORY_PAGE_MAX);
-    let old = |id: u64| s3_rows::key_of(&proto::keys::old_version(0, key, id));
-    let version_at = |tick: u32, place: &[u8]| {
+    let old = |id: u64| s3_rows::key_of(&proto::keys::old_version(BucketId(0), key, id));
+    let version_at = |tick: Tick, place: &[u8]| {
         tree.value_at_tick(tick, place)?.as_deref().map(store::decode::<ObjectRow>).transpose()
     };
     // The null version has a place of its own, whatever its number.
-    let mut rows = Vec::from_iter(version_at(diff.to, &current)?.into_iter().chain(version_at(diff.to, &old(NULL))?));
+    let mut rows =
+        Vec::from_iter(version_at(diff.to(), &current)?.into_iter().chain(version_at(diff.to(), &old(NULL))?));
     if *below > 1 {
-        let prefix = s3_rows::key_of(&proto::keys::old_versions(0, key));
-        for (_, value) in tree.values_at_tick(diff.to, &prefix, &old(below - 1), max)? {
+        let prefix = s3_rows::key_of(&proto::keys::old_versions(BucketId(0), key));
+        for (_, value) in tree.values_at_tick(diff.to(), &prefix, &old(below - 1), max)? {
             rows.push(store::decode(&value)?);
         }
     }
@@ -70,7 +72,7 @@ pub fn history(tree: &Tree<'_>, AskHistory { diff, key, below, max }: &AskHistor
     let pair = |row: ObjectRow| {
         let mut before = None;
         for place in [&current, &old(row.id())].into_iter().filter(|_| diff.from != 0) {
-            before = before.or(version_at(diff.from, place)?.filter(|before| before.version == row.version));
+            before = before.or(version_at(diff.from(), place)?.filter(|before| before.version == row.version));
         }
         Ok(VersionPair { row: brief(row), before: before.map(brief) })
     };
@@ -91,7 +93,7 @@ pub fn files(tree: &Tree<'_>, diff: BackupDiff, cursor: &[u8], budget: usize) ->
                 .filter(|(link, _)| link.len() > 17)
                 .ok_or(Errno::Stale)?;
             let inode = keys::number(link, 0);
-            let row = tree.value_at_tick(diff.to, &keys::of(keys::INODE, &[inode]))?.ok_or(Errno::Stale)?;
+            let row = tree.value_at_tick(diff.to(), &keys::of(keys::INODE, &[inode]))?.ok_or(Errno::Stale)?;
             reader.add_old_names(inode, &store::decode(&row)?, link)?;
             Some(behind.to_vec())
         }
@@ -104,10 +106,10 @@ pub fn files(tree: &Tree<'_>, diff: BackupDiff, cursor: &[u8], budget: usize) ->
         next = next.map(|behind| [&[WITHIN_LINKS][..], &(link.len() as u16).to_be_bytes(), link, &behind].concat());
     }
     let changes = reader.changes;
-    let places = places_above(tree, diff.to, changes.iter().map(|change| change.place.parent))?;
+    let places = places_above(tree, diff.to(), changes.iter().map(|change| change.place.parent))?;
     let written = changes.iter().filter(|change| !change.rows.is_empty()).map(|change| &change.place);
-    let former_places = match diff.from {
-        0 => Vec::new(),
+    let former_places = match diff.from() {
+        Tick::NONE => Vec::new(),
         from => places_above(tree, from, written.chain(&places).map(|place| place.inode))?,
     };
     Ok((FilePage { changes, places, former_places }, next))
@@ -121,12 +123,12 @@ pub fn pieces(
     cursor: &[u8],
     max: usize,
 ) -> Result<(Vec<PieceRange>, Next)> {
-    internal_snapshots::at(tree, diff.to)?;
+    internal_snapshots::at(tree, diff.to())?;
     let prefix = keys::of(keys::PIECE, &[inode]);
-    let rows = tree.values_at_tick(diff.to, &prefix, cursor.max(&prefix), max)?;
+    let rows = tree.values_at_tick(diff.to(), &prefix, cursor.max(&prefix), max)?;
     let range = |value: &[u8]| {
         let Piece { start, len, .. } = store::decode(value)?;
-        Ok(PieceRange { start, end: start + len, is_new: diff.from == 0 || store::since(value) > diff.from })
+        Ok(PieceRange { start, end: start + len, is_new: diff.from == 0 || store::since(value) > diff.from() })
     };
     let ranges = rows.iter().map(|(_, value)| range(value)).collect::<Result<_>>()?;
     Ok((ranges, rows.get(max - 1).map(|(key, _)| keys::after(key))))
@@ -210,15 +212,15 @@ fn page(
     budget: usize,
     visit: &mut Visit<'_>,
 ) -> Result<Next> {
-    internal_snapshots::at(tree, diff.to)?;
+    internal_snapshots::at(tree, diff.to())?;
     if diff.from != 0 {
-        let older = internal_snapshots::at(tree, diff.from)?;
-        return RowDiff { tree, older: &older, newer_tick: diff.to, tables }.page(cursor, budget, visit);
+        let older = internal_snapshots::at(tree, diff.from())?;
+        return RowDiff { tree, older: &older, newer_tick: diff.to(), tables }.page(cursor, budget, visit);
     }
     let mut next = Some(cursor.to_vec());
     for _ in 0..budget.div_ceil(ROWS_AT_ONCE) {
         let Some(from) = &next else { break };
-        let found = snapshot_scan::page(tree, diff.to, tables, from, ROWS_AT_ONCE)?;
+        let found = snapshot_scan::page(tree, diff.to(), tables, from, ROWS_AT_ONCE)?;
         for (key, value) in found.rows {
             let behind = keys::after(&key);
             if visit(RowChange { key, before: None, after: Some(value) })?.is_break() {
@@ -249,7 +251,7 @@ fn is_top(row: &InodeRow) -> bool {
 }
 
 /// Returns the locations of these inodes and of all directories above them, as far as they have one in the snapshot.
-fn places_above(tree: &Tree<'_>, tick: u32, inodes: impl Iterator<Item = u64>) -> Result<Vec<InodePlace>> {
+fn places_above(tree: &Tree<'_>, tick: Tick, inodes: impl Iterator<Item = u64>) -> Result<Vec<InodePlace>> {
     let mut places = BTreeMap::new();
     for mut inode in inodes {
         while inode != 0 && !places.contains_key(&inode) {
@@ -304,7 +306,7 @@ impl FileReader<'_, '_> {
         let mode = row.node.as_ref().map_or(mode::FILE, |node| node.attributes.mode);
         let prefix = keys::of(keys::LINK, &[inode]);
         let links = match row.node.is_some() && !mode::is_directory(mode) {
-            true => self.tree.values_at_tick(self.diff.to, &prefix, from.max(&prefix), usize::MAX)?,
+            true => self.tree.values_at_tick(self.diff.to(), &prefix, from.max(&prefix), usize::MAX)?,
             false => Vec::new(),
         };
         let mut names: Vec<(u64, &[u8])> =
@@ -318,7 +320,7 @@ impl FileReader<'_, '_> {
                 break;
             }
             let key = keys::dentry(parent, name, mode);
-            let [before, after] = [self.diff.from, self.diff.to].map(|tick| self.tree.value_at_tick(tick, &key));
+            let [before, after] = [self.diff.from(), self.diff.to()].map(|tick| self.tree.value_at_tick(tick, &key));
             if let (Some(before), Some(after)) = (before?, after?)
                 && store::unstamped(&before) == store::unstamped(&after)
             {
@@ -330,7 +332,7 @@ impl FileReader<'_, '_> {
 
     fn add(&mut self, place: InodePlace, dentry: Option<(Vec<u8>, Vec<u8>)>) -> Result<()> {
         let tree = self.tree;
-        let tick = self.diff.to;
+        let tick = self.diff.to();
         let archived = |(key, value): (Vec<u8>, Vec<u8>)| ArchivedRow { key: key.into(), value: unstamped(&value) };
         let row_in = |table: u8| -> Result<ArchivedRow> {
             let key = keys::of(table, &[place.inode]);

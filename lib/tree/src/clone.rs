@@ -5,6 +5,7 @@
 
 use proto::rows::ObjectRow;
 use proto::tree::rows::{DentryRow, InodeRow, OrphanRow, Piece, TreeRow};
+use types::ids::Tick;
 
 use crate::inode::ROOT;
 use crate::rows::{KeyValue, Result};
@@ -12,7 +13,7 @@ use crate::store::{self, Tree};
 use crate::{keys, mode, snapshot_scan, time, withholding};
 
 /// The tick at which a new tree's rows are written.
-const FIRST_TICK: u32 = 1;
+const FIRST_TICK: Tick = Tick(1);
 /// The row of an object with 10,000 parts has most of a MiB, so few are read ahead.
 const ROWS_AT_ONCE: usize = 16;
 /// A page ends once its rows have so many bytes, or name so many blobs.
@@ -33,7 +34,7 @@ pub struct ClonePage {
 
 impl ClonePage {
     /// Withholds the objects and files that the source has deleted or changed since the snapshot of `tick`.
-    pub fn withhold_changed(&mut self, source: &Tree<'_>, tick: u32, source_withholds: bool) -> Result<()> {
+    pub fn withhold_changed(&mut self, source: &Tree<'_>, tick: Tick, source_withholds: bool) -> Result<()> {
         for (key, version) in &mut self.versions {
             version.withhold_unless_same(source.get(store::LIVE, key)?.as_ref(), source_withholds);
         }
@@ -53,7 +54,7 @@ impl ClonePage {
 }
 
 /// A page of a flat bucket. `from` is empty for the first.
-pub fn page_of_objects(source: &Tree<'_>, tick: u32, from: &[u8], budget: usize) -> Result<ClonePage> {
+pub fn page_of_objects(source: &Tree<'_>, tick: Tick, from: &[u8], budget: usize) -> Result<ClonePage> {
     walk(source, tick, &[keys::OBJECT, keys::OLD_VERSION], from, budget, |page, key, value| {
         let version: ObjectRow = store::decode(value)?;
         page.blobs.extend(version.body.blobs.iter().map(|part| part.blob));
@@ -63,7 +64,7 @@ pub fn page_of_objects(source: &Tree<'_>, tick: u32, from: &[u8], budget: usize)
 }
 
 /// A page of a tree. The last one has the head.
-pub fn page_of_files(source: &Tree<'_>, tick: u32, from: &[u8], budget: usize) -> Result<ClonePage> {
+pub fn page_of_files(source: &Tree<'_>, tick: Tick, from: &[u8], budget: usize) -> Result<ClonePage> {
     let mut page = walk(source, tick, &keys::FILE_TABLES, from, budget, |page, key, value| {
         let number = keys::number(key, 0);
         match keys::table(key) {
@@ -87,7 +88,7 @@ pub fn page_of_files(source: &Tree<'_>, tick: u32, from: &[u8], budget: usize) -
 /// Adds rows to a page until `budget` of them are read, or it is full.
 fn walk(
     source: &Tree<'_>,
-    tick: u32,
+    tick: Tick,
     tables: &[u8],
     from: &[u8],
     budget: usize,
@@ -133,7 +134,7 @@ fn head_of_clone(source: &Tree<'_>) -> TreeRow {
     let TreeRow { last_inode, last_orphan, has_quotas, hides_snapshots, .. } = source.head;
     let snapshots_changed = time::of_ms(source.now_ms);
     TreeRow {
-        tick: FIRST_TICK,
+        tick: FIRST_TICK.0,
         last_inode,
         last_orphan,
         has_quotas,

@@ -6,6 +6,7 @@ use proto::bucket_snapshot::{AskDiff, DiffPage, Difference, DifferenceKind, Subj
 use proto::rows::ObjectRow;
 use proto::tree::errno::Errno;
 use proto::tree::rows::SnapshotRow;
+use types::ids::Tick;
 
 use crate::inode::SNAP_DIRECTORY;
 use crate::internal_snapshots;
@@ -29,7 +30,7 @@ pub fn page(tree: &mut Tree<'_>, ask: &AskDiff, budget: usize) -> Result<DiffPag
 }
 
 /// Like `page`, but compares the internal snapshot of `tick` with the user's snapshot `ask.to`.
-pub fn page_from_internal(tree: &mut Tree<'_>, tick: u32, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
+pub fn page_from_internal(tree: &mut Tree<'_>, tick: Tick, ask: &AskDiff, budget: usize) -> Result<DiffPage> {
     let older = internal_snapshots::at(tree, tick)?;
     let newer = snapshots::find(tree, ask.to().as_bytes())?.ok_or(Errno::NotFound)?;
     // Paths are read through a snapshot's number, so the internal snapshot temporarily gets a number that no other
@@ -61,7 +62,7 @@ fn between(
     let mut tables = vec![keys::INODE, keys::DENTRY, keys::OBJECT, keys::ACCOUNT_ROW];
     tables.extend(ask.by_version.then_some(keys::OLD_VERSION));
     tables.extend(older.is_indexed.then_some(keys::SETTING));
-    let rows = RowDiff { tree, older: &older, newer_tick, tables: &tables };
+    let rows = RowDiff { tree, older: &older, newer_tick: Tick(newer_tick), tables: &tables };
     let mut paths = PathDiff::new(tree, from, to);
     let mut differences = Vec::new();
     let mut name_bytes = 0;
@@ -121,7 +122,7 @@ fn of_object(key: &[u8], before: Option<ObjectRow>, after: Option<ObjectRow>) ->
 fn of_versions(rows: &RowDiff<'_, '_>, change: &RowChange) -> Result<Vec<Difference>> {
     let key = &change.key;
     let mut found = Vec::new();
-    let same_version = |tick: u32, version: &ObjectRow| -> Result<Option<ObjectRow>> {
+    let same_version = |tick: Tick, version: &ObjectRow| -> Result<Option<ObjectRow>> {
         for place in s3_rows::places_of_version(key, version)? {
             if let Some(row) = decoded(&rows.tree.value_at_tick(tick, &place)?)?.filter(|row| row.id() == version.id())
             {
@@ -140,7 +141,7 @@ fn of_versions(rows: &RowDiff<'_, '_>, change: &RowChange) -> Result<Vec<Differe
         add(before.id(), Some(before), None)?;
     }
     if let Some(after) = decoded(&change.after)? {
-        add(after.id(), same_version(rows.older.tick, &after)?, Some(after))?;
+        add(after.id(), same_version(rows.older.tick(), &after)?, Some(after))?;
     }
     Ok(found)
 }

@@ -28,6 +28,8 @@
 //! Every value begins with the tick (u32) at which it was written. Snapshots see tables `01` to `06`, and since feature level 20
 //! also `10`, `13`, `14` and `30` to `36`. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which keeps the order.
 
+use types::ids::Tick;
+
 pub const HEAD: u8 = 0x00;
 pub const INODE: u8 = 0x01;
 pub const DENTRY: u8 = 0x02;
@@ -124,13 +126,13 @@ pub fn is_of_uploads(table: u8) -> bool {
 }
 
 /// A row's entry in one of the two indexes by tick.
-pub(crate) fn by_tick(index: u8, tick: u32, key: &[u8]) -> Vec<u8> {
+pub(crate) fn by_tick(index: u8, tick: Tick, key: &[u8]) -> Vec<u8> {
     named(index, &[tick.into()], key)
 }
 
 /// The reverse of [`by_tick`].
-pub(crate) fn parse_by_tick(entry: &[u8]) -> (u32, &[u8]) {
-    (u32::try_from(number(entry, 0)).unwrap_or(u32::MAX), name(entry, 1))
+pub(crate) fn parse_by_tick(entry: &[u8]) -> (Tick, &[u8]) {
+    (Tick(u32::try_from(number(entry, 0)).unwrap_or(u32::MAX)), name(entry, 1))
 }
 
 /// The prefix of the old rows of all keys that begin with `prefix`.

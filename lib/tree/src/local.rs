@@ -112,7 +112,7 @@ impl KnownRows {
     fn of(known: &[Known]) -> Result<KnownRows> {
         let mut rows = KnownRows::default();
         let head = TreeRow { tick: 1, last_inode: inode::NUMBER_MAX, ..TreeRow::default() };
-        rows.put(&[keys::HEAD], store::encode(head.tick, &head));
+        rows.put(&[keys::HEAD], store::encode(head.tick(), &head));
         Tree::run(&mut rows, 0, |tree| {
             // Each later step may replace rows of an earlier one.
             for above in known.iter().map(|known| known.fact.parent).filter(|parent| *parent != 0) {

@@ -10,6 +10,7 @@ use proto::site::content::BucketDescription;
 use proto::site::rows::UserSnapshot;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{DentryRow, InodeRef, InodeRow, OrphanRow, PartsRow, Piece, XattrRow};
+use types::ids::Tick;
 
 use crate::inode::NUMBER_MAX;
 use crate::rows::{BucketState, Result, require};
@@ -26,8 +27,8 @@ pub fn set_read_only(tree: &mut Tree<'_>, is_read_only: bool) {
 }
 
 /// See [`proto::tree::rows::TreeRow::reader_tick`].
-pub fn set_reader_tick(tree: &mut Tree<'_>, tick: Option<u32>) {
-    tree.head.reader_tick = tick;
+pub fn set_reader_tick(tree: &mut Tree<'_>, tick: Option<Tick>) {
+    tree.head.reader_tick = tick.map(|tick| tick.0);
 }
 
 pub fn describe(tree: &mut Tree<'_>, described: &BucketDescription) -> Result<()> {
@@ -72,7 +73,7 @@ pub fn take_diverged(tree: &mut Tree<'_>, name: String) -> Result<u32> {
 }
 
 /// The settings and the versioning that the copies hold in the snapshot of a tick. The head's tick gives the present ones.
-pub fn copied_settings(tree: &Tree<'_>, tick: u32) -> Result<BucketState> {
+pub fn copied_settings(tree: &Tree<'_>, tick: Tick) -> Result<BucketState> {
     let mut state = BucketState::default();
     for (key, value) in tree.values_at_tick(tick, &[keys::SETTING], &[keys::SETTING], usize::MAX)? {
         match (key.get(1).copied(), store::unstamped(&value)) {
@@ -124,7 +125,7 @@ pub fn write_piece(tree: &mut Tree<'_>, key: &[u8], piece: &Piece) -> Result<()>
 }
 
 /// Whether the snapshot of a tick has a version, as the current object or as an old one.
-pub fn has_version(tree: &Tree<'_>, tick: u32, key: &[u8], version: &ObjectRow) -> Result<bool> {
+pub fn has_version(tree: &Tree<'_>, tick: Tick, key: &[u8], version: &ObjectRow) -> Result<bool> {
     let identity = |row: &ObjectRow| (row.id(), row.modified_ms, row.body.first_blob());
     for place in s3_rows::places_of_version(key, version)? {
         let found = tree.value_at_tick(tick, &place)?.map(|value| store::decode::<ObjectRow>(&value)).transpose()?;

@@ -12,6 +12,7 @@ use proto::bucket::SettingKind;
 use proto::site::rows::MIRRORED_UPLOADS_FROM;
 use proto::tree::query::FileMap;
 use proto::tree::rows::Piece;
+use types::ids::Tick;
 
 use crate::row_diff::{RowChange, RowDiff};
 use crate::rows::Result;
@@ -41,10 +42,10 @@ const BYTES_MAX: usize = 512 << 10;
 
 /// The ticks of an increment. Without `from` or `base` all rows of their tables are read.
 pub struct Increment {
-    pub from: Option<u32>,
+    pub from: Option<Tick>,
     /// Where the transfer began.
-    pub base: Option<u32>,
-    pub to: u32,
+    pub base: Option<Tick>,
+    pub to: Tick,
     pub has_side_tables: bool,
 }
 
@@ -95,18 +96,18 @@ pub fn page(tree: &Tree<'_>, increment: &Increment, cursor: &[u8], budget: usize
 }
 
 /// Whether a row has been written or removed since the snapshot of this tick, or a user has taken a snapshot.
-pub fn has_changed(tree: &Tree<'_>, tick: u32) -> Result<bool> {
+pub fn has_changed(tree: &Tree<'_>, tick: Tick) -> Result<bool> {
     let has_entry =
-        |index: u8| tree.rows.scan(&[index], &keys::by_tick(index, tick + 1, &[]), 1).map(|rows| !rows.is_empty());
-    Ok(tree.head.newest_snapshot > tick || has_entry(keys::WRITTEN_BY_TICK)? || has_entry(keys::OLD_BY_TICK)?)
+        |index: u8| tree.rows.scan(&[index], &keys::by_tick(index, tick.next(), &[]), 1).map(|rows| !rows.is_empty());
+    Ok(tree.head.newest_snapshot() > tick || has_entry(keys::WRITTEN_BY_TICK)? || has_entry(keys::OLD_BY_TICK)?)
 }
 
 /// A page of the changes that bring the rows back to the snapshot of a tick. The caller makes them before it asks for the next.
 ///
 /// All that was written since is dealt with before anything that was removed, since a piece can only return to a hole.
-pub fn page_back_to(tree: &Tree<'_>, tick: u32, cursor: &[u8], budget: usize) -> Result<MirrorPage> {
+pub fn page_back_to(tree: &Tree<'_>, tick: Tick, cursor: &[u8], budget: usize) -> Result<MirrorPage> {
     let index = if cursor.is_empty() { keys::WRITTEN_BY_TICK } else { keys::table(cursor) };
-    let first = keys::by_tick(index, tick + 1, &[]);
+    let first = keys::by_tick(index, tick.next(), &[]);
     let entries = tree.rows.scan(&[index], cursor.max(&first), budget)?;
     let mut page = MirrorPage::default();
     for (entry, value) in &entries {
@@ -130,7 +131,7 @@ pub fn page_back_to(tree: &Tree<'_>, tick: u32, cursor: &[u8], budget: usize) ->
 }
 
 /// Where a range of a file lies in the snapshot of a tick, as far as `pieces_max` pieces say.
-pub fn map_at(tree: &Tree<'_>, tick: u32, inode: u64, range: Range<u64>, pieces_max: usize) -> Result<FileMap> {
+pub fn map_at(tree: &Tree<'_>, tick: Tick, inode: u64, range: Range<u64>, pieces_max: usize) -> Result<FileMap> {
     let prefix = keys::of(keys::PIECE, &[inode]);
     let from = keys::of(keys::PIECE, &[inode, range.start.saturating_add(1)]);
     let mut pieces: Vec<Piece> = Vec::new();
@@ -147,7 +148,7 @@ pub fn map_at(tree: &Tree<'_>, tick: u32, inode: u64, range: Range<u64>, pieces_
     content::map_of(tree, pieces.into_iter().take(pieces_max), range.start..end)
 }
 
-fn diff(tree: &Tree<'_>, ticks: Range<u32>, tables: &[u8], cursor: &[u8], budget: usize) -> Result<MirrorPage> {
+fn diff(tree: &Tree<'_>, ticks: Range<Tick>, tables: &[u8], cursor: &[u8], budget: usize) -> Result<MirrorPage> {
     let older = internal_snapshots::at(tree, ticks.start)?;
     let mut page = MirrorPage::default();
     let rows = RowDiff { tree, older: &older, newer_tick: ticks.end, tables };
@@ -155,7 +156,7 @@ fn diff(tree: &Tree<'_>, ticks: Range<u32>, tables: &[u8], cursor: &[u8], budget
     Ok(page)
 }
 
-fn scan(tree: &Tree<'_>, tick: u32, tables: &[u8], cursor: &[u8], budget: usize) -> Result<MirrorPage> {
+fn scan(tree: &Tree<'_>, tick: Tick, tables: &[u8], cursor: &[u8], budget: usize) -> Result<MirrorPage> {
     let mut page = MirrorPage { next: Some(cursor.to_vec()), is_whole: true, ..MirrorPage::default() };
     for _ in 0..budget.div_ceil(ROWS_AT_ONCE) {
         let Some(from) = &page.next else { break };

@@ -24,7 +24,7 @@ pub fn format(rows: &mut dyn Rows, now_ms: u64) -> Result<()> {
 /// Writes the head, which is all that a flat bucket needs to have snapshots.
 pub fn begin_history(rows: &mut dyn Rows, now_ms: u64) {
     let head = TreeRow { tick: 1, snapshots_changed: time::of_ms(now_ms), ..TreeRow::default() };
-    rows.put(&[keys::HEAD], store::encode(head.tick, &head));
+    rows.put(&[keys::HEAD], store::encode(head.tick(), &head));
 }
 
 /// Carries out an operation of the mount that has `session`. Permissions for content, locks and extended attributes are the

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use proto::counter::StoredCounter;
 use proto::tree::query::Poll;
 use proto::tree::rows::{OrphanRow, Piece};
+use types::ids::Tick;
 
 use crate::inode::Inode;
 use crate::rows::Result;
@@ -33,8 +34,8 @@ pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
 }
 
 fn is_in_snapshot(tree: &Tree<'_>, inode: &Inode) -> Result<bool> {
-    let newest = tree.head.newest_snapshot;
-    Ok(newest != 0 && tree.value_at_tick(newest, &inode.key(keys::INODE))?.is_some())
+    let newest = tree.head.newest_snapshot();
+    Ok(newest != Tick::NONE && tree.value_at_tick(newest, &inode.key(keys::INODE))?.is_some())
 }
 
 /// The reverse of [`add`], for an inode that gets its first name. The caller saves it.

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 
 use proto::tree::errno::Errno;
 use proto::tree::rows::SnapshotRow;
+use types::ids::Tick;
 
 use crate::rows::Result;
 use crate::store::{self, Tree};
@@ -33,7 +34,7 @@ pub struct RowDiff<'a, 'rows> {
     pub tree: &'a Tree<'rows>,
     pub older: &'a SnapshotRow,
     /// The tick of a later snapshot, or the head's for the present.
-    pub newer_tick: u32,
+    pub newer_tick: Tick,
     /// Other tables are left out. Those of uploads can be compared only between two internal snapshots.
     pub tables: &'a [u8],
 }
@@ -55,7 +56,7 @@ impl RowDiff<'_, '_> {
     }
 
     fn walk(&self, index: u8, cursor: &[u8], budget: usize, visit: &mut Visit<'_>) -> Result<Next> {
-        let first = keys::by_tick(index, self.older.tick + 1, &[]);
+        let first = keys::by_tick(index, self.older.tick().next(), &[]);
         let mut entries = self.tree.rows.scan(&[index], cursor.max(&first), budget)?;
         entries.retain(|(entry, _)| keys::parse_by_tick(entry).0 <= self.newer_tick);
         for (entry, value) in &entries {
@@ -81,7 +82,7 @@ impl RowDiff<'_, '_> {
     fn scan_for_writes(&self, cursor: &[u8], budget: usize, visit: &mut Visit<'_>) -> Result<Next> {
         let tables: Vec<u8> = keys::FILE_TABLES.into_iter().filter(|table| self.tables.contains(table)).collect();
         let page = snapshot_scan::page(self.tree, self.newer_tick, &tables, cursor, budget)?;
-        for (key, after) in page.rows.into_iter().filter(|(_, value)| store::since(value) > self.older.tick) {
+        for (key, after) in page.rows.into_iter().filter(|(_, value)| store::since(value) > self.older.tick()) {
             if self.write(&key, after)?.map(&mut *visit).transpose()?.is_some_and(|flow| flow.is_break()) {
                 return Ok(Some(keys::after(&key)));
             }
@@ -90,8 +91,8 @@ impl RowDiff<'_, '_> {
     }
 
     /// The removal of an old row, if the older snapshot sees it and no write takes its place.
-    fn removal(&self, key: &[u8], since: u32, until: u32) -> Result<Option<RowChange>> {
-        if since > self.older.tick || !is_piece(key) && self.tree.value_at_tick(self.newer_tick, key)?.is_some() {
+    fn removal(&self, key: &[u8], since: Tick, until: Tick) -> Result<Option<RowChange>> {
+        if since > self.older.tick() || !is_piece(key) && self.tree.value_at_tick(self.newer_tick, key)?.is_some() {
             return Ok(None);
         }
         let before = self.tree.rows.get(&keys::old(key, until.into()))?.ok_or(Errno::Io)?;
@@ -100,7 +101,7 @@ impl RowDiff<'_, '_> {
 
     /// Returns the write of a row that the newer state has, unless the row has the same bytes as in the older state.
     fn write(&self, key: &[u8], after: Vec<u8>) -> Result<Option<RowChange>> {
-        let before = if is_piece(key) { None } else { self.tree.value_at_tick(self.older.tick, key)? };
+        let before = if is_piece(key) { None } else { self.tree.value_at_tick(self.older.tick(), key)? };
         let is_same = before.as_deref().map(store::unstamped) == Some(store::unstamped(&after));
         Ok((!is_same).then(|| RowChange { key: key.to_vec(), before, after: Some(after) }))
     }

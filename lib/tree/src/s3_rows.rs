@@ -13,6 +13,7 @@ use proto::keys::{self as metadata, table};
 use proto::rows::{BodyRow, ObjectRow, PartRow};
 use proto::tree::errno::Errno;
 use proto::tree::rows::OldRow;
+use types::ids::{BucketId, Tick};
 
 use crate::keys;
 use crate::rows::Result;
@@ -33,10 +34,10 @@ const TABLES: [(u8, u8); 5] = [
 /// The key in the metadata, if the key or prefix is of one of these tables.
 ///
 /// Parts are not grouped by bucket there, so a prefix of parts must name their upload.
-pub fn place_of(bucket: u64, key: &[u8]) -> Option<Vec<u8>> {
+pub fn place_of(bucket: BucketId, key: &[u8]) -> Option<Vec<u8>> {
     let (_, table) = TABLES.into_iter().find(|(own, _)| *own == keys::table(key))?;
     let partition = metadata::partition_of(bucket).0.to_be_bytes();
-    let bucket = bucket.to_be_bytes();
+    let bucket = bucket.0.to_be_bytes();
     Some([&[table][..], &partition, if table == table::PART { &[] } else { &bucket }, &key[1..]].concat())
 }
 
@@ -48,14 +49,14 @@ pub fn key_of(place: &[u8]) -> Vec<u8> {
 
 /// A value that begins with its tick, as the metadata's tables hold it.
 pub fn to_stored(value: &[u8]) -> Vec<u8> {
-    [&[TICK_FIELD][..], &store::since(value).to_le_bytes(), store::unstamped(value)].concat()
+    [&[TICK_FIELD][..], &store::since(value).0.to_le_bytes(), store::unstamped(value)].concat()
 }
 
 /// The reverse of [`to_stored`].
 pub fn from_stored(stored: &[u8]) -> Vec<u8> {
     match stored.split_first_chunk() {
-        Some((&[TICK_FIELD, a, b, c, d], row)) => store::stamp(u32::from_le_bytes([a, b, c, d]), row),
-        _ => store::stamp(0, stored),
+        Some((&[TICK_FIELD, a, b, c, d], row)) => store::stamp(Tick(u32::from_le_bytes([a, b, c, d])), row),
+        _ => store::stamp(Tick::NONE, stored),
     }
 }
 
@@ -70,15 +71,15 @@ pub fn kept_body(key: &[u8], value: &[u8]) -> Result<BodyRow> {
 
 /// Counts a version whose bytes have left the bucket, if a user's snapshot still has them. Returns the bytes that it has counted.
 pub fn count_removed(tree: &mut Tree<'_>, key: &[u8], version: &ObjectRow) -> Result<u64> {
-    count_at(tree, tree.head.newest_snapshot, key, version)
+    count_at(tree, tree.head.newest_snapshot(), key, version)
 }
 
 /// Counts a version's bytes at its row in the snapshot of a tick (0: none), if it has one there.
 ///
 /// A version has several old rows if it was tagged or became noncurrent between snapshots. Only the newest that a user's snapshot
 /// sees counts, and the sweep passes the count on.
-pub(crate) fn count_at(tree: &mut Tree<'_>, tick: u32, key: &[u8], version: &ObjectRow) -> Result<u64> {
-    if tick == 0 || version.size == 0 {
+pub(crate) fn count_at(tree: &mut Tree<'_>, tick: Tick, key: &[u8], version: &ObjectRow) -> Result<u64> {
+    if tick == Tick::NONE || version.size == 0 {
         return Ok(0);
     }
     for key in places_of_version(key, version)? {
@@ -99,31 +100,34 @@ pub(crate) fn count_at(tree: &mut Tree<'_>, tick: u32, key: &[u8], version: &Obj
 /// The keys that a version has as the current object and as an old version. `key` is one of them.
 pub(crate) fn places_of_version(key: &[u8], version: &ObjectRow) -> Result<[Vec<u8>; 2]> {
     let name = object_key(key)?;
-    Ok([keys::named(keys::OBJECT, &[], name.as_bytes()), key_of(&metadata::old_version(0, &name, version.id()))])
+    Ok([
+        keys::named(keys::OBJECT, &[], name.as_bytes()),
+        key_of(&metadata::old_version(BucketId(0), &name, version.id())),
+    ])
 }
 
 /// The S3 key in the key of a version's row.
 pub fn object_key(key: &[u8]) -> Result<String> {
-    Ok(place_of(0, key).and_then(|place| metadata::object_key_of(&place)).ok_or(Errno::Io)?)
+    Ok(place_of(BucketId(0), key).and_then(|place| metadata::object_key_of(&place)).ok_or(Errno::Io)?)
 }
 
 #[cfg(test)]
 mod tests {
     use proto::keys;
     use proto::rows::ObjectRow;
-    use types::ids::Partition;
+    use types::ids::{BucketId, Partition, Tick};
 
     use crate::store;
 
     #[test]
     fn readers_that_know_no_ticks_read_the_same_row() {
         let row = ObjectRow { size: 7, ..ObjectRow::default() };
-        let stored = super::to_stored(&store::encode(0x0102, &row));
+        let stored = super::to_stored(&store::encode(Tick(0x0102), &row));
         assert_eq!(stored, b"\x7d\x02\x01\0\0\x08\x07\x22\0\x2a\0");
         assert_eq!(proto::decode::<ObjectRow>(&stored).ok(), Some(row.clone()));
         assert_eq!(proto::listing_fields::listed_object("k", &stored).map(|listed| listed.size), Some(7));
-        assert_eq!(super::from_stored(&stored), store::encode(0x0102, &row));
-        assert_eq!(super::from_stored(&proto::encode(&row)), store::encode(0, &row));
+        assert_eq!(super::from_stored(&stored), store::encode(Tick(0x0102), &row));
+        assert_eq!(super::from_stored(&proto::encode(&row)), store::encode(Tick::NONE, &row));
     }
 
     #[test]
@@ -131,13 +135,13 @@ mod tests {
         let partition = Partition(3);
         let bucket = 3 << 48 | 9;
         for place in [
-            keys::object(partition, bucket, "a\0b"),
-            keys::old_version(bucket, "a\0b", 5),
-            keys::upload(partition, bucket, "k", 4),
+            keys::object(partition, BucketId(bucket), "a\0b"),
+            keys::old_version(BucketId(bucket), "a\0b", 5),
+            keys::upload(partition, BucketId(bucket), "k", 4),
             keys::part(partition, 4, 1),
-            keys::tombstone(bucket, "k", 5),
+            keys::tombstone(BucketId(bucket), "k", 5),
         ] {
-            assert_eq!(super::place_of(bucket, &super::key_of(&place)), Some(place));
+            assert_eq!(super::place_of(BucketId(bucket), &super::key_of(&place)), Some(place));
         }
     }
 }

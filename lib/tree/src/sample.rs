@@ -9,6 +9,7 @@ use proto::tree::change::{
     Action, Caller, Change, Create, Dentry, Link, Remove, Report, Run, SetLock, SetQuota, SetXattr, SnapshotName, Write,
 };
 use proto::tree::rows::{Lock, LockKind, MountRow, PartsRow, Quota, Schedule};
+use types::ids::BucketId;
 
 use crate::check::{FrozenRows, VisitRow};
 use crate::inode::ROOT;
@@ -65,7 +66,7 @@ impl Sample {
         sample.manage(Action::RemoveAll(Dentry::new(ROOT, "removed")));
         sample.manage(Action::SetSchedule(Schedule { every_ms: 3_600_000, keep: 24 }));
         if feature_level >= level::BUCKET_SNAPSHOTS {
-            sample.run(|tree| internal_snapshots::take(tree, SESSION));
+            sample.run(|tree| internal_snapshots::take(tree, internal_snapshots::Holder::Clone(BucketId(SESSION))));
         }
         sample.manage(Action::TakeSnapshot(SnapshotName { name: "kept".into() }));
         sample.manage(Action::TakeSnapshot(SnapshotName { name: "gone".into() }));

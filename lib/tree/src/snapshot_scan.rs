@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use proto::tree::rows::Piece;
+use types::ids::Tick;
 
 use crate::keys;
 use crate::rows::{KeyValue, Result};
@@ -19,7 +20,7 @@ pub(crate) struct Page {
 
 /// The rows from `from` on in the first of the ascending `tables` that is not behind it. It reads up to `budget` current rows
 /// and as many old ones.
-pub(crate) fn page(tree: &Tree<'_>, tick: u32, tables: &[u8], from: &[u8], budget: usize) -> Result<Page> {
+pub(crate) fn page(tree: &Tree<'_>, tick: Tick, tables: &[u8], from: &[u8], budget: usize) -> Result<Page> {
     let mut tables = tables.iter().copied().skip_while(|table| *table < keys::table(from));
     let Some(table) = tables.next() else { return Ok(Page { rows: Vec::new(), next: None }) };
     let start = [table];
@@ -51,7 +52,7 @@ pub(crate) fn page(tree: &Tree<'_>, tick: u32, tables: &[u8], from: &[u8], budge
 
 /// If the page would end inside a piece that the snapshot sees, extends the page to that piece's end. Otherwise a later
 /// split of the piece could put its first half before the next page, where the reader would miss it.
-fn behind_cut_piece(current: &[KeyValue], tick: u32, last: Vec<u8>) -> Result<Vec<u8>> {
+fn behind_cut_piece(current: &[KeyValue], tick: Tick, last: Vec<u8>) -> Result<Vec<u8>> {
     let following = current.iter().find(|(key, _)| *key > last).filter(|_| keys::table(&last) == keys::PIECE);
     let Some((key, value)) = following else { return Ok(last) };
     let is_cut = keys::number(key, 0) == keys::number(&last, 0)

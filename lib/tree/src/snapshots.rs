@@ -6,6 +6,7 @@ use proto::bucket_snapshot::SnapshotList;
 use proto::level;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{InodeRow, Schedule, SnapshotRow, SweepRow, Totals};
+use types::ids::Tick;
 
 use crate::inode::{ROOT, SNAP_DIRECTORY};
 use crate::rows::{Result, require};
@@ -40,7 +41,7 @@ pub fn totals(tree: &Tree<'_>, snapshot: &SnapshotRow) -> Result<Totals> {
     if let Some(totals) = snapshot.totals {
         return Ok(totals);
     }
-    let root = tree.value_at_tick(snapshot.tick, &keys::of(keys::INODE, &[ROOT]))?.ok_or(Errno::Io)?;
+    let root = tree.value_at_tick(snapshot.tick(), &keys::of(keys::INODE, &[ROOT]))?.ok_or(Errno::Io)?;
     let usage = store::decode::<InodeRow>(&root)?.node.and_then(|node| node.directory).unwrap_or_default().usage;
     Ok(Totals { bytes: usage.bytes as u64, objects: (usage.files + usage.directories) as u64 })
 }
@@ -138,12 +139,12 @@ pub(crate) fn of_now(tree: &mut Tree<'_>) -> Result<SnapshotRow> {
 pub fn delete(tree: &mut Tree<'_>, name: &str) -> Result<()> {
     let snapshot = find(tree, name.as_bytes())?.ok_or(Errno::NotFound)?;
     tree.delete(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]))?;
-    tree.put(&keys::of(keys::SWEEP, &[snapshot.tick.into()]), &first_page_of_sweep(snapshot.tick))?;
+    tree.put(&keys::of(keys::SWEEP, &[snapshot.tick.into()]), &first_page_of_sweep(snapshot.tick()))?;
     note_change(tree)
 }
 
-pub(crate) fn first_page_of_sweep(tick: u32) -> SweepRow {
-    SweepRow { next: keys::by_tick(keys::OLD_BY_TICK, tick + 1, &[]).into() }
+pub(crate) fn first_page_of_sweep(tick: Tick) -> SweepRow {
+    SweepRow { next: keys::by_tick(keys::OLD_BY_TICK, tick.next(), &[]).into() }
 }
 
 fn note_change(tree: &mut Tree<'_>) -> Result<()> {
@@ -161,7 +162,7 @@ pub(crate) fn update_head(tree: &mut Tree<'_>) -> Result<()> {
     let oldest = indexed.map(|snapshot| snapshot.tick).min().unwrap_or(0);
     let before = std::mem::replace(&mut tree.head.oldest_indexed_snapshot, oldest);
     if before != 0 && before != oldest && tree.get::<SweepRow>(LIVE, &[keys::TRIM])?.is_none() {
-        let next = keys::by_tick(keys::WRITTEN_BY_TICK, before, &[]).into();
+        let next = keys::by_tick(keys::WRITTEN_BY_TICK, Tick(before), &[]).into();
         tree.put(&[keys::TRIM], &SweepRow { next })?;
     }
     Ok(())

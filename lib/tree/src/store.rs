@@ -11,6 +11,7 @@ use proto::counter::StoredCounter;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{OldRow, Piece, SnapshotRow, TreeRow, Usage};
 use proto::{Encodable, level};
+use types::ids::Tick;
 
 use crate::keys;
 use crate::rows::{KeyValue, Result, Rows, TreeError};
@@ -36,7 +37,7 @@ pub struct Tree<'a> {
     last_old_inode: u64,
     sees_hidden_snapshots: bool,
     /// The number and the tick of the snapshot that was read last.
-    last_read_snapshot: Cell<(u32, u32)>,
+    last_read_snapshot: Cell<(u32, Tick)>,
 }
 
 /// What a mount has decided for an operation.
@@ -65,7 +66,7 @@ pub enum Fate {
 /// An old version of a row, which is kept for snapshots.
 pub(crate) struct OldValue {
     /// The tick at which it was replaced.
-    pub until: u32,
+    pub until: Tick,
     pub value: Vec<u8>,
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct OldValue {
 pub(crate) struct Version<M> {
     pub key: Vec<u8>,
     /// The tick at which it was written.
-    pub since: u32,
+    pub since: Tick,
     pub row: M,
 }
 
@@ -91,11 +92,11 @@ impl Tree<'_> {
             queued: None,
             last_old_inode: before.last_inode,
             sees_hidden_snapshots: false,
-            last_read_snapshot: Cell::new((LIVE, 0)),
+            last_read_snapshot: Cell::new((LIVE, Tick::NONE)),
         };
         let result = operation(&mut tree)?;
         if tree.head != before {
-            tree.rows.put(&[keys::HEAD], encode(tree.head.tick, &tree.head));
+            tree.rows.put(&[keys::HEAD], encode(tree.head.tick(), &tree.head));
         }
         if tree.grown_bytes != 0 {
             tree.rows.charge_owner(tree.grown_bytes)?;
@@ -135,24 +136,24 @@ impl Tree<'_> {
     }
 
     /// A stored value as the snapshot of a tick sees it. The head's tick gives the present one.
-    pub fn value_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<Vec<u8>>> {
+    pub fn value_at_tick(&self, tick: Tick, key: &[u8]) -> Result<Option<Vec<u8>>> {
         match self.rows.get(key)?.filter(|value| since(value) <= tick) {
-            None if tick < self.head.tick => Ok(self.old_at_tick(tick, key)?.map(|old| old.value)),
+            None if tick < self.head.tick() => Ok(self.old_at_tick(tick, key)?.map(|old| old.value)),
             current => Ok(current),
         }
     }
 
     /// Like `value_at_tick`, but finds the value only if the row has been replaced or deleted since that tick.
-    pub(crate) fn old_at_tick(&self, tick: u32, key: &[u8]) -> Result<Option<OldValue>> {
+    pub(crate) fn old_at_tick(&self, tick: Tick, key: &[u8]) -> Result<Option<OldValue>> {
         let from = keys::old(key, u64::from(tick) + 1);
         let old = self.rows.scan(&from[..from.len() - 8], &from, 1)?.pop().filter(|(_, value)| since(value) <= tick);
-        Ok(old.map(|(key, value)| OldValue { until: keys::parse_old(&key).1 as u32, value }))
+        Ok(old.map(|(key, value)| OldValue { until: Tick::of_snapshot(keys::parse_old(&key).1), value }))
     }
 
-    fn tick_of(&self, number: u32) -> Result<u32> {
+    fn tick_of(&self, number: u32) -> Result<Tick> {
         if self.last_read_snapshot.get().0 != number {
             let snapshot = self.get::<SnapshotRow>(LIVE, &keys::of(keys::SNAPSHOT, &[number.into()]))?;
-            self.last_read_snapshot.set((number, snapshot.ok_or(Errno::Stale)?.tick));
+            self.last_read_snapshot.set((number, snapshot.ok_or(Errno::Stale)?.tick()));
         }
         Ok(self.last_read_snapshot.get().1)
     }
@@ -179,12 +180,12 @@ impl Tree<'_> {
     }
 
     /// Like `scan`, but returns the stored values undecoded, as the snapshot of a tick sees them.
-    pub fn values_at_tick(&self, tick: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>> {
+    pub fn values_at_tick(&self, tick: Tick, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>> {
         Ok(self.merge_old(tick, prefix, from, max)?.into_iter().take(max).collect())
     }
 
     /// Reads current and old rows in step, so that neither scan runs far ahead over rows that the snapshot does not see.
-    fn merge_old(&self, tick: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    fn merge_old(&self, tick: Tick, prefix: &[u8], from: &[u8], max: usize) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         let page = max.clamp(16, 1024);
         let mut seen = BTreeMap::new();
         // Where each scan goes on; `None` once it has ended.
@@ -224,7 +225,7 @@ impl Tree<'_> {
     /// Writes an encoded row.
     pub fn put_bytes(&mut self, key: &[u8], row: &[u8]) -> Result<Fate> {
         let fate = self.retire(key)?;
-        self.put_as_of(self.head.tick, key, row);
+        self.put_as_of(self.head.tick(), key, row);
         Ok(fate)
     }
 
@@ -236,7 +237,7 @@ impl Tree<'_> {
     }
 
     /// Writes a row as if that had happened at a tick, and keeps nothing aside.
-    pub(crate) fn put_as_of(&mut self, since: u32, key: &[u8], row: &[u8]) {
+    pub(crate) fn put_as_of(&mut self, since: Tick, key: &[u8], row: &[u8]) {
         if self.is_indexed(since) && keys::is_seen_by_snapshots(keys::table(key)) {
             self.rows.put(&keys::by_tick(keys::WRITTEN_BY_TICK, since, key), encode(since, &()));
         }
@@ -244,7 +245,7 @@ impl Tree<'_> {
     }
 
     /// Takes a row that goes for good out of the index by the tick of writing.
-    pub(crate) fn unindex(&mut self, since: u32, key: &[u8]) {
+    pub(crate) fn unindex(&mut self, since: Tick, key: &[u8]) {
         if self.is_indexed(since) {
             self.rows.delete(&keys::by_tick(keys::WRITTEN_BY_TICK, since, key));
         }
@@ -252,17 +253,17 @@ impl Tree<'_> {
 
     /// Whether a row that was written at this tick belongs in the index by write tick. The index may also hold entries
     /// of older rows until it is trimmed.
-    fn is_indexed(&self, since: u32) -> bool {
-        (1..since).contains(&self.head.oldest_indexed_snapshot)
+    fn is_indexed(&self, since: Tick) -> bool {
+        (Tick::NONE.next()..since).contains(&self.head.oldest_indexed_snapshot())
     }
 
     /// Whether a snapshot sees a current row that was written at this tick.
-    pub(crate) fn is_in_snapshot(&self, since: u32) -> bool {
+    pub(crate) fn is_in_snapshot(&self, since: Tick) -> bool {
         sees(self.newest_of_any_kind(), since)
     }
 
-    fn newest_of_any_kind(&self) -> u32 {
-        self.head.newest_snapshot.max(self.head.newest_internal_snapshot)
+    fn newest_of_any_kind(&self) -> Tick {
+        self.head.newest_snapshot().max(self.head.newest_internal_snapshot())
     }
 
     /// Counts bytes that stay only for snapshots. Returns what the caller stores and later passes to [`Tree::release_bytes`].
@@ -282,14 +283,14 @@ impl Tree<'_> {
     fn retire(&mut self, key: &[u8]) -> Result<Fate> {
         let table = keys::table(key);
         let is_seen = match self.head.oldest_indexed_snapshot {
-            0 => self.newest_of_any_kind() != 0 && keys::FILE_TABLES.contains(&table),
+            0 => self.newest_of_any_kind() != Tick::NONE && keys::FILE_TABLES.contains(&table),
             _ => keys::is_seen_by_snapshots(table),
         };
         let Some(value) = (if is_seen { self.rows.get(key)? } else { None }) else { return Ok(Fate::Dropped) };
         let since = since(&value);
-        let until = self.head.tick;
+        let until = self.head.tick();
         let newest =
-            if keys::is_of_uploads(table) { self.head.newest_internal_snapshot } else { self.newest_of_any_kind() };
+            if keys::is_of_uploads(table) { self.head.newest_internal_snapshot() } else { self.newest_of_any_kind() };
         if !sees(newest, since) {
             self.unindex(since, key);
             return Ok(Fate::Dropped);
@@ -298,7 +299,7 @@ impl Tree<'_> {
             self.unindex(since, key);
         }
         // What only internal snapshots hold counts against no quota. Objects are counted when their last row goes.
-        let is_counted = table == keys::PIECE && sees(self.head.newest_snapshot, since);
+        let is_counted = table == keys::PIECE && sees(self.head.newest_snapshot(), since);
         let len = if is_counted { decode::<Piece>(&value)?.len } else { 0 };
         let old = OldRow { snapshot_bytes: self.hold_bytes(len) };
         self.rows.put(&keys::by_tick(keys::OLD_BY_TICK, until, key), encode(since, &old));
@@ -308,16 +309,16 @@ impl Tree<'_> {
 }
 
 /// Whether there is a snapshot, and it sees a current row. Rows from before a flat bucket's first snapshot have tick 0.
-fn sees(snapshot: u32, since: u32) -> bool {
-    snapshot != 0 && since <= snapshot
+fn sees(snapshot: Tick, since: Tick) -> bool {
+    snapshot != Tick::NONE && since <= snapshot
 }
 
-pub(crate) fn encode<M: Encodable>(since: u32, row: &M) -> Vec<u8> {
+pub(crate) fn encode<M: Encodable>(since: Tick, row: &M) -> Vec<u8> {
     stamp(since, &proto::encode(row))
 }
 
-pub(crate) fn stamp(since: u32, row: &[u8]) -> Vec<u8> {
-    [&since.to_be_bytes()[..], row].concat()
+pub(crate) fn stamp(since: Tick, row: &[u8]) -> Vec<u8> {
+    [&since.0.to_be_bytes()[..], row].concat()
 }
 
 /// A stored value without its tick.
@@ -332,6 +333,6 @@ pub fn decode<M: Encodable>(value: &[u8]) -> Result<M> {
 }
 
 /// The tick at which a stored value was written.
-pub fn since(value: &[u8]) -> u32 {
-    value.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
+pub fn since(value: &[u8]) -> Tick {
+    value.first_chunk().map_or(Tick::NONE, |bytes| Tick(u32::from_be_bytes(*bytes)))
 }

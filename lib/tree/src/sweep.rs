@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::tree::errno::Errno;
 use proto::tree::rows::{OldRow, SnapshotRow, SweepRow};
+use types::ids::Tick;
 
 use crate::rows::{BucketState, Result};
 use crate::store::{self, LIVE, Tree, Version};
@@ -18,7 +19,8 @@ pub(crate) fn drop_old_rows(tree: &mut Tree<'_>, budget: usize) -> Result<bool> 
     let Some(sweep) = tree.first::<SweepRow>(&[keys::SWEEP], 1)?.pop() else { return Ok(false) };
     let ticks = Ticks::of(tree)?;
     let later = if keys::name(&sweep.key, 1).is_empty() { &ticks.named } else { &ticks.internal };
-    let next = later.range(keys::number(&sweep.key, 0) as u32 + 1..).next().copied().unwrap_or(u32::MAX);
+    let next =
+        later.range(Tick::of_snapshot(keys::number(&sweep.key, 0)).next()..).next().copied().unwrap_or(Tick(u32::MAX));
     let mut page = tree.scan::<OldRow>(LIVE, &[keys::OLD_BY_TICK], &sweep.row.next, budget)?;
     page.retain(|entry| keys::parse_by_tick(&entry.key).0 <= next);
     let mut last = page.get(budget - 1);
@@ -40,15 +42,15 @@ pub(crate) fn drop_old_rows(tree: &mut Tree<'_>, budget: usize) -> Result<bool> 
 /// Deletes up to `budget` index entries of rows that no snapshot is older than. Returns whether there was such work.
 pub(crate) fn trim_index(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
     let Some(trim) = tree.get::<SweepRow>(LIVE, &[keys::TRIM])? else { return Ok(false) };
-    let oldest = tree.head.oldest_indexed_snapshot;
+    let oldest = tree.head.oldest_indexed_snapshot();
     let mut page = tree.scan::<()>(LIVE, &[keys::WRITTEN_BY_TICK], &trim.next, budget)?;
-    page.retain(|entry| oldest == 0 || entry.since <= oldest);
+    page.retain(|entry| oldest == Tick::NONE || entry.since <= oldest);
     page.iter().try_for_each(|entry| tree.delete(&entry.key))?;
     if let Some(last) = page.get(budget - 1) {
         tree.put(&[keys::TRIM], &SweepRow { next: keys::after(&last.key).into() })?;
         return Ok(true);
     }
-    if oldest == 0 {
+    if oldest == Tick::NONE {
         setting_copies::update(tree, &BucketState::default())?;
     }
     tree.delete(&[keys::TRIM])?;
@@ -57,13 +59,13 @@ pub(crate) fn trim_index(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
 
 /// The ticks of the existing snapshots: those of users, and internal ones.
 struct Ticks {
-    named: BTreeSet<u32>,
-    internal: BTreeSet<u32>,
+    named: BTreeSet<Tick>,
+    internal: BTreeSet<Tick>,
 }
 
 impl Ticks {
     fn of(tree: &Tree<'_>) -> Result<Ticks> {
-        let ticks = |rows: Vec<SnapshotRow>| rows.iter().map(|snapshot| snapshot.tick).collect();
+        let ticks = |rows: Vec<SnapshotRow>| rows.iter().map(|snapshot| snapshot.tick()).collect();
         Ok(Ticks { named: ticks(snapshots::all(tree)?), internal: ticks(snapshots::all_internal(tree)?) })
     }
 }
@@ -72,7 +74,7 @@ impl Ticks {
 /// blobs of an object it has released.
 fn sweep_row(tree: &mut Tree<'_>, ticks: &Ticks, entry: &Version<OldRow>) -> Result<usize> {
     let (until, key) = keys::parse_by_tick(&entry.key);
-    let is_seen = |by: &BTreeSet<u32>| by.range(entry.since..until).next().is_some();
+    let is_seen = |by: &BTreeSet<Tick>| by.range(entry.since..until).next().is_some();
     let is_seen_by_user = is_seen(&ticks.named) && !keys::is_of_uploads(keys::table(key));
     if is_seen_by_user || is_seen(&ticks.internal) && entry.row.snapshot_bytes == 0 {
         return Ok(0);
@@ -81,7 +83,7 @@ fn sweep_row(tree: &mut Tree<'_>, ticks: &Ticks, entry: &Version<OldRow>) -> Res
     let value = tree.rows.get(&old_key)?.ok_or(Errno::Io)?;
     tree.release_bytes(entry.row.snapshot_bytes);
     if entry.row.snapshot_bytes > 0 && matches!(keys::table(key), keys::OBJECT | keys::OLD_VERSION) {
-        let previous = ticks.named.range(..entry.since).next_back().copied().unwrap_or(0);
+        let previous = ticks.named.range(..entry.since).next_back().copied().unwrap_or(Tick::NONE);
         s3_rows::count_at(tree, previous, key, &store::decode(&value)?)?;
     }
     if is_seen(&ticks.internal) {

@@ -2,6 +2,7 @@
 //! objects of a flat bucket (`proto::bucket_copy`).
 
 use proto::tree::rows::{DentryRow, InodeRow, Node};
+use types::ids::Tick;
 use types::names::KEY_LEN_MAX;
 
 use crate::inode::ROOT;
@@ -10,7 +11,7 @@ use crate::store::{self, Tree};
 use crate::{keys, mode, objects};
 
 /// The S3 key that a dentry has in the snapshot of `tick`. `None` if the row is no dentry, or if no key leads to it.
-pub fn object_key(tree: &Tree<'_>, tick: u32, row_key: &[u8]) -> Result<Option<String>> {
+pub fn object_key(tree: &Tree<'_>, tick: Tick, row_key: &[u8]) -> Result<Option<String>> {
     if keys::table(row_key) != keys::DENTRY {
         return Ok(None);
     }

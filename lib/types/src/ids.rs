@@ -59,6 +59,63 @@ id!(
     ClusterId, "cluster-"
 );
 
+/// Defines an id that has no `Display`: commands, keys and logs each have their own released way to write it.
+macro_rules! plain_id {
+    ($(#[$doc:meta])* $name:ident($number:ty)) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+        pub struct $name(pub $number);
+
+        impl fmt::LowerHex for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::LowerHex::fmt(&self.0, f)
+            }
+        }
+
+        impl From<$name> for u64 {
+            fn from(id: $name) -> u64 {
+                id.0.into()
+            }
+        }
+    };
+}
+
+plain_id!(
+    /// A bucket of either kind in one cluster. It stays the same when the bucket is renamed or goes to the trash.
+    BucketId(u64)
+);
+plain_id!(
+    /// A volume in one cluster. It stays the same when the volume is renamed or goes to the trash.
+    VolumeId(u64)
+);
+plain_id!(
+    /// Another S3 store that the cluster uses.
+    RemoteId(u64)
+);
+plain_id!(
+    /// A mirrored bucket or volume, or the accounts. It is the same at both sites.
+    DatasetId(u64)
+);
+plain_id!(
+    /// A bucket's logical time, which rises with each snapshot of any kind. A snapshot sees the rows written before its tick.
+    Tick(u32)
+);
+
+impl Tick {
+    /// It lies before the first tick. In a field for a snapshot it says that there is none.
+    pub const NONE: Tick = Tick(0);
+
+    #[must_use]
+    pub fn next(self) -> Tick {
+        Tick(self.0 + 1)
+    }
+
+    /// Reads a field that holds the tick of a bucket's snapshot or the number of a volume's.
+    pub fn of_snapshot(snapshot: u64) -> Tick {
+        Tick(snapshot as u32)
+    }
+}
+
 /// One request from its entry into Bixi to the disk record. Written everywhere as S3's
 /// `x-amz-request-id` is: 16 upper-case hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -64,7 +64,7 @@ pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String
     for entry in of_buckets(txn)? {
         let is_tree = entry.bucket.kind() == BucketKind::Tree;
         if (is_tree || entry.bucket.has_history) && is_wanted(&entry.bucket.owner) {
-            let share = trees::share(txn, entry.bucket.id)?;
+            let share = trees::share(txn, entry.bucket.id())?;
             let upload_bytes = if is_tree { entry.row.usage.bytes } else { 0 };
             let tree_bytes = share.files.saturating_add(upload_bytes);
             let snapshot_bytes = share.snapshots;
@@ -103,7 +103,7 @@ pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> 
         .map(|bucket| (bucket, false))
         .chain(trashed)
     {
-        all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id))?.unwrap_or_default(), bucket, is_trashed });
+        all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id()))?.unwrap_or_default(), bucket, is_trashed });
     }
     Ok(all)
 }

@@ -94,12 +94,12 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         bucket: &'a BucketRow,
         step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
-        BucketRows { history: History::Of(bucket.id), ..BucketRows::load(txn, env, bucket)? }.run(step)
+        BucketRows { history: History::Of(bucket.id()), ..BucketRows::load(txn, env, bucket)? }.run(step)
     }
 
     fn load(txn: &'a mut Txn<'store>, env: &'a Env, bucket: &'a BucketRow) -> Result<Self, Stop> {
         let settled: Option<UsageRow> = match has_usage_row(bucket, env.level) {
-            true => Some(txn.get(&keys::usage(bucket.id))?.unwrap_or_default()),
+            true => Some(txn.get(&keys::usage(bucket.id()))?.unwrap_or_default()),
             false => None,
         };
         Ok(BucketRows {
@@ -238,7 +238,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
 
     /// Reads the usage again, after it was settled and another [`BucketRows`] has changed it.
     pub fn reload(&mut self) -> Applied {
-        self.totals = self.txn.get(&keys::usage(self.bucket.id))?.unwrap_or_default();
+        self.totals = self.txn.get(&keys::usage(self.bucket.id()))?.unwrap_or_default();
         self.settled = Some(self.totals.clone());
         Ok(())
     }
@@ -261,7 +261,7 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         if self.totals.is_counted && self.totals.usage.versions() == 0 {
             self.totals.locked_until_clock_ms = 0;
         }
-        self.txn.put(keys::usage(self.bucket.id), &self.totals);
+        self.txn.put(keys::usage(self.bucket.id()), &self.totals);
         self.settled = Some(self.totals.clone());
         Ok(())
     }

@@ -11,6 +11,7 @@ use proto::rows::{AccessKeyRow, BucketKind, BucketRow, TrashRow, Versioning};
 use proto::site::rows::SiteRow;
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::Units;
+use types::ids::BucketId;
 
 use super::bucket_lookup::{being_restored, by_number};
 use super::bucket_rows::has_usage_row;
@@ -21,7 +22,7 @@ use super::{settings, trees};
 use crate::store::StoreFault;
 
 /// The bucket of a number, which must be in the command's partition.
-pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
+pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: BucketId) -> Result<BucketRow, Stop> {
     match by_number(txn, bucket)?.filter(|_| keys::partition_of(bucket) == env.partition) {
         Some(row) => Ok(row),
         None => refuse(Refusal::NoBucket, "no such bucket"),
@@ -66,10 +67,10 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     }
     remember(txn, env, &row);
     if row.kind() == BucketKind::Tree {
-        trees::format(txn, env, id)?;
+        trees::format(txn, env, BucketId(id))?;
     }
     if has_usage_row(&row, env.level) {
-        txn.put(keys::usage(id), &UsageRow { is_counted: true, ..UsageRow::default() });
+        txn.put(keys::usage(BucketId(id)), &UsageRow { is_counted: true, ..UsageRow::default() });
     }
     Ok(row.into())
 }
@@ -99,14 +100,14 @@ pub(super) fn require_no_clone_of(txn: &Txn<'_>, bucket: &BucketRow) -> Applied 
 
 /// Takes, deletes or schedules the snapshots of a flat bucket.
 pub(super) fn manage_snapshots(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
-    let mut row = bucket_row(txn, env, body.bucket)?;
+    let mut row = bucket_row(txn, env, body.bucket())?;
     match (row.kind(), &body.action) {
         (
             BucketKind::Flat,
             Some(action @ (Action::TakeSnapshot(_) | Action::DeleteSnapshot(_) | Action::SetSchedule(_))),
         ) => {
             begin_history(txn, env, &mut row);
-            Ok(TreeRows::new(txn, env, row.id).run(|tree| tree::operations::manage(tree, action))?)
+            Ok(TreeRows::new(txn, env, row.id()).run(|tree| tree::operations::manage(tree, action))?)
         }
         _ => refuse(Refusal::Malformed, "no operation on the snapshots of a flat bucket"),
     }
@@ -115,13 +116,13 @@ pub(super) fn manage_snapshots(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) 
 /// Lets a flat bucket have snapshots. A tree can from its start.
 pub(super) fn begin_history(txn: &mut Txn<'_>, env: &Env, row: &mut BucketRow) {
     if row.kind() == BucketKind::Flat && !std::mem::replace(&mut row.has_history, true) {
-        tree::operations::begin_history(&mut TreeRows::new(txn, env, row.id), env.now_ms);
+        tree::operations::begin_history(&mut TreeRows::new(txn, env, row.id()), env.now_ms);
         remember(txn, env, row);
     }
 }
 
 pub(super) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) -> Applied {
-    let mut row = bucket_row(txn, env, body.bucket)?;
+    let mut row = bucket_row(txn, env, body.bucket())?;
     settings::change(txn, &mut row, body.versioning(), &body.settings)?;
     txn.put(keys::bucket(&row.name), &row);
     Ok(())
@@ -141,25 +142,25 @@ pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, S
 /// Writes the rows that find the bucket by name and by number.
 pub(super) fn remember(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.put(keys::bucket(&row.name), row);
-    txn.put_bytes(keys::bucket_number(env.partition, row.id), row.name.clone().into_bytes());
+    txn.put_bytes(keys::bucket_number(env.partition, row.id()), row.name.clone().into_bytes());
     if row.kind() == BucketKind::Tree {
-        txn.put_bytes(keys::tree_bucket(row.id), Vec::new());
+        txn.put_bytes(keys::tree_bucket(row.id()), Vec::new());
     }
     if row.has_history {
-        txn.put_bytes(keys::flat_with_history(row.id), Vec::new());
+        txn.put_bytes(keys::flat_with_history(row.id()), Vec::new());
     }
 }
 
 /// Deletes the rows that find the bucket.
 pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.delete(keys::bucket(&row.name));
-    txn.delete(keys::bucket_number(env.partition, row.id));
-    txn.delete(keys::tree_bucket(row.id));
+    txn.delete(keys::bucket_number(env.partition, row.id()));
+    txn.delete(keys::tree_bucket(row.id()));
     if row.has_history {
-        txn.delete(keys::flat_with_history(row.id));
+        txn.delete(keys::flat_with_history(row.id()));
     }
     if row.kind() == BucketKind::Tree && env.level >= level::READ_LEASES {
-        txn.changed_units.extend(&Units::whole_tree(row.id));
+        txn.changed_units.extend(&Units::whole_tree(row.id()));
     }
 }
 
@@ -168,7 +169,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
     let row = named(txn, env, &body.name)?;
     require_no_clone_of(txn, &row)?;
     if row.kind() == BucketKind::Tree {
-        let status = trees::run(txn, env, row.id, |tree| tree::operations::status(tree))?;
+        let status = trees::run(txn, env, row.id(), |tree| tree::operations::status(tree))?;
         if status.usage.files + status.usage.directories > 0 || !status.snapshots.is_empty() {
             return refuse(Refusal::BucketNotEmpty, "bucket holds files or snapshots");
         }
@@ -176,9 +177,9 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         give_up(txn, env, row);
         return Ok(());
     }
-    require_no_versions(txn, env, row.id)?;
+    require_no_versions(txn, env, row.id())?;
     if row.has_history {
-        if TreeRows::new(txn, env, row.id).run(|tree| Ok(tree::snapshots::has_any(tree)))? {
+        if TreeRows::new(txn, env, row.id()).run(|tree| Ok(tree::snapshots::has_any(tree)))? {
             let why = format!("The bucket has snapshots. List them with: bixi bucket snapshots {}", row.name);
             return refuse(Refusal::BucketState, why);
         }
@@ -186,8 +187,8 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         give_up(txn, env, row);
         return Ok(());
     }
-    let uploads = keys::uploads(env.partition, row.id);
-    let tombstones = keys::content(keys::table::TOMBSTONE, row.id, "");
+    let uploads = keys::uploads(env.partition, row.id());
+    let tombstones = keys::content(keys::table::TOMBSTONE, row.id(), "");
     if !txn.scan_prefix(&uploads, 1)?.is_empty() || !txn.scan_prefix(&tombstones, 1)?.is_empty() {
         if env.level < level::UPLOADS_GO_ALONG {
             return refuse(Refusal::BucketNotEmpty, "bucket holds objects or unfinished uploads");
@@ -197,12 +198,12 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         return Ok(());
     }
     forget(txn, env, &row);
-    settings::erase(txn, row.id)?;
+    settings::erase(txn, row.id())?;
     Ok(())
 }
 
 /// Goes by the bucket's usage if it has one: a scan would step over every object that was just deleted.
-fn require_no_versions(txn: &Txn<'_>, env: &Env, bucket: u64) -> Applied {
+fn require_no_versions(txn: &Txn<'_>, env: &Env, bucket: BucketId) -> Applied {
     let counted = txn.get::<UsageRow>(&keys::usage(bucket))?.filter(|row| row.is_counted);
     let has_rows = |table| txn.scan_prefix(&keys::content(table, bucket, ""), 1).map(|rows| !rows.is_empty());
     let (has_objects, has_versions) = match counted.filter(|_| env.level >= level::BOUNDED_DELETES) {
@@ -258,7 +259,7 @@ pub(super) fn delete_access_key(txn: &mut Txn<'_>, body: &DeleteAccessKey) -> Ap
 /// Moves a bucket to the trash for immediate purging: it cannot be restored.
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, bucket: BucketRow) {
     forget(txn, env, &bucket);
-    txn.put(keys::trash(env.partition, bucket.id), &given_up(env, bucket));
+    txn.put(keys::trash(env.partition, bucket.id()), &given_up(env, bucket));
 }
 
 /// The row of a bucket whose purge begins now.

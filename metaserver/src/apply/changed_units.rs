@@ -1,6 +1,7 @@
 //! The units of a tree that one command changes, which no mount but its sender may have in its cache.
 
 use proto::tree::lease::{Leases, UnitFacts, Units};
+use types::ids::BucketId;
 
 /// Gathered while a command is applied.
 #[derive(Default)]
@@ -13,10 +14,10 @@ pub(super) struct ChangedUnits {
 }
 
 impl ChangedUnits {
-    pub fn add(&mut self, bucket: u64, changed: Vec<UnitFacts>) {
+    pub fn add(&mut self, bucket: BucketId, changed: Vec<UnitFacts>) {
         if !changed.is_empty() {
             self.extend(&Units {
-                bucket,
+                bucket: bucket.0,
                 units: changed.iter().map(|facts| facts.unit).collect(),
                 is_whole_tree: false,
             });

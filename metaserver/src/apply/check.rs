@@ -96,10 +96,10 @@ impl Recount<'_> {
     }
 
     fn bucket(&mut self, bucket: &BucketRow) -> Checked {
-        let stored = UsageRow::from_bytes(&self.state.get(&keys::usage(bucket.id))?.unwrap_or_default())?;
+        let stored = UsageRow::from_bytes(&self.state.get(&keys::usage(bucket.id()))?.unwrap_or_default())?;
         let mut found = UsageRow { usage: Usage::default(), holds: 0, ..stored.clone() };
         for table in keys::CONTENT_TABLES {
-            self.scan(&keys::content(table, bucket.id, ""), |this, place, value| {
+            self.scan(&keys::content(table, bucket.id(), ""), |this, place, value| {
                 let usage = match table {
                     table::UPLOAD => this.upload(bucket, place)?,
                     _ => this.version(bucket, place, ObjectRow::from_bytes(value)?, &mut found)?,
@@ -110,7 +110,7 @@ impl Recount<'_> {
                 Ok(())
             })?;
         }
-        if found.usage.bytes < stored.usage.bytes && trees::reader_tick(self.state, bucket.id)?.is_some() {
+        if found.usage.bytes < stored.usage.bytes && trees::reader_tick(self.state, bucket.id())?.is_some() {
             (self.has_half_received, found.usage.bytes) = (true, stored.usage.bytes);
         }
         if found != stored {
@@ -157,7 +157,7 @@ impl Recount<'_> {
         let damaged = |error: TreeError| StoreFault(error.to_string());
         let mut stored_bytes = None;
         let mut counted_bytes = 0_u64;
-        self.scan(&keys::tree_row(bucket.id, &[]), |this, key, value| {
+        self.scan(&keys::tree_row(bucket.id(), &[]), |this, key, value| {
             let key = &key[keys::TREE_PREFIX_LEN..];
             if let Some(piece) = tree::content::blob_holder(key, value).map_err(damaged)? {
                 this.add_reference(bucket, piece.blob);

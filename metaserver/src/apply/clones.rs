@@ -13,8 +13,9 @@ use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, TrashRow};
 use tree::clone::{self, ClonePage};
+use tree::internal_snapshots::Holder;
 use tree::{internal_snapshots, s3_rows, snapshots};
-use types::ids::BlobId;
+use types::ids::{BlobId, BucketId, Tick};
 use types::names::BucketName;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
@@ -27,7 +28,7 @@ use super::{account_quotas, buckets, references, settings, trees};
 const PAGE_ROWS: usize = 256;
 
 pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, body: &CloneBucket) -> Applied<BucketRow> {
-    let mut source = buckets::bucket_row(txn, env, body.source)?;
+    let mut source = buckets::bucket_row(txn, env, body.source())?;
     buckets::begin_history(txn, env, &mut source);
     let bucket = begin_from(txn, env, &source, body, None)?;
     require_room(txn, &bucket)?;
@@ -37,7 +38,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, body: &CloneBucket) -> Applied
 /// The internal snapshot from which a drill makes its clone.
 #[derive(Clone, Copy)]
 pub(super) struct DrillSnapshot {
-    pub tick: u32,
+    pub tick: Tick,
     /// The standby has a newer snapshot.
     pub is_of_past: bool,
 }
@@ -74,14 +75,14 @@ pub(super) fn begin_from(
         ..BucketRow::default()
     };
     settings::change(txn, &mut bucket, source.versioning(), &body.settings)?;
-    txn.put(keys::usage(bucket.id), &UsageRow { is_counted: true, ..UsageRow::default() });
-    inherit_key_uses(txn, source.id, bucket.id)?;
+    txn.put(keys::usage(bucket.id()), &UsageRow { is_counted: true, ..UsageRow::default() });
+    inherit_key_uses(txn, source.id(), bucket.id())?;
 
-    let (tick, totals) = TreeRows::new(txn, env, source.id).run(|tree| {
-        let snapshot = match (&body.snapshot, drill.map(|drill| drill.tick).or(tree.head().reader_tick)) {
-            (Some(name), _) => internal_snapshots::pin(tree, bucket.id, name)?,
-            (None, Some(tick)) => internal_snapshots::share(tree, bucket.id, tick)?,
-            (None, None) => internal_snapshots::take(tree, bucket.id)?,
+    let (tick, totals) = TreeRows::new(txn, env, source.id()).run(|tree| {
+        let snapshot = match (&body.snapshot, drill.map(|drill| drill.tick).or(tree.head().reader_tick.map(Tick))) {
+            (Some(name), _) => internal_snapshots::pin(tree, Holder::Clone(bucket.id()), name)?,
+            (None, Some(tick)) => internal_snapshots::share(tree, Holder::Clone(bucket.id()), tick)?,
+            (None, None) => internal_snapshots::take(tree, Holder::Clone(bucket.id()))?,
         };
         Ok((snapshot.tick, snapshots::totals(tree, &snapshot)?))
     })?;
@@ -94,22 +95,22 @@ pub(super) fn begin_from(
 
 pub(super) fn fill(txn: &mut Txn<'_>, env: &Env, body: &FillClone) -> Applied<Progress> {
     let row = clone_row(txn, env, &body.name)?;
-    let source_withholds = settings::withholds(txn, row.source)?;
+    let source_withholds = settings::withholds(txn, row.source())?;
     let read_page = if row.bucket.kind() == BucketKind::Tree { clone::page_of_files } else { clone::page_of_objects };
-    let ClonePage { rows, versions, blobs, next } = TreeRows::new(txn, env, row.source).run(|source| {
-        let mut page = read_page(source, row.tick, &row.next, PAGE_ROWS)?;
+    let ClonePage { rows, versions, blobs, next } = TreeRows::new(txn, env, row.source()).run(|source| {
+        let mut page = read_page(source, row.tick(), &row.next, PAGE_ROWS)?;
         if row.withholds {
-            page.withhold_changed(source, row.tick, source_withholds)?;
+            page.withhold_changed(source, row.tick(), source_withholds)?;
         }
         Ok(page)
     })?;
     let copied_rows = row.copied_rows + (rows.len() + versions.len()) as u64;
     blobs.into_iter().try_for_each(|blob| references::share_blob(txn, env, BlobId(blob)))?;
-    rows.into_iter().for_each(|(key, value)| txn.put_bytes(keys::tree_row(row.bucket.id, &key), value));
+    rows.into_iter().for_each(|(key, value)| txn.put_bytes(keys::tree_row(row.bucket.id(), &key), value));
     BucketRows::change_unreachable(txn, env, &row.bucket, |rows| {
         versions.into_iter().try_for_each(|(key, mut version)| {
             version.meta.lock = version.meta.lock.filter(|_| row.bucket.has_lock);
-            let place = s3_rows::place_of(row.bucket.id, &key).expect("the key of a version");
+            let place = s3_rows::place_of(row.bucket.id(), &key).expect("the key of a version");
             rows.insert(&StoredVersion { place, row: version })
         })
     })?;
@@ -117,7 +118,7 @@ pub(super) fn fill(txn: &mut Txn<'_>, env: &Env, body: &FillClone) -> Applied<Pr
     match next {
         Some(next) => txn.put(keys::clone(&body.name), &CloneRow { copied_rows, next: next.into(), ..row }),
         None => {
-            let file_bytes = trees::share(txn, row.bucket.id)?.files;
+            let file_bytes = trees::share(txn, row.bucket.id())?.files;
             account_quotas::change_other(txn, &row.bucket.owner, 0, file_bytes)?;
             buckets::remember(txn, env, &row.bucket);
             end(txn, env, &row)?;
@@ -133,7 +134,7 @@ pub(super) fn cancel(txn: &mut Txn<'_>, env: &Env, body: &CancelClone) -> Applie
     }
     end(txn, env, &row)?;
     txn.put(
-        keys::trash(env.partition, body.bucket),
+        keys::trash(env.partition, body.bucket()),
         &TrashRow { ignores_locks: true, ..buckets::given_up(env, row.bucket) },
     );
     Ok(())
@@ -149,7 +150,8 @@ fn clone_row(txn: &Txn<'_>, env: &Env, name: &str) -> Applied<CloneRow> {
 /// Lets go of the name and of the source.
 fn end(txn: &mut Txn<'_>, env: &Env, row: &CloneRow) -> Applied {
     txn.delete(keys::clone(&row.bucket.name));
-    Ok(TreeRows::new(txn, env, row.source).run(|source| internal_snapshots::delete(source, row.bucket.id, row.tick))?)
+    Ok(TreeRows::new(txn, env, row.source())
+        .run(|source| internal_snapshots::delete(source, Holder::Clone(row.bucket.id()), row.tick()))?)
 }
 
 /// Refuses unless the account's quota has room for what all its clones have yet to copy.
@@ -159,7 +161,7 @@ fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
     let mut wanted = account.limited_usage();
     for CloneRow { bucket, totals, .. } in txn.table(keys::table::CLONE)? {
         if bucket.owner == new.owner && is_covered(&bucket) {
-            let copied = txn.get::<UsageRow>(&keys::usage(bucket.id))?.unwrap_or_default().usage;
+            let copied = txn.get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().usage;
             let objects = if bucket.kind() == BucketKind::Flat { totals.objects } else { 0 };
             let left = Usage { objects: objects.saturating_sub(copied.versions()), ..Usage::default() };
             wanted = wanted.plus(Usage { bytes: totals.bytes.saturating_sub(copied.bytes), ..left });
@@ -172,7 +174,7 @@ fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
 }
 
 /// A KMS key stays for as long as a bucket with object lock has used it.
-fn inherit_key_uses(txn: &mut Txn<'_>, source: u64, clone: u64) -> Applied {
+fn inherit_key_uses(txn: &mut Txn<'_>, source: BucketId, clone: BucketId) -> Applied {
     for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
         let name = KmsKeyRow::from_bytes(&value)?.name;
         if txn.get_bytes(&keys::kms_use(&name, source))?.is_some() {

@@ -44,8 +44,8 @@ pub(crate) struct Env {
 
 impl Env {
     /// A copy of this environment, switched to the partition of the bucket or volume with this number.
-    pub fn in_partition_of(&self, number: u64) -> Env {
-        Env { partition: proto::keys::partition_of(number), ..*self }
+    pub fn in_partition_of(&self, bucket_or_volume: impl Into<u64>) -> Env {
+        Env { partition: proto::keys::partition_of(bucket_or_volume), ..*self }
     }
 
     /// The cluster clock at the end of a period that begins now; 0 while the cluster has none.

@@ -8,6 +8,7 @@ use proto::outcome::{ObjectDeleted, Outcome};
 use proto::rows::ObjectRow;
 use proto::version::{UpdateObject, VersionRef};
 use proto::{keys, level};
+use types::ids::BucketId;
 
 use super::context::{Applied, Env};
 use super::txn::Txn;
@@ -20,7 +21,7 @@ const QUEUE_MAX: u64 = 100_000;
 /// Something that happened to a version.
 pub(super) struct ObjectEvent<'a> {
     pub kind: EventKind,
-    pub bucket: u64,
+    pub bucket: BucketId,
     pub key: &'a str,
     pub version: u64,
 }
@@ -108,7 +109,7 @@ pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applie
 fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'a>> {
     let written = |kind, bucket, key| Some(ObjectEvent { kind, bucket, key, version: outcome.object.as_ref()?.id() });
     let changed = |kind, VersionRef { bucket, key, version, .. }: &'a VersionRef| {
-        Some(ObjectEvent { kind, bucket: *bucket, key, version: *version })
+        Some(ObjectEvent { kind, bucket: BucketId(*bucket), key, version: *version })
     };
     match command.body.as_ref()? {
         // A version that is imported by a migration causes no event.
@@ -120,16 +121,19 @@ fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'
             None
         }
         Body::PutObject(body) => {
-            written(command.origin.as_deref().map_or(EventKind::Put, EventOrigin::created_by), body.bucket, &body.key)
+            written(command.origin.as_deref().map_or(EventKind::Put, EventOrigin::created_by), body.bucket(), &body.key)
         }
-        Body::CopyObject(body) => written(EventKind::Copy, body.bucket, &body.key),
-        Body::CompleteUpload(body) => written(EventKind::Complete, body.bucket, &body.key),
+        Body::CopyObject(body) => written(EventKind::Copy, body.bucket(), &body.key),
+        Body::CompleteUpload(body) => written(EventKind::Complete, body.bucket(), &body.key),
         Body::DeleteObject(body) if body.version.is_none() && outcome.object.is_some() => {
-            written(EventKind::DeleteMarker, body.bucket, &body.key)
+            written(EventKind::DeleteMarker, body.bucket(), &body.key)
         }
-        Body::DeleteObject(body) if outcome.read::<ObjectDeleted>().existed => {
-            Some(ObjectEvent { kind: EventKind::Delete, bucket: body.bucket, key: &body.key, version: body.version() })
-        }
+        Body::DeleteObject(body) if outcome.read::<ObjectDeleted>().existed => Some(ObjectEvent {
+            kind: EventKind::Delete,
+            bucket: body.bucket(),
+            key: &body.key,
+            version: body.version(),
+        }),
         Body::UpdateObject(UpdateObject { target, update }) => match &update.tags {
             Some(set) => changed(if set.tags.is_empty() { EventKind::DeleteTags } else { EventKind::PutTags }, target),
             None if update.acl.is_some() => changed(EventKind::PutAcl, target),

@@ -6,6 +6,7 @@ use proto::refusal::Refusal;
 use proto::tree::errno::Errno;
 use proto::volume::VolumeRow;
 use types::export::format_id;
+use types::ids::BucketId;
 
 use super::context::{Applied, refuse};
 use super::txn::Txn;
@@ -36,11 +37,11 @@ pub(super) fn require_none(txn: &Txn<'_>, volume: &VolumeRow, only_snapshot: Opt
 pub(crate) fn root_of(
     txn: &Txn<'_>,
     export: u64,
-    bucket: u64,
+    bucket: BucketId,
     is_change: bool,
 ) -> Result<Result<u64, Errno>, StoreFault> {
     let Some(row) = txn.get::<ExportRow>(&keys::export(export))? else { return Ok(Err(Errno::Stale)) };
-    Ok(match row.directory().filter(|target| target.bucket == bucket) {
+    Ok(match row.directory().filter(|target| target.bucket() == bucket) {
         None => Err(Errno::Stale),
         Some(_) if is_change && row.is_read_only => Err(Errno::ReadOnly),
         Some(target) => Ok(target.inode),

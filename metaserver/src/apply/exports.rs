@@ -13,6 +13,7 @@ use proto::refusal::Refusal;
 use proto::tree::errno::Errno;
 use proto::volume::{SnapshotRow, VolumeRow};
 use types::export::format_id;
+use types::ids::BucketId;
 use types::network::Network;
 use types::volume::account_of;
 
@@ -45,10 +46,10 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Appli
             add_to_volume(txn, env, &row, target)?;
         }
         Some(Target::Directory(target)) => {
-            if bucket_lookup::by_number(txn, target.bucket)?.is_none_or(|bucket| bucket.owner != row.account) {
+            if bucket_lookup::by_number(txn, target.bucket())?.is_none_or(|bucket| bucket.owner != row.account) {
                 return refuse(Refusal::NoBucket, "no such tree bucket");
             }
-            require_directory(txn, env, target.bucket, target.inode)?;
+            require_directory(txn, env, target.bucket(), target.inode)?;
         }
         None => return refuse(Refusal::Malformed, "it exports nothing"),
     }
@@ -57,8 +58,8 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Appli
 }
 
 fn add_to_volume(txn: &mut Txn<'_>, env: &Env, row: &ExportRow, target: VolumeTarget) -> Applied {
-    let mut volume = volume_rows::numbered(txn, env, target.volume)?;
-    let snapshot = txn.get::<SnapshotRow>(&keys::snapshot(target.volume, target.snapshot))?;
+    let mut volume = volume_rows::numbered(txn, env, target.volume())?;
+    let snapshot = txn.get::<SnapshotRow>(&keys::snapshot(target.volume(), target.snapshot))?;
     if account_of(&volume.name) != row.account || target.snapshot != 0 && snapshot.is_none_or(|one| one.hidden) {
         return refuse(Refusal::NoVolume, "there is no such volume or snapshot");
     }
@@ -86,7 +87,7 @@ fn require_room_for_holder(txn: &Txn<'_>, volume: &VolumeRow, new: &ExportRow) -
     Ok(())
 }
 
-fn require_directory(txn: &mut Txn<'_>, env: &Env, bucket: u64, inode: u64) -> Applied {
+fn require_directory(txn: &mut Txn<'_>, env: &Env, bucket: BucketId, inode: u64) -> Applied {
     trees::run(txn, env, bucket, |tree| Ok(tree::subtree::path_of(tree, inode)?.map(drop).ok_or(Errno::NotFound)?))
 }
 
@@ -96,7 +97,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, NamedExport { id }: &NamedExp
     let row = numbered(txn, *id)?;
     erase(txn, &row);
     let Some(target) = row.volume() else { return Ok(().into()) };
-    let mut volume = volume_rows::numbered(txn, env, target.volume)?;
+    let mut volume = volume_rows::numbered(txn, env, target.volume())?;
     volume.exports.retain(|other| other != id);
     volume.closing_exports.retain(|other| other != id);
     // No write can be running after a clean detach. Nor can one if the volume is held back, since the recovery of the
@@ -111,7 +112,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, NamedExport { id }: &NamedExp
 }
 
 pub(super) fn close(txn: &mut Txn<'_>, env: &Env, body: &CloseExports) -> Applied<VolumeRow> {
-    let mut volume = volume_rows::owned(txn, env, body.volume, body.epoch)?;
+    let mut volume = volume_rows::owned(txn, env, body.volume(), body.epoch)?;
     finish_closing(txn, &mut volume, |id| body.exports.contains(&id))?;
     volume_rows::save(txn, env, &mut volume);
     Ok(volume)
@@ -122,7 +123,7 @@ pub(super) fn move_to(txn: &mut Txn<'_>, env: &Env, body: &MoveExport) -> Applie
     let Some(Target::Directory(target)) = &mut row.target else {
         return refuse(Refusal::Malformed, "it exports no directory");
     };
-    require_directory(txn, env, target.bucket, body.inode)?;
+    require_directory(txn, env, target.bucket(), body.inode)?;
     target.inode = body.inode;
     store(txn, &row);
     Ok(())

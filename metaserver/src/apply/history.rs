@@ -6,6 +6,7 @@ use proto::level;
 use proto::rows::{BucketKind, BucketRow, ObjectRow};
 use tree::s3_rows;
 use tree::store::Fate;
+use types::ids::BucketId;
 
 use super::context::{Applied, Env};
 use super::tree_rows::TreeRows;
@@ -18,7 +19,7 @@ pub(super) enum History {
     Off,
     /// Rows are written through the snapshot code of the bucket with this number, which keeps the old rows that
     /// snapshots see.
-    Of(u64),
+    Of(BucketId),
 }
 
 impl History {
@@ -28,7 +29,7 @@ impl History {
             BucketKind::Flat => bucket.has_history,
             BucketKind::Tree => env.level >= level::BUCKET_SNAPSHOTS,
         };
-        if is_on { History::Of(bucket.id) } else { History::Off }
+        if is_on { History::Of(bucket.id()) } else { History::Off }
     }
 
     /// Writes a row that names no blobs, or one whose place is free.

@@ -9,6 +9,7 @@ use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, Versioning};
 use proto::version::NULL;
 use proto::{keys, level};
+use types::ids::BucketId;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, Stop, refuse};
@@ -37,11 +38,11 @@ pub(super) fn insert(
     // It keeps its age, so lifecycle rules go on where they were.
     let clock_ms = env.clock_ms.saturating_sub(env.now_ms.saturating_sub(modified_ms));
     let mut row = ObjectRow { version: number, is_suspended: is_null, modified_ms, clock_ms, ..row };
-    let mut is_deleted = rows.txn.get_bytes(&keys::tombstone(bucket.id, key, row.id()))?.is_some();
+    let mut is_deleted = rows.txn.get_bytes(&keys::tombstone(bucket.id(), key, row.id()))?.is_some();
     if env.level >= level::SAFE_IMPORTS {
-        is_deleted |= rows.txn.get_bytes(&keys::tombstone(bucket.id, key, WHOLE_KEY))?.is_some();
+        is_deleted |= rows.txn.get_bytes(&keys::tombstone(bucket.id(), key, WHOLE_KEY))?.is_some();
     }
-    match versions::find(rows.txn, bucket.id, key, row.id())? {
+    match versions::find(rows.txn, bucket.id(), key, row.id())? {
         None if !is_deleted => {}
         Some(earlier) if is_null && (1..=number).contains(&earlier.row.version) => {
             versions::remove(rows, key, &earlier, false)?
@@ -51,15 +52,15 @@ pub(super) fn insert(
     if env.level >= level::SAFE_IMPORTS {
         raise_unversioned(rows, key)?;
     }
-    let latest = match versions::current(rows.txn, bucket.id, key)? {
-        None => versions::marker(rows.txn, bucket.id, key)?,
+    let latest = match versions::current(rows.txn, bucket.id(), key)? {
+        None => versions::marker(rows.txn, bucket.id(), key)?,
         current => current,
     };
     if latest.as_ref().is_none_or(|latest| latest.row.version < number) {
         return versions::supersede(rows, key, row, latest);
     }
     row.replaced_clock_ms = env.clock_ms.max(1);
-    let old = StoredVersion { place: keys::old_version(bucket.id, key, row.id()), row };
+    let old = StoredVersion { place: keys::old_version(bucket.id(), key, row.id()), row };
     rows.insert(&old)?;
     Ok(old.row)
 }
@@ -72,9 +73,9 @@ pub(super) fn note_delete(
     key: &str,
     version: Option<u64>,
 ) -> Applied {
-    if (version.is_some() || bucket.versioning() == Versioning::Unversioned) && is_following(txn, bucket.id)? {
+    if (version.is_some() || bucket.versioning() == Versioning::Unversioned) && is_following(txn, bucket.id())? {
         let unnamed = if env.level >= level::SAFE_IMPORTS { WHOLE_KEY } else { NULL };
-        let place = keys::tombstone(bucket.id, key, version.unwrap_or(unnamed));
+        let place = keys::tombstone(bucket.id(), key, version.unwrap_or(unnamed));
         History::of(bucket, env).put(txn, env, place, Vec::new())?;
     }
     Ok(())
@@ -92,7 +93,7 @@ pub(super) fn note_expiry(rows: &mut BucketRows<'_, '_>, key: &str, version: &St
 
 /// Whether a key without versions must not be read from the source. Removing a version that was written here uncovers
 /// the source's, so its tombstone does not count.
-pub(crate) fn is_deleted(txn: &Txn<'_>, bucket: u64, key: &str) -> Result<bool, StoreFault> {
+pub(crate) fn is_deleted(txn: &Txn<'_>, bucket: BucketId, key: &str) -> Result<bool, StoreFault> {
     if !is_following(txn, bucket)? {
         return Ok(false);
     }
@@ -102,7 +103,7 @@ pub(crate) fn is_deleted(txn: &Txn<'_>, bucket: u64, key: &str) -> Result<bool, 
 
 /// Numbers an object that was written without versioning above all imports. It stays the null version, in its row.
 fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
-    let bucket = rows.bucket.id;
+    let bucket = rows.bucket.id();
     let Some(null) = versions::find(rows.txn, bucket, key, NULL)?.filter(|null| null.row.version == 0) else {
         return Ok(());
     };
@@ -115,6 +116,6 @@ fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
     Ok(())
 }
 
-fn is_following(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
+fn is_following(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::setting(bucket, SettingKind::Source as u8))?.is_some())
 }

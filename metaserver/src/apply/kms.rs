@@ -8,6 +8,7 @@ use proto::encryption::{ChangeKmsKey, DEFAULT_KEY, KmsAction, KmsKeyRow, is_key_
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::BucketRow;
+use types::ids::BucketId;
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
@@ -42,7 +43,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeKmsKey) -> Appli
         KmsAction::Create | KmsAction::Rotate => add_version(&mut row, &body.seed)?,
         KmsAction::Disable => row.is_disabled = true,
         KmsAction::Enable => row.is_disabled = false,
-        KmsAction::Use => txn.put_bytes(keys::kms_use(name, body.bucket), Vec::new()),
+        KmsAction::Use => txn.put_bytes(keys::kms_use(name, body.bucket()), Vec::new()),
         KmsAction::Delete => return delete(txn, name),
     }
     txn.put(keys::kms_key(name), &row);
@@ -66,7 +67,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
         return refuse(Refusal::KmsKeyState, why);
     }
     for bucket in buckets_using(txn, name)? {
-        txn.delete(keys::kms_use(name, bucket));
+        txn.delete(keys::kms_use(name, BucketId(bucket)));
     }
     txn.delete(keys::kms_key(name));
     Ok(())
@@ -78,13 +79,16 @@ pub(super) fn buckets_using(txn: &Txn<'_>, name: &str) -> Applied<Vec<u64>> {
 
 /// The name of a bucket with object lock that has used the key.
 pub(super) fn locked_bucket_using(txn: &Txn<'_>, name: &str) -> Applied<Option<String>> {
-    buckets_using(txn, name)?.into_iter().find_map(|bucket| locked_bucket(txn, bucket).transpose()).transpose()
+    buckets_using(txn, name)?
+        .into_iter()
+        .find_map(|bucket| locked_bucket(txn, BucketId(bucket)).transpose())
+        .transpose()
 }
 
 /// The bucket's name, if it exists and has object lock. A bucket in the trash holds no locked version.
-fn locked_bucket(txn: &Txn<'_>, bucket: u64) -> Result<Option<String>, Stop> {
+fn locked_bucket(txn: &Txn<'_>, bucket: BucketId) -> Result<Option<String>, Stop> {
     let partition = keys::partition_of(bucket);
     let Some(name) = txn.get_bytes(&keys::bucket_number(partition, bucket))? else { return Ok(None) };
     let row: Option<BucketRow> = txn.get(&keys::bucket(&String::from_utf8_lossy(&name)))?;
-    Ok(row.filter(|row| row.id == bucket && row.has_lock).map(|row| row.name))
+    Ok(row.filter(|row| row.id() == bucket && row.has_lock).map(|row| row.name))
 }

@@ -10,7 +10,7 @@ use proto::outcome::Counted;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, ClusterRow, ObjectRow};
 use proto::version::Transition;
-use types::ids::BlobId;
+use types::ids::{BlobId, BucketId};
 
 use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
@@ -24,12 +24,12 @@ use crate::store::StoreFault;
 pub(crate) struct ActiveRules {
     pub lifecycle: Lifecycle,
     pub time: LifecycleTime,
-    bucket: u64,
+    bucket: BucketId,
     cluster: ClusterRow,
 }
 
 impl ActiveRules {
-    pub fn load(txn: &Txn<'_>, bucket: u64, time: LifecycleTime) -> Result<ActiveRules, StoreFault> {
+    pub fn load(txn: &Txn<'_>, bucket: BucketId, time: LifecycleTime) -> Result<ActiveRules, StoreFault> {
         let lifecycle = txn.get(&keys::setting(bucket, SettingKind::Lifecycle as u8))?.unwrap_or_default();
         Ok(ActiveRules { lifecycle, time, bucket, cluster: txn.get(&keys::cluster())?.unwrap_or_default() })
     }
@@ -73,12 +73,12 @@ impl ActiveRules {
 
 /// Returns for how many rows something was done.
 pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied<Counted> {
-    let bucket = bucket_row(txn, env, body.bucket)?;
+    let bucket = bucket_row(txn, env, body.bucket())?;
     if bucket.generation != body.generation {
         return refuse(Refusal::Replaced, "the settings have changed");
     }
-    txn.put(keys::lifecycle_scan(bucket.id), &body.scan);
-    let rules = rules_now(txn, env, bucket.id, body.day_ms)?;
+    txn.put(keys::lifecycle_scan(bucket.id()), &body.scan);
+    let rules = rules_now(txn, env, bucket.id(), body.day_ms)?;
     BucketRows::change(txn, env, &bucket, |rows| {
         let count = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<_, _>>()?;
         Ok(Counted { count })
@@ -86,9 +86,9 @@ pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied<
 }
 
 pub(super) fn transition(txn: &mut Txn<'_>, env: &Env, body: &Transition) -> Applied {
-    let bucket = bucket_row(txn, env, body.target.bucket)?;
+    let bucket = bucket_row(txn, env, body.target.bucket())?;
     let version = objects::unchanged(txn, &body.target)?;
-    let due = rules_now(txn, env, bucket.id, body.day_ms)?.due(txn, &body.target.key, &version.row)?;
+    let due = rules_now(txn, env, bucket.id(), body.day_ms)?.due(txn, &body.target.key, &version.row)?;
     if due != Some(Due::Transition(body.class)) || body.bodies.len() != version.row.body.blobs.len() {
         return refuse(Refusal::Replaced, "the transition is no longer due");
     }
@@ -107,7 +107,7 @@ pub(super) fn transition(txn: &mut Txn<'_>, env: &Env, body: &Transition) -> App
     })
 }
 
-fn rules_now(txn: &Txn<'_>, env: &Env, bucket: u64, day_ms: u64) -> Result<ActiveRules, StoreFault> {
+fn rules_now(txn: &Txn<'_>, env: &Env, bucket: BucketId, day_ms: u64) -> Result<ActiveRules, StoreFault> {
     let scan: LifecycleScanRow = txn.get(&keys::lifecycle_scan(bucket))?.unwrap_or_default();
     ActiveRules::load(txn, bucket, LifecycleTime { clock_ms: env.clock_ms, passed_ms: scan.passed_ms, day_ms })
 }

@@ -6,6 +6,7 @@ use proto::lock::{DefaultRetention, LockRow};
 use proto::refusal::Refusal;
 use proto::rows::{BucketRow, MetaRow};
 use proto::version::ObjectUpdate;
+use types::ids::BucketId;
 
 use super::context::{Env, Stop, refuse};
 use super::txn::Txn;
@@ -23,7 +24,7 @@ pub(super) fn started(env: &Env, bucket: &BucketRow, meta: &MetaRow) -> Result<M
 /// Gives a new version the bucket's default retention, unless it has its own.
 pub(super) fn add_default(txn: &Txn<'_>, env: &Env, bucket: &BucketRow, meta: &mut MetaRow) -> Result<(), Stop> {
     if bucket.has_lock && !meta.lock.is_some_and(|lock| lock.retention.is_set()) {
-        let default: Option<DefaultRetention> = txn.get(&keys::setting(bucket.id, SettingKind::ObjectLock as u8))?;
+        let default: Option<DefaultRetention> = txn.get(&keys::setting(bucket.id(), SettingKind::ObjectLock as u8))?;
         let retention = default.unwrap_or_default().request(env.now_ms).started(env.clock_ms);
         if retention.is_set() {
             meta.lock.get_or_insert_default().retention = retention;
@@ -59,7 +60,7 @@ pub(super) fn updated(
 
 /// Refuses while the bucket may hold a locked version. The check is conservative: it may still refuse after the last
 /// lock has ended, but never passes before.
-pub(super) fn require_none(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
+pub(super) fn require_none(txn: &Txn<'_>, env: &Env, bucket: BucketId) -> Result<(), Stop> {
     let totals: UsageRow = txn.get(&keys::usage(bucket))?.unwrap_or_default();
     if totals.holds > 0 || env.clock_ms < totals.locked_until_clock_ms {
         return refuse(Refusal::Trash, "the bucket holds versions under object lock");

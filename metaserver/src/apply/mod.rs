@@ -59,7 +59,7 @@ use proto::refusal::Refusal;
 use proto::rows::{ClockRow, ClusterRow, OutcomeRow, SaturatedCounter, SessionRow};
 use proto::tree::change::Change;
 use proto::volume::{CreateVolume, Encryption};
-use types::ids::{Partition, SessionId};
+use types::ids::{BucketId, Partition, SessionId};
 
 use self::changed_units::ChangedUnits;
 use self::context::{Applied, Env, Stop, refuse};
@@ -350,7 +350,7 @@ pub fn too_early(txn: &Txn<'_>, command: &Command) -> Result<Option<Outcome>, St
         Some(Body::DeleteObject(body)) => (body.bucket, &body.key, &body.conditions),
         _ => return Ok(None),
     };
-    let old = txn.get(&keys::object(Partition(command.partition as u16), bucket, key))?;
+    let old = txn.get(&keys::object(Partition(command.partition as u16), BucketId(bucket), key))?;
     match objects::check(txn, conditions, old.as_ref()) {
         Err(Stop::Refused { refusal, text }) => Ok(Some(Outcome::refused(refusal, text))),
         _ => Ok(None),

@@ -7,6 +7,7 @@ use proto::outcome::ObjectDeleted;
 use proto::refusal::Refusal;
 use proto::rows::{BodyRow, BucketKind, BucketRow, MetaRow, ObjectRow, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject, VersionRef};
+use types::ids::BucketId;
 use types::names::KEY_LEN_MAX;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
@@ -43,7 +44,7 @@ pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectR
 }
 
 /// The object that a key has now. That of a tree comes without its body.
-pub(super) fn current(txn: &mut Txn<'_>, env: &Env, bucket: u64, key: &str) -> Result<Option<ObjectRow>, Stop> {
+pub(super) fn current(txn: &mut Txn<'_>, env: &Env, bucket: BucketId, key: &str) -> Result<Option<ObjectRow>, Stop> {
     if trees::exists(txn, bucket)? {
         return Ok(trees::run(txn, env, bucket, |tree| tree::objects::head(tree, key))?.map(|(_, row)| row));
     }
@@ -52,7 +53,7 @@ pub(super) fn current(txn: &mut Txn<'_>, env: &Env, bucket: u64, key: &str) -> R
 
 /// The version that a command names, if it is still the one that its sender read.
 pub(super) fn unchanged(txn: &Txn<'_>, seen: &VersionRef) -> Result<StoredVersion, Stop> {
-    match versions::find(txn, seen.bucket, &seen.key, seen.version)? {
+    match versions::find(txn, seen.bucket(), &seen.key, seen.version)? {
         Some(version) if seen.matches(&version.row) => Ok(version),
         _ => refuse(Refusal::Replaced, "the object has changed"),
     }
@@ -76,7 +77,7 @@ pub(super) fn replace(
         // The parts of a completed upload leave the account's usage before the file enters it.
         rows.settle()?;
         let pieces = trees::into_pieces(rows.txn, env, &row.body)?;
-        trees::run(rows.txn, env, bucket.id, |tree| tree::objects::put(tree, key, &row, &pieces))?;
+        trees::run(rows.txn, env, bucket.id(), |tree| tree::objects::put(tree, key, &row, &pieces))?;
         return Ok(row);
     }
     locks::add_default(rows.txn, env, bucket, &mut row.meta)?;
@@ -91,8 +92,8 @@ pub(super) fn brief_outcome(mut row: ObjectRow) -> ObjectRow {
 }
 
 pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied<ObjectRow> {
-    let bucket = bucket_row(txn, env, body.bucket)?;
-    let old = replaced_by_write(txn, env, body.bucket, &body.key, &body.conditions)?;
+    let bucket = bucket_row(txn, env, body.bucket())?;
+    let old = replaced_by_write(txn, env, body.bucket(), &body.key, &body.conditions)?;
     let row = ObjectRow {
         size: body.body.plain_len(),
         meta: locks::started(env, &bucket, &body.meta)?,
@@ -103,9 +104,9 @@ pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied<Obj
 }
 
 pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied<ObjectRow> {
-    let bucket = bucket_row(txn, env, body.bucket)?;
-    let old = replaced_by_write(txn, env, body.bucket, &body.key, &body.conditions)?;
-    bucket_row(txn, env, body.source.bucket)?;
+    let bucket = bucket_row(txn, env, body.bucket())?;
+    let old = replaced_by_write(txn, env, body.bucket(), &body.key, &body.conditions)?;
+    bucket_row(txn, env, body.source.bucket())?;
     let source = unchanged(txn, &body.source)?.row;
     if bucket.kind() == BucketKind::Tree || source.body.blobs.len() > SHARED_BLOBS_MAX {
         return refuse(Refusal::Malformed, "these blobs cannot be shared");
@@ -123,13 +124,13 @@ pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied<O
 
 pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Applied {
     let UpdateObject { target, update } = body;
-    let bucket = bucket_row(txn, env, target.bucket)?;
+    let bucket = bucket_row(txn, env, target.bucket())?;
     if bucket.kind() == BucketKind::Tree {
-        let Some(file) = current(txn, env, bucket.id, &target.key)?.filter(|file| target.matches(file)) else {
+        let Some(file) = current(txn, env, bucket.id(), &target.key)?.filter(|file| target.matches(file)) else {
             return refuse(Refusal::Replaced, "the object has changed");
         };
         let meta = updated(env, &bucket, file.meta, update)?;
-        trees::run(txn, env, bucket.id, |tree| tree::objects::relabel(tree, &target.key, meta))?;
+        trees::run(txn, env, bucket.id(), |tree| tree::objects::relabel(tree, &target.key, meta))?;
         return Ok(());
     }
     let version = unchanged(txn, target)?;
@@ -138,7 +139,7 @@ pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Appli
 }
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied<ObjectDeleted> {
-    let bucket = bucket_row(txn, env, body.bucket)?;
+    let bucket = bucket_row(txn, env, body.bucket())?;
     if let Some(imported) = body.conditions.imported {
         let meta = MetaRow { owner: bucket.owner.clone(), ..MetaRow::default() };
         let marker = ObjectRow { delete_marker: true, meta, ..ObjectRow::default() };
@@ -147,17 +148,17 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
     }
     imports::note_delete(txn, env, &bucket, &body.key, body.version)?;
     if bucket.kind() == BucketKind::Tree && body.version() == NULL {
-        let old = current(txn, env, bucket.id, &body.key)?;
+        let old = current(txn, env, bucket.id(), &body.key)?;
         check(txn, &body.conditions, old.as_ref())?;
-        trees::run(txn, env, bucket.id, |tree| tree::objects::delete(tree, &body.key))?;
+        trees::run(txn, env, bucket.id(), |tree| tree::objects::delete(tree, &body.key))?;
         return Ok(ObjectDeleted { existed: old.is_some(), marker: None });
     }
     let old = match body.version {
-        Some(id) => versions::find(txn, bucket.id, &body.key, id)?,
-        None => versions::current(txn, bucket.id, &body.key)?,
+        Some(id) => versions::find(txn, bucket.id(), &body.key, id)?,
+        None => versions::current(txn, bucket.id(), &body.key)?,
     };
     let may_be_hidden = old.is_none() && body.version.is_none() && bucket.versioning() != Versioning::Unversioned;
-    if may_be_hidden && !body.conditions.etag.is_empty() && versions::marker(txn, bucket.id, &body.key)?.is_some() {
+    if may_be_hidden && !body.conditions.etag.is_empty() && versions::marker(txn, bucket.id(), &body.key)?.is_some() {
         return refuse(Refusal::Precondition, "the latest version is a delete marker");
     }
     check(txn, &body.conditions, old.as_ref().map(|old| &old.row))?;
@@ -177,7 +178,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
 fn replaced_by_write(
     txn: &mut Txn<'_>,
     env: &Env,
-    bucket: u64,
+    bucket: BucketId,
     key: &str,
     conditions: &Conditions,
 ) -> Result<Option<Box<ObjectRow>>, Stop> {

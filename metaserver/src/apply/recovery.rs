@@ -13,7 +13,7 @@ use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
 use proto::{incarnation, level};
 use types::checksum::crc64;
-use types::ids::{ChunkId, Partition, SessionId};
+use types::ids::{BucketId, ChunkId, Partition, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
@@ -69,7 +69,7 @@ impl NewIncarnation<'_> {
         })?;
         self.change_each(table::SESSION, |txn, key, value| match SessionRow::from_bytes(value)?.ended {
             true => Ok(()),
-            false => sessions::end(txn, &self.env(0), &EndSession { session: number_in(key) }),
+            false => sessions::end(txn, &self.env(BucketId(0)), &EndSession { session: number_in(key) }),
         })?;
         self.change_each(table::OPEN_CHUNK, |txn, key, _| self.raise_chunk_epoch(txn, ChunkId(number_in(key))))?;
         self.change_each(table::VOLUME, |txn, key, value| {
@@ -82,10 +82,10 @@ impl NewIncarnation<'_> {
             txn.put(key.to_vec(), &TrashedVolumeRow { volume, ..row });
             Ok(())
         })?;
-        self.change_each(table::TREE_BUCKET, |txn, key, _| self.skip_inodes(txn, number_in(key)))?;
+        self.change_each(table::TREE_BUCKET, |txn, key, _| self.skip_inodes(txn, BucketId(number_in(key))))?;
         self.change_each(table::TRASH, |txn, _, value| {
             let TrashRow { bucket, purging, .. } = TrashRow::from_bytes(value)?;
-            if bucket.kind() == BucketKind::Tree && !purging { self.skip_inodes(txn, bucket.id) } else { Ok(()) }
+            if bucket.kind() == BucketKind::Tree && !purging { self.skip_inodes(txn, bucket.id()) } else { Ok(()) }
         })
     }
 
@@ -126,7 +126,7 @@ impl NewIncarnation<'_> {
         VolumeRow { epoch: self.jumped(row.epoch, EPOCH_STEP), cut_below_order, is_held_back, ..row }
     }
 
-    fn skip_inodes(&self, txn: &mut Txn<'_>, bucket: u64) -> Applied {
+    fn skip_inodes(&self, txn: &mut Txn<'_>, bucket: BucketId) -> Applied {
         trees::skip_inodes(txn, &self.env(bucket), bucket, |last| self.jumped(last, INODE_STEP))
     }
 
@@ -137,7 +137,7 @@ impl NewIncarnation<'_> {
         if self.injected.has(InjectedBug::NumbersNotJumped) { last } else { start.max(last + step / 16) }
     }
 
-    fn env(&self, bucket: u64) -> Env {
+    fn env(&self, bucket: BucketId) -> Env {
         let partition = keys::partition_of(bucket);
         Env { partition, now_ms: self.now_ms, clock_ms: 0, session: SessionId(0), level: level::RECOVERY }
     }

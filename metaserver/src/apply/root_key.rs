@@ -7,6 +7,7 @@ use proto::rows::ClusterRow;
 use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
 use types::checksum::crc64;
+use types::ids::VolumeId;
 
 use super::context::{Applied, refuse};
 use super::txn::Txn;
@@ -53,11 +54,11 @@ pub(super) fn rewrap(txn: &mut Txn<'_>, cluster: ClusterRow, body: &RewrapKeys) 
 /// The volume is found by its number, since it may have been renamed or moved to the trash. Its key never changes.
 fn rewrap_volume(txn: &mut Txn<'_>, RewrappedVolume { volume, encryption }: &RewrappedVolume) -> Applied {
     let partition = keys::partition_of(*volume);
-    let trashed_key = keys::trashed_volume(partition, *volume);
+    let trashed_key = keys::trashed_volume(partition, VolumeId(*volume));
     if let Some(mut row) = txn.get::<TrashedVolumeRow>(&trashed_key)? {
         row.volume.encryption = Some(encryption.clone());
         txn.put(trashed_key, &row);
-    } else if let Some(name) = txn.get_bytes(&keys::volume_number(partition, *volume))? {
+    } else if let Some(name) = txn.get_bytes(&keys::volume_number(partition, VolumeId(*volume)))? {
         let key = keys::volume(&String::from_utf8_lossy(&name));
         if let Some(row) = txn.get::<VolumeRow>(&key)?.filter(|row| row.id == *volume) {
             txn.put(key, &VolumeRow { encryption: Some(encryption.clone()), ..row });

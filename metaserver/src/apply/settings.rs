@@ -9,6 +9,7 @@ use proto::lock::DefaultRetention;
 use proto::refusal::Refusal;
 use proto::remote::replication::StreamRow;
 use proto::rows::{BucketKind, BucketRow, Versioning};
+use types::ids::BucketId;
 
 use super::context::{Stop, refuse};
 use super::txn::{Row, Txn};
@@ -21,12 +22,12 @@ pub(crate) fn all(txn: &Txn<'_>, bucket: &BucketRow) -> Result<Vec<SettingEntry>
     if bucket.generation == 0 {
         return Ok(Vec::new());
     }
-    let rows = txn.scan_prefix(&keys::settings(bucket.id), usize::MAX)?.into_iter();
+    let rows = txn.scan_prefix(&keys::settings(bucket.id()), usize::MAX)?.into_iter();
     Ok(rows.map(|(key, value)| SettingEntry { kind: key[key.len() - 1].into(), value: Some(value.into()) }).collect())
 }
 
 /// Whether the bucket is a copy whose inherited policy allows nothing on its withheld objects.
-pub(super) fn withholds(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
+pub(super) fn withholds(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
     let copied_from: Option<CopiedFrom> = txn.get(&keys::setting(bucket, SettingKind::CopiedFrom as u8))?;
     Ok(copied_from.is_some_and(|copied_from| copied_from.withholds))
 }
@@ -56,7 +57,7 @@ pub(super) fn change(
 }
 
 /// Deletes the settings and the usage of a bucket that has no content any more.
-pub(super) fn erase(txn: &mut Txn<'_>, bucket: u64) -> Result<(), StoreFault> {
+pub(super) fn erase(txn: &mut Txn<'_>, bucket: BucketId) -> Result<(), StoreFault> {
     for (key, _) in txn.scan_prefix(&keys::settings(bucket), usize::MAX)? {
         txn.delete(key);
     }
@@ -102,14 +103,14 @@ fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Res
             }
             // The lifecycle scan is reset only if the rules have changed. Otherwise a tool that stores the same rules
             // every hour would keep restarting the day for which rules with a date wait.
-            if txn.get_bytes(&keys::setting(bucket.id, kind as u8))?.is_none_or(|old| old != *value) {
-                txn.put(keys::lifecycle_scan(bucket.id), &LifecycleScanRow::default());
+            if txn.get_bytes(&keys::setting(bucket.id(), kind as u8))?.is_none_or(|old| old != *value) {
+                txn.put(keys::lifecycle_scan(bucket.id()), &LifecycleScanRow::default());
             }
         }
-        (SettingKind::Lifecycle, None) => txn.delete(keys::lifecycle_scan(bucket.id)),
+        (SettingKind::Lifecycle, None) => txn.delete(keys::lifecycle_scan(bucket.id())),
         _ => {}
     }
-    let key = keys::setting(bucket.id, kind as u8);
+    let key = keys::setting(bucket.id(), kind as u8);
     match &entry.value {
         Some(value) => txn.put_bytes(key, value.to_vec()),
         None => txn.delete(key),

@@ -7,6 +7,7 @@ use proto::keys;
 use proto::refusal::Refusal;
 use proto::snapshot_request::{GROUP_MAX, RequestSnapshots, RequestStep, SetVolumeGroup, SnapshotRequest};
 use proto::volume::{Pin, SnapshotRow, TakeSnapshot, VolumeRow};
+use types::ids::VolumeId;
 use types::volume::{VolumeName, split_account};
 
 use super::context::{Applied, Env, refuse};
@@ -25,12 +26,12 @@ pub(super) fn apply(txn: &mut Txn<'_>, env: &Env, body: &RequestSnapshots) -> Ap
     }
     for volume in &body.volumes {
         let env = &env.in_partition_of(*volume);
-        let mut row = numbered(txn, env, *volume)?;
+        let mut row = numbered(txn, env, VolumeId(*volume))?;
         match &body.step {
             Some(RequestStep::Ask(_)) => ask(txn, env, &mut row, body)?,
             Some(RequestStep::Release(_)) => release(&mut row, body.id)?,
             Some(RequestStep::Confirm(owner)) => {
-                owned(txn, env, *volume, owner.epoch)?;
+                owned(txn, env, VolumeId(*volume), owner.epoch)?;
                 let request = request_of(&mut row, body.id)?;
                 request.is_confirmed = request.is_released && request.epoch == owner.epoch;
             }
@@ -48,11 +49,12 @@ pub(super) fn apply(txn: &mut Txn<'_>, env: &Env, body: &RequestSnapshots) -> Ap
 
 /// The owner takes the snapshot that a request asks for.
 pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied<(VolumeRow, SnapshotRow)> {
-    let mut row = owned(txn, env, named(txn, env, &body.name)?.id, body.epoch)?;
+    let mut row = owned(txn, env, named(txn, env, &body.name)?.id(), body.epoch)?;
     if request_of(&mut row, body.request)?.snapshot != 0 {
         return refuse(Refusal::Exists, "the snapshot is taken already");
     }
-    if body.sequence < row.sequence || snapshots::of(txn, row.id)?.iter().any(|other| other.sequence > body.sequence) {
+    if body.sequence < row.sequence || snapshots::of(txn, row.id())?.iter().any(|other| other.sequence > body.sequence)
+    {
         return refuse(Refusal::Malformed, "a snapshot of a moment that is past");
     }
     let snapshot = freeze(txn, env, &mut row, body.sequence)?;
@@ -64,7 +66,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
 pub(super) fn finish(txn: &Txn<'_>, row: &mut VolumeRow, id: u64) -> Applied<SnapshotRow> {
     let request = *request_of(row, id)?;
     row.request = None;
-    match txn.get(&keys::snapshot(row.id, request.snapshot))?.filter(|_| request.is_done()) {
+    match txn.get(&keys::snapshot(row.id(), request.snapshot))?.filter(|_| request.is_done()) {
         Some(snapshot) => Ok(snapshot),
         None => refuse(Refusal::VolumeBusy, format!("volume {} has not confirmed its snapshot", row.name)),
     }
@@ -72,7 +74,7 @@ pub(super) fn finish(txn: &Txn<'_>, row: &mut VolumeRow, id: u64) -> Applied<Sna
 
 /// Gives a volume's request up. The caller saves its row.
 pub(super) fn withdraw(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow) -> Applied {
-    row.request.take().map_or(Ok(()), |request| snapshots::set_pin(txn, env, row.id, request.snapshot, Pin::Unpinned))
+    row.request.take().map_or(Ok(()), |request| snapshots::set_pin(txn, env, row.id(), request.snapshot, Pin::Unpinned))
 }
 
 /// Gives up a request whose sender has failed, since its snapshot would keep all that is overwritten.
@@ -94,7 +96,7 @@ pub(super) fn give_name(
 ) -> Applied {
     snapshots::check_new(txn, row, name)?;
     let named = SnapshotRow { name: name.to_owned(), created_ms, hidden: false, pin: Pin::Unpinned.into(), ..snapshot };
-    txn.put(keys::snapshot(row.id, named.number), &named);
+    txn.put(keys::snapshot(row.id(), named.number), &named);
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use proto::volume::{
     Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, Held, NoteHeldBytes, Pin, RollBack, SnapshotRow,
     SweepRow, SweepVolume, TakeSnapshot, VolumeChunkRow, VolumeRow, WantSnapshot,
 };
-use types::ids::ChunkId;
+use types::ids::{ChunkId, VolumeId};
 use types::volume::{SIZE_MAX, VolumeName, account_of, split_account};
 
 use super::chunks::chunk_row;
@@ -37,20 +37,20 @@ const WANTED_MAX: usize = 256;
 const PAGE: usize = 256;
 
 /// The snapshots of a volume, by number; also those that only clones know.
-pub(super) fn of(txn: &Txn<'_>, volume: u64) -> Result<Vec<SnapshotRow>, StoreFault> {
+pub(super) fn of(txn: &Txn<'_>, volume: VolumeId) -> Result<Vec<SnapshotRow>, StoreFault> {
     let rows = txn.scan_prefix(&keys::snapshots(volume), usize::MAX)?;
     rows.iter().map(|(_, value)| SnapshotRow::from_bytes(value)).collect()
 }
 
 /// A page of a volume's snapshots behind a number.
-pub(crate) fn page_after(txn: &Txn<'_>, volume: u64, after: u64) -> Result<Vec<SnapshotRow>, StoreFault> {
+pub(crate) fn page_after(txn: &Txn<'_>, volume: VolumeId, after: u64) -> Result<Vec<SnapshotRow>, StoreFault> {
     let from = keys::snapshot(volume, after.saturating_add(1));
     let rows = txn.scan_prefix_from(&keys::snapshots(volume), &from, PAGE)?;
     rows.iter().map(|(_, value)| SnapshotRow::from_bytes(value)).collect()
 }
 
 fn of_name(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<SnapshotRow, Stop> {
-    match of(txn, row.id)?.into_iter().find(|snapshot| !snapshot.hidden && snapshot.name == name) {
+    match of(txn, row.id())?.into_iter().find(|snapshot| !snapshot.hidden && snapshot.name == name) {
         Some(snapshot) => Ok(snapshot),
         None => refuse(Refusal::NoVolume, format!("there is no snapshot {}@{name}", row.name)),
     }
@@ -61,7 +61,7 @@ pub(super) fn check_new(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<Ve
     if let Err(error) = VolumeName::new(name) {
         return refuse(Refusal::Malformed, error.to_string().replacen("volume name", "snapshot name", 1));
     }
-    let all = of(txn, row.id)?;
+    let all = of(txn, row.id())?;
     if all.iter().any(|snapshot| !snapshot.hidden && snapshot.name == name) {
         return refuse(Refusal::Exists, format!("there is a snapshot {}@{name}", row.name));
     }
@@ -89,7 +89,7 @@ pub(super) fn want(txn: &mut Txn<'_>, env: &Env, body: &WantSnapshot) -> Applied
 pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied<(VolumeRow, SnapshotRow)> {
     let mut row = named(txn, env, &body.name)?;
     if body.epoch > 0 {
-        row = owned(txn, env, row.id, body.epoch)?;
+        row = owned(txn, env, row.id(), body.epoch)?;
     } else if row.has_owner() || row.epoch > 0 && !row.clean {
         return refuse(Refusal::VolumeBusy, format!("only {} knows what volume {} holds", row.owner, row.name));
     }
@@ -139,12 +139,12 @@ pub(super) fn freeze(
         pin: if name.is_empty() { Pin::Sending } else { Pin::Unpinned }.into(),
         backups: 0,
     };
-    txn.put(keys::snapshot(row.id, snapshot.number), &snapshot);
+    txn.put(keys::snapshot(row.id(), snapshot.number), &snapshot);
     Ok(snapshot)
 }
 
 /// Says what a mirror needs a snapshot for. A hidden one goes when nothing needs it. The volume may be in the trash, or deleted.
-pub(super) fn set_pin(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, pin: Pin) -> Applied {
+pub(super) fn set_pin(txn: &mut Txn<'_>, env: &Env, volume: VolumeId, number: u64, pin: Pin) -> Applied {
     let key = keys::snapshot(volume, number);
     let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else { return Ok(()) };
     snapshot.set_pin(pin);
@@ -168,7 +168,7 @@ pub(super) fn set_pin(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, pi
 fn index_of(txn: &Txn<'_>, row: &VolumeRow) -> Result<Option<(Vec<ExtentRow>, u64)>, Stop> {
     match row.base_to_read() {
         Some(base) => {
-            let snapshot = txn.get::<SnapshotRow>(&keys::snapshot(base.volume, base.snapshot))?;
+            let snapshot = txn.get::<SnapshotRow>(&keys::snapshot(base.volume(), base.snapshot))?;
             Ok(snapshot.filter(|snapshot| snapshot.ready).map(|snapshot| (snapshot.root, snapshot.used)))
         }
         None => Ok(Some((row.root.clone(), row.used))),
@@ -183,7 +183,7 @@ pub(super) fn checkpointed(
     body: &Checkpoint,
     now: u64,
 ) -> Result<Vec<SnapshotRow>, Stop> {
-    let mut all = of(txn, row.id)?;
+    let mut all = of(txn, row.id())?;
     for snapshot in all.iter_mut().filter(|snapshot| !snapshot.ready) {
         if snapshot.sequence < body.sequence {
             return refuse(Refusal::Malformed, format!("the index of {}@{} comes first", row.name, snapshot.name));
@@ -194,7 +194,7 @@ pub(super) fn checkpointed(
             snapshot.root = body.root.clone();
             snapshot.used = body.used;
             snapshot.is_alone = body.is_alone && env.level >= level::FLATTEN;
-            txn.put(keys::snapshot(row.id, snapshot.number), &*snapshot);
+            txn.put(keys::snapshot(row.id(), snapshot.number), &*snapshot);
         }
     }
     Ok(all)
@@ -204,7 +204,7 @@ pub(super) fn checkpointed(
 pub(super) fn drop_chunk(
     txn: &mut Txn<'_>,
     env: &Env,
-    volume: u64,
+    volume: VolumeId,
     chunk: ChunkId,
     snapshots: &[SnapshotRow],
     now: u64,
@@ -226,7 +226,7 @@ pub(super) fn drop_chunk(
 
 /// Schedules a sweep of the volume's chunks. A running pass is finished and then repeated, not restarted, because
 /// snapshots may be deleted faster than a pass completes.
-fn has_to_sweep(txn: &mut Txn<'_>, env: &Env, volume: u64) -> Applied {
+fn has_to_sweep(txn: &mut Txn<'_>, env: &Env, volume: VolumeId) -> Applied {
     let key = keys::sweep(keys::partition_of(volume), volume);
     let running = txn.get::<SweepRow>(&key)?.filter(|row| row.after > 0 && env.level >= level::SITES);
     txn.put(key, &running.map_or_else(SweepRow::default, |row| SweepRow { repeats: true, ..row }));
@@ -237,14 +237,14 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
     let mut row = named_or_trashed(txn, env, &body.name, body.trashed)?;
     let mut snapshot = of_name(txn, &row, &body.snapshot)?;
     export_rows::require_none(txn, &row, Some(snapshot.number))?;
-    let key = keys::snapshot(row.id, snapshot.number);
+    let key = keys::snapshot(row.id(), snapshot.number);
     if snapshot.is_needed() {
         snapshot.hidden = true;
         txn.put(key, &snapshot);
     } else {
         txn.delete(key);
         pass_held_back(txn, &mut row, &snapshot)?;
-        has_to_sweep(txn, env, row.id)?;
+        has_to_sweep(txn, env, row.id())?;
         // Chunks that compaction spared for this snapshot may be compacted now.
         row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
     }
@@ -257,20 +257,21 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
 fn pass_held_back(txn: &mut Txn<'_>, row: &mut VolumeRow, deleted: &SnapshotRow) -> Applied {
     let Some(Held { bytes, .. }) = deleted.held else { return Ok(()) };
     count_held(txn, row, bytes, 0)?;
-    let Some(mut earlier) = of(txn, row.id)?.into_iter().rfind(|one| one.number < deleted.number && !one.is_internal())
+    let Some(mut earlier) =
+        of(txn, row.id())?.into_iter().rfind(|one| one.number < deleted.number && !one.is_internal())
     else {
         return Ok(());
     };
     let before = earlier.held.unwrap_or_default().bytes;
     let held = Held { bytes: before.saturating_add(bytes).min(earlier.used), ..Held::default() };
     earlier.held = Some(held);
-    txn.put(keys::snapshot(row.id, earlier.number), &earlier);
+    txn.put(keys::snapshot(row.id(), earlier.number), &earlier);
     count_held(txn, row, before, held.bytes)
 }
 
 /// Calls `pass_held_back` for a hidden snapshot that has lost its last clone. If its volume is deleted, the sweep
 /// recounts the bytes instead.
-fn release_base(txn: &mut Txn<'_>, env: &Env, volume: u64, deleted: &SnapshotRow) -> Applied {
+fn release_base(txn: &mut Txn<'_>, env: &Env, volume: VolumeId, deleted: &SnapshotRow) -> Applied {
     let in_trash = keys::trashed_volume(env.partition, volume);
     if let Some(mut trashed) = txn.get::<TrashedVolumeRow>(&in_trash)? {
         pass_held_back(txn, &mut trashed.volume, deleted)?;
@@ -288,7 +289,7 @@ fn release_base(txn: &mut Txn<'_>, env: &Env, volume: u64, deleted: &SnapshotRow
 pub(super) fn count_bases(txn: &mut Txn<'_>, row: &mut VolumeRow, limit_bytes: u64) -> Applied {
     let mut bytes = 0_u64;
     if split_account(&row.name).0.is_some() {
-        bytes = of(txn, row.id)?.iter().filter(|one| one.clones > 0).fold(0, |sum, one| sum.saturating_add(one.used));
+        bytes = of(txn, row.id())?.iter().filter(|one| one.clones > 0).fold(0, |sum, one| sum.saturating_add(one.used));
     }
     let before = row.snapshot_bytes;
     if before == bytes.min(limit_bytes) { Ok(()) } else { count_held(txn, row, before, bytes.min(limit_bytes)) }
@@ -296,8 +297,8 @@ pub(super) fn count_bases(txn: &mut Txn<'_>, row: &mut VolumeRow, limit_bytes: u
 
 /// Stores how many bytes a snapshot holds. The volume's revision is not raised, since its owner does not need to know.
 pub(super) fn note_held(txn: &mut Txn<'_>, env: &Env, body: &NoteHeldBytes) -> Applied {
-    let mut row = numbered(txn, env, body.volume)?;
-    let key = keys::snapshot(body.volume, body.snapshot);
+    let mut row = numbered(txn, env, body.volume())?;
+    let key = keys::snapshot(body.volume(), body.snapshot);
     let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else {
         return refuse(Refusal::NoVolume, "there is no such snapshot");
     };
@@ -351,7 +352,7 @@ pub(super) fn make_clone(
     row: VolumeRow,
 ) -> Applied<VolumeRow> {
     snapshot.clones = txn.counters.raised(StoredCounter::SnapshotClones, snapshot.clones.into(), 1) as u32;
-    txn.put(keys::snapshot(parent.id, snapshot.number), &snapshot);
+    txn.put(keys::snapshot(parent.id(), snapshot.number), &snapshot);
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
     let name = if snapshot.is_internal() { parent.name.clone() } else { format!("{}@{}", parent.name, snapshot.name) };
     let mut row = VolumeRow {
@@ -362,7 +363,7 @@ pub(super) fn make_clone(
         encryption: parent.encryption.clone(),
         ..row
     };
-    txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());
+    txn.put_bytes(keys::volume_number(env.partition, VolumeId(id)), row.name.clone().into_bytes());
     save(txn, env, &mut row);
     Ok(row)
 }
@@ -378,7 +379,7 @@ pub(super) fn flatten(txn: &mut Txn<'_>, env: &Env, body: &FlattenVolume) -> App
 }
 
 /// After snapshots were deleted: releases a clone's base if they were the last to need it.
-fn let_go_if_alone(txn: &mut Txn<'_>, env: &Env, volume: u64, snapshots: &[SnapshotRow]) -> Result<(), Stop> {
+fn let_go_if_alone(txn: &mut Txn<'_>, env: &Env, volume: VolumeId, snapshots: &[SnapshotRow]) -> Result<(), Stop> {
     let name = txn.get_bytes(&keys::volume_number(env.partition, volume))?;
     let Some(name) = name.and_then(|name| String::from_utf8(name).ok()) else { return Ok(()) };
     let mut row = named(txn, env, &name)?;
@@ -393,14 +394,14 @@ fn let_go_if_alone(txn: &mut Txn<'_>, env: &Env, volume: u64, snapshots: &[Snaps
 pub(super) fn let_go(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow) -> Result<(), Stop> {
     let Some(base) = row.base.take() else { return Ok(()) };
     (row.is_alone, row.is_flattening, row.borrowed) = (false, false, 0);
-    let key = keys::snapshot(base.volume, base.snapshot);
+    let key = keys::snapshot(base.volume(), base.snapshot);
     let Some(mut snapshot) = txn.get::<SnapshotRow>(&key)? else { return Ok(()) };
     snapshot.clones = txn.counters.lowered(StoredCounter::SnapshotClones, snapshot.clones.into(), 1) as u32;
     if snapshot.hidden && !snapshot.is_needed() {
         txn.delete(key);
-        has_to_sweep(txn, env, base.volume)?;
+        has_to_sweep(txn, env, base.volume())?;
         if snapshot.held.is_some() {
-            release_base(txn, env, base.volume, &snapshot)?;
+            release_base(txn, env, base.volume(), &snapshot)?;
         }
     } else {
         txn.put(key, &snapshot);
@@ -409,9 +410,9 @@ pub(super) fn let_go(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow) -> Resul
 }
 
 pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applied<(VolumeRow, SnapshotRow)> {
-    let mut row = owned(txn, env, body.volume, body.epoch)?;
+    let mut row = owned(txn, env, body.volume(), body.epoch)?;
     let snapshot = of_name(txn, &row, &body.snapshot)?;
-    if of(txn, row.id)?.iter().any(|snapshot| !snapshot.ready) || body.sequence < row.sequence {
+    if of(txn, row.id())?.iter().any(|snapshot| !snapshot.ready) || body.sequence < row.sequence {
         return refuse(Refusal::VolumeBusy, "the indexes of its snapshots are kept first");
     }
     if body.from_order < row.from_order {
@@ -426,7 +427,7 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
 /// Gives a volume the index and the size of a snapshot, and saves its row. The caller says where its journal goes on.
 pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snapshot: &SnapshotRow) -> Applied {
     // Dropped chunks that the snapshot needs become part of the volume's own index again.
-    for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id), usize::MAX)? {
+    for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id()), usize::MAX)? {
         let taken = VolumeChunkRow::from_bytes(&value)?;
         if taken.is_dropped() && snapshot.needs(&taken) {
             txn.put(key, &VolumeChunkRow { dropped: 0, ..taken });
@@ -444,28 +445,28 @@ pub(super) fn return_to(txn: &mut Txn<'_>, env: &Env, row: &mut VolumeRow, snaps
 
 /// Frees a page of the chunks that neither the volume nor a snapshot needs.
 pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied<PageDone> {
-    let key = keys::sweep(env.partition, body.volume);
-    let deleted: Option<VolumeRow> = txn.get(&keys::deleted_volume(env.partition, body.volume))?;
+    let key = keys::sweep(env.partition, body.volume());
+    let deleted: Option<VolumeRow> = txn.get(&keys::deleted_volume(env.partition, body.volume()))?;
     let cursor = match txn.get::<SweepRow>(&key)? {
         Some(cursor) => cursor,
         None if deleted.as_ref().is_some_and(|row| !row.parked) => SweepRow::default(),
         None => return refuse(Refusal::NoVolume, "that volume is not swept"),
     };
-    let mut snapshots = of(txn, body.volume)?;
-    if deleted.is_some() && drop_snapshots(txn, body.volume, &snapshots) {
+    let mut snapshots = of(txn, body.volume())?;
+    if deleted.is_some() && drop_snapshots(txn, body.volume(), &snapshots) {
         txn.put(key, &cursor);
         return Ok(PageDone { id: body.volume, has_more: true });
     }
     snapshots.retain(|snapshot| deleted.is_none() || snapshot.hidden);
-    let from = keys::volume_chunk(body.volume, ChunkId(cursor.after.saturating_add(1)));
-    let rows = txn.scan_prefix_from(&keys::volume_chunks(body.volume), &from, PAGE)?;
+    let from = keys::volume_chunk(body.volume(), ChunkId(cursor.after.saturating_add(1)));
+    let rows = txn.scan_prefix_from(&keys::volume_chunks(body.volume()), &from, PAGE)?;
     let mut after = cursor.after;
     for (chunk_key, value) in &rows {
         let taken = VolumeChunkRow::from_bytes(value)?;
         after = keys::last_u64(chunk_key).unwrap_or(after);
         let is_needed = snapshots.iter().any(|snapshot| snapshot.needs(&taken));
         if !is_needed && (taken.is_dropped() || deleted.is_some()) {
-            give_back(txn, body.volume, ChunkId(after))?;
+            give_back(txn, body.volume(), ChunkId(after))?;
         }
     }
     if rows.len() == PAGE || cursor.repeats {
@@ -474,7 +475,7 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     }
     txn.delete(key);
     if let Some(mut row) = deleted {
-        let key = keys::deleted_volume(env.partition, row.id);
+        let key = keys::deleted_volume(env.partition, row.id());
         let counted_bytes = row.snapshot_bytes;
         count_bases(txn, &mut row, counted_bytes)?;
         if snapshots.is_empty() {
@@ -485,14 +486,14 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
             txn.put(key, &row);
         }
     } else {
-        let_go_if_alone(txn, env, body.volume, &snapshots)?;
+        let_go_if_alone(txn, env, body.volume(), &snapshots)?;
     }
     Ok(PageDone { id: body.volume, has_more: false })
 }
 
 /// Deletes a page of a deleted volume's snapshots; those that clones need only lose their names. Returns whether there
 /// were any.
-fn drop_snapshots(txn: &mut Txn<'_>, volume: u64, snapshots: &[SnapshotRow]) -> bool {
+fn drop_snapshots(txn: &mut Txn<'_>, volume: VolumeId, snapshots: &[SnapshotRow]) -> bool {
     let is_kept = |snapshot: &&SnapshotRow| !snapshot.hidden || snapshot.backups > 0 || snapshot.pin() != Pin::Unpinned;
     let named: Vec<&SnapshotRow> = snapshots.iter().filter(is_kept).take(PAGE).collect();
     for snapshot in &named {

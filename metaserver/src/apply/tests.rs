@@ -11,7 +11,7 @@ use proto::operations::{Body, Command};
 use proto::outcome::{Counted, MoveStarted, Outcome, Registered, UploadCreated};
 use proto::refusal::Refusal;
 use proto::rows::{ChunkRow, ClusterRow, DeleteRow, DiskRow, ExtentRow, MetaRow, ObjectRow, RedundancyRow, ShardRow};
-use types::ids::{ChunkId, DiskId, Partition, PlacementId};
+use types::ids::{BucketId, ChunkId, DiskId, Partition, PlacementId};
 use types::redundancy::Redundancy;
 
 use super::apply;
@@ -75,7 +75,7 @@ impl World {
         })
     }
 
-    fn bucket(&mut self) -> u64 {
+    fn bucket(&mut self) -> BucketId {
         self.command(
             1,
             Body::CreateBucket(CreateBucket {
@@ -87,7 +87,7 @@ impl World {
         )
         .bucket
         .expect("a bucket")
-        .id
+        .id()
     }
 
     fn chunk(&mut self) -> u64 {
@@ -116,8 +116,8 @@ fn extents(chunk: u64, offset: u64, len: u64) -> NewBody {
     NewBody { extents: vec![ExtentRow { logical: 0, chunk, offset, len }], size: len, ..NewBody::default() }
 }
 
-fn put(bucket: u64, key: &str, body: NewBody) -> PutObject {
-    PutObject { bucket, key: key.into(), meta: MetaRow::default(), body, conditions: Conditions::default() }
+fn put(bucket: BucketId, key: &str, body: NewBody) -> PutObject {
+    PutObject { bucket: bucket.0, key: key.into(), meta: MetaRow::default(), body, conditions: Conditions::default() }
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn retried_command_returns_the_first_outcome_and_happens_once() {
         ..Command::default()
     };
     let retried = world.run(&again);
-    assert_eq!((retried.refusal(), retried.bucket.map(|row| row.id)), (None, Some(first)));
+    assert_eq!((retried.refusal(), retried.bucket.map(|row| row.id())), (None, Some(first)));
     let other = Command {
         body: Some(Body::CreateBucket(CreateBucket {
             name: "other".into(),
@@ -179,7 +179,12 @@ fn chunk_is_condemned_only_when_released_sealed_and_unreferenced() {
     let seal = |len, release| Body::SealChunk(SealChunk { chunk, epoch: 1, len, keep: keep.clone(), release });
     assert_eq!(world.bare(seal(50, false)).refusal(), Some(Refusal::Chunk), "below a committed extent");
     assert_eq!(world.bare(seal(100, false)).refusal(), None);
-    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
+    let delete = DeleteObject {
+        bucket: bucket.0,
+        key: "k".into(),
+        conditions: Conditions::default(),
+        ..DeleteObject::default()
+    };
     world.command(1, Body::DeleteObject(delete));
     assert!(world.row(chunk).is_some(), "its session may still commit");
     world.bare(seal(100, true));
@@ -195,11 +200,12 @@ fn refused_part_leaves_the_earlier_part_whole() {
     let mut world = World::new();
     let bucket = world.bucket();
     let chunk = world.chunk();
-    let create = CreateUpload { bucket, key: "k".into(), meta: MetaRow::default(), checksum_kind: String::new() };
+    let create =
+        CreateUpload { bucket: bucket.0, key: "k".into(), meta: MetaRow::default(), checksum_kind: String::new() };
     let upload = world.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
     let part = |body| {
         Body::PutPart(PutPart {
-            bucket,
+            bucket: bucket.0,
             key: "k".into(),
             upload,
             number: 1,
@@ -212,7 +218,7 @@ fn refused_part_leaves_the_earlier_part_whole() {
     assert_eq!(world.command(1, part(extents(chunk + 1, 0, 100))).refusal(), Some(Refusal::Chunk));
     assert_eq!(world.row(chunk).map(|row| row.live_bytes), Some(100));
     let complete = CompleteUpload {
-        bucket,
+        bucket: bucket.0,
         key: "k".into(),
         upload,
         parts: vec![NamedPart { number: 1, etag: "e".into(), checksums: Vec::new() }],
@@ -331,7 +337,7 @@ fn extents_are_moved_by_compare_and_set_and_the_empty_chunk_goes() {
     world.bare(Body::SealChunk(SealChunk { chunk: old, epoch: 1, len: 300, keep, release: true }));
     let delete = |key: &str| {
         Body::DeleteObject(DeleteObject {
-            bucket,
+            bucket: bucket.0,
             key: key.into(),
             conditions: Conditions::default(),
             ..DeleteObject::default()

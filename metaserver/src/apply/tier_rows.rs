@@ -6,7 +6,7 @@ use proto::keys::{self, table};
 use proto::remote::tiering::{Amount, FreedName, TierEntry, TierRow};
 use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRow, ClusterRow, ObjectRow};
-use types::ids::{BlobId, Partition};
+use types::ids::{BlobId, Partition, RemoteId};
 
 use super::counters::Counters;
 use super::txn::Txn;
@@ -34,7 +34,7 @@ impl Queue {
     pub fn add(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
         let key = self.key(entry);
         if txn.get_bytes(&key)?.is_none() {
-            update_counters(txn, entry.place.remote, |tier, counters| {
+            update_counters(txn, entry.place.remote(), |tier, counters| {
                 counters.add_blob(self.amount(tier), entry.place.len)
             })?;
         }
@@ -45,7 +45,7 @@ impl Queue {
     pub fn remove(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
         let Some(found) = txn.get::<TierEntry>(&self.key(entry))? else { return Ok(()) };
         txn.delete(self.key(entry));
-        update_counters(txn, entry.place.remote, |tier, counters| {
+        update_counters(txn, entry.place.remote(), |tier, counters| {
             counters.remove_blob(self.amount(tier), found.place.len);
             if !matches!(self, Queue::Move) {
                 tier.fetched_bytes = if tier.to_fetch.count == 0 {
@@ -58,7 +58,7 @@ impl Queue {
     }
 
     pub fn key(self, entry: TierEntry) -> Vec<u8> {
-        keys::remotes::of_tier(self.table(), entry.place.remote, &[entry.partition.into(), entry.blob])
+        keys::remotes::of_tier(self.table(), entry.place.remote(), &[entry.partition.into(), entry.blob])
     }
 
     fn amount(self, tier: &mut TierRow) -> &mut Amount {
@@ -69,14 +69,14 @@ impl Queue {
     }
 }
 
-pub(crate) fn update(txn: &mut Txn<'_>, remote: u64, change: impl FnOnce(&mut TierRow)) -> Result<(), StoreFault> {
+pub(crate) fn update(txn: &mut Txn<'_>, remote: RemoteId, change: impl FnOnce(&mut TierRow)) -> Result<(), StoreFault> {
     update_counters(txn, remote, |tier, _| change(tier))
 }
 
 /// Like [`update`], for a change of the tier's counters.
 pub(super) fn update_counters(
     txn: &mut Txn<'_>,
-    remote: u64,
+    remote: RemoteId,
     change: impl FnOnce(&mut TierRow, &Counters),
 ) -> Result<(), StoreFault> {
     let key = keys::remotes::of_remote(table::TIER, remote);
@@ -107,7 +107,7 @@ pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) ->
             (Some(place), _) if place.class < class => {
                 let place = RemotePlace { class, ..place };
                 txn.put(key, &BlobRow { remote: Some(place), ..blob });
-                txn.put(keys::remotes::of_tier(table::TIER_NAME, place.remote, &[place.name]), &entry(place));
+                txn.put(keys::remotes::of_tier(table::TIER_NAME, place.remote(), &[place.name]), &entry(place));
                 if wanted != Some(place.remote) {
                     Queue::Fetch.add(txn, entry(place))?;
                 }
@@ -120,11 +120,11 @@ pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) ->
 
 /// A blob has lost its last reference, or has come back for good.
 pub(super) fn release(txn: &mut Txn<'_>, place: RemotePlace) -> Result<(), StoreFault> {
-    txn.delete(keys::remotes::of_tier(table::TIER_NAME, place.remote, &[place.name]));
-    free(txn, place.remote, FreedName { name: place.name, piece_count: place.piece_count() });
-    update_counters(txn, place.remote, |tier, counters| counters.remove_blob(&mut tier.stored, place.len))
+    txn.delete(keys::remotes::of_tier(table::TIER_NAME, place.remote(), &[place.name]));
+    free(txn, place.remote(), FreedName { name: place.name, piece_count: place.piece_count() });
+    update_counters(txn, place.remote(), |tier, counters| counters.remove_blob(&mut tier.stored, place.len))
 }
 
-pub(super) fn free(txn: &mut Txn<'_>, remote: u64, freed: FreedName) {
+pub(super) fn free(txn: &mut Txn<'_>, remote: RemoteId, freed: FreedName) {
     txn.put(keys::remotes::of_tier(table::TIER_FREED, remote, &[freed.name]), &freed);
 }

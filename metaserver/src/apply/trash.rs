@@ -11,7 +11,7 @@ use proto::outcome::PageDone;
 use proto::refusal::Refusal;
 use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow, Versioning};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
-use types::ids::BlobId;
+use types::ids::{BlobId, BucketId};
 use types::names::BucketName;
 
 use super::blob_queue::Releases;
@@ -27,7 +27,7 @@ const PAGE_ROWS: usize = 128;
 /// Rows and extents that a page removes before it ends. The row of an object goes whole.
 const PAGE_WORK: usize = 1024;
 
-fn trash_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<TrashRow, Stop> {
+fn trash_row(txn: &Txn<'_>, env: &Env, bucket: BucketId) -> Result<TrashRow, Stop> {
     match txn.get(&keys::trash(env.partition, bucket))? {
         Some(row) => Ok(row),
         None => refuse(Refusal::NoBucket, "no such bucket in the trash"),
@@ -40,7 +40,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
         return refuse(Refusal::Malformed, "a bucket is kept for a hundred years at most");
     }
     if !bucket.is_of_drill {
-        locks::require_none(txn, env, bucket.id)?;
+        locks::require_none(txn, env, bucket.id())?;
     }
     buckets::require_no_clone_of(txn, &bucket)?;
     buckets::forget(txn, env, &bucket);
@@ -53,12 +53,12 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
         ignores_locks: bucket.is_of_drill,
         bucket,
     };
-    txn.put(keys::trash(env.partition, row.bucket.id), &row);
+    txn.put(keys::trash(env.partition, row.bucket.id()), &row);
     Ok(row)
 }
 
 pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> Applied<BucketRow> {
-    let row = trash_row(txn, env, body.bucket)?;
+    let row = trash_row(txn, env, body.bucket())?;
     if row.purging {
         return refuse(Refusal::Trash, "the bucket is being purged, a part of it is gone");
     }
@@ -75,18 +75,18 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
         settings::change(txn, &mut bucket, Versioning::Unversioned, &body.settings)?;
     }
     buckets::remember(txn, env, &bucket);
-    txn.delete(keys::trash(env.partition, bucket.id));
+    txn.delete(keys::trash(env.partition, bucket.id()));
     Ok(bucket)
 }
 
 pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeBucket) -> Applied<TrashRow> {
-    let row = TrashRow { purging: true, ..trash_row(txn, env, body.bucket)? };
-    txn.put(keys::trash(env.partition, body.bucket), &row);
+    let row = TrashRow { purging: true, ..trash_row(txn, env, body.bucket())? };
+    txn.put(keys::trash(env.partition, body.bucket()), &row);
     Ok(row)
 }
 
 pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Applied<PageDone> {
-    let mut row = trash_row(txn, env, body.bucket)?;
+    let mut row = trash_row(txn, env, body.bucket())?;
     if !row.is_due(env.now_ms, env.clock_ms) {
         return refuse(Refusal::Trash, "the bucket is to be kept");
     }
@@ -96,12 +96,12 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
         Ok(page.versions(rows, keys::table::OBJECT)?
             && page.versions(rows, keys::table::OLD_VERSION)?
             && page.uploads(rows)?
-            && page.tombstones(rows.txn, body.bucket)?
+            && page.tombstones(rows.txn, body.bucket())?
             && page.tree(rows.txn, env, rows.bucket)?)
     })?;
-    let key = keys::trash(env.partition, body.bucket);
+    let key = keys::trash(env.partition, body.bucket());
     if is_gone {
-        settings::erase(txn, body.bucket)?;
+        settings::erase(txn, body.bucket())?;
         txn.delete(key);
     } else {
         row.purged_upto = page.upto;
@@ -111,7 +111,7 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
 }
 
 /// Removes a page of the uploads of a bucket in the trash, and returns whether some may be left.
-pub(super) fn abort_uploads(txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Applied<bool> {
+pub(super) fn abort_uploads(txn: &mut Txn<'_>, env: &Env, bucket: BucketId) -> Applied<bool> {
     let Some(row) = txn.get::<TrashRow>(&keys::trash(env.partition, bucket))? else { return Ok(false) };
     if txn.scan_prefix(&keys::uploads(env.partition, bucket), 1)?.is_empty() {
         return Ok(false);
@@ -136,7 +136,7 @@ struct Page {
 impl Page {
     /// Removes current or old versions; returns whether none is left.
     fn versions(&mut self, rows: &mut BucketRows<'_, '_>, table: u8) -> Result<bool, Stop> {
-        let found = rows.txn.scan_prefix_from(&keys::content(table, rows.bucket.id, ""), &self.upto, PAGE_ROWS)?;
+        let found = rows.txn.scan_prefix_from(&keys::content(table, rows.bucket.id(), ""), &self.upto, PAGE_ROWS)?;
         let is_last = found.len() < PAGE_ROWS;
         for (place, value) in found {
             if self.work >= PAGE_WORK {
@@ -152,7 +152,7 @@ impl Page {
     /// Removes uploads with their parts; returns whether none is left.
     fn uploads(&mut self, rows: &mut BucketRows<'_, '_>) -> Result<bool, Stop> {
         let partition = rows.env.partition;
-        let found = rows.txn.scan_prefix_from(&keys::uploads(partition, rows.bucket.id), &self.upto, PAGE_ROWS)?;
+        let found = rows.txn.scan_prefix_from(&keys::uploads(partition, rows.bucket.id()), &self.upto, PAGE_ROWS)?;
         let is_last = found.len() < PAGE_ROWS;
         for (key, _) in found {
             let parts = keys::parts(partition, keys::upload_of(&key).unwrap_or(0));
@@ -173,7 +173,7 @@ impl Page {
     }
 
     /// Removes the tombstones of a migration; returns whether none is left.
-    fn tombstones(&mut self, txn: &mut Txn<'_>, bucket: u64) -> Result<bool, Stop> {
+    fn tombstones(&mut self, txn: &mut Txn<'_>, bucket: BucketId) -> Result<bool, Stop> {
         let found = txn.scan_prefix_from(&keys::content(keys::table::TOMBSTONE, bucket, ""), &self.upto, PAGE_WORK)?;
         let is_last = found.len() < PAGE_WORK;
         found.into_iter().for_each(|(key, _)| self.remove(txn, key));
@@ -183,13 +183,13 @@ impl Page {
     /// Removes the rows of a tree, and all that snapshots keep; returns whether none is left.
     fn tree(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Result<bool, Stop> {
         let mut releases = Releases::default();
-        for (key, value) in txn.scan_prefix_from(&keys::tree_row(bucket.id, &[]), &self.upto, PAGE_WORK + 1)? {
+        for (key, value) in txn.scan_prefix_from(&keys::tree_row(bucket.id(), &[]), &self.upto, PAGE_WORK + 1)? {
             if self.work >= PAGE_WORK {
                 return Ok(false);
             }
             // The head is the first row.
             if key[keys::TREE_PREFIX_LEN..] == [tree::keys::HEAD] {
-                let share = trees::share(txn, bucket.id)?;
+                let share = trees::share(txn, bucket.id())?;
                 account_quotas::change_other(txn, &bucket.owner, share.files.saturating_add(share.snapshots), 0)?;
             }
             if let Some(piece) = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], &value)? {

@@ -20,7 +20,7 @@ use crate::store::StoreFault;
 
 /// Whether it stays in the trash although its time may be over.
 pub(crate) fn is_kept_for_snapshots(txn: &Txn<'_>, row: &TrashedVolumeRow) -> Result<bool, StoreFault> {
-    Ok(row.is_kept_for_snapshots && snapshots::of(txn, row.volume.id)?.iter().any(|snapshot| !snapshot.hidden))
+    Ok(row.is_kept_for_snapshots && snapshots::of(txn, row.volume.id())?.iter().any(|snapshot| !snapshot.hidden))
 }
 
 pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applied<TrashedVolumeRow> {
@@ -29,7 +29,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
     }
     let mut volume = free_to_delete(txn, env, &body.name)?;
     let is_kept_for_snapshots = body.is_kept_for_snapshots && env.level >= level::PROVISIONING;
-    if is_kept_for_snapshots && snapshots::of(txn, volume.id)?.iter().any(|snapshot| !snapshot.ready) {
+    if is_kept_for_snapshots && snapshots::of(txn, volume.id())?.iter().any(|snapshot| !snapshot.ready) {
         return refuse(Refusal::VolumeBusy, format!("the index of a snapshot of {} is not stored yet", volume.name));
     }
     forget(txn, env, &volume);
@@ -43,12 +43,12 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
         keep_until_clock_ms: env.clock_after(body.keep_ms),
         is_kept_for_snapshots,
     };
-    txn.put(keys::trashed_volume(env.partition, row.volume.id), &row);
+    txn.put(keys::trashed_volume(env.partition, row.volume.id()), &row);
     Ok(row)
 }
 
 pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> Applied<VolumeRow> {
-    let mut volume = trashed(txn, env, body.volume)?.volume;
+    let mut volume = trashed(txn, env, body.volume())?.volume;
     let name = if body.name.is_empty() { volume.name.clone() } else { body.name.clone() };
     check_name(env, &name)?;
     if txn.get_bytes(&keys::volume(&name))?.is_some() {
@@ -57,17 +57,17 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> App
     account_quotas::move_volume(txn, &volume, &name)?;
     volume.is_of_drill &= name == volume.name || env.level < proto::level::DRILL_NAMES;
     volume.name = name;
-    txn.delete(keys::trashed_volume(env.partition, volume.id));
-    txn.put_bytes(keys::volume_number(env.partition, volume.id), volume.name.clone().into_bytes());
+    txn.delete(keys::trashed_volume(env.partition, volume.id()));
+    txn.put_bytes(keys::volume_number(env.partition, volume.id()), volume.name.clone().into_bytes());
     save(txn, env, &mut volume);
     Ok(volume)
 }
 
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Applied<VolumeRow> {
-    let row = trashed(txn, env, body.volume)?;
+    let row = trashed(txn, env, body.volume())?;
     if body.only_if_due && (!row.is_due(env.now_ms, env.clock_ms) || is_kept_for_snapshots(txn, &row)?) {
         return refuse(Refusal::Trash, "the volume is to be kept");
     }
-    txn.delete(keys::trashed_volume(env.partition, body.volume));
+    txn.delete(keys::trashed_volume(env.partition, body.volume()));
     begin_to_delete(txn, env, row.volume)
 }

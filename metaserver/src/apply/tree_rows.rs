@@ -11,7 +11,7 @@ use proto::{keys, level};
 use tree::rows::{BucketState, KeyValue, OwnerQuota, Rows, TreeError};
 use tree::s3_rows;
 use tree::store::Tree;
-use types::ids::{BlobId, SessionId};
+use types::ids::{BlobId, BucketId, SessionId};
 
 use super::blob_queue::Releases;
 use super::chunks::live_session;
@@ -23,12 +23,12 @@ use crate::store::StoreFault;
 pub(super) struct TreeRows<'a, 'store> {
     txn: &'a mut Txn<'store>,
     env: &'a Env,
-    bucket: u64,
+    bucket: BucketId,
     releases: Releases,
 }
 
 impl<'a, 'store> TreeRows<'a, 'store> {
-    pub fn new(txn: &'a mut Txn<'store>, env: &'a Env, bucket: u64) -> Self {
+    pub fn new(txn: &'a mut Txn<'store>, env: &'a Env, bucket: BucketId) -> Self {
         TreeRows { txn, env, bucket, releases: Releases::default() }
     }
 
@@ -137,7 +137,7 @@ impl Rows for TreeRows<'_, '_> {
 
     fn bucket_state(&self) -> tree::rows::Result<BucketState> {
         let Some(bucket) = bucket_lookup::by_number(self.txn, self.bucket)? else { return Ok(BucketState::default()) };
-        let usage = self.txn.get::<UsageRow>(&keys::usage(bucket.id))?.unwrap_or_default().usage;
+        let usage = self.txn.get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().usage;
         Ok(BucketState {
             settings: settings::all(self.txn, &bucket)?,
             versioning: bucket.versioning(),

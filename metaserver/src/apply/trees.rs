@@ -14,7 +14,7 @@ use proto::{keys, level};
 use tree::owner_quota::TreeBytes;
 use tree::store::Tree;
 use tree::{operations, queued, subtree, units};
-use types::ids::{BlobId, SessionId};
+use types::ids::{BlobId, BucketId, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::tree_rows::TreeRows;
@@ -28,7 +28,7 @@ const MAINTENANCE_PAGE: usize = 256;
 /// Runs a function on a tree as it is stored, in or out of the trash. What the function writes is discarded.
 pub fn inspect<T>(
     store: &dyn FrozenState,
-    bucket: u64,
+    bucket: BucketId,
     now_ms: u64,
     read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> tree::rows::Result<T> {
@@ -38,7 +38,7 @@ pub fn inspect<T>(
 /// Like `inspect`, but runs in the caller's transaction, which the caller must discard.
 pub(crate) fn inspect_in<T>(
     txn: &mut Txn<'_>,
-    bucket: u64,
+    bucket: BucketId,
     now_ms: u64,
     read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> tree::rows::Result<T> {
@@ -47,35 +47,35 @@ pub(crate) fn inspect_in<T>(
 }
 
 /// Whether the bucket is a tree and not in the trash.
-pub(crate) fn exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
+pub(crate) fn exists(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::tree_bucket(bucket))?.is_some())
 }
 
 /// See [`TreeRow::reader_tick`].
-pub(crate) fn reader_tick(state: &dyn FrozenState, bucket: u64) -> Result<Option<u32>, StoreFault> {
+pub(crate) fn reader_tick(state: &dyn FrozenState, bucket: BucketId) -> Result<Option<u32>, StoreFault> {
     Ok(head(state, bucket)?.and_then(|head| head.reader_tick))
 }
 
 /// `None` for a flat bucket that has never had a snapshot.
-pub(crate) fn head(state: &dyn FrozenState, bucket: u64) -> Result<Option<TreeRow>, StoreFault> {
+pub(crate) fn head(state: &dyn FrozenState, bucket: BucketId) -> Result<Option<TreeRow>, StoreFault> {
     let head = state.get(&keys::tree_row(bucket, &[tree::keys::HEAD]))?;
     head.map(|head| tree::store::decode(&head)).transpose().map_err(|error| StoreFault(error.to_string()))
 }
 
 /// What a tree or the snapshots of a flat bucket, in or out of the trash, count toward its account's quota.
-pub(crate) fn share(txn: &Txn<'_>, bucket: u64) -> Result<TreeBytes, StoreFault> {
+pub(crate) fn share(txn: &Txn<'_>, bucket: BucketId) -> Result<TreeBytes, StoreFault> {
     let get = |key: &[u8]| Ok(txn.get_bytes(&keys::tree_row(bucket, key))?);
     tree::owner_quota::share(get).map_err(|error| StoreFault(error.to_string()))
 }
 
-pub(super) fn format(txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
+pub(super) fn format(txn: &mut Txn<'_>, env: &Env, bucket: BucketId) -> Result<(), Stop> {
     Ok(operations::format(&mut TreeRows::new(txn, env, bucket), env.now_ms)?)
 }
 
 pub(super) fn run<T>(
     txn: &mut Txn<'_>,
     env: &Env,
-    bucket: u64,
+    bucket: BucketId,
     operation: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> Result<T, Stop> {
     if keys::partition_of(bucket) != env.partition || !exists(txn, bucket)? {
@@ -100,9 +100,9 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
     let operation = if has_transitions { operations::change_with_transitions } else { operations::change };
     let root = match body.caller.export {
         0 => None,
-        export => Some(export_rows::root_of(txn, export, body.bucket, true)?),
+        export => Some(export_rows::root_of(txn, export, body.bucket(), true)?),
     };
-    run(txn, env, body.bucket, |tree| {
+    run(txn, env, body.bucket(), |tree| {
         if let Some(root) = root {
             subtree::check_change(tree, root?, change)?;
         }
@@ -117,9 +117,9 @@ pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> 
     // The sending mount has already applied these changes to its cache, so the outcome need not describe them.
     txn.changed_units.wants_updates = false;
     let checks_counters = !txn.injected(InjectedBug::QueuedCountersUnchecked);
-    if !run(txn, env, body.bucket, |tree| queued::was_applied(tree, body.queue, last))? {
+    if !run(txn, env, body.bucket(), |tree| queued::was_applied(tree, body.queue, last))? {
         for change in &body.changes {
-            run(txn, &Env { now_ms: change.now_ms, ..*env }, body.bucket, |tree| {
+            run(txn, &Env { now_ms: change.now_ms, ..*env }, body.bucket(), |tree| {
                 if checks_counters && !queued::is_current(tree, change)? {
                     return Err(Errno::WouldBlock.into());
                 }
@@ -131,27 +131,27 @@ pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> 
     let is_any_near = |tree: &mut Tree<'_>| {
         units.iter().try_fold(false, |is_near, unit| Ok(is_near || queued::is_near_quota(tree, *unit)?))
     };
-    Ok(QueueApplied { is_near_quota: run(txn, env, body.bucket, is_any_near)? })
+    Ok(QueueApplied { is_near_quota: run(txn, env, body.bucket(), is_any_near)? })
 }
 
 pub(super) fn manage(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
     let Some(action) = &body.action else { return refuse(Refusal::Malformed, "unknown operation") };
-    run(txn, env, body.bucket, |tree| operations::manage(tree, action))
+    run(txn, env, body.bucket(), |tree| operations::manage(tree, action))
 }
 
 /// Does a page of work in a tree, or on the snapshots of a flat bucket. There may be more for as long as there was any.
 pub(super) fn maintain(txn: &mut Txn<'_>, env: &Env, body: &MaintainTree) -> Applied<Progress> {
     let page = |tree: &mut Tree<'_>| operations::maintain(tree, MAINTENANCE_PAGE);
-    let is_flat = txn.get_bytes(&keys::flat_with_history(body.bucket))?.is_some();
+    let is_flat = txn.get_bytes(&keys::flat_with_history(body.bucket()))?.is_some();
     let has_more = match is_flat && keys::partition_of(body.bucket) == env.partition {
-        true => TreeRows::new(txn, env, body.bucket).run(page)?,
-        false => run(txn, env, body.bucket, page)?,
+        true => TreeRows::new(txn, env, body.bucket()).run(page)?,
+        false => run(txn, env, body.bucket(), page)?,
     };
     Ok(Progress { has_more })
 }
 
 /// See [`Tree::skip_inodes`]. The tree may be in the trash.
-pub(super) fn skip_inodes(txn: &mut Txn<'_>, env: &Env, bucket: u64, raised: impl FnOnce(u64) -> u64) -> Applied {
+pub(super) fn skip_inodes(txn: &mut Txn<'_>, env: &Env, bucket: BucketId, raised: impl FnOnce(u64) -> u64) -> Applied {
     let skip = |tree: &mut Tree<'_>| {
         tree.skip_inodes(raised);
         Ok(())

@@ -10,6 +10,7 @@ use proto::refusal::Refusal;
 use proto::rows::{BodyRow, BucketRow, ClusterRow, MetaRow, ObjectRow, PartBound, PartRow, UploadRow};
 use proto::site::rows::MIRRORED_UPLOADS_FROM;
 use types::checksum::crc64;
+use types::ids::BucketId;
 use types::names::KEY_LEN_MAX;
 
 use super::bucket_rows::BucketRows;
@@ -25,7 +26,13 @@ const PART_MIN: u64 = 5 << 20;
 const PART_NUMBER_MAX: u32 = 10_000;
 
 /// The upload, which may lie in a bucket that is in the trash: then it is refused like the bucket.
-fn upload_row(txn: &Txn<'_>, env: &Env, bucket: u64, key: &str, upload: u64) -> Result<(BucketRow, UploadRow), Stop> {
+fn upload_row(
+    txn: &Txn<'_>,
+    env: &Env,
+    bucket: BucketId,
+    key: &str,
+    upload: u64,
+) -> Result<(BucketRow, UploadRow), Stop> {
     match txn.get(&keys::upload(env.partition, bucket, key, upload))? {
         Some(row) => bucket_row(txn, env, bucket).map(|bucket| (bucket, row)),
         None => refuse(Refusal::NoUpload, "no such upload"),
@@ -47,11 +54,11 @@ fn next_number(txn: &mut Txn<'_>, env: &Env, bucket: &BucketRow) -> Applied<u64>
 }
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Applied<UploadCreated> {
-    let bucket = bucket_row(txn, env, body.bucket)?;
+    let bucket = bucket_row(txn, env, body.bucket())?;
     if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
         return refuse(Refusal::Malformed, "key length");
     }
-    if trees::exists(txn, body.bucket)? {
+    if trees::exists(txn, body.bucket())? {
         tree::objects::check_key(&body.key)?;
     }
     let upload = next_number(txn, env, &bucket)?;
@@ -62,18 +69,18 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
         meta: locks::started(env, &bucket, &body.meta)?,
         checksum_kind: body.checksum_kind.clone(),
     };
-    let place = keys::upload(env.partition, body.bucket, &body.key, upload);
+    let place = keys::upload(env.partition, body.bucket(), &body.key, upload);
     History::of(&bucket, env).put(txn, env, place, proto::encode(&row))?;
     Ok(UploadCreated { id: upload, row: Some(Box::new(row)) })
 }
 
 pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied<PartRow> {
-    let (bucket, _) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let (bucket, _) = upload_row(txn, env, body.bucket(), &body.key, body.upload)?;
     if body.number == 0 || body.number > PART_NUMBER_MAX {
         return refuse(Refusal::Malformed, "part number");
     }
     let key = keys::part(env.partition, body.upload, body.number);
-    let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
+    let upload_key = keys::upload(env.partition, body.bucket(), &body.key, body.upload);
     let row = PartRow {
         size: body.body.plain_len(),
         etag: body.etag.clone(),
@@ -91,18 +98,18 @@ pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied<
 }
 
 pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> Applied<ObjectRow> {
-    let (bucket, upload) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let (bucket, upload) = upload_row(txn, env, body.bucket(), &body.key, body.upload)?;
     let mut stored = BTreeMap::new();
     for (key, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
         stored.insert(keys::part_of(&key).unwrap_or(0), (key, PartRow::from_bytes(&value)?));
     }
     let parts = check_parts(env, body, &stored)?;
-    let old = current(txn, env, body.bucket, &body.key)?;
+    let old = current(txn, env, body.bucket(), &body.key)?;
     check(txn, &body.conditions, old.as_ref())?;
     let MetaRow { etag, checksums, checksum_type, .. } = body.meta.clone();
     let meta = MetaRow { etag, checksums, checksum_type, ..upload.meta };
     let mut row = ObjectRow { size: parts.iter().map(|part| part.size).sum(), meta, parts, ..ObjectRow::default() };
-    let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
+    let upload_key = keys::upload(env.partition, body.bucket(), &body.key, body.upload);
     BucketRows::change(txn, env, &bucket, |rows| {
         for (key, part) in body.parts.iter().filter_map(|named| stored.remove(&named.number)) {
             rows.take_part(&upload_key, key, &part)?;
@@ -151,8 +158,8 @@ fn check_parts(
 }
 
 pub(super) fn abort(txn: &mut Txn<'_>, env: &Env, body: &AbortUpload) -> Applied {
-    let (bucket, _) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
-    let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
+    let (bucket, _) = upload_row(txn, env, body.bucket(), &body.key, body.upload)?;
+    let upload_key = keys::upload(env.partition, body.bucket(), &body.key, body.upload);
     BucketRows::change(txn, env, &bucket, |rows| destroy(rows, &upload_key))?;
     Ok(())
 }
@@ -168,7 +175,7 @@ pub(super) fn destroy(rows: &mut BucketRows<'_, '_>, upload_key: &[u8]) -> Resul
 
 /// [`abort`] for an upload that has been idle since `before_ms`.
 pub(super) fn expire(txn: &mut Txn<'_>, env: &Env, body: &ExpireUpload) -> Applied {
-    let (_, row) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let (_, row) = upload_row(txn, env, body.bucket(), &body.key, body.upload)?;
     let mut last_ms = row.created_ms;
     for (_, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
         last_ms = last_ms.max(PartRow::from_bytes(&value)?.modified_ms);

@@ -5,6 +5,7 @@ use proto::keys::{self, table};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, ObjectRow, PartRow, TrashRow};
+use types::ids::BucketId;
 
 use super::account_storage;
 use super::bucket_rows::{BucketRows, StoredVersion};
@@ -18,24 +19,24 @@ const PAGE_ROWS: usize = 1000;
 
 pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, body: &SetQuota) -> Applied {
     if body.bucket != 0 {
-        if bucket_row(txn, env, body.bucket)?.kind() == BucketKind::Tree {
+        if bucket_row(txn, env, body.bucket())?.kind() == BucketKind::Tree {
             return refuse(Refusal::BucketState, "a tree bucket has quotas on its directories: bixi fs quota");
         }
-        let row = txn.get(&keys::usage(body.bucket))?.unwrap_or_default();
-        txn.put(keys::usage(body.bucket), &UsageRow { quota: body.quota, ..row });
+        let row = txn.get(&keys::usage(body.bucket()))?.unwrap_or_default();
+        txn.put(keys::usage(body.bucket()), &UsageRow { quota: body.quota, ..row });
         return Ok(());
     }
     account_storage::set_quota(txn, env, &body.account, body.quota)
 }
 
 pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied<Progress> {
-    let bucket = match txn.get::<TrashRow>(&keys::trash(env.partition, body.bucket))? {
+    let bucket = match txn.get::<TrashRow>(&keys::trash(env.partition, body.bucket()))? {
         Some(trashed) => trashed.bucket,
-        None => bucket_row(txn, env, body.bucket)?,
+        None => bucket_row(txn, env, body.bucket())?,
     };
     BucketRows::change(txn, env, &bucket, |rows| {
         if let Some(from) = rows.uncounted_from() {
-            let (found, next) = count_page(rows.txn, body.bucket, &from)?;
+            let (found, next) = count_page(rows.txn, body.bucket(), &from)?;
             rows.note_counted(found, next);
         }
         Ok(Progress { has_more: rows.uncounted_from().is_some() })
@@ -43,7 +44,7 @@ pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied<
 }
 
 /// The usage of a page of rows, and the key at which the next page begins.
-fn count_page(txn: &Txn<'_>, bucket: u64, from: &[u8]) -> Result<(Usage, Option<Vec<u8>>), StoreFault> {
+fn count_page(txn: &Txn<'_>, bucket: BucketId, from: &[u8]) -> Result<(Usage, Option<Vec<u8>>), StoreFault> {
     let mut found = Usage::default();
     let mut read = 0;
     for table in keys::CONTENT_TABLES {

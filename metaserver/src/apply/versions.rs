@@ -8,6 +8,7 @@ use proto::keys::{self, Counter};
 use proto::migration::IMPORTED_BELOW;
 use proto::rows::{BucketRow, ObjectRow, Versioning};
 use proto::version::NULL;
+use types::ids::BucketId;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Env, Stop};
@@ -24,12 +25,12 @@ pub(crate) fn at(txn: &Txn<'_>, place: Vec<u8>) -> Lookup {
 }
 
 /// The latest version, if it is an object.
-pub(crate) fn current(txn: &Txn<'_>, bucket: u64, key: &str) -> Lookup {
+pub(crate) fn current(txn: &Txn<'_>, bucket: BucketId, key: &str) -> Lookup {
     at(txn, keys::object(keys::partition_of(bucket), bucket, key))
 }
 
 /// The version that [`ObjectRow::id`] names.
-pub(crate) fn find(txn: &Txn<'_>, bucket: u64, key: &str, id: u64) -> Lookup {
+pub(crate) fn find(txn: &Txn<'_>, bucket: BucketId, key: &str, id: u64) -> Lookup {
     match current(txn, bucket, key)? {
         Some(found) if found.row.id() == id => Ok(Some(found)),
         _ => at(txn, keys::old_version(bucket, key, id)),
@@ -39,7 +40,7 @@ pub(crate) fn find(txn: &Txn<'_>, bucket: u64, key: &str, id: u64) -> Lookup {
 /// The newest `max` rows in the table of old versions whose numbers are lower than `below`.
 pub(crate) fn older(
     txn: &Txn<'_>,
-    bucket: u64,
+    bucket: BucketId,
     key: &str,
     below: u64,
     max: usize,
@@ -60,7 +61,7 @@ pub(crate) fn older(
 }
 
 /// For a key without a current object: the delete marker that hides its versions.
-pub(crate) fn marker(txn: &Txn<'_>, bucket: u64, key: &str) -> Lookup {
+pub(crate) fn marker(txn: &Txn<'_>, bucket: BucketId, key: &str) -> Lookup {
     Ok(older(txn, bucket, key, u64::MAX, 1)?.pop())
 }
 
@@ -76,7 +77,7 @@ pub(super) fn push(
     mut row: ObjectRow,
     current: Option<ObjectRow>,
 ) -> Result<ObjectRow, Stop> {
-    let bucket = rows.bucket.id;
+    let bucket = rows.bucket.id();
     let versioning = rows.bucket.versioning();
     let current_place = keys::object(rows.env.partition, bucket, key);
     let mut latest = current.map(|row| StoredVersion { place: current_place, row });
@@ -104,7 +105,7 @@ pub(super) fn supersede(
     row: ObjectRow,
     latest: Option<StoredVersion>,
 ) -> Result<ObjectRow, Stop> {
-    let bucket = rows.bucket.id;
+    let bucket = rows.bucket.id();
     let clock_ms = rows.env.clock_ms;
     if let Some(latest) = latest {
         rows.rewrite(latest, |old| {
@@ -154,9 +155,9 @@ pub(super) fn remove(
     rows.destroy(version, bypass_governance)?;
     // The scan begins at the removed version, behind the tombstones of newer ones.
     if version.row.is_latest()
-        && let Some(before) = older(rows.txn, rows.bucket.id, key, version.row.version, 1)?.pop()
+        && let Some(before) = older(rows.txn, rows.bucket.id(), key, version.row.version, 1)?.pop()
     {
-        let current_place = keys::object(rows.env.partition, rows.bucket.id, key);
+        let current_place = keys::object(rows.env.partition, rows.bucket.id(), key);
         rows.rewrite(before, |latest| {
             latest.row.replaced_clock_ms = 0;
             if !latest.row.delete_marker {

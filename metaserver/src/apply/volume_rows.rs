@@ -6,7 +6,7 @@ use proto::level;
 use proto::refusal::Refusal;
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{PROVISIONING_REQUEST_LEN_MAX, Provisioning, VolumeChunkRow, VolumeRow};
-use types::ids::ChunkId;
+use types::ids::{ChunkId, VolumeId};
 use types::names::ROOT_ACCOUNT;
 use types::volume::{VolumeName, split_account};
 
@@ -26,7 +26,7 @@ pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, S
 }
 
 /// The volume of a number in the command's partition.
-pub(super) fn numbered(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<VolumeRow, Stop> {
+pub(super) fn numbered(txn: &Txn<'_>, env: &Env, volume: VolumeId) -> Result<VolumeRow, Stop> {
     let name = txn.get_bytes(&keys::volume_number(env.partition, volume))?;
     match name.and_then(|name| String::from_utf8(name).ok()) {
         Some(name) => named(txn, env, &name),
@@ -44,7 +44,7 @@ pub(super) fn check_name(env: &Env, name: &str) -> Applied {
 }
 
 /// The volume that the command's session owns by this epoch.
-pub(super) fn owned(txn: &Txn<'_>, env: &Env, volume: u64, epoch: u64) -> Result<VolumeRow, Stop> {
+pub(super) fn owned(txn: &Txn<'_>, env: &Env, volume: VolumeId, epoch: u64) -> Result<VolumeRow, Stop> {
     live_session(txn, env.session)?;
     let row = numbered(txn, env, volume)?;
     if row.epoch != epoch || row.session != env.session.0 {
@@ -70,13 +70,13 @@ pub(super) fn named_or_trashed(txn: &Txn<'_>, env: &Env, name: &str, number: u64
     if number == 0 || env.level < level::PROVISIONING {
         named(txn, env, name)
     } else {
-        Ok(trashed(txn, env, number)?.volume)
+        Ok(trashed(txn, env, VolumeId(number))?.volume)
     }
 }
 
 /// Writes a volume's row where it is: in the trash or outside.
 pub(super) fn save_in_place(txn: &mut Txn<'_>, env: &Env, volume: &mut VolumeRow) -> Applied {
-    let key = keys::trashed_volume(env.partition, volume.id);
+    let key = keys::trashed_volume(env.partition, volume.id());
     match txn.get::<TrashedVolumeRow>(&key)? {
         Some(row) => txn.put(key, &TrashedVolumeRow { volume: volume.clone(), ..row }),
         None => save(txn, env, volume),
@@ -94,7 +94,7 @@ pub(super) fn checked_provisioning(env: &Env, given: Option<&Provisioning>) -> A
 }
 
 /// Releases a volume's hold on a chunk. The chunk is deleted once it is sealed and its writer has released it.
-pub(super) fn give_back(txn: &mut Txn<'_>, volume: u64, id: ChunkId) -> Result<(), Stop> {
+pub(super) fn give_back(txn: &mut Txn<'_>, volume: VolumeId, id: ChunkId) -> Result<(), Stop> {
     let key = keys::volume_chunk(volume, id);
     let Some(taken) = txn.get::<VolumeChunkRow>(&key)? else {
         return refuse(Refusal::Chunk, format!("chunk {id} is not in the volume's journal"));
@@ -106,7 +106,7 @@ pub(super) fn give_back(txn: &mut Txn<'_>, volume: u64, id: ChunkId) -> Result<(
     Ok(())
 }
 
-pub(super) fn trashed(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<TrashedVolumeRow, Stop> {
+pub(super) fn trashed(txn: &Txn<'_>, env: &Env, volume: VolumeId) -> Result<TrashedVolumeRow, Stop> {
     match txn.get(&keys::trashed_volume(env.partition, volume))? {
         Some(row) => Ok(row),
         None => refuse(Refusal::NoVolume, "no such volume in the trash"),

@@ -14,7 +14,7 @@ use proto::volume::{
     AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, NoteFormat, PurgeVolume, RenameVolume,
     ResizeVolume, SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
 };
-use types::ids::{ChunkId, Partition, SessionId};
+use types::ids::{ChunkId, Partition, SessionId, VolumeId};
 use types::volume::{SIZE_MAX, account_of};
 
 use super::chunks::{chunk_row, live_session};
@@ -51,12 +51,12 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
         ..VolumeRow::default()
     };
     txn.put(keys::volume(&row.name), &row);
-    txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());
+    txn.put_bytes(keys::volume_number(env.partition, VolumeId(id)), row.name.clone().into_bytes());
     Ok(row)
 }
 
 pub(super) fn note_format(txn: &mut Txn<'_>, env: &Env, body: &NoteFormat) -> Applied<VolumeRow> {
-    let mut row = numbered(txn, env, body.volume)?;
+    let mut row = numbered(txn, env, body.volume())?;
     match &mut row.provisioning {
         Some(provisioning) if provisioning.format() <= body.format() => provisioning.set_format(body.format()),
         _ => return refuse(Refusal::VolumeBusy, format!("volume {} is not new", row.name)),
@@ -103,7 +103,7 @@ pub(super) fn free_to_delete(txn: &Txn<'_>, env: &Env, name: &str) -> Result<Vol
     if is_attached(txn, &row)? {
         return refuse(Refusal::VolumeBusy, format!("volume {} is attached by {}", row.name, row.owner));
     }
-    if snapshots::of(txn, row.id)?.iter().any(|snapshot| !snapshot.ready && snapshot.clones > 0) {
+    if snapshots::of(txn, row.id())?.iter().any(|snapshot| !snapshot.ready && snapshot.clones > 0) {
         let text = format!("a clone needs a snapshot of {} whose index is not kept yet: attach it once", row.name);
         return refuse(Refusal::VolumeBusy, text);
     }
@@ -113,7 +113,7 @@ pub(super) fn free_to_delete(txn: &Txn<'_>, env: &Env, name: &str) -> Result<Vol
 /// Deletes the rows that find the volume by name and by number.
 pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &VolumeRow) {
     txn.delete(keys::volume(&row.name));
-    txn.delete(keys::volume_number(env.partition, row.id));
+    txn.delete(keys::volume_number(env.partition, row.id()));
 }
 
 /// Queues an unreachable volume, so that the leader frees its chunks.
@@ -124,10 +124,10 @@ pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, mut row: VolumeRow) 
     // Without the key its chunks are unreadable at once, however late they are freed. Clones hold their own copy of the
     // key.
     let row = VolumeRow { deleting: true, encryption: None, ..row };
-    txn.put(keys::deleted_volume(env.partition, row.id), &row);
+    txn.put(keys::deleted_volume(env.partition, row.id()), &row);
     if env.level >= level::PROVISIONING {
         // A sweep that is under way has passed chunks that the volume needed then, so it begins again.
-        txn.delete(keys::sweep(env.partition, row.id));
+        txn.delete(keys::sweep(env.partition, row.id()));
     }
     Ok(row)
 }
@@ -155,7 +155,7 @@ pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Appli
     row = without_maintainer(row);
     row.name = body.to.clone();
     row.is_of_drill &= env.level < level::DRILL_NAMES;
-    txn.put_bytes(keys::volume_number(env.partition, row.id), row.name.clone().into_bytes());
+    txn.put_bytes(keys::volume_number(env.partition, row.id()), row.name.clone().into_bytes());
     save(txn, env, &mut row);
     Ok(row)
 }
@@ -169,14 +169,14 @@ pub(super) fn set_qos(txn: &mut Txn<'_>, env: &Env, body: &SetQos) -> Applied<Vo
 
 /// Frees a page of the chunks of a deleted volume.
 pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeVolume) -> Applied<PageDone> {
-    let key = keys::deleted_volume(env.partition, body.volume);
+    let key = keys::deleted_volume(env.partition, body.volume());
     if txn.get_bytes(&key)?.is_none() {
         return refuse(Refusal::NoVolume, "that volume is not being deleted");
     }
-    let rows = txn.scan_prefix(&keys::volume_chunks(body.volume), PAGE)?;
+    let rows = txn.scan_prefix(&keys::volume_chunks(body.volume()), PAGE)?;
     for (key, _) in &rows {
         if let Some(chunk) = keys::last_u64(key) {
-            give_back(txn, body.volume, ChunkId(chunk))?;
+            give_back(txn, body.volume(), ChunkId(chunk))?;
         }
     }
     let has_more = rows.len() == PAGE;
@@ -207,7 +207,7 @@ pub(super) fn resize(txn: &mut Txn<'_>, env: &Env, body: &ResizeVolume) -> Appli
 pub(super) fn want_size(txn: &mut Txn<'_>, env: &Env, body: &WantSize) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     if body.epoch > 0 {
-        row = owned(txn, env, row.id, body.epoch)?;
+        row = owned(txn, env, row.id(), body.epoch)?;
         let asked = row.wanted_size.map(|wanted| wanted.size);
         if asked.is_none() || body.wanted.is_some_and(|wanted| Some(wanted.size) != asked) {
             return refuse(Refusal::VolumeBusy, "nobody asks for that size any more");
@@ -270,11 +270,11 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
 }
 
 pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Applied<VolumeRow> {
-    let mut row = owned(txn, env, body.volume, body.epoch)?;
+    let mut row = owned(txn, env, body.volume(), body.epoch)?;
     for chunk in body.unused.iter().take(PAGE) {
         // Chunks that were never written are released at once, since no snapshot can need them.
-        if txn.get_bytes(&keys::volume_chunk(row.id, ChunkId(*chunk)))?.is_some() {
-            give_back(txn, row.id, ChunkId(*chunk))?;
+        if txn.get_bytes(&keys::volume_chunk(row.id(), ChunkId(*chunk)))?.is_some() {
+            give_back(txn, row.id(), ChunkId(*chunk))?;
         }
     }
     // Closing exports are finished only if the index covers all writes. If the owner detaches with writes in flight,
@@ -293,7 +293,7 @@ pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Appli
 }
 
 pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Applied<VolumeRow> {
-    let mut row = owned(txn, env, body.volume, body.epoch)?;
+    let mut row = owned(txn, env, body.volume(), body.epoch)?;
     if body.chunks.is_empty() || body.chunks.len() > PAGE {
         return refuse(Refusal::Malformed, "1 to 256 chunks are taken at once");
     }
@@ -301,7 +301,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
     for chunk in &body.chunks {
         let id = ChunkId(*chunk);
         let mut chunk = chunk_row(txn, *chunk)?;
-        let key = keys::volume_chunk(row.id, id);
+        let key = keys::volume_chunk(row.id(), id);
         let is_free = chunk.session == env.session.0 && !chunk.released && chunk.live_bytes == 0;
         if !is_free || chunk.state() != ChunkState::Open || txn.get_bytes(&key)?.is_some() {
             return refuse(Refusal::Chunk, format!("chunk {id} is not this session's, or in use"));
@@ -318,7 +318,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
 }
 
 pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> Applied<VolumeRow> {
-    let mut row = owned(txn, env, body.volume, body.epoch)?;
+    let mut row = owned(txn, env, body.volume(), body.epoch)?;
     if body.sequence < row.sequence
         || body.from_order < row.from_order
         || body.root.len() > ROOT_MAX
@@ -330,7 +330,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
         let ExtentRow { chunk, offset, len, .. } = *piece;
         let is_kept = !body.drop.contains(&chunk)
             && txn
-                .get::<VolumeChunkRow>(&keys::volume_chunk(row.id, ChunkId(chunk)))?
+                .get::<VolumeChunkRow>(&keys::volume_chunk(row.id(), ChunkId(chunk)))?
                 .is_some_and(|row| !row.is_dropped())
             && offset.saturating_add(len) <= chunk_row(txn, chunk)?.capacity;
         if !is_kept {
@@ -340,7 +340,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
     let now = tick(env, &mut row);
     let kept = snapshots::checkpointed(txn, env, &row, body, now)?;
     for chunk in &body.drop {
-        snapshots::drop_chunk(txn, env, row.id, ChunkId(*chunk), &kept, now)?;
+        snapshots::drop_chunk(txn, env, row.id(), ChunkId(*chunk), &kept, now)?;
     }
     if env.level >= level::SITES && !body.drop.is_empty() {
         row.last_drop_tick = now;
@@ -364,7 +364,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
 /// The chunks of a volume behind `after`, a page of them.
 pub(crate) fn chunks_after(
     txn: &Txn<'_>,
-    volume: u64,
+    volume: VolumeId,
     after: u64,
 ) -> Result<Vec<proto::volume::VolumeChunk>, crate::store::StoreFault> {
     let from = keys::volume_chunk(volume, ChunkId(after.saturating_add(1)));

@@ -15,6 +15,7 @@ use proto::backup::{BackupName, BackupProgress, BackupRow, BackupSnapshot, Begin
 use proto::operations::Body;
 use proto::remote::tiering::FreedName;
 use proto::{keys, level};
+use types::ids::RemoteId;
 
 use super::context::Context;
 use super::error::MetaServerError;
@@ -40,7 +41,7 @@ pub(crate) struct Backups {
     /// The Raft term in which `marks` were taken. A new leader must first learn how far the members are.
     marks_term: Cell<u64>,
     /// The next names to delete in each remote, and the applied index at which all of them were freed.
-    freed: RefCell<BTreeMap<u64, (Vec<FreedName>, u64)>>,
+    freed: RefCell<BTreeMap<RemoteId, (Vec<FreedName>, u64)>>,
 }
 
 /// What this replica has learnt about a backup's progress. It all remains true when the leadership changes.
@@ -140,7 +141,7 @@ impl Backups {
     /// Names that may be deleted in a remote now. As with shards, a recovery must not need them again. `freed` was just read.
     pub(crate) async fn deletable(
         &self,
-        remote: u64,
+        remote: RemoteId,
         freed: Vec<FreedName>,
     ) -> Result<Vec<FreedName>, MetaServerError> {
         let index = self.freed.borrow_mut().entry(remote).or_insert((freed, self.context.replica.applied())).1;

@@ -21,7 +21,7 @@ use proto::trash::TrashedVolumeRow;
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::{Leases, Units};
 use rpc::peers::Peers;
-use types::ids::{ChunkId, Partition, StoreId};
+use types::ids::{BucketId, ChunkId, Partition, StoreId};
 
 use super::cluster_clock::ClusterClock;
 use super::error::MetaServerError;
@@ -104,9 +104,9 @@ impl Context {
         command.leases = Some(Leases { sender, recalled: None });
         self.stamp(&mut command).await?;
         if let Some(bucket) = self.tree_of(&command)?
-            && self.tree_leases.may_have_queues(bucket, command.session)
+            && self.tree_leases.may_have_queues(BucketId(bucket), command.session)
         {
-            Box::pin(self.revoke_what_it_reads(bucket, &command)).await?;
+            Box::pin(self.revoke_what_it_reads(BucketId(bucket), &command)).await?;
             self.stamp(&mut command).await?;
         }
         let units = match self.expected_units(&command, sender)? {
@@ -143,13 +143,13 @@ impl Context {
             }
             _ => return Ok(None),
         };
-        let is_tree = crate::apply::trees::exists(&Txn::new(store), bucket)?;
+        let is_tree = crate::apply::trees::exists(&Txn::new(store), BucketId(bucket))?;
         Ok((is_tree && self.level() >= proto::level::READ_LEASES).then_some(bucket))
     }
 
     /// Makes other mounts commit the queued changes on which a command's outcome depends. The recall revokes only the
     /// units that the command changes, and a command that fails changes none.
-    async fn revoke_what_it_reads(&self, bucket: u64, command: &Command) -> Result<(), MetaServerError> {
+    async fn revoke_what_it_reads(&self, bucket: BucketId, command: &Command) -> Result<(), MetaServerError> {
         let leases = &self.tree_leases;
         // These depend on totals, or change the quotas under which delegations were granted.
         if matches!(
@@ -180,8 +180,8 @@ impl Context {
             return Ok(Some(Units { bucket: body.bucket, units: units.into_iter().collect(), is_whole_tree: false }));
         }
         let Some(bucket) = self.tree_of(command)? else { return Ok(None) };
-        if self.tree_leases.is_unshared(bucket, sender) {
-            return Ok(Some(Units::whole_tree(bucket)));
+        if self.tree_leases.is_unshared(BucketId(bucket), sender) {
+            return Ok(Some(Units::whole_tree(BucketId(bucket))));
         }
         Ok(crate::apply::apply(&mut Txn::new(self.replica.store()), command)?.to_recall)
     }
@@ -254,9 +254,17 @@ impl Context {
     }
 
     /// Proposes a command of the leader itself in the partition of a bucket or volume.
-    pub(crate) async fn propose_in(&self, bucket: u64, body: Body) -> Result<Box<Outcome>, MetaServerError> {
-        self.propose(Command { partition: keys::partition_of(bucket).0.into(), body: Some(body), ..Command::default() })
-            .await
+    pub(crate) async fn propose_in(
+        &self,
+        bucket_or_volume: impl Into<u64>,
+        body: Body,
+    ) -> Result<Box<Outcome>, MetaServerError> {
+        self.propose(Command {
+            partition: keys::partition_of(bucket_or_volume).0.into(),
+            body: Some(body),
+            ..Command::default()
+        })
+        .await
     }
 
     /// Proposes a command of the leader itself, without a session.
@@ -379,7 +387,7 @@ impl Context {
     /// Runs a function on a tree and discards what it writes.
     pub(crate) fn read_tree<T>(
         &self,
-        bucket: u64,
+        bucket: BucketId,
         read: impl FnOnce(&mut tree::store::Tree<'_>) -> tree::rows::Result<T>,
     ) -> tree::rows::Result<T> {
         crate::apply::trees::inspect(self.replica.store(), bucket, self.platform.clock().unix_ms(), read)
@@ -446,11 +454,11 @@ pub(crate) fn address_of(disks: &BTreeMap<u64, DiskRow>, disk: u64) -> Option<(S
 }
 
 /// Whether there is a bucket of this number that is not in the trash.
-pub(crate) fn bucket_exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
+pub(crate) fn bucket_exists(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))?.is_some())
 }
 
-pub(crate) fn bucket_of_upload(key: &[u8]) -> Option<(Partition, u64)> {
+pub(crate) fn bucket_of_upload(key: &[u8]) -> Option<(Partition, BucketId)> {
     let partition = u16::from_be_bytes(key.get(1..3)?.try_into().ok()?);
-    Some((Partition(partition), u64::from_be_bytes(key.get(3..11)?.try_into().ok()?)))
+    Some((Partition(partition), BucketId(u64::from_be_bytes(key.get(3..11)?.try_into().ok()?))))
 }

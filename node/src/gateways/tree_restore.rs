@@ -17,6 +17,7 @@ use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
 use tokio::sync::{Mutex, OnceCell, watch};
+use types::ids::BucketId;
 
 use super::ChunkLayer;
 use crate::gateways;
@@ -33,7 +34,7 @@ pub struct TreeRestorer {
     /// Opened on first use.
     session: OnceCell<(MetaClient, Objects)>,
     /// A lock for each bucket, which makes its restores run one at a time.
-    turns: RefCell<BTreeMap<u64, Weak<Mutex<()>>>>,
+    turns: RefCell<BTreeMap<BucketId, Weak<Mutex<()>>>>,
     /// The restores to which a client has given an id, oldest first.
     named: RefCell<VecDeque<NamedRestore>>,
 }
@@ -51,7 +52,7 @@ pub struct Restore {
 pub struct RunningRestore(watch::Receiver<Option<Result<(), Errno>>>);
 
 struct NamedRestore {
-    bucket: u64,
+    bucket: BucketId,
     id: u64,
     running: RunningRestore,
 }
@@ -92,7 +93,7 @@ impl TreeRestorer {
         running
     }
 
-    pub fn find(&self, bucket: u64, id: u64) -> Option<RunningRestore> {
+    pub fn find(&self, bucket: BucketId, id: u64) -> Option<RunningRestore> {
         self.named.borrow().iter().find(|one| (one.bucket, one.id) == (bucket, id)).map(|one| one.running.clone())
     }
 
@@ -114,7 +115,7 @@ impl TreeRestorer {
             below.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
         };
         let replaced =
-            exports.list(Some(Selection::Bucket(tree.bucket())), is_replaced).await.map_err(|_| Errno::Io)?;
+            exports.list(Some(Selection::Bucket(tree.bucket().0)), is_replaced).await.map_err(|_| Errno::Io)?;
         let mount = Mount::start(tree.clone(), objects.blobs().clone()).await?;
         let restored = client::file::restore::restore(&mount, source, to).await.and(mount.stop().await);
         // Exports are moved even if the restore has failed, because it may have failed after the directory was
@@ -122,7 +123,7 @@ impl TreeRestorer {
         restored.and(move_exports(&exports, &tree, replaced).await)
     }
 
-    fn turn_of(&self, bucket: u64) -> Rc<Mutex<()>> {
+    fn turn_of(&self, bucket: BucketId) -> Rc<Mutex<()>> {
         let mut turns = self.turns.borrow_mut();
         turns.retain(|_, turn| turn.strong_count() > 0);
         let turn = turns.get(&bucket).and_then(Weak::upgrade).unwrap_or_default();

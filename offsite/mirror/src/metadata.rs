@@ -14,7 +14,7 @@ use proto::site::content::Description;
 use proto::site::query::{AskDatasets, DatasetView, SiteView};
 use proto::site::questions::{self, AskSite, FoundDataset, SiteQuestion};
 use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, SiteRow, SnapshotName};
-use types::ids::Partition;
+use types::ids::{DatasetId, Partition};
 
 use crate::error::{Result, SiteError};
 
@@ -128,14 +128,14 @@ impl Metadata {
         }
     }
 
-    pub async fn find(&self, dataset: u64) -> Result<Option<Dataset>> {
+    pub async fn find(&self, dataset: DatasetId) -> Result<Option<Dataset>> {
         let FoundDataset { mut datasets, snapshots, description, total_bytes, keys_hash, clock_ms } =
-            self.ask(questions::Dataset(Named { dataset })).await?;
+            self.ask(questions::Dataset(Named { dataset: dataset.0 })).await?;
         let description = description.unwrap_or_default();
         Ok(datasets.pop().map(|view| Dataset { view, snapshots, description, total_bytes, keys_hash, clock_ms }))
     }
 
-    pub async fn dataset(&self, id: u64) -> Result<Dataset> {
+    pub async fn dataset(&self, id: DatasetId) -> Result<Dataset> {
         self.find(id).await?.ok_or_else(|| SiteError::NotFound("there is no such dataset".into()))
     }
 }

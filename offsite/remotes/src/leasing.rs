@@ -12,6 +12,7 @@ use proto::level;
 use proto::outcome::Registered;
 use proto::remote::change::{NoteContact, RemoteChange, TakeLease};
 use proto::remote::rows::{RemoteAccess, RemoteRow};
+use types::ids::RemoteId;
 
 use crate::backup::context::BackupContext;
 use crate::backup::worker::Backups;
@@ -51,7 +52,7 @@ struct Leasing {
     is_first_round: bool,
     has_remotes: bool,
     /// The key is the remote.
-    leases: BTreeMap<u64, HeldLease>,
+    leases: BTreeMap<RemoteId, HeldLease>,
 }
 
 /// A lease with all that runs under it. Dropping it stops that work.
@@ -113,16 +114,16 @@ impl Leasing {
         let is_held = |id: u64, number: u64| {
             view.leased.contains(&id) && view.remotes.iter().any(|row| (row.id, row.lease.number) == (id, number))
         };
-        self.leases.retain(|id, held| is_held(*id, held.lease.meta.lease));
+        self.leases.retain(|id, held| is_held(id.0, held.lease.meta.lease));
         let mut result = Ok(());
         for row in &view.remotes {
             // The answer to a command that took the lease may have been lost.
             let is_own = self.is_first_round && row.lease.server == server
                 || row.lease.session == self.context.site.meta.0.register().await?;
-            if !self.leases.contains_key(&row.id) && (is_own || !view.leased.contains(&row.id)) {
-                self.take_lease(row.id, &server).await?;
+            if !self.leases.contains_key(&row.id()) && (is_own || !view.leased.contains(&row.id)) {
+                self.take_lease(row.id(), &server).await?;
             }
-            if let Some(held) = self.leases.get_mut(&row.id) {
+            if let Some(held) = self.leases.get_mut(&row.id()) {
                 result = result.and(held.probe_if_due(&self.context, row).await);
                 // This comes first, or backups that follow each other closely would leave no time for it.
                 result = result.and(held.drop_snapshots_if_full(row).await);
@@ -134,7 +135,7 @@ impl Leasing {
         result
     }
 
-    async fn take_lease(&mut self, remote: u64, server: &str) -> Result<()> {
+    async fn take_lease(&mut self, remote: RemoteId, server: &str) -> Result<()> {
         let context = &self.context;
         let meta = context.metadata(remote);
         let lease = match meta.change(RemoteChange::TakeLease(TakeLease { server: server.to_owned() })).await {

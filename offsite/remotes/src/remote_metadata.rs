@@ -13,7 +13,7 @@ use proto::remote::replication::{ChangeStream, StreamChange, StreamRow};
 use proto::remote::rows::{ChainId, ChainRow, PackFate};
 use proto::remote::tiering::{ChangeTier, TierChange, TierView};
 use restic::id::Id;
-use types::ids::Partition;
+use types::ids::{Partition, RemoteId};
 
 use crate::error::{RemoteError, Result};
 use crate::repository::blobs::MarkedPacks;
@@ -21,7 +21,7 @@ use crate::repository::blobs::MarkedPacks;
 #[derive(Clone)]
 pub(crate) struct RemoteMetadata {
     pub client: MetaClient,
-    pub remote: u64,
+    pub remote: RemoteId,
     /// The number of the lease under which commands are sent; 0 for an operator's commands.
     pub lease: u64,
 }
@@ -29,7 +29,7 @@ pub(crate) struct RemoteMetadata {
 impl RemoteMetadata {
     /// Sends a command about the remote. Fails with `Outdated` if another worker has the lease.
     pub async fn change(&self, change: RemoteChange) -> Result<Box<Outcome>> {
-        let body = ChangeRemote { remote: self.remote, lease: self.lease, change: Some(change) };
+        let body = ChangeRemote { remote: self.remote.0, lease: self.lease, change: Some(change) };
         Ok(self.client.command(Partition(0), Body::ChangeRemote(Box::new(body))).await?)
     }
 
@@ -61,7 +61,7 @@ impl RemoteMetadata {
     }
 
     async fn view(&self, question: RemoteQuestion, cursor: Bytes) -> Result<RemoteView> {
-        let ask = AskRemote { remote: self.remote, cursor, question: Some(question) };
+        let ask = AskRemote { remote: self.remote.0, cursor, question: Some(question) };
         let view = self.client.query(ask::Remote(Box::new(ask))).await?.unwrap_or_default();
         if view.is_gone { Err(RemoteError::SnapshotGone) } else { Ok(*view) }
     }

@@ -163,7 +163,7 @@ impl Authorizer for RequestAuthorizer {
         let bucket = self.bucket.borrow();
         Generations {
             bucket_name: bucket.stored_name().to_owned(),
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             of_bucket: bucket.generation,
             account: identity.generation.and(identity.caller.account()).map_or(0, |account| account.0),
             of_account: identity.generation.unwrap_or(0),

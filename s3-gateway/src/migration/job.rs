@@ -14,6 +14,7 @@ use client::object::api::BucketInfo;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use platform::clock::Instant;
 use proto::bucket::{SettingEntry, SettingKind};
+use types::ids::BucketId;
 use types::size::format_size;
 
 use super::compare;
@@ -51,7 +52,7 @@ pub struct RunningMigration {
 
 /// The jobs of this process, by bucket.
 #[derive(Default)]
-pub struct MigrationJobs(RefCell<BTreeMap<u64, Rc<MigrationJob>>>);
+pub struct MigrationJobs(RefCell<BTreeMap<BucketId, Rc<MigrationJob>>>);
 
 impl MigrationJobs {
     /// Whether polling would start a job.

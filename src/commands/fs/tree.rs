@@ -11,6 +11,7 @@ use client::trees::TreeClient;
 use node::gateways::{self, ChunkLayer};
 use platform::Platform;
 use proto::tree::errno::Errno;
+use types::ids::BucketId;
 
 use crate::host::{self, Purpose};
 
@@ -36,7 +37,10 @@ impl Tree {
         // The session's name has a random part, because host names and process ids repeat among containers.
         let owner = format!("{}:mount-{:016x}", host::name(platform).await, platform.random().next_u64());
         let meta = host::connect(platform, admin, Purpose::Mount, &owner).await?;
-        Ok(Tree { client: TreeClient::new(meta, found.number, timeout), metadata_copies: found.metadata_copies })
+        Ok(Tree {
+            client: TreeClient::new(meta, BucketId(found.number), timeout),
+            metadata_copies: found.metadata_copies,
+        })
     }
 
     /// Starts the mount core. The caller stops it.

@@ -12,7 +12,7 @@ use proto::rows::{
     QueuedBlobRow, SessionRow, ShardRow, TrashRow,
 };
 use proto::volume::VolumeChunkRow;
-use types::ids::{BlobId, ChunkId, Partition, PlacementId};
+use types::ids::{BlobId, BucketId, ChunkId, Partition, PlacementId};
 
 use crate::cluster::Cluster;
 
@@ -322,12 +322,12 @@ fn without_parent(meta: &impl Metadata) -> Vec<String> {
 /// Every blob counts exactly the versions, parts and files that name it, each of its extents is counted once in its
 /// chunk, and nothing is outside a bucket.
 pub fn references(meta: &impl Metadata) -> Vec<String> {
-    references_with_copies(meta, 0)
+    references_with_copies(meta, BucketId(0))
 }
 
 /// Checks the references where the files of one tree bucket are copied. Their blobs are shared, and so may have more
 /// bytes than a piece names.
-pub fn references_with_copies(meta: &impl Metadata, bucket: u64) -> Vec<String> {
+pub fn references_with_copies(meta: &impl Metadata, bucket: BucketId) -> Vec<String> {
     let mut out = without_parent(meta);
     for (_, value) in rows(meta, keys::cluster()[0]).into_iter().filter(|(key, _)| *key == keys::cluster()) {
         let cluster: ClusterRow = proto::decode(&value).expect("the cluster's row");

@@ -9,6 +9,7 @@ use client::object::api::WriteConditions;
 use client::object::metadata::ObjectMeta;
 use client::object::versions::Deletion;
 use client::volume::{SnapshotId, StoredBytes, Volume, VolumeContext};
+use types::ids::VolumeId;
 use types::names::{BucketName, ObjectKey};
 
 use crate::content::content;
@@ -80,7 +81,7 @@ pub async fn read_attached(volume: &Volume) -> Fallible<SlotState> {
     read_blocks(async |start| Ok(volume.read(start, BLOCK).await?)).await
 }
 
-pub async fn read_snapshot(context: &VolumeContext, volume: u64, number: u64) -> Fallible<SlotState> {
+pub async fn read_snapshot(context: &VolumeContext, volume: VolumeId, number: u64) -> Fallible<SlotState> {
     let snapshot = StoredBytes::of_snapshot(context, SnapshotId { volume, number }).await?;
     read_blocks(async |start| Ok(snapshot.read(start, BLOCK).await?)).await
 }

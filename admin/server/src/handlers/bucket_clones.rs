@@ -40,7 +40,7 @@ impl Handle<CloneBucket> for AdminCall {
         let has_lock = source.has_lock && !request.without_locks;
         match self.clone_named(&request.name).await? {
             Some(row)
-                if (row.source, &row.snapshot, row.bucket.has_lock) == (source.id, &request.snapshot, has_lock) =>
+                if (row.source, &row.snapshot, row.bucket.has_lock) == (source.id.0, &request.snapshot, has_lock) =>
             {
                 return Ok(with_policies(progress(&row)));
             }
@@ -52,7 +52,7 @@ impl Handle<CloneBucket> for AdminCall {
             self.flush_mounts_of(&source).await?;
         }
         let clone = bucket_snapshot::CloneBucket {
-            source: source.id,
+            source: source.id.0,
             generation: source.generation,
             snapshot: request.snapshot.clone(),
             name: request.name.clone(),
@@ -78,7 +78,7 @@ impl Handle<CancelBucketClone> for AdminCall {
         let source = self.clone_source(&bucket).await?;
         self.require(self.action(), &bucket_arn(&name))?;
         let missing = || ApiError::not_found(format!("no clone {name:.100} is being filled from {bucket}"));
-        let row = self.clone_named(&name).await?.filter(|row| row.source == source.id).ok_or_else(missing)?;
+        let row = self.clone_named(&name).await?.filter(|row| row.source() == source.id).ok_or_else(missing)?;
         if dry_run {
             return Ok(progress(&row));
         }
@@ -114,9 +114,9 @@ impl AdminCall {
             return Ok(progress(&row));
         }
         match self.bucket_if_any(name).await? {
-            Some(bucket) if is_wanted(bucket.id, &bucket.owner) => Ok(BucketClone {
+            Some(bucket) if is_wanted(bucket.id.0, &bucket.owner) => Ok(BucketClone {
                 name: bucket.name,
-                id: id(bucket.id),
+                id: id(bucket.id.0),
                 done: true,
                 bytes: 0,
                 share: 1.0,

@@ -25,12 +25,12 @@ impl Handle<RestoreBucket> for AdminCall {
             new: if request.new_name.is_empty() { was } else { &request.new_name },
         };
         let name = bucket_name(rename.new)?;
-        let id = id(number);
+        let id = id(number.0);
         let feature_level = self.objects().cluster().await.map_err(object_error)?.feature_level;
         let mut settings = Some(Vec::new());
         let mut policies = None;
         if rename.new != was {
-            let stored = self.objects().trashed_settings(number).await.map_err(object_error)?;
+            let stored = self.objects().trashed_settings(number.0).await.map_err(object_error)?;
             settings = stored.map(|stored| rename.settings(&stored, feature_level));
             policies = Some(self.policies_of_source(rename).await?);
         }
@@ -42,7 +42,7 @@ impl Handle<RestoreBucket> for AdminCall {
             let policies = describe(policies, settings.as_deref());
             return Ok(Outcome::Preview(RestorePreview { id, name: rename.new.to_owned(), policies }));
         }
-        let restored = self.objects().restore_bucket_with(number, Some(&name), settings.clone().unwrap_or_default());
+        let restored = self.objects().restore_bucket_with(number.0, Some(&name), settings.clone().unwrap_or_default());
         let BucketInfo { owner, .. } = restored.await.map_err(|error| refused(error, rename.new))?;
         let by = &self.caller;
         tracing::info!(target: LOG, user = %by.user, access_key = %by.access_key, bucket = %was, %id,

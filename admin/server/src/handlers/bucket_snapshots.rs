@@ -85,7 +85,7 @@ impl Handle<DiffBucket> for AdminCall {
         let from = request.from.clone();
         let to = request.to.clone();
         let by_version = request.versions;
-        let ask = AskDiff { bucket: bucket.id, from, to, by_version, cursor: cursor.into() };
+        let ask = AskDiff { bucket: bucket.id.0, from, to, by_version, cursor: cursor.into() };
         let page = self.objects().diff(ask).await.map_err(|error| bucket_error(error, &bucket))?;
         if page.errno.is_some() {
             return Err(self.explain_failed_diff(&bucket, &request, page.errno()).await?);
@@ -153,7 +153,7 @@ impl AdminCall {
             keep: list.schedule.keep,
             held_bytes: list.held_bytes,
             freeing: list.is_freeing,
-            clones: clones.iter().filter(|row| row.source == bucket.id).map(progress).collect(),
+            clones: clones.iter().filter(|row| row.source() == bucket.id).map(progress).collect(),
         })
     }
 

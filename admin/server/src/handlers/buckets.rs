@@ -50,7 +50,7 @@ impl Handle<TrashBucket> for AdminCall {
         if request.dry_run {
             let bucket = self.objects().bucket(&name).await.map_err(|error| refused(error, &request.bucket))?;
             return Ok(Outcome::Preview(TrashBucketPreview {
-                id: id(bucket.id),
+                id: id(bucket.id.0),
                 name: bucket.name,
                 keep_seconds: keep.as_secs(),
             }));
@@ -60,7 +60,7 @@ impl Handle<TrashBucket> for AdminCall {
         let by = &self.caller;
         let until = dates::iso8601(done.keep_until_ms);
         tracing::info!(target: LOG, user = %by.user, access_key = %by.access_key, bucket = %bucket.name,
-            id = %id(bucket.id), kept_until = %until, "a bucket went to the trash with all it holds");
+            id = %id(bucket.id.0), kept_until = %until, "a bucket went to the trash with all it holds");
         Ok(Outcome::Done(describe_trashed(&done)))
     }
 }
@@ -72,8 +72,8 @@ impl Handle<PurgeBucket> for AdminCall {
             return Ok(Outcome::Preview(with_usage(&found)));
         }
         let done =
-            self.objects().purge_bucket(found.bucket.id).await.map_err(|error| refused(error, &request.bucket))?;
-        let id = id(found.bucket.id);
+            self.objects().purge_bucket(found.bucket.id.0).await.map_err(|error| refused(error, &request.bucket))?;
+        let id = id(found.bucket.id.0);
         let by = &self.caller;
         tracing::info!(target: LOG, user = %by.user, access_key = %by.access_key, bucket = %found.bucket.name, %id,
             objects = found.objects, "a bucket in the trash was given up");
@@ -83,11 +83,11 @@ impl Handle<PurgeBucket> for AdminCall {
 
 /// Finds the trash entry with this name or id.
 pub(super) fn select(trash: Vec<TrashedBucket>, wanted: &str) -> ApiResult<TrashedBucket> {
-    let is_wanted = |one: &TrashedBucket| one.bucket.name == wanted || id(one.bucket.id) == wanted;
+    let is_wanted = |one: &TrashedBucket| one.bucket.name == wanted || id(one.bucket.id.0) == wanted;
     // A bucket that is being purged matches only if no other does.
     let (purging, mut kept): (Vec<_>, Vec<_>) = trash.into_iter().filter(is_wanted).partition(|one| one.is_purging);
     if kept.len() > 1 {
-        let kept: Vec<(u64, u64)> = kept.iter().map(|one| (one.bucket.id, one.trashed_ms)).collect();
+        let kept: Vec<(u64, u64)> = kept.iter().map(|one| (one.bucket.id.0, one.trashed_ms)).collect();
         return Err(ApiError::conflict(ambiguous_name("buckets", wanted, &kept)));
     }
     let found = kept.pop().or_else(|| purging.into_iter().next());
@@ -99,7 +99,7 @@ pub(super) fn select(trash: Vec<TrashedBucket>, wanted: &str) -> ApiResult<Trash
 
 fn describe_trashed(one: &TrashedBucket) -> api::TrashedBucket {
     api::TrashedBucket {
-        id: id(one.bucket.id),
+        id: id(one.bucket.id.0),
         name: one.bucket.name.clone(),
         owner: one.bucket.owner.clone(),
         created_ms: one.bucket.created_ms,
@@ -136,6 +136,7 @@ pub(super) fn bucket_name(name: &str) -> ApiResult<BucketName> {
 #[cfg(test)]
 mod tests {
     use client::object::api::{BucketInfo, TrashedBucket};
+    use types::ids::BucketId;
 
     use super::{id, select};
 
@@ -143,7 +144,7 @@ mod tests {
         let bucket = BucketInfo {
             kind: Default::default(),
             name: name.into(),
-            id: number,
+            id: BucketId(number),
             owner: "u".into(),
             created_ms: 1,
             ..BucketInfo::default()
@@ -156,14 +157,14 @@ mod tests {
         let one = (5 << 48) | 3;
         let trash =
             || vec![trashed(one, "a", false), trashed(9, "a", false), trashed(10, "b", true), trashed(11, "b", false)];
-        let number = |wanted: &str| select(trash(), wanted).ok().map(|found| found.bucket.id);
+        let number = |wanted: &str| select(trash(), wanted).ok().map(|found| found.bucket.id.0);
         assert_eq!(number("5:3"), Some(one));
         assert_eq!(number("0:9"), Some(9));
         let Err(error) = select(trash(), "a") else { panic!("two were called so") };
         assert_eq!(error.status, 409);
         assert!(error.message.contains(&id(one)) && error.message.contains("0:9"), "{}", error.message);
         assert_eq!(number("b"), Some(11), "the other one is being purged");
-        assert_eq!(select(vec![trashed(10, "b", true)], "b").ok().map(|found| found.bucket.id), Some(10));
+        assert_eq!(select(vec![trashed(10, "b", true)], "b").ok().map(|found| found.bucket.id.0), Some(10));
         let Err(error) = select(trash(), "c") else { panic!("nothing was called so") };
         assert_eq!(error.status, 404);
     }

@@ -116,18 +116,18 @@ impl AdminCall {
         let name = self.stored_name(given).ok_or_else(missing)?;
         let is_read_only = request.read_only || split_snapshot(&name).is_some();
         self.require_with(self.action(), &volume_arn(&name), Some(ExportTerms { is_read_only, path: None }))?;
-        let volume = volume::named(self.meta(), without_snapshot(&name)).await.map_err(volume_error)?.id;
+        let volume = volume::named(self.meta(), without_snapshot(&name)).await.map_err(volume_error)?.id();
         let mut snapshot = 0;
         if let Some((_, wanted)) = split_snapshot(&name) {
             let all = volume::snapshots(self.meta(), volume).await.map_err(volume_error)?;
             let found = all.into_iter().find(|row| !row.hidden && row.name == wanted);
             snapshot = found.ok_or_else(|| ApiError::not_found(format!("there is no snapshot {given}")))?.number;
         }
-        let target = Some(Target::Volume(VolumeTarget { volume, snapshot }));
+        let target = Some(Target::Volume(VolumeTarget { volume: volume.0, snapshot }));
         let row =
             ExportRow { account: account_of(&name).to_owned(), target, is_read_only, holder, ..ExportRow::default() };
         let row = ExportRow { requires_chap: request.chap, is_exclusive: request.exclusive, ..row };
-        Ok((volume, ListedExport { row, name, ..ListedExport::default() }))
+        Ok((volume.0, ListedExport { row, name, ..ListedExport::default() }))
     }
 
     /// Prepares the export of a directory. The result includes the bucket's number.
@@ -153,11 +153,12 @@ impl AdminCall {
         };
         let bucket = tree.bucket.id;
         let inode = tree.directory(path).await?.0;
-        let target = DirectoryTarget { bucket, inode, squash: squash.into(), takes_any_port: request.any_port };
+        let target =
+            DirectoryTarget { bucket: bucket.0, inode, squash: squash.into(), takes_any_port: request.any_port };
         let account = tree.bucket.owner.clone();
         let target = Some(Target::Directory(target));
         let row = ExportRow { account, target, is_read_only, ..ExportRow::default() };
-        Ok((bucket, ListedExport { row, name: name.to_owned(), path: Some(path.into()), connections: Vec::new() }))
+        Ok((bucket.0, ListedExport { row, name: name.to_owned(), path: Some(path.into()), connections: Vec::new() }))
     }
 
     /// An export on which the caller may do the route's action.

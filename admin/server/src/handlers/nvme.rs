@@ -8,6 +8,7 @@ use block_gateway::nvme::{chap, names};
 use client::volume;
 use proto::ask;
 use proto::export::ListedExport;
+use types::ids::VolumeId;
 use types::volume::without_snapshot;
 
 use super::AdminCall;
@@ -30,7 +31,7 @@ impl AdminCall {
             let nodes = ports
                 .iter()
                 .map(|port| (port.node.as_str(), domains.get(port.node.as_str()).copied().unwrap_or_default()));
-            let chosen = choose(nodes.collect(), target.volume, row.is_in_use().then_some(&row.owner));
+            let chosen = choose(nodes.collect(), target.volume(), row.is_in_use().then_some(&row.owner));
             ports.retain(|port| chosen.contains(&port.node));
         }
         let ports = Vec::from_iter(ports.into_iter().map(|port| NvmePort { node: port.node, address: port.address }));
@@ -70,13 +71,13 @@ fn cut_off(export: &ListedExport, nodes: &[String]) -> Vec<String> {
 /// Chooses the nodes that a volume's hosts connect to, from pairs of node and failure domain. The owner comes first,
 /// then the nodes whose failure domain overlaps least with those already chosen. A hash breaks ties, so that all hosts
 /// of a volume get the same nodes, and different volumes get different ones.
-fn choose(mut nodes: Vec<(&str, &str)>, volume: u64, owner: Option<&String>) -> Vec<String> {
+fn choose(mut nodes: Vec<(&str, &str)>, volume: VolumeId, owner: Option<&String>) -> Vec<String> {
     let mut chosen: Vec<(&str, &str)> = Vec::new();
     while chosen.len() < PATHS {
         let rank = |(node, domain): &(&str, &str)| {
             let shared =
                 |other: &str| domain.split('/').zip(other.split('/')).take_while(|(own, other)| own == other).count();
-            let hash = crypto::hash::sha256(&[&volume.to_be_bytes()[..], node.as_bytes()].concat());
+            let hash = crypto::hash::sha256(&[&volume.0.to_be_bytes()[..], node.as_bytes()].concat());
             (owner.is_none_or(|owner| owner != node), chosen.iter().map(|(_, other)| shared(other)).max(), hash)
         };
         let Some(best) = (0..nodes.len()).min_by_key(|index| rank(&nodes[*index])) else { break };
@@ -89,13 +90,16 @@ fn choose(mut nodes: Vec<(&str, &str)>, volume: u64, owner: Option<&String>) -> 
 mod tests {
     use std::collections::BTreeSet;
 
+    use types::ids::VolumeId;
+
     use super::choose;
 
     #[test]
     fn paths_include_the_owner_and_lead_to_different_racks() {
         let nodes = ["1/a", "1/b", "1/c", "2/d", "2/e", "3/f"].map(|domain| (domain, domain));
-        let choices =
-            BTreeSet::from_iter((0..50).map(|volume| choose(nodes.to_vec(), volume, Some(&"1/b".to_owned()))));
+        let choices = BTreeSet::from_iter(
+            (0..50).map(|volume| choose(nodes.to_vec(), VolumeId(volume), Some(&"1/b".to_owned()))),
+        );
         for chosen in &choices {
             assert_eq!(chosen[0], "1/b");
             assert_eq!(BTreeSet::from_iter(chosen.iter().map(|node| &node[..1])).len(), 3);

@@ -7,6 +7,7 @@ use block_gateway::forward::connect::connect;
 use client::volume::{self, NumberedVolume, VolumeError};
 use proto::level;
 use proto::volume::{Format, Provisioning, VolumeRow};
+use types::ids::VolumeId;
 use types::volume::{account_of, parse_id};
 
 use super::AdminCall;
@@ -29,7 +30,7 @@ impl Handle<FindVolume> for AdminCall {
         let with_code =
             |error: ApiError| if error.status == 404 { ApiError { code: api::NO_SUCH_VOLUME, ..error } } else { error };
         let NumberedVolume { row, is_in_trash } = self.find_volume(self.action(), &name).await.map_err(with_code)?;
-        let snapshots = volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?;
+        let snapshots = volume::snapshots(self.meta(), row.id()).await.map_err(volume_error)?;
         let mut held_exports = Vec::new();
         for id in row.exports.iter().chain(&row.closing_exports) {
             let export = self.exports().get(*id).await.map_err(object_error)?;
@@ -59,7 +60,7 @@ impl Handle<NoteFormat> for AdminCall {
             )));
         }
         let format = if done { Format::Done } else { Format::Begun };
-        Ok(self.describe(&volume::note_format(self.meta(), row.id, format).await.map_err(volume_error)?))
+        Ok(self.describe(&volume::note_format(self.meta(), row.id(), format).await.map_err(volume_error)?))
     }
 }
 
@@ -71,7 +72,7 @@ impl AdminCall {
             return Ok(NumberedVolume { row, is_in_trash: false });
         };
         self.require_level(level::PROVISIONING).await?;
-        let found = volume::numbered(self.meta(), number).await.map_err(volume_error)?;
+        let found = volume::numbered(self.meta(), VolumeId(number)).await.map_err(volume_error)?;
         let found = found.filter(|found| self.reaches(account_of(&found.row.name)));
         let found = found.ok_or_else(|| volume_error(VolumeError::no_volume(given)))?;
         self.require(action, &volume_arn(&found.row.name)).map(|()| found)
@@ -88,7 +89,9 @@ impl AdminCall {
     pub(super) async fn require_unique_snapshot(&self, volume: &str, snapshot: &str) -> ApiResult<()> {
         self.require_level(level::PROVISIONING).await?;
         for number in volume::with_snapshot(self.meta(), snapshot).await.map_err(volume_error)? {
-            let Some(other) = volume::numbered(self.meta(), number).await.map_err(volume_error)? else { continue };
+            let Some(other) = volume::numbered(self.meta(), VolumeId(number)).await.map_err(volume_error)? else {
+                continue;
+            };
             if account_of(&other.row.name) == account_of(volume) && (other.is_in_trash || other.row.name != volume) {
                 return Err(ApiError::new(
                     409,
@@ -105,7 +108,7 @@ impl AdminCall {
     pub(super) async fn finish_snapshots(&self, name: &str) -> ApiResult<()> {
         let row = volume::named(self.meta(), name).await.map_err(volume_error)?;
         if !row.is_in_use()
-            && volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?.iter().any(|one| !one.ready)
+            && volume::snapshots(self.meta(), row.id()).await.map_err(volume_error)?.iter().any(|one| !one.ready)
         {
             let attached = self.registries().on(name, async |registry, name| registry.open(&name).await.map(drop));
             attached.await.map_err(volume_error)?;

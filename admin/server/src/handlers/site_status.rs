@@ -12,6 +12,7 @@ use mirror::operator::diverged;
 use mirror::operator::status::{self, SiteState};
 use proto::site::query::{DatasetView, Progress, SiteHealth};
 use proto::site::rows::{self, Diverged, Role};
+use types::ids::DatasetId;
 
 use super::AdminCall;
 use super::bucket_snapshots::describe;
@@ -96,12 +97,12 @@ impl Handle<DiscardDiverged> for AdminCall {
     }
 }
 
-pub(super) fn dataset_id(id: u64) -> String {
+pub(super) fn dataset_id(id: DatasetId) -> String {
     format!("{id:016x}")
 }
 
-fn parse_id(id: Option<String>) -> ApiResult<Option<u64>> {
-    let parsed = id.map(|id| u64::from_str_radix(&id, 16)).transpose();
+fn parse_id(id: Option<String>) -> ApiResult<Option<DatasetId>> {
+    let parsed = id.map(|id| u64::from_str_radix(&id, 16).map(DatasetId)).transpose();
     parsed.map_err(|_| ApiError::invalid("the id of a dataset has 16 hex digits"))
 }
 
@@ -138,7 +139,7 @@ fn health_of(state: &SiteState) -> SiteHealth {
 fn without_copy(progress: &Progress) -> Dataset {
     let Progress { copied_bytes, total_bytes, bytes_per_second, difference_count, .. } = *progress;
     Dataset {
-        id: dataset_id(progress.dataset),
+        id: dataset_id(progress.dataset()),
         name: progress.name.clone(),
         role: DatasetRole::Standby,
         lag_ms: progress.lag_ms,
@@ -161,7 +162,7 @@ fn with_copy(view: &DatasetView, progress: Option<&Progress>) -> Dataset {
         difference_count: verified.difference_count,
     };
     Dataset {
-        id: dataset_id(row.id),
+        id: dataset_id(row.id()),
         name: view.name.clone(),
         kind: Some(describe_kind(row.kind())),
         group: unless_empty(&view.group),

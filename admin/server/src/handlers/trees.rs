@@ -20,6 +20,7 @@ use proto::tree::errno::Errno;
 use proto::tree::query::CheckReport;
 use proto::tree::rows::{Quota, Schedule};
 use tree::inode::ROOT;
+use types::ids::BucketId;
 use types::names::ROOT_ACCOUNT;
 
 use super::AdminCall;
@@ -98,7 +99,7 @@ impl Handle<GetTreeStatus> for AdminCall {
 impl Handle<CheckTree> for AdminCall {
     async fn handle(&self, CheckTree { bucket, id }: CheckTree) -> ApiResult<TreeCheck> {
         let Tree { bucket, number, .. } = self.describe_tree(self.any_bucket(&bucket).await?)?;
-        match TreeClient::new(self.meta().clone(), number, STATUS_TIMEOUT).check(id).await {
+        match TreeClient::new(self.meta().clone(), BucketId(number), STATUS_TIMEOUT).check(id).await {
             Ok(Some(CheckReport { problem_count, problems, unheld_orphans, over_quota, metadata_bytes })) => {
                 Ok(TreeCheck { done: true, problem_count, problems, unheld_orphans, over_quota, metadata_bytes })
             }
@@ -162,7 +163,7 @@ impl AdminCall {
 
     fn describe_tree(&self, bucket: BucketInfo) -> ApiResult<Tree> {
         let BucketInfo { name, id, .. } = require_tree(bucket)?;
-        Ok(Tree { bucket: name, number: id, metadata_copies: self.parts.metadata_copies })
+        Ok(Tree { bucket: name, number: id.0, metadata_copies: self.parts.metadata_copies })
     }
 }
 

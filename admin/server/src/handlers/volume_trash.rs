@@ -48,7 +48,7 @@ impl Handle<DeleteVolume> for AdminCall {
         let has_trash = volume::has_trash(meta).await.map_err(volume_error)?;
         let is_kept = has_trash && (!keep.is_zero() || request.keep_for_snapshots);
         if !is_kept {
-            let id = volume::named(meta, &name).await.map_err(volume_error)?.id;
+            let id = volume::named(meta, &name).await.map_err(volume_error)?.id();
             if registries.is_read(id, None).await.map_err(volume_error)? {
                 let text = format!("a snapshot of {} is being read by a client of this server", request.name);
                 return Err(ApiError::conflict(text));
@@ -101,7 +101,7 @@ impl Handle<RestoreVolume> for AdminCall {
     async fn handle(&self, request: RestoreVolume) -> ApiResult<Outcome<RestorePreview, RestoredVolume>> {
         let meta = self.meta();
         let found = self.trashed_volume(&request.volume).await?.volume;
-        let number = found.id;
+        let number = found.id();
         let was = self.shown_name(&found.name);
         let name = if request.new_name.is_empty() { found.name } else { self.new_volume(&request.new_name).await? };
         let shown = self.shown_name(&name);
@@ -111,10 +111,10 @@ impl Handle<RestoreVolume> for AdminCall {
             )));
         }
         if request.dry_run {
-            return Ok(Outcome::Preview(RestorePreview { id: id(number), name: shown, policies: None }));
+            return Ok(Outcome::Preview(RestorePreview { id: id(number.0), name: shown, policies: None }));
         }
         let row = volume::restore(meta, number, Some(&name)).await.map_err(volume_error)?;
-        tracing::info!(volume = %row.name, id = %id(number), was, "a volume was restored from the trash");
+        tracing::info!(volume = %row.name, id = %id(number.0), was, "a volume was restored from the trash");
         Ok(Outcome::Done(RestoredVolume { volume: self.describe(&row), was }))
     }
 }
@@ -125,7 +125,7 @@ impl Handle<PurgeVolume> for AdminCall {
         if request.dry_run {
             return self.with_usage(&found).await.map(Outcome::Preview);
         }
-        volume::purge(self.meta(), found.volume.id).await.map_err(volume_error)?;
+        volume::purge(self.meta(), found.volume.id()).await.map_err(volume_error)?;
         tracing::info!(volume = %found.volume.name, id = %id(found.volume.id), "a volume in the trash was given up");
         Ok(Outcome::Done(DeletedVolume::Deleted { name: self.shown_name(&found.volume.name) }))
     }
@@ -138,7 +138,7 @@ impl AdminCall {
         let meta = self.meta();
         let found = self.find_volume(DELETE_SNAPSHOT, given).await?;
         let name = &found.row.name;
-        let of = found.row.id;
+        let of = found.row.id();
         let all = volume::snapshots(meta, of).await.map_err(volume_error)?;
         let row = all.iter().find(|row| !row.hidden && row.name == snapshot).ok_or_else(missing)?;
         if self.registries().is_read(of, Some(row.number)).await.map_err(volume_error)? {
@@ -178,8 +178,8 @@ impl AdminCall {
 
     async fn with_usage(&self, row: &TrashedVolumeRow) -> ApiResult<TrashedVolumeUsage> {
         let meta = self.meta();
-        let chunks = volume::chunks(meta, row.volume.id).await.map_err(volume_error)?;
-        let snapshots = volume::snapshots(meta, row.volume.id).await.map_err(volume_error)?;
+        let chunks = volume::chunks(meta, row.volume.id()).await.map_err(volume_error)?;
+        let snapshots = volume::snapshots(meta, row.volume.id()).await.map_err(volume_error)?;
         Ok(TrashedVolumeUsage {
             volume: self.describe_trashed(row),
             state: Disposition::Kept,

@@ -45,7 +45,7 @@ impl Handle<ListVolumes> for AdminCall {
         let mut volumes = Vec::new();
         self.keep_listable_volumes(&mut rows, |row| &row.name)?;
         for row in rows {
-            let snapshots = volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?;
+            let snapshots = volume::snapshots(self.meta(), row.id()).await.map_err(volume_error)?;
             let taken_ms = snapshots.iter().filter(|snapshot| !snapshot.hidden).map(|snapshot| snapshot.created_ms);
             let snapshot_count = Some(taken_ms.clone().count());
             let last_snapshot_ms = taken_ms.max();
@@ -66,8 +66,8 @@ impl Handle<GetVolume> for AdminCall {
         let registries = self.registries();
         let name = &self.volume(&request.name)?;
         let row = volume::named(meta, name).await.map_err(volume_error)?;
-        let chunks = volume::chunks(meta, row.id).await.map_err(volume_error)?;
-        let snapshots = volume::snapshots(meta, row.id).await.map_err(volume_error)?;
+        let chunks = volume::chunks(meta, row.id()).await.map_err(volume_error)?;
+        let snapshots = volume::snapshots(meta, row.id()).await.map_err(volume_error)?;
         let filled = registries.on(name, async |registry, name| Ok(registry.filled(&name))).await;
         let usage = space_usage(meta, &chunks, &filled.map_err(volume_error)?).await?;
         let row = with_base(meta, row).await?;
@@ -127,7 +127,7 @@ impl Handle<CloneVolume> for AdminCall {
         } else {
             Some(can_hold(meta, policy_of(&request.redundancy)?).await?)
         };
-        let of = volume::snapshots(meta, source.row.id).await;
+        let of = volume::snapshots(meta, source.row.id()).await;
         let of = of.map_err(volume_error)?.into_iter().find(|row| !row.hidden && row.name == request.snapshot);
         if let Some(of) = of.filter(|of| request.size != 0 && request.size < of.size) {
             let text = format!("the snapshot has {} bytes, a clone cannot have {}", of.size, request.size);
@@ -316,7 +316,7 @@ async fn with_base(meta: &MetaClient, mut row: VolumeRow) -> ApiResult<VolumeRow
     if row.used == 0
         && let Some(base) = row.base_to_read()
     {
-        let of = volume::snapshots(meta, base.volume).await.map_err(volume_error)?;
+        let of = volume::snapshots(meta, base.volume()).await.map_err(volume_error)?;
         row.used = of.iter().find(|snapshot| snapshot.number == base.snapshot).map_or(0, |snapshot| snapshot.used);
     }
     Ok(row)

@@ -29,7 +29,7 @@ impl Commands {
         let Some(bucket) = txn.get::<BucketRow>(&keys::bucket(BUCKET))? else {
             return Err(format!("there is no bucket `{BUCKET}`; start the cluster and create it").into());
         };
-        let usage = txn.get::<UsageRow>(&keys::usage(bucket.id))?.unwrap_or_default().usage;
+        let usage = txn.get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().usage;
         if bucket.kind() != BucketKind::Flat || usage != Usage::default() {
             return Err(format!("the bucket `{BUCKET}` must be flat and empty").into());
         }

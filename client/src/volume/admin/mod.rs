@@ -14,7 +14,7 @@ use proto::volume::{
     Provisioning, Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow, WantSnapshot,
 };
 use proto::{ask, level};
-use types::ids::Partition;
+use types::ids::{Partition, VolumeId};
 use types::redundancy::Redundancy;
 
 use super::convert::meta_error;
@@ -187,7 +187,7 @@ pub async fn delete_snapshot(meta: &MetaClient, name: &str, snapshot: &str) -> R
 /// Asks the owner of a volume for a snapshot, or withdraws that. Returns the volume's row.
 pub(crate) async fn want_snapshot(
     meta: &MetaClient,
-    volume: u64,
+    volume: VolumeId,
     name: &str,
     snapshot: &str,
     withdraw: bool,
@@ -202,11 +202,11 @@ pub(crate) async fn want_snapshot(
 
 /// The snapshots of a volume, by number; also hidden ones, which only clones need.
 #[boxed(?Send)]
-pub async fn snapshots(meta: &MetaClient, volume: u64) -> Result<Vec<SnapshotRow>, VolumeError> {
+pub async fn snapshots(meta: &MetaClient, volume: VolumeId) -> Result<Vec<SnapshotRow>, VolumeError> {
     let mut all: Vec<SnapshotRow> = Vec::new();
     let mut after: u64 = 0;
     loop {
-        let page = meta.query(ask::Snapshots(AskSnapshots { volume, after })).await.map_err(meta_error)?;
+        let page = meta.query(ask::Snapshots(AskSnapshots { volume: volume.0, after })).await.map_err(meta_error)?;
         let Some(last) = page.last() else { return Ok(all) };
         after = last.number;
         all.extend(page);
@@ -219,28 +219,29 @@ pub(crate) async fn snapshot_named(
     volume: &VolumeRow,
     name: &str,
 ) -> Result<Option<SnapshotRow>, VolumeError> {
-    let all = snapshots(meta, volume.id).await?;
+    let all = snapshots(meta, volume.id()).await?;
     Ok(all.into_iter().find(|snapshot| !snapshot.hidden && snapshot.name == name))
 }
 
 /// Looks up a snapshot by number.
 pub(crate) async fn snapshot_numbered(
     meta: &MetaClient,
-    volume: u64,
+    volume: VolumeId,
     number: u64,
 ) -> Result<Option<SnapshotRow>, VolumeError> {
-    let ask = AskSnapshots { volume, after: number.saturating_sub(1) };
+    let ask = AskSnapshots { volume: volume.0, after: number.saturating_sub(1) };
     let page = meta.query(ask::Snapshots(ask)).await.map_err(meta_error)?;
     Ok(page.into_iter().next().filter(|snapshot| snapshot.number == number))
 }
 
 /// The chunks of a volume's journal, in its order.
 #[boxed(?Send)]
-pub async fn chunks(meta: &MetaClient, volume: u64) -> Result<Vec<VolumeChunk>, VolumeError> {
+pub async fn chunks(meta: &MetaClient, volume: VolumeId) -> Result<Vec<VolumeChunk>, VolumeError> {
     let mut all = Vec::new();
     let mut after = 0;
     loop {
-        let page = meta.query(ask::VolumeChunks(AskVolumeChunks { volume, after })).await.map_err(meta_error)?;
+        let page =
+            meta.query(ask::VolumeChunks(AskVolumeChunks { volume: volume.0, after })).await.map_err(meta_error)?;
         let Some(last) = page.last() else { break };
         after = last.chunk;
         all.extend(page);

@@ -6,6 +6,7 @@ use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::query::AskBucket;
 use proto::volume::{AskNumbered, DeleteSnapshot, Format, NoteFormat, VolumeRow};
+use types::ids::VolumeId;
 
 use crate::meta::MetaClient;
 use crate::volume::convert::meta_error;
@@ -18,8 +19,8 @@ pub struct NumberedVolume {
 }
 
 #[boxed(?Send)]
-pub async fn numbered(meta: &MetaClient, volume: u64) -> Result<Option<NumberedVolume>, VolumeError> {
-    let mut found = meta.query(ask::NumberedVolume(AskNumbered { volume })).await.map_err(meta_error)?;
+pub async fn numbered(meta: &MetaClient, volume: VolumeId) -> Result<Option<NumberedVolume>, VolumeError> {
+    let mut found = meta.query(ask::NumberedVolume(AskNumbered { volume: volume.0 })).await.map_err(meta_error)?;
     let trashed = found.trashed_volumes.pop().map(|row| NumberedVolume { row: row.volume, is_in_trash: true });
     Ok(found.volumes.pop().map(|row| NumberedVolume { row, is_in_trash: false }).or(trashed))
 }
@@ -34,8 +35,8 @@ pub async fn with_snapshot(meta: &MetaClient, snapshot: &str) -> Result<Vec<u64>
 ///
 /// Fails with `Busy` if the volume was not made by a provisioner, or if a later state is already recorded.
 #[boxed(?Send)]
-pub async fn note_format(meta: &MetaClient, volume: u64, format: Format) -> Result<VolumeRow, VolumeError> {
-    let body = Body::NoteFormat(NoteFormat { volume, format: format.into() });
+pub async fn note_format(meta: &MetaClient, volume: VolumeId, format: Format) -> Result<VolumeRow, VolumeError> {
+    let body = Body::NoteFormat(NoteFormat { volume: volume.0, format: format.into() });
     let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
     outcome
         .volume
@@ -44,7 +45,7 @@ pub async fn note_format(meta: &MetaClient, volume: u64, format: Format) -> Resu
 }
 
 #[boxed(?Send)]
-pub async fn delete_snapshot_in_trash(meta: &MetaClient, volume: u64, snapshot: &str) -> Result<(), VolumeError> {
-    let body = DeleteSnapshot { name: String::new(), snapshot: snapshot.into(), trashed: volume };
+pub async fn delete_snapshot_in_trash(meta: &MetaClient, volume: VolumeId, snapshot: &str) -> Result<(), VolumeError> {
+    let body = DeleteSnapshot { name: String::new(), snapshot: snapshot.into(), trashed: volume.0 };
     meta.command(partition_of(volume), Body::DeleteSnapshot(body)).await.map(drop).map_err(meta_error)
 }

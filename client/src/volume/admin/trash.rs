@@ -9,6 +9,7 @@ use proto::operations::Body;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
 use proto::{ask, level};
+use types::ids::VolumeId;
 
 use super::{level_of, named};
 use crate::meta::MetaClient;
@@ -63,8 +64,8 @@ pub async fn discarded(meta: &MetaClient) -> Result<Vec<TrashedVolumeRow>, Volum
 ///
 /// # Errors It is not in the trash, the name is taken or invalid.
 #[boxed(?Send)]
-pub async fn restore(meta: &MetaClient, volume: u64, name: Option<&str>) -> Result<VolumeRow, VolumeError> {
-    let body = Body::RestoreVolume(RestoreVolume { volume, name: name.unwrap_or_default().into() });
+pub async fn restore(meta: &MetaClient, volume: VolumeId, name: Option<&str>) -> Result<VolumeRow, VolumeError> {
+    let body = Body::RestoreVolume(RestoreVolume { volume: volume.0, name: name.unwrap_or_default().into() });
     let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
     outcome
         .volume
@@ -77,8 +78,8 @@ pub async fn restore(meta: &MetaClient, volume: u64, name: Option<&str>) -> Resu
 /// # Errors
 /// It is not in the trash.
 #[boxed(?Send)]
-pub async fn purge(meta: &MetaClient, volume: u64) -> Result<(), VolumeError> {
-    let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: false });
+pub async fn purge(meta: &MetaClient, volume: VolumeId) -> Result<(), VolumeError> {
+    let body = Body::GiveUpVolume(GiveUpVolume { volume: volume.0, only_if_due: false });
     meta.command(partition_of(volume), body).await.map_err(meta_error)?;
     Ok(())
 }

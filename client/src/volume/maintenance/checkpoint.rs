@@ -47,7 +47,7 @@ impl Volume {
             let drop = self.dead(moment.from_order, &root);
             let Moment { sequence, from_order } = moment;
             let body = Checkpoint {
-                volume: self.0.id,
+                volume: self.0.id.0,
                 epoch: self.0.epoch,
                 root,
                 sequence,
@@ -220,7 +220,7 @@ impl Volume {
         let unused = self.0.journal.release_unused();
         let volume = self.0.id;
         let epoch = self.0.epoch;
-        let body = Body::DetachVolume(DetachVolume { volume, epoch, sequence, is_untidy, unused });
+        let body = Body::DetachVolume(DetachVolume { volume: volume.0, epoch, sequence, is_untidy, unused });
         self.0.meta.command(partition_of(self.0.id), body).await.map_err(meta_error)?;
         Ok(())
     }

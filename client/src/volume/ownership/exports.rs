@@ -37,7 +37,7 @@ impl Volume {
     pub async fn admit_export(&self, export: u64) -> Result<(), VolumeError> {
         if self.pass(export).is_err() {
             let row = named(&self.0.meta, &self.0.name).await?;
-            if row.id == self.0.id {
+            if row.id() == self.0.id {
                 self.0.export_gate.follow(&row);
             }
         }

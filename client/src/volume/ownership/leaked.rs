@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::volume::VolumeRow;
+use types::ids::VolumeId;
 
 use super::recover::AttachOptions;
 use crate::volume::admin::list;
@@ -61,7 +62,7 @@ impl DetachRetries {
         let now = self.context.meta.platform().clock().now();
         let session = self.context.meta.session();
         let is_leaked = |row: &&VolumeRow| {
-            session != 0 && row.session == session && !row.is_maintained && !self.context.meta.owned().is_held(row.id)
+            session != 0 && row.session == session && !row.is_maintained && !self.context.meta.owned().is_held(row.id())
         };
         let found: BTreeMap<u64, &VolumeRow> = rows.iter().filter(is_leaked).map(|row| (row.id, row)).collect();
         self.leaked.retain(|id, (epoch, _)| found.get(id).is_some_and(|row| row.epoch == *epoch));
@@ -70,7 +71,7 @@ impl DetachRetries {
             if now.saturating_since(since) < self.config.idle * DETACH_RETRY {
                 continue;
             }
-            let since = Some(Ownership { volume: id, epoch });
+            let since = Some(Ownership { volume: VolumeId(id), epoch });
             let context = VolumeContext { owner: row.owner.clone(), ..self.context.clone() };
             let options = AttachOptions { since, config: self.config, ..AttachOptions::default() };
             let attached = Volume::attach_as(&context, &row.name, options).await;

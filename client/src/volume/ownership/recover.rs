@@ -105,7 +105,7 @@ impl Volume {
     /// # Errors `Busy` if another owner has it attached, or this reactor.
     pub(crate) async fn attach_idle(context: &VolumeContext, name: &str) -> Result<Volume, VolumeError> {
         let meta = &context.meta;
-        if meta.owned().has(named(meta, name).await?.id) {
+        if meta.owned().has(named(meta, name).await?.id()) {
             return Err(VolumeError::Busy(format!("volume {name} is attached here")));
         }
         Volume::attach(context, name, false, None).await
@@ -179,9 +179,9 @@ async fn recover(
     let orders: ChunkOrders = Rc::default();
     let stop_reason: StopReason = Rc::default();
     if !row.is_maintained {
-        meta.owned().note(row.id, &stop_reason);
+        meta.owned().note(row.id(), &stop_reason);
     }
-    let mut all = chunks(meta, row.id).await?;
+    let mut all = chunks(meta, row.id()).await?;
     // Skip the chunks that the volume has dropped, which only snapshots still need.
     all.retain(|chunk| !chunk.row.is_dropped());
     orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
@@ -196,14 +196,14 @@ async fn recover(
     let mut index = match row.base_to_read() {
         Some(base) => {
             let gone = || VolumeError::Damaged(format!("{}, of which it was cloned, is gone", base.name));
-            let snapshot = snapshot_numbered(meta, base.volume, base.snapshot).await?.ok_or_else(gone)?;
-            let snapshot = ready(context, base.volume, snapshot).await?;
+            let snapshot = snapshot_numbered(meta, base.volume(), base.snapshot).await?.ok_or_else(gone)?;
+            let snapshot = ready(context, base.volume(), snapshot).await?;
             read_root(reader, &snapshot.root).await?
         }
         None => read_root(reader, &row.root).await?,
     };
     let unsaved: Vec<SnapshotRow> =
-        snapshots(meta, row.id).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
+        snapshots(meta, row.id()).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
     let mut records = newer_records(reader, &row, &later, &ends).await?;
     // The sequence numbers of discarded records are not reused, because those records stay in their chunks.
     let highest = records.last_key_value().map_or(0, |(number, _)| *number);
@@ -260,9 +260,9 @@ async fn become_owner(
     loop {
         let before = named(meta, name).await?;
         if let Some(since) = since
-            && !(since.volume == before.id && before.can_resume(since.epoch))
+            && !(since.volume == before.id() && before.can_resume(since.epoch))
         {
-            let is_same = before.id == since.volume;
+            let is_same = before.id() == since.volume;
             let by =
                 if is_same { format!("was attached by {} since", before.owner) } else { "is another one now".into() };
             return Err(VolumeError::Fenced(format!("volume {name} {by}")));
@@ -276,7 +276,7 @@ async fn become_owner(
         let cipher = if for_mirror { None } else { cipher_of(meta, &before).await? };
         let take_over = force || before.owner == owner;
         let asked = clock.now();
-        let (only_epoch, only_volume) = since.map_or((0, 0), |since| (since.epoch, since.volume));
+        let (only_epoch, only_volume) = since.map_or((0, 0), |since| (since.epoch, since.volume.0));
         let body = AttachVolume {
             name: name.into(),
             owner: owner.into(),
@@ -355,7 +355,7 @@ async fn newer_records(
     let mut records = BTreeMap::new();
     for chunk in wanted {
         let Some(sealed) = sealed.get(chunk).copied() else { continue };
-        let mut stored = Records::new(reader, *chunk, sealed, row.id);
+        let mut stored = Records::new(reader, *chunk, sealed, row.id());
         while let Some(record) = stored.next().await? {
             if sealed.stripe > 1 && record.head.kind == record_kind::MOVED && record.head.sequence == 0 {
                 // This chunk holds only moved data.

@@ -78,7 +78,7 @@ impl Worker for RowWatcher {
 
 impl Volume {
     async fn apply_row(&self, row: &VolumeRow) {
-        if row.id != self.0.id || row.epoch != self.0.epoch || !row.has_owner() {
+        if row.id() != self.0.id || row.epoch != self.0.epoch || !row.has_owner() {
             return self.end(format!("volume {} belongs to {} now", row.name, row.owner));
         }
         self.0.size_guard.apply_row(row);

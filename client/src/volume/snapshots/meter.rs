@@ -46,7 +46,7 @@ pub async fn measure_snapshots(meta: &MetaClient, reader: &ChunkReader, row: &Vo
     if !is_metered(row) {
         return Ok(());
     }
-    let mut all = snapshots(meta, row.id).await?;
+    let mut all = snapshots(meta, row.id()).await?;
     all.retain(|snapshot| snapshot.ready && !snapshot.is_internal());
     for (index, snapshot) in all.iter().enumerate() {
         let next_root = match all.get(index + 1) {
@@ -83,7 +83,7 @@ async fn lacking_in(
         return Ok(0);
     }
     let own: Option<BTreeSet<u64>> = match row.base {
-        Some(_) => Some(chunks(meta, row.id).await?.into_iter().map(|chunk| chunk.chunk).collect()),
+        Some(_) => Some(chunks(meta, row.id()).await?.into_iter().map(|chunk| chunk.chunk).collect()),
         None => None,
     };
     let older = Mapped::new(reader.clone(), read_root(reader, &snapshot.root).await?, EXTENTS_MAX, None);

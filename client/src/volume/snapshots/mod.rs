@@ -19,7 +19,7 @@ use proto::operations::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{AskWatch, RollBack, SnapshotRow, TakeSnapshot, VolumeRow};
 use proto::volume_index::IndexRoot;
-use types::ids::ChunkId;
+use types::ids::{ChunkId, VolumeId};
 
 use super::admin::{named, snapshot_named, snapshot_numbered, want_snapshot};
 use super::cipher::cipher_of;
@@ -127,7 +127,8 @@ impl Volume {
         let Moment { sequence, from_order } = self.moment();
         // Replay can start after all existing chunks: they hold no later record and may all be dropped.
         let from_order = self.0.orders.borrow().values().map(|order| order + 1).fold(from_order, u64::max);
-        let body = RollBack { volume: self.0.id, epoch: self.0.epoch, snapshot: name.to_owned(), sequence, from_order };
+        let body =
+            RollBack { volume: self.0.id.0, epoch: self.0.epoch, snapshot: name.to_owned(), sequence, from_order };
         self.0.meta.command(partition_of(self.0.id), Body::RollBack(body)).await.map_err(meta_error)?;
         // The discarded writes are dead data now, so request compaction.
         self.release(sequence, true).await
@@ -177,7 +178,7 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
 async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result<Option<SnapshotRow>, VolumeError> {
     let clock = meta.platform().clock();
     let deadline = clock.now() + OWNER_PATIENCE;
-    let mut seen = want_snapshot(meta, row.id, &row.name, snapshot, false).await?;
+    let mut seen = want_snapshot(meta, row.id(), &row.name, snapshot, false).await?;
     let mut asked_epoch = seen.epoch;
     while clock.now() < deadline && seen.has_owner() {
         if !seen.wanted.iter().any(|name| name == snapshot) {
@@ -188,7 +189,7 @@ async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result
                 return Err(VolumeError::Refused(format!("{} could not take the snapshot", seen.owner)));
             }
             // A detach dropped the request, and the volume has a new owner already.
-            seen = want_snapshot(meta, row.id, &row.name, snapshot, false).await?;
+            seen = want_snapshot(meta, row.id(), &row.name, snapshot, false).await?;
             asked_epoch = seen.epoch;
             continue;
         }
@@ -196,7 +197,7 @@ async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result
         let volumes = meta.query(ask::WatchVolume(ask)).await.map_err(meta_error)?;
         seen = volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
     }
-    want_snapshot(meta, row.id, &row.name, snapshot, true).await?;
+    want_snapshot(meta, row.id(), &row.name, snapshot, true).await?;
     snapshot_named(meta, &seen, snapshot).await
 }
 
@@ -221,7 +222,7 @@ pub async fn roll_back(context: &VolumeContext, name: &str, snapshot: &str) -> R
 }
 
 struct OpenSnapshot {
-    volume: u64,
+    volume: VolumeId,
     row: SnapshotRow,
     map: Mapped,
 }
@@ -258,7 +259,8 @@ impl Snapshot {
         let meta = &context.meta;
         let found = async {
             let volume = named(meta, name).await?;
-            let row = if volume.id == id.volume { snapshot_numbered(meta, id.volume, id.number).await? } else { None };
+            let row =
+                if volume.id() == id.volume { snapshot_numbered(meta, id.volume, id.number).await? } else { None };
             let row = row.ok_or_else(|| VolumeError::NotFound(format!("snapshot {} of {name} is gone", id.number)))?;
             Snapshot::of(context, &volume, row).await
         };
@@ -271,11 +273,11 @@ impl Snapshot {
 
     async fn of(context: &VolumeContext, volume: &VolumeRow, row: SnapshotRow) -> Result<Snapshot, VolumeError> {
         let VolumeContext { meta, reader, .. } = context;
-        let row = ready(context, volume.id, row).await?;
+        let row = ready(context, volume.id(), row).await?;
         let cipher = cipher_of(meta, volume).await?;
         let index = read_root(reader, &row.root).await?;
         let map = Mapped::new(reader.clone(), index, MaintenanceConfig::default().extents_max, cipher);
-        Ok(Snapshot(Rc::new(OpenSnapshot { volume: volume.id, row, map })))
+        Ok(Snapshot(Rc::new(OpenSnapshot { volume: volume.id(), row, map })))
     }
 
     pub fn size(&self) -> u64 {
@@ -328,7 +330,7 @@ impl Snapshot {
 pub(crate) async fn ready(
     context: &VolumeContext,
 
-    volume: u64,
+    volume: VolumeId,
     mut row: SnapshotRow,
 ) -> Result<SnapshotRow, VolumeError> {
     let meta = &context.meta;
@@ -341,7 +343,7 @@ pub(crate) async fn ready(
             return Err(VolumeError::Unavailable(format!("the index of snapshot {} is not stored yet", row.name)));
         }
         if waited > READY_ALONE
-            && let Some(parent) = super::admin::list(meta).await?.into_iter().find(|row| row.id == volume)
+            && let Some(parent) = super::admin::list(meta).await?.into_iter().find(|row| row.id() == volume)
         {
             // Use a different owner name: another reactor may be serving the parent volume, and an owner of the same
             // name would be taken over at once.

@@ -29,7 +29,7 @@ const PAGES_AT_ONCE: u64 = 1024;
 #[boxed(?Send)]
 pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Result<BTreeMap<u64, u64>, VolumeError> {
     let row = named(meta, name).await?;
-    let mut all: Vec<SnapshotRow> = snapshots(meta, row.id).await?;
+    let mut all: Vec<SnapshotRow> = snapshots(meta, row.id()).await?;
     all.retain(|snapshot| !snapshot.is_internal());
     all.sort_by_key(|snapshot| snapshot.number);
     let mut found = BTreeMap::new();
@@ -37,7 +37,7 @@ pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Resu
         return Ok(found);
     }
     // Data that a clone shares with its base does not count.
-    let own: BTreeSet<u64> = chunks(meta, row.id).await?.into_iter().map(|chunk| chunk.chunk).collect();
+    let own: BTreeSet<u64> = chunks(meta, row.id()).await?.into_iter().map(|chunk| chunk.chunk).collect();
     let open = async |root: &[_]| {
         let index = read_root(reader, root).await?;
         Ok::<Mapped, VolumeError>(Mapped::new(reader.clone(), index, MaintenanceConfig::default().extents_max, None))

@@ -12,7 +12,7 @@ use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;
-use types::ids::Partition;
+use types::ids::{Partition, VolumeId};
 use types::redundancy::{ChunkPolicy, Redundancy};
 
 use crate::chunk::writer::{ChunkWriter, Pin as ChunkPin, RegistrationHook, WriteError};
@@ -33,7 +33,7 @@ pub(crate) struct Journal {
     writer: ChunkWriter,
     partition: Partition,
     chunk_policy: ChunkPolicy,
-    volume: u64,
+    volume: VolumeId,
     epoch: u64,
     record_max: usize,
     /// Bytes appended since the last [`Journal::take_appended`].
@@ -52,7 +52,7 @@ impl Journal {
         chunk_len: u64,
     ) -> Journal {
         let VolumeContext { meta, shards, reader, .. } = context;
-        let volume = row.id;
+        let volume = row.id();
         let epoch = row.epoch;
         let partition = partition_of(row.id);
         let taker = meta.clone();
@@ -65,7 +65,7 @@ impl Journal {
             Box::pin(async move {
                 let chunks: Vec<u64> = granted.iter().map(|entry| entry.chunk).collect();
                 let count = chunks.len() as u64;
-                let body = Body::TakeChunks(TakeChunks { volume, epoch, chunks: chunks.clone() });
+                let body = Body::TakeChunks(TakeChunks { volume: volume.0, epoch, chunks: chunks.clone() });
                 match meta.command(partition, body).await {
                     Ok(outcome) => {
                         let next = outcome.volume.map_or(count, |row| row.next_order);

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use proto::disk::journal::{ENTRY_LEN, Entry, HEAD_LEN, Head, data_sum, decode_head, peek_head, record_kind};
-use types::ids::ChunkId;
+use types::ids::{ChunkId, VolumeId};
 
 use crate::chunk::reader::{ChunkReader, READ_MAX, SealedChunk};
 use crate::volume::convert::read_error;
@@ -25,7 +25,7 @@ pub(crate) struct Records<'a> {
     reader: &'a ChunkReader,
     chunk: u64,
     sealed: SealedChunk,
-    volume: u64,
+    volume: VolumeId,
     /// Where the next record may begin.
     at: u64,
     /// The read buffer, and its offset in the chunk.
@@ -35,7 +35,7 @@ pub(crate) struct Records<'a> {
 
 impl<'a> Records<'a> {
     /// Starts at the beginning of `chunk`, which must belong to `volume`.
-    pub(crate) fn new(reader: &'a ChunkReader, chunk: u64, sealed: SealedChunk, volume: u64) -> Records<'a> {
+    pub(crate) fn new(reader: &'a ChunkReader, chunk: u64, sealed: SealedChunk, volume: VolumeId) -> Records<'a> {
         Records { reader, chunk, sealed, volume, at: 0, window: Bytes::new(), window_at: 0 }
     }
 
@@ -62,7 +62,7 @@ impl<'a> Records<'a> {
             let whole = self.data(at, HEAD_LEN as u64 + entries_len).await?;
             let (head, entries) = decode_head(&whole).map_err(|error| damaged(self.chunk, error.to_string()))?;
             if head.volume != self.volume {
-                return Err(damaged(self.chunk, format!("a record of volume {}", head.volume)));
+                return Err(damaged(self.chunk, format!("a record of volume {}", head.volume.0)));
             }
             self.at = at + head.record_len();
             let data_at = at + HEAD_LEN as u64 + entries_len;

@@ -82,7 +82,7 @@ impl Operation<'_> {
     /// The file system id. Each export has its own, because a client would otherwise share its cache and the `ro`
     /// option between exports.
     fn file_system(&self) -> u64 {
-        self.export.map_or(self.file.bucket, |export| export.row.id)
+        self.export.map_or(self.file.bucket.0, |export| export.row.id)
     }
 
     fn handle(&self, inode: u64) -> nfs_fh3 {

@@ -18,6 +18,7 @@
 //! The data follows; its own checksums are those of the chunk's records. Little-endian.
 
 use types::checksum::{crc32, crc64};
+use types::ids::VolumeId;
 
 use crate::error::{CodecError, u16_at, u32_at, u64_at};
 
@@ -64,7 +65,7 @@ pub mod record_kind {
 pub struct Head {
     /// See [`record_kind`].
     pub kind: u8,
-    pub volume: u64,
+    pub volume: VolumeId,
     pub epoch: u64,
     /// Rises by one with every record of a volume.
     pub sequence: u64,
@@ -97,7 +98,7 @@ pub fn encode_head(head: &Head, entries: &[Entry]) -> Vec<u8> {
     out.extend_from_slice(&MAGIC.to_le_bytes());
     out.extend_from_slice(&[head.kind, 0]);
     out.extend_from_slice(&head.entries.to_le_bytes());
-    out.extend_from_slice(&head.volume.to_le_bytes());
+    out.extend_from_slice(&head.volume.0.to_le_bytes());
     out.extend_from_slice(&head.epoch.to_le_bytes());
     out.extend_from_slice(&head.sequence.to_le_bytes());
     out.extend_from_slice(&head.data_len.to_le_bytes());
@@ -126,7 +127,7 @@ pub fn peek_head(bytes: &[u8]) -> Result<Head, CodecError> {
     let head = Head {
         kind: bytes[4],
         entries: u16_at(bytes, 6),
-        volume: u64_at(bytes, 8),
+        volume: VolumeId(u64_at(bytes, 8)),
         epoch: u64_at(bytes, 16),
         sequence: u64_at(bytes, 24),
         data_len: u32_at(bytes, 32),
@@ -187,7 +188,7 @@ mod tests {
         ];
         let head = Head {
             kind: record_kind::CHANGES,
-            volume: 3,
+            volume: VolumeId(3),
             epoch: 9,
             sequence: 77,
             entries: 2,

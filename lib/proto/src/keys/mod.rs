@@ -79,7 +79,7 @@
 pub mod remotes;
 pub mod table;
 
-use types::ids::{BlobId, ChunkId, DiskId, Partition, PlacementId, SessionId};
+use types::ids::{BlobId, BucketId, ChunkId, DatasetId, DiskId, Partition, PlacementId, RemoteId, SessionId, VolumeId};
 
 use crate::blob_name::{BlobName, BlobRange};
 
@@ -143,8 +143,8 @@ impl Key {
         self
     }
 
-    fn of_bucket(table: u8, bucket: u64) -> Key {
-        Key::table(table).u16(partition_of(bucket).0).u64(bucket)
+    fn of_bucket(table: u8, bucket: BucketId) -> Key {
+        Key::table(table).u16(partition_of(bucket).0).u64(bucket.0)
     }
 
     fn escaped(self, value: &[u8]) -> Key {
@@ -218,8 +218,8 @@ pub fn kms_key(name: &str) -> Vec<u8> {
     Key::table(table::KMS).bytes(&[0]).bytes(name.as_bytes()).0
 }
 
-pub fn kms_use(name: &str, bucket: u64) -> Vec<u8> {
-    Key(kms_uses(name)).u64(bucket).0
+pub fn kms_use(name: &str, bucket: BucketId) -> Vec<u8> {
+    Key(kms_uses(name)).u64(bucket.0).0
 }
 
 /// All uses of a KMS key.
@@ -255,61 +255,61 @@ pub fn clone(name: &str) -> Vec<u8> {
     Key::table(table::CLONE).bytes(name.as_bytes()).0
 }
 
-pub fn bucket_number(partition: Partition, bucket: u64) -> Vec<u8> {
-    Key::table(table::BUCKET_NUMBER).u16(partition.0).u64(bucket).0
+pub fn bucket_number(partition: Partition, bucket: BucketId) -> Vec<u8> {
+    Key::table(table::BUCKET_NUMBER).u16(partition.0).u64(bucket.0).0
 }
 
 pub fn volume(name: &str) -> Vec<u8> {
     Key::table(table::VOLUME).bytes(name.as_bytes()).0
 }
 
-pub fn volume_number(partition: Partition, volume: u64) -> Vec<u8> {
-    Key::table(table::VOLUME_NUMBER).u16(partition.0).u64(volume).0
+pub fn volume_number(partition: Partition, volume: VolumeId) -> Vec<u8> {
+    Key::table(table::VOLUME_NUMBER).u16(partition.0).u64(volume.0).0
 }
 
-pub fn volume_chunk(volume: u64, chunk: ChunkId) -> Vec<u8> {
-    Key::table(table::VOLUME_CHUNK).u64(volume).u64(chunk.0).0
+pub fn volume_chunk(volume: VolumeId, chunk: ChunkId) -> Vec<u8> {
+    Key::table(table::VOLUME_CHUNK).u64(volume.0).u64(chunk.0).0
 }
 
-pub fn volume_chunks(volume: u64) -> Vec<u8> {
-    Key::table(table::VOLUME_CHUNK).u64(volume).0
+pub fn volume_chunks(volume: VolumeId) -> Vec<u8> {
+    Key::table(table::VOLUME_CHUNK).u64(volume.0).0
 }
 
-pub fn snapshot(volume: u64, number: u64) -> Vec<u8> {
-    Key::table(table::SNAPSHOT).u64(volume).u64(number).0
+pub fn snapshot(volume: VolumeId, number: u64) -> Vec<u8> {
+    Key::table(table::SNAPSHOT).u64(volume.0).u64(number).0
 }
 
 /// All snapshots of a volume, by number.
-pub fn snapshots(volume: u64) -> Vec<u8> {
-    Key::table(table::SNAPSHOT).u64(volume).0
+pub fn snapshots(volume: VolumeId) -> Vec<u8> {
+    Key::table(table::SNAPSHOT).u64(volume.0).0
 }
 
-pub fn sweep(partition: Partition, volume: u64) -> Vec<u8> {
-    Key::table(table::SWEEP).u16(partition.0).u64(volume).0
+pub fn sweep(partition: Partition, volume: VolumeId) -> Vec<u8> {
+    Key::table(table::SWEEP).u16(partition.0).u64(volume.0).0
 }
 
-pub fn deleted_volume(partition: Partition, volume: u64) -> Vec<u8> {
-    Key::table(table::DELETED_VOLUME).u16(partition.0).u64(volume).0
+pub fn deleted_volume(partition: Partition, volume: VolumeId) -> Vec<u8> {
+    Key::table(table::DELETED_VOLUME).u16(partition.0).u64(volume.0).0
 }
 
-pub fn trashed_volume(partition: Partition, volume: u64) -> Vec<u8> {
-    Key::table(table::TRASHED_VOLUME).u16(partition.0).u64(volume).0
+pub fn trashed_volume(partition: Partition, volume: VolumeId) -> Vec<u8> {
+    Key::table(table::TRASHED_VOLUME).u16(partition.0).u64(volume.0).0
 }
 
-pub fn trash(partition: Partition, bucket: u64) -> Vec<u8> {
-    Key::table(table::TRASH).u16(partition.0).u64(bucket).0
+pub fn trash(partition: Partition, bucket: BucketId) -> Vec<u8> {
+    Key::table(table::TRASH).u16(partition.0).u64(bucket.0).0
 }
 
-pub fn object(partition: Partition, bucket: u64, key: &str) -> Vec<u8> {
-    Key::table(table::OBJECT).u16(partition.0).u64(bucket).bytes(key.as_bytes()).0
+pub fn object(partition: Partition, bucket: BucketId, key: &str) -> Vec<u8> {
+    Key::table(table::OBJECT).u16(partition.0).u64(bucket.0).bytes(key.as_bytes()).0
 }
 
 /// The place of an old version: the null version (0) first, then the others from the newest.
-pub fn old_version(bucket: u64, key: &str, version: u64) -> Vec<u8> {
+pub fn old_version(bucket: BucketId, key: &str, version: u64) -> Vec<u8> {
     Key(old_versions(bucket, key)).u64(if version == 0 { 0 } else { !version }).0
 }
 
-pub fn old_versions(bucket: u64, key: &str) -> Vec<u8> {
+pub fn old_versions(bucket: BucketId, key: &str) -> Vec<u8> {
     Key::of_bucket(table::OLD_VERSION, bucket).escaped(key.as_bytes()).0
 }
 
@@ -317,7 +317,7 @@ pub fn old_versions(bucket: u64, key: &str) -> Vec<u8> {
 pub const CONTENT_TABLES: [u8; 3] = [table::OBJECT, table::OLD_VERSION, table::UPLOAD];
 
 /// All rows in one of [`CONTENT_TABLES`] whose object keys have a prefix.
-pub fn content(table: u8, bucket: u64, prefix: &str) -> Vec<u8> {
+pub fn content(table: u8, bucket: BucketId, prefix: &str) -> Vec<u8> {
     let key = Key::of_bucket(table, bucket);
     if table == table::OBJECT { key.bytes(prefix.as_bytes()).0 } else { key.escaped_prefix(prefix.as_bytes()).0 }
 }
@@ -341,19 +341,19 @@ pub fn backup(backup: u64) -> Vec<u8> {
     Key::table(table::BACKUP).u64(backup).0
 }
 
-pub fn setting(bucket: u64, kind: u8) -> Vec<u8> {
+pub fn setting(bucket: BucketId, kind: u8) -> Vec<u8> {
     Key(settings(bucket)).bytes(&[kind]).0
 }
 
-pub fn settings(bucket: u64) -> Vec<u8> {
+pub fn settings(bucket: BucketId) -> Vec<u8> {
     Key::of_bucket(table::SETTING, bucket).0
 }
 
-pub fn usage(bucket: u64) -> Vec<u8> {
+pub fn usage(bucket: BucketId) -> Vec<u8> {
     Key::of_bucket(table::USAGE, bucket).0
 }
 
-pub fn lifecycle_scan(bucket: u64) -> Vec<u8> {
+pub fn lifecycle_scan(bucket: BucketId) -> Vec<u8> {
     Key::of_bucket(table::LIFECYCLE_SCAN, bucket).0
 }
 
@@ -362,11 +362,11 @@ pub fn account_usage(account: &str) -> Vec<u8> {
 }
 
 /// A version that was deleted while its bucket was being migrated.
-pub fn tombstone(bucket: u64, key: &str, version: u64) -> Vec<u8> {
+pub fn tombstone(bucket: BucketId, key: &str, version: u64) -> Vec<u8> {
     Key(tombstones(bucket, key)).u64(version).0
 }
 
-pub fn tombstones(bucket: u64, key: &str) -> Vec<u8> {
+pub fn tombstones(bucket: BucketId, key: &str) -> Vec<u8> {
     Key::of_bucket(table::TOMBSTONE, bucket).escaped(key.as_bytes()).0
 }
 
@@ -383,12 +383,12 @@ pub fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-pub fn upload(partition: Partition, bucket: u64, key: &str, upload: u64) -> Vec<u8> {
-    Key::table(table::UPLOAD).u16(partition.0).u64(bucket).escaped(key.as_bytes()).u64(upload).0
+pub fn upload(partition: Partition, bucket: BucketId, key: &str, upload: u64) -> Vec<u8> {
+    Key::table(table::UPLOAD).u16(partition.0).u64(bucket.0).escaped(key.as_bytes()).u64(upload).0
 }
 
-pub fn uploads(partition: Partition, bucket: u64) -> Vec<u8> {
-    Key::table(table::UPLOAD).u16(partition.0).u64(bucket).0
+pub fn uploads(partition: Partition, bucket: BucketId) -> Vec<u8> {
+    Key::table(table::UPLOAD).u16(partition.0).u64(bucket.0).0
 }
 
 /// The upload number at the end of an upload key.
@@ -432,24 +432,24 @@ pub fn references(chunk: ChunkId) -> Vec<u8> {
     Key::table(table::REFERENCE).u64(chunk.0).0
 }
 
-pub fn tree_bucket(bucket: u64) -> Vec<u8> {
-    Key::table(table::TREE_BUCKET).u64(bucket).0
+pub fn tree_bucket(bucket: BucketId) -> Vec<u8> {
+    Key::table(table::TREE_BUCKET).u64(bucket.0).0
 }
 
-pub fn flat_with_history(bucket: u64) -> Vec<u8> {
-    Key::table(table::FLAT_WITH_HISTORY).u64(bucket).0
+pub fn flat_with_history(bucket: BucketId) -> Vec<u8> {
+    Key::table(table::FLAT_WITH_HISTORY).u64(bucket.0).0
 }
 
 /// Bytes that [`tree_row`] puts in front of a tree's own key.
 pub const TREE_PREFIX_LEN: usize = 9;
 
-pub fn tree_row(bucket: u64, key: &[u8]) -> Vec<u8> {
-    Key::table(table::TREE_ROW).u64(bucket).bytes(key).0
+pub fn tree_row(bucket: BucketId, key: &[u8]) -> Vec<u8> {
+    Key::table(table::TREE_ROW).u64(bucket.0).bytes(key).0
 }
 
 /// The partition of a bucket, which is in the top bits of its number.
-pub fn partition_of(bucket: u64) -> Partition {
-    Partition((bucket >> 48) as u16)
+pub fn partition_of(bucket_or_volume: impl Into<u64>) -> Partition {
+    Partition((bucket_or_volume.into() >> 48) as u16)
 }
 
 pub fn access_key(access_key: &str) -> Vec<u8> {
@@ -509,23 +509,23 @@ pub fn site() -> Vec<u8> {
     Key::table(table::SITE).0
 }
 
-pub fn dataset(id: u64) -> Vec<u8> {
-    Key::table(table::DATASET).u64(id).0
+pub fn dataset(id: DatasetId) -> Vec<u8> {
+    Key::table(table::DATASET).u64(id.0).0
 }
 
-pub fn dataset_of_bucket(bucket: u64) -> Vec<u8> {
-    Key::table(table::DATASET_OF).bytes(&[0]).u64(bucket).0
+pub fn dataset_of_bucket(bucket: BucketId) -> Vec<u8> {
+    Key::table(table::DATASET_OF).bytes(&[0]).u64(bucket.0).0
 }
 
-pub fn dataset_of_volume(volume: u64) -> Vec<u8> {
-    Key::table(table::DATASET_OF).bytes(&[1]).u64(volume).0
+pub fn dataset_of_volume(volume: VolumeId) -> Vec<u8> {
+    Key::table(table::DATASET_OF).bytes(&[1]).u64(volume.0).0
 }
 
-pub fn mirror_snapshots(dataset: u64) -> Vec<u8> {
-    Key::table(table::MIRROR_SNAPSHOT).u64(dataset).0
+pub fn mirror_snapshots(dataset: DatasetId) -> Vec<u8> {
+    Key::table(table::MIRROR_SNAPSHOT).u64(dataset.0).0
 }
 
-pub fn mirror_snapshot(dataset: u64, local: u64) -> Vec<u8> {
+pub fn mirror_snapshot(dataset: DatasetId, local: u64) -> Vec<u8> {
     Key(mirror_snapshots(dataset)).u64(local).0
 }
 
@@ -538,12 +538,28 @@ pub fn received_blob(partition: Partition, range: BlobRange) -> Vec<u8> {
     Key(received_blobs(partition, range.name)).u64(range.start.saturating_add(range.len)).u64(range.start).0
 }
 
-pub fn held_blobs(dataset: u64) -> Vec<u8> {
-    Key::table(table::HELD_BLOB).u64(dataset).0
+/// What keeps blobs that have arrived before the rows that name them.
+#[derive(Clone, Copy)]
+pub enum BlobHolder {
+    /// The mirror of a dataset.
+    Mirror(DatasetId),
+    /// The restore that runs from a remote.
+    Restore(RemoteId),
 }
 
-pub fn held_blob(dataset: u64, partition: Partition, blob: BlobId) -> Vec<u8> {
-    Key(held_blobs(dataset)).u16(partition.0).u64(blob.0).0
+impl BlobHolder {
+    fn number(self) -> u64 {
+        let (BlobHolder::Mirror(DatasetId(number)) | BlobHolder::Restore(RemoteId(number))) = self;
+        number
+    }
+}
+
+pub fn held_blobs(holder: BlobHolder) -> Vec<u8> {
+    Key::table(table::HELD_BLOB).u64(holder.number()).0
+}
+
+pub fn held_blob(holder: BlobHolder, partition: Partition, blob: BlobId) -> Vec<u8> {
+    Key(held_blobs(holder)).u16(partition.0).u64(blob.0).0
 }
 
 /// The reverse of [`held_blob`].
@@ -579,14 +595,16 @@ pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use types::ids::BucketId;
+
     use super::{Partition, after_prefix, object, part, part_of, upload, upload_of};
 
     #[test]
     fn objects_sort_by_key_bytes() {
         let p = Partition(1);
-        assert!(object(p, 1, "a") < object(p, 1, "a/b"));
-        assert!(object(p, 1, "a/b") < object(p, 1, "b"));
-        assert!(object(p, 1, "zzz") < object(p, 2, ""));
+        assert!(object(p, BucketId(1), "a") < object(p, BucketId(1), "a/b"));
+        assert!(object(p, BucketId(1), "a/b") < object(p, BucketId(1), "b"));
+        assert!(object(p, BucketId(1), "zzz") < object(p, BucketId(2), ""));
     }
 
     #[test]
@@ -594,7 +612,7 @@ mod tests {
         let p = Partition(1);
         let mut keys = ["a", "a\0", "a\0b", "a\u{1}", "ab", "b"];
         keys.sort_unstable();
-        let encoded: Vec<_> = keys.iter().map(|key| upload(p, 1, key, 9)).collect();
+        let encoded: Vec<_> = keys.iter().map(|key| upload(p, BucketId(1), key, 9)).collect();
         assert!(encoded.is_sorted());
         assert_eq!(upload_of(&encoded[0]), Some(9));
         assert_eq!(part_of(&part(p, 3, 77)), Some(77));

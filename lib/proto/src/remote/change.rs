@@ -2,6 +2,7 @@
 
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
+use types::ids::RemoteId;
 
 use super::archive::{ArchivedRow, Manifest};
 use super::replication::{ChangeStream, StreamChange};
@@ -235,7 +236,7 @@ pub struct FinishRestore {
 }
 
 /// The name of a volume that is being restored, without its account.
-pub fn name_while_restored(remote: u64) -> String {
+pub fn name_while_restored(remote: RemoteId) -> String {
     format!("restoring-{remote:016x}")
 }
 

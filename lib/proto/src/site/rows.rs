@@ -2,12 +2,13 @@
 
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
+use types::ids::DatasetId;
 
 use crate::bucket::Quota;
 use crate::volume::Qos;
 
 /// The id of the dataset `accounts`, which every pair has.
-pub const ACCOUNTS: u64 = 1;
+pub const ACCOUNTS: DatasetId = DatasetId(1);
 pub const ACCOUNTS_NAME: &str = "accounts";
 /// A peer's epoch is not taken beyond this, because version numbers have 16 bits for it.
 pub const EPOCH_MAX: u64 = 1 << 15;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use prost::Message;
 use prost::bytes::Bytes;
+use types::ids::BucketId;
 
 use super::delegation::{Revocations, WriteBackState};
 use super::rows::{Attributes, Security};
@@ -41,8 +42,8 @@ pub struct Units {
 }
 
 impl Units {
-    pub fn whole_tree(bucket: u64) -> Units {
-        Units { bucket, units: Vec::new(), is_whole_tree: true }
+    pub fn whole_tree(bucket: BucketId) -> Units {
+        Units { bucket: bucket.0, units: Vec::new(), is_whole_tree: true }
     }
 
     /// Whether all of `other` is among these.

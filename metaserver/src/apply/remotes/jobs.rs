@@ -6,6 +6,7 @@ use proto::refusal::Refusal;
 use proto::remote::change::{EndJob, JobReport};
 use proto::remote::rows::{JobKind, JobRow, RemoteRow};
 use proto::site::rows::Moment;
+use types::ids::RemoteId;
 
 use super::registry;
 use crate::apply::context::{Applied, Env, refuse};
@@ -22,7 +23,7 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
     if asked.kind() != JobKind::Restore && remote.plan.is_none() {
         return refuse(Refusal::RemoteState, format!("no backups go to {name}; see bixi backup set"));
     }
-    let last = txn.get::<JobRow>(&keys::remotes::remote_job(remote.id, remote.last_job))?;
+    let last = txn.get::<JobRow>(&keys::remotes::remote_job(remote.id(), remote.last_job))?;
     if last.is_some_and(|last| {
         (last.kind, last.is_scheduled) == (asked.kind, asked.is_scheduled)
             && last.restore.is_none()
@@ -38,7 +39,7 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
     let number = remote.last_job;
     let restore = asked.restore.clone();
     txn.put(
-        keys::remotes::remote_job(remote.id, number),
+        keys::remotes::remote_job(remote.id(), number),
         &JobRow {
             number,
             kind: asked.kind,
@@ -55,13 +56,13 @@ pub(super) fn ask(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, asked: &J
 /// Marks the remote's unfinished jobs as cancelled. The worker ends them when it sees the mark.
 pub(super) fn cancel(txn: &mut Txn<'_>, remote: &RemoteRow) -> Applied {
     for number in remote.ended_job + 1..=remote.last_job {
-        let job = row(txn, remote.id, number)?;
-        txn.put(keys::remotes::remote_job(remote.id, number), &JobRow { is_cancelled: true, ..job });
+        let job = row(txn, remote.id(), number)?;
+        txn.put(keys::remotes::remote_job(remote.id(), number), &JobRow { is_cancelled: true, ..job });
     }
     Ok(())
 }
 
-pub(super) fn report(txn: &mut Txn<'_>, env: &Env, remote: u64, report: &JobReport) -> Applied {
+pub(super) fn report(txn: &mut Txn<'_>, env: &Env, remote: RemoteId, report: &JobReport) -> Applied {
     let job = row(txn, remote, report.job)?;
     if !is_open(&job) {
         return refuse(Refusal::RemoteState, "it was cancelled");
@@ -71,7 +72,7 @@ pub(super) fn report(txn: &mut Txn<'_>, env: &Env, remote: u64, report: &JobRepo
     Ok(())
 }
 
-pub(super) fn note_restored(txn: &mut Txn<'_>, remote: u64, number: u64, path: &str) -> Applied {
+pub(super) fn note_restored(txn: &mut Txn<'_>, remote: RemoteId, number: u64, path: &str) -> Applied {
     txn.put(
         keys::remotes::remote_job(remote, number),
         &JobRow { restored_upto: path.to_owned(), ..row(txn, remote, number)? },
@@ -80,7 +81,7 @@ pub(super) fn note_restored(txn: &mut Txn<'_>, remote: u64, number: u64, path: &
 }
 
 pub(super) fn end(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, end: &EndJob) -> Applied {
-    let mut job = row(txn, remote.id, end.report.job)?;
+    let mut job = row(txn, remote.id(), end.report.job)?;
     if job.number != remote.ended_job + 1 {
         return refuse(Refusal::RemoteState, "it is not the job that runs");
     }
@@ -97,10 +98,10 @@ pub(super) fn end(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, end: &End
     let error = end.error.clone();
     remote.ended_job = job.number;
     txn.put(
-        keys::remotes::remote_job(remote.id, job.number),
+        keys::remotes::remote_job(remote.id(), job.number),
         &JobRow { progress, error, ended_ms: Some(env.now_ms), ..job },
     );
-    txn.delete(keys::remotes::remote_job(remote.id, remote.ended_job.saturating_sub(ENDED_MAX)));
+    txn.delete(keys::remotes::remote_job(remote.id(), remote.ended_job.saturating_sub(ENDED_MAX)));
     registry::save(txn, &remote);
     Ok(())
 }
@@ -109,7 +110,7 @@ fn is_open(job: &JobRow) -> bool {
     !job.is_cancelled && job.ended_ms.is_none()
 }
 
-fn row(txn: &Txn<'_>, remote: u64, number: u64) -> Applied<JobRow> {
+fn row(txn: &Txn<'_>, remote: RemoteId, number: u64) -> Applied<JobRow> {
     txn.get(&keys::remotes::remote_job(remote, number))?
         .map_or_else(|| refuse(Refusal::RemoteState, "there is no such job"), Ok)
 }

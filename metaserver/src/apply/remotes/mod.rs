@@ -31,7 +31,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
     if let RemoteChange::RestoreObject(restore) = change {
         return tiering::restore_object(txn, env, restore).map(Outcome::from);
     }
-    let remote = registry::row(txn, body.remote)?;
+    let remote = registry::row(txn, body.remote())?;
     Ok(match change {
         RemoteChange::SetAccess(access) => registry::set_access(txn, remote, access)?.into(),
         RemoteChange::Remove(_)
@@ -40,12 +40,12 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
             Progress { has_more: true }.into()
         }
         RemoteChange::Remove(_) => {
-            restores::discard(txn, env, remote.id)?;
+            restores::discard(txn, env, remote.id())?;
             registry::remove_page(txn, remote)?.into()
         }
         RemoteChange::SetPlan(plan) => registry::set_plan(txn, env, remote, plan)?.into(),
         RemoteChange::EndPlan(_) => {
-            let has_more = chain::drop_page(txn, env, remote.id)?;
+            let has_more = chain::drop_page(txn, env, remote.id())?;
             jobs::cancel(txn, &remote)?;
             registry::end_plan(txn, remote, has_more).into()
         }
@@ -65,7 +65,7 @@ fn change_by_worker(
     remote: RemoteRow,
     change: &RemoteChange,
 ) -> Applied<Outcome> {
-    let id = remote.id;
+    let id = remote.id();
     Ok(match change {
         RemoteChange::NoteContact(contact) => registry::note_contact(txn, env, remote, contact)?.into(),
         RemoteChange::NoteFindings(findings) => registry::note_findings(txn, env, remote, findings)?.into(),

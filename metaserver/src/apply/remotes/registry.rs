@@ -7,7 +7,7 @@ use proto::remote::change::{MARKS_MAX, NoteContact, NoteFindings, PackMarks, Tak
 use proto::remote::rows::{BackupPlan, BackupRecord, Outage, REMOTES_MAX, RemoteAccess, RemoteLease, RemoteRow};
 use proto::rows::SessionRow;
 use proto::site::rows::Moment;
-use types::ids::{Partition, SessionId};
+use types::ids::{Partition, RemoteId, SessionId};
 
 use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::txn::Txn;
@@ -16,13 +16,13 @@ use crate::store::StoreFault;
 /// Rows that one command deletes.
 const PAGE_ROWS: usize = 1000;
 
-pub(super) fn row(txn: &Txn<'_>, id: u64) -> Applied<RemoteRow> {
+pub(super) fn row(txn: &Txn<'_>, id: RemoteId) -> Applied<RemoteRow> {
     txn.get(&keys::remotes::of_remote(table::REMOTE, id))?
         .map_or_else(|| refuse(Refusal::NoRemote, "there is no such remote"), Ok)
 }
 
 pub(super) fn save(txn: &mut Txn<'_>, remote: &RemoteRow) {
-    txn.put(keys::remotes::of_remote(table::REMOTE, remote.id), remote);
+    txn.put(keys::remotes::of_remote(table::REMOTE, remote.id()), remote);
 }
 
 /// Whether a live session holds its lease.
@@ -53,17 +53,17 @@ pub(super) fn remove_page(txn: &mut Txn<'_>, mut remote: RemoteRow) -> Applied<P
         let name = &remote.name;
         return refuse(Refusal::RemoteState, format!("backups go to {name}; end that first: bixi backup stop {name}"));
     }
-    let marks = txn.scan_prefix(&keys::remotes::of_remote(table::PACK_MARK, remote.id), PAGE_ROWS)?;
+    let marks = txn.scan_prefix(&keys::remotes::of_remote(table::PACK_MARK, remote.id()), PAGE_ROWS)?;
     let has_more = marks.len() == PAGE_ROWS;
     marks.into_iter().for_each(|(key, _)| txn.delete(key));
     if has_more {
         end_lease(&mut remote);
         save(txn, &remote);
     } else {
-        txn.scan_prefix(&keys::remotes::of_remote(table::REMOTE_JOB, remote.id), usize::MAX)?
+        txn.scan_prefix(&keys::remotes::of_remote(table::REMOTE_JOB, remote.id()), usize::MAX)?
             .into_iter()
             .for_each(|(key, _)| txn.delete(key));
-        txn.delete(keys::remotes::of_remote(table::REMOTE, remote.id));
+        txn.delete(keys::remotes::of_remote(table::REMOTE, remote.id()));
     }
     Ok(Progress { has_more })
 }
@@ -132,13 +132,13 @@ pub(super) fn note_findings(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow,
     Ok(())
 }
 
-pub(super) fn mark(txn: &mut Txn<'_>, remote: u64, body: &PackMarks) -> Applied {
+pub(super) fn mark(txn: &mut Txn<'_>, remote: RemoteId, body: &PackMarks) -> Applied {
     require_few(body)?;
     body.marks.iter().for_each(|mark| txn.put(keys::remotes::pack_mark(remote, &mark.pack), mark));
     Ok(())
 }
 
-pub(super) fn unmark(txn: &mut Txn<'_>, remote: u64, body: &PackMarks) -> Applied {
+pub(super) fn unmark(txn: &mut Txn<'_>, remote: RemoteId, body: &PackMarks) -> Applied {
     require_few(body)?;
     body.marks.iter().for_each(|mark| txn.delete(keys::remotes::pack_mark(remote, &mark.pack)));
     Ok(())

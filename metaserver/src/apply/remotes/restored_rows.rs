@@ -1,6 +1,6 @@
 //! Writes the rows of a backup into the dataset that is being restored. They are foreign bytes, and are checked as a peer's are.
 
-use proto::keys;
+use proto::keys::{self, BlobHolder};
 use proto::refusal::Refusal;
 use proto::remote::archive::ArchivedRow;
 use proto::remote::change::{RestoreAction, RestoreRows};
@@ -9,7 +9,7 @@ use proto::rows::{BlobRow, BucketKind, BucketRow, ObjectRow, Versioning};
 use proto::tree::rows::Piece;
 use tree::keys::{INODE, LINK, OBJECT, OLD_VERSION, PARTS, PIECE, REMOVAL};
 use tree::{archive, mirror, s3_rows, withholding};
-use types::ids::BlobId;
+use types::ids::{BlobId, BucketId, RemoteId};
 
 use crate::apply::bucket_rows::{BucketRows, StoredVersion};
 use crate::apply::context::{Applied, Env, refuse};
@@ -18,25 +18,34 @@ use crate::apply::tree_rows::TreeRows;
 use crate::apply::txn::Txn;
 use crate::apply::{account_quotas, bucket_lookup, references, settings, trees, versions};
 
-pub(super) fn write(txn: &mut Txn<'_>, env: &Env, remote: u64, restore: &RestoreRow, page: &RestoreRows) -> Applied {
+pub(super) fn write(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    remote: RemoteId,
+    restore: &RestoreRow,
+    page: &RestoreRows,
+) -> Applied {
     let actions = page.items.iter().filter_map(|item| item.action.as_ref());
     let Some(bucket) = &restore.bucket else {
         let rows = actions.filter_map(|action| if let RestoreAction::Write(row) = action { Some(row) } else { None });
         return accounts::restore(txn, env, rows);
     };
     let env = &env.in_partition_of(bucket.id);
-    let held = txn.scan_prefix(&keys::held_blobs(remote), usize::MAX)?;
+    let held = txn.scan_prefix(&keys::held_blobs(BlobHolder::Restore(remote)), usize::MAX)?;
     let held = held.iter().filter_map(|(key, _)| keys::held_blob_of(key)).map(|(_, blob)| blob).collect();
     let copy = restore.copy.map(|copy| without_deleted_source(txn, copy)).transpose()?;
     let source_withholds =
-        copy.and_then(|copy| copy.source).map_or(Ok(false), |source| settings::withholds(txn, source))?;
-    let file_bytes = trees::share(txn, bucket.id)?.files;
+        copy.and_then(|copy| copy.source).map_or(Ok(false), |source| settings::withholds(txn, BucketId(source)))?;
+    let file_bytes = trees::share(txn, bucket.id())?.files;
     let mut writer = RowWriter { remote, held, clock_ms: page.clock_ms, copy, source_withholds };
     BucketRows::change_unreachable(txn, env, bucket, |rows| {
         actions.into_iter().try_for_each(|action| writer.run(rows, action))
     })?;
-    writer.held.iter().for_each(|blob| txn.put_bytes(keys::held_blob(remote, env.partition, *blob), Vec::new()));
-    let file_bytes_now = trees::share(txn, bucket.id)?.files;
+    writer
+        .held
+        .iter()
+        .for_each(|blob| txn.put_bytes(keys::held_blob(BlobHolder::Restore(remote), env.partition, *blob), Vec::new()));
+    let file_bytes_now = trees::share(txn, bucket.id())?.files;
     if file_bytes_now != file_bytes {
         account_quotas::change_other(txn, &bucket.owner, file_bytes, file_bytes_now)?;
     }
@@ -45,12 +54,12 @@ pub(super) fn write(txn: &mut Txn<'_>, env: &Env, remote: u64, restore: &Restore
 
 /// The source may be deleted while the restore runs.
 fn without_deleted_source(txn: &Txn<'_>, copy: RestoredCopy) -> Applied<RestoredCopy> {
-    let source = copy.source.map(|source| bucket_lookup::by_number(txn, source)).transpose()?.flatten();
+    let source = copy.source.map(|source| bucket_lookup::by_number(txn, BucketId(source))).transpose()?.flatten();
     Ok(RestoredCopy { source: source.map(|bucket| bucket.id) })
 }
 
 struct RowWriter {
-    remote: u64,
+    remote: RemoteId,
     /// The blobs that are held for the next row, in the order in which they were stored. Those from earlier commands
     /// are also recorded in rows.
     held: Vec<BlobId>,
@@ -70,16 +79,17 @@ impl RowWriter {
                 Ok(())
             }
             RestoreAction::Release(_) => {
-                self.held
-                    .drain(..)
-                    .for_each(|blob| rows.txn.put_bytes(keys::held_blob(self.remote, env.partition, blob), Vec::new()));
-                blobs::release_held(rows.txn, env, self.remote)
+                self.held.drain(..).for_each(|blob| {
+                    rows.txn
+                        .put_bytes(keys::held_blob(BlobHolder::Restore(self.remote), env.partition, blob), Vec::new())
+                });
+                blobs::release_held(rows.txn, env, BlobHolder::Restore(self.remote))
             }
             RestoreAction::Omit(inode) if is_tree => {
-                Ok(TreeRows::new(rows.txn, env, bucket.id).run(|tree| archive::omit(tree, *inode))?)
+                Ok(TreeRows::new(rows.txn, env, bucket.id()).run(|tree| archive::omit(tree, *inode))?)
             }
             RestoreAction::CountNames(inode) if is_tree => {
-                Ok(TreeRows::new(rows.txn, env, bucket.id).run(|tree| archive::count_names(tree, *inode))?)
+                Ok(TreeRows::new(rows.txn, env, bucket.id()).run(|tree| archive::count_names(tree, *inode))?)
             }
             RestoreAction::Omit(_) | RestoreAction::CountNames(_) => malformed(),
             RestoreAction::Write(row) => match row.key.first() {
@@ -94,7 +104,7 @@ impl RowWriter {
     fn write_version(&mut self, rows: &mut BucketRows<'_, '_>, ArchivedRow { key, value }: &ArchivedRow) -> Applied {
         let bucket = rows.bucket;
         let (Ok(mut row), Ok(name), Some(place)) =
-            (proto::decode::<ObjectRow>(value), s3_rows::object_key(key), s3_rows::place_of(bucket.id, key))
+            (proto::decode::<ObjectRow>(value), s3_rows::object_key(key), s3_rows::place_of(bucket.id(), key))
         else {
             return malformed();
         };
@@ -103,9 +113,9 @@ impl RowWriter {
         }
         let blobs = self.take_held(rows, row.body.blobs.iter().map(|part| part.len))?;
         row.body.blobs.iter_mut().zip(blobs).for_each(|(part, blob)| part.blob = blob.0);
-        received_rows::adopt_version(rows.txn, rows.env, bucket.id, &mut row, self.clock_ms)?;
+        received_rows::adopt_version(rows.txn, rows.env, bucket.id(), &mut row, self.clock_ms)?;
         if let Some(copy) = self.copy {
-            let in_source = match copy.source.and_then(|source| s3_rows::place_of(source, key)) {
+            let in_source = match copy.source.and_then(|source| s3_rows::place_of(BucketId(source), key)) {
                 Some(place) => rows.txn.get(&place)?,
                 None => None,
             };
@@ -117,14 +127,15 @@ impl RowWriter {
     }
 
     fn write_tree_row(&self, rows: &mut BucketRows<'_, '_>, ArchivedRow { key, value }: &ArchivedRow) -> Applied {
-        let restored = rows.bucket.id;
+        let restored = rows.bucket.id();
         let mut in_source = None;
         if let Some(source) = self.copy.and_then(|copy| copy.source)
             && let Some(object_key) = TreeRows::new(rows.txn, rows.env, restored)
-                .run(|tree| withholding::object_key(tree, tree.head().tick, key))?
+                .run(|tree| withholding::object_key(tree, tree.head().tick(), key))?
         {
             let env = &rows.env.in_partition_of(source);
-            in_source = TreeRows::new(rows.txn, env, source).run(|tree| withholding::file_at(tree, &object_key))?;
+            in_source =
+                TreeRows::new(rows.txn, env, BucketId(source)).run(|tree| withholding::file_at(tree, &object_key))?;
         }
         let withheld =
             self.copy.and_then(|_| withholding::withheld_row(key, value, in_source.as_ref(), self.source_withholds));
@@ -136,7 +147,7 @@ impl RowWriter {
         let Ok(piece) = proto::decode::<Piece>(value) else { return malformed() };
         let blobs = self.take_held(rows, piece.inline.is_empty().then_some(piece.len).into_iter())?;
         let piece = Piece { blob: blobs.first().map_or(0, |blob| blob.0), blob_offset: 0, ..piece };
-        Ok(TreeRows::new(rows.txn, rows.env, rows.bucket.id).run(|tree| mirror::write_piece(tree, key, &piece))?)
+        Ok(TreeRows::new(rows.txn, rows.env, rows.bucket.id()).run(|tree| mirror::write_piece(tree, key, &piece))?)
     }
 
     /// Hands the held blobs to a row. They must have these lengths.
@@ -146,7 +157,7 @@ impl RowWriter {
         for blob in &self.held {
             let row: BlobRow = rows.txn.get(&keys::blob(partition, *blob))?.unwrap_or_default();
             found.push(row.inline.len() as u64 + row.extents.iter().map(|extent| extent.len).sum::<u64>());
-            let held = keys::held_blob(self.remote, partition, *blob);
+            let held = keys::held_blob(BlobHolder::Restore(self.remote), partition, *blob);
             if rows.txn.get_bytes(&held)?.is_some() {
                 rows.txn.delete(held);
             }
@@ -159,8 +170,8 @@ impl RowWriter {
 /// marker takes its place, so that no older one passes for it.
 fn hide_if_latest_is_lost(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
     let bucket = rows.bucket;
-    let has_latest = versions::current(rows.txn, bucket.id, key)?.is_some()
-        || versions::marker(rows.txn, bucket.id, key)?.is_some_and(|newest| newest.row.is_latest());
+    let has_latest = versions::current(rows.txn, bucket.id(), key)?.is_some()
+        || versions::marker(rows.txn, bucket.id(), key)?.is_some_and(|newest| newest.row.is_latest());
     if has_latest {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! Begins, finishes and discards the restore of one dataset.
 
 use proto::bucket::UsageRow;
-use proto::keys::{self, table};
+use proto::keys::{self, BlobHolder, table};
 use proto::outcome::Registered;
 use proto::refusal::Refusal;
 use proto::remote::archive::Manifest;
@@ -12,7 +12,7 @@ use proto::site::content::BucketDescription;
 use proto::site::rows::{DatasetKind, EPOCH_MAX};
 use proto::volume::{CreateVolume, DeleteVolume, RenameVolume, VolumeRow};
 use types::checksum::crc64;
-use types::ids::Partition;
+use types::ids::{Partition, RemoteId, VolumeId};
 use types::names::BucketName;
 use types::volume::{account_of, in_account};
 
@@ -24,7 +24,7 @@ use crate::apply::txn::Txn;
 use crate::apply::{buckets, settings, trees, volume_rows, volumes};
 
 /// The restore that is under way, which must be of this bucket or volume.
-pub(super) fn row(txn: &Txn<'_>, remote: u64, local: u64) -> Applied<RestoreRow> {
+pub(super) fn row(txn: &Txn<'_>, remote: RemoteId, local: u64) -> Applied<RestoreRow> {
     match txn.get::<RestoreRow>(&keys::remotes::of_remote(table::RESTORE, remote))? {
         Some(row) if row.id.local == local => Ok(row),
         _ => refuse(Refusal::RemoteState, "the restore was given up"),
@@ -36,7 +36,7 @@ pub(super) fn begin(
     txn: &mut Txn<'_>,
     env: &Env,
     cluster: &ClusterRow,
-    remote: u64,
+    remote: RemoteId,
     body: &BeginRestore,
 ) -> Applied<Registered> {
     let key = keys::remotes::of_remote(table::RESTORE, remote);
@@ -76,16 +76,16 @@ pub(super) fn finish(
     txn: &mut Txn<'_>,
     env: &Env,
     cluster: &ClusterRow,
-    remote: u64,
+    remote: RemoteId,
     body: &FinishRestore,
 ) -> Applied<u64> {
     let restore = row(txn, remote, body.local)?;
     let env = &env.in_partition_of(body.local);
-    blobs::release_held(txn, env, remote)?;
+    blobs::release_held(txn, env, BlobHolder::Restore(remote))?;
     if let Some(bucket) = &restore.bucket {
         buckets::remember(txn, env, bucket);
     } else if restore.id.kind() == DatasetKind::Volume {
-        let name = volume_rows::numbered(txn, env, body.local)?.name;
+        let name = volume_rows::numbered(txn, env, VolumeId(body.local))?.name;
         let renamed = volumes::rename(txn, env, &RenameVolume { name, to: restore.name })?;
         let mut volume = VolumeRow { group: body.group.clone(), qos: body.qos, ..renamed };
         volume_rows::save(txn, env, &mut volume);
@@ -99,15 +99,15 @@ pub(super) fn finish(
     Ok(restore.job)
 }
 
-pub(super) fn discard(txn: &mut Txn<'_>, env: &Env, remote: u64) -> Applied {
+pub(super) fn discard(txn: &mut Txn<'_>, env: &Env, remote: RemoteId) -> Applied {
     let key = keys::remotes::of_remote(table::RESTORE, remote);
     let Some(restore) = txn.get::<RestoreRow>(&key)? else { return Ok(()) };
     let env = &env.in_partition_of(restore.id.local);
     txn.delete(key);
-    blobs::release_held(txn, env, remote)?;
+    blobs::release_held(txn, env, BlobHolder::Restore(remote))?;
     if let Some(bucket) = restore.bucket {
         txn.put(
-            keys::trash(env.partition, bucket.id),
+            keys::trash(env.partition, bucket.id()),
             &TrashRow { ignores_locks: true, ..buckets::given_up(env, bucket) },
         );
         return Ok(());
@@ -156,19 +156,25 @@ fn create_bucket(
         ..BucketRow::default()
     };
     settings::change(txn, &mut bucket, manifest.versioning(), &manifest.settings)?;
-    txn.put(keys::usage(bucket.id), &UsageRow { is_counted: true, quota: described.quota, ..UsageRow::default() });
+    txn.put(keys::usage(bucket.id()), &UsageRow { is_counted: true, quota: described.quota, ..UsageRow::default() });
     if is_tree {
-        trees::format(txn, env, bucket.id)?;
+        trees::format(txn, env, bucket.id())?;
     } else if bucket.has_history {
-        tree::operations::begin_history(&mut TreeRows::new(txn, env, bucket.id), env.now_ms);
+        tree::operations::begin_history(&mut TreeRows::new(txn, env, bucket.id()), env.now_ms);
     }
     if is_tree || bucket.has_history {
-        TreeRows::new(txn, env, bucket.id).run(|tree| tree::mirror::describe(tree, described))?;
+        TreeRows::new(txn, env, bucket.id()).run(|tree| tree::mirror::describe(tree, described))?;
     }
     Ok(bucket)
 }
 
-fn create_volume(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, body: &BeginRestore) -> Applied<u64> {
+fn create_volume(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    cluster: &ClusterRow,
+    remote: RemoteId,
+    body: &BeginRestore,
+) -> Applied<u64> {
     let description = &body.manifest.description;
     let name = &body.manifest.description.name;
     let described = description.volume.clone().unwrap_or_default();

@@ -16,7 +16,8 @@ use proto::remote::replication::{
 use proto::remote::rows::{ChainId, RemoteRow};
 use proto::rows::{BucketRow, Versioning};
 use proto::site::rows::{DatasetKind, Moment};
-use tree::internal_snapshots;
+use tree::internal_snapshots::{self, Holder};
+use types::ids::{BucketId, RemoteId};
 
 use super::{chain, registry};
 use crate::apply::context::{Applied, Env, refuse};
@@ -28,32 +29,33 @@ use crate::store::StoreFault;
 /// Rows that one command deletes.
 const PAGE_ROWS: usize = 1000;
 
-pub(crate) fn of_bucket(txn: &Txn<'_>, bucket: u64) -> Result<Vec<StreamRow>, StoreFault> {
+pub(crate) fn of_bucket(txn: &Txn<'_>, bucket: BucketId) -> Result<Vec<StreamRow>, StoreFault> {
     txn.scan_prefix(&keys::remotes::streams(bucket), usize::MAX)?
         .iter()
         .map(|(_, value)| StreamRow::from_bytes(value))
         .collect()
 }
 
-pub(crate) fn of_remote(txn: &Txn<'_>, remote: u64) -> Result<Vec<StreamRow>, StoreFault> {
+pub(crate) fn of_remote(txn: &Txn<'_>, remote: RemoteId) -> Result<Vec<StreamRow>, StoreFault> {
     let index = txn.scan_prefix(&keys::remotes::of_remote(table::STREAM_OF_REMOTE, remote), usize::MAX)?;
-    let stream =
-        |(key, _): &(Vec<u8>, _)| txn.get(&keys::remotes::stream(keys::last_u64(key).unwrap_or(0), remote)).transpose();
+    let stream = |(key, _): &(Vec<u8>, _)| {
+        txn.get(&keys::remotes::stream(BucketId(keys::last_u64(key).unwrap_or(0)), remote)).transpose()
+    };
     index.iter().filter_map(stream).collect()
 }
 
-pub(crate) fn chain_id(bucket: u64) -> ChainId {
-    ChainId { kind: DatasetKind::Bucket.into(), local: bucket }
+pub(crate) fn chain_id(bucket: BucketId) -> ChainId {
+    ChainId { kind: DatasetKind::Bucket.into(), local: bucket.0 }
 }
 
 /// Follows a change of a bucket's settings, which are stored already.
 pub(crate) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) -> Applied {
-    let bucket = &mut buckets::bucket_row(txn, env, body.bucket)?;
+    let bucket = &mut buckets::bucket_row(txn, env, body.bucket())?;
     let entry = body.settings.iter().rfind(|entry| entry.kind == SettingKind::Replication as i32);
     if entry.is_some() && env.level < level::REMOTES {
         return refuse(Refusal::Malformed, "unknown, malformed or oversized setting");
     }
-    let stored = txn.get_bytes(&keys::setting(bucket.id, SettingKind::Replication as u8))?;
+    let stored = txn.get_bytes(&keys::setting(bucket.id(), SettingKind::Replication as u8))?;
     if stored.is_some() && bucket.versioning() != Versioning::Enabled {
         return refuse(
             Refusal::BucketState,
@@ -71,18 +73,18 @@ pub(crate) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) ->
     for rule in rules {
         wanted.entry(destination(&remotes, bucket, &rule.remote)?).or_default().push(rule);
     }
-    for stream in of_bucket(txn, bucket.id)?.into_iter().filter(|stream| !wanted.contains_key(&stream.remote)) {
+    for stream in of_bucket(txn, bucket.id())?.into_iter().filter(|stream| !wanted.contains_key(&stream.remote)) {
         end(txn, env, stream)?;
     }
-    wanted.into_iter().try_for_each(|(remote, rules)| set_rules(txn, env, bucket, remote, rules))
+    wanted.into_iter().try_for_each(|(remote, rules)| set_rules(txn, env, bucket, RemoteId(remote), rules))
 }
 
 /// Before a remote is removed: deletes a page of one stream. Returns whether it had any.
 pub(super) fn remove_page(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow) -> Applied<bool> {
-    let streams = of_remote(txn, remote.id)?;
+    let streams = of_remote(txn, remote.id())?;
     for stream in streams.iter().filter(|stream| !stream.rules.is_empty()) {
         if let Some(bucket) =
-            bucket_lookup::by_number(txn, stream.bucket)?.filter(|row| remote.is_granted_to(&row.owner))
+            bucket_lookup::by_number(txn, stream.bucket())?.filter(|row| remote.is_granted_to(&row.owner))
         {
             let why = format!(
                 "the bucket {} replicates to {}; delete its replication configuration first",
@@ -96,8 +98,8 @@ pub(super) fn remove_page(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow) -> A
     delete_page(txn, &ended).map(|_| true)
 }
 
-pub(super) fn change(txn: &mut Txn<'_>, env: &Env, remote: u64, body: &ChangeStream) -> Applied<Progress> {
-    let found = txn.get::<StreamRow>(&keys::remotes::stream(body.bucket, remote))?;
+pub(super) fn change(txn: &mut Txn<'_>, env: &Env, remote: RemoteId, body: &ChangeStream) -> Applied<Progress> {
+    let found = txn.get::<StreamRow>(&keys::remotes::stream(body.bucket(), remote))?;
     let (Some(mut stream), Some(change)) = (found.filter(|stream| stream.generation == body.generation), &body.change)
     else {
         return refuse(Refusal::Replaced, "the replication rules have changed");
@@ -159,10 +161,10 @@ fn set_rules(
     txn: &mut Txn<'_>,
     env: &Env,
     bucket: &mut BucketRow,
-    remote: u64,
+    remote: RemoteId,
     rules: Vec<ReplicationRule>,
 ) -> Applied {
-    let mut stream = match txn.get::<StreamRow>(&keys::remotes::stream(bucket.id, remote))? {
+    let mut stream = match txn.get::<StreamRow>(&keys::remotes::stream(bucket.id(), remote))? {
         Some(stream) => stream,
         None => {
             let mut row = registry::row(txn, remote)?;
@@ -171,8 +173,8 @@ fn set_rules(
                 return refuse(Refusal::BucketState, format!("At most {STREAMS_MAX} buckets replicate to one remote."));
             }
             registry::save(txn, &row);
-            txn.put_bytes(keys::remotes::stream_of_remote(remote, bucket.id), Vec::new());
-            StreamRow { bucket: bucket.id, remote, ..StreamRow::default() }
+            txn.put_bytes(keys::remotes::stream_of_remote(remote, bucket.id()), Vec::new());
+            StreamRow { bucket: bucket.id, remote: remote.0, ..StreamRow::default() }
         }
     };
     if stream.rules.is_empty() {
@@ -224,12 +226,12 @@ fn selects_same(one: &ReplicationRule, other: &ReplicationRule) -> bool {
 }
 
 fn begin_round(txn: &mut Txn<'_>, env: &Env, stream: &mut StreamRow) -> Applied {
-    if stream.round.is_some() || chain::as_standby(txn, chain_id(stream.bucket))?.is_some() {
+    if stream.round.is_some() || chain::as_standby(txn, chain_id(stream.bucket()))?.is_some() {
         return refuse(Refusal::RemoteState, "a round is under way, or this site is the standby");
     }
-    let mut bucket = buckets::bucket_row(txn, env, stream.bucket)?;
+    let mut bucket = buckets::bucket_row(txn, env, stream.bucket())?;
     stream.round = Some(Round {
-        snapshot: take_snapshot(txn, env, &mut bucket, stream.remote)?,
+        snapshot: take_snapshot(txn, env, &mut bucket, stream.remote())?,
         scans: stream.needs_scan(),
         below: versions::next_number(txn, env, &bucket)?,
         began: Moment { unix_ms: env.now_ms, clock_ms: env.clock_ms },
@@ -253,7 +255,7 @@ fn advance(txn: &mut Txn<'_>, env: &Env, stream: &mut StreamRow, step: &Advance)
     if !stream.needs_scan() {
         stream.former_rules.clear();
     }
-    chain::release(txn, env, stream.remote, chain_id(stream.bucket), base.into())
+    chain::release(txn, env, stream.remote(), chain_id(stream.bucket()), base.into())
 }
 
 fn end(txn: &mut Txn<'_>, env: &Env, mut stream: StreamRow) -> Applied<StreamRow> {
@@ -269,11 +271,13 @@ fn drop_snapshots(txn: &mut Txn<'_>, env: &Env, stream: &mut StreamRow) -> Appli
     stream.generation += 1;
     stream.has_lost_round |= stream.round.is_some();
     let ticks = [std::mem::take(&mut stream.base), stream.round.take().map_or(0, |round| round.snapshot)];
-    ticks.into_iter().try_for_each(|tick| chain::release(txn, env, stream.remote, chain_id(stream.bucket), tick.into()))
+    ticks
+        .into_iter()
+        .try_for_each(|tick| chain::release(txn, env, stream.remote(), chain_id(stream.bucket()), tick.into()))
 }
 
 fn delete_page(txn: &mut Txn<'_>, stream: &StreamRow) -> Applied<Progress> {
-    let retries = txn.scan_prefix(&keys::remotes::retries(stream.bucket, stream.remote), PAGE_ROWS)?;
+    let retries = txn.scan_prefix(&keys::remotes::retries(stream.bucket(), stream.remote()), PAGE_ROWS)?;
     let has_more = retries.len() == PAGE_ROWS;
     let mut failed_count = stream.failed_count;
     for (key, value) in retries {
@@ -284,24 +288,29 @@ fn delete_page(txn: &mut Txn<'_>, stream: &StreamRow) -> Applied<Progress> {
     if has_more {
         save(txn, &StreamRow { failed_count, ..stream.clone() });
     } else {
-        txn.delete(keys::remotes::stream(stream.bucket, stream.remote));
-        txn.delete(keys::remotes::stream_of_remote(stream.remote, stream.bucket));
-        let remote = registry::row(txn, stream.remote)?;
+        txn.delete(keys::remotes::stream(stream.bucket(), stream.remote()));
+        txn.delete(keys::remotes::stream_of_remote(stream.remote(), stream.bucket()));
+        let remote = registry::row(txn, stream.remote())?;
         let stream_count = txn.counters.lowered(StoredCounter::Streams, remote.stream_count, 1);
         registry::save(txn, &RemoteRow { stream_count, ..remote });
     }
     Ok(Progress { has_more })
 }
 
-fn take_snapshot(txn: &mut Txn<'_>, env: &Env, bucket: &mut BucketRow, remote: u64) -> Applied<u32> {
+fn take_snapshot(txn: &mut Txn<'_>, env: &Env, bucket: &mut BucketRow, remote: RemoteId) -> Applied<u32> {
     buckets::begin_history(txn, env, bucket);
-    Ok(TreeRows::new(txn, env, bucket.id).run(|tree| internal_snapshots::take(tree, remote))?.tick)
+    Ok(TreeRows::new(txn, env, bucket.id()).run(|tree| internal_snapshots::take(tree, Holder::Remote(remote)))?.tick)
 }
 
 fn retry_key(stream: &StreamRow, retry: &RetryRow) -> Vec<u8> {
-    keys::remotes::retry(stream.bucket, stream.remote, &retry.key, retry.refused.as_ref().map(|refused| refused.number))
+    keys::remotes::retry(
+        stream.bucket(),
+        stream.remote(),
+        &retry.key,
+        retry.refused.as_ref().map(|refused| refused.number),
+    )
 }
 
 fn save(txn: &mut Txn<'_>, stream: &StreamRow) {
-    txn.put(keys::remotes::stream(stream.bucket, stream.remote), stream);
+    txn.put(keys::remotes::stream(stream.bucket(), stream.remote()), stream);
 }

@@ -16,7 +16,7 @@ use proto::remote::tiering::{
 };
 use proto::remote_place::{RemoteClass, RemotePlace, RestoredUntil};
 use proto::rows::{BlobRow, ClusterRow, ObjectRow};
-use types::ids::{BlobId, Partition};
+use types::ids::{BlobId, Partition, RemoteId};
 
 use super::registry;
 use crate::apply::context::{Applied, Env, refuse};
@@ -56,7 +56,7 @@ pub(super) fn set_class(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: RemoteR
             );
         }
         cluster.remote_classes.push(RemoteClass { class: body.class, remote: remote.id });
-        let key = keys::remotes::of_remote(table::TIER, remote.id);
+        let key = keys::remotes::of_remote(table::TIER, remote.id());
         let tier: TierRow = txn.get(&key)?.unwrap_or_default();
         let sealed_blob_key =
             if remote.sealed_blob_key.is_empty() { &body.sealed_key } else { &remote.sealed_blob_key }.clone();
@@ -64,7 +64,7 @@ pub(super) fn set_class(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: RemoteR
         registry::save(txn, &RemoteRow { has_tier: true, sealed_blob_key, ..remote });
     }
     if let Some(left) = before.filter(|before| Some(*before) != class::remote(&cluster, body.class)) {
-        tier_rows::update(txn, left, |tier| tier.sweep = Some(0))?;
+        tier_rows::update(txn, RemoteId(left), |tier| tier.sweep = Some(0))?;
     }
     txn.put(keys::cluster(), &cluster);
     Ok(())
@@ -98,11 +98,11 @@ pub(super) fn change(
     remote: RemoteRow,
     change: &TierChange,
 ) -> Applied<Outcome> {
-    let id = remote.id;
+    let id = remote.id();
     let Some(tier) = txn.get::<TierRow>(&keys::remotes::of_remote(table::TIER, id))?.filter(|_| remote.has_tier) else {
         return refuse(Refusal::RemoteState, "no class lies in the remote");
     };
-    let own = |entry: &TierEntry| TierEntry { place: RemotePlace { remote: id, ..entry.place }, ..*entry };
+    let own = |entry: &TierEntry| TierEntry { place: RemotePlace { remote: id.0, ..entry.place }, ..*entry };
     Ok(match change {
         TierChange::BeginMove(entry) => begin_move(txn, cluster, own(entry))?.into(),
         TierChange::CommitMove(name) => commit_move(txn, env, cluster, id, *name)?.into(),
@@ -117,7 +117,7 @@ pub(super) fn change(
         }
         TierChange::NoteProblem(problem) => tier_rows::update(txn, id, |tier| tier.problem.clone_from(problem))?.into(),
         TierChange::End(_) => {
-            if !is_empty(txn, id)? || cluster.remote_classes.iter().any(|one| one.remote == id) {
+            if !is_empty(txn, id)? || cluster.remote_classes.iter().any(|one| one.remote() == id) {
                 return refuse(Refusal::RemoteState, "the remote still has blobs or classes");
             }
             // The issued names are kept. A delayed request may still leave an object in the remote, which a later
@@ -131,7 +131,7 @@ pub(super) fn change(
 
 /// Before a remote is removed that no blob lies in: forgets a page of what is still to be deleted there. Returns whether it had any.
 pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &RemoteRow) -> Applied<bool> {
-    let has_blobs = !txn.scan_prefix(&keys::remotes::of_remote(table::TIER_NAME, remote.id), 1)?.is_empty();
+    let has_blobs = !txn.scan_prefix(&keys::remotes::of_remote(table::TIER_NAME, remote.id()), 1)?.is_empty();
     if has_blobs || cluster.remote_classes.iter().any(|one| one.remote == remote.id) {
         return refuse(
             Refusal::RemoteState,
@@ -139,7 +139,7 @@ pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &Rem
         );
     }
     for table in [table::TIER].into_iter().chain(BLOB_TABLES) {
-        let rows = txn.scan_prefix(&keys::remotes::of_remote(table, remote.id), PAGE_ROWS)?;
+        let rows = txn.scan_prefix(&keys::remotes::of_remote(table, remote.id()), PAGE_ROWS)?;
         if !rows.is_empty() {
             rows.into_iter().for_each(|(key, _)| txn.delete(key));
             return Ok(true);
@@ -148,7 +148,7 @@ pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &Rem
     Ok(false)
 }
 
-pub(crate) fn is_empty(txn: &Txn<'_>, remote: u64) -> Result<bool, StoreFault> {
+pub(crate) fn is_empty(txn: &Txn<'_>, remote: RemoteId) -> Result<bool, StoreFault> {
     for table in BLOB_TABLES {
         if !txn.scan_prefix(&keys::remotes::of_remote(table, remote), 1)?.is_empty() {
             return Ok(false);
@@ -160,7 +160,7 @@ pub(crate) fn is_empty(txn: &Txn<'_>, remote: u64) -> Result<bool, StoreFault> {
 /// The local copies whose time may be over, with their keys. Without a class in the remote all are looked at.
 pub(crate) fn due_expiries(
     txn: &Txn<'_>,
-    remote: u64,
+    remote: RemoteId,
     clock_ms: u64,
     max: usize,
 ) -> Result<Vec<(Vec<u8>, TierEntry)>, StoreFault> {
@@ -169,7 +169,7 @@ pub(crate) fn due_expiries(
         .unwrap_or_default()
         .remote_classes
         .iter()
-        .any(|one| one.remote == remote);
+        .any(|one| one.remote() == remote);
     let end = keys::remotes::of_tier(table::TIER_EXPIRY, remote, &[if has_class { clock_ms } else { u64::MAX }]);
     let rows = txn
         .scan_prefix(&keys::remotes::of_remote(table::TIER_EXPIRY, remote), max)?
@@ -186,20 +186,20 @@ fn begin_move(txn: &mut Txn<'_>, cluster: &ClusterRow, asked: TierEntry) -> Appl
     // These numbers jump at a recovery of the metadata, so none comes twice.
     let fresh = txn.next(Partition(0), Counter::Blob)?;
     let name = if txn.injected(InjectedBug::RemoteNameOfBlob) { entry.blob } else { fresh };
-    tier_rows::update(txn, entry.place.remote, |tier| {
+    tier_rows::update(txn, entry.place.remote(), |tier| {
         match tier.issued.last_mut().filter(|names| names.incarnation == cluster.incarnation) {
             Some(names) => (names.first, names.last) = (names.first.min(name), names.last.max(name)),
             None => tier.issued.push(IssuedNames { incarnation: cluster.incarnation, first: name, last: name }),
         }
     })?;
     txn.put(
-        keys::remotes::of_tier(table::TIER_ATTEMPT, entry.place.remote, &[name]),
+        keys::remotes::of_tier(table::TIER_ATTEMPT, entry.place.remote(), &[name]),
         &TierEntry { place: RemotePlace { name, ..entry.place }, ..entry },
     );
     Ok(Registered { id: name })
 }
 
-fn commit_move(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, name: u64) -> Applied {
+fn commit_move(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: RemoteId, name: u64) -> Applied {
     let key = keys::remotes::of_tier(table::TIER_ATTEMPT, remote, &[name]);
     let Some(entry) = txn.get::<TierEntry>(&key)? else {
         return refuse(Refusal::RemoteState, "the attempt was given up");
@@ -225,7 +225,7 @@ fn blob_to_move(txn: &Txn<'_>, cluster: &ClusterRow, entry: TierEntry) -> Result
         .filter(|blob| is_wanted && blob.remote.is_none() && !blob.extents.is_empty()))
 }
 
-fn give_up(txn: &mut Txn<'_>, remote: u64, name: u64) -> Applied<Progress> {
+fn give_up(txn: &mut Txn<'_>, remote: RemoteId, name: u64) -> Applied<Progress> {
     let prefix = keys::remotes::of_tier(table::TIER_ATTEMPT, remote, Some(name).filter(|name| *name != 0).as_slice());
     let attempts = txn.scan_prefix(&prefix, PAGE_ROWS)?;
     let has_more = attempts.len() == PAGE_ROWS;
@@ -292,12 +292,16 @@ fn keep_or_drop_copy(txn: &mut Txn<'_>, env: &Env, entry: TierEntry, mut blob: B
 fn note_expiry(txn: &mut Txn<'_>, entry: TierEntry, blob: &BlobRow) {
     let clock_ms = blob.restored.map_or(0, |until| until.clock_ms);
     txn.put(
-        keys::remotes::of_tier(table::TIER_EXPIRY, entry.place.remote, &[clock_ms, entry.partition.into(), entry.blob]),
+        keys::remotes::of_tier(
+            table::TIER_EXPIRY,
+            entry.place.remote(),
+            &[clock_ms, entry.partition.into(), entry.blob],
+        ),
         &entry,
     );
 }
 
-fn maintain(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64, tier: &TierRow) -> Applied {
+fn maintain(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: RemoteId, tier: &TierRow) -> Applied {
     expire_copies(txn, env, cluster, remote)?;
     tier.sweep.map_or(Ok(()), |from| sweep(txn, cluster, remote, from))?;
     tier.scan.as_ref().map_or(Ok(()), |from| scan(txn, remote, from))
@@ -307,7 +311,7 @@ fn stays(cluster: &ClusterRow, place: RemotePlace) -> bool {
     class::remote(cluster, place.class) == Some(place.remote)
 }
 
-fn expire_copies(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64) -> Applied {
+fn expire_copies(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: RemoteId) -> Applied {
     let mut work = 0;
     for (key, entry) in due_expiries(txn, remote, env.clock_ms, PAGE_ROWS)? {
         if work >= PAGE_WORK {
@@ -329,7 +333,7 @@ fn expire_copies(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: u64
 }
 
 /// Queues a page of the blobs whose class has left the remote.
-fn sweep(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: u64, from: u64) -> Applied {
+fn sweep(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: RemoteId, from: u64) -> Applied {
     let rows = txn.scan_prefix_from(
         &keys::remotes::of_remote(table::TIER_NAME, remote),
         &keys::remotes::of_tier(table::TIER_NAME, remote, &[from]),
@@ -342,7 +346,7 @@ fn sweep(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: u64, from: u64) -> App
 }
 
 /// Queues the blobs of a page of versions that do not lie where their class says.
-fn scan(txn: &mut Txn<'_>, remote: u64, from: &[u8]) -> Applied {
+fn scan(txn: &mut Txn<'_>, remote: RemoteId, from: &[u8]) -> Applied {
     let rows = txn.scan_prefix_from(&from[..1], from, PAGE_ROWS)?;
     let next_table = (from[0] == table::OBJECT).then(|| vec![table::OLD_VERSION]);
     let mut next = rows.get(PAGE_ROWS - 1).map(|(key, _)| keys::after(key)).or(next_table);
@@ -359,7 +363,7 @@ fn scan(txn: &mut Txn<'_>, remote: u64, from: &[u8]) -> Applied {
     Ok(tier_rows::update(txn, remote, |tier| tier.scan = next.map(Into::into))?)
 }
 
-fn free_unknown(txn: &mut Txn<'_>, remote: u64, tier: &TierRow, listed: &FreedNames) -> Applied {
+fn free_unknown(txn: &mut Txn<'_>, remote: RemoteId, tier: &TierRow, listed: &FreedNames) -> Applied {
     let is_issued = |one: &&FreedName| tier.issued.iter().any(|names| (names.first..=names.last).contains(&one.name));
     for one in listed.names.iter().take(BATCH_MAX).filter(is_issued) {
         let has =
@@ -376,7 +380,7 @@ fn free_unknown(txn: &mut Txn<'_>, remote: u64, tier: &TierRow, listed: &FreedNa
     Ok(tier_rows::update(txn, remote, |tier| tier.inventory_from = last.name)?)
 }
 
-fn note_deleted(txn: &mut Txn<'_>, remote: u64, deleted: &FreedNames) -> Applied {
+fn note_deleted(txn: &mut Txn<'_>, remote: RemoteId, deleted: &FreedNames) -> Applied {
     deleted
         .names
         .iter()

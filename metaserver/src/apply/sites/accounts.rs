@@ -18,7 +18,7 @@ use proto::site::change::StoreKeys;
 use proto::site::rows::{ACCOUNTS, DatasetKind, DatasetRow, Role, Verification};
 use tree::keys::ACCOUNT_ROW;
 use types::checksum::crc64;
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 use types::names::ROOT_ACCOUNT;
 
 use super::datasets;
@@ -47,10 +47,10 @@ type Copies = BTreeMap<Vec<u8>, Vec<u8>>;
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, peer: u64, role: Role) -> Applied {
     let env = &Env { partition: Partition(0), ..*env };
     let local = buckets::next_number(txn, env)?;
-    tree::operations::begin_history(&mut TreeRows::new(txn, env, local), env.now_ms);
-    txn.put_bytes(keys::flat_with_history(local), Vec::new());
+    tree::operations::begin_history(&mut TreeRows::new(txn, env, BucketId(local)), env.now_ms);
+    txn.put_bytes(keys::flat_with_history(BucketId(local)), Vec::new());
     let dataset = DatasetRow {
-        id: ACCOUNTS,
+        id: ACCOUNTS.0,
         kind: DatasetKind::Accounts.into(),
         local,
         role: role.into(),
@@ -236,7 +236,7 @@ pub(super) fn purge_retired_keys(txn: &mut Txn<'_>, env: &Env) -> Applied {
 
 fn encrypts_diverged_state(txn: &Txn<'_>, name: &str) -> Applied<bool> {
     for bucket in kms::buckets_using(txn, name)? {
-        if datasets::by_index(txn, &keys::dataset_of_bucket(bucket))?
+        if datasets::by_index(txn, &keys::dataset_of_bucket(BucketId(bucket)))?
             .is_some_and(|dataset| !dataset.diverged.is_empty())
         {
             return Ok(true);
@@ -290,7 +290,7 @@ fn decode<M: Encodable>(copy: &[u8]) -> Applied<M> {
 
 fn copies(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied<Copies> {
     let rows = datasets::in_tree(txn, env, dataset, |tree| {
-        tree.values_at_tick(tree.head().tick, &[ACCOUNT_ROW], &[ACCOUNT_ROW], usize::MAX)
+        tree.values_at_tick(tree.head().tick(), &[ACCOUNT_ROW], &[ACCOUNT_ROW], usize::MAX)
     })?;
     Ok(rows.into_iter().map(|(key, value)| (key[1..].to_vec(), tree::store::unstamped(&value).to_vec())).collect())
 }
@@ -316,7 +316,7 @@ fn copy(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, changed: Vec<Vec<u8>
         }
         let key = [&[ACCOUNT_ROW], &key[..]].concat();
         datasets::in_tree(txn, env, dataset, |tree| {
-            let present = tree.value_at_tick(tree.head().tick, &key)?;
+            let present = tree.value_at_tick(tree.head().tick(), &key)?;
             if present.as_deref().map(tree::store::unstamped) == wanted.as_deref() {
                 return Ok(());
             }

@@ -3,12 +3,12 @@
 //! A new blob is held for its dataset until the page that names it is complete, since one row may name more than a command carries.
 
 use proto::blob_name::{BlobName, BlobRange};
-use proto::keys;
+use proto::keys::{self, BlobHolder};
 use proto::refusal::Refusal;
 use proto::rows::BlobRow;
 use proto::site::change::NewBlob;
 use proto::site::query::WantedBlob;
-use types::ids::{BlobId, Partition};
+use types::ids::{BlobId, DatasetId, Partition};
 
 use super::datasets;
 use crate::apply::blob_queue::Releases;
@@ -81,7 +81,7 @@ pub(super) fn share(txn: &mut Txn<'_>, env: &Env, wanted: WantedBlob) -> Applied
     references::share_blob(txn, env, found.blob).map(|()| found)
 }
 
-pub(super) fn create(txn: &mut Txn<'_>, env: &Env, dataset: u64, new: &NewBlob) -> Applied {
+pub(super) fn create(txn: &mut Txn<'_>, env: &Env, dataset: DatasetId, new: &NewBlob) -> Applied {
     let body = references::take(txn, env, &new.body)?;
     let Some(blob) = body.blobs.first().filter(|part| part.len == new.range.len).map(|part| BlobId(part.blob)) else {
         return refuse(Refusal::Malformed, "a blob has another length than its name says");
@@ -89,13 +89,13 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, dataset: u64, new: &NewBlob) 
     let key = keys::blob(env.partition, blob);
     txn.put(key.clone(), &BlobRow { origin: Some(new.range), ..txn.get(&key)?.unwrap_or_default() });
     txn.put_bytes(keys::received_blob(env.partition, new.range), blob.0.to_be_bytes().to_vec());
-    txn.put_bytes(keys::held_blob(dataset, env.partition, blob), Vec::new());
+    txn.put_bytes(keys::held_blob(BlobHolder::Mirror(dataset), env.partition, blob), Vec::new());
     Ok(())
 }
 
-pub(in crate::apply) fn release_held(txn: &mut Txn<'_>, env: &Env, dataset: u64) -> Applied {
+pub(in crate::apply) fn release_held(txn: &mut Txn<'_>, env: &Env, holder: BlobHolder) -> Applied {
     let mut releases = Releases::default();
-    for (key, _) in txn.scan_prefix(&keys::held_blobs(dataset), usize::MAX)? {
+    for (key, _) in txn.scan_prefix(&keys::held_blobs(holder), usize::MAX)? {
         if let Some((partition, blob)) = keys::held_blob_of(&key) {
             releases.release_or_queue(txn, &Env { partition, ..*env }, blob)?;
         }

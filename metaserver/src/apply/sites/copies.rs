@@ -1,7 +1,7 @@
 //! The buckets and volumes of a standby: they are made, follow their description, and outlive their deletion in the trash.
 
 use proto::bucket::UsageRow;
-use proto::keys::{self, Counter};
+use proto::keys::{self, BlobHolder, Counter};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ClusterRow, TrashRow};
@@ -12,7 +12,7 @@ use proto::trash::{GiveUpVolume, RestoreBucket, RestoreVolume, TrashVolume};
 use proto::volume::{RenameVolume, SnapshotRow, VolumeRow};
 use tree::mirror;
 use types::checksum::crc64;
-use types::ids::Partition;
+use types::ids::{DatasetId, Partition, Tick};
 use types::names::BucketName;
 use types::volume::{SIZE_MAX, account_of, in_account};
 
@@ -26,7 +26,8 @@ const DELETIONS_MAX: usize = 16;
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &CreateCopy) -> Applied<DatasetRow> {
     let Some(peer) = datasets::site(txn)?.peer else { return refuse(Refusal::SiteState, "this site is unpaired") };
-    if body.dataset <= ACCOUNTS || body.epoch > EPOCH_MAX || txn.get_bytes(&keys::dataset(body.dataset))?.is_some() {
+    if body.dataset() <= ACCOUNTS || body.epoch > EPOCH_MAX || txn.get_bytes(&keys::dataset(body.dataset()))?.is_some()
+    {
         return refuse(Refusal::SiteState, "the dataset exists, or its id or epoch is not possible");
     }
     let Description { kind, bucket, volume, .. } = &body.description;
@@ -54,7 +55,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
     if dataset.kind() != DatasetKind::Volume {
         datasets::in_tree(txn, env, &dataset, |tree| {
             mirror::set_read_only(tree, true);
-            mirror::set_reader_tick(tree, Some(0));
+            mirror::set_reader_tick(tree, Some(Tick::NONE));
             Ok(())
         })?;
     }
@@ -141,7 +142,7 @@ pub(super) fn retire(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
             let keep_until_clock_ms = env.clock_after(trash::KEEP_MS_MAX);
             let row =
                 TrashRow { bucket, trashed_ms: env.now_ms, keep_until_ms, keep_until_clock_ms, ..TrashRow::default() };
-            txn.put(keys::trash(env.partition, dataset.local), &row);
+            txn.put(keys::trash(env.partition, dataset.bucket()), &row);
         }
     }
     (dataset.retired, dataset.description_hash) = (Some(Moment { unix_ms: env.now_ms, clock_ms: env.clock_ms }), 0);
@@ -159,7 +160,7 @@ pub(super) fn revive(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
 ///
 /// It may come anew from the peer, with the same uploads. Parts are keyed by their upload alone, so first the uploads here are
 /// aborted, page by page.
-pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied<Progress> {
+pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: DatasetId) -> Applied<Progress> {
     let dataset = datasets::row(txn, id)?;
     let env = &env.in_partition_of(dataset.local);
     if !datasets::is_deleted(txn, &dataset)? || !dataset.diverged.is_empty() {
@@ -171,7 +172,7 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied<Progress>
     if is_in_history && dataset.newest != 0 && datasets::locate(txn, &dataset)?.is_some() {
         return refuse(Refusal::SiteState, "the history of the dataset has not ended");
     }
-    let has_more = dataset.kind() != DatasetKind::Volume && trash::abort_uploads(txn, env, dataset.local)?;
+    let has_more = dataset.kind() != DatasetKind::Volume && trash::abort_uploads(txn, env, dataset.bucket())?;
     if !has_more {
         end(txn, env, dataset)?;
     }
@@ -179,11 +180,11 @@ pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied<Progress>
 }
 
 fn end(txn: &mut Txn<'_>, env: &Env, dataset: DatasetRow) -> Applied {
-    let id = dataset.id;
+    let id = dataset.id();
     for snapshot in mirror_snapshots::all(txn, id)? {
         mirror_snapshots::delete(txn, env, &dataset, snapshot.local)?;
     }
-    blobs::release_held(txn, env, id)?;
+    blobs::release_held(txn, env, BlobHolder::Mirror(id))?;
     datasets::remove(txn, &dataset);
     match dataset.kind() {
         DatasetKind::Volume if dataset.retired.is_some() => {
@@ -194,7 +195,7 @@ fn end(txn: &mut Txn<'_>, env: &Env, dataset: DatasetRow) -> Applied {
             Some(found) if dataset.retired.is_some() => {
                 buckets::require_no_clone_of(txn, &found.row)?;
                 txn.put(
-                    keys::trash(env.partition, dataset.local),
+                    keys::trash(env.partition, dataset.bucket()),
                     &TrashRow { ignores_locks: true, ..buckets::given_up(env, found.row) },
                 );
                 Ok(())
@@ -243,9 +244,9 @@ fn create_bucket(txn: &mut Txn<'_>, env: &Env, body: &CreateCopy, described: &Bu
     buckets::remember(txn, env, &row);
     buckets::begin_history(txn, env, &mut row);
     if is_tree {
-        trees::format(txn, env, row.id)?;
+        trees::format(txn, env, row.id())?;
     }
-    txn.put(keys::usage(row.id), &UsageRow { is_counted: true, ..UsageRow::default() });
+    txn.put(keys::usage(row.id()), &UsageRow { is_counted: true, ..UsageRow::default() });
     Ok(row.id)
 }
 
@@ -264,10 +265,11 @@ fn create_volume(
     let mut row = VolumeRow { name: name.clone(), redundancy: cluster.redundancy, ..VolumeRow::default() };
     set_size(txn, &mut row, described.size)?;
     if let Some(base) = described.clone_base.as_ref().filter(|_| body.is_clone) {
-        let parent = datasets::volume(txn, &datasets::row(txn, base.dataset)?)?;
-        let found = datasets::snapshots_of_volume(txn, parent.id)?.into_iter().find(|own| own.is_same(&base.snapshot));
+        let parent = datasets::volume(txn, &datasets::row(txn, base.dataset())?)?;
+        let found =
+            datasets::snapshots_of_volume(txn, parent.id())?.into_iter().find(|own| own.is_same(&base.snapshot));
         let snapshot =
-            found.map(|found| txn.get::<SnapshotRow>(&keys::snapshot(parent.id, found.local))).transpose()?.flatten();
+            found.map(|found| txn.get::<SnapshotRow>(&keys::snapshot(parent.id(), found.local))).transpose()?.flatten();
         let Some(snapshot) = snapshot else {
             return refuse(Refusal::SiteState, "the base of the clone has not arrived");
         };
@@ -275,7 +277,7 @@ fn create_volume(
     } else {
         row.id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
         row.encryption.clone_from(&body.encryption);
-        txn.put_bytes(keys::volume_number(env.partition, row.id), name.clone().into_bytes());
+        txn.put_bytes(keys::volume_number(env.partition, row.id()), name.clone().into_bytes());
     }
     row.created_ms = *created_ms;
     volume_rows::save(txn, env, &mut row);
@@ -293,9 +295,9 @@ fn give_name(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, name: &str)
 /// exchanged two names.
 fn free_name(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, name: &str) -> Applied<bool> {
     let holder = match dataset.kind() {
-        DatasetKind::Volume => txn.get::<VolumeRow>(&keys::volume(name))?.map(|row| keys::dataset_of_volume(row.id)),
+        DatasetKind::Volume => txn.get::<VolumeRow>(&keys::volume(name))?.map(|row| keys::dataset_of_volume(row.id())),
         _ if buckets::is_name_reserved(txn, name)? => return Ok(false),
-        _ => txn.get::<BucketRow>(&keys::bucket(name))?.map(|row| keys::dataset_of_bucket(row.id)),
+        _ => txn.get::<BucketRow>(&keys::bucket(name))?.map(|row| keys::dataset_of_bucket(row.id())),
     };
     let Some(holder) = holder else { return Ok(true) };
     let Some(mut other) = datasets::by_index(txn, &holder)?.filter(|other| other.role() == Role::Standby) else {

@@ -8,6 +8,7 @@ use proto::site::rows::{ACCOUNTS_NAME, DatasetKind, DatasetRow, SiteRow, UserSna
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{DeleteSnapshot, VolumeRow};
 use tree::store::Tree;
+use types::ids::{BucketId, DatasetId, VolumeId};
 
 use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::tree_rows::TreeRows;
@@ -29,18 +30,18 @@ pub(super) fn cluster(txn: &Txn<'_>) -> Result<ClusterRow, StoreFault> {
     Ok(txn.get(&keys::cluster())?.unwrap_or_default())
 }
 
-pub(super) fn row(txn: &Txn<'_>, id: u64) -> Applied<DatasetRow> {
+pub(super) fn row(txn: &Txn<'_>, id: DatasetId) -> Applied<DatasetRow> {
     txn.get(&keys::dataset(id))?.map_or_else(|| refuse(Refusal::NoDataset, "there is no such dataset"), Ok)
 }
 
 /// By a key of the table that finds the dataset of a bucket or volume.
 pub(crate) fn by_index(txn: &Txn<'_>, key: &[u8]) -> Result<Option<DatasetRow>, StoreFault> {
     let id = txn.get_bytes(key)?.and_then(|id| keys::last_u64(&id));
-    id.map_or(Ok(None), |id| txn.get(&keys::dataset(id)))
+    id.map_or(Ok(None), |id| txn.get(&keys::dataset(DatasetId(id))))
 }
 
 pub(super) fn save(txn: &mut Txn<'_>, dataset: &DatasetRow) {
-    txn.put(keys::dataset(dataset.id), dataset);
+    txn.put(keys::dataset(dataset.id()), dataset);
 }
 
 pub(super) fn insert(txn: &mut Txn<'_>, dataset: &DatasetRow) {
@@ -49,14 +50,14 @@ pub(super) fn insert(txn: &mut Txn<'_>, dataset: &DatasetRow) {
 }
 
 pub(super) fn remove(txn: &mut Txn<'_>, dataset: &DatasetRow) {
-    txn.delete(keys::dataset(dataset.id));
+    txn.delete(keys::dataset(dataset.id()));
     txn.delete(index_key(dataset));
 }
 
 fn index_key(dataset: &DatasetRow) -> Vec<u8> {
     match dataset.kind() {
-        DatasetKind::Volume => keys::dataset_of_volume(dataset.local),
-        _ => keys::dataset_of_bucket(dataset.local),
+        DatasetKind::Volume => keys::dataset_of_volume(dataset.volume()),
+        _ => keys::dataset_of_bucket(dataset.bucket()),
     }
 }
 
@@ -74,16 +75,16 @@ pub(crate) fn find_bucket(txn: &Txn<'_>, dataset: &DatasetRow) -> Result<Option<
         DatasetKind::Accounts => {
             Some(BucketRow { id, name: ACCOUNTS_NAME.into(), has_history: true, ..BucketRow::default() })
         }
-        _ => bucket_lookup::by_number(txn, id)?,
+        _ => bucket_lookup::by_number(txn, BucketId(id))?,
     };
     if let Some(row) = named {
         return Ok(Some(Located { row, is_in_trash: false }));
     }
-    let trashed = txn.get::<TrashRow>(&keys::trash(keys::partition_of(id), id))?.filter(|row| !row.purging);
+    let trashed = txn.get::<TrashRow>(&keys::trash(keys::partition_of(id), BucketId(id)))?.filter(|row| !row.purging);
     Ok(trashed.map(|row| Located { row: row.bucket, is_in_trash: true }))
 }
 
-pub(crate) fn find_volume(txn: &Txn<'_>, id: u64) -> Result<Option<Located<VolumeRow>>, StoreFault> {
+pub(crate) fn find_volume(txn: &Txn<'_>, id: VolumeId) -> Result<Option<Located<VolumeRow>>, StoreFault> {
     let partition = keys::partition_of(id);
     if let Some(name) = txn.get_bytes(&keys::volume_number(partition, id))? {
         let row = txn.get(&keys::volume(&String::from_utf8_lossy(&name)))?;
@@ -96,7 +97,7 @@ pub(crate) fn find_volume(txn: &Txn<'_>, id: u64) -> Result<Option<Located<Volum
 /// The name of its bucket or volume.
 pub(super) fn locate(txn: &Txn<'_>, dataset: &DatasetRow) -> Result<Option<Located<String>>, StoreFault> {
     Ok(match dataset.kind() {
-        DatasetKind::Volume => find_volume(txn, dataset.local)?.map(|found| (found.row.name, found.is_in_trash)),
+        DatasetKind::Volume => find_volume(txn, dataset.volume())?.map(|found| (found.row.name, found.is_in_trash)),
         _ => find_bucket(txn, dataset)?.map(|found| (found.row.name, found.is_in_trash)),
     }
     .map(|(row, is_in_trash)| Located { row, is_in_trash }))
@@ -113,7 +114,7 @@ pub(super) fn bucket(txn: &Txn<'_>, dataset: &DatasetRow) -> Applied<BucketRow> 
 
 /// Its volume, which must not be in the trash.
 pub(super) fn volume(txn: &Txn<'_>, dataset: &DatasetRow) -> Applied<VolumeRow> {
-    present(find_volume(txn, dataset.local)?)
+    present(find_volume(txn, dataset.volume())?)
 }
 
 fn present<R>(found: Option<Located<R>>) -> Applied<R> {
@@ -130,11 +131,11 @@ pub(super) fn in_tree<T>(
     dataset: &DatasetRow,
     operation: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> Applied<T> {
-    Ok(TreeRows::new(txn, &env.in_partition_of(dataset.local), dataset.local).run(operation)?)
+    Ok(TreeRows::new(txn, &env.in_partition_of(dataset.local), dataset.bucket()).run(operation)?)
 }
 
 /// Oldest first.
-pub(crate) fn snapshots_of_volume(txn: &Txn<'_>, volume: u64) -> Result<Vec<UserSnapshot>, StoreFault> {
+pub(crate) fn snapshots_of_volume(txn: &Txn<'_>, volume: VolumeId) -> Result<Vec<UserSnapshot>, StoreFault> {
     let named = snapshots::of(txn, volume)?.into_iter().filter(|row| !row.hidden);
     Ok(named
         .map(|row| UserSnapshot {
@@ -149,7 +150,7 @@ pub(crate) fn snapshots_of_volume(txn: &Txn<'_>, volume: u64) -> Result<Vec<User
 
 pub(super) fn user_snapshots(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied<Vec<UserSnapshot>> {
     match dataset.kind() {
-        DatasetKind::Volume => Ok(snapshots_of_volume(txn, dataset.local)?),
+        DatasetKind::Volume => Ok(snapshots_of_volume(txn, dataset.volume())?),
         _ => in_tree(txn, env, dataset, |tree| tree::mirror::user_snapshots(tree)),
     }
 }
@@ -158,7 +159,7 @@ pub(super) fn delete_user_snapshot(txn: &mut Txn<'_>, env: &Env, dataset: &Datas
     if dataset.kind() != DatasetKind::Volume {
         return in_tree(txn, env, dataset, |tree| tree::snapshots::delete(tree, name));
     }
-    let Some(Located { row, is_in_trash }) = find_volume(txn, dataset.local)? else { return Ok(()) };
+    let Some(Located { row, is_in_trash }) = find_volume(txn, dataset.volume())? else { return Ok(()) };
     let body =
         DeleteSnapshot { name: row.name, snapshot: name.to_owned(), trashed: if is_in_trash { row.id } else { 0 } };
     snapshots::delete(txn, &env.in_partition_of(row.id), &body).map(drop)

@@ -11,6 +11,7 @@ use proto::tree::rows::Piece;
 use tree::keys::{ACCOUNT_ROW, INODE, OBJECT, OLD_VERSION, PIECE};
 use tree::row_diff::RowChange;
 use tree::{mirror, store};
+use types::ids::Tick;
 
 use super::{datasets, mirror_snapshots};
 use crate::apply::context::{Applied, Env, refuse};
@@ -35,7 +36,7 @@ pub(super) fn keep_present(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRo
     } else {
         diverged.local = datasets::in_tree(txn, env, dataset, |tree| mirror::take_diverged(tree, name))?.into();
         // Without a base everything in it counts.
-        let whole: UsageRow = txn.get(&keys::usage(dataset.local))?.filter(|_| base == 0).unwrap_or_default();
+        let whole: UsageRow = txn.get(&keys::usage(dataset.bucket()))?.filter(|_| base == 0).unwrap_or_default();
         (diverged.bytes, diverged.objects) = (Some(whole.usage.bytes), whole.usage.versions());
         (diverged.locked_until_clock_ms, diverged.holds) = (whole.locked_until_clock_ms, whole.holds);
     }
@@ -49,7 +50,7 @@ pub(super) fn count(
     txn: &mut Txn<'_>,
     env: &Env,
     dataset: &mut DatasetRow,
-    base_tick: u32,
+    base_tick: Tick,
     changes: &[RowChange],
 ) -> Applied {
     let Some(mut sum) = dataset.diverged.last().copied().filter(|last| last.base == u64::from(base_tick)) else {
@@ -83,7 +84,7 @@ pub(super) fn count(
 }
 
 pub(super) fn note_measured(txn: &mut Txn<'_>, env: &Env, body: &MeasureDiverged) -> Applied<DatasetRow> {
-    let mut dataset = datasets::row(txn, body.diverged.dataset)?;
+    let mut dataset = datasets::row(txn, body.diverged.dataset())?;
     let number = body.diverged.number;
     let is_meant = |one: &&mut Diverged| (one.number, one.local) == (number, body.local) && one.bytes.is_none();
     if let Some(diverged) = dataset.diverged.iter_mut().find(is_meant) {
@@ -111,7 +112,7 @@ pub(super) fn discard_if_empty(txn: &mut Txn<'_>, env: &Env, dataset: &mut Datas
 }
 
 pub(super) fn discard(txn: &mut Txn<'_>, env: &Env, body: &NamedDiverged) -> Applied {
-    let mut dataset = datasets::row(txn, body.dataset)?;
+    let mut dataset = datasets::row(txn, body.dataset())?;
     let Some(diverged) = dataset.diverged.iter().copied().find(|one| one.number == body.number) else {
         return refuse(Refusal::NoDataset, format!("there is no diverged-{}", body.number));
     };

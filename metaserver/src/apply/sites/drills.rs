@@ -10,6 +10,7 @@ use proto::site::change::{CloneForDrill, DATASETS_MAX, DatasetSnapshot};
 use proto::site::rows::{DatasetKind, DrillRow, SiteRow};
 use proto::volume::{DeleteVolume, SnapshotRow, VolumeRow};
 use proto::{drill_names, level};
+use types::ids::{Tick, VolumeId};
 
 use super::{copies, datasets, mirror_snapshots};
 use crate::apply::context::{Applied, Env, refuse};
@@ -56,9 +57,9 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneForDrill) -> Appli
 
 /// Returns whether the clone is new.
 fn clone_one(txn: &mut Txn<'_>, env: &Env, body: DatasetSnapshot, with_hashed_names: &[u64]) -> Applied<bool> {
-    let dataset = datasets::row(txn, body.dataset)?;
+    let dataset = datasets::row(txn, body.dataset())?;
     let env = &env.in_partition_of(dataset.local);
-    let is_complete = mirror_snapshots::at(txn, dataset.id, body.snapshot)?.is_some_and(|row| row.history.is_some());
+    let is_complete = mirror_snapshots::at(txn, dataset.id(), body.snapshot)?.is_some_and(|row| row.history.is_some());
     let found = datasets::locate(txn, &dataset)?.filter(|_| is_complete && dataset.kind() != DatasetKind::Accounts);
     let (Some(found), true) = (found, datasets::site(txn)?.has_open_drill()) else {
         return refuse(Refusal::SiteState, "there is no drill, or no such snapshot");
@@ -69,7 +70,7 @@ fn clone_one(txn: &mut Txn<'_>, env: &Env, body: DatasetSnapshot, with_hashed_na
         drill_names::plain(&found.row)
     };
     if dataset.kind() == DatasetKind::Volume {
-        return clone_volume(txn, env, dataset.local, body.snapshot, name);
+        return clone_volume(txn, env, dataset.volume(), body.snapshot, name);
     }
     let filling = txn.get::<CloneRow>(&keys::clone(&name))?.map(|row| row.bucket);
     let present = txn.get::<BucketRow>(&keys::bucket(&name))?.or(filling);
@@ -94,7 +95,7 @@ fn clone_one(txn: &mut Txn<'_>, env: &Env, body: DatasetSnapshot, with_hashed_na
         env,
         &source,
         &clone,
-        Some(clones::DrillSnapshot { tick: body.snapshot as u32, is_of_past }),
+        Some(clones::DrillSnapshot { tick: Tick::of_snapshot(body.snapshot), is_of_past }),
     )
     .map(|_| true)
 }
@@ -139,7 +140,7 @@ fn delete_buckets(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Vec<u8>>
             let is_tree = bucket.kind() == BucketKind::Tree;
             buckets::require_no_clone_of(txn, &bucket)?;
             buckets::forget(txn, env, &bucket);
-            let key = keys::trash(env.partition, bucket.id);
+            let key = keys::trash(env.partition, bucket.id());
             txn.put(key, &TrashRow { ignores_locks: true, ..buckets::given_up(env, bucket) });
             if is_tree {
                 break;
@@ -163,7 +164,7 @@ fn delete_volumes(txn: &mut Txn<'_>, env: &Env, from: &[u8]) -> Applied<Option<V
     Ok(next)
 }
 
-fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: u64, number: u64, name: String) -> Applied<bool> {
+fn clone_volume(txn: &mut Txn<'_>, env: &Env, volume: VolumeId, number: u64, name: String) -> Applied<bool> {
     volume_rows::check_name(env, &name)?;
     match txn.get::<VolumeRow>(&keys::volume(&name))? {
         Some(present) if present.is_of_drill => return Ok(false),

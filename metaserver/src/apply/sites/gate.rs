@@ -8,6 +8,7 @@ use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, BucketRow};
 use proto::site::rows::{ACCOUNTS, DatasetRow, Role};
 use proto::volume::{AttachVolume, VolumeRow};
+use types::ids::{BucketId, VolumeId};
 
 use super::datasets;
 use crate::apply::context::{Applied, refuse};
@@ -16,21 +17,21 @@ use crate::apply::txn::Txn;
 pub(crate) fn admit(txn: &Txn<'_>, effects: &Effects<'_>) -> Applied {
     let admit =
         |dataset: Option<DatasetRow>| dataset.map_or(Ok(()), |dataset| admit_to(txn, &dataset, effects.removal));
-    let admit_to_bucket = |id: u64| admit(datasets::by_index(txn, &keys::dataset_of_bucket(id))?);
-    let admit_to_volume = |id: u64| admit(datasets::by_index(txn, &keys::dataset_of_volume(id))?);
+    let admit_to_bucket = |id: BucketId| admit(datasets::by_index(txn, &keys::dataset_of_bucket(id))?);
+    let admit_to_volume = |id: VolumeId| admit(datasets::by_index(txn, &keys::dataset_of_volume(id))?);
     match effects.changes {
         Changes::NoDataset | Changes::ByOwnRules => Ok(()),
         Changes::Bucket(id) => admit_to_bucket(id),
         Changes::BucketNamed(name) => {
-            txn.get::<BucketRow>(&keys::bucket(name))?.map_or(Ok(()), |row| admit_to_bucket(row.id))
+            txn.get::<BucketRow>(&keys::bucket(name))?.map_or(Ok(()), |row| admit_to_bucket(row.id()))
         }
         Changes::Volume(id) => admit_to_volume(id),
         Changes::VolumeNamed(name) => admit(dataset_of_volume(txn, name)?),
-        Changes::Volumes(ids) => ids.iter().copied().try_for_each(admit_to_volume),
+        Changes::Volumes(ids) => ids.iter().copied().map(VolumeId).try_for_each(admit_to_volume),
         Changes::Group(set) => {
             let all: Vec<VolumeRow> = txn.table(keys::table::VOLUME)?;
             let mut members = all.iter().filter(|row| row.group == set.group || set.volumes.contains(&row.name));
-            members.try_for_each(|row| admit_to_volume(row.id))
+            members.try_for_each(|row| admit_to_volume(row.id()))
         }
         Changes::BackgroundOwner(attach) => admit_background_owner(txn, attach),
         Changes::AccountsUnlessRootKey(key)
@@ -44,7 +45,7 @@ pub(crate) fn admit(txn: &Txn<'_>, effects: &Effects<'_>) -> Applied {
 
 fn dataset_of_volume(txn: &Txn<'_>, name: &str) -> Applied<Option<DatasetRow>> {
     let Some(volume) = txn.get::<VolumeRow>(&keys::volume(name))? else { return Ok(None) };
-    Ok(datasets::by_index(txn, &keys::dataset_of_volume(volume.id))?)
+    Ok(datasets::by_index(txn, &keys::dataset_of_volume(volume.id()))?)
 }
 
 fn admit_to(txn: &Txn<'_>, dataset: &DatasetRow, removal: Option<Removal<'_>>) -> Applied {

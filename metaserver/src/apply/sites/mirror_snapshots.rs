@@ -6,7 +6,8 @@ use proto::refusal::Refusal;
 use proto::site::change::{DATASETS_MAX, Offer, PinUserSnapshot, Release};
 use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
 use proto::volume::Pin;
-use tree::internal_snapshots;
+use tree::internal_snapshots::{self, Holder};
+use types::ids::{DatasetId, Tick};
 
 use super::{accounts, datasets};
 use crate::apply::context::{Applied, Env, refuse};
@@ -15,20 +16,20 @@ use crate::apply::{snapshot_requests, snapshots, volume_rows};
 use crate::store::StoreFault;
 
 /// Oldest first.
-pub(crate) fn all(txn: &Txn<'_>, dataset: u64) -> Result<Vec<MirrorSnapshotRow>, StoreFault> {
+pub(crate) fn all(txn: &Txn<'_>, dataset: DatasetId) -> Result<Vec<MirrorSnapshotRow>, StoreFault> {
     let rows = txn.scan_prefix(&keys::mirror_snapshots(dataset), usize::MAX)?;
     rows.iter().map(|(_, value)| MirrorSnapshotRow::from_bytes(value)).collect()
 }
 
-pub(crate) fn at(txn: &Txn<'_>, dataset: u64, local: u64) -> Result<Option<MirrorSnapshotRow>, StoreFault> {
+pub(crate) fn at(txn: &Txn<'_>, dataset: DatasetId, local: u64) -> Result<Option<MirrorSnapshotRow>, StoreFault> {
     txn.get(&keys::mirror_snapshot(dataset, local))
 }
 
 pub(super) fn put(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, snapshot: &MirrorSnapshotRow) -> Applied {
-    txn.put(keys::mirror_snapshot(dataset.id, snapshot.local), snapshot);
+    txn.put(keys::mirror_snapshot(dataset.id(), snapshot.local), snapshot);
     if dataset.kind() == DatasetKind::Volume {
         let pin = if snapshot.history.is_some() { Pin::History } else { Pin::Sending };
-        snapshots::set_pin(txn, &env.in_partition_of(dataset.local), dataset.local, snapshot.local, pin)?;
+        snapshots::set_pin(txn, &env.in_partition_of(dataset.local), dataset.volume(), snapshot.local, pin)?;
     }
     Ok(())
 }
@@ -41,7 +42,7 @@ pub(super) fn edit(
     local: u64,
     change: impl FnOnce(&mut MirrorSnapshotRow),
 ) -> Applied {
-    let Some(mut snapshot) = at(txn, dataset.id, local)? else { return Ok(()) };
+    let Some(mut snapshot) = at(txn, dataset.id(), local)? else { return Ok(()) };
     change(&mut snapshot);
     put(txn, env, dataset, &snapshot)
 }
@@ -49,7 +50,8 @@ pub(super) fn edit(
 /// Takes an internal snapshot of a bucket as it is, and returns a row for it under this site's name.
 pub(super) fn take_of_bucket(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied<MirrorSnapshotRow> {
     let generation = datasets::bucket(txn, dataset)?.generation;
-    let tick = datasets::in_tree(txn, env, dataset, |tree| internal_snapshots::take(tree, dataset.id))?.tick;
+    let tick =
+        datasets::in_tree(txn, env, dataset, |tree| internal_snapshots::take(tree, Holder::Mirror(dataset.id())))?.tick;
     Ok(MirrorSnapshotRow { generation, ..own_row(txn, env, dataset, tick.into())? })
 }
 
@@ -63,7 +65,7 @@ pub(super) fn offer(txn: &mut Txn<'_>, env: &Env, body: &Offer) -> Applied {
         return refuse(Refusal::Malformed, "too many datasets");
     }
     for id in &body.datasets {
-        let mut dataset = sending(txn, *id)?;
+        let mut dataset = sending(txn, DatasetId(*id))?;
         let is_demoted = dataset.role() == Role::Demoted;
         let taken = match dataset.kind() {
             DatasetKind::Volume => {
@@ -93,16 +95,18 @@ pub(super) fn offer(txn: &mut Txn<'_>, env: &Env, body: &Offer) -> Applied {
 }
 
 pub(super) fn pin_user_snapshot(txn: &mut Txn<'_>, env: &Env, body: &PinUserSnapshot) -> Applied {
-    let mut dataset = sending(txn, body.dataset)?;
-    for earlier in all(txn, dataset.id)? {
+    let mut dataset = sending(txn, body.dataset())?;
+    for earlier in all(txn, dataset.id())? {
         if earlier.is_of_user && earlier.local != body.reached && earlier.local != body.local {
             put(txn, env, &dataset, &MirrorSnapshotRow { is_offered: false, ..earlier })?;
         }
     }
     let found = datasets::user_snapshots(txn, env, &dataset)?.into_iter().find(|snapshot| snapshot.local == body.local);
-    if let Some(snapshot) = found.filter(|_| at(txn, dataset.id, body.local).is_ok_and(|pinned| pinned.is_none())) {
+    if let Some(snapshot) = found.filter(|_| at(txn, dataset.id(), body.local).is_ok_and(|pinned| pinned.is_none())) {
         if dataset.kind() != DatasetKind::Volume {
-            datasets::in_tree(txn, env, &dataset, |tree| internal_snapshots::pin(tree, dataset.id, &snapshot.name))?;
+            datasets::in_tree(txn, env, &dataset, |tree| {
+                internal_snapshots::pin(tree, Holder::Mirror(dataset.id()), &snapshot.name)
+            })?;
         }
         let row = MirrorSnapshotRow { is_offered: true, is_of_user: true, ..own_row(txn, env, &dataset, body.local)? };
         put(txn, env, &dataset, &row)?;
@@ -111,7 +115,7 @@ pub(super) fn pin_user_snapshot(txn: &mut Txn<'_>, env: &Env, body: &PinUserSnap
 }
 
 pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &Release) -> Applied {
-    let mut dataset = datasets::row(txn, body.dataset)?;
+    let mut dataset = datasets::row(txn, body.dataset())?;
     // A site that has lost the primary role needs its snapshots to find the common one.
     for local in body.offered.iter().filter(|_| dataset.is_sending()) {
         edit(txn, env, &dataset, *local, |snapshot| snapshot.is_offered = false)?;
@@ -129,7 +133,7 @@ pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &Release) -> Applied {
 
 /// Deletes the snapshots that nothing needs, and saves the dataset's row.
 pub(super) fn settle(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> Applied {
-    for snapshot in all(txn, dataset.id)? {
+    for snapshot in all(txn, dataset.id())? {
         let local = snapshot.local;
         let is_needed = snapshot.is_offered
             || snapshot.history.is_some()
@@ -147,18 +151,20 @@ pub(super) fn settle(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> 
 }
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, local: u64) -> Applied {
-    txn.delete(keys::mirror_snapshot(dataset.id, local));
+    txn.delete(keys::mirror_snapshot(dataset.id(), local));
     match dataset.kind() {
         DatasetKind::Volume => {
-            snapshots::set_pin(txn, &env.in_partition_of(dataset.local), dataset.local, local, Pin::Unpinned)
+            snapshots::set_pin(txn, &env.in_partition_of(dataset.local), dataset.volume(), local, Pin::Unpinned)
         }
         // If the bucket is being purged or is gone, the purge deletes the snapshot's rows.
         _ if datasets::find_bucket(txn, dataset)?.is_none() => Ok(()),
-        _ => datasets::in_tree(txn, env, dataset, |tree| internal_snapshots::delete(tree, dataset.id, local as u32)),
+        _ => datasets::in_tree(txn, env, dataset, |tree| {
+            internal_snapshots::delete(tree, Holder::Mirror(dataset.id()), Tick::of_snapshot(local))
+        }),
     }
 }
 
-fn sending(txn: &Txn<'_>, id: u64) -> Applied<DatasetRow> {
+fn sending(txn: &Txn<'_>, id: DatasetId) -> Applied<DatasetRow> {
     let dataset = datasets::row(txn, id)?;
     if dataset.is_sending() {
         Ok(dataset)

@@ -15,12 +15,12 @@ const FORMER_MAX: usize = 16;
 /// The current properties of a dataset's copy, even if it is in the trash.
 pub(super) fn present(txn: &Txn<'_>, dataset: &DatasetRow) -> Applied<Properties> {
     if dataset.kind() == DatasetKind::Volume {
-        let found = datasets::find_volume(txn, dataset.local)?;
+        let found = datasets::find_volume(txn, dataset.volume())?;
         let VolumeRow { name, qos, group, .. } = found.map(|found| found.row).unwrap_or_default();
         return Ok(Properties { name, qos, group, ..Properties::default() });
     }
     let name = datasets::locate(txn, dataset)?.map(|found| found.row).unwrap_or_default();
-    let quota = txn.get::<UsageRow>(&keys::usage(dataset.local))?.unwrap_or_default().quota;
+    let quota = txn.get::<UsageRow>(&keys::usage(dataset.bucket()))?.unwrap_or_default().quota;
     Ok(Properties { name, quota, ..Properties::default() })
 }
 
@@ -31,7 +31,7 @@ pub(super) fn set(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, properties
         let mut row = VolumeRow { qos, group, ..datasets::volume(txn, dataset)? };
         volume_rows::save(txn, env, &mut row);
     } else {
-        let key = keys::usage(dataset.local);
+        let key = keys::usage(dataset.bucket());
         txn.put(key.clone(), &UsageRow { quota, ..txn.get(&key)?.unwrap_or_default() });
     }
     Ok(())

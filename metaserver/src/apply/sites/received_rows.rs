@@ -15,7 +15,7 @@ use proto::tree::rows::Piece;
 use tree::keys::{self as tables, ACCOUNT_ROW, OBJECT, OLD_VERSION, PIECE, UPLOAD, UPLOAD_PART};
 use tree::store::unstamped;
 use tree::{mirror, row_diff, s3_rows};
-use types::ids::BlobId;
+use types::ids::{BlobId, BucketId};
 
 use super::{accounts, blobs, datasets};
 use crate::apply::bucket_rows::{BucketRows, StoredVersion};
@@ -51,7 +51,7 @@ pub(super) fn apply_page(
         match &mut change {
             LocalChange::Version(Some(row)) => {
                 share_body(txn, env, &mut row.body, blobs)?;
-                adopt_version(txn, env, dataset.local, row, sender_clock_ms)?;
+                adopt_version(txn, env, dataset.bucket(), row, sender_clock_ms)?;
             }
             LocalChange::Part(Some(part)) => share_body(txn, env, &mut part.body, blobs)?,
             LocalChange::WritePiece(piece) => match blobs[..] {
@@ -66,7 +66,7 @@ pub(super) fn apply_page(
                 let mut row: UploadRow = parse(value)?;
                 convert(&mut row.clock_ms);
                 row.meta.lock.iter_mut().for_each(|lock| convert(&mut lock.retention.until_clock_ms));
-                note_key_use(txn, dataset.local, &row.meta)?;
+                note_key_use(txn, dataset.bucket(), &row.meta)?;
                 *value = proto::encode(&row);
             }
             _ => {}
@@ -80,7 +80,7 @@ pub(super) fn apply_page(
 pub(in crate::apply) fn adopt_version(
     txn: &mut Txn<'_>,
     env: &Env,
-    bucket: u64,
+    bucket: BucketId,
     row: &mut ObjectRow,
     sender_clock_ms: u64,
 ) -> Applied {
@@ -119,7 +119,7 @@ pub(super) fn install(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, retire
         return accounts::install(txn, env, dataset, retires);
     }
     let mut bucket = datasets::bucket(txn, dataset)?;
-    let wanted = datasets::in_tree(txn, env, dataset, |tree| mirror::copied_settings(tree, tree.head().tick))?;
+    let wanted = datasets::in_tree(txn, env, dataset, |tree| mirror::copied_settings(tree, tree.head().tick()))?;
     let present = settings::all(txn, &bucket)?;
     let mut changed: Vec<SettingEntry> =
         wanted.settings.iter().filter(|entry| !present.contains(entry)).cloned().collect();
@@ -174,7 +174,7 @@ fn share_body(txn: &mut Txn<'_>, env: &Env, body: &mut BodyRow, uses: &[BlobUse]
 }
 
 /// After a promotion the key must not be deleted from under locked versions.
-fn note_key_use(txn: &mut Txn<'_>, bucket: u64, meta: &MetaRow) -> Applied {
+fn note_key_use(txn: &mut Txn<'_>, bucket: BucketId, meta: &MetaRow) -> Applied {
     let method = proto::decode::<ObjectEncryption>(&meta.encryption).unwrap_or_default().method;
     let name = method.key_id.rsplit('/').next().unwrap_or_default();
     let key = keys::kms_use(name, bucket);
@@ -199,11 +199,11 @@ fn write_all(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, changes: Vec<(V
         return malformed();
     }
     let bucket = datasets::bucket(txn, dataset)?;
-    let file_bytes = trees::share(txn, dataset.local)?.files;
+    let file_bytes = trees::share(txn, dataset.bucket())?.files;
     BucketRows::change_mirrored(txn, env, &bucket, |rows| {
         changes.into_iter().try_for_each(|(key, change)| write(rows, &key, change))
     })?;
-    let file_bytes_now = trees::share(txn, dataset.local)?.files;
+    let file_bytes_now = trees::share(txn, dataset.bucket())?.files;
     if file_bytes_now != file_bytes {
         account_quotas::change_other(txn, &bucket.owner, file_bytes, file_bytes_now)?;
     }
@@ -212,7 +212,7 @@ fn write_all(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, changes: Vec<(V
 
 fn write(rows: &mut BucketRows<'_, '_>, key: &[u8], change: LocalChange) -> Applied {
     let bucket = rows.bucket;
-    let place = s3_rows::place_of(rows.bucket.id, key).unwrap_or_default();
+    let place = s3_rows::place_of(rows.bucket.id(), key).unwrap_or_default();
     match change {
         LocalChange::Version(new) => {
             if let Some(old) = versions::at(rows.txn, place.clone())? {
@@ -225,22 +225,20 @@ fn write(rows: &mut BucketRows<'_, '_>, key: &[u8], change: LocalChange) -> Appl
             new.map_or(Ok(()), |row| rows.insert(&StoredVersion { place, row: *row }))
         }
         LocalChange::Part(new) => {
-            let uploads = keys::uploads(rows.env.partition, bucket.id);
+            let uploads = keys::uploads(rows.env.partition, bucket.id());
             if let Some(old) = rows.txn.get::<PartRow>(&place)? {
                 rows.destroy_part(&uploads, place.clone(), &old)?;
             }
             new.map_or(Ok(()), |part| rows.insert_part(&uploads, place, &part))
         }
         LocalChange::WritePiece(piece) => {
-            Ok(TreeRows::new(rows.txn, rows.env, bucket.id).run(|tree| mirror::write_piece(tree, key, &piece))?)
+            Ok(TreeRows::new(rows.txn, rows.env, bucket.id()).run(|tree| mirror::write_piece(tree, key, &piece))?)
         }
         LocalChange::RemovePiece(piece) => {
-            Ok(TreeRows::new(rows.txn, rows.env, bucket.id).run(|tree| mirror::remove_piece(tree, key, &piece))?)
+            Ok(TreeRows::new(rows.txn, rows.env, bucket.id()).run(|tree| mirror::remove_piece(tree, key, &piece))?)
         }
-        LocalChange::Plain(value) => {
-            Ok(TreeRows::new(rows.txn, rows.env, bucket.id)
-                .run(|tree| mirror::write_row(tree, key, value.as_deref()))?)
-        }
+        LocalChange::Plain(value) => Ok(TreeRows::new(rows.txn, rows.env, bucket.id())
+            .run(|tree| mirror::write_row(tree, key, value.as_deref()))?),
     }
 }
 

@@ -85,7 +85,7 @@ impl Registrar {
     }
 
     fn add_bucket(&self, txn: &mut Txn<'_>, env: &Env, mut bucket: BucketRow) -> Applied {
-        if !self.wants(txn, &bucket.name, bucket.is_of_drill, &keys::dataset_of_bucket(bucket.id))? {
+        if !self.wants(txn, &bucket.name, bucket.is_of_drill, &keys::dataset_of_bucket(bucket.id()))? {
             return Ok(());
         }
         let kind = if bucket.kind() == BucketKind::Tree { DatasetKind::Tree } else { DatasetKind::Bucket };
@@ -96,7 +96,7 @@ impl Registrar {
     }
 
     fn add_volume(&self, txn: &mut Txn<'_>, volume: &VolumeRow) -> Applied {
-        if self.wants(txn, &volume.name, volume.is_drill_clone(), &keys::dataset_of_volume(volume.id))? {
+        if self.wants(txn, &volume.name, volume.is_drill_clone(), &keys::dataset_of_volume(volume.id()))? {
             self.insert(txn, DatasetKind::Volume, volume.id, 0)?;
         }
         Ok(())
@@ -121,7 +121,7 @@ impl Registrar {
         datasets::insert(
             txn,
             &DatasetRow {
-                id: id.max(ACCOUNTS + 1),
+                id: id.max(ACCOUNTS.0 + 1),
                 kind,
                 local,
                 role,

@@ -2,13 +2,14 @@
 //! take the role. A bucket goes back by pages. A volume must be closed, and then goes back at once.
 
 use platform::injected::InjectedBug;
-use proto::keys;
+use proto::keys::{self, BlobHolder};
 use proto::refusal::Refusal;
 use proto::rows::BucketRow;
 use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, RoleChange, SnapshotName};
 use proto::tree::lease::Units;
 use proto::volume::{Pin, SnapshotRow, VolumeRow};
 use tree::mirror_pages::{self, MirrorPage};
+use types::ids::{DatasetId, Tick};
 
 use super::{accounts, blobs, copies, datasets, diverged, mirror_snapshots, received_rows, transfers};
 use crate::apply::context::{Applied, Env, refuse};
@@ -18,7 +19,7 @@ use crate::apply::{snapshot_requests, snapshots, volume_rows, volumes};
 /// Entries of an index that one command goes through.
 const PAGE_ENTRIES: usize = 512;
 
-pub(super) fn advance(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied<DatasetRow> {
+pub(super) fn advance(txn: &mut Txn<'_>, env: &Env, id: DatasetId) -> Applied<DatasetRow> {
     let mut dataset = datasets::row(txn, id)?;
     let Some(mut change) = dataset.role_change.clone() else { return Ok(dataset) };
     let env = &env.in_partition_of(dataset.local);
@@ -73,7 +74,7 @@ pub(super) fn set_role(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, r
         txn.put(keys::bucket(&bucket.name), &BucketRow { epoch: dataset.epoch, ..bucket });
     }
     if dataset.kind() == DatasetKind::Tree && was_primary {
-        txn.changed_units.extend(&Units::whole_tree(dataset.local));
+        txn.changed_units.extend(&Units::whole_tree(dataset.bucket()));
     }
     datasets::in_tree(txn, env, dataset, |tree| {
         tree::mirror::set_read_only(tree, role != Role::Primary);
@@ -83,7 +84,7 @@ pub(super) fn set_role(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, r
 
 /// Its snapshots are offered no more.
 pub(super) fn become_standby(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> Applied {
-    for snapshot in mirror_snapshots::all(txn, dataset.id)?.into_iter().filter(|row| row.is_offered) {
+    for snapshot in mirror_snapshots::all(txn, dataset.id())?.into_iter().filter(|row| row.is_offered) {
         mirror_snapshots::put(txn, env, dataset, &MirrorSnapshotRow { is_offered: false, ..snapshot })?;
     }
     dataset.description_hash = 0;
@@ -116,7 +117,7 @@ fn go_back(
     change: &mut RoleChange,
 ) -> Applied<bool> {
     if dataset.kind() == DatasetKind::Volume {
-        let Some(snapshot) = txn.get::<SnapshotRow>(&keys::snapshot(dataset.local, local))?.filter(|row| row.ready)
+        let Some(snapshot) = txn.get::<SnapshotRow>(&keys::snapshot(dataset.volume(), local))?.filter(|row| row.ready)
         else {
             return refuse(Refusal::VolumeBusy, "the index of the snapshot is not stored");
         };
@@ -128,10 +129,11 @@ fn go_back(
         return snapshots::return_to(txn, env, &mut volume, &snapshot).map(|()| true);
     }
     let tick = local as u32;
-    let read = |tree: &mut tree::store::Tree<'_>| mirror_pages::page_back_to(tree, tick, &change.cursor, PAGE_ENTRIES);
+    let read =
+        |tree: &mut tree::store::Tree<'_>| mirror_pages::page_back_to(tree, Tick(tick), &change.cursor, PAGE_ENTRIES);
     let MirrorPage { changes, next, .. } = datasets::in_tree(txn, env, dataset, read)?;
     if dataset.transfer.is_none() {
-        diverged::count(txn, env, dataset, tick, &changes)?;
+        diverged::count(txn, env, dataset, Tick(tick), &changes)?;
     }
     received_rows::apply_own(txn, env, dataset, changes)?;
     let is_last = next.is_none();
@@ -144,7 +146,7 @@ fn end_transfer(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> Appli
     if let Some(received) =
         dataset.transfer.take().and_then(|transfer| transfer.received).filter(|_| dataset.kind() == DatasetKind::Volume)
     {
-        snapshots::set_pin(txn, env, dataset.local, received, Pin::Unpinned)?;
+        snapshots::set_pin(txn, env, dataset.volume(), received, Pin::Unpinned)?;
     }
     for snapshot in datasets::user_snapshots(txn, env, dataset)? {
         let is_diverged = dataset.diverged.iter().any(|diverged| diverged.covers(snapshot.local));
@@ -152,7 +154,7 @@ fn end_transfer(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> Appli
             copies::delete_unless_exported(txn, env, dataset, &snapshot.name)?;
         }
     }
-    blobs::release_held(txn, env, dataset.id)
+    blobs::release_held(txn, env, BlobHolder::Mirror(dataset.id()))
 }
 
 /// The dataset equals the snapshot `back_to` again.
@@ -162,7 +164,7 @@ fn arrive(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, change: &mut R
         received_rows::install(txn, env, dataset, false)?;
         diverged::discard_if_empty(txn, env, dataset, dataset.diverged_made)?;
     }
-    match mirror_snapshots::at(txn, dataset.id, local)? {
+    match mirror_snapshots::at(txn, dataset.id(), local)? {
         Some(common) if change.role() == Role::Standby => transfers::make_newest(txn, env, dataset, common),
         _ => Ok(()),
     }

@@ -14,6 +14,7 @@ use proto::site::change::{
     DATASETS_MAX, Demote, ExpectHandover, Hear, PeersEpoch, Promote, Promotion, Rejoin, Rejoining,
 };
 use proto::site::rows::{DatasetKind, DatasetRow, EPOCH_MAX, Role, RoleChange, Verification};
+use types::ids::DatasetId;
 
 use super::role_changes::set_role;
 use super::{copies, datasets, mirror_snapshots, role_changes, transfers};
@@ -21,7 +22,7 @@ use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::txn::Txn;
 use crate::apply::volumes;
 
-pub(super) fn flush(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied {
+pub(super) fn flush(txn: &mut Txn<'_>, env: &Env, id: DatasetId) -> Applied {
     let dataset = datasets::row(txn, id)?;
     if dataset.kind() != DatasetKind::Tree || dataset.role() != Role::Primary {
         return Ok(());
@@ -33,7 +34,7 @@ pub(super) fn flush(txn: &mut Txn<'_>, env: &Env, id: u64) -> Applied {
 pub(super) fn demote(txn: &mut Txn<'_>, env: &Env, body: &Demote) -> Applied {
     require_few(body.datasets.len())?;
     for at in &body.datasets {
-        let mut dataset = at_epoch(txn, at.dataset, at.epoch)?;
+        let mut dataset = at_epoch(txn, at.dataset(), at.epoch)?;
         match dataset.role() {
             Role::Demoted => continue,
             Role::Primary => {}
@@ -56,7 +57,8 @@ pub(super) fn demote(txn: &mut Txn<'_>, env: &Env, body: &Demote) -> Applied {
 pub(super) fn expect_handover(txn: &mut Txn<'_>, body: &ExpectHandover) -> Applied {
     require_few(body.datasets.len())?;
     for at in &body.datasets {
-        if let Some(dataset) = txn.get::<DatasetRow>(&keys::dataset(at.dataset))?.filter(|row| row.epoch == at.epoch) {
+        if let Some(dataset) = txn.get::<DatasetRow>(&keys::dataset(at.dataset()))?.filter(|row| row.epoch == at.epoch)
+        {
             datasets::save(txn, &DatasetRow { handover_epoch: at.epoch, ..dataset });
         }
     }
@@ -73,15 +75,15 @@ fn hear_one(txn: &mut Txn<'_>, env: &Env, body: &PeersEpoch) -> Applied {
         return refuse(Refusal::SiteState, "the epoch is too high");
     }
     // Nothing is done if the epoch is already known, since another worker may have reported it first.
-    let known = txn.get::<DatasetRow>(&keys::dataset(body.dataset))?;
+    let known = txn.get::<DatasetRow>(&keys::dataset(body.dataset()))?;
     let Some(mut dataset) = known.filter(|known| known.epoch < body.epoch) else { return Ok(()) };
     if dataset.retired.is_none() && datasets::is_deleted(txn, &dataset)? {
         // The dataset is deleted here but the peer still has it. It is forgotten, so that it is copied again from the
         // peer.
-        return copies::forget(txn, env, dataset.id).map(drop);
+        return copies::forget(txn, env, dataset.id()).map(drop);
     }
     // A late request may have taken another snapshot after the one that the peer has. Nothing was written between them.
-    let handed_over = mirror_snapshots::all(txn, dataset.id)?
+    let handed_over = mirror_snapshots::all(txn, dataset.id())?
         .into_iter()
         .find(|row| row.is_final && row.name.epoch == dataset.epoch && Some(row.name) == body.began_with);
     dataset.epoch = body.epoch;
@@ -111,9 +113,9 @@ pub(super) fn rejoin(txn: &mut Txn<'_>, body: &Rejoin) -> Applied {
 }
 
 fn rejoin_one(txn: &mut Txn<'_>, body: &Rejoining) -> Applied {
-    let mut dataset = at_epoch(txn, body.dataset, body.epoch)?;
+    let mut dataset = at_epoch(txn, body.dataset(), body.epoch)?;
     if dataset.role() != Role::Fenced
-        || body.common != 0 && mirror_snapshots::at(txn, dataset.id, body.common)?.is_none()
+        || body.common != 0 && mirror_snapshots::at(txn, dataset.id(), body.common)?.is_none()
     {
         return refuse(Refusal::SiteState, "the dataset is not fenced, or lacks the snapshot");
     }
@@ -127,12 +129,12 @@ fn rejoin_one(txn: &mut Txn<'_>, body: &Rejoining) -> Applied {
 
 fn promote_one(txn: &mut Txn<'_>, env: &Env, promotion: &Promotion) -> Applied {
     let Promotion { dataset, epoch, handover, back_to, at_ms } = *promotion;
-    let mut dataset = at_epoch(txn, dataset, epoch)?;
-    let newest = mirror_snapshots::at(txn, dataset.id, dataset.newest)?;
+    let mut dataset = at_epoch(txn, DatasetId(dataset), epoch)?;
+    let newest = mirror_snapshots::at(txn, dataset.id(), dataset.newest)?;
     let was_standby = dataset.role() == Role::Standby;
     let has_final =
         dataset.transfer.is_none() && newest.as_ref().is_some_and(|row| row.is_final && Some(row.name) == handover);
-    let is_in_history = mirror_snapshots::at(txn, dataset.id, back_to)?.is_some_and(|row| row.history.is_some());
+    let is_in_history = mirror_snapshots::at(txn, dataset.id(), back_to)?.is_some_and(|row| row.history.is_some());
     // A role change that only undoes a half-received diff is no obstacle, because the promotion would do that anyway.
     let is_changing = dataset
         .role_change
@@ -176,7 +178,7 @@ fn promote_one(txn: &mut Txn<'_>, env: &Env, promotion: &Promotion) -> Applied {
     Ok(())
 }
 
-fn at_epoch(txn: &Txn<'_>, id: u64, epoch: u64) -> Applied<DatasetRow> {
+fn at_epoch(txn: &Txn<'_>, id: DatasetId, epoch: u64) -> Applied<DatasetRow> {
     let dataset = datasets::row(txn, id)?;
     if dataset.epoch == epoch {
         Ok(dataset)

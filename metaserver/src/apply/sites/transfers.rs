@@ -4,6 +4,7 @@
 //! its owner, and there the volume's epoch does the same.
 
 use platform::injected::InjectedBug;
+use proto::keys::BlobHolder;
 use proto::refusal::Refusal;
 use proto::site::change::{
     AtStep, BeginIncrement, Commit, DATASETS_MAX, EndIncrement, Page, Receive, ReceiveStep, Verify,
@@ -13,6 +14,7 @@ use proto::site::rows::{
 };
 use proto::volume::Pin;
 use tree::mirror;
+use types::ids::Tick;
 
 use super::{blobs, copies, datasets, mirror_snapshots, received_rows};
 use crate::apply::context::{Applied, Env, Stop, refuse};
@@ -25,7 +27,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, env: &Env, body: &Receive) -> Applied<D
     let writes_volume =
         matches!(body.step, Some(ReceiveStep::Begin(_) | ReceiveStep::Page(_) | ReceiveStep::EndIncrement(_)));
     if writes_volume && dataset.kind() == DatasetKind::Volume {
-        volume_rows::owned(txn, env, dataset.local, body.at.volume_epoch)?;
+        volume_rows::owned(txn, env, dataset.volume(), body.at.volume_epoch)?;
     }
     match &body.step {
         Some(ReceiveStep::Describe(description)) => copies::describe(txn, env, &mut dataset, description)?,
@@ -60,7 +62,7 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, body: &Commit) -> Applied {
                 mirror_snapshots::take_of_bucket(txn, env, &dataset)?
             }
         };
-        let asked_before_ms = mirror_snapshots::at(txn, dataset.id, dataset.newest)?.map_or(0, |row| row.asked_ms);
+        let asked_before_ms = mirror_snapshots::at(txn, dataset.id(), dataset.newest)?.map_or(0, |row| row.asked_ms);
         let snapshot = MirrorSnapshotRow {
             name: goal.name,
             is_final: goal.is_final,
@@ -103,13 +105,13 @@ pub(super) fn set_reader_tick(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow
         return Ok(());
     }
     datasets::in_tree(txn, env, dataset, |tree| {
-        mirror::set_reader_tick(tree, local.map(|tick| tick as u32));
+        mirror::set_reader_tick(tree, local.map(Tick::of_snapshot));
         Ok(())
     })
 }
 
 pub(super) fn verify(txn: &mut Txn<'_>, env: &Env, body: &Verify) -> Applied<DatasetRow> {
-    let mut dataset = datasets::row(txn, body.dataset)?;
+    let mut dataset = datasets::row(txn, body.dataset())?;
     let before = dataset.verification.clone();
     dataset.verification = match &body.progress {
         _ if dataset.role() != Role::Standby => return refuse(Refusal::SiteState, "only a standby verifies"),
@@ -119,7 +121,7 @@ pub(super) fn verify(txn: &mut Txn<'_>, env: &Env, body: &Verify) -> Applied<Dat
         }
         Some(progress) if progress.asked_ms != before.asked_ms || !before.is_due() => return out_of_order(),
         Some(progress)
-            if progress.snapshot != 0 && mirror_snapshots::at(txn, dataset.id, progress.snapshot)?.is_none() =>
+            if progress.snapshot != 0 && mirror_snapshots::at(txn, dataset.id(), progress.snapshot)?.is_none() =>
         {
             return out_of_order();
         }
@@ -134,7 +136,7 @@ fn out_of_order<T>() -> Applied<T> {
 }
 
 fn next_step(txn: &Txn<'_>, at: AtStep) -> Applied<DatasetRow> {
-    let dataset = datasets::row(txn, at.dataset)?;
+    let dataset = datasets::row(txn, at.dataset())?;
     let is_next = dataset.step == at.step || txn.injected(InjectedBug::StepNotChecked);
     if !is_next || dataset.role() != Role::Standby || dataset.role_change.is_some() {
         return out_of_order();
@@ -156,7 +158,7 @@ fn begin_increment(
         }
         Some(_) => return out_of_order(),
         None => {
-            let newest = mirror_snapshots::at(txn, dataset.id, dataset.newest)?.map(|row| row.name);
+            let newest = mirror_snapshots::at(txn, dataset.id(), dataset.newest)?.map(|row| row.name);
             if base.is_some() && *base != newest || newest.is_some_and(|newest| goal.name.precedes(newest)) {
                 return out_of_order();
             }
@@ -175,7 +177,7 @@ fn begin_increment(
 
 fn apply_page(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, page: &Page) -> Applied {
     if dataset.kind() != DatasetKind::Volume {
-        page.blobs.iter().try_for_each(|new| blobs::create(txn, env, dataset.id, new))?;
+        page.blobs.iter().try_for_each(|new| blobs::create(txn, env, dataset.id(), new))?;
         received_rows::apply_page(txn, env, dataset, &page.rows, page.clock_ms)?;
     }
     let Some(Transfer { increment: Some(increment), copied_bytes, .. }) = &mut dataset.transfer else {
@@ -187,7 +189,7 @@ fn apply_page(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, page: &Pag
     *copied_bytes = copied_bytes.saturating_add(page.copied_bytes);
     let Some(end) = &page.end else { return Ok(()) };
     (increment.is_sent, increment.cursor) = (end.next.is_none(), end.next.clone().unwrap_or_default());
-    blobs::release_held(txn, env, dataset.id)
+    blobs::release_held(txn, env, BlobHolder::Mirror(dataset.id()))
 }
 
 fn end_increment(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, end: EndIncrement) -> Applied {
@@ -229,7 +231,7 @@ fn keep_of_volume(
     volume_rows::save(txn, env, &mut volume);
     match of_user.map(|user| snapshot_requests::give_name(txn, &volume, snapshot, &user.name, user.created_ms)) {
         // The name is taken by a snapshot that is exported or has diverged, so the received snapshot is released.
-        Some(Err(Stop::Refused { .. })) => snapshots::set_pin(txn, env, volume.id, number, Pin::Unpinned)?,
+        Some(Err(Stop::Refused { .. })) => snapshots::set_pin(txn, env, volume.id(), number, Pin::Unpinned)?,
         named => named.transpose().map(drop)?,
     }
     Ok(number)

@@ -15,7 +15,7 @@ const PART_LEN: u64 = 5 << 20;
 /// An upload whose parts have many extents, all in one chunk.
 struct Huge {
     world: World,
-    bucket: u64,
+    bucket: BucketId,
     chunk: u64,
     upload: u64,
 }
@@ -25,7 +25,7 @@ impl Huge {
         let mut world = World::of_level(feature_level);
         let bucket = world.bucket();
         let chunk = world.chunk();
-        let create = CreateUpload { bucket, key: "huge".into(), ..CreateUpload::default() };
+        let create = CreateUpload { bucket: bucket.0, key: "huge".into(), ..CreateUpload::default() };
         let upload = world.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
         for number in 1..=PARTS {
             let len = PART_LEN / EXTENTS_OF_PART;
@@ -33,24 +33,25 @@ impl Huge {
             let extent = |index| ExtentRow { logical: index * len, chunk, offset: start + index * len, len };
             let body =
                 NewBody { extents: (0..EXTENTS_OF_PART).map(extent).collect(), size: PART_LEN, ..NewBody::default() };
-            let part = PutPart { bucket, key: "huge".into(), upload, number, body, ..PutPart::default() };
+            let part = PutPart { bucket: bucket.0, key: "huge".into(), upload, number, body, ..PutPart::default() };
             assert_eq!(world.command(1, Body::PutPart(part)).refusal(), None);
         }
-        Huge { world, bucket, chunk, upload }
+        Huge { world, bucket: BucketId(bucket.0), chunk, upload }
     }
 
     fn complete(&mut self) -> ObjectRow {
         let parts = (1..=PARTS).map(|number| NamedPart { number, ..NamedPart::default() }).collect();
         let bucket = self.bucket;
         let upload = self.upload;
-        let complete = CompleteUpload { bucket, key: "huge".into(), upload, parts, ..CompleteUpload::default() };
+        let complete =
+            CompleteUpload { bucket: bucket.0, key: "huge".into(), upload, parts, ..CompleteUpload::default() };
         assert_eq!(self.world.command(1, Body::CompleteUpload(complete)).refusal(), None);
         let stored = Txn::new(&self.world.store).get(&keys::object(Partition(1), bucket, "huge"));
         stored.expect("store is sound").expect("an object")
     }
 
     fn delete(&mut self, key: &str) {
-        let delete = DeleteObject { bucket: self.bucket, key: key.into(), ..DeleteObject::default() };
+        let delete = DeleteObject { bucket: self.bucket.0, key: key.into(), ..DeleteObject::default() };
         assert_eq!(self.world.command(1, Body::DeleteObject(delete)).refusal(), None);
     }
 
@@ -99,7 +100,7 @@ fn a_huge_object_is_gone_at_once_and_its_bytes_come_back_by_pages() {
 #[test]
 fn a_huge_upload_is_aborted_by_pages() {
     let mut huge = Huge::new(level::CURRENT);
-    let abort = AbortUpload { bucket: huge.bucket, key: "huge".into(), upload: huge.upload };
+    let abort = AbortUpload { bucket: huge.bucket.0, key: "huge".into(), upload: huge.upload };
     huge.bounded(|huge| assert_eq!(huge.world.command(1, Body::AbortUpload(abort)).refusal(), None));
     huge.release_all();
     assert_eq!(huge.live_bytes(), 0);
@@ -109,7 +110,7 @@ fn a_huge_upload_is_aborted_by_pages() {
 fn a_copy_keeps_its_bytes_and_the_last_name_frees_them() {
     let mut huge = Huge::new(level::CURRENT);
     let source = VersionRef::of(huge.bucket, "huge", &huge.complete());
-    let copy = CopyObject { bucket: huge.bucket, key: "copy".into(), source, ..CopyObject::default() };
+    let copy = CopyObject { bucket: huge.bucket.0, key: "copy".into(), source, ..CopyObject::default() };
     assert_eq!(huge.world.command(1, Body::CopyObject(copy)).refusal(), None);
     huge.bounded(|huge| huge.delete("huge"));
     assert_eq!(huge.live_bytes(), u64::from(PARTS) * PART_LEN);

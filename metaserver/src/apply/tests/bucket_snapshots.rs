@@ -25,32 +25,32 @@ use crate::apply::trees::{self, inspect};
 use crate::apply::{bucket_lookup, check, versions};
 
 impl World {
-    fn bucket_row(&self, bucket: u64) -> BucketRow {
+    fn bucket_row(&self, bucket: BucketId) -> BucketRow {
         bucket_lookup::by_number(&Txn::new(&self.store), bucket).expect("store is sound").expect("a bucket")
     }
 
-    fn manage(&mut self, bucket: u64, action: Action) -> Option<Refusal> {
+    fn manage(&mut self, bucket: BucketId, action: Action) -> Option<Refusal> {
         let is_tree = trees::exists(&Txn::new(&self.store), bucket).expect("store is sound");
-        let body = ManageTree { bucket, action: Some(action) };
+        let body = ManageTree { bucket: bucket.0, action: Some(action) };
         self.command(1, if is_tree { Body::ManageTree(body) } else { Body::ManageFlatSnapshots(body) }).refusal()
     }
 
-    fn take_snapshot_of(&mut self, bucket: u64, name: &str) {
+    fn take_snapshot_of(&mut self, bucket: BucketId, name: &str) {
         assert_eq!(self.manage(bucket, Action::TakeSnapshot(SnapshotName { name: name.into() })), None);
     }
 
-    fn delete_snapshot_of(&mut self, bucket: u64, name: &str) {
+    fn delete_snapshot_of(&mut self, bucket: BucketId, name: &str) {
         assert_eq!(self.manage(bucket, Action::DeleteSnapshot(SnapshotName { name: name.into() })), None);
     }
 
-    fn clone_command(&self, source: u64, snapshot: Option<&str>, name: &str) -> CloneBucket {
+    fn clone_command(&self, source: BucketId, snapshot: Option<&str>, name: &str) -> CloneBucket {
         let generation = self.bucket_row(source).generation;
         let snapshot = snapshot.map(str::to_owned);
-        CloneBucket { source, generation, snapshot, name: name.into(), settings: Vec::new() }
+        CloneBucket { source: source.0, generation, snapshot, name: name.into(), settings: Vec::new() }
     }
 
-    fn begin_clone(&mut self, source: u64, snapshot: Option<&str>, name: &str) -> u64 {
-        self.succeed(Body::CloneBucket(self.clone_command(source, snapshot, name))).bucket.expect("a bucket").id
+    fn begin_clone(&mut self, source: BucketId, snapshot: Option<&str>, name: &str) -> BucketId {
+        self.succeed(Body::CloneBucket(self.clone_command(source, snapshot, name))).bucket.expect("a bucket").id()
     }
 
     /// Returns whether more is left.
@@ -58,17 +58,17 @@ impl World {
         self.succeed(Body::FillClone(FillClone { name: name.into() })).read::<Progress>().has_more
     }
 
-    fn clone_bucket(&mut self, source: u64, snapshot: Option<&str>, name: &str) -> u64 {
+    fn clone_bucket(&mut self, source: BucketId, snapshot: Option<&str>, name: &str) -> BucketId {
         let clone = self.begin_clone(source, snapshot, name);
         while self.fill_page(name) {}
         clone
     }
 
-    fn purge_all_of(&mut self, bucket: u64) {
-        while self.succeed(Body::PurgePage(PurgePage { bucket })).read::<PageDone>().has_more {}
+    fn purge_all_of(&mut self, bucket: BucketId) {
+        while self.succeed(Body::PurgePage(PurgePage { bucket: bucket.0 })).read::<PageDone>().has_more {}
     }
 
-    fn trash_and_purge(&mut self, bucket: u64) {
+    fn trash_and_purge(&mut self, bucket: BucketId) {
         self.succeed(Body::TrashBucket(TrashBucket { name: self.bucket_row(bucket).name, keep_ms: 0 }));
         self.purge_all_of(bucket);
     }
@@ -84,17 +84,17 @@ impl World {
         }
     }
 
-    fn object(&self, bucket: u64, key: &str) -> Option<ObjectRow> {
+    fn object(&self, bucket: BucketId, key: &str) -> Option<ObjectRow> {
         versions::current(&Txn::new(&self.store), bucket, key).expect("store is sound").map(|found| found.row)
     }
 
-    fn held_bytes(&self, bucket: u64) -> u64 {
+    fn held_bytes(&self, bucket: BucketId) -> u64 {
         inspect(&self.store, bucket, 0, |tree| tree::snapshots::list(tree)).expect("a head").held_bytes
     }
 
-    fn set_versioning(&mut self, bucket: u64, versioning: Versioning) {
+    fn set_versioning(&mut self, bucket: BucketId, versioning: Versioning) {
         self.succeed(Body::ConfigureBucket(ConfigureBucket {
-            bucket,
+            bucket: bucket.0,
             versioning: versioning.into(),
             settings: Vec::new(),
         }));
@@ -104,7 +104,7 @@ impl World {
     fn diff_lines(&self, mut ask: AskDiff) -> Vec<String> {
         let mut lines = Vec::new();
         loop {
-            let page = inspect(&self.store, ask.bucket, 0, |tree| tree::diff::page(tree, &ask, 1)).expect("a page");
+            let page = inspect(&self.store, ask.bucket(), 0, |tree| tree::diff::page(tree, &ask, 1)).expect("a page");
             lines.extend(page.differences.iter().map(|one| {
                 let names = [&one.old_name, &one.name].map(|name| name.escape_ascii().to_string()).join(" ");
                 format!("{:?} {}", one.kind(), names.trim())
@@ -116,23 +116,26 @@ impl World {
         lines
     }
 
-    fn change_tree(&mut self, bucket: u64, change: Change) -> Outcome {
-        self.command(1, Body::ChangeTree(ChangeTree { bucket, change: Some(change), ..ChangeTree::default() }))
+    fn change_tree(&mut self, bucket: BucketId, change: Change) -> Outcome {
+        self.command(
+            1,
+            Body::ChangeTree(ChangeTree { bucket: bucket.0, change: Some(change), ..ChangeTree::default() }),
+        )
     }
 
     /// Returns the inode that the change reports on.
-    fn edit(&mut self, bucket: u64, change: Change) -> u64 {
+    fn edit(&mut self, bucket: BucketId, change: Change) -> u64 {
         let outcome = self.change_tree(bucket, change);
         assert_eq!(outcome.refusal(), None);
         outcome.changed.unwrap_or_default().attributes.inode
     }
 }
 
-fn delete_of(bucket: u64, key: &str, version: Option<u64>) -> Body {
-    Body::DeleteObject(DeleteObject { bucket, key: key.into(), version, ..DeleteObject::default() })
+fn delete_of(bucket: BucketId, key: &str, version: Option<u64>) -> Body {
+    Body::DeleteObject(DeleteObject { bucket: bucket.0, key: key.into(), version, ..DeleteObject::default() })
 }
 
-fn tag_of(bucket: u64, key: &str, row: &ObjectRow, value: u64) -> Body {
+fn tag_of(bucket: BucketId, key: &str, row: &ObjectRow, value: u64) -> Body {
     let tags = Some(TagSet { tags: vec![Pair { name: "t".into(), value: value.to_string() }] });
     Body::UpdateObject(UpdateObject {
         target: VersionRef::of(bucket, key, row),
@@ -140,8 +143,8 @@ fn tag_of(bucket: u64, key: &str, row: &ObjectRow, value: u64) -> Body {
     })
 }
 
-fn since(bucket: u64, from: &str) -> AskDiff {
-    AskDiff { bucket, from: from.into(), ..AskDiff::default() }
+fn since(bucket: BucketId, from: &str) -> AskDiff {
+    AskDiff { bucket: bucket.0, from: from.into(), ..AskDiff::default() }
 }
 
 fn create(parent: u64, name: &str, kind: u32) -> Change {
@@ -307,10 +310,10 @@ fn a_users_snapshot_keeps_no_part_and_lets_an_upload_complete() {
     let bucket = world.tree_of(TENANT);
     let key = || "k".to_owned();
     world.limit(TENANT, 100);
-    let create = CreateUpload { bucket, key: key(), ..CreateUpload::default() };
+    let create = CreateUpload { bucket: bucket.0, key: key(), ..CreateUpload::default() };
     let upload = world.succeed(Body::CreateUpload(create)).read::<UploadCreated>().id;
     world.succeed(Body::PutPart(PutPart {
-        bucket,
+        bucket: bucket.0,
         key: key(),
         upload,
         number: 1,
@@ -320,7 +323,7 @@ fn a_users_snapshot_keeps_no_part_and_lets_an_upload_complete() {
     world.take_snapshot_of(bucket, "one");
     let parts = vec![NamedPart { number: 1, ..NamedPart::default() }];
     world.succeed(Body::CompleteUpload(CompleteUpload {
-        bucket,
+        bucket: bucket.0,
         key: key(),
         upload,
         parts,
@@ -382,7 +385,7 @@ fn locks_follow_a_clone_only_with_their_setting_and_do_not_keep_a_cancelled_one(
         settings: settings.clone(),
         ..CreateBucket::default()
     };
-    let bucket = world.succeed(Body::CreateBucket(create)).bucket.expect("a bucket").id;
+    let bucket = world.succeed(Body::CreateBucket(create)).bucket.expect("a bucket").id();
     let meta = MetaRow { lock: Some(LockRow { legal_hold: Some(true), ..LockRow::default() }), ..MetaRow::default() };
     let version = world
         .succeed(Body::PutObject(PutObject { meta, ..put(bucket, "k", inline(1)) }))
@@ -400,13 +403,13 @@ fn locks_follow_a_clone_only_with_their_setting_and_do_not_keep_a_cancelled_one(
     let cancelled = begin("cancelled");
 
     while world.fill_page("kept") {}
-    assert_eq!(world.command(1, delete_of(kept, "k", Some(version))).refusal(), Some(Refusal::Locked));
+    assert_eq!(world.command(1, delete_of(BucketId(kept), "k", Some(version))).refusal(), Some(Refusal::Locked));
     let unlocked = world.clone_bucket(bucket, None, "unlocked");
     world.trash_and_purge(unlocked);
     assert!(world.fill_page("cancelled"));
-    assert!(world.object(cancelled, "k").is_some_and(|row| row.meta.lock.is_some()));
+    assert!(world.object(BucketId(cancelled), "k").is_some_and(|row| row.meta.lock.is_some()));
     world.succeed(Body::CancelClone(CancelClone { name: "cancelled".into(), bucket: cancelled }));
-    world.purge_all_of(cancelled);
+    world.purge_all_of(BucketId(cancelled));
     assert_eq!((world.row_count(table::OBJECT), check::run(&world.store).problem_count), (2 * 301, 0));
 }
 

@@ -10,16 +10,16 @@ use crate::apply::versions;
 
 impl World {
     /// A bucket in which `k` was written before versioning was enabled.
-    fn bucket_with_unversioned_key(&mut self) -> u64 {
+    fn bucket_with_unversioned_key(&mut self) -> BucketId {
         let bucket = self.bucket();
         self.command(1, Body::PutObject(put(bucket, "k", NewBody::default())));
-        let enable = ConfigureBucket { bucket, settings: Vec::new(), versioning: Versioning::Enabled.into() };
+        let enable = ConfigureBucket { bucket: bucket.0, settings: Vec::new(), versioning: Versioning::Enabled.into() };
         assert_eq!(self.command(1, Body::ConfigureBucket(enable)).refusal(), None);
         bucket
     }
 
     /// Returns the numbers of the versions of `k`, the current one first.
-    fn import(&mut self, bucket: u64, number: u64) -> Vec<u64> {
+    fn import(&mut self, bucket: BucketId, number: u64) -> Vec<u64> {
         let conditions =
             Conditions { imported: Some(Imported { number, ..Imported::default() }), ..Conditions::default() };
         let import = PutObject { conditions, ..put(bucket, "k", NewBody::default()) };

@@ -34,7 +34,7 @@ impl World {
         let mut sealed = Vec::new();
         for number in 0..count {
             let chunk = self.chunk();
-            self.command(1, Body::PutObject(put(bucket, &number.to_string(), extents(chunk, 0, 100))));
+            self.command(1, Body::PutObject(put(BucketId(bucket.0), &number.to_string(), extents(chunk, 0, 100))));
             let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
             let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: false };
             assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
@@ -128,14 +128,15 @@ fn an_ended_session_is_deleted_once_it_holds_no_chunk_and_stays_ended() {
 fn an_upload_expires_unless_something_of_it_is_younger() {
     let mut world = World::new();
     let bucket = world.bucket();
-    let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
+    let create = CreateUpload { bucket: bucket.0, key: "up".into(), ..CreateUpload::default() };
     let upload = world.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
     let body = NewBody { inline: Bytes::from_static(b"tiny"), size: 4, ..NewBody::default() };
-    let part = PutPart { bucket, key: "up".into(), upload, number: 1, etag: "e".into(), body, ..PutPart::default() };
+    let part =
+        PutPart { bucket: bucket.0, key: "up".into(), upload, number: 1, etag: "e".into(), body, ..PutPart::default() };
     assert_eq!(world.command(1, Body::PutPart(part)).refusal(), None);
     // `World` sends its commands with the time 9.
     let expire = |before_ms| {
-        let body = Body::ExpireUpload(ExpireUpload { bucket, key: "up".into(), upload, before_ms });
+        let body = Body::ExpireUpload(ExpireUpload { bucket: bucket.0, key: "up".into(), upload, before_ms });
         world.run(&Command { partition: 1, now_ms: 99, body: Some(body), ..Command::default() }).refusal()
     };
     assert_eq!((expire(9), expire(10), expire(10)), (Some(Refusal::NoUpload), None, Some(Refusal::NoUpload)));

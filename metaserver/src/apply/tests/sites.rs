@@ -12,6 +12,7 @@ use proto::site::rows::{
 use proto::trash::TrashBucket;
 use proto::volume::CreateVolume;
 use tree::s3_rows;
+use types::ids::DatasetId;
 
 use super::tenants::{inline, put_of};
 use super::*;
@@ -66,7 +67,7 @@ impl World {
     }
 
     fn copy(&self) -> DatasetRow {
-        Txn::new(&self.store).get(&keys::dataset(COPY)).expect("store is sound").expect("the copy")
+        Txn::new(&self.store).get(&keys::dataset(DatasetId(COPY))).expect("store is sound").expect("the copy")
     }
 
     fn present_step(&self) -> AtStep {
@@ -121,14 +122,15 @@ impl World {
     }
 
     fn etag_in_copy(&self, key: &str) -> Option<String> {
-        let found = versions::current(&Txn::new(&self.store), self.copy().local, key).expect("store is sound");
+        let found =
+            versions::current(&Txn::new(&self.store), BucketId(self.copy().local), key).expect("store is sound");
         found.map(|version| version.row.meta.etag)
     }
 }
 
 fn written(key: &str, etag: &str) -> RowChange {
     let row = ObjectRow { meta: MetaRow { etag: etag.into(), ..MetaRow::default() }, ..ObjectRow::default() };
-    let key = s3_rows::key_of(&keys::object(Partition(1), 1, key));
+    let key = s3_rows::key_of(&keys::object(Partition(1), BucketId(1), key));
     RowChange { key: key.into(), value: proto::encode(&row).into(), ..RowChange::default() }
 }
 
@@ -178,7 +180,7 @@ fn a_failover_undoes_half_a_diff_takes_an_odd_epoch_and_refuses_the_rest() {
     world.begin_transfer(2);
     let removal = RowChange { is_removal: true, ..written("removed", "") };
     world.receive(page(vec![written("added", "second"), written("kept", "second"), removal]));
-    let write = put_of(world.copy().local, "new", 1);
+    let write = put_of(BucketId(world.copy().local), "new", 1);
     assert_eq!(world.command(1, write.clone()).refusal(), Some(Refusal::NotPrimary));
     world.fail_over();
     let first = Some("first".to_owned());
@@ -194,10 +196,10 @@ fn a_deleted_bucket_that_the_peer_has_taken_over_leaves_no_part_for_its_successo
     let mut world = World::paired(Role::Primary);
     let bucket = world.bucket();
     for key in (0..200).map(|number| number.to_string()) {
-        let create = CreateUpload { bucket, key: key.clone(), ..CreateUpload::default() };
+        let create = CreateUpload { bucket: bucket.0, key: key.clone(), ..CreateUpload::default() };
         let upload = world.succeed(Body::CreateUpload(create)).read::<UploadCreated>().id;
         world.succeed(Body::PutPart(PutPart {
-            bucket,
+            bucket: bucket.0,
             key,
             upload,
             number: 1,
@@ -206,8 +208,9 @@ fn a_deleted_bucket_that_the_peer_has_taken_over_leaves_no_part_for_its_successo
         }));
     }
     world.succeed(Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 1000 }));
-    let dataset =
-        |world: &World| datasets::by_index(&Txn::new(&world.store), &keys::dataset_of_bucket(bucket)).expect("sound");
+    let dataset = |world: &World| {
+        datasets::by_index(&Txn::new(&world.store), &keys::dataset_of_bucket(BucketId(bucket.0))).expect("sound")
+    };
     let mut command_count = 0;
     while let Some(known) = dataset(&world) {
         let members = vec![PeersEpoch { dataset: known.id, epoch: PEERS_EPOCH, began_with: None }];

@@ -43,14 +43,14 @@ impl World {
         outcome
     }
 
-    pub(super) fn tree_of(&mut self, owner: &str) -> u64 {
+    pub(super) fn tree_of(&mut self, owner: &str) -> BucketId {
         let kind = BucketKind::Tree.into();
         let create = CreateBucket { name: "tree".into(), owner: owner.into(), kind, ..CreateBucket::default() };
-        self.succeed(Body::CreateBucket(create)).bucket.expect("a bucket").id
+        self.succeed(Body::CreateBucket(create)).bucket.expect("a bucket").id()
     }
 
-    pub(super) fn tidy_tree(&mut self, bucket: u64) {
-        while self.succeed(Body::MaintainTree(MaintainTree { bucket })).read::<Progress>().has_more {}
+    pub(super) fn tidy_tree(&mut self, bucket: BucketId) {
+        while self.succeed(Body::MaintainTree(MaintainTree { bucket: bucket.0 })).read::<Progress>().has_more {}
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) fn inline(len: usize) -> NewBody {
     NewBody { inline: vec![1; len].into(), size: len as u64, ..NewBody::default() }
 }
 
-pub(super) fn put_of(bucket: u64, key: &str, len: usize) -> Body {
+pub(super) fn put_of(bucket: BucketId, key: &str, len: usize) -> Body {
     Body::PutObject(put(bucket, key, inline(len)))
 }
 
@@ -76,8 +76,8 @@ fn snapshot_of(name: &str, snapshot: &str) -> Body {
     Body::TakeSnapshot(TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0, request: 0 })
 }
 
-fn manage(bucket: u64, action: fn(SnapshotName) -> Action, name: &str) -> Body {
-    Body::ManageTree(ManageTree { bucket, action: Some(action(SnapshotName { name: name.into() })) })
+fn manage(bucket: BucketId, action: fn(SnapshotName) -> Action, name: &str) -> Body {
+    Body::ManageTree(ManageTree { bucket: bucket.0, action: Some(action(SnapshotName { name: name.into() })) })
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn the_trash_counts_until_it_is_purged() {
     assert_eq!(world.charged(), 700);
     world.succeed(Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: false }));
     assert_eq!(world.charged(), 100);
-    world.succeed(Body::PurgeBucket(PurgeBucket { bucket }));
-    world.succeed(Body::PurgePage(PurgePage { bucket }));
+    world.succeed(Body::PurgeBucket(PurgeBucket { bucket: bucket.0 }));
+    world.succeed(Body::PurgePage(PurgePage { bucket: bucket.0 }));
     assert_eq!(world.charged(), 0);
 }
 
@@ -140,7 +140,7 @@ fn a_deleted_file_counts_for_as_long_as_a_snapshot_holds_it() {
     world.limit(TENANT, 1000);
     world.succeed(put_of(bucket, "file", 600));
     world.succeed(manage(bucket, Action::TakeSnapshot, "one"));
-    world.succeed(Body::DeleteObject(DeleteObject { bucket, key: "file".into(), ..DeleteObject::default() }));
+    world.succeed(Body::DeleteObject(DeleteObject { bucket: bucket.0, key: "file".into(), ..DeleteObject::default() }));
     assert_eq!(world.charged(), 600, "before the purge");
     world.tidy_tree(bucket);
     assert_eq!(world.charged(), 600);

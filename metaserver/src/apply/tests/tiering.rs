@@ -5,7 +5,7 @@ use proto::remote::rows::RemoteRow;
 use proto::remote::tiering::{ChangeTier, FreedName, FreedNames, SetClassRemote, TierChange, TierRow};
 use proto::rows::{BlobRef, BlobRow};
 use proto::site::change::Nothing;
-use types::ids::BlobId;
+use types::ids::{BlobId, RemoteId};
 
 use super::*;
 
@@ -26,7 +26,7 @@ impl World {
     /// Returns the row afterwards.
     fn change_tier(&mut self, change: TierChange) -> TierRow {
         self.change_remote(RemoteChange::Tier(ChangeTier { change: Some(change) }));
-        let row = Txn::new(&self.store).get(&keys::remotes::of_remote(keys::table::TIER, REMOTE));
+        let row = Txn::new(&self.store).get(&keys::remotes::of_remote(keys::table::TIER, RemoteId(REMOTE)));
         row.expect("store is sound").expect("a tier")
     }
 }
@@ -46,7 +46,7 @@ fn objects_of_many_parts_are_queued_over_several_commands() {
             txn.put(keys::blob(Partition(1), BlobId(blob)), &BlobRow { extents, ..BlobRow::default() });
             row.body.blobs.push(BlobRef { blob, len: 1, encryption: None });
         }
-        txn.put(keys::object(Partition(1), bucket, &object.to_string()), &row);
+        txn.put(keys::object(Partition(1), BucketId(bucket.0), &object.to_string()), &row);
     }
     world.store.write(&txn.into_batch()).expect("write");
     world.add_remote_class();

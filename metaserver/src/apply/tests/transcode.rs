@@ -13,11 +13,11 @@ impl World {
         let bucket = self.bucket();
         let grant = GrantChunks { target_redundancy: Some(STRIPES.into()), ..grant_of(self.session, &[1, 2]) };
         let chunk = self.command(1, Body::GrantChunks(grant)).chunks[0].chunk;
-        let object = Body::PutObject(put(bucket, "key", extents(chunk, 5000, 5000)));
+        let object = Body::PutObject(put(BucketId(bucket.0), "key", extents(chunk, 5000, 5000)));
         assert_eq!(self.command(1, object).refusal(), None);
         let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
         self.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 10_000, keep, release: false }));
-        (chunk, bucket)
+        (chunk, bucket.0)
     }
 
     fn start_transcode(&mut self, chunk: u64, indexes: &[u32]) -> Outcome {

@@ -16,22 +16,26 @@ impl World {
         self.command(1, Body::TrashBucket(TrashBucket { name: name.into(), keep_ms: KEEP_MS }))
     }
 
-    fn restore(&mut self, bucket: u64, name: &str) -> Outcome {
-        self.command(1, Body::RestoreBucket(RestoreBucket { bucket, name: name.into(), settings: Vec::new() }))
+    fn restore(&mut self, bucket: BucketId, name: &str) -> Outcome {
+        self.command(
+            1,
+            Body::RestoreBucket(RestoreBucket { bucket: bucket.0, name: name.into(), settings: Vec::new() }),
+        )
     }
 
-    fn purge(&mut self, bucket: u64) -> Option<Refusal> {
-        self.command(1, Body::PurgeBucket(PurgeBucket { bucket })).refusal()
+    fn purge(&mut self, bucket: BucketId) -> Option<Refusal> {
+        self.command(1, Body::PurgeBucket(PurgeBucket { bucket: bucket.0 })).refusal()
     }
 
     /// A page, as the leader asks for it at that time.
-    fn page(&self, bucket: u64, now_ms: u64) -> Outcome {
-        let body = Some(Body::PurgePage(PurgePage { bucket }));
+    fn page(&self, bucket: BucketId, now_ms: u64) -> Outcome {
+        let body = Some(Body::PurgePage(PurgePage { bucket: bucket.0 }));
         self.run(&Command { partition: 1, now_ms, body, ..Command::default() })
     }
 
-    fn upload(&mut self, bucket: u64, key: &str) -> u64 {
-        let create = CreateUpload { bucket, key: key.into(), meta: MetaRow::default(), checksum_kind: String::new() };
+    fn upload(&mut self, bucket: BucketId, key: &str) -> u64 {
+        let create =
+            CreateUpload { bucket: bucket.0, key: key.into(), meta: MetaRow::default(), checksum_kind: String::new() };
         let outcome = self.command(1, Body::CreateUpload(create));
         assert_eq!(outcome.refusal(), None);
         outcome.read::<UploadCreated>().id
@@ -46,17 +50,17 @@ impl World {
     }
 }
 
-fn part(bucket: u64, upload: u64, number: u32, body: NewBody) -> Body {
+fn part(bucket: BucketId, upload: u64, number: u32, body: NewBody) -> Body {
     let key = "up".to_owned();
     let etag = "e".to_owned();
-    Body::PutPart(PutPart { bucket, key, upload, number, etag, checksums: Vec::new(), body })
+    Body::PutPart(PutPart { bucket: bucket.0, key, upload, number, etag, checksums: Vec::new(), body })
 }
 
-fn complete(bucket: u64, upload: u64) -> Body {
+fn complete(bucket: BucketId, upload: u64) -> Body {
     let parts = vec![NamedPart { number: 1, etag: "e".into(), checksums: Vec::new() }];
     let meta = MetaRow::default();
     let conditions = Conditions::default();
-    Body::CompleteUpload(CompleteUpload { bucket, key: "up".into(), upload, parts, meta, conditions })
+    Body::CompleteUpload(CompleteUpload { bucket: bucket.0, key: "up".into(), upload, parts, meta, conditions })
 }
 
 fn tiny() -> NewBody {
@@ -80,7 +84,7 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
     let trashed = world.trash("bucket");
     let row = TrashRow {
         bucket: BucketRow {
-            id: bucket,
+            id: bucket.0,
             name: "bucket".into(),
             owner: "u".into(),
             created_ms: 9,
@@ -94,7 +98,7 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
         purged_upto: Bytes::new(),
         ..TrashRow::default()
     };
-    assert_eq!(row.bucket.id, bucket);
+    assert_eq!(row.bucket.id(), bucket);
     assert_eq!(trashed, Outcome::from(row));
     assert_eq!(rows(&world), before);
     // What was under way is refused as if the bucket had never been.
@@ -102,15 +106,15 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
         Body::PutObject(put(bucket, "k", extents(chunk, 200, 10))),
         Body::PutObject(put(bucket, "new", tiny())),
         Body::DeleteObject(DeleteObject {
-            bucket,
+            bucket: bucket.0,
             key: "k".into(),
             conditions: Conditions::default(),
             ..DeleteObject::default()
         }),
-        Body::CreateUpload(CreateUpload { bucket, key: "k".into(), ..CreateUpload::default() }),
+        Body::CreateUpload(CreateUpload { bucket: bucket.0, key: "k".into(), ..CreateUpload::default() }),
         part(bucket, upload, 2, extents(chunk, 300, 10)),
         complete(bucket, upload),
-        Body::AbortUpload(AbortUpload { bucket, key: "up".into(), upload }),
+        Body::AbortUpload(AbortUpload { bucket: bucket.0, key: "up".into(), upload }),
         Body::DeleteBucket(DeleteBucket { name: "bucket".into() }),
         Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 1 }),
     ] {
@@ -141,7 +145,7 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
     assert_eq!(world.restore(anew, "other").refusal(), Some(Refusal::NoBucket), "it is not in the trash");
     let restored = world.restore(bucket, "other");
     let row = BucketRow {
-        id: bucket,
+        id: bucket.0,
         name: "other".into(),
         owner: "u".into(),
         created_ms: 9,
@@ -159,7 +163,12 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
     // Moves the bucket to the trash and restores it.
     assert_eq!(world.trash("other").refusal(), None);
     assert_eq!(world.restore(bucket, "bucket").refusal(), None);
-    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
+    let delete = DeleteObject {
+        bucket: bucket.0,
+        key: "k".into(),
+        conditions: Conditions::default(),
+        ..DeleteObject::default()
+    };
     assert!(world.command(1, Body::DeleteObject(delete)).read::<ObjectDeleted>().existed);
 }
 

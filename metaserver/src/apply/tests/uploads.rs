@@ -18,14 +18,14 @@ impl World {
     /// An upload of one part with a checksum, in a bucket of its own.
     fn bucket_with_upload(&mut self, body: NewBody) -> (u64, u64) {
         let bucket = self.bucket();
-        let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
+        let create = CreateUpload { bucket: bucket.0, key: "up".into(), ..CreateUpload::default() };
         let upload = self.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
         let key = "up".to_owned();
         let etag = "e".to_owned();
         let checksums = checksum("AAAAAA==");
-        let part = PutPart { bucket, key, upload, number: 7, etag, checksums, body };
+        let part = PutPart { bucket: bucket.0, key, upload, number: 7, etag, checksums, body };
         assert_eq!(self.command(1, Body::PutPart(part)).refusal(), None);
-        (bucket, upload)
+        (bucket.0, upload)
     }
 
     fn delete_bucket(&mut self) -> Option<Refusal> {
@@ -39,7 +39,10 @@ impl World {
         let complete = CompleteUpload { bucket, key: "up".into(), upload, parts, meta, conditions };
         let object = self.command(1, Body::CompleteUpload(complete)).object.expect("an object");
         assert_eq!(object.parts[0].checksum, "", "an outcome that is kept for retries is small");
-        Txn::new(&self.store).get(&keys::object(Partition(1), bucket, "up")).expect("store is sound").expect("object")
+        Txn::new(&self.store)
+            .get(&keys::object(Partition(1), BucketId(bucket), "up"))
+            .expect("store is sound")
+            .expect("object")
     }
 }
 
@@ -48,13 +51,13 @@ fn unfinished_uploads_go_with_their_bucket_and_what_they_hold_comes_back() {
     let mut world = World::new();
     let chunk = world.chunk();
     let (bucket, _) = world.bucket_with_upload(extents(chunk, 0, 50));
-    world.command(1, Body::PutObject(put(bucket, "k", NewBody::default())));
+    world.command(1, Body::PutObject(put(BucketId(bucket), "k", NewBody::default())));
     assert_eq!(world.delete_bucket(), Some(Refusal::BucketNotEmpty), "it holds an object");
     let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
     assert_eq!(world.delete_bucket(), None);
     assert_eq!(world.delete_bucket(), Some(Refusal::NoBucket));
-    assert_ne!(world.bucket(), bucket, "its name is free at once");
+    assert_ne!(world.bucket(), BucketId(bucket), "its name is free at once");
     let restore = Body::RestoreBucket(RestoreBucket { bucket, name: "other".into(), settings: Vec::new() });
     assert_eq!(world.command(1, restore).refusal(), Some(Refusal::Trash), "S3 knows no way back");
     assert_eq!(world.row(chunk).map(|row| row.live_bytes), Some(50));

@@ -8,6 +8,7 @@ use proto::volume::{
     FlattenVolume, PurgeVolume, RenameVolume, ResizeVolume, RollBack, SnapshotRow, SweepVolume, TakeChunks,
     TakeSnapshot, VolumeRow, WantSize, WantSnapshot, WantedSize,
 };
+use types::ids::VolumeId;
 
 use super::*;
 
@@ -242,8 +243,8 @@ impl Journal {
         self.world.command(1, Body::DeleteSnapshot(body)).refusal()
     }
 
-    fn sweep(&self, volume: u64) {
-        let body = Body::SweepVolume(SweepVolume { volume });
+    fn sweep(&self, volume: VolumeId) {
+        let body = Body::SweepVolume(SweepVolume { volume: volume.0 });
         let command = Command { partition: 1, body: Some(body), ..Command::default() };
         while self.world.run(&command).read::<PageDone>().has_more {}
     }
@@ -252,7 +253,7 @@ impl Journal {
         chunks.iter().map(|chunk| self.world.row(*chunk).is_some()).collect()
     }
 
-    fn snapshots(&self, volume: u64) -> Vec<SnapshotRow> {
+    fn snapshots(&self, volume: VolumeId) -> Vec<SnapshotRow> {
         crate::apply::snapshots::of(&Txn::new(&self.world.store), volume).expect("store is sound")
     }
 
@@ -282,7 +283,7 @@ fn chunks_stay_while_a_snapshot_may_need_them() {
     assert_eq!(journal.checkpoint(root, 11, &[before]), Some(Refusal::Chunk), "dropped already");
     assert_eq!(journal.forget("two"), Some(Refusal::NoVolume));
     assert_eq!(journal.forget("one"), None);
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert_eq!(journal.there(&[before, index, late, root]), [false, false, false, true]);
     assert_eq!(journal.snapshot("one", 4).refusal(), Some(Refusal::Malformed), "a moment that is past");
     assert!(journal.snapshot("one", 10).snapshot.expect("taken").ready, "the row's index is of that moment");
@@ -323,12 +324,12 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     let other = journal.chunk();
     journal.checkpoint(other, 8, &[data, root]);
     assert_eq!(journal.forget("s"), None);
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert_eq!(journal.there(&[data, root, other]), [true, true, true], "the clone needs them");
     assert_eq!(journal.forget("s"), Some(Refusal::NoVolume), "its name is free");
     journal.detach(8);
     journal.world.command(1, Body::DeleteVolume(DeleteVolume { name: "v".into() }));
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert_eq!(journal.there(&[data, root, other]), [true, true, false]);
     // Once the clone's index no longer needs its base, the clone releases the base snapshot.
     let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
@@ -338,9 +339,9 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     let alone =
         Checkpoint { volume: made.id, epoch, root: extent(own), sequence: 3, is_alone: true, ..Checkpoint::default() };
     assert_eq!(journal.world.command(1, Body::Checkpoint(alone)).volume.expect("kept").base, None);
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert_eq!(journal.there(&[data, root, own]), [false, false, true]);
-    assert_eq!(journal.snapshots(journal.volume.id), []);
+    assert_eq!(journal.snapshots(journal.volume.id()), []);
 }
 
 #[test]
@@ -391,7 +392,7 @@ fn volume_is_rolled_back_to_what_its_chunks_still_hold() {
     let row = back(&mut journal, "s").volume.expect("rolled back");
     assert_eq!((row.root[0].chunk, row.sequence), (root, 9));
     assert_eq!(journal.forget("s"), None);
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert_eq!(journal.there(&[data, root, later]), [true, true, true], "the volume needs them again");
     assert_eq!(journal.checkpoint(data, 10, &[later, root]), None);
     assert_eq!(journal.there(&[data, root, later]), [true, false, false]);
@@ -557,7 +558,7 @@ fn volume_goes_to_the_trash_whole_and_comes_back_as_it_was() {
     assert_eq!((back.id, back.name.as_str(), back.root[0].chunk), (volume.id, "w", root));
     assert_eq!(journal.restore("x").refusal(), Some(Refusal::NoVolume), "it is there already");
     assert_eq!(journal.there(&[data, root]), [true, true]);
-    assert_eq!(journal.snapshots(volume.id).len(), 1);
+    assert_eq!(journal.snapshots(volume.id()).len(), 1);
     assert_eq!(journal.world.attach("w", false).volume.expect("attached").epoch, epoch + 1, "its epochs go on");
 }
 
@@ -588,9 +589,9 @@ fn volume_in_the_trash_is_given_up_when_its_time_is_over_and_its_clones_stay() {
     assert!(journal.give_up(9 + KEEP_MS).volume.expect("given up").deleting);
     assert_eq!(journal.give_up(9 + KEEP_MS).refusal(), Some(Refusal::NoVolume), "once");
     assert_eq!(journal.restore("").refusal(), Some(Refusal::NoVolume));
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert_eq!(journal.there(&[data, root, later]), [true, true, false], "the clone needs the others");
-    assert!(journal.snapshots(journal.volume.id)[0].hidden);
+    assert!(journal.snapshots(journal.volume.id())[0].hidden);
 }
 
 #[test]
@@ -666,14 +667,14 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
     assert_eq!((flat.is_flattening, flat.base.is_some()), (false, true), "an older snapshot needs it");
     assert!(!flatten(&mut journal, "c", false).volume.expect("asked").is_flattening, "there is nothing to do");
     assert!(snapshot(&mut journal, "after", 4).is_alone);
-    let base = journal.snapshots(journal.volume.id);
+    let base = journal.snapshots(journal.volume.id());
     assert_eq!(base[0].clones, 1);
     let body = DeleteSnapshot { name: "c".into(), snapshot: "before".into(), ..Default::default() };
     assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal(), None);
-    journal.sweep(clone.id);
+    journal.sweep(clone.id());
     let row = journal.world.attach("c", true).volume.expect("attached");
     assert_eq!((row.base, row.is_alone), (None, false));
-    assert_eq!(journal.snapshots(journal.volume.id)[0].clones, 0);
+    assert_eq!(journal.snapshots(journal.volume.id())[0].clones, 0);
     assert_eq!(journal.forget("s"), None);
-    assert_eq!(journal.snapshots(journal.volume.id), []);
+    assert_eq!(journal.snapshots(journal.volume.id()), []);
 }

@@ -29,17 +29,17 @@ impl Periodic for BucketPurge {
         let clock = context.platform.clock();
         while let Some(row) = first_due(context).await? {
             let began = clock.now();
-            let bucket = row.bucket.id;
-            let outcome = context.propose_in(bucket, Body::PurgePage(PurgePage { bucket })).await?;
+            let bucket = row.bucket.id();
+            let outcome = context.propose_in(bucket, Body::PurgePage(PurgePage { bucket: bucket.0 })).await?;
             if outcome.refusal().is_some() {
                 // This replica's state was stale; the next round sees the current one.
-                tracing::debug!(bucket, text = %outcome.text(), "a page was not purged");
+                tracing::debug!(bucket = bucket.0, text = %outcome.text(), "a page was not purged");
                 return Ok(());
             }
             if !outcome.read::<PageDone>().has_more {
                 self.purged += 1;
                 context.platform.cover("bucket is purged");
-                tracing::info!(bucket, name = %row.bucket.name, "a bucket in the trash is purged");
+                tracing::info!(bucket = bucket.0, name = %row.bucket.name, "a bucket in the trash is purged");
             }
             yield_to_clients(context, began).await;
         }

@@ -42,7 +42,7 @@ impl Periodic for CloneFilling {
             let pages_before = self.page_count;
             for CloneRow { bucket, .. } in clones.into_iter().take_while(|_| !self.is_full.get()) {
                 let began = context.platform.clock().now();
-                let outcome = context.propose_in(bucket.id, Body::FillClone(FillClone { name: bucket.name })).await?;
+                let outcome = context.propose_in(bucket.id(), Body::FillClone(FillClone { name: bucket.name })).await?;
                 // It is refused if the clone was cancelled meanwhile.
                 self.page_count += u64::from(outcome.refusal().is_none());
                 yield_to_clients(context, began).await;

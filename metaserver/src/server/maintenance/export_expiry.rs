@@ -5,6 +5,7 @@ use proto::keys::{self, ExportIndex};
 use proto::level;
 use proto::operations::Body;
 use types::export::format_id;
+use types::ids::BucketId;
 
 use super::periodic::{Periodic, RunsOn};
 use crate::apply::trees;
@@ -62,7 +63,9 @@ fn without_bucket(txn: &Txn<'_>, from: &[u8]) -> Result<(Vec<u64>, Vec<u8>), Sto
     let rows = txn.scan_prefix_from(&prefix, from.max(&prefix), PAGE)?;
     let mut ids = Vec::new();
     for (bucket, id) in rows.iter().filter_map(|(key, _)| keys::of_indexed_export(key)) {
-        if !trees::exists(txn, bucket)? && txn.get_bytes(&keys::trash(keys::partition_of(bucket), bucket))?.is_none() {
+        if !trees::exists(txn, BucketId(bucket))?
+            && txn.get_bytes(&keys::trash(keys::partition_of(bucket), BucketId(bucket)))?.is_none()
+        {
             ids.push(id);
         }
     }

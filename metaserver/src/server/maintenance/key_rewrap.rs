@@ -18,6 +18,7 @@ use proto::root_key::{RewrapKeys, RewrappedKmsKey, RewrappedVolume};
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{Encryption, VolumeRow};
 use types::checksum::crc64;
+use types::ids::VolumeId;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::apply::txn::{Row, Txn};
@@ -89,7 +90,7 @@ struct OldKeys {
 }
 
 struct OldVolumeKey {
-    volume: u64,
+    volume: VolumeId,
     encryption: Encryption,
     suite: Suite,
     key: Secret<Vec<u8>>,
@@ -129,7 +130,7 @@ impl OldKeys {
             && let Some(suite) = Suite::of_number(encryption.suite)
             && let Ok(key) = root.unwrap(suite, &encryption.number, &encryption.wrapped)
         {
-            self.volumes.push(OldVolumeKey { volume: row.id, encryption, suite, key });
+            self.volumes.push(OldVolumeKey { volume: VolumeId(row.id), encryption, suite, key });
         }
     }
 
@@ -157,7 +158,7 @@ impl OldVolumeKey {
         let number = self.encryption.number.as_slice().try_into().ok()?;
         let wrapped = root.wrap(self.suite, number, drawn(random), &self.key).ok()?;
         let encryption = Encryption { root: root.name().to_vec(), wrapped, ..self.encryption.clone() };
-        Some(RewrappedVolume { volume: self.volume, encryption })
+        Some(RewrappedVolume { volume: self.volume.0, encryption })
     }
 }
 

@@ -13,6 +13,7 @@ use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::rows::{ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};
+use types::ids::BucketId;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::apply::lifecycle::ActiveRules;
@@ -49,7 +50,7 @@ impl Periodic for LifecycleScan {
                 let scan = LifecycleScanRow::from_bytes(&value)?;
                 let clock_ms = context.cluster_clock_ms().await?;
                 if !scan.position.is_empty() || clock_ms >= scan.began_clock_ms + day_ms(context) {
-                    is_busy |= self.page(context, keys::last_u64(&key).unwrap_or(0), clock_ms).await?;
+                    is_busy |= self.page(context, BucketId(keys::last_u64(&key).unwrap_or(0)), clock_ms).await?;
                 }
             }
         }
@@ -63,7 +64,7 @@ impl LifecycleScan {
     }
 
     /// Scans the next page of a bucket; returns whether another one can follow at once.
-    async fn page(&mut self, context: &Context, bucket: u64, clock_ms: u64) -> Result<bool, MetaServerError> {
+    async fn page(&mut self, context: &Context, bucket: BucketId, clock_ms: u64) -> Result<bool, MetaServerError> {
         let txn = Txn::new(context.replica.store());
         let began = context.platform.clock().now();
         let day_ms = day_ms(context);
@@ -85,7 +86,7 @@ impl LifecycleScan {
             return Ok(false);
         }
         let has_more = !scan.position.is_empty();
-        let command = RunLifecycle { bucket, generation: row.generation, day_ms, rows: page.rows, scan };
+        let command = RunLifecycle { bucket: bucket.0, generation: row.generation, day_ms, rows: page.rows, scan };
         self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.read::<Counted>().count;
         self.transitions.extend(page.transitions);
         yield_to_clients(context, began).await;
@@ -100,7 +101,7 @@ fn day_ms(context: &Context) -> u64 {
 /// What is due among the rows of one page.
 #[derive(Default)]
 struct DuePage {
-    bucket: u64,
+    bucket: BucketId,
     rows: Vec<Bytes>,
     transitions: Vec<Transition>,
     work: usize,

@@ -8,6 +8,7 @@ use proto::keys;
 use proto::operations::{Body, Command};
 use proto::outcome::Progress;
 use proto::tree::change::MaintainTree;
+use types::ids::BucketId;
 
 use super::periodic::{Periodic, RunsOn};
 use crate::apply::txn::Txn;
@@ -40,7 +41,7 @@ impl Periodic for TreeMaintenance {
         let end = context.platform.clock().now() + ROUND;
         while !busy.is_empty() && context.platform.clock().now() < end {
             for bucket in std::mem::take(&mut busy) {
-                if self.page(context, bucket).await? {
+                if self.page(context, BucketId(bucket)).await? {
                     busy.push(bucket);
                 }
                 platform::tasks::yield_now().await;
@@ -52,15 +53,17 @@ impl Periodic for TreeMaintenance {
 
 impl TreeMaintenance {
     /// Does a page of a tree's work, then pauses as long as it took. Returns whether there was any.
-    async fn page(&mut self, context: &Context, bucket: u64) -> Result<bool, MetaServerError> {
+    async fn page(&mut self, context: &Context, bucket: BucketId) -> Result<bool, MetaServerError> {
         let has_work = context.read_tree(bucket, |tree| tree::operations::maintain(tree, 1));
-        if !has_work.inspect_err(|error| tracing::warn!(bucket, %error, "a tree cannot be maintained")).unwrap_or(false)
+        if !has_work
+            .inspect_err(|error| tracing::warn!(bucket = bucket.0, %error, "a tree cannot be maintained"))
+            .unwrap_or(false)
         {
             return Ok(false);
         }
         let clock = context.platform.clock();
         let began = clock.now();
-        let body = Some(Body::MaintainTree(MaintainTree { bucket }));
+        let body = Some(Body::MaintainTree(MaintainTree { bucket: bucket.0 }));
         let outcome = context
             .propose(Command { partition: keys::partition_of(bucket).0.into(), body, ..Command::default() })
             .await?;

@@ -104,7 +104,7 @@ pub(crate) fn old_uploads(
             is_old &= PartRow::from_bytes(&value)?.modified_ms < before_ms;
         }
         if is_old {
-            old.push((partition, ExpireUpload { bucket, key: row.key, upload, before_ms }));
+            old.push((partition, ExpireUpload { bucket: bucket.0, key: row.key, upload, before_ms }));
         }
     }
     Ok((old, None))

@@ -34,11 +34,11 @@ impl Periodic for UsageCount {
         self.done_at_level = None;
         let buckets = account_storage::of_buckets(&Txn::new(context.replica.store()))?;
         for entry in buckets.iter().filter(|entry| !entry.row.is_counted && has_usage_row(&entry.bucket, level)) {
-            let bucket = entry.bucket.id;
+            let bucket = entry.bucket.id();
             let mut has_more = true;
             while has_more {
                 let began = context.platform.clock().now();
-                let outcome = context.propose_in(bucket, Body::CountUsage(CountUsage { bucket })).await?;
+                let outcome = context.propose_in(bucket, Body::CountUsage(CountUsage { bucket: bucket.0 })).await?;
                 has_more = outcome.read::<Progress>().has_more;
                 yield_to_clients(context, began).await;
             }

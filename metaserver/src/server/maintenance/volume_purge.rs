@@ -46,12 +46,12 @@ async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
         if is_kept_for_snapshots(&Txn::new(context.replica.store()), &row)? {
             continue;
         }
-        let volume = row.volume.id;
+        let volume = row.volume.id();
         let name = row.volume.name;
-        let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: true });
+        let body = Body::GiveUpVolume(GiveUpVolume { volume: volume.0, only_if_due: true });
         let outcome = context.propose_in(volume, body).await?;
         if outcome.refusal().is_none() {
-            tracing::info!(volume, name, "the time of a volume in the trash is over");
+            tracing::info!(volume = volume.0, name, "the time of a volume in the trash is over");
             context.platform.cover("volume in the trash is given up");
         }
     }

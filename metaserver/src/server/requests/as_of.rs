@@ -4,6 +4,7 @@ use proto::keys::{self, table};
 use proto::service::{class, code};
 use tree::rows::TreeError;
 use tree::{s3_rows, store};
+use types::ids::{BucketId, Tick};
 
 use crate::apply::trees::{inspect, reader_tick};
 use crate::server::error::MetaServerError;
@@ -16,14 +17,14 @@ const ROWS_AT_ONCE: usize = 64;
 /// complete.
 pub(super) fn read<T>(
     state: &dyn FrozenState,
-    mirrored_bucket: Option<u64>,
+    mirrored_bucket: Option<BucketId>,
     read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault>,
 ) -> Result<Option<T>, StoreFault> {
     let Some(bucket) = mirrored_bucket else { return read(state).map(Some) };
     match reader_tick(state, bucket)? {
         None => read(state).map(Some),
         Some(0) => Ok(None),
-        Some(tick) => read(&AsOf { state, bucket, tick }).map(Some),
+        Some(tick) => read(&AsOf { state, bucket: bucket, tick: Tick(tick) }).map(Some),
     }
 }
 
@@ -37,8 +38,8 @@ pub(super) fn lacks_first_copy() -> MetaServerError {
 
 struct AsOf<'a> {
     state: &'a dyn FrozenState,
-    bucket: u64,
-    tick: u32,
+    bucket: BucketId,
+    tick: Tick,
 }
 
 impl AsOf<'_> {

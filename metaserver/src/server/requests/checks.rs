@@ -17,7 +17,7 @@ use proto::rows::{BlobRow, ExtentRow, SessionRow};
 use proto::tree::query::CheckReport;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tree::check::{FrozenRows, VisitRow};
-use types::ids::{BlobId, Partition, SessionId};
+use types::ids::{BlobId, BucketId, Partition, SessionId};
 
 use crate::apply::trees::reader_tick;
 use crate::apply::txn::Row;
@@ -83,11 +83,15 @@ impl Running {
             let report = match id.0 {
                 // A standby's tree with a half-applied diff is not checked. The caller keeps asking, and so eventually
                 // finds a moment between two diffs.
-                Some(bucket) if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some_and(|tick| tick > 0)) => {
+                Some(bucket)
+                    if reader_tick(state, BucketId(bucket)).is_ok_and(|tick| tick.is_some_and(|tick| tick > 0)) =>
+                {
                     return;
                 }
-                Some(bucket) if reader_tick(state, bucket).is_ok_and(|tick| tick.is_some()) => CheckReport::default(),
-                Some(bucket) => FrozenTree { state, bucket }.check(),
+                Some(bucket) if reader_tick(state, BucketId(bucket)).is_ok_and(|tick| tick.is_some()) => {
+                    CheckReport::default()
+                }
+                Some(bucket) => FrozenTree { state, bucket: BucketId(bucket) }.check(),
                 None => crate::apply::check::run(state),
             };
             // The report of a stopped check would say that the state cannot be read.
@@ -138,7 +142,7 @@ impl FrozenState for Stoppable<'_> {
 
 struct FrozenTree<'a> {
     state: &'a dyn FrozenState,
-    bucket: u64,
+    bucket: BucketId,
 }
 
 impl FrozenTree<'_> {

@@ -13,7 +13,7 @@ use proto::service::{class, code};
 use proto::site::change::SiteChange;
 use proto::{keys, level};
 use tokio::sync::{Mutex, MutexGuard};
-use types::ids::{Partition, SessionId};
+use types::ids::{Partition, SessionId, VolumeId};
 
 use super::attempts::Attempts;
 use super::drained::wait_until_drain_is_backed_up;
@@ -91,7 +91,8 @@ impl Commands {
             self.volume_watch.notify_all();
         }
         for volume in asked_volumes {
-            let name = context.replica.store().get(&keys::volume_number(keys::partition_of(volume), volume))?;
+            let name =
+                context.replica.store().get(&keys::volume_number(keys::partition_of(volume), VolumeId(volume)))?;
             name.inspect(|name| self.volume_watch.notify(&String::from_utf8_lossy(name)));
         }
         if changes_disks {
@@ -187,7 +188,7 @@ impl Commands {
             Some(Body::RegisterDisk(row)) if context.level() < level::DEVICE_CLASSES => {
                 row.set_detected_device(DeviceClass::Unknown);
             }
-            Some(Body::ApplyQueued(body)) if is_full.get() => context.tree_leases.end_delegations(body.bucket),
+            Some(Body::ApplyQueued(body)) if is_full.get() => context.tree_leases.end_delegations(body.bucket()),
             Some(Body::CreateVolume(body)) => Box::pin(self.volume_keys.generate_key(body)).await?,
             Some(Body::ChangeKmsKey(body)) => self.kms.prepare(body)?,
             Some(Body::AttachVolume(body)) => {

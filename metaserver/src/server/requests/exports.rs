@@ -136,16 +136,16 @@ fn with_names(state: &dyn FrozenState, row: ExportRow) -> Result<ListedExport, S
     let mut listed = ListedExport::default();
     match row.target {
         Some(Target::Volume(target)) => {
-            let name = txn.get_bytes(&keys::volume_number(keys::partition_of(target.volume), target.volume))?;
+            let name = txn.get_bytes(&keys::volume_number(keys::partition_of(target.volume), target.volume()))?;
             listed.name = String::from_utf8_lossy(&name.unwrap_or_default()).into_owned();
-            if let Some(snapshot) = txn.get::<SnapshotRow>(&keys::snapshot(target.volume, target.snapshot))? {
+            if let Some(snapshot) = txn.get::<SnapshotRow>(&keys::snapshot(target.volume(), target.snapshot))? {
                 listed.name = format!("{}@{}", listed.name, snapshot.name);
             }
         }
         Some(Target::Directory(target)) => {
-            listed.name = bucket_lookup::by_number(&txn, target.bucket)?.unwrap_or_default().name;
+            listed.name = bucket_lookup::by_number(&txn, target.bucket())?.unwrap_or_default().name;
             listed.path =
-                match trees::inspect(state, target.bucket, 0, |tree| tree::subtree::path_of(tree, target.inode)) {
+                match trees::inspect(state, target.bucket(), 0, |tree| tree::subtree::path_of(tree, target.inode)) {
                     // The bucket's purge has begun, so the export's directory has no path.
                     Err(TreeError::Errno(_)) => None,
                     found => found.map_err(|error| StoreFault(error.to_string()))?,

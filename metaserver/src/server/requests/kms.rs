@@ -16,6 +16,7 @@ use proto::keys;
 use proto::operations::Body;
 use proto::rows::ObjectRow;
 use proto::service::{class, code};
+use types::ids::BucketId;
 
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
@@ -93,7 +94,7 @@ impl Kms {
 
     /// Records a bucket's first use of a key before anything is wrapped, so that a deletion of the key sees it.
     async fn note_use(&self, AskDataKey { name, bucket, .. }: &AskDataKey) -> Result<(), MetaServerError> {
-        let is_used = || self.state().get_bytes(&keys::kms_use(name, *bucket)).map(|row| row.is_some());
+        let is_used = || self.state().get_bytes(&keys::kms_use(name, BucketId(*bucket))).map(|row| row.is_some());
         let exists = || {
             self.state()
                 .get::<KmsKeyRow>(&keys::kms_key(name))

@@ -13,24 +13,24 @@ const PAGE_MAX: usize = 1000;
 
 pub(super) fn objects(store: &dyn FrozenState, ask: &AskObjects) -> Result<ObjectListing, StoreFault> {
     let partition = keys::partition_of(ask.bucket);
-    let base = keys::object(partition, ask.bucket, "");
+    let base = keys::object(partition, ask.bucket(), "");
     let max = (ask.max as usize).min(PAGE_MAX);
     let mut page = ObjectListing::default();
     if max == 0 {
         return Ok(page);
     }
-    let end = keys::after_prefix(&keys::object(partition, ask.bucket, &ask.prefix));
-    let mut start = keys::object(partition, ask.bucket, &ask.prefix);
+    let end = keys::after_prefix(&keys::object(partition, ask.bucket(), &ask.prefix));
+    let mut start = keys::object(partition, ask.bucket(), &ask.prefix);
     if !ask.after.is_empty() && ask.after.as_str() >= ask.prefix.as_str() {
         let after_rolled = common_prefix(&ask.after, &ask.prefix, &ask.delimiter).filter(|rolled| *rolled == ask.after);
         start = match after_rolled {
             // The marker is itself a common prefix: everything below it was already listed.
-            Some(rolled) => match keys::after_prefix(&keys::object(partition, ask.bucket, rolled)) {
+            Some(rolled) => match keys::after_prefix(&keys::object(partition, ask.bucket(), rolled)) {
                 Some(next) => next,
                 None => return Ok(page),
             },
             None => {
-                let mut next = keys::object(partition, ask.bucket, &ask.after);
+                let mut next = keys::object(partition, ask.bucket(), &ask.after);
                 next.push(0);
                 next
             }
@@ -54,7 +54,7 @@ pub(super) fn objects(store: &dyn FrozenState, ask: &AskObjects) -> Result<Objec
             if let Some(prefix) = common_prefix(name, &ask.prefix, &ask.delimiter) {
                 page.prefixes.push(prefix.to_owned());
                 page.next_after = prefix.to_owned();
-                jump = keys::after_prefix(&keys::object(partition, ask.bucket, prefix));
+                jump = keys::after_prefix(&keys::object(partition, ask.bucket(), prefix));
                 return false;
             }
             match listed(name, value) {
@@ -93,14 +93,14 @@ pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> 
 pub(super) fn uploads(store: &dyn FrozenState, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
     let partition = keys::partition_of(ask.bucket);
     let max = (ask.max as usize).min(PAGE_MAX);
-    let base = keys::uploads(partition, ask.bucket);
+    let base = keys::uploads(partition, ask.bucket());
     let end = keys::after_prefix(&base);
     let mut page = UploadListing::default();
     let mut fault = None;
     if max == 0 {
         return Ok(page);
     }
-    let start = keys::upload(partition, ask.bucket, ask.prefix.as_str().max(&ask.after_key), 0);
+    let start = keys::upload(partition, ask.bucket(), ask.prefix.as_str().max(&ask.after_key), 0);
     store.scan(&start, end.as_deref(), &mut |key, value| {
         let row = match UploadRow::from_bytes(value) {
             Ok(row) => row,
@@ -148,7 +148,7 @@ pub(super) fn uploads(store: &dyn FrozenState, ask: &AskUploads) -> Result<Uploa
 pub(super) fn parts(txn: &Txn<'_>, ask: &AskParts) -> Result<PartListing, StoreFault> {
     let partition = keys::partition_of(ask.bucket);
     let mut page = PartListing::default();
-    let Some(row) = txn.get(&keys::upload(partition, ask.bucket, &ask.key, ask.upload))? else { return Ok(page) };
+    let Some(row) = txn.get(&keys::upload(partition, ask.bucket(), &ask.key, ask.upload))? else { return Ok(page) };
     page.uploads.push(ListedUpload { upload: ask.upload, row });
     let max = (ask.max as usize).min(10_000);
     for (key, value) in txn.scan_prefix(&keys::parts(partition, ask.upload), usize::MAX)? {

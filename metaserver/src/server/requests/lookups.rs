@@ -9,7 +9,7 @@ use proto::meta::ChunkEntry;
 use proto::operations::{Ask, Query};
 use proto::query::AskObject;
 use proto::rows::BlobRow;
-use types::ids::{BlobId, ChunkId, Partition};
+use types::ids::{BlobId, BucketId, ChunkId, Partition};
 
 use super::{listing, versions};
 use crate::apply::accounts;
@@ -55,16 +55,16 @@ pub(super) fn answer(state: &dyn FrozenState, query: &Query, injected: InjectedB
 
 /// The bucket that is asked about by its number. It may have gone to the trash since the number was
 /// looked up.
-pub(super) fn bucket_of(ask: &Ask) -> Option<u64> {
+pub(super) fn bucket_of(ask: &Ask) -> Option<BucketId> {
     match ask {
-        Ask::Object(ask) => Some(ask.bucket),
-        Ask::Objects(ask) => Some(ask.bucket),
-        Ask::Versions(ask) => Some(ask.objects.bucket),
-        Ask::Uploads(ask) => Some(ask.bucket),
-        Ask::Parts(ask) => Some(ask.bucket),
-        Ask::Tree(ask) => Some(ask.bucket),
-        Ask::BucketSnapshots(ask) => Some(ask.bucket),
-        Ask::Diff(ask) => Some(ask.bucket),
+        Ask::Object(ask) => Some(ask.bucket()),
+        Ask::Objects(ask) => Some(ask.bucket()),
+        Ask::Versions(ask) => Some(ask.objects.bucket()),
+        Ask::Uploads(ask) => Some(ask.bucket()),
+        Ask::Parts(ask) => Some(ask.bucket()),
+        Ask::Tree(ask) => Some(ask.bucket()),
+        Ask::BucketSnapshots(ask) => Some(ask.bucket()),
+        Ask::Diff(ask) => Some(ask.bucket()),
         _ => None,
     }
 }

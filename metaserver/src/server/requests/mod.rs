@@ -126,7 +126,7 @@ impl Requests {
                 inventory.check_disk(ask).await.map(|checked| Reply::of(Answer::DiskChecked(checked)))
             }
             Request::VolumeKey(ask) => {
-                self.volume_keys.volume_key(ask.volume).await.map(|key| Reply::of(Answer::VolumeKey(key)))
+                self.volume_keys.volume_key(ask.volume()).await.map(|key| Reply::of(Answer::VolumeKey(key)))
             }
             Request::SnapshotPage(ask) => {
                 let page = context.replica.snapshot_page(ask).await;

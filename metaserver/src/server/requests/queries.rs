@@ -18,6 +18,7 @@ use proto::service::{class, code};
 use proto::tree::delegation::AskDelegation;
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskTree, Question, TreeView};
+use types::ids::BucketId;
 
 use super::checks::Checks;
 use super::drained::unless_backup_lacks_drain;
@@ -137,10 +138,12 @@ impl Queries {
             Ask::Bucket(ask) => ask::Bucket::view(bucket(txn, &ask.name)?),
             Ask::Buckets(_) => ask::Buckets::view(txn.table(table::BUCKET)?),
             Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
-                if is_tree(txn, bucket)? =>
+                if is_tree(txn, BucketId(bucket))? =>
             {
-                Box::pin(self.look_up_in_tree(bucket, Query { ask: Some(ask), generations, ..Query::default() }))
-                    .await?
+                Box::pin(
+                    self.look_up_in_tree(BucketId(bucket), Query { ask: Some(ask), generations, ..Query::default() }),
+                )
+                .await?
             }
             Ask::Object(AskObject { unwrap_for_origin: Some(origin), ref key, .. }) => {
                 let key = key.clone();
@@ -194,13 +197,13 @@ impl Queries {
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
             Ask::Trash(_) => ask::Trash::view(Box::pin(list_trash(context)).await?),
             Ask::TrashedSettings(ask) => {
-                let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket))?;
+                let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket()))?;
                 let settings = row.map(|row| settings::all(txn, &row.bucket)).transpose()?;
                 ask::TrashedSettings::view(settings.unwrap_or_default())
             }
             Ask::BucketSnapshots(ask) => {
                 let now_ms = context.platform.clock().unix_ms();
-                let list = move |state: &dyn FrozenState| Ok(bucket_snapshots::list(state, ask.bucket, now_ms));
+                let list = move |state: &dyn FrozenState| Ok(bucket_snapshots::list(state, ask.bucket(), now_ms));
                 let list = Box::pin(context.replica.store().read_page(&context.platform, list)).await??;
                 ask::BucketSnapshots::view(Some(Box::new(list)))
             }
@@ -220,14 +223,14 @@ impl Queries {
                 ask::Volume::view(volumes::view(txn, Vec::from_iter(txn.get(&keys::volume(&ask.name))?))?)
             }
             Ask::WatchVolume(ask) => ask::WatchVolume::view(Box::pin(self.volume_watch.wait(context, &ask)).await?),
-            Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume, ask.after)?),
-            Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume, ask.after)?),
+            Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume(), ask.after)?),
+            Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume(), ask.after)?),
             Ask::Exports(ask) => ask::Exports::view(Box::pin(self.exports.list(context, ask)).await?),
             Ask::ExportConnections(report) => {
                 ask::ExportConnections::view(Box::pin(self.exports.receive(context, report)).await?)
             }
             Ask::NvmePorts(_) => ask::NvmePorts::view(Box::pin(self.exports.nvme_ports(context)).await),
-            Ask::NumberedVolume(ask) => ask::NumberedVolume::view(numbered(txn, ask.volume)?),
+            Ask::NumberedVolume(ask) => ask::NumberedVolume::view(numbered(txn, ask.volume())?),
             Ask::SnapshotsNamed(ask) => ask::SnapshotsNamed::view(Box::pin(with_snapshot(context, ask.name)).await?),
             Ask::CountExports(_) => ask::CountExports::view(Some(Box::pin(self.exports.count(context)).await?)),
             Ask::Tree(ask) => Box::pin(self.answer_mount(ask, generations)).await?,
@@ -258,17 +261,17 @@ impl Queries {
 
     /// Returns `bucket` only if the cluster has been paired with a second site, so that the bucket may be a standby's
     /// copy.
-    fn if_paired(&self, bucket: Option<u64>) -> Option<u64> {
+    fn if_paired(&self, bucket: Option<BucketId>) -> Option<BucketId> {
         bucket.filter(|_| self.parts.context.cluster().is_ok_and(|cluster| cluster.has_datasets))
     }
 
     async fn answer_mount(&self, ask: Box<AskTree>, generations: Option<Generations>) -> Result<View, MetaServerError> {
         let context = &self.parts.context;
-        let bucket = ask.bucket;
+        let bucket = ask.bucket();
         let leases = &context.tree_leases;
         let view = match ask.question {
             Some(Question::Check(check)) => {
-                TreeView { check: self.checks.poll(context, (Some(bucket), check.id))?, ..TreeView::default() }
+                TreeView { check: self.checks.poll(context, (Some(bucket.0), check.id))?, ..TreeView::default() }
             }
             Some(Question::RenewLease(_)) if context.level() < proto::level::READ_LEASES => {
                 TreeView::failed(Errno::Unsupported)
@@ -302,7 +305,7 @@ impl Queries {
         Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
     }
 
-    fn delegate(&self, bucket: u64, wanted: AskDelegation) -> Result<TreeView, MetaServerError> {
+    fn delegate(&self, bucket: BucketId, wanted: AskDelegation) -> Result<TreeView, MetaServerError> {
         let Parts { context, is_full, .. } = &*self.parts;
         if context.level() < proto::level::WRITE_BACK {
             return Ok(TreeView::failed(Errno::Unsupported));
@@ -319,7 +322,7 @@ impl Queries {
     }
 
     /// Reads until the answer depends on no unit in which another mount may have queued changes.
-    async fn look_up_in_tree(&self, bucket: u64, query: Query) -> Result<View, MetaServerError> {
+    async fn look_up_in_tree(&self, bucket: BucketId, query: Query) -> Result<View, MetaServerError> {
         let context = &self.parts.context;
         let query = Arc::new(query);
         let leases = &context.tree_leases;

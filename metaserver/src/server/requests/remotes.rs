@@ -20,6 +20,7 @@ use proto::tree::errno::Errno;
 use proto::volume::{SnapshotRow, VolumeRow};
 use tree::rows::{Result, TreeError};
 use tree::{archive, mirror_pages};
+use types::ids::{BucketId, RemoteId, Tick};
 
 use super::sites::datasets::{describe_bucket, describe_volume};
 use super::{replication, tiering};
@@ -48,14 +49,14 @@ pub(super) async fn answer(
     let clock_ms = context.leader_time().await?.clock_ms;
     let day_ms = context.times.lifecycle_day.as_millis() as u64;
     let asks_for_freed = matches!(question, RemoteQuestion::Freed(_));
-    let read = move |state: &dyn FrozenState| Ok(read(state, remote, &question, &cursor, clock_ms, day_ms));
+    let read = move |state: &dyn FrozenState| Ok(read(state, RemoteId(remote), &question, &cursor, clock_ms, day_ms));
     let mut view = RemoteView::default();
     match context.replica.store().read_page(&context.platform, read).await? {
         Err(TreeError::Errno(Errno::NotFound | Errno::Stale)) => view.is_gone = true,
         found if asks_for_freed => {
             let FreedList { freed } = found?.into();
             if !freed.is_empty() {
-                view = questions::Freed::view(FreedList { freed: backups.deletable(remote, freed).await? });
+                view = questions::Freed::view(FreedList { freed: backups.deletable(RemoteId(remote), freed).await? });
             }
         }
         found => view = found?,
@@ -69,9 +70,9 @@ pub(super) async fn health(context: &Context) -> std::result::Result<Vec<RemoteH
     let clock_ms = if remotes.is_empty() { 0 } else { context.leader_time().await?.clock_ms };
     let mut all = Vec::new();
     for remote in &remotes {
-        let id = remote.id;
+        let id = remote.id();
         let store = context.replica.store();
-        let read = move |state: &dyn FrozenState| Ok(replication::views(state, id, 0));
+        let read = move |state: &dyn FrozenState| Ok(replication::views(state, id, BucketId(0)));
         let streams =
             if remote.stream_count == 0 { Vec::new() } else { store.read_page(&context.platform, read).await?? };
         let tier =
@@ -83,7 +84,7 @@ pub(super) async fn health(context: &Context) -> std::result::Result<Vec<RemoteH
 
 fn read(
     state: &dyn FrozenState,
-    remote: u64,
+    remote: RemoteId,
     question: &RemoteQuestion,
     cursor: &[u8],
     clock_ms: u64,
@@ -128,15 +129,15 @@ fn read(
         }
         RemoteQuestion::Versions(diff) => {
             let (versions, next) =
-                in_bucket(state, diff.bucket, |tree| archive::versions(tree, diff, cursor, PAGE_ROWS))?;
+                in_bucket(state, diff.bucket(), |tree| archive::versions(tree, diff, cursor, PAGE_ROWS))?;
             questions::Versions::view(VersionPage { versions, next: next.map(Into::into) })
         }
         RemoteQuestion::Files(diff) => {
-            let (files, next) = in_bucket(state, diff.bucket, |tree| archive::files(tree, diff, cursor, PAGE_ROWS))?;
+            let (files, next) = in_bucket(state, diff.bucket(), |tree| archive::files(tree, diff, cursor, PAGE_ROWS))?;
             questions::Files::view(FileChangePage { files, next: next.map(Into::into) })
         }
         RemoteQuestion::Pieces(ask) => {
-            let (pieces, next) = in_bucket(state, ask.diff.bucket, |tree| {
+            let (pieces, next) = in_bucket(state, ask.diff.bucket(), |tree| {
                 archive::pieces(tree, ask.diff, ask.inode, cursor, PAGE_PIECES)
             })?;
             questions::Pieces::view(PiecePage { pieces, next: next.map(Into::into) })
@@ -145,15 +146,16 @@ fn read(
             let (account_rows, next) = accounts::page_of_rows(txn, cursor, PAGE_ROWS)?;
             questions::AccountRows::view(AccountRowPage { account_rows, next: next.map(Into::into) })
         }
-        RemoteQuestion::Streams(bucket) => {
-            questions::Streams::view(StreamList { streams: replication::views(state, remote, bucket)?, clock_ms })
-        }
+        RemoteQuestion::Streams(bucket) => questions::Streams::view(StreamList {
+            streams: replication::views(state, remote, BucketId(bucket))?,
+            clock_ms,
+        }),
         RemoteQuestion::Retries(bucket) => {
-            let (retries, next) = page(txn, &keys::remotes::retries(bucket, remote), cursor)?;
+            let (retries, next) = page(txn, &keys::remotes::retries(BucketId(bucket), remote), cursor)?;
             questions::Retries::view(RetryPage { retries, clock_ms, next: next.map(Into::into) })
         }
         RemoteQuestion::History(ref ask) => questions::History::view(KeyHistory {
-            history: in_bucket(state, ask.diff.bucket, |tree| archive::history(tree, ask))?,
+            history: in_bucket(state, ask.diff.bucket(), |tree| archive::history(tree, ask))?,
         }),
         RemoteQuestion::Status(ref ask) => {
             questions::Status::view(VersionStatus { status: replication::status(state, ask)?.into() })
@@ -177,7 +179,7 @@ fn read(
 /// Runs `read` on a bucket's rows. Fails for a bucket in the trash, whose purge may have begun.
 fn in_bucket<T>(
     state: &dyn FrozenState,
-    bucket: u64,
+    bucket: BucketId,
     read: impl FnOnce(&mut tree::store::Tree<'_>) -> Result<T>,
 ) -> Result<T> {
     bucket_lookup::by_number(&Txn::new(state), bucket)?.ok_or(Errno::NotFound)?;
@@ -213,9 +215,9 @@ fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Ve
     let (buckets, next) = page::<BucketRow>(txn, &[table::BUCKET], cursor)?;
     let of_bucket = |row: BucketRow| {
         let (kind, bytes) = match row.kind() {
-            BucketKind::Tree => (DatasetKind::Tree, trees::share(txn, row.id)?.files),
+            BucketKind::Tree => (DatasetKind::Tree, trees::share(txn, row.id())?.files),
             BucketKind::Flat => {
-                (DatasetKind::Bucket, txn.get::<UsageRow>(&keys::usage(row.id))?.unwrap_or_default().usage.bytes)
+                (DatasetKind::Bucket, txn.get::<UsageRow>(&keys::usage(row.id()))?.unwrap_or_default().usage.bytes)
             }
         };
         source(kind, row.id, row.name, String::new(), bytes)
@@ -224,7 +226,7 @@ fn sources(txn: &Txn<'_>, cursor: &[u8]) -> Result<(Vec<BackupSource>, Option<Ve
     Ok((sources, next.or(Some(vec![table::VOLUME]))))
 }
 
-fn manifest(state: &dyn FrozenState, remote: u64, id: ChainId) -> Result<Manifest> {
+fn manifest(state: &dyn FrozenState, remote: RemoteId, id: ChainId) -> Result<Manifest> {
     let txn = &Txn::new(state);
     let pending = txn
         .get::<ChainRow>(&keys::remotes::chain(remote, id))?
@@ -236,17 +238,18 @@ fn manifest(state: &dyn FrozenState, remote: u64, id: ChainId) -> Result<Manifes
         DatasetKind::Accounts => Description { name: ACCOUNTS_NAME.into(), ..Description::default() },
         DatasetKind::Volume => {
             let volume =
-                datasets::find_volume(txn, id.local)?.filter(|found| !found.is_in_trash).ok_or(Errno::NotFound)?;
+                datasets::find_volume(txn, id.volume())?.filter(|found| !found.is_in_trash).ok_or(Errno::NotFound)?;
             let size =
-                txn.get::<SnapshotRow>(&keys::snapshot(id.local, pending.snapshot))?.ok_or(Errno::NotFound)?.size;
+                txn.get::<SnapshotRow>(&keys::snapshot(id.volume(), pending.snapshot))?.ok_or(Errno::NotFound)?.size;
             let (mut description, _) = describe_volume(txn, volume.row)?;
             description.volume.iter_mut().for_each(|volume| (volume.size, volume.clone_base) = (size, None));
             description
         }
         DatasetKind::Bucket | DatasetKind::Tree => {
-            let bucket = bucket_lookup::by_number(txn, id.local)?.ok_or(Errno::NotFound)?;
-            let copied =
-                inspect(state, id.local, 0, |tree| tree::mirror::copied_settings(tree, pending.snapshot as u32))?;
+            let bucket = bucket_lookup::by_number(txn, id.bucket())?.ok_or(Errno::NotFound)?;
+            let copied = inspect(state, id.bucket(), 0, |tree| {
+                tree::mirror::copied_settings(tree, Tick::of_snapshot(pending.snapshot))
+            })?;
             manifest.settings = copied.settings;
             manifest.settings.retain(|entry| mirror_pages::travels(&[tree::keys::SETTING, entry.kind as u8]));
             (manifest.versioning, manifest.epoch) = (copied.versioning.into(), bucket.epoch);

@@ -5,18 +5,18 @@ use proto::keys::{self, table};
 use proto::remote::tiering::{ArchiveState, TierRow, TierView};
 use proto::rows::{BlobRow, ClusterRow};
 use proto::version::VersionRef;
-use types::ids::BlobId;
+use types::ids::{BlobId, RemoteId};
 
 use crate::apply::remotes::tiering;
 use crate::apply::txn::Txn;
 use crate::apply::versions;
 use crate::store::StoreFault;
 
-pub(super) fn view(txn: &Txn<'_>, remote: u64, clock_ms: u64) -> Result<Option<TierView>, StoreFault> {
+pub(super) fn view(txn: &Txn<'_>, remote: RemoteId, clock_ms: u64) -> Result<Option<TierView>, StoreFault> {
     let Some(row) = txn.get::<TierRow>(&keys::remotes::of_remote(table::TIER, remote))? else { return Ok(None) };
     let classes = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().remote_classes;
     Ok(Some(TierView {
-        classes: classes.iter().filter(|one| one.remote == remote).map(|one| one.class).collect(),
+        classes: classes.iter().filter(|one| one.remote() == remote).map(|one| one.class).collect(),
         needs_maintenance: row.scan.is_some()
             || row.sweep.is_some()
             || !tiering::due_expiries(txn, remote, clock_ms, 1)?.is_empty(),
@@ -31,7 +31,7 @@ pub(super) fn archive_state(
     target: &VersionRef,
     clock_ms: u64,
 ) -> Result<Option<ArchiveState>, StoreFault> {
-    let Some(version) = versions::find(txn, target.bucket, &target.key, target.version)? else { return Ok(None) };
+    let Some(version) = versions::find(txn, target.bucket(), &target.key, target.version)? else { return Ok(None) };
     let cluster = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default();
     let row = version.row;
     let is_archived = |class: u32| class::is_archive(class) && class::remote(&cluster, class).is_some();

@@ -23,7 +23,7 @@ pub(super) async fn list_trash(context: &Context) -> Result<Vec<TrashEntry>, Sto
 
 fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
     // A tree knows its totals until its purge begins.
-    if let Ok(status) = context.read_tree(row.bucket.id, |tree| tree::operations::status(tree)) {
+    if let Ok(status) = context.read_tree(row.bucket.id(), |tree| tree::operations::status(tree)) {
         return Ok(TrashEntry {
             row,
             objects: status.usage.files as u64,
@@ -31,7 +31,7 @@ fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
             more: false,
         });
     }
-    let prefix = keys::object(partition_of(row.bucket.id), row.bucket.id, "");
+    let prefix = keys::object(partition_of(row.bucket.id), row.bucket.id(), "");
     let start = prefix.as_slice().max(&row.purged_upto);
     let mut objects = 0;
     let mut bytes = 0;

@@ -36,7 +36,7 @@ pub(super) fn answer(state: &dyn FrozenState, query: &Query, now_ms: u64) -> Res
         }
         (None, Some(Ask::Object(ask))) => ask::Object::view(object(&mut txn, ask, now_ms)?),
         (None, Some(Ask::Objects(ask))) => {
-            ask::Objects::view(inspect_in(&mut txn, ask.bucket, now_ms, |tree| tree::listing::list(tree, ask))?)
+            ask::Objects::view(inspect_in(&mut txn, ask.bucket(), now_ms, |tree| tree::listing::list(tree, ask))?)
         }
         _ => unreachable!("`queries` passes on no other kind"),
     };
@@ -50,7 +50,7 @@ fn facts(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<Vec<Unit
         true => Ok(Vec::new()),
         false => tree::units::read(tree, question, wanted.page_after),
     };
-    match inspect(state, ask.bucket, now_ms, read) {
+    match inspect(state, ask.bucket(), now_ms, read) {
         Err(TreeError::Errno(_)) => Ok(Vec::new()),
         facts => facts,
     }
@@ -59,9 +59,9 @@ fn facts(state: &dyn FrozenState, ask: &AskTree, now_ms: u64) -> Result<Vec<Unit
 fn of_mount(txn: &mut Txn<'_>, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer> {
     let root = match ask.caller.export {
         0 => None,
-        export => Some(export_rows::root_of(txn, export, ask.bucket, false)?),
+        export => Some(export_rows::root_of(txn, export, ask.bucket(), false)?),
     };
-    let answer = inspect_in(txn, ask.bucket, now_ms, |tree| {
+    let answer = inspect_in(txn, ask.bucket(), now_ms, |tree| {
         if ask.sees_hidden_snapshots {
             tree.reveal_snapshots();
         }
@@ -82,7 +82,7 @@ fn of_mount(txn: &mut Txn<'_>, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer>
 
 /// A file as an object, with the first page of its map.
 fn object(txn: &mut Txn<'_>, ask: &AskObject, now_ms: u64) -> Result<ObjectView> {
-    let found = inspect_in(txn, ask.bucket, now_ms, |tree| {
+    let found = inspect_in(txn, ask.bucket(), now_ms, |tree| {
         if tree::objects::is_in_place(tree, &ask.key)? { tree::objects::head(tree, &ask.key) } else { Ok(None) }
     })?;
     let Some((inode, row)) = found else {

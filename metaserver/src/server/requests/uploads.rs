@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::keys;
 use proto::query::UnfinishedUploads;
 use proto::rows::PartRow;
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::{Context, bucket_of_upload};
@@ -40,10 +40,10 @@ pub(crate) async fn unfinished_uploads(context: &Context) -> Result<Vec<Unfinish
 fn unfinished_in(
     context: &Context,
     partition: Partition,
-    bucket: u64,
+    bucket: BucketId,
 ) -> Result<(UnfinishedUploads, usize), StoreFault> {
     let txn = Txn::new(context.replica.store());
-    let mut sum = UnfinishedUploads { bucket, ..UnfinishedUploads::default() };
+    let mut sum = UnfinishedUploads { bucket: bucket.0, ..UnfinishedUploads::default() };
     let mut rows = 0;
     for (key, _) in txn.scan_prefix(&keys::uploads(partition, bucket), ROWS_MAX + 1)? {
         if rows >= ROWS_MAX {

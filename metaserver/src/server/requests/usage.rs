@@ -17,7 +17,7 @@ pub(super) async fn all(context: &Context) -> Result<UsageView, StoreFault> {
     let mut view = UsageView { usage: account_storage::of_buckets(&txn)?, account_storage, ..UsageView::default() };
     for entry in view.usage.iter_mut().filter(|entry| entry.bucket.kind() == BucketKind::Tree) {
         // A tree knows its totals until its purge begins.
-        if let Ok(status) = context.read_tree(entry.bucket.id, |tree| tree::operations::status(tree)) {
+        if let Ok(status) = context.read_tree(entry.bucket.id(), |tree| tree::operations::status(tree)) {
             let usage =
                 Usage { bytes: status.usage.bytes as u64, objects: status.usage.files as u64, ..Usage::default() };
             entry.row = UsageRow { usage, is_counted: true, ..UsageRow::default() };

@@ -5,6 +5,7 @@ use proto::keys::{self, table};
 use proto::query::{AskObject, AskObjects, AskVersions, ListedObject, ListedVersion};
 use proto::rows::{ObjectRow, Versioning};
 use proto::version::NULL;
+use types::ids::BucketId;
 
 use crate::apply::txn::Txn;
 use crate::apply::{bucket_lookup, imports, versions};
@@ -16,17 +17,17 @@ const PAGE_MAX: usize = 1000;
 /// The version asked for, or the latest. Either may be a delete marker.
 pub(super) fn lookup(txn: &Txn<'_>, ask: &AskObject) -> Result<Option<ObjectRow>, StoreFault> {
     let mut found = match ask.version {
-        Some(id) => versions::find(txn, ask.bucket, &ask.key, id)?,
-        None => versions::current(txn, ask.bucket, &ask.key)?,
+        Some(id) => versions::find(txn, ask.bucket(), &ask.key, id)?,
+        None => versions::current(txn, ask.bucket(), &ask.key)?,
     };
     if found.is_none()
         && ask.version.is_none()
-        && bucket_lookup::by_number(txn, ask.bucket)?.is_some_and(|row| row.versioning() != Versioning::Unversioned)
+        && bucket_lookup::by_number(txn, ask.bucket())?.is_some_and(|row| row.versioning() != Versioning::Unversioned)
     {
-        found = versions::marker(txn, ask.bucket, &ask.key)?;
+        found = versions::marker(txn, ask.bucket(), &ask.key)?;
     }
     // To a gateway a tombstone looks like a delete marker, so it does not ask the source.
-    if found.is_none() && ask.version.is_none() && imports::is_deleted(txn, ask.bucket, &ask.key)? {
+    if found.is_none() && ask.version.is_none() && imports::is_deleted(txn, ask.bucket(), &ask.key)? {
         return Ok(Some(ObjectRow { delete_marker: true, ..ObjectRow::default() }));
     }
     Ok(found.map(|found| found.row))
@@ -34,12 +35,16 @@ pub(super) fn lookup(txn: &Txn<'_>, ask: &AskObject) -> Result<Option<ObjectRow>
 
 pub(crate) fn list(txn: &Txn<'_>, ask: &AskVersions) -> Result<VersionListing, StoreFault> {
     let AskObjects { bucket, prefix, after, max, .. } = &ask.objects;
-    let mut page =
-        VersionPage { txn, bucket: *bucket, room: (*max as usize).min(PAGE_MAX), listing: VersionListing::default() };
+    let mut page = VersionPage {
+        txn,
+        bucket: BucketId(*bucket),
+        room: (*max as usize).min(PAGE_MAX),
+        listing: VersionListing::default(),
+    };
     let is_inside = !after.is_empty() && after.starts_with(prefix);
     let rolled = ask.objects.common_prefix(after).filter(|_| is_inside);
     if is_inside && rolled.is_none() {
-        let null = versions::find(txn, *bucket, after, NULL)?;
+        let null = versions::find(txn, BucketId(*bucket), after, NULL)?;
         page.add_key(after, if ask.after_null { null.map_or(u64::MAX, |null| null.row.version) } else { ask.below() })?;
     }
     let mut cursors =
@@ -73,7 +78,7 @@ struct KeyCursor<'a> {
 impl KeyCursor<'_> {
     /// Moves behind a key, or behind all keys of its common prefix.
     fn seek(&mut self, txn: &Txn<'_>, key: &str, rolled: Option<&str>) -> Result<(), StoreFault> {
-        let rows_of = |prefix: &str| keys::content(self.table, self.ask.bucket, prefix);
+        let rows_of = |prefix: &str| keys::content(self.table, self.ask.bucket(), prefix);
         let from = rolled
             .and_then(|rolled| keys::after_prefix(&rows_of(rolled)))
             .unwrap_or_else(|| rows_of(&format!("{key}\0")));
@@ -85,7 +90,7 @@ impl KeyCursor<'_> {
 
 struct VersionPage<'a> {
     txn: &'a Txn<'a>,
-    bucket: u64,
+    bucket: BucketId,
     room: usize,
     listing: VersionListing,
 }

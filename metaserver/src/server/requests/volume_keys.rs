@@ -14,6 +14,7 @@ use crypto::suite::Suite;
 use proto::service::{class, code};
 use proto::volume::{CreateVolume, Encryption, VolumeKey, VolumeRow};
 use proto::{keys, level};
+use types::ids::VolumeId;
 
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
@@ -87,7 +88,7 @@ impl VolumeKeys {
     }
 
     /// The key of a volume, unwrapped.
-    pub(super) async fn volume_key(&self, volume: u64) -> Result<VolumeKey, MetaServerError> {
+    pub(super) async fn volume_key(&self, volume: VolumeId) -> Result<VolumeKey, MetaServerError> {
         self.context.replica.read_barrier().await?;
         let txn = Txn::new(self.context.replica.store());
         let gone = || conflict("that volume is not there, or is not encrypted".into());

@@ -13,6 +13,7 @@ use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, AttachVolume, SnapshotRow, VolumeRow};
 use tokio::sync::Notify;
 use types::checksum::crc32;
+use types::ids::VolumeId;
 
 use crate::apply::txn::{Row, Txn};
 use crate::apply::volumes::view;
@@ -41,7 +42,7 @@ pub(super) fn allow_takeover_if_silent(context: &Context, body: &mut AttachVolum
     Ok(())
 }
 
-pub(super) fn numbered(txn: &Txn<'_>, volume: u64) -> Result<VolumeOrTrashed, StoreFault> {
+pub(super) fn numbered(txn: &Txn<'_>, volume: VolumeId) -> Result<VolumeOrTrashed, StoreFault> {
     let partition = keys::partition_of(volume);
     let row = match txn.get_bytes(&keys::volume_number(partition, volume))? {
         Some(name) => txn.get(&keys::volume(&String::from_utf8_lossy(&name)))?,

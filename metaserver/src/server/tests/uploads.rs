@@ -6,6 +6,7 @@ use proto::meta::{CreateBucket, CreateUpload, NewBody, PutPart};
 use proto::operations::Body;
 use proto::outcome::UploadCreated;
 use proto::rows::{ClusterRow, PartRow, UploadRow};
+use types::ids::BucketId;
 
 use super::{World, story};
 use crate::apply::txn::Txn;
@@ -13,9 +14,9 @@ use crate::server::maintenance::upload_expiry::old_uploads;
 use crate::server::requests::uploads::unfinished_uploads;
 
 impl World {
-    async fn part(&self, sequence: u64, bucket: u64, upload: u64) {
+    async fn part(&self, sequence: u64, bucket: BucketId, upload: u64) {
         let part = PutPart {
-            bucket,
+            bucket: bucket.0,
             key: "up".into(),
             upload,
             number: 1,
@@ -32,7 +33,7 @@ impl World {
     }
 
     /// Writes rows of uploads with a part each straight into the store.
-    fn put_uploads(&self, bucket: u64, numbers: std::ops::Range<u64>) {
+    fn put_uploads(&self, bucket: BucketId, numbers: std::ops::Range<u64>) {
         let store = self.server.context().replica.store();
         let partition = partition_of(bucket);
         let mut txn = Txn::new(store);
@@ -49,8 +50,8 @@ impl World {
 fn an_upload_goes_when_its_last_part_is_old_and_not_soon_after_an_upgrade() {
     story(async |world: World| {
         let bucket = CreateBucket { name: "other".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
-        let bucket = world.command(10, Body::CreateBucket(bucket)).await.bucket.expect("a bucket").id;
-        let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
+        let bucket = world.command(10, Body::CreateBucket(bucket)).await.bucket.expect("a bucket").id();
+        let create = CreateUpload { bucket: bucket.0, key: "up".into(), ..CreateUpload::default() };
         let upload = world.command(11, Body::CreateUpload(create)).await.read::<UploadCreated>().id;
         world.wait(400).await;
         world.part(12, bucket, upload).await;
@@ -78,8 +79,8 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
             let create = CreateBucket { name: name.into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
             buckets.push(world.command(sequence, Body::CreateBucket(create)).await.bucket.expect("a bucket").id);
         }
-        world.put_uploads(buckets[0], 1_000..7_000);
-        world.put_uploads(buckets[1], 7_000..7_002);
+        world.put_uploads(BucketId(buckets[0]), 1_000..7_000);
+        world.put_uploads(BucketId(buckets[1]), 7_000..7_002);
         let found = unfinished_uploads(world.server.context()).await.expect("store is sound");
         let reported: Vec<_> = found.iter().map(|sum| (sum.bucket, sum.uploads, sum.bytes, sum.has_more)).collect();
         assert_eq!(reported, [(buckets[0], 5_000, 20_000, true), (buckets[1], 2, 8, false)]);

@@ -10,6 +10,7 @@ use platform::injected::InjectedBug;
 use proto::tree::change::Change;
 use proto::tree::delegation::{AcknowledgeRevocations, ApplyQueued, AskDelegation};
 use proto::tree::lease::Units;
+use types::ids::BucketId;
 
 use super::delegates::{Awaited, is_same_session};
 use super::{TreeLeases, TreeState};
@@ -32,7 +33,7 @@ pub(crate) struct ReadStart {
 
 impl TreeLeases {
     /// Delegates a unit if the mount caches it and no other client uses it. The caller has passed a read barrier.
-    pub fn delegate(&self, bucket: u64, AskDelegation { lease, unit }: AskDelegation) -> bool {
+    pub fn delegate(&self, bucket: BucketId, AskDelegation { lease, unit }: AskDelegation) -> bool {
         let now = self.now();
         let units_max = self.units_max().min(DELEGATIONS_MAX);
         let TreeState { holders, delegates, under_way, .. } = &mut *self.tree(bucket);
@@ -46,7 +47,7 @@ impl TreeLeases {
     pub fn adopt(&self, queued: &ApplyQueued, lease: u64) {
         let now = self.now();
         let units_max = self.units_max();
-        let TreeState { holders, delegates, .. } = &mut *self.tree(queued.bucket);
+        let TreeState { holders, delegates, .. } = &mut *self.tree(queued.bucket());
         for one in &queued.changes {
             if matches!(&one.change, Some(Change::Create(create)) if tree::mode::is_directory(create.mode))
                 && !delegates.is_delegated(one.new_inode)
@@ -57,18 +58,18 @@ impl TreeLeases {
         }
     }
 
-    pub fn acknowledge_revocations(&self, bucket: u64, ack: AcknowledgeRevocations) {
+    pub fn acknowledge_revocations(&self, bucket: BucketId, ack: AcknowledgeRevocations) {
         let mut tree = self.tree(bucket);
         tree.delegates.acknowledge(ack.lease, ack.upto);
         tree.acknowledged.notify_waiters();
     }
 
     /// Whether a mount of another session may have completed changes that are not committed.
-    pub fn may_have_queues(&self, bucket: u64, session: u64) -> bool {
+    pub fn may_have_queues(&self, bucket: BucketId, session: u64) -> bool {
         self.old_mounts_end(bucket, session).is_some() || self.tree(bucket).delegates.has_others(session)
     }
 
-    pub fn start_read(&self, bucket: u64) -> ReadStart {
+    pub fn start_read(&self, bucket: BucketId) -> ReadStart {
         ReadStart {
             term: self.replica.term(),
             acknowledgement_count: self.tree(bucket).delegates.acknowledgement_count(),
@@ -79,7 +80,7 @@ impl TreeLeases {
     /// committed it, and the caller reads again.
     pub async fn confirm_read(
         &self,
-        bucket: u64,
+        bucket: BucketId,
         session: u64,
         units: &[u64],
         start: ReadStart,
@@ -93,7 +94,7 @@ impl TreeLeases {
     }
 
     /// Returns when mounts of other sessions have committed all that they have completed.
-    pub async fn revoke_all(&self, bucket: u64, session: u64) -> Result<(), ReplicaError> {
+    pub async fn revoke_all(&self, bucket: BucketId, session: u64) -> Result<(), ReplicaError> {
         // Revokes twice, because the committed queues may create new directories, which are delegated to their mounts
         // in turn.
         for _ in 0..2 {
@@ -105,7 +106,7 @@ impl TreeLeases {
     }
 
     /// Revokes all delegations, and waits for none.
-    pub fn end_delegations(&self, bucket: u64) {
+    pub fn end_delegations(&self, bucket: BucketId) {
         let units = self.tree(bucket).delegates.units();
         self.revoke(bucket, &units, |_, _| false);
     }
@@ -113,19 +114,19 @@ impl TreeLeases {
     /// Returns when no mount but the sender of a change, which is under way, has queued changes of its units.
     pub(super) async fn revoke_for_change(&self, units: &Units, sender: u64, term: u64) -> Result<(), ReplicaError> {
         let revoke = || {
-            if units.is_whole_tree && !self.tree(units.bucket).holders.has_only(sender) {
-                let all = self.tree(units.bucket).delegates.units();
-                return self.revoke(units.bucket, &all, |lease, _| lease == sender);
+            if units.is_whole_tree && !self.tree(units.bucket()).holders.has_only(sender) {
+                let all = self.tree(units.bucket()).delegates.units();
+                return self.revoke(units.bucket(), &all, |lease, _| lease == sender);
             }
-            self.revoke(units.bucket, &units.units, |lease, _| lease == sender)
+            self.revoke(units.bucket(), &units.units, |lease, _| lease == sender)
         };
-        self.wait_for_mounts(units.bucket, term, revoke).await.map(drop)
+        self.wait_for_mounts(units.bucket(), term, revoke).await.map(drop)
     }
 
     /// Waits while `awaited_until` returns a time in the future. Returns whether it had to wait.
     async fn wait_for_mounts(
         &self,
-        bucket: u64,
+        bucket: BucketId,
         term: u64,
         awaited_until: impl Fn() -> Option<Instant>,
     ) -> Result<bool, ReplicaError> {
@@ -140,7 +141,7 @@ impl TreeLeases {
         if has_waited { self.check_leads(term).map(|()| true) } else { Ok(false) }
     }
 
-    fn revoke_for_reader(&self, bucket: u64, session: u64, units: &[u64]) -> Option<Instant> {
+    fn revoke_for_reader(&self, bucket: BucketId, session: u64, units: &[u64]) -> Option<Instant> {
         let revoked_until = self.revoke(bucket, units, |_, holder| is_same_session(holder, session));
         if self.platform.injected(InjectedBug::OldQueuesIgnored) {
             return revoked_until;
@@ -152,7 +153,7 @@ impl TreeLeases {
     }
 
     /// Returns until when the holders are waited for, unless they renew their leases or acknowledge.
-    fn revoke(&self, bucket: u64, units: &[u64], is_exempt: impl Fn(u64, u64) -> bool) -> Option<Instant> {
+    fn revoke(&self, bucket: BucketId, units: &[u64], is_exempt: impl Fn(u64, u64) -> bool) -> Option<Instant> {
         let mut tree = self.tree(bucket);
         let awaited = tree.delegates.revoke(units, self.now(), is_exempt);
         awaited.iter().for_each(|mount| tree.holders.wake(mount.lease));
@@ -169,7 +170,7 @@ impl TreeLeases {
     }
 
     /// Present while a new leader waits for a mount with write-back that has not asked it for a lease yet.
-    fn old_mounts_end(&self, bucket: u64, session: u64) -> Option<Instant> {
+    fn old_mounts_end(&self, bucket: BucketId, session: u64) -> Option<Instant> {
         let end = Some(self.replica.elected_at() + OLD_MOUNTS_WAIT).filter(|end| self.now() < *end)?;
         // An error is ignored here, because the request that follows fails anyway if the tree cannot be read.
         let mounts =

@@ -20,6 +20,7 @@ use platform::injected::InjectedBug;
 use proto::tree::delegation::{AcknowledgeRevocations, WriteBackState};
 use proto::tree::lease::{AcknowledgeRecalls, LEASE_AT_LEADER, RenewLease, Renewal, UnitFacts, Units};
 use tokio::sync::Notify;
+use types::ids::BucketId;
 
 use self::delegates::Delegates;
 use self::holders::Holders;
@@ -44,7 +45,7 @@ struct Table {
     last_lease: u32,
     /// The number of leases on all trees. Leases that have ended count until the next [`TreeLeases::forget_expired`].
     lease_count: usize,
-    trees: BTreeMap<u64, TreeState>,
+    trees: BTreeMap<BucketId, TreeState>,
 }
 
 #[derive(Default)]
@@ -67,7 +68,7 @@ pub(crate) struct ChangeGuard {
 pub(crate) struct CachedRead<'a> {
     leases: &'a TreeLeases,
     term: u64,
-    bucket: u64,
+    bucket: BucketId,
     lease: u64,
     ticket: u64,
 }
@@ -80,7 +81,7 @@ impl TreeLeases {
     /// Renews a lease, or begins another if it is unknown, and waits a moment for recalls. The caller has passed a read barrier.
     pub async fn renew(
         &self,
-        bucket: u64,
+        bucket: BucketId,
         RenewLease { lease, received, write_back }: RenewLease,
     ) -> Result<Renewal, ReplicaError> {
         let term = self.replica.term();
@@ -111,37 +112,37 @@ impl TreeLeases {
         Ok(Renewal { now_ms: self.platform.clock().unix_ms(), ..renewal })
     }
 
-    pub fn acknowledge(&self, bucket: u64, ack: AcknowledgeRecalls) {
+    pub fn acknowledge(&self, bucket: BucketId, ack: AcknowledgeRecalls) {
         let mut tree = self.tree(bucket);
         tree.holders.acknowledge(ack.lease, ack.after.saturating_add(1)..=ack.upto);
         tree.acknowledged.notify_waiters();
     }
 
-    pub fn end(&self, bucket: u64, lease: u64) {
+    pub fn end(&self, bucket: BucketId, lease: u64) {
         let mut tree = self.tree(bucket);
         tree.holders.end(lease);
         tree.delegates.retain(|other| other != lease);
         tree.acknowledged.notify_waiters();
     }
 
-    pub fn begin_read(&self, bucket: u64, lease: u64) -> CachedRead<'_> {
+    pub fn begin_read(&self, bucket: BucketId, lease: u64) -> CachedRead<'_> {
         let ticket = self.tree(bucket).under_way.begin_read(lease);
         CachedRead { leases: self, term: self.replica.term(), bucket, lease, ticket }
     }
 
     /// Whether a change by this sender has no mount to wait for, whatever it touches.
-    pub fn is_unshared(&self, bucket: u64, sender: u64) -> bool {
+    pub fn is_unshared(&self, bucket: BucketId, sender: u64) -> bool {
         self.old_leases_end() <= self.now() && self.tree(bucket).holders.has_only(sender)
     }
 
     /// Takes units from all mounts but the sender, and returns when none can use them any more.
     pub async fn recall(self: &Rc<Self>, units: Units, sender: u64) -> Result<ChangeGuard, ReplicaError> {
-        self.tree(units.bucket).under_way.begin_change(&units, sender);
+        self.tree(units.bucket()).under_way.begin_change(&units, sender);
         let guard = ChangeGuard { leases: Rc::clone(self), term: self.replica.term(), units, sender };
         self.revoke_for_change(&guard.units, sender, guard.term).await?;
         let acknowledged = {
             let units = &guard.units;
-            let mut tree = self.tree(guard.units.bucket);
+            let mut tree = self.tree(guard.units.bucket());
             if units.is_whole_tree {
                 tree.holders.revoke_all(sender);
             }
@@ -150,7 +151,7 @@ impl TreeLeases {
         };
         loop {
             guard.check()?;
-            let cached_until = self.tree(guard.units.bucket).holders.cached_until(&guard.units.units, sender);
+            let cached_until = self.tree(guard.units.bucket()).holders.cached_until(&guard.units.units, sender);
             let cached_until = cached_until.filter(|_| !self.platform.injected(InjectedBug::RecallNotAwaited));
             let old_leases_end = self.old_leases_end();
             let wait =
@@ -174,7 +175,7 @@ impl TreeLeases {
         table.lease_count = table.trees.values().map(|tree| tree.holders.lease_count()).sum();
     }
 
-    fn begin(&self, bucket: u64, write_back: Option<WriteBackState>) -> Renewal {
+    fn begin(&self, bucket: BucketId, write_back: Option<WriteBackState>) -> Renewal {
         let mut table = self.table();
         table.last_lease = table.last_lease.wrapping_add(1);
         table.lease_count += 1;
@@ -218,7 +219,7 @@ impl TreeLeases {
         table
     }
 
-    fn tree(&self, bucket: u64) -> RefMut<'_, TreeState> {
+    fn tree(&self, bucket: BucketId) -> RefMut<'_, TreeState> {
         RefMut::map(self.table(), |table| table.trees.entry(bucket).or_default())
     }
 }
@@ -233,7 +234,7 @@ impl ChangeGuard {
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
         if self.leases.replica.term() == self.term {
-            self.leases.tree(self.units.bucket).under_way.end_change(&self.units, self.sender);
+            self.leases.tree(self.units.bucket()).under_way.end_change(&self.units, self.sender);
         }
     }
 }

@@ -70,6 +70,7 @@ fn keys(units: &Units) -> impl Iterator<Item = u64> {
 #[cfg(test)]
 mod tests {
     use proto::tree::lease::Units;
+    use types::ids::BucketId;
 
     use super::UnderWay;
 
@@ -87,7 +88,7 @@ mod tests {
         under_way.end_change(&units, 1);
         let later = under_way.begin_read(2);
         assert!(!under_way.is_undisturbed(other, 7) && under_way.is_undisturbed(later, 7));
-        under_way.begin_change(&Units::whole_tree(1), 0);
+        under_way.begin_change(&Units::whole_tree(BucketId(1)), 0);
         assert!(!under_way.is_undisturbed(own, 8));
     }
 }

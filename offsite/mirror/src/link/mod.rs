@@ -17,7 +17,7 @@ use proto::site::rows::{LinkCredentials, PeerRow, Role, SiteRow};
 use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
 use tokio::sync::Semaphore;
-use types::ids::{ClusterId, StoreId};
+use types::ids::{ClusterId, DatasetId, StoreId};
 
 use crate::error::{Result, SiteError};
 use crate::metadata::Metadata;
@@ -63,15 +63,15 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub fn find(&self, id: u64) -> Option<&PeerDataset> {
-        self.datasets.binary_search_by_key(&id, |dataset| dataset.id).ok().map(|index| &self.datasets[index])
+    pub fn find(&self, id: DatasetId) -> Option<&PeerDataset> {
+        self.datasets.binary_search_by_key(&id, |dataset| dataset.id()).ok().map(|index| &self.datasets[index])
     }
 
     /// The groups that have a member for which neither site is the primary. This happens because the members of a
     /// promoted group become primary one by one.
-    pub fn unsettled_groups(&self, is_standby_here: impl Fn(u64) -> bool) -> BTreeSet<String> {
+    pub fn unsettled_groups(&self, is_standby_here: impl Fn(DatasetId) -> bool) -> BTreeSet<String> {
         let members = self.datasets.iter().filter(|peer| !peer.group.is_empty() && !peer.is_deleted);
-        let unsettled = members.filter(|peer| peer.role() == Role::Standby && is_standby_here(peer.id));
+        let unsettled = members.filter(|peer| peer.role() == Role::Standby && is_standby_here(peer.id()));
         unsettled.map(|peer| peer.group.clone()).collect()
     }
 }

@@ -8,6 +8,7 @@ use proto::site::link::RangePage;
 use proto::site::query::{AskDiverged, DatasetView};
 use proto::site::questions;
 use proto::site::rows::{DatasetKind, Diverged};
+use types::ids::DatasetId;
 
 use super::selection;
 use crate::context::SiteContext;
@@ -26,12 +27,12 @@ pub enum DivergedPage {
 pub async fn find(
     context: &SiteContext,
     name: &str,
-    id: Option<u64>,
+    id: Option<DatasetId>,
     number: Option<u32>,
 ) -> Result<(DatasetView, Diverged)> {
     let views = selection::own(context, &[]).await?.into_iter();
     let mut found = views
-        .filter(|view| view.row.kind().is_called(&view.name, name) && id.is_none_or(|id| id == view.row.id))
+        .filter(|view| view.row.kind().is_called(&view.name, name) && id.is_none_or(|id| id == view.row.id()))
         .filter_map(|view| {
             let diverged = *view.row.diverged.iter().rfind(|one| number.is_none_or(|number| number == one.number))?;
             Some((view, diverged))
@@ -57,8 +58,8 @@ pub async fn page(
         ));
     }
     if view.row.kind() == DatasetKind::Volume {
-        let base = open_volume(context, view.row.local, diverged.base).await?;
-        let kept = open_volume(context, view.row.local, diverged.local).await?;
+        let base = open_volume(context, view.row.volume(), diverged.base).await?;
+        let kept = open_volume(context, view.row.volume(), diverged.local).await?;
         return Ok(DivergedPage::Ranges(
             kept.differences(Some(&base), proto::keys::last_u64(&cursor).unwrap_or(0)).await?,
         ));

@@ -42,8 +42,8 @@ pub async fn start(
         let mut sources = Vec::new();
         let mut with_hashed_names = Vec::new();
         for Dataset { view, .. } in group {
-            let Some(snapshot) = snapshots.get(&view.row.id) else {
-                let uncopied = RoleOutcome::left_out(view.row.id, &view.name, "its first copy is not complete");
+            let Some(snapshot) = snapshots.get(&view.row.id()) else {
+                let uncopied = RoleOutcome::left_out(view.row.id(), &view.name, "its first copy is not complete");
                 outcomes.extend(at_ms.is_none().then_some(uncopied));
                 continue;
             };
@@ -55,7 +55,7 @@ pub async fn start(
             // it.
             let complete_before_ms = Some(snapshot.asked_ms).filter(|ms| *ms > 0 && !clone.exists);
             outcomes.push(RoleOutcome {
-                id: view.row.id,
+                id: view.row.id(),
                 name: view.name.clone(),
                 obstacle: None,
                 complete_before_ms,

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use proto::site::rows::MirrorSnapshotRow;
+use types::ids::DatasetId;
 
 /// A dataset with the snapshots that would be suitable if it were chosen alone, oldest first.
 pub(super) struct Candidates<'a> {
-    pub dataset: u64,
+    pub dataset: DatasetId,
     /// The name of the dataset's group; empty if it is in none.
     pub group: &'a str,
     pub snapshots: Vec<&'a MirrorSnapshotRow>,
@@ -35,7 +36,7 @@ impl Candidates<'_> {
 /// Chooses the newest snapshot of each dataset, by dataset id. A group member skips the instants that another member
 /// lacks, unless that member took no part in them: it was left out, or it joined the group later, so that the two have
 /// no older instant in common either.
-pub(super) fn newest<'a>(all: &[Candidates<'a>]) -> BTreeMap<u64, &'a MirrorSnapshotRow> {
+pub(super) fn newest<'a>(all: &[Candidates<'a>]) -> BTreeMap<DatasetId, &'a MirrorSnapshotRow> {
     let mut groups: BTreeMap<&str, Vec<&Candidates<'a>>> = BTreeMap::new();
     all.iter().filter(|one| !one.group.is_empty()).for_each(|one| groups.entry(one.group).or_default().push(one));
     let choose = |one: &Candidates<'a>| {
@@ -57,6 +58,7 @@ pub(super) fn newest<'a>(all: &[Candidates<'a>]) -> BTreeMap<u64, &'a MirrorSnap
 #[cfg(test)]
 mod tests {
     use proto::site::rows::HistoryPeriod;
+    use types::ids::DatasetId;
 
     use super::{Candidates, MirrorSnapshotRow, newest};
 
@@ -73,7 +75,7 @@ mod tests {
             ..MirrorSnapshotRow::default()
         }));
         let candidates = Vec::from_iter(all.iter().zip(0..).map(|((group, instants), dataset)| Candidates {
-            dataset,
+            dataset: DatasetId(dataset),
             group,
             snapshots: instants.iter().map(|instant| &rows[*instant]).collect(),
             unchanged_until_clock_ms,

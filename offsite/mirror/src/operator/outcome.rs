@@ -1,8 +1,10 @@
 //! What an operator's command reports about each dataset.
 
+use types::ids::DatasetId;
+
 /// What has become of one dataset.
 pub struct RoleOutcome {
-    pub id: u64,
+    pub id: DatasetId,
     pub name: String,
     /// Why the dataset was left unchanged, if it was.
     pub obstacle: Option<String>,
@@ -13,7 +15,7 @@ pub struct RoleOutcome {
 }
 
 impl RoleOutcome {
-    pub(super) fn left_out(id: u64, name: &str, why: &str) -> RoleOutcome {
+    pub(super) fn left_out(id: DatasetId, name: &str, why: &str) -> RoleOutcome {
         RoleOutcome {
             id,
             name: name.to_owned(),

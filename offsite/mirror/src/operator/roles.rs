@@ -10,6 +10,7 @@ use proto::site::change::{DatasetAtEpoch, Demote, Named, Promote, Promotion, Rej
 use proto::site::link::{PeerDataset, PeerQuestion};
 use proto::site::query::DatasetView;
 use proto::site::rows::{ACCOUNTS, Role};
+use types::ids::DatasetId;
 
 use super::instants::{self, Candidates};
 use super::outcome::RoleOutcome;
@@ -58,7 +59,7 @@ pub async fn switchover(
     let state = status::state(context).await?;
     let link = context.links.of(&state.site).await?;
     let survey = link.survey().await?;
-    let unsettled = survey.unsettled_groups(|id| state.view_of(id).is_none_or(|own| own.row.role() == Role::Standby));
+    let unsettled = survey.unsettled_groups(|id| state.view_of(id.0).is_none_or(|own| own.row.role() == Role::Standby));
     let mut theirs = survey.datasets;
     theirs.retain(|peer| !peer.is_deleted);
     selection::keep_named(&mut theirs, names, |peer| DatasetName {
@@ -109,7 +110,7 @@ pub async fn switchover(
         context.wake_workers().await;
     }
     let outcome = |peer: &PeerDataset, obstacle| RoleOutcome {
-        id: peer.id,
+        id: peer.id(),
         name: peer.name.clone(),
         obstacle,
         complete_before_ms: None,
@@ -137,7 +138,7 @@ async fn ask_to_stop_writes(context: &SiteContext, link: &Link, mut demote: Demo
         context.clock().sleep(DEMOTION_PAUSE).await;
         if let Ok(survey) = link.survey().await {
             let is_primary = |peer: &PeerDataset, epoch: u64| peer.role() == Role::Primary && peer.epoch == epoch;
-            demote.datasets.retain(|at| survey.find(at.dataset).is_some_and(|peer| is_primary(peer, at.epoch)));
+            demote.datasets.retain(|at| survey.find(at.dataset()).is_some_and(|peer| is_primary(peer, at.epoch)));
         }
         if !demote.datasets.is_empty() && context.clock().now() >= deadline {
             return Err(error);
@@ -163,7 +164,7 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
     }
     if let Some(survey) = async { context.links.of(&state.site).await.ok()?.survey().await.ok() }.await {
         let is_served = |view: &&DatasetView| {
-            survey.find(view.row.id).is_some_and(|peer| peer.role() == Role::Primary && !peer.is_deleted)
+            survey.find(view.row.id()).is_some_and(|peer| peer.role() == Role::Primary && !peer.is_deleted)
         };
         if let Some(view) =
             views.iter().find(is_served).filter(|view| at_ms.is_none() && !is_forced && !is_changing(view))
@@ -184,7 +185,7 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
     for dataset in &datasets {
         let view = &dataset.view;
         let row = &dataset.view.row;
-        let back = earlier.get(&row.id).copied();
+        let back = earlier.get(&row.id()).copied();
         if back.is_none() && (row.retired.is_some() || row.role() == Role::Primary) {
             continue;
         }
@@ -203,7 +204,7 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
         let promotion = Promotion { dataset: row.id, epoch: row.epoch, handover: None, back_to, at_ms };
         let promotion = (obstacle.is_none() && !is_changing(view)).then_some(promotion);
         let outcome =
-            RoleOutcome { id: row.id, name: view.name.clone(), obstacle, complete_before_ms, clone_name: None };
+            RoleOutcome { id: row.id(), name: view.name.clone(), obstacle, complete_before_ms, clone_name: None };
         planned.push(Planned { view, promotion, outcome });
     }
     let mut errors = if is_dry_run { BTreeMap::new() } else { promote(context, &planned).await };
@@ -215,7 +216,7 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
 }
 
 /// Returns why datasets were not promoted, by their ids.
-async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<u64, String> {
+async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<DatasetId, String> {
     // Promote retired copies first, and then those that go back in time, because each may take its name back from a
     // dataset that is still a standby.
     let turn_of =
@@ -227,7 +228,7 @@ async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<u64
     }
     let send = async |members: Vec<Promotion>| {
         let refused = context.meta.change(SiteChange::Promote(Promote { members: members.clone() })).await.err();
-        Vec::from_iter(members.iter().filter_map(|member| Some((member.dataset, refused.as_ref()?.to_string()))))
+        Vec::from_iter(members.iter().filter_map(|member| Some((member.dataset(), refused.as_ref()?.to_string()))))
     };
     let mut errors = BTreeMap::new();
     for groups in turns.into_values() {
@@ -242,16 +243,16 @@ async fn promote(context: &SiteContext, planned: &[Planned<'_>]) -> BTreeMap<u64
 fn without_copy(state: &SiteState) -> Vec<RoleOutcome> {
     const UNCOPIED: &str = "its first copy is not complete";
     let awaited = &state.site.awaited;
-    let stored = awaited.first.iter().map(|one| (one.id, (&one.name, UNCOPIED)));
+    let stored = awaited.first.iter().map(|one| (one.id(), (&one.name, UNCOPIED)));
     let reported = state.progress.iter().map(|progress| {
-        (progress.dataset, (&progress.name, if progress.is_name_taken { "its name is taken here" } else { UNCOPIED }))
+        (progress.dataset(), (&progress.name, if progress.is_name_taken { "its name is taken here" } else { UNCOPIED }))
     });
-    let mut lacking: BTreeMap<u64, (&String, &str)> = stored.chain(reported).collect();
-    lacking.retain(|id, _| state.view_of(*id).is_none());
-    let begun_count = awaited.first.iter().filter(|one| !lacking.contains_key(&one.id)).count();
+    let mut lacking: BTreeMap<DatasetId, (&String, &str)> = stored.chain(reported).collect();
+    lacking.retain(|id, _| state.view_of(id.0).is_none());
+    let begun_count = awaited.first.iter().filter(|one| !lacking.contains_key(&one.id())).count();
     let unnamed_count = awaited.count.saturating_sub((lacking.len() + begun_count) as u64);
     let unnamed = (unnamed_count > 0)
-        .then(|| RoleOutcome::left_out(0, &format!("up to {unnamed_count} more"), "they have no copy"));
+        .then(|| RoleOutcome::left_out(DatasetId(0), &format!("up to {unnamed_count} more"), "they have no copy"));
     lacking.into_iter().map(|(id, (name, why))| RoleOutcome::left_out(id, name, why)).chain(unnamed).collect()
 }
 
@@ -263,14 +264,14 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
     let survey = link.survey().await?;
     role_changes::hear(context, &known, &survey).await?;
     let mut views = selection::own(context, names).await?;
-    let is_whole_site = views.iter().any(|view| view.row.id == ACCOUNTS && view.row.role() == Role::Fenced);
+    let is_whole_site = views.iter().any(|view| view.row.id() == ACCOUNTS && view.row.role() == Role::Fenced);
     let is_left = |view: &&DatasetView| is_whole_site && view.row.role() == Role::Primary;
     let why = format!(
         "site {} has not taken it over, so it is still written here; a switchover there moves it",
         link.peer.name
     );
     let left =
-        Vec::from_iter(views.iter().filter(is_left).map(|view| RoleOutcome::left_out(view.row.id, &view.name, &why)));
+        Vec::from_iter(views.iter().filter(is_left).map(|view| RoleOutcome::left_out(view.row.id(), &view.name, &why)));
     views.retain(|view| view.row.role() == Role::Fenced);
     let rejoin = async |group: Vec<&Dataset>| {
         let mut candidates = try_join_all(group.iter().map(|dataset| at_both(&link, dataset))).await?;
@@ -282,7 +283,7 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
         let members = Vec::from_iter(group.iter().map(|dataset| &dataset.view.row).map(|row| Rejoining {
             dataset: row.id,
             epoch: row.epoch,
-            common: common.get(&row.id).map_or(0, |snapshot| snapshot.local),
+            common: common.get(&row.id()).map_or(0, |snapshot| snapshot.local),
         }));
         if is_dry_run { Ok(()) } else { context.meta.change(SiteChange::Rejoin(Rejoin { members })).await.map(drop) }
     };
@@ -291,7 +292,7 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
     let rejoined: Result<()> = stream::iter(groups).map(rejoin).buffered(AT_ONCE).try_collect().await;
     context.wake_workers().await;
     let outcome = |dataset: &Dataset| RoleOutcome {
-        id: dataset.view.row.id,
+        id: dataset.view.row.id(),
         name: dataset.view.name.clone(),
         obstacle: None,
         complete_before_ms: None,
@@ -304,7 +305,7 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
 async fn at_both<'a>(link: &Link, Dataset { view, snapshots, .. }: &'a Dataset) -> Result<Candidates<'a>> {
     let theirs = link.ask(PeerQuestion::Snapshots(Named { dataset: view.row.id })).await?.names;
     let snapshots = snapshots.iter().filter(|own| !own.is_of_user && theirs.contains(&own.name)).collect();
-    Ok(Candidates { dataset: view.row.id, group: &view.group, snapshots, unchanged_until_clock_ms: 0 })
+    Ok(Candidates { dataset: view.row.id(), group: &view.group, snapshots, unchanged_until_clock_ms: 0 })
 }
 
 /// Joins names into a list for a message; `None` if there are none.

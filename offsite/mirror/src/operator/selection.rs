@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::query::DatasetView;
 use proto::site::rows::{ACCOUNTS, DatasetKind, MirrorSnapshotRow};
+use types::ids::DatasetId;
 
 use super::instants::{self, Candidates};
 use crate::context::SiteContext;
@@ -73,9 +74,9 @@ pub(super) async fn load_whole_groups(
     loop {
         let mut views = own(context, names).await?;
         views.retain(&is_meant);
-        let listed: BTreeMap<u64, _> = views.iter().map(|view| (view.row.id, membership(view))).collect();
+        let listed: BTreeMap<DatasetId, _> = views.iter().map(|view| (view.row.id(), membership(view))).collect();
         let datasets = load(context, &views).await?;
-        if datasets.iter().all(|Dataset { view, .. }| listed.get(&view.row.id) == Some(&membership(view))) {
+        if datasets.iter().all(|Dataset { view, .. }| listed.get(&view.row.id()) == Some(&membership(view))) {
             return Ok(datasets);
         }
     }
@@ -84,13 +85,13 @@ pub(super) async fn load_whole_groups(
 /// Loads those of the listed datasets that still exist.
 pub(super) async fn load(context: &SiteContext, views: &[DatasetView]) -> Result<Vec<Dataset>> {
     let found: Vec<Option<Dataset>> =
-        stream::iter(views).map(|view| context.meta.find(view.row.id)).buffered(AT_ONCE).try_collect().await?;
+        stream::iter(views).map(|view| context.meta.find(view.row.id())).buffered(AT_ONCE).try_collect().await?;
     Ok(found.into_iter().flatten().collect())
 }
 
 /// For each dataset that has one, the newest snapshot of the history with nothing written after a time. The volumes that were a
 /// group then get those of one instant.
-pub(super) fn snapshots_at(datasets: &[Dataset], at_ms: u64) -> BTreeMap<u64, &MirrorSnapshotRow> {
+pub(super) fn snapshots_at(datasets: &[Dataset], at_ms: u64) -> BTreeMap<DatasetId, &MirrorSnapshotRow> {
     let candidates = datasets.iter().filter(|dataset| is_covered(dataset, at_ms)).map(|dataset| {
         let view = &dataset.view;
         let former = dataset.view.row.properties_at(at_ms);
@@ -103,7 +104,7 @@ pub(super) fn snapshots_at(datasets: &[Dataset], at_ms: u64) -> BTreeMap<u64, &M
 
 /// Like `snapshots_at`, for the present time. The members of a group are read one after the other, so some may have
 /// received a later snapshot meanwhile.
-pub(super) fn newest_snapshots(datasets: &[Dataset]) -> BTreeMap<u64, &MirrorSnapshotRow> {
+pub(super) fn newest_snapshots(datasets: &[Dataset]) -> BTreeMap<DatasetId, &MirrorSnapshotRow> {
     let candidates = datasets.iter().map(|dataset| {
         let DatasetView { row, group, .. } = &dataset.view;
         let snapshots = history(dataset).filter(|snapshot| snapshot.local <= row.newest).collect();
@@ -115,7 +116,7 @@ pub(super) fn newest_snapshots(datasets: &[Dataset]) -> BTreeMap<u64, &MirrorSna
 fn from_history<'a>(dataset: &Dataset, group: &'a str, snapshots: Vec<&'a MirrorSnapshotRow>) -> Candidates<'a> {
     let replaced_clock_ms = snapshots.last().and_then(|last| last.history?.replaced_clock_ms);
     let unchanged_until_clock_ms = replaced_clock_ms.unwrap_or(dataset.clock_ms);
-    Candidates { dataset: dataset.view.row.id, group, snapshots, unchanged_until_clock_ms }
+    Candidates { dataset: dataset.view.row.id(), group, snapshots, unchanged_until_clock_ms }
 }
 
 /// Whether the history reaches a time, at which the dataset was not deleted, and this site was not its primary.
@@ -129,7 +130,7 @@ fn is_covered(dataset: &Dataset, at_ms: u64) -> bool {
 pub(super) fn check_time(context: &SiteContext, datasets: &[Dataset], are_named: bool, at_ms: u64) -> Result<()> {
     let now_ms = context.clock().unix_ms();
     let name_of =
-        |Dataset { view, .. }: &Dataset| (view.row.kind().is_bucket(), view.row.id == ACCOUNTS, view.name.clone());
+        |Dataset { view, .. }: &Dataset| (view.row.kind().is_bucket(), view.row.id() == ACCOUNTS, view.name.clone());
     let covered: BTreeSet<_> = datasets.iter().filter(|dataset| is_covered(dataset, at_ms)).map(name_of).collect();
     let lacks = |dataset: &&Dataset| !covered.contains(&name_of(dataset));
     let existed = |Dataset { view, description, .. }: &Dataset| {

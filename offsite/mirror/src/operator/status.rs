@@ -5,6 +5,7 @@ use proto::site::change::{SiteChange, Verify};
 use proto::site::query::{AskReports, DatasetView, Progress, WorkerState};
 use proto::site::questions;
 use proto::site::rows::{ACCOUNTS, DatasetRow, MirrorSnapshotRow, Role, SiteRow};
+use types::ids::DatasetId;
 
 use super::outcome::RoleOutcome;
 use super::selection;
@@ -49,7 +50,7 @@ pub async fn site(context: &SiteContext) -> Result<SiteRow> {
 
 /// A dataset's row with its snapshots, oldest first.
 #[boxed(?Send)]
-pub async fn history(context: &SiteContext, id: u64) -> Result<Option<(DatasetRow, Vec<MirrorSnapshotRow>)>> {
+pub async fn history(context: &SiteContext, id: DatasetId) -> Result<Option<(DatasetRow, Vec<MirrorSnapshotRow>)>> {
     Ok(context.meta.find(id).await?.map(|dataset| (dataset.view.row, dataset.snapshots)))
 }
 
@@ -81,7 +82,7 @@ pub async fn verify(
     }
     let survey = link.survey().await?;
     let outcome = |view: DatasetView| {
-        let obstacle = match survey.find(view.row.id) {
+        let obstacle = match survey.find(view.row.id()) {
             _ if view.row.newest == 0 => Some("its first copy is not complete"),
             // Any other copy of a deleted dataset is about to be retired.
             peer if peer.is_none_or(|peer| peer.is_deleted) && !view.row.diverged.is_empty() => {
@@ -90,7 +91,7 @@ pub async fn verify(
             _ => None,
         };
         RoleOutcome {
-            id: view.row.id,
+            id: view.row.id(),
             name: view.name,
             obstacle: obstacle.map(str::to_owned),
             complete_before_ms: None,
@@ -100,7 +101,7 @@ pub async fn verify(
     let outcomes: Vec<RoleOutcome> = datasets.into_iter().map(outcome).collect();
     if !is_dry_run {
         let ask =
-            |outcome: &RoleOutcome| SiteChange::Verify(Verify { dataset: outcome.id, wants_repair, progress: None });
+            |outcome: &RoleOutcome| SiteChange::Verify(Verify { dataset: outcome.id.0, wants_repair, progress: None });
         context.meta.change_each(outcomes.iter().filter(|outcome| outcome.obstacle.is_none()).map(ask)).await?;
         context.wake_workers().await;
     }

@@ -9,7 +9,7 @@ use proto::site::content::Source;
 use proto::site::query::AskMaps;
 use proto::site::questions;
 use proto::tree::query::FileMap;
-use types::ids::Partition;
+use types::ids::{BucketId, DatasetId, Partition, VolumeId};
 
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -19,7 +19,7 @@ const READS_AT_ONCE: usize = 16;
 /// How often a read is tried, since compaction may move bytes between the lookup of their map and the read.
 const ATTEMPTS: usize = 3;
 
-pub async fn open_volume(context: &SiteContext, volume: u64, number: u64) -> Result<StoredBytes> {
+pub async fn open_volume(context: &SiteContext, volume: VolumeId, number: u64) -> Result<StoredBytes> {
     match StoredBytes::of_snapshot(&context.volumes, SnapshotId { volume, number }).await {
         Err(VolumeError::NotFound(_)) => Err(SiteError::SnapshotGone),
         opened => Ok(opened?),
@@ -35,8 +35,8 @@ pub async fn of_volume(volume: &StoredBytes, sources: &[Source]) -> Result<Bytes
 /// An internal snapshot of a bucket or tree.
 #[derive(Clone, Copy)]
 pub enum BucketSnapshot {
-    OfDataset { dataset: u64, local: u64 },
-    OfBackup { bucket: u64, tick: u64 },
+    OfDataset { dataset: DatasetId, local: u64 },
+    OfBackup { bucket: BucketId, tick: u64 },
 }
 
 /// Reads the given ranges of a bucket's blobs and files and concatenates them. A hole in a file reads as zeroes.
@@ -61,8 +61,10 @@ async fn maps_and_partition(
     sources: Vec<Source>,
 ) -> Result<(Vec<FileMap>, Partition)> {
     let ask = match snapshot {
-        BucketSnapshot::OfDataset { dataset, local } => AskMaps { dataset, snapshot: local, sources, bucket: 0 },
-        BucketSnapshot::OfBackup { bucket, tick } => AskMaps { dataset: 0, snapshot: tick, sources, bucket },
+        BucketSnapshot::OfDataset { dataset, local } => {
+            AskMaps { dataset: dataset.0, snapshot: local, sources, bucket: 0 }
+        }
+        BucketSnapshot::OfBackup { bucket, tick } => AskMaps { dataset: 0, snapshot: tick, sources, bucket: bucket.0 },
     };
     let view = context.meta.ask(questions::Maps(ask)).await?;
     context.objects.blobs().reader().learn(view.chunks);

@@ -113,7 +113,7 @@ impl RowHasher<'_> {
             }
             let bytes = stored::of_bucket(
                 self.context,
-                stored::BucketSnapshot::OfDataset { dataset: self.dataset.id, local: self.snapshot },
+                stored::BucketSnapshot::OfDataset { dataset: self.dataset.id(), local: self.snapshot },
                 &[source],
             )
             .await;
@@ -156,7 +156,7 @@ impl RowHasher<'_> {
             let rest = Source { inode, offset, len: end.saturating_sub(offset), ..Source::default() };
             let map = stored::maps(
                 self.context,
-                stored::BucketSnapshot::OfDataset { dataset: self.dataset.id, local: self.snapshot },
+                stored::BucketSnapshot::OfDataset { dataset: self.dataset.id(), local: self.snapshot },
                 vec![rest],
             )
             .await?

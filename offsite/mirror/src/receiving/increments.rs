@@ -33,7 +33,7 @@ pub(super) async fn receive(
     }
     let transfer = RunningTransfer { receiver, link, dataset: &dataset, offer, goal, volume: volume.as_ref() };
     match transfer.all_increments(&mut row).await {
-        Ok(()) => volume.into_iter().for_each(|volume| receiver.attachments.keep(&receiver.context, row.id, volume)),
+        Ok(()) => volume.into_iter().for_each(|volume| receiver.attachments.keep(&receiver.context, row.id(), volume)),
         Err(SiteError::SnapshotGone) if row.transfer.is_some() => {
             receiver.undo(&mut row).await?;
             return Err(SiteError::Outdated);

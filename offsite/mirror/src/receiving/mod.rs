@@ -20,6 +20,7 @@ use proto::site::query::ImportKeys;
 use proto::site::questions;
 use proto::site::rows::{DatasetKind, DatasetRow, Goal};
 use types::checksum::crc64;
+use types::ids::DatasetId;
 
 use self::volumes::Attachments;
 use crate::context::SiteContext;
@@ -63,7 +64,7 @@ impl Receiver {
         &self,
         link: &Rc<Link>,
         members: &[PeerDataset],
-        waits_for: &dyn Fn(u64) -> bool,
+        waits_for: &dyn Fn(DatasetId) -> bool,
     ) -> Result<Pulled> {
         let meta = &self.context.meta;
         let clock = self.context.clock();
@@ -97,7 +98,7 @@ impl Receiver {
             let own = match own {
                 Some(own) => own,
                 None => {
-                    let waits_for = |base| waits_for(base) && members.iter().all(|other| other.id != base);
+                    let waits_for = |base| waits_for(base) && members.iter().all(|other| other.id() != base);
                     self.at_step_of(&self.create_copy(link, member, offer, &waits_for).await?).await?
                 }
             };
@@ -128,7 +129,7 @@ impl Receiver {
     /// Undoes the half-received diff of a dataset, and updates `row` with the result.
     pub async fn undo(&self, row: &mut DatasetRow) -> Result<()> {
         self.context.meta.receive(row, 0, ReceiveStep::Undo(Nothing {})).await?;
-        let undone = role_changes::finish(self, row.id).await?;
+        let undone = role_changes::finish(self, row.id()).await?;
         self.context.platform().cover("site undoes a transfer");
         // Any worker finishes an undo, and may have gone on with an offer of its own.
         if undone.transfer.is_some() || (undone.epoch, undone.newest) != (row.epoch, row.newest) {
@@ -141,7 +142,7 @@ impl Receiver {
     /// The dataset, if this site has a copy. A name that is taken is found before the primary keeps a snapshot for nothing.
     async fn known(&self, member: &PeerDataset) -> Result<Option<Dataset>> {
         let meta = &self.context.meta;
-        if let Some(own) = meta.find(member.id).await? {
+        if let Some(own) = meta.find(member.id()).await? {
             return if own.view.row.epoch == member.epoch { Ok(Some(own)) } else { Err(SiteError::Outdated) };
         }
         if meta.has_name(member.kind(), member.name.clone()).await? {
@@ -166,7 +167,7 @@ impl Receiver {
         link: &Link,
         member: &PeerDataset,
         offer: &SnapshotOffer,
-        waits_for: &dyn Fn(u64) -> bool,
+        waits_for: &dyn Fn(DatasetId) -> bool,
     ) -> Result<DatasetRow> {
         let meta = &self.context.meta;
         let volume = offer.description.volume.clone().unwrap_or_default();
@@ -177,7 +178,7 @@ impl Receiver {
             ..CreateCopy::default()
         };
         if let Some(base) = &volume.clone_base {
-            let parent = meta.find(base.dataset).await?.filter(|parent| !parent.view.is_deleted);
+            let parent = meta.find(base.dataset()).await?.filter(|parent| !parent.view.is_deleted);
             let has_base = |parent: &Dataset| {
                 let found = parent.description.user_snapshots.iter().find(|own| own.is_same(&base.snapshot));
                 // A snapshot that belongs to a transfer in progress does not count, because the transfer may still be
@@ -191,7 +192,7 @@ impl Receiver {
                     newest.name.epoch == parent.view.row.epoch && newest.name.number > base.snapshot.local
                 })
             };
-            if !copy.is_clone && waits_for(base.dataset) && !parent.as_ref().is_some_and(has_passed) {
+            if !copy.is_clone && waits_for(base.dataset()) && !parent.as_ref().is_some_and(has_passed) {
                 return Err(SiteError::Outdated);
             }
         }
@@ -220,7 +221,7 @@ impl Receiver {
     /// Reloads the dataset, and fails if it is no longer at the step of `row`. An offer is valid only while no other
     /// worker has advanced the dataset, since that worker may have received a later snapshot.
     async fn at_step_of(&self, row: &DatasetRow) -> Result<Dataset> {
-        let dataset = self.context.meta.dataset(row.id).await?;
+        let dataset = self.context.meta.dataset(row.id()).await?;
         if dataset.view.row.step == row.step { Ok(dataset) } else { Err(SiteError::Outdated) }
     }
 }

@@ -10,6 +10,7 @@ use proto::site::change::{
 use proto::site::link::PeerDataset;
 use proto::site::query::DatasetView;
 use proto::site::rows::{DatasetKind, DatasetRow, Role};
+use types::ids::DatasetId;
 
 use super::Receiver;
 use crate::context::SiteContext;
@@ -19,7 +20,7 @@ use crate::metadata::{AT_ONCE, by_group};
 use crate::reading::bytes::open_volume;
 
 /// Returns the dataset's row as it is afterwards.
-pub(crate) async fn finish(receiver: &Receiver, id: u64) -> Result<DatasetRow> {
+pub(crate) async fn finish(receiver: &Receiver, id: DatasetId) -> Result<DatasetRow> {
     let meta = &receiver.context.meta;
     let view = meta.dataset(id).await?.view;
     if view.row.role_change.is_some() {
@@ -27,7 +28,7 @@ pub(crate) async fn finish(receiver: &Receiver, id: u64) -> Result<DatasetRow> {
     }
     let mut row = view.row;
     while row.role_change.is_some() {
-        row = meta.change_dataset(SiteChange::Advance(Named { dataset: id })).await?;
+        row = meta.change_dataset(SiteChange::Advance(Named { dataset: id.0 })).await?;
     }
     measure_diverged(receiver, row).await
 }
@@ -38,8 +39,8 @@ pub(crate) async fn hear<'a>(
     context: &SiteContext,
     views: impl IntoIterator<Item = &'a DatasetView>,
     survey: &Survey,
-) -> Result<BTreeSet<u64>> {
-    let higher = |view: &DatasetView| survey.find(view.row.id).filter(|peer| peer.epoch > view.row.epoch);
+) -> Result<BTreeSet<DatasetId>> {
+    let higher = |view: &DatasetView| survey.find(view.row.id()).filter(|peer| peer.epoch > view.row.epoch);
     let outdated: Vec<&DatasetView> = views.into_iter().filter(|view| higher(view).is_some()).collect();
     let hear_group = async |group: Vec<&&DatasetView>| {
         let peers = group.iter().filter_map(|view| higher(view));
@@ -62,7 +63,7 @@ pub(crate) async fn hear<'a>(
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
         .await?;
-    Ok(outdated.iter().map(|view| view.row.id).collect())
+    Ok(outdated.iter().map(|view| view.row.id()).collect())
 }
 
 /// Stores that the peer has stopped writes to these, so that this site says so too if the link breaks.
@@ -77,7 +78,7 @@ pub(crate) async fn expect_handover<'a>(
 
 /// Closes the journal of a volume whose primary this site is not.
 pub(crate) async fn close(receiver: &Receiver, view: &DatasetView) -> Result<()> {
-    let attached = receiver.attachments.remove(view.row.id);
+    let attached = receiver.attachments.remove(view.row.id());
     if !view.is_open {
         return Ok(());
     }
@@ -92,8 +93,8 @@ async fn measure_diverged(receiver: &Receiver, mut row: DatasetRow) -> Result<Da
     let context = &receiver.context;
     while let Some(diverged) = row.diverged.iter().find(|one| one.bytes.is_none() && row.kind() == DatasetKind::Volume)
     {
-        let base = open_volume(context, row.local, diverged.base).await?;
-        let kept = open_volume(context, row.local, diverged.local).await?;
+        let base = open_volume(context, row.volume(), diverged.base).await?;
+        let kept = open_volume(context, row.volume(), diverged.local).await?;
         let mut bytes = base.size().abs_diff(kept.size()).min(1);
         let mut next = Some(0);
         while let Some(start) = next {

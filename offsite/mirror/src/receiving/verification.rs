@@ -8,6 +8,7 @@ use futures_util::future::try_join;
 use proto::site::change::{SiteChange, Verify};
 use proto::site::link::{ContentHash, HashPage, HashRequest, PeerQuestion};
 use proto::site::rows::{DatasetKind, DatasetRow, Position, SnapshotName, Verification};
+use types::ids::DatasetId;
 
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -19,7 +20,7 @@ const LISTED_MAX: usize = 100;
 const SAVE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Runs the verification that is due, or goes on with it.
-pub(crate) async fn run(context: &SiteContext, link: &Link, id: u64) -> Result<()> {
+pub(crate) async fn run(context: &SiteContext, link: &Link, id: DatasetId) -> Result<()> {
     let dataset = context.meta.dataset(id).await?;
     let row = &dataset.view.row;
     let mut state = dataset.view.row.verification.clone();
@@ -37,7 +38,7 @@ pub(crate) async fn run(context: &SiteContext, link: &Link, id: u64) -> Result<(
     }
     let name = dataset.snapshot_at(state.snapshot).ok_or(SiteError::Outdated)?.name;
     let volume = match row.kind() {
-        DatasetKind::Volume => Some(bytes::open_volume(context, row.local, state.snapshot).await?),
+        DatasetKind::Volume => Some(bytes::open_volume(context, row.volume(), state.snapshot).await?),
         _ => None,
     };
     match (Comparison { context, link, row, name, volume }).run(&mut state).await {
@@ -53,10 +54,10 @@ pub(crate) async fn run(context: &SiteContext, link: &Link, id: u64) -> Result<(
     save(context, id, &Verification { snapshot: 0, ..state }).await
 }
 
-async fn save(context: &SiteContext, dataset: u64, state: &Verification) -> Result<()> {
+async fn save(context: &SiteContext, dataset: DatasetId, state: &Verification) -> Result<()> {
     context
         .meta
-        .change(SiteChange::Verify(Verify { dataset, wants_repair: false, progress: Some(state.clone()) }))
+        .change(SiteChange::Verify(Verify { dataset: dataset.0, wants_repair: false, progress: Some(state.clone()) }))
         .await
         .map(drop)
 }
@@ -86,7 +87,7 @@ impl Comparison<'_> {
             let Some(position) = own.position().into_iter().chain(theirs.position()).min() else { return Ok(()) };
             if clock.now() >= saved + SAVE_PERIOD {
                 (state.position, saved) = (position.clone(), clock.now());
-                save(self.context, self.row.id, state).await?;
+                save(self.context, self.row.id(), state).await?;
             }
         }
     }

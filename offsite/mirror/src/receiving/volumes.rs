@@ -14,6 +14,7 @@ use proto::site::content::Source;
 use proto::site::link::{ChangedRange, HashRequest, PeerQuestion, RangePage};
 use proto::site::query::DatasetView;
 use proto::site::rows::{DatasetRow, Increment, Position};
+use types::ids::DatasetId;
 use types::volume::SIZE_MAX;
 
 use super::fetching::{Fetcher, READS_AT_ONCE};
@@ -29,15 +30,15 @@ const CLEARS_AT_ONCE: usize = 256;
 
 /// The volumes that stay attached between two transfers, by dataset.
 #[derive(Default)]
-pub(crate) struct Attachments(RefCell<BTreeMap<u64, (Instant, Volume)>>);
+pub(crate) struct Attachments(RefCell<BTreeMap<DatasetId, (Instant, Volume)>>);
 
 impl Attachments {
     pub(super) async fn take(&self, context: &SiteContext, dataset: &DatasetView) -> Result<Volume> {
-        if let Some(volume) = self.remove(dataset.row.id).filter(|volume| volume.name() == dataset.name) {
+        if let Some(volume) = self.remove(dataset.row.id()).filter(|volume| volume.name() == dataset.name) {
             let row = client::volume::named(&context.meta.0, &dataset.name).await?;
             if volume.ended().is_none()
                 && row.has_owner()
-                && (row.id, row.epoch) == (volume.ownership().volume, volume.epoch())
+                && (row.id(), row.epoch) == (volume.ownership().volume, volume.epoch())
             {
                 return Ok(volume);
             }
@@ -45,19 +46,19 @@ impl Attachments {
         let config = MaintenanceConfig { extents_max: EXTENTS_MAX, ..MaintenanceConfig::default() };
         let options = AttachOptions { for_maintenance: true, for_mirror: true, config, ..AttachOptions::default() };
         let volume = Volume::attach_as(&context.volumes, &dataset.name, options).await?;
-        if volume.ownership().volume == dataset.row.local { Ok(volume) } else { Err(SiteError::Outdated) }
+        if volume.ownership().volume == dataset.row.volume() { Ok(volume) } else { Err(SiteError::Outdated) }
     }
 
-    pub(super) fn keep(&self, context: &SiteContext, dataset: u64, volume: Volume) {
+    pub(super) fn keep(&self, context: &SiteContext, dataset: DatasetId, volume: Volume) {
         self.0.borrow_mut().insert(dataset, (context.clock().now(), volume));
     }
 
-    pub fn remove(&self, dataset: u64) -> Option<Volume> {
+    pub fn remove(&self, dataset: DatasetId) -> Option<Volume> {
         self.0.borrow_mut().remove(&dataset).map(|(_, volume)| volume)
     }
 
     /// Whether the dataset's volume is attached here, and has not received anything for a while.
-    pub fn is_idle(&self, dataset: u64, now: Instant) -> bool {
+    pub fn is_idle(&self, dataset: DatasetId, now: Instant) -> bool {
         self.0.borrow().get(&dataset).is_some_and(|(used, _)| *used + IDLE_MAX <= now)
     }
 

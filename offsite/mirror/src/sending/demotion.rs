@@ -6,6 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::change::{DATASETS_MAX, DatasetAtEpoch, Demote, Named, SiteChange};
 use proto::site::query::DatasetView;
 use proto::site::rows::DatasetKind;
+use types::ids::DatasetId;
 
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -46,7 +47,7 @@ async fn flush(context: &SiteContext, trees: &[u64]) -> Result<()> {
     meta.change_each(trees.iter().map(|tree| SiteChange::Flush(Named { dataset: *tree }))).await?;
     let deadline = clock.now() + FLUSH_PATIENCE;
     let wait = async |tree: &u64| {
-        while clock.now() < deadline && meta.dataset(*tree).await?.view.is_flushing {
+        while clock.now() < deadline && meta.dataset(DatasetId(*tree)).await?.view.is_flushing {
             clock.sleep(FLUSH_POLL).await;
         }
         Ok(())

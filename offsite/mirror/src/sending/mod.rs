@@ -22,6 +22,7 @@ use proto::site::query::{AskDatasets, AskReports, AskRows, DatasetView};
 use proto::site::questions;
 use proto::site::rows::{DatasetKind, PeerRow, Role, SnapshotName};
 use proto::volume::VolumeKey;
+use types::ids::{DatasetId, VolumeId};
 
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -37,7 +38,7 @@ const OPEN_SNAPSHOTS: NonZeroUsize = NonZeroUsize::new(32).unwrap();
 pub(crate) struct Sender {
     context: Rc<SiteContext>,
     /// By the volume and the snapshot's number.
-    open_snapshots: RefCell<LruCache<(u64, u64), StoredBytes>>,
+    open_snapshots: RefCell<LruCache<(VolumeId, u64), StoredBytes>>,
 }
 
 impl Sender {
@@ -93,14 +94,20 @@ impl Sender {
             PeerQuestion::Hashes(request) => answer.hashes = Some(self.hashes(request).await?),
             PeerQuestion::Snapshots(Named { dataset }) => {
                 answer.names.extend(
-                    meta.find(dataset).await?.iter().flat_map(|found| &found.snapshots).map(|snapshot| snapshot.name),
+                    meta.find(DatasetId(dataset))
+                        .await?
+                        .iter()
+                        .flat_map(|found| &found.snapshots)
+                        .map(|snapshot| snapshot.name),
                 );
             }
             PeerQuestion::KmsKeys(_) => {
                 let view = meta.ask(questions::ExportKeys).await?;
                 (answer.kms_keys, answer.keys_hash) = (view.kms_keys, view.keys_hash);
             }
-            PeerQuestion::VolumeKey(Named { dataset }) => answer.volume_key = Some(self.volume_key(dataset).await?),
+            PeerQuestion::VolumeKey(Named { dataset }) => {
+                answer.volume_key = Some(self.volume_key(DatasetId(dataset)).await?)
+            }
             PeerQuestion::Demote(demote) => demotion::demote(&self.context, demote).await?,
         }
         Ok((answer, Bytes::new()))
@@ -120,7 +127,7 @@ impl Sender {
     }
 
     async fn rows(&self, request: DiffRequest) -> Result<RowPage> {
-        let dataset = self.sending(request.dataset).await?;
+        let dataset = self.sending(request.dataset()).await?;
         let [from, base] =
             [request.reached, request.base].map(|name| name.map_or(Ok(0), |name| local_of(&dataset, name)));
         let to = local_of(&dataset, request.target)?;
@@ -135,7 +142,7 @@ impl Sender {
     }
 
     async fn ranges(&self, request: DiffRequest) -> Result<RangePage> {
-        let dataset = self.sending(request.dataset).await?;
+        let dataset = self.sending(request.dataset()).await?;
         let newer = self.open_volume(&dataset, request.target).await?;
         let older = match request.reached {
             Some(reached) => Some(self.open_volume(&dataset, reached).await?),
@@ -145,7 +152,7 @@ impl Sender {
                     return Err(SiteError::Outdated);
                 }
                 let base = volume.base.ok_or(SiteError::SnapshotGone)?;
-                Some(self.open(base.volume, base.snapshot).await?)
+                Some(self.open(base.volume(), base.snapshot).await?)
             }
             None => None,
         };
@@ -162,7 +169,7 @@ impl Sender {
         {
             return Err(SiteError::Invalid("the read is empty or too large".into()));
         }
-        let dataset = self.sending(dataset).await?;
+        let dataset = self.sending(DatasetId(dataset)).await?;
         let row = &dataset.view.row;
         if row.kind() == DatasetKind::Volume {
             return stored::of_volume(&self.open_volume(&dataset, snapshot).await?, &sources).await;
@@ -172,12 +179,12 @@ impl Sender {
         if sources.iter().any(|source| source.blob != 0 && source.check != checks.of(partition, source.blob)) {
             return Err(SiteError::Invalid("the blob was not offered".into()));
         }
-        let snapshot = stored::BucketSnapshot::OfDataset { dataset: row.id, local: local_of(&dataset, snapshot)? };
+        let snapshot = stored::BucketSnapshot::OfDataset { dataset: row.id(), local: local_of(&dataset, snapshot)? };
         stored::of_bucket(&self.context, snapshot, &sources).await
     }
 
     async fn hashes(&self, request: HashRequest) -> Result<HashPage> {
-        let dataset = self.sending(request.dataset).await?;
+        let dataset = self.sending(request.dataset()).await?;
         match dataset.view.row.kind() {
             DatasetKind::Volume => {
                 hashes::of_volume(&self.open_volume(&dataset, request.snapshot).await?, request.from.offset).await
@@ -197,7 +204,7 @@ impl Sender {
         }
     }
 
-    async fn volume_key(&self, dataset: u64) -> Result<VolumeKey> {
+    async fn volume_key(&self, dataset: DatasetId) -> Result<VolumeKey> {
         let meta = &self.context.meta.0;
         let dataset = self.sending(dataset).await?;
         let volume = client::volume::named(meta, &dataset.view.name).await?;
@@ -206,11 +213,11 @@ impl Sender {
             .encryption
             .filter(|_| is_the_volume)
             .ok_or_else(|| SiteError::Invalid("it is no encrypted volume".into()))?;
-        let (number, key) = meta.volume_key(volume.id).await?;
+        let (number, key) = meta.volume_key(VolumeId(volume.id)).await?;
         Ok(VolumeKey { suite: encryption.suite, number, key: key.expose().clone() })
     }
 
-    async fn sending(&self, id: u64) -> Result<Dataset> {
+    async fn sending(&self, id: DatasetId) -> Result<Dataset> {
         offers::require_sending(self.context.meta.dataset(id).await?)
     }
 
@@ -218,17 +225,17 @@ impl Sender {
         if dataset.view.row.kind() != DatasetKind::Volume {
             return Err(SiteError::Invalid("the dataset is no volume".into()));
         }
-        self.open(dataset.view.row.local, local_of(dataset, snapshot)?).await
+        self.open(dataset.view.row.volume(), local_of(dataset, snapshot)?).await
     }
 
     /// Of one volume only the two snapshots of a diff stay open, since each has its whole root in memory.
-    async fn open(&self, volume: u64, number: u64) -> Result<StoredBytes> {
+    async fn open(&self, volume: VolumeId, number: u64) -> Result<StoredBytes> {
         if let Some(open) = self.open_snapshots.borrow_mut().get(&(volume, number)) {
             return Ok(open.clone());
         }
         let opened = stored::open_volume(&self.context, volume, number).await?;
         let mut open = self.open_snapshots.borrow_mut();
-        let less_recent: Vec<(u64, u64)> =
+        let less_recent: Vec<(VolumeId, u64)> =
             open.iter().map(|(key, _)| *key).filter(|(other, _)| *other == volume).skip(2).collect();
         less_recent.iter().for_each(|key| drop(open.pop(key)));
         open.put((volume, number), opened.clone());

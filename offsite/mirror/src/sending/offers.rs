@@ -8,6 +8,7 @@ use futures_util::future::try_join_all;
 use proto::site::change::{DATASETS_MAX, Offer, PinUserSnapshot, Release, SiteChange};
 use proto::site::link::{Member, PinRequest, SnapshotOffer};
 use proto::site::rows::{DatasetKind, Role, SnapshotName};
+use types::ids::DatasetId;
 
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -54,13 +55,13 @@ pub(super) async fn pin(
     context: &SiteContext,
     PinRequest { dataset: id, local, reached }: PinRequest,
 ) -> Result<Option<SnapshotName>> {
-    let dataset = require_sending(context.meta.dataset(id).await?)?;
+    let dataset = require_sending(context.meta.dataset(DatasetId(id)).await?)?;
     let reached = reached.and_then(|name| dataset.snapshot_named(name)).map_or(0, |row| row.local);
     if dataset.description.user_snapshots.iter().all(|snapshot| snapshot.local != local) {
         return Ok(None);
     }
     context.meta.change(SiteChange::PinUserSnapshot(PinUserSnapshot { dataset: id, local, reached })).await?;
-    Ok(context.meta.dataset(id).await?.snapshot_at(local).map(|row| row.name))
+    Ok(context.meta.dataset(DatasetId(id)).await?.snapshot_at(local).map(|row| row.name))
 }
 
 pub(super) fn require_sending(dataset: Dataset) -> Result<Dataset> {
@@ -72,7 +73,7 @@ pub(super) fn require_sending(dataset: Dataset) -> Result<Dataset> {
 
 async fn load(context: &SiteContext, members: &[Member]) -> Result<Vec<Dataset>> {
     let datasets = try_join_all(members.iter().take(DATASETS_MAX).map(async |member| {
-        let dataset = require_sending(context.meta.dataset(member.at.dataset).await?)?;
+        let dataset = require_sending(context.meta.dataset(member.at.dataset()).await?)?;
         if dataset.view.row.epoch == member.at.epoch { Ok(dataset) } else { Err(SiteError::Outdated) }
     }))
     .await?;
@@ -142,7 +143,7 @@ async fn offer(context: &SiteContext, member: &Member, dataset: Dataset, age_ms:
         ..SnapshotOffer::default()
     };
     if dataset.view.row.kind() == DatasetKind::Volume {
-        let all = volume::snapshots(&context.meta.0, dataset.view.row.local).await?;
+        let all = volume::snapshots(&context.meta.0, dataset.view.row.volume()).await?;
         offer.size = all.iter().find(|row| row.number == newest.local).ok_or(SiteError::SnapshotGone)?.size;
         let root = all.iter().rfind(|row| row.ready).into_iter().flat_map(|row| &row.root);
         offer.pause_ms = root.map(|piece| piece.len).sum::<u64>() * 1000 / ROOT_BYTES_PER_SECOND;

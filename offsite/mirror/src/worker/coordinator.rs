@@ -12,6 +12,7 @@ use proto::site::change::{Named, Nothing, Release, SiteChange};
 use proto::site::query::{AskReports, DatasetView, Progress, WorkerReport, WorkerState};
 use proto::site::questions;
 use proto::site::rows::{ACCOUNTS, MirrorSnapshotRow, Role, SiteRow};
+use types::ids::DatasetId;
 
 use super::history;
 use super::shared::{Queue, Shared};
@@ -112,7 +113,7 @@ impl Coordinator {
         for view in &self.datasets {
             // What a primary keeps of a changed dataset may be filling its disks.
             if is_expiry_due || view.row.role() == Role::Primary && view.unchanged_ms.is_none() {
-                start_expiry(&shared, &site, view.row.id);
+                start_expiry(&shared, &site, view.row.id());
             }
             look_after(&shared, view);
         }
@@ -133,7 +134,7 @@ impl Coordinator {
         }
         self.datasets = shared.context().meta.datasets().await?;
         shared.dataset_count.update(|count| count.max(self.datasets.len()));
-        self.datasets.retain(|view| shared.has(view.row.id, &view.group));
+        self.datasets.retain(|view| shared.has(view.row.id(), &view.group));
         (self.listed, self.is_outdated) = (Some(now), false);
         Ok(true)
     }
@@ -151,7 +152,7 @@ impl Coordinator {
                 .datasets
                 .iter()
                 .filter(|view| !view.is_deleted)
-                .map(|view| tracker.of(view.row.id).progress(view, now, now_ms));
+                .map(|view| tracker.of(view.row.id()).progress(view, now, now_ms));
             let own: Vec<Progress> = own.collect();
             own.into_iter().chain(tracker.without_copy()).collect()
         };
@@ -186,7 +187,7 @@ impl Coordinator {
     }
 }
 
-fn start_expiry(shared: &Rc<Shared>, site: &SiteRow, id: u64) {
+fn start_expiry(shared: &Rc<Shared>, site: &SiteRow, id: DatasetId) {
     let is_paired = site.peer.is_some();
     let history_ms = site.settings.history_ms;
     shared.spawn(vec![id], Work::Expiring, Queue::Diffs, move |shared| async move {
@@ -197,7 +198,7 @@ fn start_expiry(shared: &Rc<Shared>, site: &SiteRow, id: u64) {
 
 fn look_after(shared: &Rc<Shared>, view: &DatasetView) {
     let row = &view.row;
-    let id = view.row.id;
+    let id = view.row.id();
     let attachments = &shared.receiver.attachments;
     if view.is_deleted {
         return;
@@ -226,7 +227,7 @@ fn look_after(shared: &Rc<Shared>, view: &DatasetView) {
 }
 
 /// Ends the snapshots that the history or the peer no longer needs, and the dataset itself if nothing is left of it.
-async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> Result<()> {
+async fn expire(shared: &Shared, id: DatasetId, is_paired: bool, history_ms: u64) -> Result<()> {
     let context = shared.context();
     let meta = &shared.context().meta;
     let Some(dataset) = meta.find(id).await? else { return Ok(()) };
@@ -235,7 +236,7 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
         .retired
         .is_some_and(|retired| row.newest == 0 || dataset.clock_ms >= retired.clock_ms.saturating_add(history_ms));
     if row.diverged.is_empty() && (is_over || dataset.view.is_gone && (!is_paired || row.role() != Role::Primary)) {
-        return meta.change_all_pages(SiteChange::Forget(Named { dataset: id })).await;
+        return meta.change_all_pages(SiteChange::Forget(Named { dataset: id.0 })).await;
     }
     let has_expired = |snapshot: &&MirrorSnapshotRow| {
         snapshot.history.is_some_and(|period| {
@@ -266,7 +267,7 @@ async fn expire(shared: &Shared, id: u64, is_paired: bool, history_ms: u64) -> R
     let name = &dataset.view.name;
     let has_given_up = !offered.is_empty();
     if !history.is_empty() || has_given_up {
-        meta.change(SiteChange::Release(Release { dataset: id, offered, history })).await?;
+        meta.change(SiteChange::Release(Release { dataset: id.0, offered, history })).await?;
     }
     if has_given_up && is_obsolete {
         tracing::info!(

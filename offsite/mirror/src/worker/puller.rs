@@ -16,6 +16,7 @@ use proto::site::query::DatasetView;
 use proto::site::rows::{
     ACCOUNTS, AWAITED_NAMES_MAX, Awaited, AwaitedDataset, DatasetKind, DatasetRow, PeerRow, Role, SiteRow,
 };
+use types::ids::DatasetId;
 use types::volume::{account_of, in_account};
 
 use super::shared::{Queue, Shared};
@@ -103,7 +104,7 @@ impl Puller {
             shared,
             site,
             link,
-            own: own.into_iter().map(|view| (view.row.id, view)).collect(),
+            own: own.into_iter().map(|view| (view.row.id(), view)).collect(),
             survey: survey?,
             asked,
             asked_ms,
@@ -119,13 +120,13 @@ struct Round<'a> {
     shared: &'a Rc<Shared>,
     site: SiteRow,
     link: Rc<Link>,
-    own: BTreeMap<u64, DatasetView>,
+    own: BTreeMap<DatasetId, DatasetView>,
     survey: Survey,
     /// When the survey was asked for.
     asked: Instant,
     asked_ms: u64,
     /// See [`Round::find_awaited_bases`].
-    awaited_bases: OnceCell<Rc<BTreeSet<u64>>>,
+    awaited_bases: OnceCell<Rc<BTreeSet<DatasetId>>>,
 }
 
 impl Round<'_> {
@@ -133,11 +134,11 @@ impl Round<'_> {
         let shared = self.shared;
         let context = self.shared.context();
         self.note_progress_of_peer();
-        let own = self.own.values().filter(|view| shared.has(view.row.id, &view.group));
+        let own = self.own.values().filter(|view| shared.has(view.row.id(), &view.group));
         let outdated = role_changes::hear(context, own.clone(), &self.survey).await?;
-        own.filter(|view| !outdated.contains(&view.row.id)).for_each(|view| self.follow_peer(view));
+        own.filter(|view| !outdated.contains(&view.row.id())).for_each(|view| self.follow_peer(view));
         let mut groups: BTreeMap<(&str, u64), Vec<PeerDataset>> = BTreeMap::new();
-        for peer in self.survey.datasets.iter().filter(|peer| is_offered(peer) && shared.has(peer.id, &peer.group)) {
+        for peer in self.survey.datasets.iter().filter(|peer| is_offered(peer) && shared.has(peer.id(), &peer.group)) {
             groups
                 .entry((&peer.group, if peer.group.is_empty() { peer.id } else { 0 }))
                 .or_default()
@@ -160,13 +161,13 @@ impl Round<'_> {
         tracker.keep_awaited(|id| {
             self.survey.find(id).is_some_and(|peer| self.is_pulled(peer) && self.shared.has(id, &peer.group))
         });
-        for progress in self.survey.progress.iter().filter(|progress| self.own.contains_key(&progress.dataset)) {
-            tracker.of(progress.dataset).heard = Some((self.asked, progress.clone()));
+        for progress in self.survey.progress.iter().filter(|progress| self.own.contains_key(&progress.dataset())) {
+            tracker.of(progress.dataset()).heard = Some((self.asked, progress.clone()));
         }
     }
 
     async fn note_awaited(&self) -> Result<()> {
-        let lacking = self.survey.datasets.iter().filter(|peer| is_offered(peer) && !self.own.contains_key(&peer.id));
+        let lacking = self.survey.datasets.iter().filter(|peer| is_offered(peer) && !self.own.contains_key(&peer.id()));
         let named = |peer: &PeerDataset| AwaitedDataset { id: peer.id, name: format!("{:.64}", peer.name) };
         let awaited = Awaited {
             first: lacking.clone().take(AWAITED_NAMES_MAX).map(named).collect(),
@@ -200,14 +201,14 @@ impl Round<'_> {
         let is_standby = |own: &DatasetView| {
             own.row.role() == Role::Standby && own.row.epoch == peer.epoch && own.row.role_change.is_none()
         };
-        is_offered(peer) && self.own.get(&peer.id).is_none_or(is_standby)
+        is_offered(peer) && self.own.get(&peer.id()).is_none_or(is_standby)
     }
 
     /// Follows a deletion at either site, and verifies a copy.
     fn follow_peer(&self, view: &DatasetView) {
         let shared = self.shared;
         let row = &view.row;
-        let id = view.row.id;
+        let id = view.row.id();
         let peer = self.survey.find(id);
         if view.is_gone && row.role() == Role::Primary && peer.is_none_or(|peer| peer.epoch == row.epoch) {
             // The row of a deleted dataset stays until the other site has reached this epoch, because until then only
@@ -216,7 +217,7 @@ impl Round<'_> {
                 shared
                     .context()
                     .meta
-                    .change_all_pages(SiteChange::Forget(Named { dataset: id }))
+                    .change_all_pages(SiteChange::Forget(Named { dataset: id.0 }))
                     .await
                     .map(|()| Duration::ZERO)
             });
@@ -250,7 +251,7 @@ impl Round<'_> {
     }
 
     fn verify(&self, row: &DatasetRow) {
-        let id = row.id;
+        let id = row.id();
         let link = Rc::clone(&self.link);
         let is_asked_for = row.verification.is_due();
         if !is_asked_for && self.asked_ms < row.verification.ended_ms.saturating_add(VERIFICATION_PERIOD_MS) {
@@ -259,7 +260,7 @@ impl Round<'_> {
         self.shared.spawn(vec![id], Work::Verifying, Queue::Verifications, move |shared| async move {
             let context = shared.context();
             if !is_asked_for {
-                context.meta.change(SiteChange::Verify(Verify { dataset: id, ..Verify::default() })).await?;
+                context.meta.change(SiteChange::Verify(Verify { dataset: id.0, ..Verify::default() })).await?;
             }
             verification::run(context, &link, id).await.map(|()| Duration::ZERO)
         });
@@ -268,7 +269,7 @@ impl Round<'_> {
     /// Starts a transfer of a dataset or a group if there is something new and it is due, or takes over after the last one.
     fn pull(&self, members: Vec<PeerDataset>) {
         let shared = self.shared;
-        let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
+        let ids: Vec<DatasetId> = members.iter().map(|member| member.id()).collect();
         let now = shared.context().clock().now();
         let own = ids.iter().map(|id| self.own.get(id)).collect::<Option<Vec<_>>>();
         let is_demoted = members.iter().all(|member| member.role() == Role::Demoted);
@@ -281,8 +282,8 @@ impl Round<'_> {
         let mut is_settled = !is_demoted;
         let mut age_ms = Some(0);
         for member in &members {
-            let tracked = tracker.of(member.id);
-            let own = self.own.get(&member.id);
+            let tracked = tracker.of(member.id());
+            let own = self.own.get(&member.id());
             if own.is_none() {
                 tracked.name.clone_from(&member.name);
             }
@@ -294,7 +295,7 @@ impl Round<'_> {
             is_settled &= own.is_some_and(|own| own.row.transfer.is_none() && !own.row.verification.is_repairing);
         }
         for (member, age_ms) in members.iter().filter_map(|member| Some((member, age_ms?))) {
-            tracker.of(member.id).advance(member.epoch, self.asked, age_ms);
+            tracker.of(member.id()).advance(member.epoch, self.asked, age_ms);
         }
         let every = Duration::from_millis(self.site.settings.every_ms);
         // Allow some slack, because rounds do not start exactly on time.
@@ -304,7 +305,7 @@ impl Round<'_> {
         }
         drop(tracker);
         if is_due && !(is_settled && age_ms.is_some()) {
-            let has_copy = |id: &u64| *id == ACCOUNTS || self.own.get(id).is_some_and(|own| own.row.newest != 0);
+            let has_copy = |id: &DatasetId| *id == ACCOUNTS || self.own.get(id).is_some_and(|own| own.row.newest != 0);
             let awaited = if ids.iter().all(has_copy) {
                 Rc::default()
             } else {
@@ -327,9 +328,9 @@ impl Round<'_> {
     }
 
     /// The volumes that may yet bring the base snapshot of a clone: they are behind the peer, and nothing holds them up.
-    fn find_awaited_bases(&self) -> BTreeSet<u64> {
+    fn find_awaited_bases(&self) -> BTreeSet<DatasetId> {
         let is_behind = |peer: &&PeerDataset| {
-            let newest = self.own.get(&peer.id).and_then(|own| own.newest.as_ref());
+            let newest = self.own.get(&peer.id()).and_then(|own| own.newest.as_ref());
             self.is_pulled(peer) && (newest.map(|newest| newest.name) != peer.newest || peer.unchanged_ms.is_none())
         };
         let mut tracker = self.shared.tracker.borrow_mut();
@@ -337,7 +338,7 @@ impl Round<'_> {
             .datasets
             .iter()
             .filter(is_behind)
-            .map(|peer| peer.id)
+            .map(|peer| peer.id())
             .filter(|id| !tracker.of(*id).has_problem())
             .collect()
     }
@@ -370,14 +371,14 @@ async fn transfer(
     shared: &Shared,
     link: &Rc<Link>,
     members: &[PeerDataset],
-    awaited: &BTreeSet<u64>,
+    awaited: &BTreeSet<DatasetId>,
     every: Duration,
 ) -> Result<Duration> {
     let began = shared.context().clock().now();
     let pulled = shared.receiver.pull(link, members, &|base| awaited.contains(&base)).await?;
     let mut tracker = shared.tracker.borrow_mut();
     for member in members {
-        let tracked = tracker.of(member.id);
+        let tracked = tracker.of(member.id());
         pulled.age_ms.inspect(|age_ms| tracked.advance(member.epoch, pulled.asked, *age_ms));
         // The round after a commit confirms it, so that the primary lets go of the snapshot before.
         tracked.seen_revision = (!pulled.has_committed).then_some(member.revision);
@@ -393,14 +394,14 @@ async fn transfer(
 async fn take_over(shared: &Shared, members: Vec<Promotion>) -> Result<Duration> {
     shared.context().meta.change(SiteChange::Promote(Promote { members: members.clone() })).await?;
     futures_util::future::try_join_all(
-        members.iter().map(|member| role_changes::finish(&shared.receiver, member.dataset)),
+        members.iter().map(|member| role_changes::finish(&shared.receiver, member.dataset())),
     )
     .await?;
     shared.context().platform().cover("site takes over");
     Ok(Duration::ZERO)
 }
 
-async fn move_aside(shared: &Shared, id: u64) -> Result<()> {
+async fn move_aside(shared: &Shared, id: DatasetId) -> Result<()> {
     let meta = &shared.context().meta;
     let Dataset { view: DatasetView { mut row, name, .. }, description, .. } = meta.dataset(id).await?;
     let aside = format!("deleted-{id:016x}");

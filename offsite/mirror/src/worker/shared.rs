@@ -9,6 +9,7 @@ use proto::site::query::WorkerState;
 use proto::site::rows::SiteRow;
 use tokio::sync::Semaphore;
 use types::checksum::crc64;
+use types::ids::DatasetId;
 
 use super::tracker::{Tracker, Work};
 use crate::context::SiteContext;
@@ -76,9 +77,9 @@ impl Shared {
     }
 
     /// Whether this worker has the dataset, by rendezvous hashing. The members of a group go together.
-    pub fn has(&self, dataset: u64, group: &str) -> bool {
-        let key = if group.is_empty() { dataset } else { crc64(group.as_bytes()) };
-        let rank = |worker: &u64| crypto::hash::sha256([key, *worker].map(u64::to_be_bytes).as_flattened());
+    pub fn has(&self, dataset: DatasetId, group: &str) -> bool {
+        let key = if group.is_empty() { dataset } else { DatasetId(crc64(group.as_bytes())) };
+        let rank = |worker: &u64| crypto::hash::sha256([key.0, *worker].map(u64::to_be_bytes).as_flattened());
         self.team.borrow().iter().copied().max_by_key(rank) == Some(self.id)
     }
 
@@ -86,7 +87,7 @@ impl Shared {
     /// the pause before that work may run again.
     pub fn spawn<F>(
         self: &Rc<Shared>,
-        datasets: Vec<u64>,
+        datasets: Vec<DatasetId>,
         work: Work,
         queue: Queue,
         job: impl FnOnce(Rc<Shared>) -> F + 'static,

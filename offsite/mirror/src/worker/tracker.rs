@@ -6,6 +6,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::site::query::{DatasetView, Progress};
 use proto::site::rows::{DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
+use types::ids::DatasetId;
 
 use crate::error::SiteError;
 
@@ -27,7 +28,7 @@ pub(super) enum Work {
 
 #[derive(Default)]
 pub(super) struct Tracker {
-    datasets: BTreeMap<u64, Tracked>,
+    datasets: BTreeMap<DatasetId, Tracked>,
 }
 
 #[derive(Default)]
@@ -62,22 +63,22 @@ struct JobState {
 }
 
 impl Tracker {
-    pub fn of(&mut self, dataset: u64) -> &mut Tracked {
+    pub fn of(&mut self, dataset: DatasetId) -> &mut Tracked {
         self.datasets.entry(dataset).or_default()
     }
 
     /// Forgets the datasets that neither site has.
-    pub fn retain(&mut self, exists: impl Fn(u64) -> bool) {
+    pub fn retain(&mut self, exists: impl Fn(DatasetId) -> bool) {
         self.datasets.retain(|id, tracked| exists(*id) || tracked.jobs.values().any(|job| job.is_running));
     }
 
     /// Stops reporting the datasets without a copy that this worker is not to pull.
-    pub fn keep_awaited(&mut self, is_pulled: impl Fn(u64) -> bool) {
+    pub fn keep_awaited(&mut self, is_pulled: impl Fn(DatasetId) -> bool) {
         self.datasets.iter_mut().filter(|(id, _)| !is_pulled(**id)).for_each(|(_, tracked)| tracked.name.clear());
     }
 
     /// Marks the work as running on all these datasets, unless it runs or pauses on one.
-    pub fn begin(&mut self, datasets: &[u64], work: Work, now: Instant) -> bool {
+    pub fn begin(&mut self, datasets: &[DatasetId], work: Work, now: Instant) -> bool {
         let is_free = |job: &JobState| !job.is_running && job.not_before.is_none_or(|at| at <= now);
         let may_begin = datasets.iter().all(|id| self.of(*id).jobs.get(&work).is_none_or(is_free));
         for id in datasets.iter().filter(|_| may_begin) {
@@ -87,7 +88,13 @@ impl Tracker {
     }
 
     /// `result` is the pause before the same work may run again. Returns whether a failure is news.
-    pub fn end(&mut self, datasets: &[u64], work: Work, now: Instant, result: &Result<Duration, SiteError>) -> bool {
+    pub fn end(
+        &mut self,
+        datasets: &[DatasetId],
+        work: Work,
+        now: Instant,
+        result: &Result<Duration, SiteError>,
+    ) -> bool {
         let mut is_news = false;
         for id in datasets {
             let job = self.of(*id).jobs.entry(work).or_default();
@@ -101,7 +108,7 @@ impl Tracker {
     }
 
     /// Cuts the pause after a failure short, while the dataset takes writes at neither site.
-    pub fn hurry(&mut self, dataset: u64) {
+    pub fn hurry(&mut self, dataset: DatasetId) {
         for work in [Work::Mirroring, Work::ChangingRole] {
             self.of(dataset).jobs.entry(work).or_default().not_before = None;
         }
@@ -116,7 +123,7 @@ impl Tracker {
     pub fn without_copy(&self) -> impl Iterator<Item = Progress> {
         let named = self.datasets.iter().filter(|(_, tracked)| !tracked.name.is_empty());
         named.map(|(id, tracked)| {
-            tracked.with_problem(Progress { dataset: *id, name: tracked.name.clone(), ..Progress::default() })
+            tracked.with_problem(Progress { dataset: id.0, name: tracked.name.clone(), ..Progress::default() })
         })
     }
 }

@@ -8,6 +8,7 @@ use proto::remote::questions::{self, RemoteList};
 use proto::remote::rows::RemoteRow;
 use restic::key::MasterKey;
 use tokio::sync::Notify;
+use types::ids::RemoteId;
 
 use crate::error::Result;
 use crate::remote::owner::RemoteOwner;
@@ -28,16 +29,16 @@ impl BackupContext {
         Rc::new(BackupContext { site: Rc::clone(site), secrets, changed: Notify::new() })
     }
 
-    pub(crate) fn metadata(&self, remote: u64) -> RemoteMetadata {
+    pub(crate) fn metadata(&self, remote: RemoteId) -> RemoteMetadata {
         RemoteMetadata { client: self.site.meta.0.clone(), remote, lease: 0 }
     }
 
     pub(crate) async fn remotes(&self) -> Result<RemoteList> {
-        self.metadata(0).ask(questions::Remotes).await
+        self.metadata(RemoteId(0)).ask(questions::Remotes).await
     }
 
     pub(crate) fn owner_of(&self, remote: &RemoteRow) -> RemoteOwner {
-        RemoteOwner { cluster: self.site.cluster(), remote: remote.id }
+        RemoteOwner { cluster: self.site.cluster(), remote: remote.id() }
     }
 
     pub(super) async fn open_key(&self, sealed: &[u8]) -> Result<MasterKey> {

@@ -134,7 +134,7 @@ impl Job<'_> {
 
     /// Another cluster may take the remote over while a job runs. It must then commit and delete nothing.
     pub async fn require_owner(&self) -> Result<()> {
-        self.files.remote.require_owner(RemoteOwner { cluster: self.site.cluster(), remote: self.remote.id }).await
+        self.files.remote.require_owner(RemoteOwner { cluster: self.site.cluster(), remote: self.remote.id() }).await
     }
 
     /// A scheduled backup after one that was not complete. It leaves the datasets alone that are not due, or their backups would push

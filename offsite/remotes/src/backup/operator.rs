@@ -18,6 +18,7 @@ use proto::site::change::Nothing;
 use proto::site::rows::DatasetKind;
 use restic::key::MasterKey;
 use s3_client::dates::iso8601;
+use types::ids::BucketId;
 use types::names::BucketName;
 use types::volume::{VolumeName, split_account};
 
@@ -86,13 +87,13 @@ pub async fn named(context: &BackupContext, name: &str) -> Result<RemoteRow> {
 /// The jobs of a remote that wait or run, and the last ones that have ended; oldest first.
 #[boxed(?Send)]
 pub async fn state(context: &BackupContext, remote: &RemoteRow) -> Result<Vec<JobRow>> {
-    Ok(context.metadata(remote.id).ask(questions::Jobs).await?.jobs)
+    Ok(context.metadata(remote.id()).ask(questions::Jobs).await?.jobs)
 }
 
 /// The buckets that replicate to a remote, by name.
 #[boxed(?Send)]
 pub async fn streams(context: &BackupContext, remote: &RemoteRow) -> Result<Vec<StreamView>> {
-    let mut streams = context.metadata(remote.id).ask(questions::Streams(0)).await?.streams;
+    let mut streams = context.metadata(remote.id()).ask(questions::Streams(0)).await?.streams;
     streams.retain(|stream| !stream.row.rules.is_empty());
     streams.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(streams)
@@ -103,17 +104,17 @@ pub async fn streams(context: &BackupContext, remote: &RemoteRow) -> Result<Vec<
 pub async fn retries(
     context: &BackupContext,
     remote: &RemoteRow,
-    bucket: u64,
+    bucket: BucketId,
     cursor: Bytes,
 ) -> Result<(Vec<RetryRow>, Option<Bytes>)> {
-    let page = context.metadata(remote.id).page(questions::Retries(bucket), cursor).await?;
+    let page = context.metadata(remote.id()).page(questions::Retries(bucket.0), cursor).await?;
     Ok((page.retries, page.next))
 }
 
 /// `None` if no class lies in the remote, and nothing is left of one.
 #[boxed(?Send)]
 pub async fn tier(context: &BackupContext, remote: &RemoteRow) -> Result<Option<TierView>> {
-    Ok(if remote.has_tier { context.metadata(remote.id).ask(questions::Tier).await?.tier } else { None })
+    Ok(if remote.has_tier { context.metadata(remote.id()).ask(questions::Tier).await?.tier } else { None })
 }
 
 /// Makes the objects of a class move to a remote, or with `is_local` come back from it.
@@ -163,7 +164,7 @@ pub async fn add(context: &BackupContext, new: NewRemote, is_dry_run: bool) -> R
                 owner.cluster, row.url
             )));
         }
-        Some(owner) if owner.cluster == own.cluster && known.iter().any(|other| other.id == owner.remote) => {
+        Some(owner) if owner.cluster == own.cluster && known.iter().any(|other| other.id() == owner.remote) => {
             return Err(RemoteError::Conflict("another remote of this cluster leads to the same place".into()));
         }
         _ if is_dry_run => {}
@@ -207,7 +208,7 @@ pub async fn set_access(
 /// Removes a remote from the cluster. The data in the remote is not deleted.
 #[boxed(?Send)]
 pub async fn remove(context: &BackupContext, remote: &RemoteRow) -> Result<()> {
-    context.metadata(remote.id).change_all_pages(RemoteChange::Remove(Nothing {})).await?;
+    context.metadata(remote.id()).change_all_pages(RemoteChange::Remove(Nothing {})).await?;
     context.changed.notify_waiters();
     if !remote.is_read_only
         && let Err(error) = async { hasty(context, remote).await?.clear_owner(context.owner_of(remote)).await }.await
@@ -277,7 +278,7 @@ pub async fn set_plan(context: &BackupContext, remote: &RemoteRow, new: NewPlan,
 /// Ends the backup plan. The repository is left unchanged.
 #[boxed(?Send)]
 pub async fn end_plan(context: &BackupContext, remote: &RemoteRow) -> Result<()> {
-    context.metadata(remote.id).change_all_pages(RemoteChange::EndPlan(Nothing {})).await?;
+    context.metadata(remote.id()).change_all_pages(RemoteChange::EndPlan(Nothing {})).await?;
     context.changed.notify_waiters();
     Ok(())
 }
@@ -403,7 +404,7 @@ async fn hasty(context: &BackupContext, remote: &RemoteRow) -> Result<Rc<Remote>
 
 /// Returns the number in the outcome.
 async fn change(context: &BackupContext, remote: &RemoteRow, change: RemoteChange) -> Result<u64> {
-    let outcome = context.metadata(remote.id).change(change).await?;
+    let outcome = context.metadata(remote.id()).change(change).await?;
     context.changed.notify_waiters();
     Ok(outcome.read::<Registered>().id)
 }

@@ -32,7 +32,7 @@ impl Backups {
         let Lease { meta, snapshots, needs_probe, .. } = &*self.lease;
         // The row that has woken this worker may be older than the end of its last job.
         let list = self.context.remotes().await?;
-        let Some(row) = list.remotes.into_iter().find(|row| row.id == meta.remote) else { return Ok(()) };
+        let Some(row) = list.remotes.into_iter().find(|row| row.id() == meta.remote) else { return Ok(()) };
         if row.ended_job == row.last_job {
             if !is_backup_due(&row, list.clock_ms) {
                 return Ok(());

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use crypto::hash::sha256;
+use types::ids::RemoteId;
 
 use super::store::Remote;
 use crate::error::{RemoteError, Result};
@@ -15,7 +16,7 @@ const OWNER_LEN_MAX: u64 = 256;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RemoteOwner {
     pub cluster: u64,
-    pub remote: u64,
+    pub remote: RemoteId,
 }
 
 impl RemoteOwner {
@@ -27,7 +28,7 @@ impl RemoteOwner {
         let (cluster, remote) = str::from_utf8(bytes).ok()?.trim().strip_prefix("cluster ")?.split_once(" remote ")?;
         Some(RemoteOwner {
             cluster: u64::from_str_radix(cluster, 16).ok()?,
-            remote: u64::from_str_radix(remote, 16).ok()?,
+            remote: RemoteId(u64::from_str_radix(remote, 16).ok()?),
         })
     }
 }

@@ -18,6 +18,7 @@ use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::remote::questions;
 use proto::remote::replication::{StreamChange, StreamView};
 use proto::site::change::Nothing;
+use types::ids::BucketId;
 
 use self::replica::Destination;
 use crate::error::Result;
@@ -43,7 +44,7 @@ pub(crate) struct Replicator {
     /// The first step that succeeds opens it.
     destination: Option<Rc<Destination>>,
     /// By bucket.
-    tasks: BTreeMap<u64, StreamTask>,
+    tasks: BTreeMap<BucketId, StreamTask>,
 }
 
 impl Replicator {
@@ -76,11 +77,11 @@ impl Worker for Replicator {
             self.destination().await.map_err(|error| Problem::new("the remote cannot be opened", error, PERIOD))?;
         let listed = destination.meta.ask(questions::Streams(0)).await;
         let list = listed.map_err(|error| Problem::new("the replicated buckets could not be listed", error, PERIOD))?;
-        let generations = BTreeMap::from_iter(list.streams.iter().map(|one| (one.row.bucket, one.row.generation)));
+        let generations = BTreeMap::from_iter(list.streams.iter().map(|one| (one.row.bucket(), one.row.generation)));
         self.tasks
             .retain(|bucket, task| !task.handle.is_finished() && generations.get(bucket) == Some(&task.generation));
         for one in list.streams.into_iter().filter(|one| stream::has_work(one, list.clock_ms)) {
-            self.tasks.entry(one.row.bucket).or_insert_with(|| start(&destination, one, list.clock_ms));
+            self.tasks.entry(one.row.bucket()).or_insert_with(|| start(&destination, one, list.clock_ms));
         }
         Ok(Next::After(PERIOD))
     }

@@ -64,7 +64,7 @@ async fn try_work(destination: &Destination, mut view: StreamView, clock_ms: u64
         .ok_or(RemoteError::Outdated)?;
     let name = BucketName::new(&view.name).map_err(|error| RemoteError::Invalid(error.to_string()))?;
     let bucket = destination.site.objects.bucket(&name).await?;
-    if bucket.id != view.row.bucket {
+    if bucket.id != view.row.bucket() {
         destination.site.objects.forget_bucket(&view.name);
         return Err(RemoteError::Outdated);
     }

@@ -15,6 +15,7 @@ use platform::clock::Instant;
 use platform::tls::ClientTls;
 use proto::remote::questions;
 use proto::remote_place::RemotePlace;
+use types::ids::RemoteId;
 
 use super::pieces::Pieces;
 use crate::error::{RemoteError, Result};
@@ -29,7 +30,7 @@ struct RemoteReader {
     meta: MetaClient,
     secrets: RemoteSecrets,
     /// The cached client of each remote, with the time until which it may be used.
-    known: RefCell<BTreeMap<u64, (Instant, Rc<Pieces>)>>,
+    known: RefCell<BTreeMap<RemoteId, (Instant, Rc<Pieces>)>>,
 }
 
 /// `system_tls` has the authorities that the machine trusts.
@@ -45,12 +46,12 @@ pub fn install(objects: &Objects, system_tls: Option<ClientTls>) {
 impl RemoteBlobs for RemoteReader {
     fn read(&self, place: RemotePlace, range: Range<u64>) -> LocalBoxFuture<'_, std::result::Result<Bytes, String>> {
         Box::pin(async move {
-            let read = async { self.pieces(place.remote).await?.read(place, range).await }.await;
+            let read = async { self.pieces(place.remote()).await?.read(place, range).await }.await;
             read.map_err(|error| {
                 // The detailed error goes only to the log, because it names the operator's remote and store, which a
                 // tenant need not learn.
                 tracing::warn!(%error, "a blob cannot be read from its remote");
-                self.known.borrow_mut().remove(&place.remote);
+                self.known.borrow_mut().remove(&place.remote());
                 "the store that holds this object's storage class cannot be read now".to_owned()
             })
         })
@@ -58,7 +59,7 @@ impl RemoteBlobs for RemoteReader {
 }
 
 impl RemoteReader {
-    async fn pieces(&self, remote: u64) -> Result<Rc<Pieces>> {
+    async fn pieces(&self, remote: RemoteId) -> Result<Rc<Pieces>> {
         let platform = self.meta.platform();
         let known = self.known.borrow().get(&remote).cloned();
         if let Some((_, pieces)) = known.filter(|(until, _)| platform.clock().now() < *until) {
@@ -67,7 +68,7 @@ impl RemoteReader {
         let meta = RemoteMetadata { client: self.meta.clone(), remote, lease: 0 };
         let gone = || RemoteError::NotFound("the remote is gone".into());
         let row =
-            meta.ask(questions::Remotes).await?.remotes.into_iter().find(|row| row.id == remote).ok_or_else(gone)?;
+            meta.ask(questions::Remotes).await?.remotes.into_iter().find(|row| row.id() == remote).ok_or_else(gone)?;
         let mut config = self.secrets.config_of(&row).await?;
         config.access.bandwidth = 0;
         let key = self.secrets.open_data_key(&row.sealed_blob_key).await?;

@@ -183,7 +183,7 @@ impl Mover<'_> {
         if let Some(place) = blob
             .filter(|blob| blob.extents.is_empty())
             .and_then(|blob| blob.remote)
-            .filter(|place| place.remote == self.meta.remote)
+            .filter(|place| place.remote() == self.meta.remote)
         {
             let class = class::NAMES.get(place.class as usize).copied().unwrap_or("");
             let mut writer = objects.writer_in(partition_of(entry), &objects.cluster().await?, class);

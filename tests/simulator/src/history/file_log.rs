@@ -14,6 +14,7 @@ use proto::tree::change::{Action, Change, ChangeTree, ManageTree};
 use proto::tree::errno::Errno;
 use proto::tree::query::TreeView;
 use proto::tree::rows::Attributes;
+use types::ids::BucketId;
 
 use super::file_model::Model;
 
@@ -21,7 +22,7 @@ type Verdict = std::result::Result<(), String>;
 
 #[derive(Default)]
 pub(crate) struct LogChecker {
-    bucket: u64,
+    bucket: BucketId,
     last_index: u64,
     /// Every state so far; none until the directory exists.
     states: Vec<Rc<Model>>,
@@ -35,7 +36,7 @@ pub(crate) struct LogChecker {
 
 impl LogChecker {
     /// Begins with an empty directory.
-    pub fn watch(&mut self, bucket: u64, top: u64) {
+    pub fn watch(&mut self, bucket: BucketId, top: u64) {
         self.bucket = bucket;
         self.states.push(Rc::new(Model::new(top)));
     }
@@ -81,7 +82,7 @@ impl LogChecker {
                 Ok(())
             }
             Some(Body::ChangeTree(ChangeTree { bucket, .. }) | Body::ManageTree(ManageTree { bucket, .. }))
-                if *bucket != self.bucket =>
+                if *bucket != self.bucket.0 =>
             {
                 Ok(())
             }

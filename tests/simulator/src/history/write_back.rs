@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
+use types::ids::BucketId;
 
 /// The interval at which a mount checks its lease.
 pub(crate) const LEASE_CHECK_PERIOD: Duration = Duration::from_millis(25);
@@ -16,7 +17,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(9);
 
 #[derive(Default)]
 pub(crate) struct WriteBackHistory {
-    pub bucket: u64,
+    pub bucket: BucketId,
     /// The inodes of the log files, oldest first.
     pub logs: Vec<u64>,
     /// By number.

@@ -11,7 +11,7 @@ use proto::ask;
 use proto::members::{DrainDisks, RemoveDisk, SetRedundancy};
 use proto::operations::Body;
 use proto::query::{AskObject, DiskEntry};
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 use types::redundancy::Redundancy;
 
 use crate::content::content;
@@ -48,12 +48,13 @@ impl Disaster {
     }
 
     /// Seals the chunk of an object, which has the leader stripe it and free its copies.
-    pub async fn stripe(&self, meta: &MetaClient, bucket: u64, key: String) -> Result<(), Box<dyn Error>> {
+    pub async fn stripe(&self, meta: &MetaClient, bucket: BucketId, key: String) -> Result<(), Box<dyn Error>> {
         if meta.query(ask::Cluster).await?.is_some_and(|row| row.redundancy != STORED_AS.into()) {
             meta.command(Partition(0), Body::SetRedundancy(SetRedundancy { redundancy: STORED_AS.into() })).await?;
         }
         let wants_removal = self.wants_removal.get();
-        for entry in meta.query(ask::Object(AskObject { bucket, key, ..AskObject::default() })).await?.chunks {
+        for entry in meta.query(ask::Object(AskObject { bucket: bucket.0, key, ..AskObject::default() })).await?.chunks
+        {
             if wants_removal && self.disks_in_use.borrow().is_empty() {
                 self.disks_in_use.replace(entry.row.shards.iter().map(|shard| shard.disk).collect());
             }

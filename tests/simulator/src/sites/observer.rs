@@ -12,6 +12,7 @@ use platform::clock::Instant;
 use proto::bucket_snapshot::CloneBucket;
 use proto::site::query::DatasetView;
 use proto::site::rows::{DatasetKind, Diverged, Role};
+use types::ids::DatasetId;
 use types::names::BucketName;
 
 use super::datasets::{ALL, GROUP};
@@ -33,7 +34,7 @@ pub struct Observer<'a> {
     objects: &'a Objects,
     volumes: &'a VolumeContext,
     /// When each snapshot was last seen as the newest, by dataset, epoch and number.
-    newest_at: RefCell<BTreeMap<(u64, u64, u64), Instant>>,
+    newest_at: RefCell<BTreeMap<(DatasetId, u64, u64), Instant>>,
 }
 
 impl<'a> Observer<'a> {
@@ -121,7 +122,7 @@ impl<'a> Observer<'a> {
     }
 
     async fn check_history(&self, view: &DatasetView, seen: Instant) -> Fallible<()> {
-        let id = view.row.id;
+        let id = view.row.id();
         let epoch = view.row.epoch;
         // A snapshot's retention begins at the timestamp of the commit that replaces it. Once a transfer is received,
         // that timestamp may be assigned long before a stalled site applies the commit, so the snapshot is not recorded
@@ -145,7 +146,7 @@ impl<'a> Observer<'a> {
     /// The state of the snapshot that was the newest in `view`.
     async fn read_copy(&self, view: &DatasetView) -> Fallible<SlotState> {
         if view.row.kind() == DatasetKind::Volume {
-            return slots::read_snapshot(self.volumes, view.row.local, view.row.newest).await;
+            return slots::read_snapshot(self.volumes, view.row.volume(), view.row.newest).await;
         }
         let state = slots::read_bucket(self.objects, &view.name).await?;
         let later = status::state(self.site).await?;
@@ -199,7 +200,7 @@ impl<'a> Observer<'a> {
 
     async fn read_diverged(&self, view: &DatasetView, diverged: &Diverged) -> Fallible<SlotState> {
         if view.row.kind() == DatasetKind::Volume {
-            return slots::read_snapshot(self.volumes, view.row.local, diverged.local).await;
+            return slots::read_snapshot(self.volumes, view.row.volume(), diverged.local).await;
         }
         let name = format!("{}-{}-at-{}", view.name, diverged.snapshot_name(), self.side);
         let generation = self.objects.bucket(&BucketName::new(&view.name)?).await?.generation;

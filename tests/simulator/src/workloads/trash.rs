@@ -174,8 +174,8 @@ impl Trasher {
     }
 
     async fn give_up(&self, bucket: &BucketInfo) -> Result<(), ObjectError> {
-        self.objects.purge_bucket(bucket.id).await?;
-        match self.objects.restore_bucket(bucket.id, None).await {
+        self.objects.purge_bucket(bucket.id.0).await?;
+        match self.objects.restore_bucket(bucket.id.0, None).await {
             Err(ObjectError::Trash(_) | ObjectError::NoSuchBucket) => Ok(()),
             Ok(_) => {
                 self.wrong(format!("{} came back though it was given up", bucket.name));
@@ -189,13 +189,13 @@ impl Trasher {
     async fn come_back(&self, name: &BucketName, bucket: &BucketInfo, other: &BucketName) -> Result<(), ObjectError> {
         if self.draw.chance(0.3) {
             self.objects.create_bucket(name, "owner").await?;
-            match self.objects.restore_bucket(bucket.id, None).await {
+            match self.objects.restore_bucket(bucket.id.0, None).await {
                 Err(ObjectError::BucketAlreadyExists) => {}
                 Ok(_) => self.wrong(format!("two buckets are called {}", bucket.name)),
                 Err(error) => return Err(error),
             }
         }
-        self.objects.restore_bucket(bucket.id, Some(other)).await?;
+        self.objects.restore_bucket(bucket.id.0, Some(other)).await?;
         self.platform.cover("bucket is restored");
         Ok(())
     }

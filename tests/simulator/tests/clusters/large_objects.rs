@@ -52,7 +52,7 @@ fn any_range_of_a_large_object_is_read_with_a_lookup_of_its_own_blobs_only() {
         objects.complete_upload(&bucket, &key, &upload, &parts, meta, &conditions).await.expect("completed");
 
         let ask = proto::query::AskObject {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             key: "large".into(),
             version: None,
             blobs_up_to_size: Some(PART),

@@ -20,7 +20,7 @@ use crate::apply::context::Env;
 use crate::apply::tree_rows::TreeRows;
 
 const SEEDS: u64 = 100;
-const HOLDER: u64 = 7;
+const HOLDER: internal_snapshots::Holder = internal_snapshots::Holder::Clone(BucketId(7));
 const STEPS: usize = 300;
 const NAMES: [&str; 4] = ["a", "a\u{1}", "b", "c"];
 
@@ -73,7 +73,7 @@ struct Trial<'a> {
     world: World,
     seed: u64,
     counter: u64,
-    bucket: u64,
+    bucket: BucketId,
     kind: BucketKind,
     chunk: u64,
     stored_bytes: u64,
@@ -83,7 +83,7 @@ struct Trial<'a> {
     reading: Option<Reading>,
     /// The clone that is being filled, and what it must hold.
     filling: Option<(BucketRow, SeenRows)>,
-    clones: Vec<u64>,
+    clones: Vec<BucketId>,
     uploads: Vec<(String, u64)>,
     compared: &'a mut Compared,
 }
@@ -101,7 +101,7 @@ impl<'a> Trial<'a> {
             world,
             seed,
             counter: 0,
-            bucket,
+            bucket: bucket,
             kind,
             chunk,
             stored_bytes: 0,
@@ -192,7 +192,7 @@ impl<'a> Trial<'a> {
 
     // The random operations. Any of their commands may be refused.
 
-    fn change_objects(&mut self, bucket: u64) {
+    fn change_objects(&mut self, bucket: BucketId) {
         let key = self.name();
         let body = match (self.below(8), self.world.object(bucket, key)) {
             (0, _) => delete_of(bucket, key, None),
@@ -211,14 +211,14 @@ impl<'a> Trial<'a> {
             (5, Some(row)) => {
                 let source = VersionRef::of(bucket, key, &row);
                 let key = format!("copy{}", self.counter);
-                Body::CopyObject(CopyObject { bucket, key, source, ..CopyObject::default() })
+                Body::CopyObject(CopyObject { bucket: bucket.0, key, source, ..CopyObject::default() })
             }
             _ => Body::PutObject(put(bucket, key, self.body())),
         };
         self.world.command(1, body);
     }
 
-    fn change_files(&mut self, bucket: u64) {
+    fn change_files(&mut self, bucket: BucketId) {
         let rows = self.stored_rows(bucket);
         let inodes: Vec<u64> = rows.keys().filter(|key| key[0] == own::INODE).map(|key| own::number(key, 0)).collect();
         let entries = rows.iter().filter(|(key, _)| key[0] == own::DENTRY && key.ends_with(b"/"));
@@ -263,7 +263,7 @@ impl<'a> Trial<'a> {
         let Some((key, upload)) = open.filter(|_| self.below(8) != 0) else {
             let key = self.name().to_owned();
             let outcome = self.world.succeed(Body::CreateUpload(CreateUpload {
-                bucket,
+                bucket: bucket.0,
                 key: key.clone(),
                 ..CreateUpload::default()
             }));
@@ -273,9 +273,22 @@ impl<'a> Trial<'a> {
         let choice = self.below(6);
         let parts = vec![NamedPart { number, ..NamedPart::default() }];
         let body = match choice {
-            0 => Body::AbortUpload(AbortUpload { bucket, key, upload }),
-            1 | 2 => Body::CompleteUpload(CompleteUpload { bucket, key, upload, parts, ..CompleteUpload::default() }),
-            _ => Body::PutPart(PutPart { bucket, key, upload, number, body: self.body(), ..PutPart::default() }),
+            0 => Body::AbortUpload(AbortUpload { bucket: bucket.0, key, upload }),
+            1 | 2 => Body::CompleteUpload(CompleteUpload {
+                bucket: bucket.0,
+                key,
+                upload,
+                parts,
+                ..CompleteUpload::default()
+            }),
+            _ => Body::PutPart(PutPart {
+                bucket: bucket.0,
+                key,
+                upload,
+                number,
+                body: self.body(),
+                ..PutPart::default()
+            }),
         };
         if self.world.command(1, body).refusal().is_none() && choice < 3 {
             self.uploads.retain(|(_, open)| *open != upload);
@@ -292,7 +305,7 @@ impl<'a> Trial<'a> {
         // With this setting deletes leave tombstones.
         let settings = vec![tags, SettingEntry::new(SettingKind::Source, Vec::new())];
         let versioning = if self.kind == BucketKind::Flat { self.below(4).saturating_sub(1) as i32 } else { 0 };
-        self.world.succeed(Body::ConfigureBucket(ConfigureBucket { bucket: self.bucket, settings, versioning }));
+        self.world.succeed(Body::ConfigureBucket(ConfigureBucket { bucket: self.bucket.0, settings, versioning }));
     }
 
     fn take_snapshot(&mut self) {
@@ -316,7 +329,7 @@ impl<'a> Trial<'a> {
 
     fn delete_snapshot(&mut self, snapshot: &SnapshotRow) {
         match self.internal.contains(snapshot) {
-            true => self.run(|tree| internal_snapshots::delete(tree, HOLDER, snapshot.tick)).expect("a head"),
+            true => self.run(|tree| internal_snapshots::delete(tree, HOLDER, snapshot.tick())).expect("a head"),
             false => self.world.delete_snapshot_of(self.bucket, &snapshot.name),
         }
         self.internal.retain(|other| other != snapshot);
@@ -384,7 +397,7 @@ impl<'a> Trial<'a> {
         let Some(older) = older else {
             let read =
                 if self.kind == BucketKind::Tree { tree::clone::page_of_files } else { tree::clone::page_of_objects };
-            let page = read(tree, newer.tick, cursor, budget)?;
+            let page = read(tree, newer.tick(), cursor, budget)?;
             let versions =
                 page.versions.into_iter().map(|(key, row)| (key, s3_rows::from_stored(&proto::encode(&row))));
             for (key, value) in page.rows.into_iter().chain(versions).filter(|(key, _)| key[0] != own::HEAD) {
@@ -392,7 +405,7 @@ impl<'a> Trial<'a> {
             }
             return Ok(page.next);
         };
-        RowDiff { tree, older, newer_tick: newer.tick, tables }.page(cursor, budget, &mut |change| {
+        RowDiff { tree, older, newer_tick: newer.tick(), tables }.page(cursor, budget, &mut |change| {
             let RowChange { key, before, after } = change;
             for (key, row) in before.iter().flat_map(|before| self.expand(&key, before)) {
                 assert_eq!(state.remove(&key), Some(row), "{key:02x?}");
@@ -417,19 +430,19 @@ impl<'a> Trial<'a> {
         };
         if self.below(20) == 0 {
             self.world.succeed(Body::CancelClone(CancelClone { name: row.name, bucket: row.id }));
-            return self.world.purge_all_of(row.id);
+            return self.world.purge_all_of(BucketId(row.id));
         }
         if self.world.fill_page(&row.name) {
             self.filling = Some((row, expected));
             return;
         }
-        let mut found = self.state(row.id);
+        let mut found = self.state(row.id());
         found.retain(|key, _| key[0] != own::SETTING);
         assert_eq!(found, expected);
         self.compared.clones += 1;
-        self.clones.push(row.id);
+        self.clones.push(row.id());
         for _ in 0..5 {
-            if self.kind == BucketKind::Flat { self.change_objects(row.id) } else { self.change_files(row.id) }
+            if self.kind == BucketKind::Flat { self.change_objects(row.id()) } else { self.change_files(row.id()) }
         }
     }
 
@@ -463,7 +476,7 @@ impl<'a> Trial<'a> {
     }
 
     /// All rows of a bucket as they are stored now, each with its tick.
-    fn stored_rows(&self, bucket: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    fn stored_rows(&self, bucket: BucketId) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let scan =
             |prefix: Vec<u8>| Txn::new(&self.world.store).scan_prefix(&prefix, usize::MAX).expect("store is sound");
         let tables = keys::CONTENT_TABLES.into_iter().chain([table::TOMBSTONE]);
@@ -474,7 +487,7 @@ impl<'a> Trial<'a> {
         of_tree.map(|(key, value)| (key[keys::TREE_PREFIX_LEN..].to_vec(), value)).chain(of_s3).collect()
     }
 
-    fn state(&self, bucket: u64) -> SeenRows {
+    fn state(&self, bucket: BucketId) -> SeenRows {
         let seen = self
             .stored_rows(bucket)
             .into_iter()
@@ -535,7 +548,7 @@ fn sizes(state: &SeenRows) -> BTreeMap<(Vec<u8>, u64, u64), u64> {
     let size = |(key, row): (&Vec<u8>, &Vec<u8>)| match key[0] {
         own::OBJECT | own::OLD_VERSION => {
             let row = proto::decode::<ObjectRow>(row).ok()?;
-            let place = s3_rows::place_of(0, key)?;
+            let place = s3_rows::place_of(BucketId(0), key)?;
             Some(((keys::object_key_of(&place)?.into_bytes(), row.id(), row.body.first_blob()), row.size))
         }
         _ => None,

@@ -54,11 +54,12 @@ fn a_volume_that_is_kept_for_its_snapshots_leaves_the_trash_after_the_last() {
     let due_ms = journal.world.command(1, Body::TrashVolume(body)).trashed_volume.expect("in the trash").keep_until_ms;
     assert_eq!(journal.give_up(due_ms).refusal(), Some(Refusal::Trash));
 
-    let trashed = journal.volume.id;
+    let trashed = journal.volume.id();
     let snapshot = String::from("s");
-    let body = CloneVolume { trashed, snapshot: snapshot.clone(), name: "c".into(), ..CloneVolume::default() };
+    let body =
+        CloneVolume { trashed: trashed.0, snapshot: snapshot.clone(), name: "c".into(), ..CloneVolume::default() };
     assert_eq!(journal.world.command(1, Body::CloneVolume(body)).refusal(), None);
-    let body = DeleteSnapshot { trashed, snapshot, ..DeleteSnapshot::default() };
+    let body = DeleteSnapshot { trashed: trashed.0, snapshot, ..DeleteSnapshot::default() };
     assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal(), None);
     assert_eq!(journal.world.attach("v", true).refusal(), Some(Refusal::NoVolume), "it is still in the trash");
     assert_eq!(journal.give_up(due_ms).refusal(), None);
@@ -77,7 +78,7 @@ fn a_volume_that_is_deleted_in_the_middle_of_a_sweep_gives_back_all_chunks() {
     assert!(journal.world.run(&Command { partition: 1, body, ..Command::default() }).read::<PageDone>().has_more);
     journal.detach(5);
     assert_eq!(journal.world.command(1, Body::DeleteVolume(DeleteVolume { name: "v".into() })).refusal(), None);
-    journal.sweep(journal.volume.id);
+    journal.sweep(journal.volume.id());
     assert!(!journal.there(&chunks).contains(&true));
 }
 

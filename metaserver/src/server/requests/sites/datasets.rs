@@ -10,6 +10,7 @@ use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow};
 use proto::volume::{SnapshotRow, VolumeRow};
 use tree::rows::Result;
 use types::checksum::crc64;
+use types::ids::{DatasetId, Tick, VolumeId};
 
 use super::keys::hash_of_keys;
 use crate::apply::sites::datasets::{self, Located};
@@ -22,18 +23,18 @@ use crate::store::FrozenState;
 
 const PAGE: usize = 1000;
 
-pub(super) fn page(state: &dyn FrozenState, after: u64, owners: &OwnerReports) -> Result<DatasetPage> {
+pub(super) fn page(state: &dyn FrozenState, after: DatasetId, owners: &OwnerReports) -> Result<DatasetPage> {
     let rows = Txn::new(state).scan_prefix_from(&[table::DATASET], &keys::after(&keys::dataset(after)), PAGE)?;
     let datasets =
         rows.iter().map(|(_, value)| view(state, DatasetRow::from_bytes(value)?, owners)).collect::<Result<_>>()?;
     Ok(DatasetPage { datasets, has_more: rows.len() == PAGE, ..DatasetPage::default() })
 }
 
-pub(super) fn one(state: &dyn FrozenState, id: u64, owners: &OwnerReports) -> Result<FoundDataset> {
+pub(super) fn one(state: &dyn FrozenState, id: DatasetId, owners: &OwnerReports) -> Result<FoundDataset> {
     let txn = &Txn::new(state);
     let Some(row) = txn.get::<DatasetRow>(&keys::dataset(id))? else { return Ok(FoundDataset::default()) };
     let described = match row.kind() {
-        DatasetKind::Volume => datasets::find_volume(txn, row.local)?.map(|found| describe_volume(txn, found.row)),
+        DatasetKind::Volume => datasets::find_volume(txn, row.volume())?.map(|found| describe_volume(txn, found.row)),
         _ => datasets::find_bucket(txn, &row)?.map(|found| describe_bucket(state, found.row)),
     };
     let (mut description, total_bytes) =
@@ -58,10 +59,10 @@ pub(super) fn one(state: &dyn FrozenState, id: u64, owners: &OwnerReports) -> Re
 
 fn view(state: &dyn FrozenState, row: DatasetRow, owners: &OwnerReports) -> Result<DatasetView> {
     let txn = &Txn::new(state);
-    let newest = mirror_snapshots::at(txn, row.id, row.newest)?;
+    let newest = mirror_snapshots::at(txn, row.id(), row.newest)?;
     let found = match row.kind() {
         DatasetKind::Volume => {
-            datasets::find_volume(txn, row.local)?.map(|found| of_volume(txn, found, newest.as_ref(), owners))
+            datasets::find_volume(txn, row.volume())?.map(|found| of_volume(txn, found, newest.as_ref(), owners))
         }
         _ => datasets::find_bucket(txn, &row)?.map(|found| of_bucket(state, found, newest.as_ref())),
     };
@@ -75,13 +76,14 @@ fn of_bucket(
     newest: Option<&MirrorSnapshotRow>,
 ) -> Result<DatasetView> {
     let Located { row: bucket, is_in_trash } = found;
-    let (head, has_changed) = inspect(state, bucket.id, 0, |tree| {
+    let (head, has_changed) = inspect(state, bucket.id(), 0, |tree| {
         let same_settings = newest.filter(|newest| newest.generation == bucket.generation);
-        let has_changed =
-            same_settings.map(|newest| tree::mirror_pages::has_changed(tree, newest.local as u32)).transpose()?;
+        let has_changed = same_settings
+            .map(|newest| tree::mirror_pages::has_changed(tree, Tick::of_snapshot(newest.local)))
+            .transpose()?;
         Ok((tree.head().clone(), has_changed.unwrap_or(true)))
     })?;
-    let quota = Txn::new(state).get::<UsageRow>(&keys::usage(bucket.id))?.unwrap_or_default().quota;
+    let quota = Txn::new(state).get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().quota;
     let described = [
         bucket.name.clone().into_bytes(),
         proto::encode(&quota),
@@ -109,7 +111,7 @@ fn of_volume(
 ) -> Result<DatasetView> {
     let Located { row: volume, is_in_trash } = found;
     let snapshot =
-        newest.map(|newest| txn.get::<SnapshotRow>(&keys::snapshot(volume.id, newest.local))).transpose()?.flatten();
+        newest.map(|newest| txn.get::<SnapshotRow>(&keys::snapshot(volume.id(), newest.local))).transpose()?.flatten();
     let same_index = snapshot.filter(|snapshot| {
         let has_root = snapshot.root == volume.root || volume.base_to_read().is_some();
         snapshot.ready && has_root && (snapshot.size, snapshot.number) == (volume.size, volume.snapshots_made)
@@ -142,9 +144,9 @@ pub(in crate::server::requests) fn describe_bucket(
 ) -> Result<(Description, u64)> {
     let txn = &Txn::new(state);
     let (head, user_snapshots) =
-        inspect(state, bucket.id, 0, |tree| Ok((tree.head().clone(), tree::mirror::user_snapshots(tree)?)))?;
-    let UsageRow { quota, usage, .. } = txn.get(&keys::usage(bucket.id))?.unwrap_or_default();
-    let share = trees::share(txn, bucket.id)?;
+        inspect(state, bucket.id(), 0, |tree| Ok((tree.head().clone(), tree::mirror::user_snapshots(tree)?)))?;
+    let UsageRow { quota, usage, .. } = txn.get(&keys::usage(bucket.id()))?.unwrap_or_default();
+    let share = trees::share(txn, bucket.id())?;
     let described = BucketDescription {
         owner: bucket.owner.clone(),
         origin: bucket.origin(),
@@ -169,17 +171,17 @@ pub(in crate::server::requests) fn describe_bucket(
 pub(in crate::server::requests) fn describe_volume(txn: &Txn<'_>, volume: VolumeRow) -> Result<(Description, u64)> {
     let mut clone_base = None;
     if let Some(base) = &volume.base
-        && let Some(parent) = datasets::by_index(txn, &keys::dataset_of_volume(base.volume))?
+        && let Some(parent) = datasets::by_index(txn, &keys::dataset_of_volume(base.volume()))?
         && parent.diverged.iter().all(|diverged| !diverged.covers(base.snapshot))
-        && datasets::find_volume(txn, base.volume)?.is_some_and(|found| !found.is_in_trash)
+        && datasets::find_volume(txn, base.volume())?.is_some_and(|found| !found.is_in_trash)
     {
         let snapshot =
-            datasets::snapshots_of_volume(txn, base.volume)?.into_iter().find(|one| one.local == base.snapshot);
+            datasets::snapshots_of_volume(txn, base.volume())?.into_iter().find(|one| one.local == base.snapshot);
         clone_base = snapshot.map(|snapshot| CloneBase { dataset: parent.id, snapshot });
     }
     let VolumeRow { id, name, created_ms, size, encryption, qos, provisioning, group, used, .. } = volume;
     let described =
         VolumeDescription { size, is_encrypted: encryption.is_some(), qos, provisioning, group, clone_base };
-    let user_snapshots = datasets::snapshots_of_volume(txn, id)?;
+    let user_snapshots = datasets::snapshots_of_volume(txn, VolumeId(id))?;
     Ok((Description { name, created_ms, user_snapshots, volume: Some(described), ..Description::default() }, used))
 }

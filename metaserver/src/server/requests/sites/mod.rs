@@ -14,6 +14,7 @@ use proto::service::{class, code};
 use proto::site::query::{SiteHealth, SiteView};
 use proto::site::questions::{self, AskSite, FoundSite, KeysAdded, SiteQuestion, WorkerReports, WrappedKey};
 use proto::site::rows::SiteRow;
+use types::ids::DatasetId;
 
 use self::keys::MirroredKeys;
 use self::reports::ReportTable;
@@ -54,11 +55,14 @@ impl SiteQueries {
             }),
             SiteQuestion::Datasets(ask) => {
                 let owners = self.volume_watch.owners(now);
-                self.read(move |state| datasets::page(state, ask.after, &owners).map(questions::Datasets::view)).await?
+                self.read(move |state| {
+                    datasets::page(state, DatasetId(ask.after), &owners).map(questions::Datasets::view)
+                })
+                .await?
             }
             SiteQuestion::Dataset(named) => {
                 let owners = self.volume_watch.owners(now);
-                self.read(move |state| datasets::one(state, named.dataset, &owners).map(questions::Dataset::view))
+                self.read(move |state| datasets::one(state, named.dataset(), &owners).map(questions::Dataset::view))
                     .await?
             }
             SiteQuestion::Rows(ask) => {

@@ -14,7 +14,7 @@ use tree::keys::{OBJECT, OLD_VERSION, PIECE, UPLOAD_PART};
 use tree::mirror_pages::{self, Increment};
 use tree::rows::{Result, TreeError};
 use tree::{row_diff, store};
-use types::ids::{BlobId, Partition};
+use types::ids::{BlobId, BucketId, DatasetId, Partition, Tick};
 
 use crate::apply::bucket_lookup;
 use crate::apply::sites::blobs::{self, LocalBytes};
@@ -33,14 +33,14 @@ const EXTENTS_MAX: usize = 8192;
 
 pub(super) fn page(state: &dyn FrozenState, ask: &AskRows, clock_ms: u64) -> Result<FoundRows> {
     let txn = &Txn::new(state);
-    let Some(dataset) = with_snapshots(txn, ask.dataset, &[ask.from, ask.base, ask.to])? else {
+    let Some(dataset) = with_snapshots(txn, ask.dataset(), &[ask.from, ask.base, ask.to])? else {
         return Ok(FoundRows::default());
     };
-    let tick = |local: u64| (local != 0).then_some(local as u32);
-    let found = inspect(state, dataset.local, 0, |tree| {
-        let to = tick(ask.to).unwrap_or(tree.head().tick);
+    let tick = |local: u64| (local != 0).then_some(Tick::of_snapshot(local));
+    let found = inspect(state, dataset.bucket(), 0, |tree| {
+        let to = tick(ask.to).unwrap_or(tree.head().tick());
         let increment =
-            Increment { from: tick(ask.from), base: tick(ask.base), to, has_side_tables: !ask.is_to_user_snapshot };
+            Increment { from: tick(ask.from), base: tick(ask.base), to: to, has_side_tables: !ask.is_to_user_snapshot };
         mirror_pages::page(tree, &increment, &ask.cursor, PAGE_ROWS)
     })?;
     let cluster = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().cluster;
@@ -58,8 +58,8 @@ pub(super) fn maps(state: &dyn FrozenState, ask: &AskMaps) -> Result<FoundMaps> 
     for Source { blob, inode, offset, len, .. } in &ask.sources {
         let range = *offset..offset.saturating_add(*len);
         let map = if *blob == 0 {
-            inspect(state, bucket, 0, |tree| {
-                mirror_pages::map_at(tree, ask.snapshot as u32, *inode, range, PIECES_MAX)
+            inspect(state, BucketId(bucket), 0, |tree| {
+                mirror_pages::map_at(tree, Tick::of_snapshot(ask.snapshot), *inode, range, PIECES_MAX)
             })?
         } else {
             let row = txn.get::<BlobRow>(&keys::blob(keys::partition_of(bucket), BlobId(*blob)))?.unwrap_or_default();
@@ -85,14 +85,14 @@ pub(super) fn maps(state: &dyn FrozenState, ask: &AskMaps) -> Result<FoundMaps> 
 
 pub(super) fn present_blobs(state: &dyn FrozenState, ask: &AskBlobs) -> Result<PresentBlobs> {
     let txn = &Txn::new(state);
-    let partition = keys::partition_of(txn.get::<DatasetRow>(&keys::dataset(ask.dataset))?.unwrap_or_default().local);
+    let partition = keys::partition_of(txn.get::<DatasetRow>(&keys::dataset(ask.dataset()))?.unwrap_or_default().local);
     let is_present =
         ask.wanted.iter().map(|wanted| Ok(blobs::find(txn, partition, *wanted)?.is_some())).collect::<Result<_>>()?;
     Ok(PresentBlobs { is_present })
 }
 
 pub(super) fn diverged(state: &dyn FrozenState, ask: &AskDiverged) -> Result<DivergedRows> {
-    let dataset = with_snapshots(&Txn::new(state), ask.dataset, &[])?.unwrap_or_default();
+    let dataset = with_snapshots(&Txn::new(state), ask.dataset(), &[])?.unwrap_or_default();
     let page = dataset.diverged.iter().find(|one| one.number == ask.number).ok_or(Errno::NotFound.into()).and_then(
         |diverged| {
             let between = AskDiff {
@@ -101,8 +101,8 @@ pub(super) fn diverged(state: &dyn FrozenState, ask: &AskDiverged) -> Result<Div
                 cursor: ask.cursor.clone(),
                 ..AskDiff::default()
             };
-            inspect(state, dataset.local, 0, |tree| {
-                tree::diff::page_from_internal(tree, diverged.base as u32, &between, DIFF_PAGE_ENTRIES)
+            inspect(state, dataset.bucket(), 0, |tree| {
+                tree::diff::page_from_internal(tree, Tick::of_snapshot(diverged.base), &between, DIFF_PAGE_ENTRIES)
             })
         },
     );
@@ -117,17 +117,18 @@ pub(super) fn diverged(state: &dyn FrozenState, ask: &AskDiverged) -> Result<Div
 fn bucket_with_snapshot(state: &dyn FrozenState, ask: &AskMaps) -> Result<Option<u64>> {
     let txn = &Txn::new(state);
     if ask.bucket == 0 {
-        return Ok(with_snapshots(txn, ask.dataset, &[ask.snapshot])?
+        return Ok(with_snapshots(txn, ask.dataset(), &[ask.snapshot])?
             .filter(|_| ask.snapshot != 0)
             .map(|row| row.local));
     }
-    let has_snapshot = bucket_lookup::by_number(txn, ask.bucket)?.is_some()
-        && inspect(state, ask.bucket, 0, |tree| tree::internal_snapshots::at(tree, ask.snapshot as u32)).is_ok();
+    let has_snapshot = bucket_lookup::by_number(txn, ask.bucket())?.is_some()
+        && inspect(state, ask.bucket(), 0, |tree| tree::internal_snapshots::at(tree, Tick::of_snapshot(ask.snapshot)))
+            .is_ok();
     Ok(has_snapshot.then_some(ask.bucket))
 }
 
 /// The dataset, if it has rows and these snapshots. 0 stands for none.
-fn with_snapshots(txn: &Txn<'_>, id: u64, locals: &[u64]) -> Result<Option<DatasetRow>> {
+fn with_snapshots(txn: &Txn<'_>, id: DatasetId, locals: &[u64]) -> Result<Option<DatasetRow>> {
     let Some(dataset) = txn.get::<DatasetRow>(&keys::dataset(id))?.filter(|row| row.kind() != DatasetKind::Volume)
     else {
         return Ok(None);

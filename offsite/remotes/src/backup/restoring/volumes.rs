@@ -5,6 +5,7 @@ use client::volume::{AttachOptions, Volume};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::remote::change::name_while_restored;
 use restic::tree::{Node, NodeKind};
+use types::ids::VolumeId;
 use types::volume::{account_of, in_account};
 
 use super::batches::{Batch, BatchEntry, Destination};
@@ -21,9 +22,9 @@ const CIPHER_UNIT: usize = 16;
 pub(super) async fn restore(destination: &Destination<'_>, directory: &Node) -> Result<()> {
     let Destination { job, name, local, manifest, .. } = destination;
     let described = manifest.description.volume.clone().unwrap_or_default();
-    let name = in_account(account_of(name), &name_while_restored(job.remote.id));
+    let name = in_account(account_of(name), &name_while_restored(job.remote.id()));
     let volume = Volume::attach_as(&job.site.volumes, &name, AttachOptions::default()).await?;
-    if volume.ownership().volume != *local {
+    if volume.ownership().volume != VolumeId(*local) {
         return Err(RemoteError::Conflict(format!("another volume is called {name} now")));
     }
     let unit = if described.is_encrypted { CIPHER_UNIT } else { PLAIN_UNIT };

@@ -17,6 +17,7 @@ use proto::site::rows::DatasetKind;
 use proto::volume::VolumeKey;
 use restic::id::Id;
 use restic::tree::{Node, NodeKind};
+use types::ids::VolumeId;
 
 use super::content::ContentSaver;
 use crate::backup::checking;
@@ -82,7 +83,7 @@ impl<'a> Draft<'a> {
     }
 
     pub fn content(&self) -> ContentSaver<'_> {
-        let snapshot = BucketSnapshot::OfBackup { bucket: self.source.id.local, tick: self.snapshot };
+        let snapshot = BucketSnapshot::OfBackup { bucket: self.source.id.bucket(), tick: self.snapshot };
         ContentSaver { job: self.job, writer: &self.writer, snapshot }
     }
 
@@ -182,7 +183,7 @@ impl<'a> Draft<'a> {
         } else if self.manifest.description.volume.as_ref().is_some_and(|volume| volume.is_encrypted) {
             let volume = client::volume::named(&meta.0, &self.source.name).await?;
             let encryption = volume.encryption.filter(|_| volume.id == id.local).ok_or(RemoteError::SnapshotGone)?;
-            let (number, key) = meta.0.volume_key(volume.id).await?;
+            let (number, key) = meta.0.volume_key(VolumeId(volume.id)).await?;
             self.manifest.volume_key = Some(VolumeKey { suite: encryption.suite, number, key: key.expose().clone() });
         }
         Ok(())

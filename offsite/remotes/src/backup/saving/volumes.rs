@@ -12,6 +12,7 @@ use restic::chunker::Chunk;
 use restic::files::BlobKind;
 use restic::id::Id;
 use restic::tree::{Node, NodeKind};
+use types::ids::VolumeId;
 
 use super::content::save_zeroes;
 use super::draft::{Draft, enter_or_make};
@@ -28,8 +29,8 @@ const STEP_BLOCKS: usize = 1024;
 pub(super) async fn save(draft: &mut Draft<'_>) -> Result<()> {
     let site = draft.job.site;
     let id = draft.source.id.local;
-    let newer = open_volume(site, id, draft.snapshot).await?;
-    let older = if draft.base == 0 { None } else { Some(open_volume(site, id, draft.base).await?) };
+    let newer = open_volume(site, VolumeId(id), draft.snapshot).await?;
+    let older = if draft.base == 0 { None } else { Some(open_volume(site, VolumeId(id), draft.base).await?) };
     let old_size = older.as_ref().map_or(0, StoredBytes::size);
     let size = newer.size();
     let mut next = Some(proto::keys::last_u64(&draft.cursor).unwrap_or(0));

@@ -13,6 +13,7 @@ use proto::tree::query::{AskMap, Question, Span, TreeView};
 use proto::tree::rows::Attributes;
 use tree::rows::TreeError;
 use tree::store::Tree;
+use types::ids::BucketId;
 
 use crate::draw::Draw;
 use crate::models::state_machine::StateMachine;
@@ -20,7 +21,7 @@ use crate::workloads::real_tree::RealTree;
 
 pub(super) struct Replica {
     pub machine: StateMachine,
-    bucket: u64,
+    bucket: BucketId,
     /// The bytes of all chunks: no two use the same offset.
     stored: Vec<u8>,
 }
@@ -28,13 +29,13 @@ pub(super) struct Replica {
 impl Replica {
     pub fn new() -> Replica {
         let mut machine = StateMachine::new(proto::level::CURRENT);
-        Replica { bucket: machine.create_bucket("tree", BucketKind::Tree), machine, stored: Vec::new() }
+        Replica { bucket: BucketId(machine.create_bucket("tree", BucketKind::Tree)), machine, stored: Vec::new() }
     }
 
     /// Applies a change, repeatedly if it takes several commands.
     pub fn change(&mut self, session: u64, caller: Caller, change: Change) -> Result<(), Errno> {
         let body = Body::ChangeTree(ChangeTree {
-            bucket: self.bucket,
+            bucket: self.bucket.0,
             caller,
             wants_transitions: false,
             change: Some(change),
@@ -44,13 +45,13 @@ impl Replica {
     }
 
     pub fn manage(&mut self, action: Action) -> Result<(), Errno> {
-        self.command(self.machine.writer, Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) }))
+        self.command(self.machine.writer, Body::ManageTree(ManageTree { bucket: self.bucket.0, action: Some(action) }))
             .map(drop)
     }
 
     /// Does a page of background work. Returns whether there was any.
     pub fn maintain(&mut self) -> bool {
-        self.command(self.machine.writer, Body::MaintainTree(MaintainTree { bucket: self.bucket }))
+        self.command(self.machine.writer, Body::MaintainTree(MaintainTree { bucket: self.bucket.0 }))
             .expect("maintenance")
             .read::<Progress>()
             .has_more

@@ -12,6 +12,7 @@ use proto::outcome::{Counted, ObjectDeleted, Outcome, Progress, UploadCreated};
 use proto::refusal::Refusal;
 use proto::rows::{PartRow, Versioning};
 use proto::version::{CopyObject, UpdateObject};
+use types::ids::BucketId;
 
 use super::bucket::{Moment, PlainBucket, PlainUpload, PlainVersion, Verdict, require};
 use super::rows;
@@ -24,7 +25,7 @@ pub(super) type Cases = BTreeSet<&'static str>;
 
 #[derive(Default)]
 pub(super) struct PlainAccount {
-    pub buckets: BTreeMap<u64, PlainBucket>,
+    pub buckets: BTreeMap<BucketId, PlainBucket>,
     pub quota: Quota,
     pub now: Moment,
     pub cases: Cases,
@@ -46,7 +47,7 @@ impl PlainAccount {
 
     /// Updates the model for a command that was applied to `store`. From `store` and `outcome` it takes only what apply
     /// is free to choose: the numbers of versions, blobs and uploads, and where a page of the usage count ends.
-    pub fn apply(&mut self, id: u64, body: &Body, outcome: &Outcome, store: &StateStore) -> Verdict {
+    pub fn apply(&mut self, id: BucketId, body: &Body, outcome: &Outcome, store: &StateStore) -> Verdict {
         let bucket = self.buckets.get(&id).ok_or(Refusal::NoBucket)?.clone();
         let before = bucket.usage();
         let is_counted = bucket.uncounted_from.is_none();
@@ -148,7 +149,7 @@ impl PlainChange<'_> {
     }
 
     fn copy(&mut self, copy: &CopyObject) -> Verdict {
-        let from = self.account.buckets.get(&copy.source.bucket).filter(|bucket| bucket.kept_until_ms.is_none());
+        let from = self.account.buckets.get(&copy.source.bucket()).filter(|bucket| bucket.kept_until_ms.is_none());
         let from = from.ok_or(Refusal::NoBucket)?;
         let source = from.position(&copy.source).map(|index| from.versions[&copy.source.key][index].clone());
         self.account.note(source.is_err(), "stale copy");

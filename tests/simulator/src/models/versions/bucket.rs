@@ -9,6 +9,7 @@ use proto::lock::{DAY_MS, DefaultRetention, LockMode, Retention};
 use proto::refusal::Refusal;
 use proto::rows::{MetaRow, Versioning};
 use proto::version::{NULL, VersionRef};
+use types::ids::BucketId;
 
 pub(super) type Verdict<T = ()> = Result<T, Refusal>;
 
@@ -49,7 +50,7 @@ pub(super) struct PlainUpload {
 
 #[derive(Clone, Default)]
 pub(super) struct PlainBucket {
-    pub id: u64,
+    pub id: BucketId,
     pub name: String,
     pub generation: u64,
     pub versioning: Versioning,
@@ -124,7 +125,7 @@ impl PlainBucket {
     pub fn reference(&self, key: &str, version: &PlainVersion) -> VersionRef {
         let first_blob = version.blobs.first().copied().unwrap_or(0);
         let modified_ms = version.written.wall_ms;
-        VersionRef { bucket: self.id, key: key.into(), version: version.id, first_blob, modified_ms }
+        VersionRef { bucket: self.id.0, key: key.into(), version: version.id, first_blob, modified_ms }
     }
 
     /// The index of a version among those of its key, if it is still as it was seen.

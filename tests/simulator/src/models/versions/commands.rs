@@ -10,6 +10,7 @@ use proto::operations::Body;
 use proto::rows::{ExtentRow, MetaRow, Pair, Versioning};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use proto::version::{CopyObject, ObjectUpdate, TagSet, UpdateObject, VersionRef};
+use types::ids::BucketId;
 
 use super::account::{PART_MIN, PlainAccount};
 use super::bucket::PlainBucket;
@@ -36,16 +37,16 @@ impl CommandSource<'_> {
         let is_trashed = self.bucket.kept_until_ms.is_some();
         // Before the cluster has a clock, it knows only puts, deletes and uploads.
         match draw.below(if self.machine.clock_ms == 0 { 42 } else { 100 }) {
-            0..15 if is_trashed => Body::RestoreBucket(RestoreBucket { bucket, ..Default::default() }),
-            20..24 if is_trashed => Body::PurgeBucket(PurgeBucket { bucket }),
-            30..50 if is_trashed => Body::PurgePage(PurgePage { bucket }),
+            0..15 if is_trashed => Body::RestoreBucket(RestoreBucket { bucket: bucket.0, ..Default::default() }),
+            20..24 if is_trashed => Body::PurgeBucket(PurgeBucket { bucket: bucket.0 }),
+            30..50 if is_trashed => Body::PurgePage(PurgePage { bucket: bucket.0 }),
             0..18 => {
                 let key = self.key();
                 let meta = self.meta();
                 let body = self.body(draw.below(10));
-                Body::PutObject(PutObject { bucket, key, meta, body, ..Default::default() })
+                Body::PutObject(PutObject { bucket: bucket.0, key, meta, body, ..Default::default() })
             }
-            18..25 => Body::DeleteObject(DeleteObject { bucket, key: self.key(), ..Default::default() }),
+            18..25 => Body::DeleteObject(DeleteObject { bucket: bucket.0, key: self.key(), ..Default::default() }),
             25..42 => self.upload(),
             42..57 => self.delete_version(),
             57..67 => self.copy(),
@@ -53,7 +54,7 @@ impl CommandSource<'_> {
             76..86 => self.run_lifecycle(),
             86..94 => self.configure(),
             94..96 => self.set_quota(),
-            96..99 => Body::CountUsage(CountUsage { bucket }),
+            96..99 => Body::CountUsage(CountUsage { bucket: bucket.0 }),
             _ => Body::TrashBucket(TrashBucket { name: self.bucket.name.clone(), keep_ms: draw.below(8) * TICK_MS }),
         }
     }
@@ -69,7 +70,7 @@ impl CommandSource<'_> {
     fn version_of(&self, bucket: &PlainBucket) -> VersionRef {
         match self.any(bucket.all_versions()) {
             Some((key, version)) => bucket.reference(key, version),
-            None => VersionRef { bucket: bucket.id, key: self.key(), ..Default::default() },
+            None => VersionRef { bucket: bucket.id.0, key: self.key(), ..Default::default() },
         }
     }
 
@@ -116,7 +117,7 @@ impl CommandSource<'_> {
         let bucket = self.bucket.id;
         let Some((&upload, plain)) = self.any(self.bucket.uploads.iter()).filter(|_| draw.chance(0.9)) else {
             return Body::CreateUpload(CreateUpload {
-                bucket,
+                bucket: bucket.0,
                 key: self.key(),
                 meta: self.meta(),
                 ..Default::default()
@@ -124,16 +125,16 @@ impl CommandSource<'_> {
         };
         let key = plain.key.clone();
         match draw.below(12) {
-            0 => Body::AbortUpload(AbortUpload { bucket, key, upload, ..Default::default() }),
+            0 => Body::AbortUpload(AbortUpload { bucket: bucket.0, key, upload, ..Default::default() }),
             1..4 => {
                 let named = plain.parts.keys().filter(|_| draw.chance(0.8));
                 let parts = named.map(|&number| NamedPart { number, ..Default::default() }).collect();
-                Body::CompleteUpload(CompleteUpload { bucket, key, upload, parts, ..Default::default() })
+                Body::CompleteUpload(CompleteUpload { bucket: bucket.0, key, upload, parts, ..Default::default() })
             }
             _ => {
                 let number = draw.between(1, 3) as u32;
                 let body = self.body(*draw.pick(&[0, 3, PART_MIN, PART_MIN + 1]));
-                Body::PutPart(PutPart { bucket, key, upload, number, body, ..Default::default() })
+                Body::PutPart(PutPart { bucket: bucket.0, key, upload, number, body, ..Default::default() })
             }
         }
     }
@@ -148,7 +149,7 @@ impl CommandSource<'_> {
     fn copy(&self) -> Body {
         let source = self.version_of(self.any(self.account.buckets.values()).unwrap_or(self.bucket));
         let key = if self.draw.chance(0.4) { source.key.clone() } else { self.key() };
-        Body::CopyObject(CopyObject { bucket: self.bucket.id, key, meta: self.meta(), source, ..Default::default() })
+        Body::CopyObject(CopyObject { bucket: self.bucket.id.0, key, meta: self.meta(), source, ..Default::default() })
     }
 
     fn update(&self) -> Body {
@@ -170,7 +171,7 @@ impl CommandSource<'_> {
         let mut rows: Vec<bytes::Bytes> = places.filter(|_| self.draw.chance(0.8)).map(Into::into).collect();
         rows.sort();
         Body::RunLifecycle(RunLifecycle {
-            bucket: bucket.id,
+            bucket: bucket.id.0,
             generation: bucket.generation,
             day_ms: *self.draw.pick(&[DAY_MS, 2 * TICK_MS]),
             rows,
@@ -180,7 +181,7 @@ impl CommandSource<'_> {
     }
 
     fn configure(&self) -> Body {
-        let mut configure = ConfigureBucket { bucket: self.bucket.id, ..Default::default() };
+        let mut configure = ConfigureBucket { bucket: self.bucket.id.0, ..Default::default() };
         match self.draw.below(14) {
             0..4 => configure.set_versioning(Versioning::Enabled),
             4..7 => configure.set_versioning(Versioning::Suspended),
@@ -223,9 +224,9 @@ impl CommandSource<'_> {
     /// Draws a quota whose limits are each either absent, or slightly above or below the current usage.
     fn set_quota(&self) -> Body {
         let draw = self.draw;
-        let (bucket, usage) = *draw.pick(&[(self.bucket.id, self.bucket.usage()), (0, self.account.usage())]);
+        let (bucket, usage) = *draw.pick(&[(self.bucket.id, self.bucket.usage()), (BucketId(0), self.account.usage())]);
         let limit = |used: u64, span| if draw.chance(0.3) { (used + draw.below(span)).saturating_sub(2) } else { 0 };
         let quota = Quota { bytes: limit(usage.bytes, 40), objects: limit(usage.versions(), 8), ..Default::default() };
-        Body::SetQuota(SetQuota { bucket, account: OWNER.into(), quota, ..Default::default() })
+        Body::SetQuota(SetQuota { bucket: bucket.0, account: OWNER.into(), quota, ..Default::default() })
     }
 }

@@ -23,6 +23,7 @@ use proto::outcome::PageDone;
 use proto::rows::BucketKind;
 use proto::trash::{PurgeBucket, PurgePage, TrashBucket};
 use proto::version::UpdateObject;
+use types::ids::BucketId;
 
 use self::account::{Cases, PlainAccount};
 use self::bucket::{Moment, PlainBucket};
@@ -62,7 +63,7 @@ struct Model {
     machine: StateMachine,
     plain: PlainAccount,
     /// Commands that are still on their way, with their buckets.
-    delayed: Vec<(u64, Body)>,
+    delayed: Vec<(BucketId, Body)>,
 }
 
 impl Model {
@@ -83,7 +84,10 @@ impl Model {
             }));
         }
         let uncounted_from = (self.machine.clock_ms == 0).then(Vec::new);
-        self.plain.buckets.insert(id, PlainBucket { id, name, filler_count, uncounted_from, ..Default::default() });
+        self.plain.buckets.insert(
+            BucketId(id),
+            PlainBucket { id: BucketId(id), name, filler_count, uncounted_from, ..Default::default() },
+        );
     }
 
     fn upgrade(&mut self) {
@@ -123,7 +127,7 @@ impl Model {
             self.delayed.push((bucket, body.clone()));
         }
         if !is_delayed || self.draw.chance(0.5) {
-            self.send(bucket, &body);
+            self.send(BucketId(bucket.0), &body);
         }
         if self.draw.chance(0.02) {
             self.check_references();
@@ -131,7 +135,7 @@ impl Model {
     }
 
     /// Applies a command to both sides and compares them. A purge that has begun is run to its end.
-    fn send(&mut self, bucket: u64, body: &Body) {
+    fn send(&mut self, bucket: BucketId, body: &Body) {
         let mut outcome = self.machine.command(self.machine.writer, body.clone());
         let verdict = self.plain.apply(bucket, body, &outcome, &self.machine.store);
         assert_eq!(outcome.refusal(), verdict.err(), "{body:?} gave {:?}", outcome.text());
@@ -164,8 +168,8 @@ impl Model {
                 self.send(id, &Body::UpdateObject(release));
             }
             self.send(id, &Body::TrashBucket(TrashBucket { name: bucket.name, ..Default::default() }));
-            self.send(id, &Body::PurgeBucket(PurgeBucket { bucket: id }));
-            self.send(id, &Body::PurgePage(PurgePage { bucket: id }));
+            self.send(id, &Body::PurgeBucket(PurgeBucket { bucket: id.0 }));
+            self.send(id, &Body::PurgePage(PurgePage { bucket: id.0 }));
         }
         // Without buckets, any version, part or blob is a fault.
         self.check_references();

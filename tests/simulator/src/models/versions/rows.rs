@@ -7,6 +7,7 @@ use metaserver::store::StateStore;
 use proto::bucket::UsageRow;
 use proto::keys::{self, table};
 use proto::rows::{BodyRow, ObjectRow, PartRow, UploadRow};
+use types::ids::BucketId;
 
 use super::bucket::{Moment, PlainBucket, PlainLock, PlainVersion};
 
@@ -20,7 +21,7 @@ pub(super) fn blobs(body: &BodyRow) -> Vec<u64> {
 }
 
 /// The number of a delete marker that a lifecycle rule has just added, which no outcome tells.
-pub(super) fn newest_old_number(store: &StateStore, bucket: u64, key: &str) -> u64 {
+pub(super) fn newest_old_number(store: &StateStore, bucket: BucketId, key: &str) -> u64 {
     scan::<ObjectRow>(store, &keys::old_versions(bucket, key)).iter().map(|(_, row)| row.version).max().unwrap_or(0)
 }
 

@@ -13,6 +13,7 @@ use proto::tree::change::{Action, Caller, Change, RenameMode, SnapshotName};
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeView};
 use proto::tree::rows::Attributes;
+use types::ids::BucketId;
 
 use super::racer::Racer;
 use super::watcher;
@@ -61,10 +62,10 @@ struct OpenFile {
 
 impl<'a> FileActor<'a> {
     pub async fn start(cluster: &'a Cluster, layers: &Layers) -> Result<FileActor<'a>> {
-        FileActor::start_in(cluster, layers, cluster.files.bucket.get()).await
+        FileActor::start_in(cluster, layers, BucketId(cluster.files.bucket.get())).await
     }
 
-    pub async fn start_in(cluster: &'a Cluster, layers: &Layers, bucket: u64) -> Result<FileActor<'a>> {
+    pub async fn start_in(cluster: &'a Cluster, layers: &Layers, bucket: BucketId) -> Result<FileActor<'a>> {
         let mut tree = TreeClient::new(layers.meta.clone(), bucket, FOR_EVER);
         if let Some(bytes) = cluster.draw.pick(&CACHE_BYTES) {
             tree = tree.with_cache(*bytes);

@@ -28,7 +28,7 @@ const IDLE_WITHIN_SECONDS: u64 = 90;
 pub async fn create(cluster: &Cluster, layers: &Layers) -> std::result::Result<(), Box<dyn Error>> {
     let files = &cluster.files;
     let bucket = layers.objects.create_bucket_of_kind(&BucketName::new("tree")?, "owner", BucketKind::Tree).await?;
-    files.bucket.set(bucket.id);
+    files.bucket.set(bucket.id.0);
     let mount = FileActor::start(cluster, layers).await?.mount;
     let root = Caller::default();
     let new = |name: &str, kind: u32| Create { at: Dentry::new(ROOT, name), mode: kind | 0o777, ..Create::default() };

@@ -19,6 +19,7 @@ use proto::tree::errno::Errno;
 use proto::tree::lease::UnitFacts;
 use proto::tree::query::{AskEntries, AskInode, Question, TreeView};
 use proto::tree::rows::Attributes;
+use types::ids::BucketId;
 
 use super::racer::draw_name;
 use crate::checkers::Checker;
@@ -43,7 +44,7 @@ struct Watcher {
 /// Watches until the cluster stops.
 pub(super) async fn run(cluster: Rc<Cluster>, meta: MetaClient) {
     let platform = meta.platform().clone();
-    let tree = TreeClient::new(meta, cluster.files.bucket.get(), FOR_EVER).with_cache(1 << 20);
+    let tree = TreeClient::new(meta, BucketId(cluster.files.bucket.get()), FOR_EVER).with_cache(1 << 20);
     let (cache, renewer) = tree.cache().cloned().zip(LeaseRenewer::new(&tree)).expect("it has a cache");
     let (recent, copies) = Default::default();
     let watcher = Rc::new(Watcher { cluster, clock: platform.clock().clone(), tree, cache, recent, copies });

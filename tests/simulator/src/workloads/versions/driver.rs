@@ -12,7 +12,7 @@ use proto::lock::DefaultRetention;
 use proto::operations::Body;
 use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
-use types::ids::Partition;
+use types::ids::{BucketId, Partition};
 use types::redundancy::Redundancy;
 
 use super::actor::{Result, VersionActor, bucket_name, object_key};
@@ -99,9 +99,9 @@ async fn give_up(objects: &Objects, bucket: &BucketInfo, row: &VersionSummary) -
     Ok(())
 }
 
-async fn check_empty(cluster: &Cluster, layers: &Layers, bucket: u64) -> Result<()> {
+async fn check_empty(cluster: &Cluster, layers: &Layers, bucket: BucketId) -> Result<()> {
     let all = layers.meta.query(ask::Usage).await?.usage;
-    let counted = all.iter().find(|entry| entry.bucket.id == bucket).map(|entry| (entry.row.usage, entry.row.holds));
+    let counted = all.iter().find(|entry| entry.bucket.id() == bucket).map(|entry| (entry.row.usage, entry.row.holds));
     if counted != Some((Usage::default(), 0)) {
         cluster.violated(Checker::Versions, format!("an empty bucket counts {counted:?}"));
     }

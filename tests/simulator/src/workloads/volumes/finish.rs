@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::volume::{self, Volume, VolumeError};
 use proto::keys::table;
+use types::ids::VolumeId;
 
 use super::VolumeActor;
 use crate::cluster::Cluster;
@@ -120,7 +121,7 @@ impl VolumeActor {
             Ok(())
         });
         let gone = gone.await;
-        let back = self.patient(async || volume::restore(meta, number.get(), None).await.map(|_| ())).await;
+        let back = self.patient(async || volume::restore(meta, VolumeId(number.get()), None).await.map(|_| ())).await;
         let read = self.patient(async || self.read_all(volume_index, &name).await).await;
         match gone.and(back).and(read) {
             Ok(()) => self.cluster.situation("volume comes back from the trash"),
@@ -163,7 +164,7 @@ impl VolumeActor {
                     volume::delete(&self.layers.meta, &row.name).await?;
                 }
                 for row in volume::discarded(&self.layers.meta).await? {
-                    volume::purge(&self.layers.meta, row.volume.id).await?;
+                    volume::purge(&self.layers.meta, row.volume.id()).await?;
                 }
                 Ok(())
             })
