@@ -47,6 +47,8 @@ def test_activity_shows_what_moves_to_a_remote(server, new_server, tab, tmp_path
     bixi(server, "class", "set", "ONEZONE_IA", "--remote", "cold")
     bucket.put("key", bytes(4 << 20), StorageClass="ONEZONE_IA")
     tab.go("activity")
+    expect(tab.row("Cold data going out")).to_contain_text("0 B of 4 MiB")
+    tab.check_appearance()
     tab.follow("Backups")
     expect(tab.row("cold").get_by_role("progressbar")).to_be_visible()
     bixi(server, "remote", "set", "cold", "--bandwidth", "0")

@@ -183,12 +183,14 @@ def backups(folder: pathlib.Path) -> dict:
         s3.put_object(Bucket="saved", Key="secret", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
         harness.wait_for("its failure", lambda: call("POST /v1/replication/failed", {**named, "bucket": "saved"})["versions"])
         call("GET /v1/replication")
-        call("GET /v1/jobs")
         s3.delete_bucket_replication(Bucket="saved")
         call("POST /v1/remotes/remove", {"name": "offsite"})
         call("POST /v1/remotes", {"name": "cold", "url": f"{far.endpoint}/store/cold", "settings": settings})
         call("POST /v1/classes", {"name": "GLACIER", "remote": "cold"})
         call("GET /v1/classes")
+        call("POST /v1/remotes/settings", {"name": "cold", "settings": {"bandwidth": 16 << 10}})
+        s3.put_object(Bucket="saved", Key="cold", Body=bytes(4 * MIB), StorageClass="GLACIER")
+        call("GET /v1/jobs")
         return call.shapes
     finally:
         home.kill()

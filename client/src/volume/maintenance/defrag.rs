@@ -34,7 +34,7 @@ pub(crate) enum Round {
     Done,
     /// Another round should follow.
     More,
-    /// A disk is nearly full.
+    /// The round has moved nothing, because a disk has too little free space.
     NoRoom,
 }
 

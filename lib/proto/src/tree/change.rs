@@ -188,7 +188,7 @@ pub struct Rename {
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct NewTime {
-    /// Absent = the leader's present time.
+    /// The access or modification time to set. If it is absent, the leader's current time is used.
     #[prost(message, optional, tag = "1")]
     pub time: Option<Time>,
 }

@@ -140,8 +140,8 @@ impl Mover<'_> {
         }
     }
 
-    /// Abandons the pending attempts to move blobs: those of an earlier worker, and those whose command got no answer.
-    /// No move may be in progress.
+    /// Abandons all pending attempts to upload blobs to the remote: those of an earlier worker, and those whose command
+    /// got no answer. Call it only while no upload is running, because it would abandon that one too.
     async fn give_up_attempts(&self) -> Result<()> {
         while self.meta.change_tier(TierChange::GiveUp(0)).await?.read::<Progress>().has_more {}
         Ok(())

@@ -77,7 +77,8 @@ impl VersionWriter<'_> {
     async fn begin(&mut self, found: &FoundNode) -> Result<()> {
         let mut archived = layout::rows_of(&found.node)?.rows.pop().ok_or_else(layout::malformed)?;
         let mut row: ObjectRow = proto::decode(&archived.value).map_err(|_| layout::malformed())?;
-        // Drop the ACL, so that rights that were revoked since the backup do not come back with a copy.
+        // The bucket is restored under another name, and at this feature level the metaserver cannot withhold its
+        // objects. Drop the ACL, so that rights revoked since the backup do not come back.
         if self.destination.strips_acls && !std::mem::take(&mut row.meta.acl).is_empty() {
             archived.value = proto::encode(&row).into();
         }
