@@ -63,7 +63,7 @@ def test_a_backup_and_cold_data_are_listed_until_they_end(home, far, tmp_path):
     assert listed(home, "check", lambda _: True)["waiting"]
     move = listed(home, "cold_move", lambda progress: progress["bytes_per_second"] is not None)
     assert move["progress"] == {"done_bytes": 0, "total_bytes": len(BODY), "bytes_per_second": 0, "problem": None}
-    assert [line.split()[0] for line in home.command("job", "list").stdout.splitlines()] == ["JOB", "backup", "check", "cold_move"]
+    assert [line.split()[0] for line in home.command("job", "list").stdout.strip().splitlines()] == ["JOB", "backup", "check", "cold_move"]
     assert workers(home) == {"remotes", "backups", "tiering"}
 
     home.bixi("remote", "set", REMOTE, "--bandwidth", "0")
@@ -107,7 +107,7 @@ def test_replication_is_listed_with_what_holds_it_up(home, far, tmp_path):
 def test_a_first_copy_is_listed_at_both_sites(tmp_path):
     with two_sites(tmp_path) as (east, west):
         name = east.new_bucket(key=BODY)
-        west.follow(east, "--no-wait", *SLOW)
+        west.follow(east, *SLOW)
         for site, other in ((west, "east"), (east, "west")):
             job = listed(site, "first_copy", lambda progress: (progress["total_bytes"] or 0) >= len(BODY))
             assert (job["name"], job["other"]) == (name, other)

@@ -130,7 +130,8 @@ pub(crate) fn map_of(tree: &Tree<'_>, pieces: impl Iterator<Item = Piece>, range
             // If a blob's extents do not cover the piece, the read fails. The missing bytes must not be mistaken for a
             // hole.
             require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
-            extents.iter_mut().for_each(|extent| extent.logical = extent.logical - piece.blob_offset + piece.start);
+            let in_file = |in_blob: u64| in_blob - piece.blob_offset + piece.start;
+            extents.iter_mut().for_each(|extent| extent.logical = in_file(extent.logical));
         }
         extent_count += extents.len();
         encoded.extend(proto::encode(&piece));

@@ -31,8 +31,8 @@ pub(crate) fn copy(tree: &mut Tree<'_>, caller: &Caller, copy: &CopyRange) -> Re
         }
         content::punch(tree, &mut target, copy.to_offset..end, usize::MAX)?;
         for piece in pieces.iter().map(|piece| content::clip(&piece.row, range.clone())) {
-            let start = piece.start - range.start + copy.to_offset;
-            content::insert(tree, &mut target, &Piece { start, ..piece })?;
+            let moved_to = piece.start - range.start + copy.to_offset;
+            content::insert(tree, &mut target, &Piece { start: moved_to, ..piece })?;
         }
         let size = target.node.attributes.size.max(end);
         content::set_new_content(tree, &mut target, size)?;

@@ -53,11 +53,12 @@ pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String
     let mut all: BTreeMap<String, AccountStorage> = BTreeMap::new();
     let mut add = |account: &str, more: AccountStorage| {
         let sum = all.entry(account.to_owned()).or_default();
+        let total = |bytes: fn(&AccountStorage) -> u64| bytes(sum).saturating_add(bytes(&more));
         *sum = AccountStorage {
             account: account.to_owned(),
-            tree_bytes: sum.tree_bytes.saturating_add(more.tree_bytes),
-            volume_bytes: sum.volume_bytes.saturating_add(more.volume_bytes),
-            snapshot_bytes: sum.snapshot_bytes.saturating_add(more.snapshot_bytes),
+            tree_bytes: total(|part| part.tree_bytes),
+            volume_bytes: total(|part| part.volume_bytes),
+            snapshot_bytes: total(|part| part.snapshot_bytes),
         };
     };
     let is_wanted = |account: &str| only.is_none_or(|only| only == account);

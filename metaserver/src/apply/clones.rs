@@ -164,7 +164,8 @@ fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
             let copied = txn.get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().usage;
             let objects = if bucket.kind() == BucketKind::Flat { totals.objects } else { 0 };
             let left = Usage { objects: objects.saturating_sub(copied.versions()), ..Usage::default() };
-            wanted = wanted.plus(Usage { bytes: totals.bytes.saturating_sub(copied.bytes), ..left });
+            let left_bytes = totals.bytes.saturating_sub(copied.bytes);
+            wanted = wanted.plus(Usage { bytes: left_bytes, ..left });
         }
     }
     if is_covered(new) && !account.quota.allows(account.limited_usage(), wanted) {

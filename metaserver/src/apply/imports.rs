@@ -36,8 +36,8 @@ pub(super) fn insert(
         return refuse(Refusal::BucketState, "The bucket cannot hold this version.");
     }
     // It keeps its age, so lifecycle rules go on where they were.
-    let clock_ms = env.clock_ms.saturating_sub(env.now_ms.saturating_sub(modified_ms));
-    let mut row = ObjectRow { version: number, is_suspended: is_null, modified_ms, clock_ms, ..row };
+    let written_clock_ms = env.clock_ms.saturating_sub(env.now_ms.saturating_sub(modified_ms));
+    let mut row = ObjectRow { version: number, is_suspended: is_null, modified_ms, clock_ms: written_clock_ms, ..row };
     let mut is_deleted = rows.txn.get_bytes(&keys::tombstone(bucket.id(), key, row.id()))?.is_some();
     if env.level >= level::SAFE_IMPORTS {
         is_deleted |= rows.txn.get_bytes(&keys::tombstone(bucket.id(), key, WHOLE_KEY))?.is_some();

@@ -59,7 +59,7 @@ fn count_page(txn: &Txn<'_>, bucket: BucketId, from: &[u8]) -> Result<(Usage, Op
             }
             let parts = keys::parts(keys::partition_of(bucket), keys::upload_of(&place).unwrap_or(0));
             for (_, value) in txn.scan_prefix(&parts, usize::MAX)? {
-                found.bytes += PartRow::from_bytes(&value)?.size;
+                found = found.plus(Usage { bytes: PartRow::from_bytes(&value)?.size, ..Usage::default() });
                 read += 1;
             }
         }

@@ -21,6 +21,7 @@ mod maintenance;
 mod metadata;
 mod migration;
 mod nvme;
+mod observed_rates;
 mod overview;
 mod process;
 mod provisioning;
@@ -183,7 +184,7 @@ struct AdminCall {
     parts: Rc<AdminParts>,
     backups: Rc<BackupContext>,
     migrations: Rc<MigrationJobs>,
-    cold_rates: Rc<jobs::ObservedRates>,
+    cold_rates: Rc<observed_rates::ObservedRates>,
     restorer: Rc<TreeRestorer>,
     log_readers: LogReaders,
     /// What each of the other reactors reported last.

@@ -2,6 +2,7 @@
 //! cloned as any other, but it is not mirrored and only an operator discards it.
 
 use proto::bucket::UsageRow;
+use proto::counter::StoredCounter;
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::ObjectRow;
@@ -57,6 +58,7 @@ pub(super) fn count(
         return Ok(());
     };
     let mut bytes = sum.bytes.unwrap_or(0);
+    let mut held_count = 0;
     datasets::in_tree(txn, env, dataset, |tree| {
         for RowChange { key, before, after } in changes {
             sum.rows += 1;
@@ -67,7 +69,7 @@ pub(super) fn count(
                         (sum.objects, bytes) = (sum.objects + 1, bytes + version.size);
                         let locked_until = version.meta.lock.map_or(0, |lock| lock.retention.until_clock_ms);
                         sum.locked_until_clock_ms = sum.locked_until_clock_ms.max(locked_until);
-                        sum.holds += u64::from(version.meta.lock.is_some_and(|lock| lock.is_held()));
+                        held_count += u64::from(version.meta.lock.is_some_and(|lock| lock.is_held()));
                     }
                 }
                 (PIECE, Some(before)) => bytes += store::decode::<Piece>(before)?.len,
@@ -78,6 +80,7 @@ pub(super) fn count(
         }
         Ok(())
     })?;
+    sum.holds = txn.counters.raised(StoredCounter::Holds, sum.holds, held_count);
     dataset.diverged.pop();
     dataset.diverged.push(Diverged { bytes: Some(bytes), ..sum });
     Ok(())
@@ -106,7 +109,9 @@ pub(super) fn discard_if_empty(txn: &mut Txn<'_>, env: &Env, dataset: &mut Datas
         == 1
     {
         remove(txn, env, dataset, diverged)?;
-        dataset.diverged_made -= u32::from(dataset.diverged_made == number);
+        if dataset.diverged_made == number {
+            dataset.diverged_made = number.saturating_sub(1);
+        }
     }
     Ok(())
 }

@@ -24,7 +24,7 @@ pub(super) fn read<T>(
     match reader_tick(state, bucket)? {
         None => read(state).map(Some),
         Some(0) => Ok(None),
-        Some(tick) => read(&AsOf { state, bucket: bucket, tick: Tick(tick) }).map(Some),
+        Some(tick) => read(&AsOf { state, bucket, tick: Tick(tick) }).map(Some),
     }
 }
 

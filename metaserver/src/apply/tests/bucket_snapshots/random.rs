@@ -101,7 +101,7 @@ impl<'a> Trial<'a> {
             world,
             seed,
             counter: 0,
-            bucket: bucket,
+            bucket,
             kind,
             chunk,
             stored_bytes: 0,

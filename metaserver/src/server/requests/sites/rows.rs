@@ -40,7 +40,7 @@ pub(super) fn page(state: &dyn FrozenState, ask: &AskRows, clock_ms: u64) -> Res
     let found = inspect(state, dataset.bucket(), 0, |tree| {
         let to = tick(ask.to).unwrap_or(tree.head().tick());
         let increment =
-            Increment { from: tick(ask.from), base: tick(ask.base), to: to, has_side_tables: !ask.is_to_user_snapshot };
+            Increment { from: tick(ask.from), base: tick(ask.base), to, has_side_tables: !ask.is_to_user_snapshot };
         mirror_pages::page(tree, &increment, &ask.cursor, PAGE_ROWS)
     })?;
     let cluster = txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().cluster;
