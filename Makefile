@@ -370,11 +370,13 @@ clients: setup venv
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
 	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1184.0
 	if ! command -v micromamba >/dev/null; then
-	  echo "clients: without micromamba, put minio, mc, garage, aws2 and docker-compose on the path yourself"
-	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ] || [ ! -x "$(CLIENTS)/conda/bin/garage" ]; then
+	  echo "clients: without micromamba, put minio, mc, garage, aws2, restic-new (restic 0.17 or later) and docker-compose on the path yourself"
+	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ] || [ ! -x "$(CLIENTS)/conda/bin/garage" ] || [ ! -x "$(CLIENTS)/conda/bin/restic-new" ]; then
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/conda" --channel conda-forge minio-server minio-client garage docker-compose
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/aws2" --channel conda-forge 'awscli>=2'
 	  ln -sf "$(CLIENTS)/aws2/bin/aws" "$(CLIENTS)/conda/bin/aws2"
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/restic" --override-channels --channel conda-forge 'restic>=0.17'
+	  ln -sf "$(CLIENTS)/restic/bin/restic" "$(CLIENTS)/conda/bin/restic-new"
 	fi
 	if ! command -v micromamba >/dev/null; then
 	  echo "clients: without micromamba, set BIXI_TEST_TOFU to a conda environment with opentofu and terraform-provider-aws"

@@ -46,6 +46,10 @@ class Admin:
 
         return wait_for(f"the finding {code} {fields}", found, pause=0.2)
 
+    def troubles(self) -> list:
+        """The findings that are more than notes."""
+        return [one for one in self("overview")["findings"] if one["level"] != "note"]
+
     def resolved(self, code: str) -> None:
         self.until("overview", lambda overview: all(one["code"] != code for one in overview["findings"]))
 

@@ -93,6 +93,15 @@ groups:
           summary: The backup of the metadata is behind.
           runbook: docs/runbooks/backup-behind.md
 
+      - alert: BixiNoMetadataBackup
+        expr: max without (instance, level) (bixi_finding{code="no_metadata_backup"}) > 0
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: The metadata has no backup.
+          runbook: docs/runbooks/no-metadata-backup.md
+
       - alert: BixiSiteBehind
         expr: max without (instance, level) (bixi_finding{code="site_behind"}) > 0
         for: 2m
@@ -119,6 +128,33 @@ groups:
         annotations:
           summary: The sites hold different data.
           runbook: docs/runbooks/site-differs.md
+
+      - alert: BixiSiteWentBack
+        expr: max without (instance, level) (bixi_finding{code="site_went_back"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The primary site has gone back in time.
+          runbook: docs/runbooks/site-went-back.md
+
+      - alert: BixiSiteUnmirrored
+        expr: max without (instance, level) (bixi_finding{code="site_unmirrored"}) > 0
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: Some data is not mirrored.
+          runbook: docs/runbooks/site-unmirrored.md
+
+      - alert: BixiProtectionLeftBehind
+        expr: max without (instance, level) (bixi_finding{code="protection_left_behind"}) > 0
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: Backups or replication have stayed behind.
+          runbook: docs/runbooks/protection-left-behind.md
 
       - alert: BixiRemoteDown
         expr: max without (instance, level) (bixi_finding{code="remote_down"}) > 0

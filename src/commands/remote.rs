@@ -1,8 +1,8 @@
 //! `bixi remote`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use admin_api::remotes::{AddRemote, ConfigureRemote, ListRemotes, Remote, RemoteSettings, RemoveRemote};
+use admin_api::remotes::{AddRemote, ConfigureRemote, ListRemotes, Remote, RemoteProbe, RemoteSettings, RemoveRemote};
 use clap::{Args, Subcommand};
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
@@ -51,10 +51,16 @@ pub enum RemoteCommand {
         #[command(flatten)]
         read: ReadArgs,
     },
-    /// Change a remote's key, region, certificates, bandwidth or accounts
+    /// Change a remote's address, key, region, certificates, bandwidth or accounts
     Set {
         /// The remote
         name: String,
+        /// A new address, to which all its data has been copied or moved
+        #[arg(long)]
+        url: Option<String>,
+        /// Whether requests go to BUCKET.HOST
+        #[arg(long, value_name = "true|false")]
+        virtual_hosted: Option<bool>,
         #[command(flatten)]
         settings: SettingsArgs,
         #[command(flatten)]
@@ -64,6 +70,9 @@ pub enum RemoteCommand {
     Remove {
         /// The remote
         name: String,
+        /// The remote is gone for good: remove it although objects lie there. They can never be read again
+        #[arg(long)]
+        lose_cold_data: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -90,11 +99,39 @@ pub struct SettingsArgs {
     /// A tenant whose buckets may replicate to it; repeat it for several, and give root for none. The root account always may
     #[arg(long = "account", value_name = "NAME")]
     accounts: Option<Vec<String>>,
+    /// A file with the session token of a temporary key; else BIXI_REMOTE_SESSION_TOKEN
+    #[arg(long, value_name = "FILE")]
+    session_token_file: Option<PathBuf>,
+    /// Reach it through this HTTP proxy, like http://proxy:3128 or http://USER:PASSWORD@proxy:3128; '' for none
+    #[arg(long, value_name = "URL")]
+    proxy: Option<String>,
+    /// The other store's storage class for cold data, like STANDARD_IA; '' for its default
+    #[arg(long, value_name = "CLASS")]
+    storage_class: Option<String>,
+}
+
+pub fn session_token(file: Option<&Path>) -> Result<Option<String>, Failure> {
+    let Some(file) = file else {
+        return Ok(std::env::var("BIXI_REMOTE_SESSION_TOKEN").ok().filter(|token| !token.is_empty()));
+    };
+    let text =
+        text_file::read(file).map_err(|error| Failure::usage(format!("cannot read --session-token-file: {error}")))?;
+    Ok(Some(text.trim().to_owned()))
 }
 
 impl SettingsArgs {
     fn read(self) -> Result<RemoteSettings, Failure> {
-        let SettingsArgs { access_key, secret_key_file, region, remote_ca_file, bandwidth, accounts } = self;
+        let SettingsArgs {
+            access_key,
+            secret_key_file,
+            region,
+            remote_ca_file,
+            bandwidth,
+            accounts,
+            session_token_file,
+            proxy,
+            storage_class,
+        } = self;
         let input = SecretInput {
             name: "secret key",
             flag: "--secret-key-file",
@@ -104,7 +141,19 @@ impl SettingsArgs {
         let secret_key = if access_key.is_some() || secret_key_file.is_some() { Some(input.required()?) } else { None };
         let ca_pem = remote_ca_file.map(|path| text_file::read(&path)).transpose();
         let ca_pem = ca_pem.map_err(|error| Failure::usage(format!("cannot read --remote-ca-file: {error}")))?;
-        Ok(RemoteSettings { access_key, secret_key, region, ca_pem, bandwidth, accounts })
+        let has_new_key = secret_key.is_some() || session_token_file.is_some();
+        let session_token = if has_new_key { session_token(session_token_file.as_deref())? } else { None };
+        Ok(RemoteSettings {
+            access_key,
+            secret_key,
+            region,
+            ca_pem,
+            bandwidth,
+            accounts,
+            session_token,
+            proxy,
+            storage_class,
+        })
     }
 }
 
@@ -125,12 +174,12 @@ pub async fn run(platform: Platform, command: RemoteCommand) -> Result<(), Failu
             if change.dry_run {
                 return end_dry_run(change.output, &format!("would add {}", describe(&added)));
             }
-            let next = if read_only { "restore" } else { "set" };
-            print_result(
-                change.output,
-                &added,
-                &format!("Added {}. Next: bixi backup {next} {}", describe(&added), printable(&added.name)),
-            )
+            let probe = added.probe.clone().unwrap_or_default();
+            let next = if read_only || probe.has_backups { "restore" } else { "set" };
+            let mut lines = vec![format!("Added {}.", describe(&added))];
+            lines.extend(describe_probe(&probe).map(str::to_owned));
+            lines.push(format!("Next: bixi backup {next} {}", printable(&added.name)));
+            print_result(change.output, &added, &lines.join("\n"))
         }
         RemoteCommand::List(read) => {
             let list = Admin::new(&platform, &read.access)?.call(&ListRemotes).await?.body;
@@ -144,15 +193,23 @@ pub async fn run(platform: Platform, command: RemoteCommand) -> Result<(), Failu
         }
         RemoteCommand::Status(read) => replication::status(&platform, &read).await,
         RemoteCommand::Failed { name, bucket, read } => replication::failed(&platform, name, bucket, &read).await,
-        RemoteCommand::Set { name, settings, change } => {
+        RemoteCommand::Set { name, url, virtual_hosted, settings, change } => {
             let admin = Admin::new(&platform, &change.access)?;
-            let changed =
-                admin.call(&ConfigureRemote { name, settings: settings.read()?, dry_run: change.dry_run }).await?.body;
+            let changed = admin
+                .call(&ConfigureRemote {
+                    name,
+                    url,
+                    virtual_hosted,
+                    settings: settings.read()?,
+                    dry_run: change.dry_run,
+                })
+                .await?
+                .body;
             print_change(&change, &describe(&changed), &changed)
         }
-        RemoteCommand::Remove { name, change } => {
+        RemoteCommand::Remove { name, lose_cold_data, change } => {
             let removed = Admin::new(&platform, &change.access)?
-                .call(&RemoveRemote { name, dry_run: change.dry_run })
+                .call(&RemoveRemote { name, lose_cold_data, dry_run: change.dry_run })
                 .await?
                 .body;
             let name = printable(&removed.name);
@@ -166,6 +223,31 @@ pub async fn run(platform: Platform, command: RemoteCommand) -> Result<(), Failu
             )
         }
     }
+}
+
+fn describe_probe(probe: &RemoteProbe) -> impl Iterator<Item = &'static str> {
+    let has_versions = probe.versioning == Some(true);
+    let lacks = |ability: Option<bool>| ability == Some(false);
+    let frees_cold_data = !lacks(probe.lists_versions) && !lacks(probe.deletes_versions);
+    let lines = [
+        (probe.has_backups, "It has backups already. Restore what you need before you back up to it."),
+        (
+            lacks(probe.versioning),
+            "Its bucket shows no versioning, so nothing is replicated to it. Backups and cold data work.",
+        ),
+        (has_versions, "Its bucket has versioning, so buckets can replicate to it."),
+        (has_versions && lacks(probe.lists_versions), "The key cannot list versions, which restore --as-of needs."),
+        (
+            has_versions && frees_cold_data,
+            "The key can delete versions, so they do not protect backups from whoever has it.",
+        ),
+        (
+            has_versions && !frees_cold_data,
+            "Deleted cold data stays there in old versions, which this key cannot remove.",
+        ),
+        (lacks(probe.keeps_tags), "It does not take tags with this key, so replicas cannot keep theirs."),
+    ];
+    lines.into_iter().filter_map(|(applies, line)| applies.then_some(line))
 }
 
 fn bandwidth(remote: &Remote) -> String {

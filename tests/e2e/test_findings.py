@@ -39,7 +39,7 @@ def test_what_if_comes_true_and_the_overview_answers_without_a_quorum(nodes):
             assert_same_words(nodes.alder, nodes.admin.finding("no_quorum"))
             overview = nodes.admin("overview")
             assert overview["stale_since_ms"] and overview["room"]["free_bytes"] and overview["safe"]["level"] == "trouble"
-    nodes.admin.until("overview", lambda overview: not overview["findings"])
+    wait_for("nothing is in trouble", lambda: not nodes.admin.troubles(), pause=0.2)
 
 
 def test_a_dev_cluster_names_its_processes_and_unreadable_data(tmp_path):

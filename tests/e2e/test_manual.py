@@ -559,6 +559,8 @@ def test_a_second_site(lab, pages):
     east.run("bixi volume create vm1 --size 64M", "bixi volume create vm2 --size 64M", *page.under("Groups of volumes"))
     west.run(page("bixi site pair", TOKEN=east.run(page("bixi site token")).strip()), page("bixi site status"))
     west.run(page("bixi site verify"), *page.under("Run a drill"), *pages["site-behind"].all(), *pages["site-differs"].all())
+    west.run(*pages["site-unmirrored"].all(), pages["site-went-back"]("bixi site status"))
+    pages["site-went-back"].leave("bixi site failover", "bixi site rejoin")  # test_site_proofs.py
     west.run(page("bixi site switchover"))
     east.until("bixi site status | grep -q 'east is the standby'")
     west.run("systemctl stop bixi")

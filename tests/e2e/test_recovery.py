@@ -112,7 +112,7 @@ def test_one_survivor_brings_the_cluster_back_and_the_old_majority_does_no_harm(
     assert "the metadata has no backup" in a.command("status", text=True).stderr
     assert "in use" in refusal(c)
     # Read through c, whose replica then has everything.
-    wait_for("the replicas agree", lambda: c.command("status").returncode == 0 and not Admin(c)("overview")["findings"])
+    wait_for("the replicas agree", lambda: c.command("status").returncode == 0 and not Admin(c).troubles())
     c.stop()
     wait_for("the others have a leader", lambda: a.command("status").returncode == 0)
     assert "needs no recovery" in refusal(c)
@@ -142,7 +142,7 @@ def test_one_survivor_brings_the_cluster_back_and_the_old_majority_does_no_harm(
 @pytest.mark.long
 def test_of_two_recoveries_that_did_not_know_of_each_other_the_later_one_stands(nodes):
     a, b, c = nodes
-    wait_for("the replicas agree", lambda: not Admin(c)("overview")["findings"])
+    wait_for("the replicas agree", lambda: not Admin(c).troubles())
     for node in nodes:
         node.stop()
     assert recover(a, "--absent", "b,c", "--yes").returncode == 0

@@ -152,6 +152,7 @@ class Site:
         findings = {("machine_down", host.name) for host in away if host not in self.in_maintenance}
         findings |= {("disk_dead", host.name) for host in self.working if self.dead_disks(host)}
         findings |= {("one_copy", None)} if self.has_one_copy else set()
+        findings |= {("no_metadata_backup", None)} if len(self.hosts) > 1 else set()
         for host in self.working:
             self.compare_status(host, states)
             self.compare_machines(host, states)

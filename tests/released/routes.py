@@ -191,6 +191,7 @@ def backups(folder: pathlib.Path) -> dict:
         call("POST /v1/remotes/settings", {"name": "cold", "settings": {"bandwidth": 16 << 10}})
         s3.put_object(Bucket="saved", Key="cold", Body=bytes(4 * MIB), StorageClass="GLACIER")
         call("GET /v1/jobs")
+        call("POST /v1/remotes/check", {"name": "cold"})
         return call.shapes
     finally:
         home.kill()

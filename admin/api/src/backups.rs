@@ -33,7 +33,7 @@ pub struct RemoteBackups {
     pub remote: Remote,
     /// Null if no backups go there.
     pub plan: Option<BackupPlan>,
-    /// When the last backup of all datasets began.
+    /// When the last backup of all datasets began. At a standby it is earlier by the lag of the data.
     pub last_complete_ms: Option<u64>,
     /// Whether the last complete backup began more than two backup intervals ago.
     pub overdue: bool,
@@ -41,6 +41,10 @@ pub struct RemoteBackups {
     pub failure: Option<String>,
     /// A description of the damage that was found in the repository, if any.
     pub damage: Option<String>,
+    /// When a sample of the backups was last read back from the remote alone, as a restore would read it.
+    pub last_rehearsal_ms: Option<u64>,
+    /// Why the last such rehearsal has failed.
+    pub rehearsal_failure: Option<String>,
     /// The jobs that are waiting or running, and the most recent finished ones, oldest first.
     pub jobs: Vec<BackupJob>,
 }
@@ -114,6 +118,8 @@ pub struct PlanOutcome {
     pub plan: BackupPlan,
     /// Whether a new repository is created because the remote had none.
     pub new_repository: bool,
+    /// The patterns that select no dataset now. No backup is complete while there is one.
+    pub unmatched: Vec<String>,
 }
 
 /// Ends the plan of a remote. Its backups stay.
@@ -140,6 +146,8 @@ pub enum JobKind {
     QuickCheck,
     /// Restores datasets.
     Restore,
+    /// Reads a random sample of the newest backups, as a restore would.
+    Rehearsal,
     /// A kind of job that was added in a newer server version.
     #[default]
     #[serde(other)]
@@ -268,6 +276,8 @@ pub struct Backup {
     pub group: Option<String>,
     /// Whether the dataset had been deleted or renamed by this time. If so, this entry repeats its last backup.
     pub deleted: bool,
+    /// The number of objects or files that it lacks because they could not be read.
+    pub left_out_count: u64,
 }
 
 /// Begins a restore. It overwrites nothing.
@@ -286,6 +296,9 @@ pub struct RestoreBackups {
     pub as_of_ms: Option<u64>,
     /// Needed unless the remote has a plan.
     pub passphrase: Option<String>,
+    /// Bring back the KMS keys that this cluster has deleted. They then open the objects of all buckets again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub with_deleted_keys: bool,
     /// Only choose the backups.
     pub dry_run: bool,
 }

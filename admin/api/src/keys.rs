@@ -30,6 +30,8 @@ pub struct Key {
     pub access_key: String,
     /// It has the root user's rights.
     pub is_root: bool,
+    /// It is a root key of another cluster, which a mirror or a restore has brought. It has root's rights in S3.
+    pub is_foreign_root: bool,
     /// Creation time, Unix milliseconds.
     pub created_ms: u64,
 }

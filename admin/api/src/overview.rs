@@ -64,6 +64,8 @@ pub enum Level {
     Trouble,
     /// Act soon, or wait for a repair.
     Care,
+    /// Nothing has failed, but something is not protected. It changes no exit code.
+    Note,
     /// Nothing to do.
     Whole,
     /// Nothing is known, or there is nothing to judge.

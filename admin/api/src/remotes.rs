@@ -44,6 +44,31 @@ pub struct Remote {
     pub problem: Option<String>,
     /// Since when the remote has not worked, in Unix milliseconds.
     pub down_since_ms: Option<u64>,
+    /// HOST:PORT of the HTTP proxy through which it is reached.
+    pub proxy: Option<String>,
+    /// Its key is a temporary one, with a session token.
+    pub temporary_key: bool,
+    /// The storage class that the other store gives to cold data; null for its default.
+    pub storage_class: Option<String>,
+    /// What was found there. It is present only in the answer to adding the remote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probe: Option<RemoteProbe>,
+}
+
+/// What a store and its key can do, as far as that was tried.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RemoteProbe {
+    /// The place has backups already.
+    pub has_backups: bool,
+    /// The bucket has versioning, which replication needs. This and the later fields are null if nothing was written.
+    pub versioning: Option<bool>,
+    /// The key can list versions, which reading the backups of an earlier time needs.
+    pub lists_versions: Option<bool>,
+    /// The key can delete versions, which freeing cold data in a bucket with versioning needs.
+    pub deletes_versions: Option<bool>,
+    /// Replicas can have tags there.
+    pub keeps_tags: Option<bool>,
 }
 
 /// Adds a remote after a test write.
@@ -83,9 +108,18 @@ pub struct RemoteSettings {
     /// The tenants whose buckets may replicate to the remote. The list replaces the earlier one. The root account may
     /// always replicate.
     pub accounts: Option<Vec<String>>,
+    /// The session token of a temporary key. A new access key without one is a permanent key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<String>,
+    /// An HTTP proxy, as `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`; empty for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
+    /// The storage class that the other store gives to cold data; empty for its default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_class: Option<String>,
 }
 
-/// Changes the key, region, authority or bandwidth of a remote.
+/// Changes the address or the settings of a remote.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConfigureRemote {
@@ -93,6 +127,12 @@ pub struct ConfigureRemote {
     pub name: String,
     /// What changes.
     pub settings: RemoteSettings,
+    /// The new address of the same data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// Send requests to `BUCKET.HOST`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtual_hosted: Option<bool>,
     /// Only check.
     pub dry_run: bool,
 }
@@ -103,6 +143,33 @@ pub struct ConfigureRemote {
 pub struct RemoveRemote {
     /// The remote.
     pub name: String,
+    /// Remove it although cold data lies there. Those objects can never be read again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lose_cold_data: bool,
     /// Only check.
     pub dry_run: bool,
+}
+
+/// Compares a page of the cold data in a remote with what the remote lists.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct CheckColdData {
+    /// The remote.
+    pub name: String,
+    /// `next` of the page before.
+    pub cursor: Option<String>,
+}
+
+/// The result for a page of cold data. A blob is an object, or a part of one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ColdDataCheck {
+    /// The blobs that were looked for.
+    pub checked_count: u64,
+    /// Those that the remote lacks, wholly or in part.
+    pub missing_count: u64,
+    /// Their size.
+    pub missing_bytes: u64,
+    /// The cursor of the next page; null on the last.
+    pub next: Option<String>,
 }

@@ -230,10 +230,12 @@ routes! {
     Root GET "/v1/remotes" remotes::ListRemotes => 200 remotes::RemoteList;
     /// Add a remote.
     Root POST "/v1/remotes" remotes::AddRemote => 200 remotes::Remote;
-    /// Change the key or the bandwidth of a remote.
+    /// Change the address, the key or the bandwidth of a remote.
     Root POST "/v1/remotes/settings" remotes::ConfigureRemote => 200 remotes::Remote;
     /// Remove a remote.
     Root POST "/v1/remotes/remove" remotes::RemoveRemote => 200 remotes::Remote;
+    /// Check that a remote still has a page of its cold data.
+    Root POST "/v1/remotes/check" remotes::CheckColdData => 200 remotes::ColdDataCheck;
     /// Show how far each bucket is replicated.
     Root GET "/v1/replication" replication::GetReplication => 200 replication::ReplicationList;
     /// List the versions of a bucket that a remote has not taken.
@@ -245,7 +247,7 @@ routes! {
     Root POST "/v1/backups/plan" backups::SetBackupPlan => 200 backups::PlanOutcome;
     /// End the backups to a remote.
     Root POST "/v1/backups/stop" backups::StopBackups => 204 NoContent;
-    /// Ask for a backup, a prune or a check.
+    /// Ask for a backup, a prune, a check or a rehearsal.
     Root POST "/v1/backups/jobs" backups::StartBackupJob => 200 backups::StartedJob;
     /// Cancel the jobs of a remote.
     Root POST "/v1/backups/cancel" backups::CancelBackupJobs => 204 NoContent;

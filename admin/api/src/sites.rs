@@ -55,6 +55,8 @@ pub struct SiteSettings {
     pub bandwidth: u64,
     /// Patterns of names that do not become datasets; `*` stands for any text.
     pub exclude: Vec<String>,
+    /// As a standby, this site holds at most this many times an account's quota for it, history included; 0 = no limit.
+    pub history_factor: u32,
 }
 
 /// New values of settings. One that is absent stays as it is, or gets its default.
@@ -71,6 +73,9 @@ pub struct SettingsChange {
     pub bandwidth: Option<u64>,
     /// Replaces all patterns.
     pub exclude: Option<Vec<String>>,
+    /// By default 4; 0 for no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_factor: Option<u32>,
 }
 
 /// A drill.
@@ -109,6 +114,10 @@ pub struct Dataset {
     pub problem: Option<String>,
     /// The standby has another bucket or volume of this name.
     pub name_taken: bool,
+    /// The primary has gone back in time, and the standby keeps writes that it lacks until an operator decides.
+    pub ahead: bool,
+    /// The number of objects that the standby lacks because the primary cannot read them.
+    pub unreadable_count: u64,
     /// The progress of the first full copy, present while that is running.
     pub first_copy: Option<FirstCopy>,
     /// The last comparison with the primary.

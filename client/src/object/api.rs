@@ -26,6 +26,8 @@ pub struct BucketInfo {
     pub generation: u64,
     pub versioning: Versioning,
     pub has_lock: bool,
+    /// It is a bucket of the root account that is not mirrored, at a site whose users and keys are those of the other site.
+    pub is_site_own: bool,
     /// Its settings. Only a lookup by name fills them.
     pub settings: BucketSettings,
     /// The authorization of the request that looked the bucket up.

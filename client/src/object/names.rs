@@ -38,7 +38,11 @@ impl Namespace {
         for stored_name in stored_names {
             let found = meta.query(ask::Bucket(AskBucket { name: stored_name })).await?;
             if let Some(bucket) = found.bucket.and_then(|row| self.show(row)).filter(|bucket| bucket.name == name) {
-                return Ok(Some(BucketInfo { settings: BucketSettings::new(found.settings), ..bucket }));
+                return Ok(Some(BucketInfo {
+                    settings: BucketSettings::new(found.settings),
+                    is_site_own: found.is_site_own,
+                    ..bucket
+                }));
             }
         }
         Ok(None)

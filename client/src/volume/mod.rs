@@ -55,7 +55,7 @@ pub use ownership::leaked::start_detach_retries;
 pub use ownership::recover::AttachOptions;
 pub use resize::resize;
 pub use snapshots::meter::{measure_snapshots, start_snapshot_meter};
-pub use snapshots::requests::{request_snapshots, set_group, snapshot_group};
+pub use snapshots::requests::{request_snapshots, request_snapshots_patiently, set_group, snapshot_group};
 pub use snapshots::unique::unique;
 pub use snapshots::{Snapshot, roll_back, take_snapshot};
 pub use stored::StoredBytes;

@@ -159,6 +159,14 @@ impl Platform {
         &self.inner.lookup_pool
     }
 
+    /// The name of this machine and the id of this process, by which other programs tell whether it still runs.
+    pub fn host_and_process_id(&self) -> (String, u32) {
+        match &self.inner.machine {
+            Machine::Real { .. } => (hardware::host_name(), std::process::id()),
+            Machine::Simulated(_) => ("simulated".to_owned(), 1),
+        }
+    }
+
     /// Opens the directory `path` as a disk and makes it (mode 0700) if absent. Takes no lock: see [`Disk::try_lock`].
     pub fn open_disk(&self, path: &Path) -> Result<Disk, DiskError> {
         match &self.inner.machine {

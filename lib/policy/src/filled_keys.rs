@@ -24,7 +24,7 @@ const OF_EVERY_REQUEST: &str = "aws:currenttime aws:epochtime aws:federatedprovi
     aws:requestedregion aws:resourceaccount aws:securetransport aws:sourceip aws:tokenissuetime aws:useragent \
     aws:userid aws:username aws:viaawsservice";
 const OF_ENTITIES: &str = "aws:requesttag/ aws:resourcetag/ aws:tagkeys iam:resourcetag/";
-const OF_IAM: &str = "iam:permissionsboundary iam:policyarn";
+const OF_IAM: &str = "iam:passedtoservice iam:permissionsboundary iam:policyarn";
 const OF_STS: &str = "sts:externalid sts:rolesessionname sts:transitivetagkeys";
 /// The S3 condition keys for access points and access grants, which Bixi never sets. It sets all other S3 keys.
 const OF_ACCESS_POINTS: &str =

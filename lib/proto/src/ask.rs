@@ -186,7 +186,7 @@ single_answers! {
 struct_answers! {
     /// At most one of the lists has a row.
     NumberedVolume(AskNumbered) -> VolumeOrTrashed { volumes: Vec<VolumeRow>, trashed_volumes: Vec<TrashedVolumeRow> }
-    Bucket(AskBucket) -> BucketView { bucket: Option<BucketRow>, settings: Vec<SettingEntry> }
+    Bucket(AskBucket) -> BucketView { bucket: Option<BucketRow>, settings: Vec<SettingEntry>, is_site_own: bool }
     /// An object, its blobs in the order of its body, and the chunks that those name, each once. A file of a tree has
     /// its first pieces in `tree` in place of `blobs`. A data key comes only on request.
     Object(AskObject) -> ObjectView {
@@ -347,6 +347,8 @@ pub struct View {
     event_queue: Option<Box<EventQueueRow>>,
     #[prost(message, optional, boxed, tag = "80")]
     health: Option<Box<HealthView>>,
+    #[prost(bool, tag = "121")]
+    is_site_own: bool,
 }
 
 impl View {

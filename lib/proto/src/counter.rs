@@ -74,6 +74,7 @@ counters! {
     SnapshotClones = "clones of a snapshot", u32, up Wraps, down Saturates until SATURATING_COUNTERS;
     SnapshotBackups = "backups that hold a snapshot", u32, up Wraps, down Saturates;
     ColdData = "blobs and bytes of cold data", u64, up Wraps, down Saturates;
+    ReceivedBytes = "bytes that a standby has received for an account", u64, up Saturates, down Saturates;
     FailedVersions = "versions whose replication has failed", u64, up Wraps, down Wraps until SATURATING_COUNTERS;
     Streams = "buckets that replicate to a remote", u64, up Wraps, down Wraps until SATURATING_COUNTERS;
     FileBytes = "stored bytes of a file", u64, up Wraps, down Wraps until SATURATING_COUNTERS;

@@ -31,10 +31,11 @@
 //! | 23 | storage classes in remotes; the metadata's backup has a copy in one |
 //! | 24 | a copy of a bucket keeps the restrictions of its source; a drill knows its clones by their rows, not by their names; counters saturate |
 //! | 25 | all counters in rows saturate in both directions, and the cluster's row records each of them |
+//! | 26 | a site that has gone back in time is noticed; a standby passes over unreadable objects and limits a tenant's history; lifecycle rules spare unsent versions and copy shared bytes; backups are rehearsed; remotes get another address, a proxy, or are given up |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 25;
+pub const CURRENT: u64 = 26;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -129,5 +130,14 @@ pub const DRILL_NAMES: u64 = 24;
 pub const SATURATING_COUNTERS: u64 = 24;
 /// From this level on no stored counter wraps at all, and the cluster's row records any that has saturated.
 pub const ALL_COUNTERS_CHECKED: u64 = 25;
+/// From this level on the mirror's snapshots have random stamps, a primary remembers which ones it has offered, and blob
+/// numbers follow the wall clock. A standby records the objects that it lacks, and the bytes that it holds for each account.
+pub const PROVEN_MIRROR: u64 = 26;
+/// From this level on lifecycle rules spare versions that wait for replication, and copy shared bytes before a transition.
+pub const CAREFUL_LIFECYCLE: u64 = 26;
+/// From this level on rehearsals of restores are recorded, and a backup at a standby has the age of its data.
+pub const PROVEN_BACKUPS: u64 = 26;
+/// From this level on a remote can get another address, a proxy, a session token and a storage class, or be given up.
+pub const REMOTE_OPTIONS: u64 = 26;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

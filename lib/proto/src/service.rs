@@ -247,6 +247,10 @@ pub mod code {
     pub const NO_LINK: u32 = 18;
     /// The other site no longer has the snapshot.
     pub const NO_SNAPSHOT: u32 = 19;
+    /// The standby has a snapshot that the primary has never taken.
+    pub const WENT_BACK: u32 = 20;
+    /// The primary cannot read stored bytes of a snapshot.
+    pub const UNREADABLE: u32 = 21;
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

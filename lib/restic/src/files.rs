@@ -73,9 +73,50 @@ pub struct SnapshotFile {
     pub username: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
-    /// Absent if another program has written the file.
+    /// restic keeps this list whenever it rewrites or copies a snapshot, and none of its commands edits it. So Bixi's facts
+    /// lie here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excludes: Vec<String>,
+    /// The snapshot from which restic has made this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bixi: Option<SnapshotFacts>,
+    pub original: Option<Id>,
+    /// The same facts, where releases up to feature level 23 read and write them. restic drops this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    bixi: Option<SnapshotFacts>,
+}
+
+/// The host and the user of Bixi's snapshots.
+const WRITER: &str = "bixi";
+const FACTS_PREFIX: &str = "bixi:";
+/// restic shows this tag on the snapshot that ends a name.
+const DELETED_TAG: &str = "deleted";
+
+impl SnapshotFile {
+    pub fn new(path: String, tree: Id, facts: SnapshotFacts) -> SnapshotFile {
+        SnapshotFile {
+            time: crate::times::format_ms(facts.unix_ms),
+            tree,
+            paths: vec![path],
+            hostname: WRITER.into(),
+            username: WRITER.into(),
+            tags: Vec::from_iter(facts.is_last_of_name.then(|| DELETED_TAG.to_owned())),
+            excludes: vec![format!("{FACTS_PREFIX}{}", String::from_utf8_lossy(&to_json(&facts)))],
+            original: None,
+            bixi: Some(facts),
+        }
+    }
+
+    /// `None` if another program has made the snapshot. `unix_ms` is the file's `time`, which stands in for the facts of an
+    /// earlier release once restic has dropped them.
+    pub fn facts(&self, unix_ms: Option<u64>) -> Option<SnapshotFacts> {
+        let kept = self.excludes.iter().find_map(|one| serde_json::from_str(one.strip_prefix(FACTS_PREFIX)?).ok());
+        let guessed = || {
+            let is_last_of_name = self.tags.iter().any(|tag| tag == DELETED_TAG);
+            let is_ours = self.hostname == WRITER && self.username == WRITER;
+            Some(SnapshotFacts { unix_ms: unix_ms.filter(|_| is_ours)?, is_last_of_name, ..SnapshotFacts::default() })
+        };
+        kept.or_else(|| self.bixi.clone()).or_else(guessed)
+    }
 }
 
 /// What Bixi adds to a snapshot file.
@@ -93,6 +134,19 @@ pub struct SnapshotFacts {
     pub member_count: u32,
     /// The dataset was deleted or renamed. The tree is that of its last backup.
     pub is_last_of_name: bool,
+    /// Backups are ordered by this number, which is their time unless an earlier backup has a later one. This field and the
+    /// later ones are 0 in the backups of earlier releases.
+    pub order: u64,
+    /// The cluster that has made the backup.
+    pub cluster: u64,
+    /// The number of objects or files that it lacks because they could not be read.
+    pub left_out_count: u64,
+}
+
+impl SnapshotFacts {
+    pub fn order(&self) -> u64 {
+        if self.order == 0 { self.unix_ms } else { self.order }
+    }
 }
 
 #[derive(Serialize, Deserialize)]

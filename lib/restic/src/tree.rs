@@ -1,5 +1,6 @@
 //! Trees: the nodes of one directory, sorted by name, as JSON.
 
+use crypto::hash::{base64_decode, base64_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::Damaged;
@@ -55,12 +56,16 @@ pub struct Node {
     pub content: Option<Vec<Id>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subtree: Option<Id>,
-    /// Bixi's rows. restic ignores this field and the next.
+    /// Bixi's rows. restic ignores this field and the next, and drops them if it writes the tree anew.
     #[serde(with = "crate::base64", skip_serializing_if = "Vec::is_empty")]
     pub bixi: Vec<u8>,
     /// Present if the node is a part of a large directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bixi_part: Option<DirectoryPart>,
+    /// Only in an encoded tree: a second copy of the two fields above, which releases up to feature level 23 still need. Every
+    /// version of restic keeps this text, and none acts on it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -80,6 +85,28 @@ pub struct ExtendedAttribute {
 #[derive(Serialize, Deserialize)]
 struct Tree {
     nodes: Option<Vec<Node>>,
+}
+
+const ROWS_PREFIX: &str = "bixi-rows:";
+const PART_PREFIX: &str = "bixi-part:";
+
+fn with_second_copy(node: Node) -> Node {
+    let error = match &node.bixi_part {
+        Some(part) => format!("{PART_PREFIX}{}", base64_encode(&part.from)),
+        None if node.bixi.is_empty() => String::new(),
+        None => format!("{ROWS_PREFIX}{}", base64_encode(&node.bixi)),
+    };
+    Node { error, ..node }
+}
+
+fn from_either_copy(mut node: Node) -> Node {
+    let error = std::mem::take(&mut node.error);
+    if node.bixi.is_empty() {
+        node.bixi = error.strip_prefix(ROWS_PREFIX).and_then(base64_decode).unwrap_or_default();
+    }
+    let kept_part = || error.strip_prefix(PART_PREFIX).and_then(base64_decode).map(|from| DirectoryPart { from });
+    node.bixi_part = node.bixi_part.or_else(kept_part);
+    node
 }
 
 impl Node {
@@ -106,7 +133,10 @@ impl Node {
     /// The approximate number of bytes that the node takes in an encoded tree.
     pub fn weight(&self) -> usize {
         let attributes: usize = self.extended_attributes.iter().map(|one| 32 + one.name.len() + one.value.len()).sum();
-        256 + self.name.len() + self.linktarget.len() + (self.bixi.len() + attributes) * 4 / 3 + self.blobs().len() * 67
+        256 + self.name.len()
+            + self.linktarget.len()
+            + (2 * self.bixi.len() + attributes) * 4 / 3
+            + self.blobs().len() * 67
     }
 }
 
@@ -129,14 +159,14 @@ pub fn mode_of(kind: NodeKind, permissions: u32) -> u32 {
 
 /// The plain bytes of a tree blob. The nodes must be sorted by name.
 pub fn encode(nodes: Vec<Node>) -> Vec<u8> {
-    let mut bytes = to_json(&Tree { nodes: Some(nodes) });
+    let mut bytes = to_json(&Tree { nodes: Some(nodes.into_iter().map(with_second_copy).collect()) });
     bytes.push(b'\n');
     bytes
 }
 
 pub fn decode(bytes: &[u8]) -> Result<Vec<Node>, Damaged> {
     let tree: Tree = serde_json::from_slice(bytes).map_err(|_| Damaged("its JSON is malformed"))?;
-    Ok(tree.nodes.unwrap_or_default())
+    Ok(tree.nodes.into_iter().flatten().map(from_either_copy).collect())
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -211,6 +241,19 @@ mod tests {
         for name in [r"\\", r"\\x4", r"\\q", r"\\中", r"\\ud800"] {
             assert!(decode(format!(r#"{{"nodes":[{{"name":"{name}"}}]}}"#).as_bytes()).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn bixis_fields_outlast_a_program_that_drops_those_it_does_not_know() {
+        let part = Some(super::DirectoryPart { from: b"m".to_vec() });
+        let nodes = vec![
+            Node { bixi: vec![1, 2, 3], ..Node::plain(NodeKind::File, "a") },
+            Node { bixi_part: part, ..Node::plain(NodeKind::Dir, "b") },
+        ];
+        let text = String::from_utf8(encode(nodes.clone())).unwrap();
+        let stripped = text.replace("\"bixi\":", "\"x\":").replace("\"bixi_part\":", "\"y\":");
+        assert_ne!(text, stripped);
+        assert_eq!(decode(stripped.as_bytes()), Ok(nodes));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use platform::Platform;
 use platform::tls::ClientTls;
 
 use crate::connection::{ClientError, ClientResponse, Connection, RequestBody, Traffic};
+use crate::proxy::Proxy;
 use crate::signer::{Credentials, Signer, Unsigned, joined};
 use crate::uri;
 use crate::xml::read::{self, Limits};
@@ -38,6 +39,7 @@ pub struct Client {
     signer: Signer,
     timeout: Duration,
     refuses_link_local: bool,
+    proxy: Option<Proxy>,
     spare: RefCell<Vec<Connection>>,
 }
 
@@ -79,7 +81,7 @@ impl Client {
         let signer = Signer::new(credentials, region, &endpoint.addr);
         let platform = platform.clone();
         let spare = RefCell::default();
-        Client { platform, endpoint, signer, timeout, refuses_link_local: false, spare }
+        Client { platform, endpoint, signer, timeout, refuses_link_local: false, proxy: None, spare }
     }
 
     /// Makes the client refuse link-local addresses, where clouds run their metadata services. A server uses this when
@@ -93,6 +95,11 @@ impl Client {
     #[must_use]
     pub fn with_host(self, host: &str) -> Client {
         Client { signer: self.signer.with_host(host), ..self }
+    }
+
+    #[must_use]
+    pub fn with_proxy(self, proxy: Option<Proxy>) -> Client {
+        Client { proxy, ..self }
     }
 
     pub fn platform(&self) -> &Platform {
@@ -129,11 +136,16 @@ impl Client {
         request: &Unsigned<'_>,
         body: RequestBody,
     ) -> Result<(ClientResponse, Connection), ClientError> {
-        let headers = self.signer.sign(request, self.platform.clock().unix_ms());
-        let target = match request.query {
+        let mut headers = self.signer.sign(request, self.platform.clock().unix_ms());
+        let mut target = match request.query {
             [] => request.path.to_owned(),
             query => format!("{}?{}", request.path, joined(query)),
         };
+        if let Some(proxy) = self.proxy.as_ref().filter(|_| self.endpoint.tls.is_none()) {
+            let host = headers.iter().find(|(name, _)| name == "host").map_or("", |(_, host)| host);
+            target = format!("http://{host}{target}");
+            headers.extend(proxy.authorization());
+        }
         let mut connection = self.connect().await?;
         let traffic = connection.traffic();
         let response = self.unless_silent(&traffic, connection.send(request.method, &target, &headers, body)).await?;
@@ -182,22 +194,28 @@ impl Client {
             return Ok(spare);
         }
         let Endpoint { addr, tls } = &self.endpoint;
+        let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
+        let tunnel = self.proxy.as_ref().filter(|_| tls.is_some()).map(|proxy| (proxy, addr.as_str()));
+        let open =
+            async |first_hop: &str| Connection::open_with(&self.platform, first_hop, host, tls.as_ref(), tunnel).await;
+        let first_hop = self.proxy.as_ref().map_or(addr, |proxy| &proxy.addr);
         if !self.refuses_link_local {
-            return Connection::open(&self.platform, addr, tls.as_ref()).await;
+            return open(first_hop).await;
+        }
+        // A proxy resolves names itself, so behind one only an address can be refused.
+        if host.trim_matches(['[', ']']).parse().is_ok_and(is_link_local) {
+            return Err(ClientError::LinkLocal);
         }
         // The name is resolved once, so the address that was checked is the one connected to.
-        let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
         let mut result = Err(ClientError::LinkLocal);
-        let addresses = match self.platform.net().resolve(addr).await {
+        let addresses = match self.platform.net().resolve(first_hop).await {
             // A simulated network has only names.
-            Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {
-                return Connection::open(&self.platform, addr, tls.as_ref()).await;
-            }
+            Err(error) if error.kind() == std::io::ErrorKind::Unsupported => return open(first_hop).await,
             resolved => resolved.map_err(ClientError::Resolve)?,
         };
         for address in addresses {
             if result.is_err() && !is_link_local(address.ip()) {
-                result = Connection::open_as(&self.platform, &address.to_string(), host, tls.as_ref()).await;
+                result = open(&address.to_string()).await;
             }
         }
         result

@@ -115,9 +115,21 @@ impl Connection {
         host: &str,
         tls: Option<&ClientTls>,
     ) -> Result<Connection, ClientError> {
+        Connection::open_with(platform, addr, host, tls, None).await
+    }
+
+    /// Like `open_as`. With `tunnel`, `addr` is that of the proxy, which is asked for a tunnel to the given HOST:PORT.
+    pub(crate) async fn open_with(
+        platform: &Platform,
+        addr: &str,
+        host: &str,
+        tls: Option<&ClientTls>,
+        tunnel: Option<(&crate::proxy::Proxy, &str)>,
+    ) -> Result<Connection, ClientError> {
+        const TIMEOUT: Duration = Duration::from_secs(10);
         let failed = |why: String| ClientError::Connect { addr: addr.to_owned(), why };
         let connect = platform.net().connect(addr);
-        let stream = match platform.clock().timeout(Duration::from_secs(10), connect).await {
+        let mut stream = match platform.clock().timeout(TIMEOUT, connect).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
                 let cause = std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string);
@@ -125,6 +137,10 @@ impl Connection {
             }
             Err(elapsed) => return Err(failed(elapsed.to_string())),
         };
+        if let Some((proxy, target)) = tunnel {
+            let opened = platform.clock().timeout(TIMEOUT, proxy.open_tunnel(&mut stream, target)).await;
+            opened.map_err(|_| ClientError::TimedOut)?.map_err(failed)?;
+        }
         let host = host.trim_matches(['[', ']']);
         let stream = match tls {
             None => stream,

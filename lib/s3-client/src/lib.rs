@@ -8,6 +8,7 @@ pub mod connection;
 pub mod dates;
 pub mod egress;
 pub mod metadata;
+pub mod proxy;
 pub mod retry;
 pub mod signer;
 pub mod uri;

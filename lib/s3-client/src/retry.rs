@@ -16,11 +16,26 @@ pub async fn repeat<T, E>(
     may_repeat: impl Fn(&E) -> bool,
     attempt: impl AsyncFn() -> Result<T, E>,
 ) -> Result<T, E> {
+    repeat_as_asked(clock, pauses_ms, |error| may_repeat(error).then_some(Duration::ZERO), attempt).await
+}
+
+/// Like [`repeat`]. `least_pause` gives the time that the store wants to be left alone, or `None` for an error that stays.
+pub async fn repeat_as_asked<T, E>(
+    clock: &Clock,
+    pauses_ms: &[u64],
+    least_pause: impl Fn(&E) -> Option<Duration>,
+    attempt: impl AsyncFn() -> Result<T, E>,
+) -> Result<T, E> {
     for pause_ms in pauses_ms {
-        match attempt().await {
-            Err(error) if may_repeat(&error) => clock.sleep(Duration::from_millis(*pause_ms)).await,
-            result => return result,
-        }
+        let result = attempt().await;
+        let Some(least) = result.as_ref().err().and_then(&least_pause) else { return result };
+        clock.sleep(least.max(Duration::from_millis(*pause_ms))).await;
     }
     attempt().await
+}
+
+/// Reads the header `Retry-After`, which has a number of seconds or a date.
+pub fn retry_after(header: &str, now_ms: u64) -> Option<Duration> {
+    let by_date = || Some(Duration::from_millis(crate::dates::parse_http_date(header)?.saturating_sub(now_ms)));
+    header.trim().parse().ok().map(Duration::from_secs).or_else(by_date)
 }

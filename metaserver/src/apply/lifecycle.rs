@@ -2,20 +2,22 @@
 //! they are now, so a command that comes late or twice does no harm.
 
 use proto::bucket::SettingKind;
-use proto::class;
 use proto::event::EventKind;
 use proto::keys::{self, table};
 use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::outcome::Counted;
 use proto::refusal::Refusal;
+use proto::remote::replication::{AskStatus, ReplicationStatus};
 use proto::rows::{BlobRow, ClusterRow, ObjectRow};
 use proto::version::Transition;
+use proto::{class, level};
 use types::ids::{BlobId, BucketId};
 
 use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::events::ObjectEvent;
+use super::remotes::version_status;
 use super::txn::Txn;
 use super::{imports, objects, references, uploads, versions};
 use crate::store::StoreFault;
@@ -26,16 +28,33 @@ pub(crate) struct ActiveRules {
     pub time: LifecycleTime,
     bucket: BucketId,
     cluster: ClusterRow,
+    /// The bucket has replication rules, and versions that wait for them are spared.
+    spares_unsent: bool,
 }
 
 impl ActiveRules {
     pub fn load(txn: &Txn<'_>, bucket: BucketId, time: LifecycleTime) -> Result<ActiveRules, StoreFault> {
         let lifecycle = txn.get(&keys::setting(bucket, SettingKind::Lifecycle as u8))?.unwrap_or_default();
-        Ok(ActiveRules { lifecycle, time, bucket, cluster: txn.get(&keys::cluster())?.unwrap_or_default() })
+        let cluster: ClusterRow = txn.get(&keys::cluster())?.unwrap_or_default();
+        let spares_unsent = cluster.feature_level >= level::CAREFUL_LIFECYCLE
+            && !txn.scan_prefix(&keys::remotes::streams(bucket), 1)?.is_empty();
+        Ok(ActiveRules { lifecycle, time, bucket, cluster, spares_unsent })
     }
 
-    /// What is due for a version. Its neighbours are read only if the answer depends on them.
+    /// What is due for a version. Nothing is due while its replication is pending or has failed.
     pub fn due(&self, txn: &Txn<'_>, key: &str, row: &ObjectRow) -> Result<Option<Due>, StoreFault> {
+        let due = self.due_by_rules(txn, key, row)?;
+        if due.is_none() || !self.spares_unsent {
+            return Ok(due);
+        }
+        let ask = AskStatus { bucket: self.bucket.0, key: key.to_owned(), number: row.version };
+        // If the status cannot be found, the version stays too.
+        let status = version_status::of(txn, &ask).unwrap_or(ReplicationStatus::Pending);
+        Ok(due.filter(|_| status <= ReplicationStatus::Completed))
+    }
+
+    /// The version's neighbours are read only if the answer depends on them.
+    fn due_by_rules(&self, txn: &Txn<'_>, key: &str, row: &ObjectRow) -> Result<Option<Due>, StoreFault> {
         let with_newer = |newer| self.lifecycle.due(key, row, newer, &self.time);
         let Some(at_most) = with_newer(KEPT_VERSIONS_MAX) else { return Ok(None) };
         if row.delete_marker && row.is_latest() {
@@ -51,6 +70,9 @@ impl ActiveRules {
 
     /// Whether a transition rewrites the bytes. Between classes without a redundancy of their own only the name changes.
     pub fn moves_bytes(&self, txn: &Txn<'_>, row: &ObjectRow, to: u32) -> Result<bool, StoreFault> {
+        if self.cluster.feature_level >= level::CAREFUL_LIFECYCLE && self.shares_local_bytes(txn, row)? {
+            return Ok(true);
+        }
         let has_own = |name| class::redundancy(&self.cluster, name).is_some();
         let is_remote = |class: u32| class::remote(&self.cluster, class).is_some();
         if row.size == 0 || is_remote(to) || !(has_own(&row.meta.storage_class) || has_own(class::NAMES[to as usize])) {
@@ -64,6 +86,18 @@ impl ActiveRules {
         for part in &row.body.blobs {
             let blob = txn.get::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(part.blob)))?;
             if blob.is_some_and(|blob| !blob.extents.is_empty()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether another row names local bytes of this version. The version then needs bytes of its own for its new class,
+    /// or the other object, which may belong to another account, would follow it into a remote.
+    fn shares_local_bytes(&self, txn: &Txn<'_>, row: &ObjectRow) -> Result<bool, StoreFault> {
+        for part in &row.body.blobs {
+            let blob = txn.get::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(part.blob)))?;
+            if blob.is_some_and(|blob| blob.shares > 0 && blob.remote.is_none() && !blob.extents.is_empty()) {
                 return Ok(true);
             }
         }

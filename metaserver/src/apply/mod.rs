@@ -229,7 +229,7 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>>
 fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> Applied<Outcome> {
     Ok(match body {
         Body::InitCluster(_) => return refuse(Refusal::Malformed, "unreachable"),
-        Body::RegisterSession(body) => sessions::register(txn, body)?.into(),
+        Body::RegisterSession(body) => sessions::register(txn, env, body)?.into(),
         Body::EndSession(body) => sessions::end(txn, env, body)?.into(),
         Body::PurgeSessions(body) => sessions::purge(txn, body)?.into(),
         Body::RegisterDisk(row) => disks::register_disk(txn, env, row)?.into(),

@@ -1,12 +1,13 @@
 //! References from blobs to chunks: they appear and go in the same batch as what needs them.
 
 use platform::injected::InjectedBug;
-use proto::counter::StoredCounter;
+use proto::counter::{Direction, StoredCounter};
 use proto::keys::{self, Counter};
 use proto::meta::{MoveExtents, NewBody};
 use proto::outcome::Counted;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRef, BlobRow, BodyRow, ChunkState, ExtentRow};
+use proto::site::rows::ReceivedBytesRow;
 use types::ids::{BlobId, ChunkId};
 
 use super::chunks::{chunk_row, live_session, settle};
@@ -197,15 +198,37 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
     {
         txn.delete(entry);
     }
+    let local_len = row.inline.len() as u64 + row.extents.iter().map(|extent| extent.len).sum::<u64>();
+    count_received(txn, row.received_for, Direction::Down, row.remote.map_or(local_len, |place| place.len))?;
     row.remote.map_or(Ok(()), |place| tier_rows::release(txn, place))?;
     unrefer_all(txn, blob, &row.extents)?;
     Ok(row.extents.len())
 }
 
+/// Changes the size of the blobs that this site has received for the account with this hash. For 0 it does nothing.
+pub(super) fn count_received(txn: &mut Txn<'_>, account: u64, direction: Direction, len: u64) -> Result<(), Stop> {
+    if account == 0 {
+        return Ok(());
+    }
+    let key = keys::received_bytes(account);
+    let before = txn.get::<ReceivedBytesRow>(&key)?.map_or(0, |row| row.bytes);
+    let bytes = match direction {
+        Direction::Up => txn.counters.raised(StoredCounter::ReceivedBytes, before, len),
+        Direction::Down => txn.counters.lowered(StoredCounter::ReceivedBytes, before, len),
+    };
+    if bytes == 0 {
+        txn.delete(key)
+    } else {
+        txn.put(key, &ReceivedBytesRow { bytes })
+    }
+    Ok(())
+}
+
 /// Divides a blob at a logical offset. The half with more extents keeps the number, so fewer references are rewritten.
 /// A shared blob stays whole, and stands for both halves.
 pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64) -> Result<[BlobId; 2], Stop> {
-    let BlobRow { extents, shares, origin, .. } = txn.get(&keys::blob(env.partition, blob))?.unwrap_or_default();
+    let BlobRow { extents, shares, origin, received_for, .. } =
+        txn.get(&keys::blob(env.partition, blob))?.unwrap_or_default();
     if shares > 0 {
         return share_blob(txn, env, blob).map(|()| [blob, blob]);
     }
@@ -225,7 +248,7 @@ pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64
     }
     for (half, extents) in blobs.into_iter().zip([left, right]) {
         let origin = origin.filter(|_| half == blob);
-        txn.put(keys::blob(env.partition, half), &BlobRow { extents, origin, ..BlobRow::default() });
+        txn.put(keys::blob(env.partition, half), &BlobRow { extents, origin, received_for, ..BlobRow::default() });
     }
     Ok(blobs)
 }

@@ -6,7 +6,7 @@ use proto::level;
 use proto::meta::{EndSession, PurgeSessions, RegisterSession};
 use proto::outcome::Registered;
 use proto::refusal::Refusal;
-use proto::rows::{CounterRow, SessionRow};
+use proto::rows::{ClusterRow, CounterRow, SessionRow};
 use types::ids::{ChunkId, Partition, SessionId};
 
 use super::chunks::{chunk_row, settle};
@@ -16,7 +16,7 @@ use crate::store::StoreFault;
 
 const ROOT: Partition = Partition(0);
 
-pub(super) fn register(txn: &mut Txn<'_>, body: &RegisterSession) -> Applied<Registered> {
+pub(super) fn register(txn: &mut Txn<'_>, env: &Env, body: &RegisterSession) -> Applied<Registered> {
     // A retry finds the session that its nonce made.
     let nonce_key = keys::registration(body.nonce);
     if let Some(row) = txn.get::<CounterRow>(&nonce_key)? {
@@ -25,7 +25,28 @@ pub(super) fn register(txn: &mut Txn<'_>, body: &RegisterSession) -> Applied<Reg
     let number = txn.next(ROOT, Counter::Session)?;
     txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), floor: 0, ended: false });
     txn.put(nonce_key, &CounterRow { last: number });
+    skip_blob_numbers(txn, env)?;
     Ok(Registered { id: number })
+}
+
+/// Raises the blob numbers to a value that follows from the wall clock. Another site or a remote knows blobs by their
+/// numbers, and a cluster that is restored from an image would give the same numbers to other bytes. Every process of such
+/// a cluster registers a session before it writes.
+fn skip_blob_numbers(txn: &mut Txn<'_>, env: &Env) -> Applied {
+    const NUMBERS_PER_MS: u64 = 1 << 16;
+    const LAST_MAX: u64 = 1 << 62;
+    let cluster: ClusterRow = txn.get(&keys::cluster())?.unwrap_or_default();
+    if env.level < level::PROVEN_MIRROR || !cluster.has_datasets && cluster.remote_classes.is_empty() {
+        return Ok(());
+    }
+    let last = env.now_ms.saturating_mul(NUMBERS_PER_MS).min(LAST_MAX);
+    for partition in 0..cluster.partitions {
+        let key = keys::counter(Partition(partition as u16), Counter::Blob);
+        if txn.get::<CounterRow>(&key)?.is_none_or(|row| row.last < last) {
+            txn.put(key, &CounterRow { last });
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn end(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {

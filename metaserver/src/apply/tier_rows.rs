@@ -104,7 +104,7 @@ pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) ->
             (None, Some(remote)) if !blob.extents.is_empty() => {
                 Queue::Move.add(txn, entry(RemotePlace { remote, name: 0, len: part.len, class }))?
             }
-            (Some(place), _) if place.class < class => {
+            (Some(place), _) if place.class < class && !is_given_up(txn, place)? => {
                 let place = RemotePlace { class, ..place };
                 txn.put(key, &BlobRow { remote: Some(place), ..blob });
                 txn.put(keys::remotes::of_tier(table::TIER_NAME, place.remote(), &[place.name]), &entry(place));
@@ -120,9 +120,17 @@ pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) ->
 
 /// A blob has lost its last reference, or has come back for good.
 pub(super) fn release(txn: &mut Txn<'_>, place: RemotePlace) -> Result<(), StoreFault> {
+    if is_given_up(txn, place)? {
+        return Ok(());
+    }
     txn.delete(keys::remotes::of_tier(table::TIER_NAME, place.remote(), &[place.name]));
     free(txn, place.remote(), FreedName { name: place.name, piece_count: place.piece_count() });
     update_counters(txn, place.remote(), |tier, counters| counters.remove_blob(&mut tier.stored, place.len))
+}
+
+/// Whether an operator has given up the remote in which a blob lies.
+pub(super) fn is_given_up(txn: &Txn<'_>, place: RemotePlace) -> Result<bool, StoreFault> {
+    Ok(txn.get_bytes(&keys::remotes::of_remote(table::TIER, place.remote()))?.is_none())
 }
 
 pub(super) fn free(txn: &mut Txn<'_>, remote: RemoteId, freed: FreedName) {

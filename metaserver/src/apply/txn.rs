@@ -43,6 +43,35 @@ pub struct Txn<'a> {
     read_units: Option<RefCell<BTreeSet<u64>>>,
 }
 
+/// The state with the transaction's own changes, for code that reads it through a transaction of its own.
+impl FrozenState for Txn<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.get_bytes(key)
+    }
+
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut crate::store::Visit<'_>) -> Result<(), StoreFault> {
+        if end.is_some_and(|end| end <= start) {
+            return Ok(());
+        }
+        let upper = end.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut own = self.changes.range::<[u8], _>((Bound::Included(start), upper)).peekable();
+        let mut goes_on = true;
+        self.store.scan(start, end, &mut |key, value| {
+            let mut is_replaced = false;
+            while let Some((own_key, change)) = own.next_if(|(own_key, _)| goes_on && &own_key[..] <= key) {
+                is_replaced = own_key == key;
+                goes_on = change.as_ref().is_none_or(|value| visit(own_key, value));
+            }
+            goes_on = goes_on && (is_replaced || visit(key, value));
+            goes_on
+        })?;
+        while let Some((key, change)) = own.next_if(|_| goes_on) {
+            goes_on = change.as_ref().is_none_or(|value| visit(key, value));
+        }
+        Ok(())
+    }
+}
+
 impl<'a> Txn<'a> {
     pub fn new(store: &'a dyn FrozenState) -> Txn<'a> {
         Txn {

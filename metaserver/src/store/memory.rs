@@ -10,7 +10,7 @@ use platform::injected::InjectedBug;
 
 use super::{Batch, FrozenState, NewState, Row, Staging, StagingJob, StoreFault, Visit};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Contents {
     live: BTreeMap<Vec<u8>, Vec<u8>>,
     durable: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -56,6 +56,11 @@ impl MemoryStore {
     /// From now on the store is damaged, until its whole content is replaced.
     pub fn rot(&self) {
         self.0.borrow_mut().rotten = true;
+    }
+
+    /// Returns a store with the same content that shares nothing with this one, as a copy of its files would be.
+    pub fn image(&self) -> MemoryStore {
+        MemoryStore(Rc::new(RefCell::new(Contents { leftover: None, ..self.0.borrow().clone() })))
     }
 
     /// Empties the store, as if its files were deleted.

@@ -38,6 +38,9 @@ pub enum SiteError {
     /// at `until_ms` if the site is a standby again.
     #[error("the time is outside the history")]
     GapInHistory { from_ms: u64, until_ms: Option<u64> },
+    /// The primary has gone back in time, and lacks writes that the standby has. An operator must decide.
+    #[error("the primary has gone back in time, and lacks writes that the standby has")]
+    WentBack,
     /// A switchover waits until these datasets have caught up.
     #[error("the standby is behind with {0}")]
     Behind(String),
@@ -65,6 +68,8 @@ impl SiteError {
     pub(crate) fn into_failure(self) -> Failure {
         let (class, code) = match self {
             SiteError::SnapshotGone => (class::REFETCH, code::NO_SNAPSHOT),
+            SiteError::WentBack => (class::GIVE_UP, code::WENT_BACK),
+            SiteError::Unreadable(_) => (class::RETRY, code::UNREADABLE),
             SiteError::Invalid(_) => (class::GIVE_UP, code::BAD_REQUEST),
             SiteError::NotFound(_) | SiteError::Conflict(_) | SiteError::NameTaken(_) => {
                 (class::GIVE_UP, code::CONFLICT)
@@ -82,6 +87,8 @@ impl SiteError {
         let text: String = failure.text.chars().filter(|character| !character.is_control()).take(500).collect();
         match failure.code {
             code::NO_SNAPSHOT => SiteError::SnapshotGone,
+            code::WENT_BACK => SiteError::WentBack,
+            code::UNREADABLE => SiteError::Unreadable(format!("at site {peer}: {text}")),
             code::CONFLICT | code::BAD_REQUEST | code::NOT_PERMITTED => {
                 SiteError::Conflict(format!("site {peer} refuses: {text}"))
             }

@@ -54,6 +54,13 @@ impl Metadata {
         Ok(self.0.query(proto::ask::Cluster).await?.is_some_and(|cluster| cluster.has_datasets))
     }
 
+    /// Whether the users and keys here are those that the other site sends.
+    pub async fn has_mirrored_accounts(&self) -> Result<bool> {
+        use proto::site::rows::{ACCOUNTS, Role};
+        let accounts = if self.has_datasets().await? { self.find(ACCOUNTS).await? } else { None };
+        Ok(accounts.is_some_and(|accounts| accounts.view.row.role() != Role::Primary))
+    }
+
     /// 0 before the cluster is founded.
     pub async fn feature_level(&self) -> Result<u64> {
         Ok(self.0.query(proto::ask::Cluster).await?.map_or(0, |cluster| cluster.feature_level))
@@ -64,6 +71,12 @@ impl Metadata {
         let disks = self.0.query(ask::Disks).await?;
         let sum = |bytes: fn(&DiskEntry) -> u64| disks.iter().filter(|disk| disk.is_working()).map(bytes).sum::<u64>();
         Ok(sum(|disk| disk.available_bytes) < sum(|disk| disk.total_bytes) / FREE_SHARE)
+    }
+
+    /// `None` below feature level 26.
+    pub async fn coverage(&self) -> Result<Option<proto::site::rows::Coverage>> {
+        let has_level = self.feature_level().await? >= proto::level::PROVEN_MIRROR;
+        Ok(if has_level { self.ask(questions::Protection).await?.coverage } else { None })
     }
 
     pub async fn ask<Q: Question<SiteQuestion>>(&self, question: Q) -> Result<Q::Answer> {

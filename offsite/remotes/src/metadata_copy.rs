@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! metadata/BACKUP/list-INDEX        the files that hold the log up to INDEX, with their lengths
-//! metadata/BACKUP/FILE/START-END    bytes of one of them; only its last piece is ever replaced, by a longer one
+//! metadata/BACKUP/FILE/START-END    bytes of one of them; only the short pieces at its end are ever replaced, by longer ones
 //! ```
 //!
 //! All is compressed and encrypted by the key of a restic repository in that place. No name gets other bytes, and none is needed
@@ -34,6 +34,8 @@ use crate::repository::keys;
 const DIRECTORY: &str = "metadata/";
 const LIST: &str = "list-";
 const PIECE_LEN: u64 = 2 << 20;
+/// The end of a growing file lies in ever shorter pieces, so that an update sends little more than what is new.
+const SHORT_PIECE_LENS: [u64; 3] = [256 << 10, 32 << 10, 4 << 10];
 const PIECES_AT_ONCE: usize = 8;
 /// A file is told from an earlier one of its name by so many of its first bytes.
 const HEAD_LEN: u64 = 4096;
@@ -47,6 +49,8 @@ pub struct CopyPlace {
     /// Without its secret.
     pub access: RemoteAccess,
     pub secret_key: Secret<String>,
+    pub session_token: Option<Secret<String>>,
+    pub proxy: Option<s3_client::proxy::Proxy>,
     pub passphrase: Secret<String>,
     /// The authorities that the machine trusts.
     pub system_tls: Option<ClientTls>,
@@ -55,6 +59,9 @@ pub struct CopyPlace {
 pub struct MetadataCopy {
     files: Files,
     key: MasterKey,
+    passphrase: Secret<String>,
+    /// The objects in the remote are sealed by a key that its repository no longer has.
+    has_other_key: bool,
     /// The objects of its backup that are in the remote, once they have been listed.
     present: Option<BTreeSet<String>>,
 }
@@ -77,18 +84,26 @@ struct CopiedFile {
     len: u64,
     /// The next update may replace its last piece.
     is_growing: bool,
+    /// Its end lies in pieces of [`SHORT_PIECE_LENS`]. Lists of earlier releases lack this field.
+    #[serde(default)]
+    has_short_pieces: bool,
 }
 
 impl MetadataCopy {
     /// With `may_create`, a place without a repository gets one.
     pub async fn open(platform: &Platform, place: CopyPlace, may_create: bool) -> Result<MetadataCopy> {
         let location = Location::parse(&place.url, place.is_virtual_hosted)?;
-        let credentials = Credentials::new(place.access.access_key.clone(), place.secret_key);
+        let credentials = Credentials {
+            access_key: place.access.access_key.clone(),
+            secret_key: place.secret_key,
+            session_token: place.session_token,
+        };
         let config = RemoteConfig {
             name: location.url(),
             location,
             access: place.access,
             credentials,
+            proxy: place.proxy,
             system_tls: place.system_tls,
         };
         let files = Files::new(&Rc::new(Remote::patient(platform, config)?));
@@ -97,7 +112,20 @@ impl MetadataCopy {
             None if may_create => keys::create(&files, &place.passphrase).await?,
             None => return Err(no_copy(&files)),
         };
-        Ok(MetadataCopy { files, key, present: None })
+        Ok(MetadataCopy { files, key, passphrase: place.passphrase, has_other_key: false, present: None })
+    }
+
+    /// Whether a fetch with the passphrase could still open what was copied. If another program has replaced the
+    /// repository, this takes its key, and the next update writes the whole copy anew.
+    pub async fn confirm_key(&mut self) -> Result<bool> {
+        if !keys::opens(&self.files, &self.key).await? {
+            (self.has_other_key, self.present) = (true, None);
+            self.key = match keys::unlock(&self.files, &self.passphrase).await? {
+                Some(key) => key,
+                None => keys::create(&self.files, &self.passphrase).await?,
+            };
+        }
+        Ok(!self.has_other_key)
     }
 
     /// Makes the copy hold these files, each up to a length or whole. They hold the log up to `index`.
@@ -113,7 +141,13 @@ impl MetadataCopy {
         // If this update fails, the set stays empty, and the next update lists the remote again.
         let present = match self.present.take() {
             Some(present) => present,
-            None => remote.list(&directory).await?.into_keys().collect(),
+            None => {
+                let listed: BTreeSet<String> = remote.list(&directory).await?.into_keys().collect();
+                if let Some(last_list) = listed.iter().rfind(|path| path.contains(&format!("/{LIST}"))) {
+                    self.has_other_key |= matches!(self.get(last_list).await, Err(RemoteError::Damaged(_)));
+                }
+                listed
+            }
         };
         // A damaged backup directory is started afresh, and it must not replace a copy that reaches a later log index.
         if present
@@ -134,6 +168,7 @@ impl MetadataCopy {
                 hash: Id::of(&read(&file, 0..len.min(HEAD_LEN)).await?),
                 len,
                 is_growing: len_max.is_some(),
+                has_short_pieces: len_max.is_some(),
             });
             opened.push(file);
         }
@@ -142,7 +177,7 @@ impl MetadataCopy {
             let pieces = Vec::from_iter(copied.pieces(&directory));
             let put =
                 async |(path, range): &(String, Range<u64>)| self.put(path, read(file, range.clone()).await?).await;
-            stream::iter(pieces.iter().filter(|(path, _)| !present.contains(path)))
+            stream::iter(pieces.iter().filter(|(path, _)| self.has_other_key || !present.contains(path)))
                 .map(put)
                 .buffer_unordered(PIECES_AT_ONCE)
                 .try_collect::<()>()
@@ -158,8 +193,12 @@ impl MetadataCopy {
             .buffer_unordered(PIECES_AT_ONCE)
             .try_collect::<()>()
             .await?;
-        self.present = Some(needed);
-        Ok(())
+        (self.has_other_key, self.present) = (false, Some(needed));
+        if self.confirm_key().await? {
+            Ok(())
+        } else {
+            Err(RemoteError::Conflict("another program has replaced the repository there".into()))
+        }
     }
 
     /// Writes the copy of this backup, or the one that was updated last, into an empty directory.
@@ -195,13 +234,12 @@ impl MetadataCopy {
         // Write the label last. A directory without its label does not count as a backup, so an interrupted fetch is
         // not mistaken for one.
         list.files.sort_by_key(|file| file.name == "label");
-        // Fetch the last piece of each growing file first, because a running backup replaces it long before a large
+        // Fetch the short pieces of each growing file first, because a running backup replaces them long before a large
         // snapshot has arrived.
         let directory = format!("{DIRECTORY}{:016x}/", list.backup);
         let mut early = BTreeMap::new();
-        for (path, _) in
-            list.files.iter().filter(|file| file.is_growing).filter_map(|file| file.pieces(&directory).last())
-        {
+        let growing = list.files.iter().filter(|file| file.is_growing).flat_map(|file| file.pieces(&directory));
+        for (path, _) in growing.filter(|(_, range)| range.end - range.start < PIECE_LEN) {
             let bytes = self.get(&path).await?;
             early.insert(path, bytes);
         }
@@ -253,10 +291,13 @@ impl CopiedFile {
     fn pieces(&self, directory: &str) -> impl Iterator<Item = (String, Range<u64>)> + use<> {
         let prefix = format!("{directory}{}.{}", self.name, self.hash.short());
         let len = self.len;
-        (0..len).step_by(PIECE_LEN as usize).map(move |start| {
-            let end = len.min(start + PIECE_LEN);
-            (format!("{prefix}/{start}-{end}"), start..end)
-        })
+        let short_lens = if self.has_short_pieces { &SHORT_PIECE_LENS[..] } else { &[] };
+        let from = move |start: u64| {
+            let fitting = [PIECE_LEN].iter().chain(short_lens).find(|piece_len| **piece_len <= len - start);
+            (start < len).then(|| start..fitting.map_or(len, |piece_len| start + piece_len))
+        };
+        std::iter::successors(from(0), move |last| from(last.end))
+            .map(move |range| (format!("{prefix}/{}-{}", range.start, range.end), range))
     }
 }
 

@@ -12,4 +12,5 @@ pub mod request_authorizer;
 
 pub mod controls;
 pub mod explain;
+pub mod pass_role;
 pub mod snapshot_path;

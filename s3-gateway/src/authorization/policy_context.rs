@@ -14,6 +14,7 @@ use proto::rows::BucketKind;
 use super::required::{RequiredPermissions, Right};
 use super::{controls, snapshot_path};
 use crate::accounts::context::GlobalContext;
+use crate::accounts::sender::Identity;
 use crate::authentication::Mechanism;
 
 /// The beginnings of the condition keys that only the request which creates an upload can have.
@@ -40,7 +41,25 @@ pub struct PolicyContext<'a> {
 
 impl PolicyContext<'_> {
     /// Whether the sender has all the rights that are needed.
+    ///
+    /// Whoever controls the other site controls all keys that are mirrored from there. So in a bucket that belongs to this
+    /// site alone, such a key also needs a grant in the bucket's own policy or ACL.
     pub fn allow(&self) -> bool {
+        let identity = self.global.identity;
+        let is_own_root = identity.is_root && !identity.is_peers_root;
+        if !self.bucket.is_site_own || is_own_root {
+            return self.allow_by_all_policies();
+        }
+        let without_own_rights = &match identity.caller {
+            Caller::Root(_) if identity.user == self.bucket.owner => Identity::default(),
+            _ if identity.user == self.bucket.owner => Identity { policies: Default::default(), ..identity.clone() },
+            _ => identity.clone(),
+        };
+        let global = GlobalContext { identity: without_own_rights, ..self.global };
+        self.allow_by_all_policies() && PolicyContext { global, ..*self }.allow_by_all_policies()
+    }
+
+    fn allow_by_all_policies(&self) -> bool {
         let identity = self.global.identity;
         let bucket_owner = AccountId::of(&self.bucket.owner);
         // A shortcut for a bucket without policy and ACLs: no other account has access, and the root of its own account

@@ -57,6 +57,8 @@ pub enum BackupCommand {
         #[command(flatten)]
         job: JobArgs,
     },
+    /// Read a random sample of the newest backups as a restore would; exits with 7 if that fails. Backups do it by themselves
+    Rehearse(JobArgs),
     /// Delete expired backups and free their room now. Backups do that once a day
     Prune(JobArgs),
     /// Restore datasets, or everything. It overwrites nothing; exits with 7 if anything was left out
@@ -100,6 +102,9 @@ pub struct RestoreArgs {
     /// Take the last backup before this time, like 2026-03-01T10:40:00Z, or before this long ago, like 2d
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub at: Option<Moment>,
+    /// Bring back KMS keys that this cluster has deleted. They then open the objects of all buckets again
+    #[arg(long)]
+    pub with_deleted_keys: bool,
     /// Return at once; bixi backup status shows how far it is
     #[arg(long)]
     pub no_wait: bool,

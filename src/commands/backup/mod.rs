@@ -28,6 +28,7 @@ pub async fn run(platform: Platform, command: BackupCommand) -> Result<(), Failu
         }
         BackupCommand::Status { remote, read } => status::show(&platform, remote.as_deref(), &read).await,
         BackupCommand::Run(job) => start(&platform, JobKind::Backup, &job).await,
+        BackupCommand::Rehearse(job) => start(&platform, JobKind::Rehearsal, &job).await,
         BackupCommand::Prune(job) => start(&platform, JobKind::Prune, &job).await,
         BackupCommand::Check { quick, job } => {
             start(&platform, if quick { JobKind::QuickCheck } else { JobKind::Check }, &job).await
@@ -95,6 +96,10 @@ async fn set(
     if outcome.new_repository {
         text.push_str("\nKeep the passphrase outside this cluster. It is stored nowhere, and no other cluster can restore without it.");
     }
+    for pattern in &outcome.unmatched {
+        text +=
+            &format!("\nThe pattern {} selects no dataset. No backup is complete until it does.", printable(pattern));
+    }
     print_change(change, &text, &outcome)
 }
 
@@ -138,12 +143,21 @@ async fn list(
 }
 
 async fn restore(platform: &Platform, args: RestoreArgs) -> Result<(), Failure> {
-    let RestoreArgs { remote, datasets, new_name, at, no_wait, repository, change } = args;
+    let RestoreArgs { remote, datasets, new_name, at, with_deleted_keys, no_wait, repository, change } = args;
     let admin = Admin::new(platform, &change.access)?;
     let status = admin.call(&GetBackups).await?.body;
     let [at_ms, as_of_ms] = [at, repository.as_of].map(|time| time.map(|time| time.unix_ms(status.now_ms)));
     let passphrase = passphrase_for(&chosen(status, Some(&remote))?, &repository.passphrase)?;
-    let request = RestoreBackups { remote, datasets, new_name, at_ms, as_of_ms, passphrase, dry_run: change.dry_run };
+    let request = RestoreBackups {
+        remote,
+        datasets,
+        new_name,
+        at_ms,
+        as_of_ms,
+        passphrase,
+        with_deleted_keys,
+        dry_run: change.dry_run,
+    };
     let started = admin.call(&request).await?.body;
     if let Some(new) = request.new_name.as_ref().filter(|_| started.policies.is_some() && change.output != Output::Json)
     {
@@ -158,7 +172,11 @@ async fn restore(platform: &Platform, args: RestoreArgs) -> Result<(), Failure> 
 
 fn table_of(backups: &[Backup]) -> String {
     let row = |backup: &Backup| {
-        let size = if backup.deleted { "deleted".to_owned() } else { format_size(backup.bytes) };
+        let size = match backup.left_out_count {
+            _ if backup.deleted => "deleted".to_owned(),
+            0 => format_size(backup.bytes),
+            count => format!("{}, lacks {count}", format_size(backup.bytes)),
+        };
         vec![backup.name.clone(), backup.kind.to_string(), iso8601(backup.time_ms), size, format!("{:.8}", backup.id)]
     };
     table(&["DATASET", "KIND", "TIME", "SIZE", "ID"], &Vec::from_iter(backups.iter().map(row)))

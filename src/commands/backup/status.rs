@@ -87,7 +87,17 @@ pub fn describe_plan(plan: &BackupPlan) -> String {
 }
 
 fn describe(
-    RemoteBackups { remote, plan, last_complete_ms, overdue, failure, damage, jobs }: &RemoteBackups,
+    RemoteBackups {
+        remote,
+        plan,
+        last_complete_ms,
+        overdue,
+        failure,
+        damage,
+        last_rehearsal_ms,
+        rehearsal_failure,
+        jobs,
+    }: &RemoteBackups,
     now_ms: u64,
 ) -> String {
     let last = match last_complete_ms {
@@ -98,6 +108,14 @@ fn describe(
         ),
         None => "There is no complete backup yet.".to_owned(),
     };
+    let rehearsed = match last_rehearsal_ms {
+        Some(at_ms) => format!(
+            "A rehearsal of a restore last succeeded at {}, {} ago.",
+            iso8601(*at_ms),
+            period(now_ms.saturating_sub(*at_ms))
+        ),
+        None => "No rehearsal of a restore has succeeded yet.".to_owned(),
+    };
     let lines = [
         Some(format!(
             "{} ({}): {}",
@@ -106,6 +124,8 @@ fn describe(
             plan.as_ref().map_or("no backups go there".into(), describe_plan)
         )),
         plan.as_ref().map(|_| last + if *overdue { " The next is overdue." } else { "" }),
+        plan.as_ref().map(|_| rehearsed),
+        rehearsal_failure.as_ref().map(|failure| format!("The last rehearsal has failed: {failure}.")),
         remote.problem.as_ref().map(|problem| format!("The remote does not work: {problem}.")),
         failure.as_ref().map(|failure| format!("The last backup was not complete: {failure}.")),
         damage.as_ref().map(|damage| format!("Damage was found: {damage}.")),
@@ -156,7 +176,7 @@ fn result(job: &BackupJob) -> String {
         JobKind::Backup => format!("datasets: {datasets}, read: {read}, sent: {sent}, expired backups: {expired}"),
         JobKind::Prune => format!("expired backups: {expired}, deleted: {freed}, written anew: {sent}"),
         JobKind::Restore => format!("datasets: {datasets}, size: {read}"),
-        JobKind::Check | JobKind::QuickCheck | JobKind::Other => format!("data read: {read}"),
+        JobKind::Check | JobKind::QuickCheck | JobKind::Rehearsal | JobKind::Other => format!("data read: {read}"),
     };
     match (&job.error, job.problem_count) {
         (Some(error), _) => format!("Failed: {}", printable(error)),

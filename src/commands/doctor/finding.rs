@@ -40,7 +40,11 @@ pub struct Finding {
 
 impl From<overview::Finding> for Finding {
     fn from(overview::Finding { code, level, title, cause, remedy, .. }: overview::Finding) -> Finding {
-        let severity = if level == Level::Trouble { Severity::Error } else { Severity::Warning };
+        let severity = match level {
+            Level::Trouble => Severity::Error,
+            Level::Note => Severity::Note,
+            _ => Severity::Warning,
+        };
         Finding { code, severity, title: Some(title), cause, remedy }
     }
 }

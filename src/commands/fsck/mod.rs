@@ -1,7 +1,9 @@
 //! `bixi fsck`: compares every disk with the metadata, page by page, and prints the shards whose presence or length
 //! differs. It changes nothing; the leader runs the same check continuously and repairs what it finds. Shard contents
-//! are verified by the scrub. Trees, reference counts and usage are checked too, and not repaired.
+//! are verified by the scrub. Trees, reference counts and usage are checked too, as is the
+//! presence of cold data in remotes. None of those is repaired.
 
+mod cold_data;
 pub mod trees;
 
 use admin_api::disks::{CheckDisk, DifferenceKind, Disk, DiskCondition, ShardDifference};
@@ -16,6 +18,7 @@ use i18n::{Sentence, sentence};
 use platform::Platform;
 use serde::Serialize;
 
+use self::cold_data::RemoteReport;
 use self::trees::TreeReport;
 
 #[derive(Serialize)]
@@ -31,6 +34,8 @@ struct Report {
     /// The result of the check of reference counts and usage, which is skipped in a cluster that predates reference
     /// counts.
     objects: ObjectCheck,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    cold_data: Vec<RemoteReport>,
 }
 
 #[derive(Serialize)]
@@ -56,6 +61,8 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let ask = async || Ok(admin.call(&request).await?.body);
     let objects = trees::poll(&platform, ask, |check: &ObjectCheck| check.done).await?;
     let report = report(status.body.chunks, disks, trees::check_all(&platform, &admin).await?, objects);
+    let cold_data = cold_data::check_all(&admin).await?;
+    let report = Report { sound: report.sound && cold_data.iter().all(RemoteReport::is_sound), cold_data, ..report };
     match args.output {
         Output::Json => print_json(&report)?,
         Output::Table => {
@@ -118,6 +125,7 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
         disks,
         trees,
         objects,
+        cold_data: Vec::new(),
     }
 }
 
@@ -128,6 +136,7 @@ fn next_steps(report: &Report) -> Vec<Sentence> {
         (report.disks_unchecked > 0 || lost > 0, "cli.fsck_unreached"),
         (report.differences > 0 || degraded > 0, "cli.fsck_repairs"),
         (report.objects.problem_count > 0 || trees::problem_count(&report.trees) > 0, "cli.fsck_metadata"),
+        (!report.cold_data.iter().all(RemoteReport::is_sound), "cli.fsck_cold_data"),
     ];
     steps.into_iter().filter(|(applies, _)| *applies).map(|(_, code)| sentence!(code)).collect()
 }
@@ -161,6 +170,7 @@ fn as_text(report: &Report) -> String {
         out.push_str(&table(&["disk", "kind", "chunk", "placement", "have", "want"], &rows));
     }
     out.extend(report.objects.problems.iter().map(|what| format!("objects: {}\n", printable(what))));
+    out.extend(report.cold_data.iter().map(RemoteReport::as_text));
     out + &trees::as_text(&report.trees)
 }
 

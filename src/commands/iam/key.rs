@@ -81,7 +81,14 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
 
 fn as_table(keys: &[Key]) -> String {
     let created = |key: &Key| s3_client::dates::iso8601(key.created_ms);
-    let root = |key: &Key| if key.is_root { "root" } else { "" }.to_owned();
+    let root = |key: &Key| {
+        match key {
+            Key { is_root: true, .. } => "root",
+            Key { is_foreign_root: true, .. } => "root of another cluster",
+            _ => "",
+        }
+        .to_owned()
+    };
     let rows: Vec<Vec<String>> =
         keys.iter().map(|key| vec![key.access_key.clone(), key.user.clone(), root(key), created(key)]).collect();
     table(&["ACCESS KEY", "USER", "ROLE", "CREATED"], &rows)

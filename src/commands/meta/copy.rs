@@ -18,6 +18,7 @@ use proto::remote::rows::RemoteAccess;
 use remotes::error::RemoteError;
 use remotes::metadata_copy::{CopyPlace, MetadataCopy};
 use s3_client::dates::iso8601;
+use s3_client::proxy::Proxy;
 use serde_json::json;
 
 use super::flags::{CopyArgs, FetchArgs};
@@ -48,6 +49,12 @@ pub async fn open(
         is_virtual_hosted: args.virtual_hosted,
         access,
         secret_key: secret("secret key", "--secret-key-file", &args.secret_key_file, "BIXI_REMOTE_SECRET_KEY")?,
+        session_token: super::super::remote::session_token(args.session_token_file.as_deref())?.map(Secret::new),
+        proxy: args
+            .proxy
+            .as_deref()
+            .map(|url| Proxy::parse(url).ok_or_else(|| Failure::usage("--proxy has the form http://HOST:PORT")))
+            .transpose()?,
         passphrase: secret("passphrase", "--passphrase-file", &args.passphrase_file, "BIXI_BACKUP_PASSPHRASE")?,
         system_tls: ClientTls::with_system_roots(&system_roots(), None).ok(),
     };
@@ -61,7 +68,7 @@ pub async fn keep_up(platform: &Platform, mut copy: MetadataCopy, backup: &Backu
         let update = async {
             let (index, files) =
                 backup.whole_files().await.map_err(|error| RemoteError::Unreadable(error.to_string()))?;
-            if index > copied {
+            if index > copied || !copy.confirm_key().await? {
                 copy.update(disk, backup.id(), index, &files).await?;
             }
             Ok::<_, RemoteError>(index)

@@ -63,6 +63,12 @@ pub struct CopyArgs {
     /// Certificates in PEM to trust for it
     #[arg(long, value_name = "FILE")]
     pub remote_ca_file: Option<PathBuf>,
+    /// A file with the session token of a temporary key; else BIXI_REMOTE_SESSION_TOKEN
+    #[arg(long, value_name = "FILE")]
+    pub session_token_file: Option<PathBuf>,
+    /// Reach the other store through this HTTP proxy, like http://proxy:3128
+    #[arg(long, value_name = "URL")]
+    pub proxy: Option<String>,
 }
 
 /// `bixi meta fetch-backup`.

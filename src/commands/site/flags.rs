@@ -160,11 +160,16 @@ pub struct SettingsArgs {
     /// A longer lag raises an alert [at first: 1m]
     #[arg(long, value_name = "PERIOD", value_parser = period_ms)]
     max_lag: Option<u64>,
+    /// A standby holds at most so many times an account's quota for it, history included; 0 for no limit [at first: 4]
+    #[arg(long, value_name = "COUNT")]
+    history_factor: Option<u32>,
 }
 
 impl From<SettingsArgs> for SettingsChange {
-    fn from(SettingsArgs { bandwidth, exclude, every, history, max_lag }: SettingsArgs) -> SettingsChange {
+    fn from(
+        SettingsArgs { bandwidth, exclude, every, history, max_lag, history_factor }: SettingsArgs,
+    ) -> SettingsChange {
         let exclude = exclude.map(|patterns| patterns.into_iter().filter(|pattern| !pattern.is_empty()).collect());
-        SettingsChange { every_ms: every, history_ms: history, max_lag_ms: max_lag, bandwidth, exclude }
+        SettingsChange { every_ms: every, history_ms: history, max_lag_ms: max_lag, bandwidth, exclude, history_factor }
     }
 }

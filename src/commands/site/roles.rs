@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use admin_api::sites::{
-    Dataset, DatasetOutcome, DatasetOutcomes, DatasetRole, DivergedState, FailOver, GetSite, RejoinSite,
+    Dataset, DatasetKind, DatasetOutcome, DatasetOutcomes, DatasetRole, DivergedState, FailOver, GetSite, RejoinSite,
     STANDBY_BEHIND, SiteStatus, SwitchOver,
 };
 use cli::clients::admin::Admin;
@@ -63,7 +63,7 @@ pub async fn failover(platform: &Platform, args: &RoleArgs, at: Option<Moment>, 
     } else {
         wait_until(platform, &admin, &outcomes.datasets, Some(deadline), is_primary).await?
     };
-    report(&args.change, &outcomes, |outcome| {
+    let describe = |outcome: &DatasetOutcome| {
         let Some(time) = outcome.complete_before_ms.map(iso8601) else {
             return "has all that this site had.".to_owned();
         };
@@ -75,7 +75,24 @@ pub async fn failover(platform: &Platform, args: &RoleArgs, at: Option<Moment>, 
             ),
             None => format!("has everything written before {time}. Later writes are missing."),
         }
-    })
+    };
+    let with_losses = |outcome: &DatasetOutcome| {
+        let known = before.datasets.iter().find(|dataset| dataset.id == outcome.id);
+        let lost = match known.map_or(0, |dataset| dataset.unreadable_count) {
+            0 => String::new(),
+            count => format!(" Objects that the primary could not read have no bytes: {count}."),
+        };
+        describe(outcome) + &lost
+    };
+    let reported = report(&args.change, &outcomes, with_losses);
+    let has_accounts = |dataset: &Dataset| dataset.kind == Some(DatasetKind::Accounts) && is_primary(dataset);
+    if after.datasets.iter().any(has_accounts) && !before.datasets.iter().any(has_accounts) {
+        eprintln!(
+            "The other site's root keys still rule all buckets here. If that site was attacked, find them with bixi key list, \
+             and delete them with bixi key delete."
+        );
+    }
+    reported
 }
 
 pub async fn rejoin(platform: &Platform, args: &RoleArgs) -> Result<(), Failure> {

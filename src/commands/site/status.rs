@@ -168,6 +168,7 @@ fn notes(dataset: &Dataset) -> String {
         dataset.first_copy.as_ref().map(|copy| bar(&copy.progress())),
         if dataset.name_taken { Some("name taken".to_owned()) } else { dataset.problem.clone() },
         dataset.verification.running.then(|| "being verified".to_owned()),
+        (dataset.unreadable_count > 0).then(|| format!("unreadable at the primary: {}", dataset.unreadable_count)),
         (differences > 0).then(|| format!("differences: {differences}")),
         (!dataset.diverged.is_empty()).then(|| format!("diverged states: {}", dataset.diverged.len())),
     ];

@@ -1,14 +1,17 @@
 //! Datasets of a few slots: keys of a bucket or a tree, or blocks of a volume.
 
 use std::error::Error;
+use std::time::Duration;
 
 use bytes::Bytes;
 use client::error::ObjectError;
 use client::object::Objects;
-use client::object::api::WriteConditions;
+use client::object::api::{BucketInfo, WriteConditions};
 use client::object::metadata::ObjectMeta;
 use client::object::versions::Deletion;
 use client::volume::{SnapshotId, StoredBytes, Volume, VolumeContext};
+use proto::bucket::{SettingEntry, SettingKind};
+use proto::lifecycle::{Lifecycle, LifecycleRule};
 use types::ids::VolumeId;
 use types::names::{BucketName, ObjectKey};
 
@@ -23,6 +26,8 @@ pub const SLOTS: usize = 5;
 pub const BLOCK: u64 = 4096;
 /// Slots of a volume lie this far apart, so that they are in different pages of its index.
 pub const STRIDE: u64 = 64 << 20;
+/// The length of a day in lifecycle rules.
+pub const LIFECYCLE_DAY: Duration = Duration::from_secs(2);
 /// Stands for bytes that no write had.
 const GARBAGE: u64 = u64::MAX;
 
@@ -31,21 +36,28 @@ pub async fn read_bucket(objects: &Objects, name: &str) -> Fallible<SlotState> {
     let bucket = objects.bucket(&BucketName::new(name)?).await?;
     let mut state = SlotState::new();
     for slot in 0..SLOTS {
-        let info = match objects.head(&bucket, &key(slot)?).await {
-            Err(ObjectError::NoSuchKey) => {
-                state.push(None);
-                continue;
-            }
-            info => info?,
-        };
-        let mut reader = objects.open(&info, 0..info.size);
-        let mut found = Vec::new();
-        while let Some(piece) = reader.next().await? {
-            found.extend_from_slice(&piece);
-        }
-        state.push(Some(write_in_object(&found)));
+        state.push(read_slot(objects, &bucket, slot).await?);
     }
     Ok(state)
+}
+
+pub async fn read_slot(objects: &Objects, bucket: &BucketInfo, slot: usize) -> Fallible<Option<u64>> {
+    let info = match objects.head(bucket, &key(slot)?).await {
+        Err(ObjectError::NoSuchKey) => return Ok(None),
+        info => info?,
+    };
+    let mut reader = objects.open(&info, 0..info.size);
+    let mut found = Vec::new();
+    while let Some(piece) = reader.next().await? {
+        found.extend_from_slice(&piece);
+    }
+    Ok(Some(write_in_object(&found)))
+}
+
+/// Gives a bucket one lifecycle rule.
+pub async fn set_lifecycle(objects: &Objects, bucket: &BucketInfo, rule: LifecycleRule) -> Fallible<()> {
+    let setting = proto::encode(&Lifecycle { rules: vec![rule], ..Lifecycle::default() });
+    Ok(objects.configure(bucket, vec![SettingEntry::new(SettingKind::Lifecycle, setting)]).await.map(drop)?)
 }
 
 pub async fn write_bucket(objects: &Objects, name: &str, slot: usize, write: Option<u64>) -> Fallible<()> {
@@ -106,6 +118,12 @@ async fn read_blocks(read: impl AsyncFn(u64) -> Fallible<Bytes>) -> Fallible<Slo
 /// In a tree, some slots share a directory that comes and goes with them.
 pub fn key(slot: usize) -> Fallible<ObjectKey> {
     Ok(ObjectKey::new(&if slot < 2 { format!("dir/{slot}") } else { slot.to_string() })?)
+}
+
+/// Returns some bytes from the middle of the object of an odd write, by which it can be found on a disk.
+pub fn middle_of(write: u64) -> Bytes {
+    let len = object_len(write);
+    bytes_of(write, len).slice(len / 2..len / 2 + 16)
 }
 
 pub fn write_in_object(bytes: &[u8]) -> u64 {

@@ -50,7 +50,7 @@ impl Screen {
             Level::Trouble => style.red(),
             Level::Care => style.yellow(),
             Level::Whole => style.cyan(),
-            Level::Unknown => style,
+            Level::Note | Level::Unknown => style,
         };
         style.apply_to(text).to_string()
     }

@@ -1,6 +1,6 @@
 // The fields of the admin API's documents that the console uses. docs/openapi.json describes them.
 
-export type Level = "trouble" | "care" | "whole" | "unknown";
+export type Level = "trouble" | "care" | "note" | "whole" | "unknown";
 export type Service = "s3" | "volumes" | "files";
 
 export interface Sentence {
@@ -243,6 +243,8 @@ export interface RemoteBackups {
   overdue: boolean;
   failure: string | null;
   damage: string | null;
+  last_rehearsal_ms: number | null;
+  rehearsal_failure: string | null;
   jobs: BackupJob[];
 }
 
@@ -263,7 +265,7 @@ export interface Job {
 
 export interface BackupJob {
   number: number;
-  kind: "backup" | "prune" | "check" | "quick_check" | "restore" | "other";
+  kind: "backup" | "prune" | "check" | "quick_check" | "restore" | "rehearsal" | "other";
   asked_ms: number;
   began_ms: number | null;
   ended_ms: number | null;

@@ -9,6 +9,7 @@ use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use crypto::secret::Secret;
+use proto::level;
 use proto::remote::query::RemoteHealth;
 use proto::remote::rows::{self, JobRow};
 use remotes::backup::catalog;
@@ -33,7 +34,9 @@ impl Handle<GetBackups> for AdminCall {
             remotes.push(RemoteBackups {
                 remote: super::remotes::describe(&row),
                 plan: row.plan.as_ref().map(describe_plan),
-                last_complete_ms: row.record.complete.map(|began| began.unix_ms),
+                last_complete_ms: row.record.complete.map(|began| began.unix_ms.saturating_sub(row.record.lag_ms)),
+                last_rehearsal_ms: row.record.rehearsal.as_ref().and_then(|last| Some(last.succeeded?.unix_ms)),
+                rehearsal_failure: row.record.rehearsal.as_ref().and_then(|last| non_empty(last.failure.clone())),
                 overdue: RemoteHealth::of(&row, &[], clock_ms).is_overdue(),
                 jobs: operator::state(&self.backups, &row)
                     .await
@@ -71,7 +74,8 @@ impl Handle<SetBackupPlan> for AdminCall {
         };
         let new_repository =
             operator::set_plan(&self.backups, &remote, new, request.dry_run).await.map_err(remote_error)?;
-        Ok(PlanOutcome { plan, new_repository })
+        let unmatched = operator::unmatched(&self.backups, &remote, &plan.only).await.map_err(remote_error)?;
+        Ok(PlanOutcome { plan, new_repository, unmatched })
     }
 }
 
@@ -95,8 +99,9 @@ impl Handle<StartBackupJob> for AdminCall {
             JobKind::Prune => rows::JobKind::Prune,
             JobKind::Check => rows::JobKind::Check,
             JobKind::QuickCheck => rows::JobKind::QuickCheck,
+            JobKind::Rehearsal => self.require_level(level::PROVEN_BACKUPS).await.map(|()| rows::JobKind::Rehearsal)?,
             JobKind::Restore | JobKind::Other => {
-                return Err(ApiError::invalid("the kind is backup, prune, check or quick_check"));
+                return Err(ApiError::invalid("the kind is backup, prune, check, quick_check or rehearsal"));
             }
         };
         let job = operator::ask_job(&self.backups, &self.remote(&request.remote).await?, kind).await;
@@ -131,8 +136,15 @@ impl Handle<RestoreBackups> for AdminCall {
     async fn handle(&self, request: RestoreBackups) -> ApiResult<StartedRestore> {
         let remote = self.remote(&request.remote).await?;
         let access = RepositoryAccess { passphrase: request.passphrase.map(Secret::new), as_of_ms: request.as_of_ms };
-        let choice =
-            RestoreChoice { names: request.datasets, new_name: request.new_name.clone(), at_ms: request.at_ms };
+        if request.with_deleted_keys {
+            self.require_level(level::PROVEN_BACKUPS).await?;
+        }
+        let choice = RestoreChoice {
+            names: request.datasets,
+            new_name: request.new_name.clone(),
+            at_ms: request.at_ms,
+            restores_deleted_keys: request.with_deleted_keys,
+        };
         let (backups, job) =
             operator::restore(&self.backups, &remote, &access, choice, request.dry_run).await.map_err(remote_error)?;
         let mut policies = None;
@@ -183,6 +195,7 @@ fn describe_job(job: JobRow) -> BackupJob {
         rows::JobKind::Check => JobKind::Check,
         rows::JobKind::QuickCheck => JobKind::QuickCheck,
         rows::JobKind::Restore => JobKind::Restore,
+        rows::JobKind::Rehearsal => JobKind::Rehearsal,
     };
     let note =
         |note: rows::JobNote| JobNote { dataset: non_empty(note.dataset), text: note.text, problem: note.is_problem };
@@ -217,5 +230,6 @@ fn describe_backup(backup: &catalog::Backup) -> Backup {
         bytes: backup.facts.bytes,
         group: non_empty(backup.facts.group.clone()),
         deleted: backup.facts.is_last_of_name,
+        left_out_count: backup.facts.left_out_count,
     }
 }

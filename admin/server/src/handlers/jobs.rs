@@ -67,7 +67,7 @@ impl AdminCall {
                     JobKind::Backup => JobType::Backup,
                     JobKind::Restore => JobType::Restore,
                     JobKind::Prune => JobType::Prune,
-                    JobKind::Check | JobKind::QuickCheck => JobType::Check,
+                    JobKind::Check | JobKind::QuickCheck | JobKind::Rehearsal => JobType::Check,
                     JobKind::Other => JobType::Other,
                 };
                 let mut progress = open.progress(status.now_ms);

@@ -19,6 +19,7 @@ impl Handle<ListKeys> for AdminCall {
             user: key.user,
             access_key: key.access_key,
             is_root: key.is_root,
+            is_foreign_root: key.is_peers_root,
             created_ms: key.created_ms,
         });
         Ok(KeyList { keys: keys.collect() })

@@ -208,7 +208,12 @@ fn keys_of(account: &Account, user: &Entity) -> Vec<KeyAccess> {
     let names_and_arns = sources.flat_map(|source| source.inline.keys().chain(&source.attached));
     let policies = Vec::from_iter(names_and_arns.filter_map(|name| name.rsplit('/').next()).map(str::to_owned));
     let entries = user.keys.iter().map(|(id, key)| KeyAccess {
-        key: Key { user: account.row.name.clone(), access_key: id.clone(), is_root: false, created_ms: key.created_ms },
+        key: Key {
+            user: account.row.name.clone(),
+            access_key: id.clone(),
+            created_ms: key.created_ms,
+            ..Key::default()
+        },
         iam_user: (user.kind == Kind::User).then(|| user.name.clone()),
         policies: policies.clone(),
         ..KeyAccess::default()

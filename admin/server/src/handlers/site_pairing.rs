@@ -42,6 +42,7 @@ impl Handle<PairSite> for AdminCall {
         };
         // Earlier settings are kept, so that pairing again does not shorten the history unless the request asks for it.
         let known = Some(self.site_row().await?.settings).filter(|known| known.every_ms != 0);
+        self.require_level_for(&settings).await?;
         let settings = changed(known.unwrap_or(defaults), settings)?;
         let peer = pairing::pair(&self.parts.site, &token, name, settings, dry_run).await;
         Ok(PeerSite { peer: peer.map_err(site_error)? })
@@ -64,6 +65,7 @@ impl Handle<UnpairSite> for AdminCall {
 impl Handle<ConfigureSite> for AdminCall {
     async fn handle(&self, ConfigureSite { settings, dry_run }: ConfigureSite) -> ApiResult<api::SiteSettings> {
         let known = Some(self.site_row().await?.settings).filter(|known| known.every_ms != 0);
+        self.require_level_for(&settings).await?;
         let settings = changed(known.ok_or_else(unpaired)?, settings)?;
         if !dry_run {
             pairing::configure(&self.parts.site, settings.clone()).await.map_err(site_error)?;
@@ -77,14 +79,19 @@ impl AdminCall {
         self.require_level(level::SITES).await.map(|()| &*self.parts.site)
     }
 
+    async fn require_level_for(&self, change: &SettingsChange) -> ApiResult<()> {
+        self.require_level(if change.history_factor.is_some() { level::PROVEN_MIRROR } else { level::SITES }).await
+    }
+
     async fn site_row(&self) -> ApiResult<SiteRow> {
         status::site(self.site().await?).await.map_err(site_error)
     }
 }
 
 pub(super) fn describe_settings(settings: SiteSettings) -> api::SiteSettings {
-    let SiteSettings { every_ms, history_ms, max_lag_ms, bandwidth, excluded } = settings;
-    api::SiteSettings { every_ms, history_ms, max_lag_ms, bandwidth, exclude: excluded }
+    let SiteSettings { every_ms, history_ms, max_lag_ms, bandwidth, excluded, history_factor } = settings;
+    let history_factor = history_factor.unwrap_or(proto::site::rows::HISTORY_FACTOR);
+    api::SiteSettings { every_ms, history_ms, max_lag_ms, bandwidth, exclude: excluded, history_factor }
 }
 
 fn changed(known: SiteSettings, change: SettingsChange) -> ApiResult<SiteSettings> {
@@ -96,6 +103,7 @@ fn changed(known: SiteSettings, change: SettingsChange) -> ApiResult<SiteSetting
         max_lag_ms: period(change.max_lag_ms.unwrap_or(known.max_lag_ms.max(least_lag_ms)))?,
         bandwidth: change.bandwidth.unwrap_or(known.bandwidth),
         excluded: change.exclude.unwrap_or(known.excluded),
+        history_factor: change.history_factor.or(known.history_factor),
     })
 }
 

@@ -26,7 +26,8 @@ impl Handle<GetSite> for AdminCall {
         // does.
         let now_ms = self.now_ms();
         let state = status::state(self.site().await?).await.map_err(site_error)?;
-        let health = health_of(&state);
+        let coverage = status::coverage(&self.parts.site).await.map_err(site_error)?;
+        let health = SiteHealth { coverage, ..health_of(&state) };
         let own = state.datasets.iter().filter(|view| !view.is_deleted || view.row.retired.is_some());
         let mut datasets: Vec<Dataset> = own.map(|view| with_copy(view, state.progress_of(view.row.id))).collect();
         let lacks_copy = |progress: &&Progress| state.view_of(progress.dataset).is_none();
@@ -133,6 +134,8 @@ fn health_of(state: &SiteState) -> SiteHealth {
             .map(|worker| worker.problem.clone())
             .unwrap_or_default(),
         progress: own.chain(awaited).collect(),
+        peer_coverage: state.site.awaited.coverage.clone().unwrap_or_default(),
+        ..SiteHealth::default()
     }
 }
 
@@ -145,6 +148,8 @@ fn without_copy(progress: &Progress) -> Dataset {
         lag_ms: progress.lag_ms,
         problem: unless_empty(&progress.problem),
         name_taken: progress.is_name_taken,
+        ahead: progress.is_ahead,
+        unreadable_count: progress.unreadable_count,
         first_copy: (total_bytes > 0).then_some(FirstCopy { copied_bytes, total_bytes, bytes_per_second }),
         verification: Verification { difference_count, ..Verification::default() },
         ..Dataset::default()

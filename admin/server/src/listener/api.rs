@@ -172,6 +172,7 @@ impl AdminApi {
             recording::describe_body(&AuditNote::of(parts), &body);
         }
         let (route, parameters, caller) = permitted?;
+        permissions::keep_mirrored_keys_out(self.gateway.objects.meta(), &caller, route).await?;
         (self.dispatch)(Admitted::new(route, parameters, caller, parts), body).await
     }
 

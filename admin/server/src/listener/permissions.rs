@@ -81,3 +81,23 @@ pub fn granting(sender: &Identity) -> &[Rc<Policy>] {
 pub fn denied(why: impl Into<String>) -> ApiError {
     ApiError::new(403, "AccessDenied", why)
 }
+
+/// While the other site decides who the users are, those of the root account can change nothing here. The mirrored datasets
+/// are read-only anyway, and all else in that account belongs to this site's own root keys.
+pub async fn keep_mirrored_keys_out(
+    meta: &client::meta::MetaClient,
+    caller: &Identity,
+    route: &Route,
+) -> ApiResult<()> {
+    let is_of_user = caller.entity.is_some() || caller.token.is_some();
+    if !is_of_user || caller.user != ROOT_ACCOUNT || route.method == "GET" {
+        return Ok(());
+    }
+    match mirror::metadata::Metadata(meta.clone()).has_mirrored_accounts().await {
+        Ok(false) => Ok(()),
+        Ok(true) => {
+            Err(denied("this key is mirrored from the other site; a change here needs this site's own root key"))
+        }
+        Err(error) => Err(ApiError::new(503, "ServiceUnavailable", error.to_string())),
+    }
+}

@@ -169,7 +169,8 @@ impl Assessor {
             stale_since_ms: self.stale_since_ms,
             used: survey.is_used(),
             read_only: capacity::read_only(survey),
-            safe: safety::answer(survey, &safety, rebuild.as_ref()),
+            safe: safety::answer(survey, &safety, rebuild.as_ref())
+                .with(super::remotes::rehearsal(&survey.health.remotes)),
             fast: requests.answer(now_ms, survey).with(slowest),
             full,
             site: survey.health.site.as_ref().filter(|site| !site.peer.is_empty()).map(second_site::answer),

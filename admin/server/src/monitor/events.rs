@@ -50,7 +50,8 @@ impl EventLog {
         for open in self.open.values_mut() {
             open.absent_since_ms.get_or_insert(at_ms);
         }
-        findings.iter().for_each(|finding| self.open(at_ms, finding));
+        // A note describes how the cluster is set up, which is no event.
+        findings.iter().filter(|finding| finding.level != Level::Note).for_each(|finding| self.open(at_ms, finding));
         let is_over = |since_ms: u64| at_ms.abs_diff(since_ms) >= RESOLVED_AFTER_MS;
         let over: Vec<_> = self.open.extract_if(.., |_, open| open.absent_since_ms.is_some_and(is_over)).collect();
         for (_, OpenFinding { title, cause, .. }) in over {

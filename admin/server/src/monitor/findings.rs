@@ -17,7 +17,7 @@ use super::survey::Survey;
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 25] = [
+pub const CODES: [&str; 29] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -29,9 +29,13 @@ pub const CODES: [&str; 25] = [
     "disk_slow",
     "replica_lagging",
     "backup_behind",
+    "no_metadata_backup",
     "site_behind",
     "site_not_writable",
     "site_differs",
+    "site_went_back",
+    "site_unmirrored",
+    "protection_left_behind",
     "remote_down",
     "backup_overdue",
     "backup_damaged",
@@ -85,14 +89,10 @@ impl Evidence<'_> {
         all.extend(self.replicas_without_room());
         all.extend(self.lagging_replicas());
         all.extend(self.backup_behind());
-        all.extend(
-            self.survey
-                .health
-                .site
-                .iter()
-                .flat_map(second_site::causes)
-                .map(|(code, cause)| finding(code, Level::Care, cause)),
-        );
+        all.extend(self.no_metadata_backup());
+        let site = self.survey.health.site.iter();
+        all.extend(site.clone().flat_map(second_site::causes).map(|(code, cause)| finding(code, Level::Care, cause)));
+        all.extend(site.flat_map(second_site::gaps).map(|(code, cause)| finding(code, Level::Note, cause)));
         all.extend(remotes::causes(&self.survey.health.remotes).map(|(code, cause)| finding(code, Level::Care, cause)));
         all.extend(self.survey.health.servers.iter().filter_map(failing_worker));
         all.extend(self.wrong_counter());
@@ -218,6 +218,14 @@ impl Evidence<'_> {
             let cause = sentence!("finding.replica_lagging.cause", machine = machine, changes = changes);
             Finding { disk: voter.disk, ..of_machine("replica_lagging", machine, cause) }
         })
+    }
+
+    /// Reports a cluster of several machines whose metadata has no complete backup. One machine keeps the metadata on the
+    /// disks of its data, and loses both together.
+    fn no_metadata_backup(&self) -> Option<Finding> {
+        let lacks_one = self.survey.status.backups.iter().all(|backup| !backup.is_complete);
+        (lacks_one && self.survey.machines.len() > 1)
+            .then(|| finding("no_metadata_backup", Level::Note, sentence!("finding.no_metadata_backup.cause")))
     }
 
     /// Reports the metadata backup that is furthest behind. A backup that is still taking its first snapshot is not

@@ -23,6 +23,19 @@ pub(super) fn causes(remotes: &[RemoteHealth]) -> impl Iterator<Item = (&'static
     causes.into_iter().filter_map(|(code, cause)| Some((code, cause?)))
 }
 
+/// Says when a restore was last rehearsed with success. Of several remotes with backups, the one that waits longest is named.
+pub(super) fn rehearsal(remotes: &[RemoteHealth]) -> Option<Sentence> {
+    let succeeded_ms = |remote: &RemoteHealth| Some(remote.record.rehearsal.as_ref()?.succeeded?.clock_ms);
+    let tried = remotes.iter().filter(|remote| remote.record.rehearsal.is_some());
+    let oldest = tried.min_by_key(|remote| succeeded_ms(remote))?;
+    Some(match succeeded_ms(oldest) {
+        Some(at_ms) => {
+            sentence!("safe.rehearsed", remote = oldest.name, by = oldest.clock_ms.saturating_sub(at_ms) / 1000)
+        }
+        None => sentence!("safe.never_rehearsed", remote = oldest.name),
+    })
+}
+
 fn down(remote: &RemoteHealth) -> Option<Sentence> {
     let outage = remote.outage.as_ref()?;
     let by = remote.clock_ms.saturating_sub(outage.since.clock_ms) / 1000;

@@ -3,7 +3,7 @@
 use admin_api::overview::{Level, Verdict};
 use i18n::{Sentence, sentence};
 use proto::site::query::{Progress, SiteHealth};
-use proto::site::rows::Role;
+use proto::site::rows::{Coverage, Role};
 
 /// A shorter lag is given in seconds.
 const SECONDS_BELOW: u64 = 120;
@@ -30,8 +30,18 @@ pub fn answer(site: &SiteHealth) -> Verdict {
         Some(0..SECONDS_BELOW) => Some(sentence!("site.lag", seconds = seconds)),
         Some(_) => Some(sentence!("site.long_lag", seconds = seconds)),
     };
+    let is_incomplete = went_back(site).or_else(|| unreadable(site));
+    // No sentence may say that the standby has everything while it has not.
+    let lag = match is_incomplete {
+        Some(cause) => Some(cause),
+        None if seconds.is_some_and(|seconds| seconds < SECONDS_BELOW) && unmirrored(site).is_some() => {
+            Some(sentence!("site.lag_of_mirrored", seconds = seconds))
+        }
+        None => lag,
+    };
     let level = if uncopied == 0 && causes(site).next().is_none() { Level::Whole } else { Level::Care };
-    Verdict::new(level, sentence!(code, name = site.name, peer = site.peer)).with(awaited_handover(site)).with(lag)
+    let verdict = Verdict::new(level, sentence!(code, name = site.name, peer = site.peer));
+    gaps(site).fold(verdict.with(awaited_handover(site)).with(lag), |verdict, (_, cause)| verdict.with(Some(cause)))
 }
 
 /// `None` unless every dataset has a complete copy.
@@ -45,8 +55,75 @@ pub(super) fn causes(site: &SiteHealth) -> impl Iterator<Item = (&'static str, S
     let differs = differs.map(|progress| {
         sentence!("finding.site_differs.cause", dataset = progress.name, count = progress.difference_count)
     });
-    let causes = [("site_not_writable", not_writable(site)), ("site_behind", behind(site)), ("site_differs", differs)];
+    let causes = [
+        ("site_not_writable", not_writable(site)),
+        ("site_went_back", went_back(site)),
+        ("site_behind", behind(site)),
+        ("site_differs", unreadable(site).or(differs)),
+    ];
     causes.into_iter().filter_map(|(code, cause)| Some((code, cause?)))
+}
+
+/// Like [`causes`], for what is not protected although nothing has failed.
+pub(super) fn gaps(site: &SiteHealth) -> impl Iterator<Item = (&'static str, Sentence)> {
+    let gaps = [("site_unmirrored", unmirrored(site)), ("protection_left_behind", left_behind(site))];
+    gaps.into_iter().filter_map(|(code, cause)| Some((code, cause?)))
+}
+
+fn went_back(site: &SiteHealth) -> Option<Sentence> {
+    let ahead = mirrored(site).find(|progress| progress.is_ahead)?;
+    let (primary, standby) =
+        if ahead.role() == Role::Standby { (&site.peer, &site.name) } else { (&site.name, &site.peer) };
+    Some(sentence!("finding.site_went_back.cause", primary = primary, standby = standby, dataset = ahead.name))
+}
+
+fn unreadable(site: &SiteHealth) -> Option<Sentence> {
+    let lacking = mirrored(site).find(|progress| progress.unreadable_count > 0)?;
+    Some(sentence!(
+        "finding.site_differs.cause_unreadable",
+        dataset = lacking.name,
+        count = lacking.unreadable_count,
+        key = lacking.first_unreadable
+    ))
+}
+
+fn unmirrored(site: &SiteHealth) -> Option<Sentence> {
+    let both = [(&site.name, &site.coverage), (&site.peer, &site.peer_coverage)];
+    let (name, coverage) = both.into_iter().find(|(_, coverage)| coverage.unmirrored_count > 0)?;
+    (!site.peer.is_empty()).then(|| {
+        sentence!(
+            "finding.site_unmirrored.cause",
+            site = name,
+            count = coverage.unmirrored_count,
+            names = coverage.unmirrored.join(", ")
+        )
+    })
+}
+
+/// Backups and replication name a site's own remotes, so they do not move with the primary role.
+fn left_behind(site: &SiteHealth) -> Option<Sentence> {
+    let lacks = |own: &Coverage, other: &Coverage, role: Role| {
+        let has_stopped = |progress: &&Progress| {
+            progress.role() == role
+                && other.replicated.contains(&progress.dataset)
+                && !own.replicated.contains(&progress.dataset)
+        };
+        let lacks_backups = own.has_taken_over && own.backup_remotes.is_empty() && !other.backup_remotes.is_empty();
+        (lacks_backups, site.progress.iter().find(has_stopped).map(|progress| progress.name.clone()))
+    };
+    let views = [
+        (&site.name, lacks(&site.coverage, &site.peer_coverage, Role::Primary)),
+        (&site.peer, lacks(&site.peer_coverage, &site.coverage, Role::Standby)),
+    ];
+    views.into_iter().filter(|(primary, _)| !primary.is_empty()).find_map(|(primary, (lacks_backups, bucket))| {
+        let code = match (lacks_backups, &bucket) {
+            (true, None) => "finding.protection_left_behind.cause",
+            (false, Some(_)) => "finding.protection_left_behind.cause_replication",
+            (true, Some(_)) => "finding.protection_left_behind.cause_both",
+            (false, None) => return None,
+        };
+        Some(sentence!(code, primary = primary, bucket = bucket.unwrap_or_default()))
+    })
 }
 
 fn mirrored(site: &SiteHealth) -> impl Iterator<Item = &Progress> {

@@ -57,7 +57,8 @@ impl Cluster {
                 StoreReport { store: disk, device, bay, serial, typical_read_us: 8000, ..StoreReport::default() };
             health.servers.push(ServerReport { node: node.into(), stores: vec![store], ..ServerReport::default() });
         }
-        let status = StatusView { healthy: 10, survives: 2, live_bytes: GIB, ..StatusView::default() };
+        let backups = vec![BackupProgress { is_complete: true, is_waited_for: true, ..BackupProgress::default() }];
+        let status = StatusView { healthy: 10, survives: 2, live_bytes: GIB, backups, ..StatusView::default() };
         Cluster { now_ms: START_MS, disks, status, health, row: ClusterRow::default(), assessor: Assessor::default() }
     }
 
@@ -120,15 +121,28 @@ fn a_replica_without_room_for_a_snapshot_is_one_finding_that_says_how_much_to_fr
 }
 
 #[test]
-fn a_backup_is_a_finding_when_it_is_late_or_given_up_but_not_during_its_first_snapshot() {
+fn a_backup_is_behind_when_it_is_late_or_given_up_and_lacking_during_its_first_snapshot() {
     let cause = |behind_ms, is_complete, is_waited_for| {
         let mut cluster = Cluster::of_three();
         cluster.status.backups = vec![BackupProgress { behind_ms, is_complete, is_waited_for, ..Default::default() }];
         cluster.after(0).findings.first().map(|found| found.cause.code.clone())
     };
-    assert_eq!([cause(1000, true, true), cause(600_000, false, true)], [None, None]);
+    assert_eq!(cause(1000, true, true), None);
+    assert_eq!(cause(600_000, false, true).as_deref(), Some("finding.no_metadata_backup.cause"));
     assert_eq!(cause(600_000, true, true).as_deref(), Some("finding.backup_behind.cause"));
     assert_eq!(cause(11_000, true, false).as_deref(), Some("finding.backup_behind.cause_given_up"));
+}
+
+#[test]
+fn several_machines_without_a_backup_of_the_metadata_get_a_note_and_stay_safe() {
+    let mut three = Cluster::of_three();
+    let mut one = Cluster::on([("a", 1), ("a", 2), ("a", 3)]);
+    three.status.backups.clear();
+    one.status.backups.clear();
+    let overview = three.after(0);
+    let found = Vec::from_iter(overview.findings.iter().map(|found| (found.code.as_str(), found.level)));
+    assert_eq!((found, overview.safe.level), (vec![("no_metadata_backup", Level::Note)], Level::Whole));
+    assert_eq!(one.causes(), [""; 0]);
 }
 
 #[test]

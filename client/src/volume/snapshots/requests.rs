@@ -42,17 +42,27 @@ pub async fn request_snapshots(context: &VolumeContext, names: &[String]) -> Res
 /// Fails if one of the volumes already has a snapshot of that name, or if its owner does not answer.
 #[boxed(?Send)]
 pub async fn snapshot_group(context: &VolumeContext, names: &[String], snapshot: &str) -> Result<(), VolumeError> {
+    let asked = request_patiently(context, names).await?;
+    send(&context.meta, &asked, RequestStep::Name(GivenName { name: snapshot.to_owned() })).await
+}
+
+/// Like [`request_snapshots`], but it waits until another request has ended, such as one whose sender was killed.
+#[boxed(?Send)]
+pub async fn request_snapshots_patiently(context: &VolumeContext, names: &[String]) -> Result<u64, VolumeError> {
+    request_patiently(context, names).await.map(|asked| asked.id)
+}
+
+async fn request_patiently(context: &VolumeContext, names: &[String]) -> Result<RequestSnapshots, VolumeError> {
     let clock = context.meta.platform().clock();
     let deadline = clock.now() + GROUP_PATIENCE;
-    let asked = loop {
+    loop {
         match request(context, names).await {
             Err(VolumeError::Busy(_) | VolumeError::Unavailable(_)) if clock.now() < deadline => {
                 clock.sleep(GROUP_PAUSE).await
             }
-            asked => break asked?,
+            asked => return asked,
         }
-    };
-    send(&context.meta, &asked, RequestStep::Name(GivenName { name: snapshot.to_owned() })).await
+    }
 }
 
 /// Makes a group of these volumes, or ends it if there are none.

@@ -124,6 +124,7 @@ encodable! {
     site::rows::LinkCredentials,
     site::rows::MirrorSnapshotRow,
     site::rows::PeerRow,
+    site::rows::ReceivedBytesRow,
     site::rows::SiteRow,
     trash::TrashedVolumeRow,
     tree::rows::DentryRow,

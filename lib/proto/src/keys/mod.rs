@@ -593,6 +593,15 @@ pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
+/// Stands for an account in the rows of blobs. It is never 0.
+pub fn account_hash(account: &str) -> u64 {
+    types::checksum::crc64(account.as_bytes()).max(1)
+}
+
+pub fn received_bytes(account_hash: u64) -> Vec<u8> {
+    Key::table(table::RECEIVED_BYTES).u64(account_hash).0
+}
+
 #[cfg(test)]
 mod tests {
     use types::ids::BucketId;

@@ -55,6 +55,7 @@ pub const DATASET_OF: u8 = 0x72;
 pub const MIRROR_SNAPSHOT: u8 = 0x73;
 pub const RECEIVED_BLOB: u8 = 0x74;
 pub const HELD_BLOB: u8 = 0x75;
+pub const RECEIVED_BYTES: u8 = 0x76;
 pub const REMOTE: u8 = 0x80;
 pub const BACKUP_CHAIN: u8 = 0x81;
 pub const PACK_MARK: u8 = 0x82;

@@ -33,6 +33,9 @@ pub struct Manifest {
     pub kms_keys: Vec<OpenKmsKey>,
     #[prost(message, optional, tag = "8")]
     pub volume_key: Option<VolumeKey>,
+    /// The objects and files that are left out, because their bytes could not be read.
+    #[prost(message, repeated, tag = "9")]
+    pub left_out: Vec<LeftOut>,
 }
 
 /// The field `bixi` of a node.
@@ -61,4 +64,15 @@ pub struct ByteRange {
     pub start: u64,
     #[prost(uint64, tag = "2")]
     pub end: u64,
+}
+
+/// An object or a file that a backup lacks.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LeftOut {
+    /// Its key or name, for people.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The row of an object, by which the next backup tries it again.
+    #[prost(message, optional, tag = "2")]
+    pub row: Option<ArchivedRow>,
 }

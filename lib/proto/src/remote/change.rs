@@ -50,6 +50,9 @@ operations! {
         TakeLease(TakeLease) = 8 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         SetClass(SetClassRemote) = 9 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
         RestoreObject(RestoreObject) = 10 => level::TIERING, GATEWAY, ALWAYS, NoDataset;
+        SetAddress(RemoteAddress) = 11 => level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
+        /// Forgets a page of the cold data in a remote that is gone for good, so that the remote can be removed.
+        GiveUpColdData(Nothing) = 12 => level::REMOTE_OPTIONS, GATEWAY, ALWAYS, NoDataset;
         NoteContact(NoteContact) = 20 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Begins a job or says how far it is. Refused if it is cancelled.
         Report(JobReport) = 21 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
@@ -73,6 +76,8 @@ operations! {
         DiscardRestore(Nothing) = 35 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
         /// Gives up the backup that is under way.
         DropPending(ChainId) = 36 => level::REMOTES, GATEWAY, ALWAYS, NoDataset;
+        /// Records why a rehearsal has failed, or with an empty text that it has succeeded.
+        NoteRehearsal[string String] = 39 => level::PROVEN_BACKUPS, GATEWAY, ALWAYS, NoDataset;
         Replicate(ChangeStream) = 37 as body => CommandRule::of_inner(&body.change, StreamChange::rule, level::REMOTES);
         Tier(ChangeTier) = 38 as body => CommandRule::of_inner(&body.change, TierChange::rule, level::TIERING);
     }
@@ -113,6 +118,9 @@ pub struct EndJob {
     /// backup.
     #[prost(message, optional, tag = "4")]
     pub oldest_counted: Option<Moment>,
+    /// See [`super::rows::BackupRecord::lag_ms`].
+    #[prost(uint64, tag = "5")]
+    pub lag_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -127,6 +135,9 @@ pub struct BeginBackup {
     pub request: u64,
     #[prost(fixed64, tag = "4")]
     pub instant: u64,
+    /// At a standby: the lag that its workers have last reported for these datasets.
+    #[prost(uint64, optional, tag = "5")]
+    pub lag_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -245,4 +256,15 @@ impl PackMarks {
         let mark = |pack: &[u8; 32]| PackMark { pack: Bytes::copy_from_slice(pack), fate: fate.into() };
         PackMarks { marks: packs.iter().map(mark).collect() }
     }
+}
+
+/// Where a remote lies now; see [`RemoteRow`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RemoteAddress {
+    #[prost(string, tag = "1")]
+    pub url: String,
+    #[prost(bool, tag = "2")]
+    pub is_virtual_hosted: bool,
+    #[prost(message, required, tag = "3")]
+    pub access: RemoteAccess,
 }

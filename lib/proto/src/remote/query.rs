@@ -197,7 +197,7 @@ impl RemoteHealth {
     /// The age of the last complete backup, or without one that of the plan.
     pub fn backup_age_ms(&self) -> u64 {
         let since_ms = self.record.complete.map_or(self.record.planned_clock_ms, |began| began.clock_ms);
-        self.clock_ms.saturating_sub(since_ms)
+        self.clock_ms.saturating_sub(since_ms).saturating_add(self.record.lag_ms)
     }
 
     /// Whether a backup is overdue. The check allows each backup to run for as long as the plan's interval.

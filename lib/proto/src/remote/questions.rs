@@ -63,6 +63,8 @@ questions! {
         Archive(VersionRef) = 20 -> FoundArchive;
         /// The blobs that RestoreObject waits for.
         Restores(Nothing) = 21 -> TierEntryPage;
+        /// The blobs that lie in the remote, by their names there. It needs feature level 26.
+        Stored(Nothing) = 22 -> TierEntryPage;
     }
 }
 

@@ -90,6 +90,19 @@ pub struct RemoteAccess {
     /// The tenants whose buckets may replicate to it.
     #[prost(string, repeated, tag = "6")]
     pub accounts: Vec<String>,
+    /// The session token of a temporary key, sealed; empty for a permanent key. This and the later fields exist since
+    /// feature level 26.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub sealed_token: Bytes,
+    /// HOST:PORT of an HTTP proxy; empty for none.
+    #[prost(string, tag = "8")]
+    pub proxy: String,
+    /// `USER:PASSWORD` for the proxy, sealed; empty for none.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub sealed_proxy_login: Bytes,
+    /// The storage class that the other store gives to cold data; empty for its default.
+    #[prost(string, tag = "10")]
+    pub storage_class: String,
 }
 
 /// The lease of a remote. Only the worker that holds it may send the workers' commands.
@@ -179,6 +192,12 @@ pub struct BackupRecord {
     /// What was found damaged. A check of all data that finds nothing clears it.
     #[prost(string, tag = "7")]
     pub damage: String,
+    /// The last complete backup was made at a standby, whose oldest copy was so far behind. This field and the next
+    /// exist since feature level 26.
+    #[prost(uint64, tag = "8")]
+    pub lag_ms: u64,
+    #[prost(message, optional, tag = "9")]
+    pub rehearsal: Option<Rehearsal>,
 }
 
 /// A bucket or volume by its number, or the accounts with the number 0.
@@ -248,6 +267,9 @@ pub struct PendingBackup {
     pub member_count: u32,
     #[prost(message, optional, tag = "6")]
     pub checkpoint: Option<BackupCheckpoint>,
+    /// At a standby: how much older than `taken` the data may be. Since feature level 26.
+    #[prost(uint64, tag = "7")]
+    pub lag_ms: u64,
 }
 
 /// The point from which an interrupted backup resumes. A prune keeps the tree that it names.
@@ -287,6 +309,8 @@ pub enum JobKind {
     /// It reads the trees, but no data.
     QuickCheck = 3,
     Restore = 4,
+    /// It reads a sample of the backups as a restore would. Since feature level 26.
+    Rehearsal = 5,
 }
 
 /// Work on a remote's repository. The jobs of a remote run one at a time, in order.
@@ -336,6 +360,9 @@ pub struct RestoreOrder {
     /// If present, the repository is read as it was at this time, using the old object versions in its S3 bucket.
     #[prost(uint64, optional, tag = "5")]
     pub as_of_ms: Option<u64>,
+    /// KMS keys that this cluster has deleted come back too. Since feature level 26.
+    #[prost(bool, tag = "6")]
+    pub restores_deleted_keys: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -402,4 +429,16 @@ pub struct RestoredCopy {
     /// The bucket that was backed up, if this cluster has it.
     #[prost(uint64, optional, tag = "1")]
     pub source: Option<u64>,
+}
+
+/// The last attempts to restore a sample of the backups from the remote alone.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Rehearsal {
+    #[prost(message, optional, tag = "1")]
+    pub succeeded: Option<Moment>,
+    #[prost(uint64, tag = "2")]
+    pub attempt_clock_ms: u64,
+    /// Why the last attempt has failed; empty if it has succeeded.
+    #[prost(string, tag = "3")]
+    pub failure: String,
 }

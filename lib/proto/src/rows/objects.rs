@@ -110,6 +110,10 @@ pub struct BlobRow {
     pub remote: Option<RemotePlace>,
     #[prost(message, optional, tag = "6")]
     pub restored: Option<RestoredUntil>,
+    /// If the blob came from another site: the account whose [`crate::site::rows::ReceivedBytesRow`] counts it, as
+    /// `keys::account_hash`. Otherwise 0. Since feature level 26.
+    #[prost(fixed64, tag = "7")]
+    pub received_for: u64,
 }
 
 /// A part that an object was completed from.

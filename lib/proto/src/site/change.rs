@@ -61,6 +61,8 @@ operations! {
         EndDrill(Nothing) = 26 => level::SITES, GATEWAY, ALWAYS, NoDataset;
         NoteAwaited(Awaited) = 27 => level::SITES, GATEWAY, ALWAYS, NoDataset;
         ExpectHandover(ExpectHandover) = 28 => level::SITES, GATEWAY, ALWAYS, ByOwnRules;
+        /// Makes a standby's next transfer fetch the objects that it has received without their bytes.
+        FetchUnreadable(Named) = 29 => level::PROVEN_MIRROR, GATEWAY, ALWAYS, ByOwnRules;
     }
 }
 
@@ -110,6 +112,9 @@ pub struct Offer {
     /// The id of the snapshot request by which the volumes have taken their snapshots; see [`crate::snapshot_request`].
     #[prost(fixed64, tag = "2")]
     pub request: u64,
+    /// See [`SnapshotName::stamp`]. It is ignored below feature level 26.
+    #[prost(fixed64, tag = "3")]
+    pub stamp: u64,
 }
 
 /// Pins a user's snapshot so that the peer can read it. Releases the snapshots that were pinned earlier, except
@@ -219,6 +224,9 @@ pub struct Page {
     pub end: Option<PageEnd>,
     #[prost(uint64, tag = "5")]
     pub copied_bytes: u64,
+    /// The bytes of objects and parts among `rows` that the primary cannot read. Since feature level 26.
+    #[prost(message, repeated, tag = "6")]
+    pub unreadable: Vec<super::content::BlobUse>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

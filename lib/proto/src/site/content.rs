@@ -4,6 +4,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 use super::rows::{DatasetKind, UserSnapshot};
+pub use super::source::Source;
 use crate::blob_name::BlobRange;
 use crate::bucket::Quota;
 use crate::rows::BucketOrigin;
@@ -101,24 +102,6 @@ pub struct BlobUse {
     /// Where the sender has them; absent in commands.
     #[prost(message, optional, tag = "2")]
     pub source: Option<Source>,
-}
-
-/// Bytes of a snapshot at the site that sends it.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Source {
-    /// A blob of an object or a part; 0 = none.
-    #[prost(uint64, tag = "1")]
-    pub blob: u64,
-    /// See [`crate::blob_name::BlobName::check`].
-    #[prost(fixed64, tag = "2")]
-    pub check: u64,
-    /// The inode of a file; 0 for none. If `blob` is 0 too, the bytes belong to a volume.
-    #[prost(uint64, tag = "3")]
-    pub inode: u64,
-    #[prost(uint64, tag = "4")]
-    pub offset: u64,
-    #[prost(uint64, tag = "5")]
-    pub len: u64,
 }
 
 /// A page of the rows that differ between two snapshots, or of all rows of one.

@@ -97,6 +97,9 @@ pub struct Member {
     /// An older snapshot that the primary must keep, because the standby is verifying it.
     #[prost(message, optional, tag = "3")]
     pub verified: Option<SnapshotName>,
+    /// The standby cannot read some bytes of the snapshot that was offered last, and asks for a later one.
+    #[prost(bool, tag = "4")]
+    pub wants_later: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -280,4 +283,7 @@ pub struct SiteAnswer {
     pub kms_keys: Vec<OpenKmsKey>,
     #[prost(message, optional, tag = "12")]
     pub volume_key: Option<VolumeKey>,
+    /// Sent with the first page of a survey.
+    #[prost(message, optional, tag = "13")]
+    pub coverage: Option<super::rows::Coverage>,
 }

@@ -8,3 +8,4 @@ mod paths;
 pub mod query;
 pub mod questions;
 pub mod rows;
+mod source;

@@ -87,6 +87,15 @@ pub struct Progress {
     /// See [`DatasetRow::awaits_handover`].
     #[prost(bool, tag = "11")]
     pub awaits_handover: bool,
+    /// The primary has gone back in time, so the standby has writes that it lacks and waits for an operator.
+    #[prost(bool, tag = "12")]
+    pub is_ahead: bool,
+    /// The number of objects that the standby has without their bytes, because the primary cannot read them.
+    #[prost(uint64, tag = "13")]
+    pub unreadable_count: u64,
+    /// The key of the first of them.
+    #[prost(string, tag = "14")]
+    pub first_unreadable: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -259,6 +268,10 @@ pub struct SiteView {
     /// With `maps`: the partition of the blobs.
     #[prost(uint32, tag = "20")]
     pub(super) partition: u32,
+    #[prost(message, optional, tag = "21")]
+    pub(super) coverage: Option<super::rows::Coverage>,
+    #[prost(message, optional, tag = "22")]
+    pub(super) history_use: Option<HistoryUse>,
 }
 
 /// What the monitor judges of a pair.
@@ -281,4 +294,23 @@ pub struct SiteHealth {
     pub problem: String,
     #[prost(message, repeated, tag = "7")]
     pub progress: Vec<Progress>,
+    #[prost(message, required, tag = "8")]
+    pub coverage: super::rows::Coverage,
+    /// As the peer has last told it.
+    #[prost(message, required, tag = "9")]
+    pub peer_coverage: super::rows::Coverage,
+}
+
+/// What a standby holds for the account that owns a dataset.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HistoryUse {
+    #[prost(string, tag = "1")]
+    pub account: String,
+    /// For a bucket: the bytes that were received for all of the account's buckets. For a volume: those that only its
+    /// snapshots hold.
+    #[prost(uint64, tag = "2")]
+    pub held_bytes: u64,
+    /// The account's quota times the site's history factor.
+    #[prost(uint64, tag = "3")]
+    pub limit_bytes: u64,
 }

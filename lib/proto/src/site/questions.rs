@@ -39,6 +39,10 @@ questions! {
         AddKeys(ImportKeys) = 10 -> KeysAdded;
         /// Wraps a volume's key with this cluster's root encryption key.
         WrapVolumeKey(VolumeKey) = 11 -> WrappedKey;
+        /// What this site protects apart from the mirror. This and the next question need feature level 26.
+        Protection(Nothing) = 12 -> FoundCoverage;
+        /// What this site holds for the owner of a dataset. The answer is empty if no limit applies.
+        History(Named) = 13 -> FoundHistoryUse;
     }
 }
 
@@ -68,5 +72,7 @@ answers! {
     DivergedRows { diff: Option<DiffPage> };
     ExportedKeys { kms_keys: Vec<OpenKmsKey>, keys_hash: u64 };
     KeysAdded {};
+    FoundCoverage { coverage: Option<super::rows::Coverage> };
+    FoundHistoryUse { history_use: Option<super::query::HistoryUse> };
     WrappedKey { encryption: Option<Encryption> };
 }

@@ -13,6 +13,12 @@ pub const ACCOUNTS_NAME: &str = "accounts";
 /// A peer's epoch is not taken beyond this, because version numbers have 16 bits for it.
 pub const EPOCH_MAX: u64 = 1 << 15;
 pub const AWAITED_NAMES_MAX: usize = 100;
+/// The default of [`SiteSettings::history_factor`].
+pub const HISTORY_FACTOR: u32 = 4;
+/// The length of [`DatasetRow::offered`].
+const OFFERED_MAX: usize = 4;
+/// The most objects of one dataset that a standby takes without their bytes. If more are unreadable, the transfer waits.
+pub const UNREADABLE_MAX: usize = 100;
 /// Uploads with lower numbers were begun before their bucket was mirrored. They stay at their site.
 pub const MIRRORED_UPLOADS_FROM: u64 = 1 << 48;
 
@@ -66,6 +72,9 @@ pub struct Awaited {
     pub first: Vec<AwaitedDataset>,
     #[prost(uint64, tag = "2")]
     pub count: u64,
+    /// How the peer protects its data apart from the mirror. Since feature level 26.
+    #[prost(message, optional, tag = "3")]
+    pub coverage: Option<Coverage>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -129,6 +138,10 @@ pub struct SiteSettings {
     /// Patterns of names that do not become datasets. `*` stands for any text.
     #[prost(string, repeated, tag = "5")]
     pub excluded: Vec<String>,
+    /// A standby stops receiving an account's data while it holds more than this many times the account's quota; 0 = no
+    /// limit. If it is absent, [`HISTORY_FACTOR`] holds. Since feature level 26.
+    #[prost(uint32, optional, tag = "6")]
+    pub history_factor: Option<u32>,
 }
 
 impl SiteSettings {
@@ -230,6 +243,13 @@ pub struct DatasetRow {
     /// Oldest first.
     #[prost(message, repeated, tag = "18")]
     pub former: Vec<FormerProperties>,
+    /// The last snapshots that this site has offered as the primary, oldest first. It remembers them after their
+    /// deletion. This field and the next exist since feature level 26.
+    #[prost(message, repeated, tag = "19")]
+    pub offered: Vec<SnapshotName>,
+    /// The objects in a standby's newest snapshot whose bytes the primary could not read.
+    #[prost(message, repeated, tag = "20")]
+    pub unreadable: Vec<UnreadableRow>,
 }
 
 /// What a dataset has outside its snapshots, and a failover to an earlier time brings back.
@@ -267,6 +287,14 @@ impl DatasetRow {
         self.former.iter().find(|former| at_ms < former.until_ms).map(|former| &former.properties)
     }
 
+    /// Remembers that this site, as the primary, offers a snapshot.
+    pub fn note_offered(&mut self, name: SnapshotName) {
+        if name.epoch != 0 && !self.offered.contains(&name) {
+            self.offered.drain(..self.offered.len().saturating_sub(OFFERED_MAX - 1));
+            self.offered.push(name);
+        }
+    }
+
     /// Whether the peer may ask for its snapshots.
     pub fn is_sending(&self) -> bool {
         matches!(self.role(), Role::Primary | Role::Demoted)
@@ -298,12 +326,30 @@ pub struct SnapshotName {
     /// Its [`MirrorSnapshotRow::local`] there.
     #[prost(uint64, tag = "3")]
     pub number: u64,
+    /// A random number, because a site that is restored from an image repeats all the other fields. It is 0 below
+    /// feature level 26, and for snapshots that are never the goal of a transfer.
+    #[prost(fixed64, tag = "4")]
+    pub stamp: u64,
 }
 
 impl SnapshotName {
     /// Whether one primary took both, and this one first.
     pub fn precedes(self, other: SnapshotName) -> bool {
         (self.epoch, self.incarnation) == (other.epoch, other.incarnation) && self.number < other.number
+    }
+
+    /// Whether a standby's newest snapshot belongs to the past of a primary that knows the snapshots `known`, which are the
+    /// last ones that it has offered. If not, the primary has gone back in time, and the standby has writes that it lacks.
+    pub fn is_in_past_of(self, known: &[SnapshotName]) -> bool {
+        let is_older = |other: &SnapshotName| self.epoch < other.epoch || self.precedes(*other);
+        match known {
+            // A rejoin has made this snapshot, and has kept what it holds as a diverged state.
+            _ if self.epoch == 0 => true,
+            // Below feature level 26 a primary has forgotten the snapshots that it dropped.
+            [] => self.stamp == 0,
+            // A snapshot that is older than all known ones shows that the standby itself has gone back, which loses nothing.
+            _ => known.contains(&self) || known.iter().all(is_older),
+        }
     }
 }
 
@@ -371,6 +417,9 @@ pub struct Transfer {
     pub received: Option<u64>,
     #[prost(uint64, tag = "6")]
     pub copied_bytes: u64,
+    /// What [`DatasetRow::unreadable`] becomes at the commit.
+    #[prost(message, repeated, tag = "7")]
+    pub unreadable: Vec<UnreadableRow>,
 }
 
 /// The snapshot at which a transfer ends.
@@ -548,9 +597,60 @@ pub struct Position {
     pub offset: u64,
 }
 
+/// An object or a part that a standby has received without its bytes.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UnreadableRow {
+    /// The key of its row.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// The bytes that the primary has failed to read. The standby asks for them again from time to time.
+    #[prost(message, required, tag = "2")]
+    pub source: super::source::Source,
+}
+
+/// The size of the blobs that this site has received for an account and still has. Since feature level 26.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ReceivedBytesRow {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+}
+
+/// What a site protects by other means than the mirror, and what it does not mirror.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Coverage {
+    /// The first of the buckets and volumes that are neither datasets nor excluded.
+    #[prost(string, repeated, tag = "1")]
+    pub unmirrored: Vec<String>,
+    #[prost(uint64, tag = "2")]
+    pub unmirrored_count: u64,
+    /// The remotes that have a backup plan.
+    #[prost(string, repeated, tag = "3")]
+    pub backup_remotes: Vec<String>,
+    /// The datasets that have replication rules at this site, at most [`AWAITED_NAMES_MAX`].
+    #[prost(fixed64, repeated, tag = "4")]
+    pub replicated: Vec<u64>,
+    /// This site has become the primary of the accounts by a switchover or a failover.
+    #[prost(bool, tag = "5")]
+    pub has_taken_over: bool,
+}
+
 #[cfg(test)]
 mod tests {
-    use super::matches_pattern;
+    use super::{SnapshotName, matches_pattern};
+
+    #[test]
+    fn a_snapshot_is_in_the_past_of_a_primary_only_if_that_has_made_it() {
+        let name = |number, stamp| SnapshotName { epoch: 1, number, stamp, ..SnapshotName::default() };
+        let known = [name(5, 50), name(6, 60)];
+        for past in [name(5, 50), name(6, 60), name(4, 40)] {
+            assert!(past.is_in_past_of(&known), "{past:?}");
+        }
+        let of_later_epoch = SnapshotName { epoch: 3, ..name(1, 10) };
+        for forgotten in [name(7, 70), name(6, 61), name(5, 51), of_later_epoch] {
+            assert!(!forgotten.is_in_past_of(&known), "{forgotten:?}");
+        }
+        assert!(name(7, 0).is_in_past_of(&[]) && !name(7, 70).is_in_past_of(&[]));
+    }
 
     #[test]
     fn a_star_stands_for_any_text() {

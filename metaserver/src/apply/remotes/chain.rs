@@ -63,10 +63,27 @@ pub(super) fn begin(txn: &mut Txn<'_>, env: &Env, remote: &RemoteRow, body: &Beg
             instant: body.instant,
             member_count: body.members.len() as u32,
             checkpoint: None,
+            lag_ms: lag_ms(txn, env, *id, body.lag_ms)?,
         });
         txn.put(keys::remotes::chain(remote.id(), *id), &chain);
     }
     Ok(())
+}
+
+/// How old the data of a backup that begins now may be. A standby knows when it has asked for its newest snapshot, and its
+/// workers may have seen since that nothing has changed.
+fn lag_ms(txn: &Txn<'_>, env: &Env, id: ChainId, reported_ms: Option<u64>) -> Applied<u64> {
+    let dataset = match id.kind() {
+        DatasetKind::Accounts => txn.get::<DatasetRow>(&keys::dataset(proto::site::rows::ACCOUNTS))?,
+        _ => as_mirrored(txn, id)?,
+    };
+    let Some(copy) = dataset.filter(|row| row.role() == Role::Standby && env.level >= proto::level::PROVEN_BACKUPS)
+    else {
+        return Ok(0);
+    };
+    let newest = crate::apply::sites::mirror_snapshots::at(txn, copy.id(), copy.newest)?;
+    let stored_ms = newest.filter(|row| row.asked_ms != 0).map(|row| env.now_ms.saturating_sub(row.asked_ms));
+    Ok(stored_ms.into_iter().chain(reported_ms).min().unwrap_or(0))
 }
 
 pub(super) fn save_checkpoint(txn: &mut Txn<'_>, remote: RemoteId, body: &SaveCheckpoint) -> Applied {

@@ -91,6 +91,9 @@ pub(super) fn end(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, end: &End
         let record = &mut remote.record;
         (record.attempt_clock_ms, record.failure) = (env.clock_ms, end.failure.clone());
         let oldest = job.began.into_iter().chain(end.oldest_counted).min_by_key(|moment| moment.clock_ms);
+        if end.failure.is_empty() && env.level >= proto::level::PROVEN_BACKUPS {
+            record.lag_ms = end.lag_ms;
+        }
         record.complete = oldest.filter(|_| end.failure.is_empty()).or(record.complete);
     }
     job.restore.iter_mut().for_each(|order| order.sealed_key.clear());

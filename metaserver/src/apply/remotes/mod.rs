@@ -12,6 +12,7 @@ mod restored_rows;
 mod restores;
 pub(crate) mod streams;
 pub(crate) mod tiering;
+pub(crate) mod version_status;
 
 use proto::outcome::{Outcome, Progress};
 use proto::refusal::Refusal;
@@ -43,6 +44,8 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
             restores::discard(txn, env, remote.id())?;
             registry::remove_page(txn, remote)?.into()
         }
+        RemoteChange::SetAddress(address) => registry::set_address(txn, remote, address)?.into(),
+        RemoteChange::GiveUpColdData(_) => Progress { has_more: tiering::give_up_page(txn, cluster, remote)? }.into(),
         RemoteChange::SetPlan(plan) => registry::set_plan(txn, env, remote, plan)?.into(),
         RemoteChange::EndPlan(_) => {
             let has_more = chain::drop_page(txn, env, remote.id())?;
@@ -69,6 +72,7 @@ fn change_by_worker(
     Ok(match change {
         RemoteChange::NoteContact(contact) => registry::note_contact(txn, env, remote, contact)?.into(),
         RemoteChange::NoteFindings(findings) => registry::note_findings(txn, env, remote, findings)?.into(),
+        RemoteChange::NoteRehearsal(failure) => registry::note_rehearsal(txn, env, remote, failure)?.into(),
         RemoteChange::Mark(body) => registry::mark(txn, id, body)?.into(),
         RemoteChange::Unmark(body) => registry::unmark(txn, id, body)?.into(),
         RemoteChange::Report(report) => jobs::report(txn, env, id, report)?.into(),

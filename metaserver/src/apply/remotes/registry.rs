@@ -3,7 +3,9 @@
 use proto::keys::{self, table};
 use proto::outcome::{Progress, Registered};
 use proto::refusal::Refusal;
+use proto::remote::change::RemoteAddress;
 use proto::remote::change::{MARKS_MAX, NoteContact, NoteFindings, PackMarks, TakeLease};
+use proto::remote::rows::Rehearsal;
 use proto::remote::rows::{BackupPlan, BackupRecord, Outage, REMOTES_MAX, RemoteAccess, RemoteLease, RemoteRow};
 use proto::rows::SessionRow;
 use proto::site::rows::Moment;
@@ -45,6 +47,31 @@ pub(super) fn add(txn: &mut Txn<'_>, new: &RemoteRow) -> Applied {
 
 pub(super) fn set_access(txn: &mut Txn<'_>, remote: RemoteRow, access: &RemoteAccess) -> Applied {
     save(txn, &RemoteRow { access: access.clone(), ..remote });
+    Ok(())
+}
+
+/// The lease ends, so that no worker goes on writing to the old address.
+pub(super) fn set_address(txn: &mut Txn<'_>, remote: RemoteRow, new: &RemoteAddress) -> Applied {
+    let RemoteAddress { url, is_virtual_hosted, access } = new.clone();
+    let mut remote = RemoteRow { url, is_virtual_hosted, access, outage: None, ..remote };
+    let all: Vec<RemoteRow> = txn.table(table::REMOTE)?;
+    let clashes = |other: &&RemoteRow| {
+        let has_replicas = other.stream_count > 0 || remote.stream_count > 0;
+        other.id != remote.id && (other.url == remote.url || has_replicas && other.overlaps(&remote))
+    };
+    if let Some(other) = all.iter().find(clashes) {
+        return refuse(Refusal::Exists, format!("the remote {} lies at or within this URL", other.name));
+    }
+    end_lease(&mut remote);
+    save(txn, &remote);
+    Ok(())
+}
+
+pub(super) fn note_rehearsal(txn: &mut Txn<'_>, env: &Env, mut remote: RemoteRow, failure: &str) -> Applied {
+    let now = Moment { unix_ms: env.now_ms, clock_ms: env.clock_ms };
+    let succeeded = failure.is_empty().then_some(now).or(remote.record.rehearsal.and_then(|last| last.succeeded));
+    remote.record.rehearsal = Some(Rehearsal { succeeded, attempt_clock_ms: env.clock_ms, failure: failure.into() });
+    save(txn, &remote);
     Ok(())
 }
 
@@ -148,6 +175,6 @@ fn require_few(body: &PackMarks) -> Applied {
     if body.marks.len() > MARKS_MAX { refuse(Refusal::Malformed, "too many packs") } else { Ok(()) }
 }
 
-fn end_lease(remote: &mut RemoteRow) {
+pub(super) fn end_lease(remote: &mut RemoteRow) {
     remote.lease = RemoteLease { number: remote.lease.number + 1, ..RemoteLease::default() };
 }

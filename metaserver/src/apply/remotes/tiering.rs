@@ -83,6 +83,9 @@ pub(super) fn restore_object(txn: &mut Txn<'_>, env: &Env, body: &RestoreObject)
         blob.restored =
             blob.restored.filter(|other| blob.shares > 0 && other.clock_ms > until.clock_ms).or(Some(until));
         if let Some(place) = blob.remote {
+            if tier_rows::is_given_up(txn, place)? {
+                return refuse(Refusal::RemoteState, "the remote that held the object was given up");
+            }
             let entry = TierEntry { partition: partition.0.into(), blob: part.blob, place };
             if blob.extents.is_empty() { Queue::Restore.add(txn, entry)? } else { note_expiry(txn, entry, &blob) }
         }
@@ -138,6 +141,22 @@ pub(super) fn abandon_page(txn: &mut Txn<'_>, cluster: &ClusterRow, remote: &Rem
             format!("objects lie in {}; bring them back first: bixi class set CLASS --local", remote.name),
         );
     }
+    delete_page(txn, remote)
+}
+
+/// Makes the remote's classes local, and forgets a page of its blobs. Returns whether it had any. The objects stay, and reading
+/// those without a local copy fails.
+pub(super) fn give_up_page(txn: &mut Txn<'_>, cluster: &ClusterRow, mut remote: RemoteRow) -> Applied<bool> {
+    let mut cluster = cluster.clone();
+    cluster.remote_classes.retain(|one| one.remote != remote.id);
+    txn.put(keys::cluster(), &cluster);
+    remote.has_tier = false;
+    registry::end_lease(&mut remote);
+    registry::save(txn, &remote);
+    delete_page(txn, &remote)
+}
+
+fn delete_page(txn: &mut Txn<'_>, remote: &RemoteRow) -> Applied<bool> {
     for table in [table::TIER].into_iter().chain(BLOB_TABLES) {
         let rows = txn.scan_prefix(&keys::remotes::of_remote(table, remote.id()), PAGE_ROWS)?;
         if !rows.is_empty() {

@@ -3,6 +3,7 @@
 //! A new blob is held for its dataset until the page that names it is complete, since one row may name more than a command carries.
 
 use proto::blob_name::{BlobName, BlobRange};
+use proto::counter::Direction;
 use proto::keys::{self, BlobHolder};
 use proto::refusal::Refusal;
 use proto::rows::BlobRow;
@@ -81,13 +82,26 @@ pub(super) fn share(txn: &mut Txn<'_>, env: &Env, wanted: WantedBlob) -> Applied
     references::share_blob(txn, env, found.blob).map(|()| found)
 }
 
-pub(super) fn create(txn: &mut Txn<'_>, env: &Env, dataset: DatasetId, new: &NewBlob) -> Applied {
+/// Makes a blob that stands for bytes which the primary cannot read. Reading it fails, as it does there. No lookup by
+/// name finds it, so the bytes are asked for again whenever a row names them.
+pub(super) fn create_without_bytes(txn: &mut Txn<'_>, env: &Env, range: BlobRange) -> Applied<BlobId> {
+    let blob = BlobId(txn.next(env.partition, keys::Counter::Blob)?);
+    txn.put(keys::blob(env.partition, blob), &BlobRow { origin: Some(range), ..BlobRow::default() });
+    Ok(blob)
+}
+
+/// `owner` is the hash of the account for which the blob is counted, or 0 for none.
+pub(super) fn create(txn: &mut Txn<'_>, env: &Env, dataset: DatasetId, owner: u64, new: &NewBlob) -> Applied {
     let body = references::take(txn, env, &new.body)?;
     let Some(blob) = body.blobs.first().filter(|part| part.len == new.range.len).map(|part| BlobId(part.blob)) else {
         return refuse(Refusal::Malformed, "a blob has another length than its name says");
     };
     let key = keys::blob(env.partition, blob);
-    txn.put(key.clone(), &BlobRow { origin: Some(new.range), ..txn.get(&key)?.unwrap_or_default() });
+    txn.put(
+        key.clone(),
+        &BlobRow { origin: Some(new.range), received_for: owner, ..txn.get(&key)?.unwrap_or_default() },
+    );
+    references::count_received(txn, owner, Direction::Up, new.range.len)?;
     txn.put_bytes(keys::received_blob(env.partition, new.range), blob.0.to_be_bytes().to_vec());
     txn.put_bytes(keys::held_blob(BlobHolder::Mirror(dataset), env.partition, blob), Vec::new());
     Ok(())

@@ -4,7 +4,7 @@ use platform::injected::InjectedBug;
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::{BucketRow, ClusterRow, TrashRow};
-use proto::site::rows::{ACCOUNTS_NAME, DatasetKind, DatasetRow, SiteRow, UserSnapshot};
+use proto::site::rows::{ACCOUNTS, ACCOUNTS_NAME, DatasetKind, DatasetRow, Role, SiteRow, UserSnapshot};
 use proto::trash::TrashedVolumeRow;
 use proto::volume::{DeleteSnapshot, VolumeRow};
 use tree::store::Tree;
@@ -38,6 +38,17 @@ pub(super) fn row(txn: &Txn<'_>, id: DatasetId) -> Applied<DatasetRow> {
 pub(crate) fn by_index(txn: &Txn<'_>, key: &[u8]) -> Result<Option<DatasetRow>, StoreFault> {
     let id = txn.get_bytes(key)?.and_then(|id| keys::last_u64(&id));
     id.map_or(Ok(None), |id| txn.get(&keys::dataset(DatasetId(id))))
+}
+
+/// Whether a bucket belongs to this site alone while the other site decides who its users are. The root account's keys
+/// from there must not reach such a bucket.
+pub(crate) fn is_site_own(txn: &Txn<'_>, bucket: &BucketRow) -> Result<bool, StoreFault> {
+    if bucket.owner != types::names::ROOT_ACCOUNT || bucket.is_of_drill {
+        return Ok(false);
+    }
+    let accounts = txn.get::<DatasetRow>(&keys::dataset(ACCOUNTS))?;
+    Ok(accounts.is_some_and(|accounts| accounts.role() != Role::Primary)
+        && txn.get_bytes(&keys::dataset_of_bucket(bucket.id()))?.is_none())
 }
 
 pub(super) fn save(txn: &mut Txn<'_>, dataset: &DatasetRow) {

@@ -70,6 +70,15 @@ fn admit_to(txn: &Txn<'_>, dataset: &DatasetRow, removal: Option<Removal<'_>>) -
     if deletes && is_abandoned_copy || purges {
         return Ok(());
     }
+    if dataset.retired.is_some() && is_in_charge(txn)? {
+        // A retired copy lies in the trash, where a restore and a purge are the only commands that reach it.
+        let why = match removal {
+            None if dataset.newest != 0 => return Ok(()),
+            None => "was deleted before its first copy was complete, so it cannot be restored here",
+            Some(_) => "stays in the trash until this site's history ends; bixi site set --history shortens that",
+        };
+        return refuse(Refusal::NotPrimary, format!("{name} {why}."));
+    }
     let text = match (dataset.role(), site.peer.map(|peer| peer.name)) {
         (_, None) => {
             format!("{name} is read-only, and this site is unpaired. An operator makes it writable: bixi site failover")
@@ -82,6 +91,12 @@ fn admit_to(txn: &Txn<'_>, dataset: &DatasetRow, removal: Option<Removal<'_>>) -
         (_, Some(peer)) => format!("{name} is a standby at this site. Its primary is site {peer}."),
     };
     refuse(Refusal::NotPrimary, text)
+}
+
+/// Whether this site is the primary of the accounts, at a feature level at which it then restores retired copies.
+fn is_in_charge(txn: &Txn<'_>) -> Applied<bool> {
+    let has_level = datasets::cluster(txn)?.feature_level >= proto::level::PROVEN_MIRROR;
+    Ok(has_level && datasets::row(txn, ACCOUNTS)?.role() == Role::Primary)
 }
 
 /// A mirror never takes a primary's volume, and maintenance never takes a mirror's.

@@ -1,11 +1,11 @@
 //! The internal snapshots of datasets: those that a primary offers, and those that a standby keeps as its history.
 
 use platform::injected::InjectedBug;
-use proto::keys;
 use proto::refusal::Refusal;
 use proto::site::change::{DATASETS_MAX, Offer, PinUserSnapshot, Release};
 use proto::site::rows::{DatasetKind, DatasetRow, MirrorSnapshotRow, Role, SnapshotName};
 use proto::volume::Pin;
+use proto::{keys, level};
 use tree::internal_snapshots::{self, Holder};
 use types::ids::{DatasetId, Tick};
 
@@ -56,7 +56,8 @@ pub(super) fn take_of_bucket(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow)
 }
 
 pub(super) fn own_row(txn: &Txn<'_>, env: &Env, dataset: &DatasetRow, local: u64) -> Applied<MirrorSnapshotRow> {
-    let name = SnapshotName { epoch: dataset.epoch, incarnation: datasets::cluster(txn)?.incarnation, number: local };
+    let incarnation = datasets::cluster(txn)?.incarnation;
+    let name = SnapshotName { epoch: dataset.epoch, incarnation, number: local, stamp: 0 };
     Ok(MirrorSnapshotRow { name, local, asked_ms: env.now_ms, taken_ms: env.now_ms, ..MirrorSnapshotRow::default() })
 }
 
@@ -67,7 +68,7 @@ pub(super) fn offer(txn: &mut Txn<'_>, env: &Env, body: &Offer) -> Applied {
     for id in &body.datasets {
         let mut dataset = sending(txn, DatasetId(*id))?;
         let is_demoted = dataset.role() == Role::Demoted;
-        let taken = match dataset.kind() {
+        let mut taken = match dataset.kind() {
             DatasetKind::Volume => {
                 // A demotion withdraws any earlier snapshot request. So if the dataset is demoted, this snapshot was
                 // taken after its journal was sealed.
@@ -78,6 +79,10 @@ pub(super) fn offer(txn: &mut Txn<'_>, env: &Env, body: &Offer) -> Applied {
             }
             _ => take_of_bucket(txn, env, &dataset)?,
         };
+        if env.level >= level::PROVEN_MIRROR {
+            taken.name.stamp = body.stamp;
+            dataset.note_offered(taken.name);
+        }
         if txn.injected(InjectedBug::BaseReleasedEarly) {
             edit(txn, env, &dataset, dataset.newest, |base| (base.is_offered, base.history) = (false, None))?;
         }
@@ -116,6 +121,11 @@ pub(super) fn pin_user_snapshot(txn: &mut Txn<'_>, env: &Env, body: &PinUserSnap
 
 pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &Release) -> Applied {
     let mut dataset = datasets::row(txn, body.dataset())?;
+    // A snapshot that was offered below this level is remembered when it goes.
+    if env.level >= level::PROVEN_MIRROR && dataset.offered.is_empty() && dataset.is_sending() {
+        let offered = all(txn, dataset.id())?.into_iter().filter(|row| row.is_offered && !row.is_of_user);
+        offered.for_each(|row| dataset.note_offered(row.name));
+    }
     // A site that has lost the primary role needs its snapshots to find the common one.
     for local in body.offered.iter().filter(|_| dataset.is_sending()) {
         edit(txn, env, &dataset, *local, |snapshot| snapshot.is_offered = false)?;

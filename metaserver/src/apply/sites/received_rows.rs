@@ -8,6 +8,7 @@ use proto::encryption::{ObjectEncryption, SseKind};
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::{BodyRow, BucketRow, MetaRow, ObjectRow, PartRow, UploadRow, Versioning};
+use proto::site::change::Page;
 use proto::site::content::{BlobUse, RowChange};
 use proto::site::query::WantedBlob;
 use proto::site::rows::{DatasetKind, DatasetRow, MIRRORED_UPLOADS_FROM};
@@ -34,26 +35,21 @@ enum LocalChange {
     Plain(Option<Vec<u8>>),
 }
 
-/// Applies a page of rows from the primary. `sender_clock_ms` was read before the page was sent, so converting an
+/// Applies a page of rows from the primary. The sender's clock was read before the page was sent, so converting an
 /// object lock to this site's clock never shortens it.
-pub(super) fn apply_page(
-    txn: &mut Txn<'_>,
-    env: &Env,
-    dataset: &DatasetRow,
-    rows: &[RowChange],
-    sender_clock_ms: u64,
-) -> Applied {
+pub(super) fn apply_page(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, page: &Page) -> Applied {
+    let sender_clock_ms = page.clock_ms;
     let convert = |clock_ms: &mut u64| convert_clock(clock_ms, env, sender_clock_ms);
     // All blobs are shared before any row changes, because a change may split or release one that a later row names.
     let mut changes = Vec::new();
-    for RowChange { key, value, is_removal, blobs } in rows {
+    for RowChange { key, value, is_removal, blobs } in &page.rows {
         let mut change = decode(key, value, *is_removal)?;
         match &mut change {
             LocalChange::Version(Some(row)) => {
-                share_body(txn, env, &mut row.body, blobs)?;
+                share_body(txn, env, &mut row.body, blobs, &page.unreadable)?;
                 adopt_version(txn, env, dataset.bucket(), row, sender_clock_ms)?;
             }
-            LocalChange::Part(Some(part)) => share_body(txn, env, &mut part.body, blobs)?,
+            LocalChange::Part(Some(part)) => share_body(txn, env, &mut part.body, blobs, &page.unreadable)?,
             LocalChange::WritePiece(piece) => match blobs[..] {
                 [] => (piece.blob, piece.blob_offset) = (0, 0),
                 [BlobUse { range, .. }] if range.len == piece.len => {
@@ -163,12 +159,16 @@ fn decode(key: &[u8], value: &[u8], is_removal: bool) -> Applied<LocalChange> {
     })
 }
 
-fn share_body(txn: &mut Txn<'_>, env: &Env, body: &mut BodyRow, uses: &[BlobUse]) -> Applied {
+fn share_body(txn: &mut Txn<'_>, env: &Env, body: &mut BodyRow, uses: &[BlobUse], unreadable: &[BlobUse]) -> Applied {
     if !body.blobs.iter().map(|part| part.len).eq(uses.iter().map(|used| used.range.len)) {
         return malformed();
     }
     for (part, used) in body.blobs.iter_mut().zip(uses) {
-        part.blob = blobs::share(txn, env, WantedBlob { range: used.range, is_for_piece: false })?.blob.0;
+        part.blob = if unreadable.iter().any(|lost| lost.range == used.range) {
+            blobs::create_without_bytes(txn, env, used.range)?.0
+        } else {
+            blobs::share(txn, env, WantedBlob { range: used.range, is_for_piece: false })?.blob.0
+        };
     }
     Ok(())
 }

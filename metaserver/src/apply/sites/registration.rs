@@ -9,7 +9,7 @@ use proto::volume::VolumeRow;
 use proto::{drill_names, level};
 use types::checksum::crc64;
 
-use super::{accounts, datasets};
+use super::{accounts, datasets, roles};
 use crate::apply::buckets;
 use crate::apply::context::{Applied, Env};
 use crate::apply::txn::{Row, Txn};
@@ -35,6 +35,13 @@ pub(crate) fn follow(txn: &mut Txn<'_>, env: &Env, mirrored: Mirrored<'_>, outco
 }
 
 fn register(txn: &mut Txn<'_>, env: &Env, bucket: Option<BucketRow>, volume: Option<&VolumeRow>) -> Applied {
+    let of_bucket = bucket.as_ref().map(|bucket| keys::dataset_of_bucket(bucket.id()));
+    if let Some(index_key) = of_bucket.or(volume.map(|volume| keys::dataset_of_volume(volume.id())))
+        && let Some(restored) = datasets::by_index(txn, &index_key)?.filter(|row| row.retired.is_some())
+        && env.level >= level::PROVEN_MIRROR
+    {
+        return roles::promote_restored(txn, env, restored);
+    }
     let Some(registrar) = Registrar::load(txn, env)? else { return Ok(()) };
     bucket.map(|bucket| registrar.add_bucket(txn, env, bucket)).transpose()?;
     volume.map(|volume| registrar.add_volume(txn, volume)).transpose()?;
@@ -73,6 +80,7 @@ struct Registrar {
     site: SiteRow,
     peer: u64,
     level: u64,
+    now_ms: u64,
 }
 
 impl Registrar {
@@ -81,7 +89,7 @@ impl Registrar {
         let site = datasets::site(txn)?;
         let is_primary = datasets::row(txn, ACCOUNTS)?.role() == Role::Primary;
         let peer = site.peer.as_ref().filter(|_| is_primary).map(|peer| peer.cluster);
-        Ok(peer.map(|peer| Registrar { site, peer, level: env.level }))
+        Ok(peer.map(|peer| Registrar { site, peer, level: env.level, now_ms: env.now_ms }))
     }
 
     fn add_bucket(&self, txn: &mut Txn<'_>, env: &Env, mut bucket: BucketRow) -> Applied {
@@ -112,8 +120,9 @@ impl Registrar {
     fn insert(&self, txn: &mut Txn<'_>, kind: DatasetKind, local: u64, above_epoch: u64) -> Applied<u64> {
         let epoch = datasets::next_epoch(txn, self.peer, above_epoch)?;
         // The id also depends on the cluster clock, so a bucket that was mirrored and then forgotten gets a new dataset
-        // id.
+        // id. A site that is restored from an image repeats both its numbers and its cluster clock, but not the wall clock.
         let clock = txn.get_bytes(&keys::clock())?.map_or(0, |row| crc64(&row));
+        let clock = if self.level >= level::PROVEN_MIRROR { clock ^ self.now_ms } else { clock };
         let id =
             crc64([datasets::cluster(txn)?.cluster, kind as u64, local, clock].map(u64::to_be_bytes).as_flattened());
         let kind = kind.into();

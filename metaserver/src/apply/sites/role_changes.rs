@@ -88,6 +88,7 @@ pub(super) fn become_standby(txn: &mut Txn<'_>, env: &Env, dataset: &mut Dataset
         mirror_snapshots::put(txn, env, dataset, &MirrorSnapshotRow { is_offered: false, ..snapshot })?;
     }
     dataset.description_hash = 0;
+    dataset.offered.clear();
     if dataset.verification.ended_ms == 0 {
         dataset.verification.ended_ms = env.now_ms;
     }
@@ -143,6 +144,10 @@ fn go_back(
 
 /// The users' snapshots of a first copy stay, so that it need not fetch them again.
 fn end_transfer(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow) -> Applied {
+    // The rows of a first copy stay too, with or without their bytes.
+    if let Some(transfer) = dataset.transfer.as_ref().filter(|_| dataset.newest == 0) {
+        dataset.unreadable = transfer.unreadable.clone();
+    }
     if let Some(received) =
         dataset.transfer.take().and_then(|transfer| transfer.received).filter(|_| dataset.kind() == DatasetKind::Volume)
     {

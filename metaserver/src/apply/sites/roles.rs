@@ -8,12 +8,12 @@
 //! What takes more than one command is left to [`super::role_changes`].
 
 use platform::injected::InjectedBug;
-use proto::keys;
 use proto::refusal::Refusal;
 use proto::site::change::{
     DATASETS_MAX, Demote, ExpectHandover, Hear, PeersEpoch, Promote, Promotion, Rejoin, Rejoining,
 };
 use proto::site::rows::{DatasetKind, DatasetRow, EPOCH_MAX, Role, RoleChange, Verification};
+use proto::{keys, level};
 use types::ids::DatasetId;
 
 use super::role_changes::set_role;
@@ -107,20 +107,23 @@ pub(super) fn promote(txn: &mut Txn<'_>, env: &Env, body: &Promote) -> Applied {
     body.members.iter().try_for_each(|promotion| promote_one(txn, env, promotion))
 }
 
-pub(super) fn rejoin(txn: &mut Txn<'_>, body: &Rejoin) -> Applied {
+pub(super) fn rejoin(txn: &mut Txn<'_>, env: &Env, body: &Rejoin) -> Applied {
     require_few(body.members.len())?;
-    body.members.iter().try_for_each(|member| rejoin_one(txn, member))
+    body.members.iter().try_for_each(|member| rejoin_one(txn, env, member))
 }
 
-fn rejoin_one(txn: &mut Txn<'_>, body: &Rejoining) -> Applied {
+/// A fenced dataset rejoins, and so does a standby's copy that is ahead of a primary which has gone back in time.
+fn rejoin_one(txn: &mut Txn<'_>, env: &Env, body: &Rejoining) -> Applied {
     let mut dataset = at_epoch(txn, body.dataset(), body.epoch)?;
-    if dataset.role() != Role::Fenced
+    let is_complete_copy = env.level >= level::PROVEN_MIRROR && dataset.is_receiving() && dataset.newest != 0;
+    if dataset.role() != Role::Fenced && !is_complete_copy
         || body.common != 0 && mirror_snapshots::at(txn, dataset.id(), body.common)?.is_none()
     {
         return refuse(Refusal::SiteState, "the dataset is not fenced, or lacks the snapshot");
     }
     let keeps_present = !txn.injected(InjectedBug::RejoinKeepsNothing) || body.common == 0;
     dataset.set_role(Role::Standby);
+    dataset.unreadable.clear();
     dataset.role_change =
         Some(RoleChange { role: Role::Standby.into(), keeps_present, back_to: body.common, ..RoleChange::default() });
     datasets::save(txn, &dataset);
@@ -158,6 +161,10 @@ fn promote_one(txn: &mut Txn<'_>, env: &Env, promotion: &Promotion) -> Applied {
         copies::revive(txn, &env.in_partition_of(dataset.local), &mut dataset)?;
     }
     dataset.began_with = newest.filter(|_| was_standby).map(|row| row.name);
+    dataset.unreadable.clear();
+    if let Some(first) = dataset.began_with.filter(|_| env.level >= level::PROVEN_MIRROR) {
+        dataset.note_offered(first);
+    }
     if was_standby {
         mirror_snapshots::edit(txn, env, &dataset, dataset.newest, |row| {
             (row.is_offered, row.is_final, row.promoted_ms) = (true, false, Some(env.now_ms))
@@ -176,6 +183,14 @@ fn promote_one(txn: &mut Txn<'_>, env: &Env, promotion: &Promotion) -> Applied {
     }
     datasets::save(txn, &dataset);
     Ok(())
+}
+
+/// Makes this site the primary of a retired copy that an operator has just taken out of the trash.
+pub(super) fn promote_restored(txn: &mut Txn<'_>, env: &Env, dataset: DatasetRow) -> Applied {
+    let promotion = Promotion { dataset: dataset.id, epoch: dataset.epoch, ..Promotion::default() };
+    datasets::save(txn, &DatasetRow { retired: None, ..dataset });
+    promote_one(txn, env, &promotion)?;
+    role_changes::advance(txn, env, promotion.dataset()).map(drop)
 }
 
 fn at_epoch(txn: &Txn<'_>, id: DatasetId, epoch: u64) -> Applied<DatasetRow> {

@@ -4,17 +4,20 @@
 //! its owner, and there the volume's epoch does the same.
 
 use platform::injected::InjectedBug;
-use proto::keys::BlobHolder;
+use proto::keys::{self, BlobHolder};
+use proto::level;
 use proto::refusal::Refusal;
 use proto::site::change::{
     AtStep, BeginIncrement, Commit, DATASETS_MAX, EndIncrement, Page, Receive, ReceiveStep, Verify,
 };
+use proto::site::content::BlobUse;
 use proto::site::rows::{
-    DatasetKind, DatasetRow, HistoryPeriod, MirrorSnapshotRow, Role, RoleChange, Transfer, UserSnapshot, Verification,
+    DatasetKind, DatasetRow, HistoryPeriod, MirrorSnapshotRow, Role, RoleChange, Transfer, UNREADABLE_MAX,
+    UnreadableRow, UserSnapshot, Verification,
 };
 use proto::volume::Pin;
 use tree::mirror;
-use types::ids::Tick;
+use types::ids::{DatasetId, Tick};
 
 use super::{blobs, copies, datasets, mirror_snapshots, received_rows};
 use crate::apply::context::{Applied, Env, Stop, refuse};
@@ -51,7 +54,7 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, body: &Commit) -> Applied {
     }
     for at in &body.members {
         let mut dataset = next_step(txn, *at)?;
-        let Some(Transfer { goal, base, received: Some(received), .. }) = dataset.transfer.take() else {
+        let Some(Transfer { goal, base, received: Some(received), unreadable, .. }) = dataset.transfer.take() else {
             return out_of_order();
         };
         let taken = match dataset.kind() {
@@ -72,6 +75,7 @@ pub(super) fn commit(txn: &mut Txn<'_>, env: &Env, body: &Commit) -> Applied {
             ..taken
         };
         dataset.verification.is_repairing &= base.is_some();
+        dataset.unreadable = unreadable;
         make_newest(txn, env, &mut dataset, snapshot)?;
         datasets::save(txn, &dataset);
     }
@@ -163,7 +167,13 @@ fn begin_increment(
                 return out_of_order();
             }
             set_reader_tick(txn, env, dataset, Some(dataset.newest))?;
-            Transfer { goal: *goal, reached: *base, base: *base, ..Transfer::default() }
+            Transfer {
+                goal: *goal,
+                reached: *base,
+                base: *base,
+                unreadable: dataset.unreadable.clone(),
+                ..Transfer::default()
+            }
         }
     };
     if dataset.kind() == DatasetKind::Volume {
@@ -177,8 +187,11 @@ fn begin_increment(
 
 fn apply_page(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, page: &Page) -> Applied {
     if dataset.kind() != DatasetKind::Volume {
-        page.blobs.iter().try_for_each(|new| blobs::create(txn, env, dataset.id(), new))?;
-        received_rows::apply_page(txn, env, dataset, &page.rows, page.clock_ms)?;
+        let is_counted = env.level >= level::PROVEN_MIRROR && !page.blobs.is_empty();
+        let owner = if is_counted { keys::account_hash(&datasets::bucket(txn, dataset)?.owner) } else { 0 };
+        page.blobs.iter().try_for_each(|new| blobs::create(txn, env, dataset.id(), owner, new))?;
+        received_rows::apply_page(txn, env, dataset, page)?;
+        note_unreadable(dataset, page)?;
     }
     let Some(Transfer { increment: Some(increment), copied_bytes, .. }) = &mut dataset.transfer else {
         return out_of_order();
@@ -190,6 +203,30 @@ fn apply_page(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, page: &Pag
     let Some(end) = &page.end else { return Ok(()) };
     (increment.is_sent, increment.cursor) = (end.next.is_none(), end.next.clone().unwrap_or_default());
     blobs::release_held(txn, env, BlobHolder::Mirror(dataset.id()))
+}
+
+/// Brings the transfer's list of the rows that lack their bytes up to date with a page.
+fn note_unreadable(dataset: &mut DatasetRow, page: &Page) -> Applied {
+    let Some(Transfer { unreadable, .. }) = &mut dataset.transfer else { return out_of_order() };
+    unreadable.retain(|known| page.rows.iter().all(|row| row.key != known.key));
+    for row in page.rows.iter().filter(|_| !page.unreadable.is_empty()) {
+        let lost = page.unreadable.iter().find(|lost| row.blobs.iter().any(|used| used.range == lost.range));
+        let noted = |lost: &BlobUse| UnreadableRow { key: row.key.clone(), source: lost.source.unwrap_or_default() };
+        unreadable.extend(lost.map(noted));
+    }
+    if unreadable.len() > UNREADABLE_MAX {
+        return refuse(Refusal::SiteState, format!("the primary cannot read more than {UNREADABLE_MAX} objects"));
+    }
+    Ok(())
+}
+
+pub(super) fn fetch_unreadable(txn: &mut Txn<'_>, id: DatasetId) -> Applied {
+    let mut dataset = datasets::row(txn, id)?;
+    if dataset.is_receiving() && dataset.transfer.is_none() && !dataset.unreadable.is_empty() {
+        dataset.verification.is_repairing = true;
+        datasets::save(txn, &dataset);
+    }
+    Ok(())
 }
 
 fn end_increment(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, end: EndIncrement) -> Applied {

@@ -84,7 +84,7 @@ impl World {
 
     /// Begins the transfer of the peer's snapshot of this number, from the one before.
     fn begin_transfer(&mut self, number: u64) {
-        let name = |number| SnapshotName { epoch: PEERS_EPOCH, incarnation: 0, number };
+        let name = |number| SnapshotName { epoch: PEERS_EPOCH, incarnation: 0, number, stamp: 0 };
         let goal = Goal { name: name(number), ..Goal::default() };
         let increment = Increment { target: name(number), ..Increment::default() };
         self.receive(ReceiveStep::Begin(BeginIncrement {
@@ -163,7 +163,7 @@ fn a_standby_does_not_go_back_to_an_older_snapshot() {
         world.end_transfer(Vec::new());
     }
     let whole_copy = |incarnation| {
-        let name = SnapshotName { epoch: PEERS_EPOCH, incarnation, number: 1 };
+        let name = SnapshotName { epoch: PEERS_EPOCH, incarnation, number: 1, stamp: 0 };
         let goal = Goal { name, ..Goal::default() };
         let increment = Increment { target: name, ..Increment::default() };
         ReceiveStep::Begin(BeginIncrement { goal, base: None, increment })

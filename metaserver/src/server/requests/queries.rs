@@ -11,6 +11,7 @@ use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
 use proto::level;
 use proto::operations::{Ask, Query};
+use proto::query::health::AskHealth;
 use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
 use proto::rows::ClusterRow;
 use proto::rows::{AccessKeyRow, TrashRow};
@@ -88,6 +89,14 @@ impl Queries {
             Some(view) => Ok(view),
             None => self.dispatch(&txn, query).await,
         }
+    }
+
+    /// The health of the cluster, with that of its second site and its remotes.
+    async fn health_of_all(&self, ask: &AskHealth) -> Result<ask::ClusterView, MetaServerError> {
+        let mut view = health::answer(&self.health, &self.parts, ask).await?;
+        view.health.get_or_insert_default().site = self.sites.health().await?;
+        view.health.get_or_insert_default().remotes = remotes::health(&self.parts.context).await?;
+        Ok(view)
     }
 
     fn needs_barrier(&self, query: &Query) -> Result<bool, StoreFault> {
@@ -179,12 +188,7 @@ impl Queries {
             Ask::Disks(_) => ask::Disks::view(disk_entries(context, inventory)?),
             Ask::Cluster(_) => ask::Cluster::view(txn.get(&keys::cluster())?),
             Ask::Status(_) => ask::Status::view(Some(Box::pin(status(&self.parts, Duration::ZERO)).await?)),
-            Ask::Health(ask) => {
-                let mut view = Box::pin(health::answer(&self.health, &self.parts, &ask)).await?;
-                view.health.get_or_insert_default().site = self.sites.health()?;
-                view.health.get_or_insert_default().remotes = Box::pin(remotes::health(context)).await?;
-                ask::Health::view(view)
-            }
+            Ask::Health(ask) => ask::Health::view(Box::pin(self.health_of_all(&ask)).await?),
             Ask::Site(ask) => ask::Site::view(Some(Box::new(Box::pin(self.sites.answer(*ask)).await?))),
             Ask::Remote(ask) => {
                 ask::Remote::view(Some(Box::new(Box::pin(remotes::answer(context, backups, *ask)).await?)))
@@ -353,7 +357,8 @@ impl Queries {
 
 fn bucket(txn: &Txn<'_>, name: &str) -> Result<BucketView, StoreFault> {
     let Some(row) = txn.get(&keys::bucket(name))? else { return Ok(BucketView::default()) };
-    Ok(BucketView { settings: settings::all(txn, &row)?, bucket: Some(row) })
+    let is_site_own = crate::apply::sites::datasets::is_site_own(txn, &row)?;
+    Ok(BucketView { settings: settings::all(txn, &row)?, bucket: Some(row), is_site_own })
 }
 
 fn access_keys(txn: &Txn<'_>) -> Result<Vec<ListedAccessKey>, StoreFault> {

@@ -157,12 +157,13 @@ fn read(
         RemoteQuestion::History(ref ask) => questions::History::view(KeyHistory {
             history: in_bucket(state, ask.diff.bucket(), |tree| archive::history(tree, ask))?,
         }),
-        RemoteQuestion::Status(ref ask) => {
-            questions::Status::view(VersionStatus { status: replication::status(state, ask)?.into() })
-        }
+        RemoteQuestion::Status(ref ask) => questions::Status::view(VersionStatus {
+            status: crate::apply::remotes::version_status::of(state, ask)?.into(),
+        }),
         RemoteQuestion::Tier(_) => {
             questions::Tier::view(FoundTier { tier: tiering::view(txn, remote, clock_ms)?, clock_ms })
         }
+        RemoteQuestion::Stored(_) => questions::Stored::view(tier_entries(table::TIER_NAME)?),
         RemoteQuestion::Moves(_) => questions::Moves::view(tier_entries(table::TIER_MOVE)?),
         RemoteQuestion::Fetches(_) => questions::Fetches::view(tier_entries(table::TIER_FETCH)?),
         RemoteQuestion::Restores(_) => questions::Restores::view(tier_entries(table::TIER_RESTORE)?),

@@ -2,12 +2,11 @@
 
 use proto::bucket::UsageRow;
 use proto::keys::{self, table};
-use proto::remote::query::{AskHistory, BackupDiff};
-use proto::remote::replication::{AskStatus, Pause, ReplicationStatus, StreamRow, StreamRule, StreamView};
+use proto::remote::replication::{Pause, StreamRow, StreamRule, StreamView};
 use proto::remote::rows::RemoteRow;
 use proto::rows::TrashRow;
+use tree::mirror_pages;
 use tree::rows::Result;
-use tree::{archive, mirror_pages};
 use types::ids::{BucketId, RemoteId};
 
 use crate::apply::bucket_lookup;
@@ -57,32 +56,4 @@ fn view(state: &dyn FrozenState, remote: &RemoteRow, row: StreamRow) -> Result<S
         name: bucket.name,
         row,
     })
-}
-
-/// The replication status of an object version. It is derived from the snapshot that was sent last, so that no status
-/// row has to be written for each object.
-pub(super) fn status(
-    state: &dyn FrozenState,
-    AskStatus { bucket, key, number }: &AskStatus,
-) -> Result<ReplicationStatus> {
-    let txn = &Txn::new(state);
-    let mut worst = ReplicationStatus::Unselected;
-    let Some(row) = bucket_lookup::by_number(txn, BucketId(*bucket))? else { return Ok(worst) };
-    for stream in streams::of_bucket(txn, row.id())?.iter().filter(|stream| !stream.rules.is_empty()) {
-        let found = inspect(state, row.id(), 0, |tree| {
-            let diff = BackupDiff { bucket: row.id, from: stream.base, to: tree.head().tick };
-            archive::history(tree, &AskHistory { diff, key: key.clone(), below: number.saturating_add(1), max: 1 })
-        })?;
-        let Some(pair) = found.first().filter(|pair| pair.row.version == *number) else { continue };
-        let has_same_tags = pair.before.as_ref().is_none_or(|before| before.meta.tags == pair.row.meta.tags);
-        worst = worst.max(match stream.rule_for(&row.name, key, &pair.row, None) {
-            _ if txn.get_bytes(&keys::remotes::retry(row.id(), stream.remote(), key, Some(*number)))?.is_some() => {
-                ReplicationStatus::Failed
-            }
-            None => ReplicationStatus::Unselected,
-            _ if stream.has_sent(&row.name, key, pair) && has_same_tags => ReplicationStatus::Completed,
-            _ => ReplicationStatus::Pending,
-        });
-    }
-    Ok(worst)
 }

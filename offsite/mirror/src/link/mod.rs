@@ -60,6 +60,8 @@ pub(crate) struct Survey {
     /// By id.
     pub datasets: Vec<PeerDataset>,
     pub progress: Vec<Progress>,
+    /// Absent if the peer is below feature level 26.
+    pub coverage: Option<proto::site::rows::Coverage>,
 }
 
 impl Survey {
@@ -116,6 +118,11 @@ impl Link {
         })
     }
 
+    /// Whether this site had a feature level when the link was last looked up.
+    pub fn has_own_level(&self, level: u64) -> bool {
+        self.own_level.get() >= level
+    }
+
     pub async fn ask(&self, question: PeerQuestion) -> Result<SiteAnswer> {
         Ok(self.call(&self.control, question, TIMEOUT).await?.0)
     }
@@ -128,7 +135,7 @@ impl Link {
     }
 
     pub async fn survey(&self) -> Result<Survey> {
-        let mut survey = Survey { addresses: Vec::new(), datasets: Vec::new(), progress: Vec::new() };
+        let mut survey = Survey { addresses: Vec::new(), datasets: Vec::new(), progress: Vec::new(), coverage: None };
         loop {
             let after = survey.datasets.last().map_or(0, |dataset| dataset.id);
             let (page, _) =
@@ -142,6 +149,7 @@ impl Link {
             }
             if after == 0 {
                 (survey.addresses, survey.progress) = (page.peer.unwrap_or_default().addresses, page.progress);
+                survey.coverage = page.coverage;
             }
             survey.datasets.extend(page.datasets);
             if !page.has_more {
@@ -170,7 +178,7 @@ impl Link {
                 Ok(_) => error = SiteError::Unreachable(format!("{address} is not site {}", self.peer.name)),
                 Err(refused @ CallError::Refused(_)) => {
                     error = SiteError::of_call(&self.peer.name, refused);
-                    if !matches!(error, SiteError::Unavailable(_)) {
+                    if !matches!(error, SiteError::Unavailable(_) | SiteError::Unreadable(_)) {
                         break;
                     }
                 }

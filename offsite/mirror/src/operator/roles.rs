@@ -78,6 +78,8 @@ pub async fn switchover(
     if let Some(peer) = theirs.iter().find(|peer| own(peer).is_some_and(|own| own.row.role() == Role::Fenced)) {
         return Err(SiteError::Conflict(format!("{} is fenced here; run bixi site rejoin first", peer.name)));
     }
+    let is_meant = |view: &&DatasetView| names.is_empty() || theirs.iter().any(|peer| peer.id == view.row.id);
+    require_no_loss(&state, &link, state.datasets.iter().filter(is_meant))?;
     let (left, moved): (Vec<_>, Vec<_>) =
         theirs.iter().partition(|peer| state.progress_of(peer.id).is_some_and(|progress| progress.is_name_taken));
     let attached = moved.iter().filter(|peer| !peer.attached_by.is_empty() && !detaches);
@@ -92,7 +94,11 @@ pub async fn switchover(
     let has_caught_up = |peer: &PeerDataset| {
         let is_recent =
             state.progress_of(peer.id).and_then(|progress| progress.lag_ms).is_some_and(|lag_ms| lag_ms < lag_max_ms);
-        own(peer).is_some_and(|own| own.row.is_receiving() && own.row.epoch == peer.epoch && own.row.newest != 0)
+        // The workers may not have noticed yet that the primary has gone back in time.
+        let own_newest = own(peer).and_then(|own| own.newest.as_ref());
+        let is_ahead = own_newest.zip(peer.newest).is_some_and(|(own, theirs)| theirs.precedes(own.name));
+        !is_ahead
+            && own(peer).is_some_and(|own| own.row.is_receiving() && own.row.epoch == peer.epoch && own.row.newest != 0)
             && is_recent
             && !unsettled.contains(&peer.group)
     };
@@ -118,6 +124,28 @@ pub async fn switchover(
     };
     let left = left.into_iter().map(|peer| outcome(peer, Some("its name is taken here".to_owned())));
     Ok(moved.into_iter().map(|peer| outcome(peer, None)).chain(left).collect())
+}
+
+/// Fails if a switchover of these datasets would lose something, since it promises that it does not.
+fn require_no_loss<'a>(
+    state: &SiteState,
+    link: &Link,
+    views: impl Iterator<Item = &'a DatasetView> + Clone,
+) -> Result<()> {
+    let peer = &link.peer.name;
+    let ahead = views.clone().filter(|view| state.is_ahead(view.row.id));
+    if let Some(list) = listed(ahead.map(|view| view.name.clone())) {
+        return Err(SiteError::Conflict(format!(
+            "site {peer} has gone back in time, and lacks writes that this site has: {list}. Run bixi site failover here to go \
+             on with this site's data, or bixi site rejoin here to follow {peer}"
+        )));
+    }
+    let lacking = views.filter(|view| view.row.is_receiving() && !view.row.unreadable.is_empty());
+    listed(lacking.map(|view| view.name.clone())).map_or(Ok(()), |list| {
+        Err(SiteError::Conflict(format!(
+            "this site lacks objects that site {peer} cannot read, in {list}. Repair or delete them there; bixi site status names them"
+        )))
+    })
 }
 
 /// Asks the primary to stop writes, and retries. If a connection breaks, the primary may have received the request and
@@ -166,6 +194,8 @@ pub async fn failover(context: &SiteContext, names: &[String], options: Failover
         let is_served = |view: &&DatasetView| {
             survey.find(view.row.id()).is_some_and(|peer| peer.role() == Role::Primary && !peer.is_deleted)
         };
+        // A switchover is no alternative once the primary has gone back in time.
+        let is_forced = is_forced || views.iter().any(|view| state.is_ahead(view.row.id));
         if let Some(view) =
             views.iter().find(is_served).filter(|view| at_ms.is_none() && !is_forced && !is_changing(view))
         {
@@ -256,7 +286,8 @@ fn without_copy(state: &SiteState) -> Vec<RoleOutcome> {
     lacking.into_iter().map(|(id, (name, why))| RoleOutcome::left_out(id, name, why)).chain(unnamed).collect()
 }
 
-/// Turns the fenced datasets into standbys. Each keeps the writes that the other site never received.
+/// Turns the fenced datasets into standbys, and makes copies that are ahead of their primary follow it again. Each keeps
+/// the writes that the other site lacks.
 #[boxed(?Send)]
 pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -> Result<Vec<RoleOutcome>> {
     let link = context.links.of(&context.meta.site().await?).await?;
@@ -272,7 +303,8 @@ pub async fn rejoin(context: &SiteContext, names: &[String], is_dry_run: bool) -
     );
     let left =
         Vec::from_iter(views.iter().filter(is_left).map(|view| RoleOutcome::left_out(view.row.id(), &view.name, &why)));
-    views.retain(|view| view.row.role() == Role::Fenced);
+    let state = status::state(context).await?;
+    views.retain(|view| view.row.role() == Role::Fenced || state.is_ahead(view.row.id));
     let rejoin = async |group: Vec<&Dataset>| {
         let mut candidates = try_join_all(group.iter().map(|dataset| at_both(&link, dataset))).await?;
         let is_deleted = |one: &Candidates<'_>| survey.find(one.dataset).is_none_or(|peer| peer.is_deleted);

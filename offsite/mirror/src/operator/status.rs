@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 use proto::site::change::{SiteChange, Verify};
 use proto::site::query::{AskReports, DatasetView, Progress, WorkerState};
 use proto::site::questions;
-use proto::site::rows::{ACCOUNTS, DatasetRow, MirrorSnapshotRow, Role, SiteRow};
+use proto::site::rows::{Coverage, DatasetRow, MirrorSnapshotRow, SiteRow};
 use types::ids::DatasetId;
 
 use super::outcome::RoleOutcome;
@@ -30,6 +30,12 @@ impl SiteState {
         self.datasets.binary_search_by_key(&id, |view| view.row.id).ok().map(|index| &self.datasets[index])
     }
 
+    /// Whether this site is the standby of a dataset, and has writes that a primary which has gone back in time lacks.
+    pub fn is_ahead(&self, id: u64) -> bool {
+        self.view_of(id).is_some_and(|view| view.row.is_receiving())
+            && self.progress_of(id).is_some_and(|progress| progress.is_ahead)
+    }
+
     pub fn progress_of(&self, id: u64) -> Option<&Progress> {
         self.progress.binary_search_by_key(&id, |progress| progress.dataset).ok().map(|index| &self.progress[index])
     }
@@ -48,6 +54,12 @@ pub async fn site(context: &SiteContext) -> Result<SiteRow> {
     context.meta.site().await
 }
 
+/// What this site protects apart from the mirror; nothing below feature level 26.
+#[boxed(?Send)]
+pub async fn coverage(context: &SiteContext) -> Result<Coverage> {
+    Ok(context.meta.coverage().await?.unwrap_or_default())
+}
+
 /// A dataset's row with its snapshots, oldest first.
 #[boxed(?Send)]
 pub async fn history(context: &SiteContext, id: DatasetId) -> Result<Option<(DatasetRow, Vec<MirrorSnapshotRow>)>> {
@@ -57,10 +69,7 @@ pub async fn history(context: &SiteContext, id: DatasetId) -> Result<Option<(Dat
 /// Whether the users and keys here are those that the other site sends.
 #[boxed(?Send)]
 pub async fn has_mirrored_accounts(context: &SiteContext) -> Result<bool> {
-    if !context.meta.has_datasets().await? {
-        return Ok(false);
-    }
-    Ok(context.meta.find(ACCOUNTS).await?.is_some_and(|accounts| accounts.view.row.role() != Role::Primary))
+    context.meta.has_mirrored_accounts().await
 }
 
 /// Asks for a verification of the standby's copies.

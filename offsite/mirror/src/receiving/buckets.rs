@@ -15,11 +15,11 @@ use proto::ask;
 use proto::keys::partition_of;
 use proto::rows::ObjectRow;
 use proto::site::change::{NewBlob, Page, PageEnd, ReceiveStep};
-use proto::site::content::{RowChange, RowPage, Source};
+use proto::site::content::{BlobUse, RowChange, RowPage, Source};
 use proto::site::link::PeerQuestion;
 use proto::site::query::{AskBlobs, AskRows, WantedBlob};
 use proto::site::questions;
-use proto::site::rows::{DatasetRow, Verification};
+use proto::site::rows::{DatasetRow, UNREADABLE_MAX};
 use proto::tree::rows::Piece;
 use tokio::sync::mpsc;
 use tree::keys::{self, INODE, OBJECT, OLD_VERSION, PIECE};
@@ -46,7 +46,8 @@ pub(super) async fn receive(fetcher: &Fetcher<'_>, row: &mut DatasetRow, is_to_u
     loop {
         let next = page.next.clone();
         let ahead = async { OptionFuture::from(next.clone().map(fetch)).await.transpose() };
-        let mut receiver = PageReceiver { fetcher, row, stored: Page::default(), pins: Vec::new() };
+        let mut receiver =
+            PageReceiver { fetcher, row, stored: Page::default(), pins: Vec::new(), unreadable: Vec::new() };
         let (following, ()) = try_join(ahead, receiver.receive(page, cursor, is_to_user_snapshot)).await?;
         let Some(following) = next.zip(following) else { return Ok(()) };
         (cursor, page) = following;
@@ -60,6 +61,8 @@ struct PageReceiver<'a> {
     stored: Page,
     /// Keeps the chunks of the blobs in `stored` from being released until that command is applied.
     pins: Vec<Pin>,
+    /// The page's blobs that the primary cannot read, each with the part that has failed.
+    unreadable: Vec<BlobUse>,
 }
 
 /// Bytes to fetch.
@@ -86,6 +89,7 @@ impl PageReceiver<'_> {
         self.store(&self.lacking(&uses).await?).await?;
         (self.stored.rows, self.stored.clock_ms, self.stored.end) =
             (page.rows, page.clock_ms, Some(PageEnd { next: page.next }));
+        self.stored.unreadable = std::mem::take(&mut self.unreadable);
         self.send().await
     }
 
@@ -111,9 +115,7 @@ impl PageReceiver<'_> {
                 let was_inside = is_inside;
                 is_inside = cursor_of(&row.key).map_or(is_inside, |cursor| is_before_end(&cursor));
                 match offered.get(&row.key) {
-                    Some(other)
-                        if is_inside && is_same(&row, other) && !needs_repair(&self.row.verification, &row.key) =>
-                    {
+                    Some(other) if is_inside && is_same(&row, other) && !needs_repair(self.row, &row.key) => {
                         _ = same.insert(row.key)
                     }
                     Some(_) if row.key[0] != PIECE => {}
@@ -148,7 +150,7 @@ impl PageReceiver<'_> {
                         source: used.source.unwrap_or_default(),
                         storage_class: object.meta.storage_class.clone(),
                     });
-                    is_damaged.push(needs_repair(&self.row.verification, &row.key));
+                    is_damaged.push(needs_repair(self.row, &row.key));
                 }
             }
         }
@@ -171,8 +173,11 @@ impl PageReceiver<'_> {
         let sources = lacking.iter().map(|blob| blob.source).collect::<Vec<_>>();
         let (arrived, queue) = mpsc::channel(READS_QUEUED);
         let reading = async move {
-            let mut reads =
-                pin!(stream::iter(fetcher.plan(&sources)).map(|parts| fetcher.read(parts)).buffered(READS_AT_ONCE));
+            let mut reads = pin!(
+                stream::iter(fetcher.plan(&sources))
+                    .map(|parts| fetcher.read_what_is_readable(parts))
+                    .buffered(READS_AT_ONCE)
+            );
             while let Some(parts) = reads.try_next().await? {
                 // The storing half of the pipeline has failed, and it reports the error.
                 if arrived.send(parts).await.is_err() {
@@ -184,7 +189,11 @@ impl PageReceiver<'_> {
         try_join(reading, self.write(lacking, queue)).await.map(drop)
     }
 
-    async fn write(&mut self, lacking: &[LackingBlob], mut queue: mpsc::Receiver<Vec<(Part, Bytes)>>) -> Result<()> {
+    async fn write(
+        &mut self,
+        lacking: &[LackingBlob],
+        mut queue: mpsc::Receiver<Vec<(Part, Option<Bytes>)>>,
+    ) -> Result<()> {
         let context = self.fetcher.context;
         let partition = partition_of(self.row.local);
         let cluster = context.meta.0.query(ask::Cluster).await?.unwrap_or_default();
@@ -193,6 +202,20 @@ impl PageReceiver<'_> {
             let mut finishing = Vec::new();
             for (part, bytes) in parts {
                 let blob = &lacking[part.index];
+                let range = blob.wanted.range;
+                if self.unreadable.last().is_some_and(|lost| lost.range == range) {
+                    continue;
+                }
+                let Some(bytes) = bytes else {
+                    open = None;
+                    self.unreadable.push(BlobUse { range, source: Some(part.source) });
+                    if self.unreadable.len() > UNREADABLE_MAX {
+                        return Err(SiteError::Unreadable(format!(
+                            "the primary cannot read more than {UNREADABLE_MAX} objects"
+                        )));
+                    }
+                    continue;
+                };
                 let mut writer =
                     open.take().unwrap_or_else(|| context.objects.writer_in(partition, &cluster, &blob.storage_class));
                 if blob.wanted.is_for_piece {
@@ -200,9 +223,8 @@ impl PageReceiver<'_> {
                 }
                 writer.write(bytes).await?;
                 if part.is_last {
-                    finishing.push(async move {
-                        writer.finish().await.map(|(body, pins)| (NewBlob { range: blob.wanted.range, body }, pins))
-                    });
+                    finishing
+                        .push(async move { writer.finish().await.map(|(body, pins)| (NewBlob { range, body }, pins)) });
                 } else {
                     open = Some(writer);
                 }
@@ -244,8 +266,12 @@ fn removal(row: RowChange) -> RowChange {
     RowChange { key: row.key, value, is_removal: true, blobs: Vec::new() }
 }
 
-/// Whether a verification has found other bytes in the row's object or file, or more differences than it could list.
-fn needs_repair(verification: &Verification, key: &[u8]) -> bool {
+/// Whether a verification has found other bytes in the row's object or file, or more differences than it could list,
+/// or the row has come without its bytes.
+fn needs_repair(DatasetRow { verification, unreadable, .. }: &DatasetRow, key: &[u8]) -> bool {
+    if unreadable.iter().any(|lacking| lacking.key == key) {
+        return true;
+    }
     let listed = cursor_of(&if key[0] == PIECE { keys::of(INODE, &[keys::number(key, 0)]) } else { key.to_vec() });
     let is_listed = verification.differences.iter().any(|position| Some(&position.key[..]) == listed.as_deref());
     verification.is_repairing && (is_listed || verification.difference_count > verification.differences.len() as u64)

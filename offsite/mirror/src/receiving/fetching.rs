@@ -1,6 +1,7 @@
 //! Fetches the pages and bytes of one increment, many reads at once and within the bandwidth.
 
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::content::Source;
 use proto::site::link::{DiffRequest, PeerQuestion, ReadRequest, SiteAnswer};
 
@@ -16,9 +17,13 @@ pub(super) const READS_AT_ONCE: usize = 16;
 pub(super) struct Fetcher<'a> {
     pub context: &'a SiteContext,
     pub throttle: &'a Throttle,
+    /// Absent if the transfer may use up the disks.
+    pub reserve: Option<&'a super::room::Reserve>,
     pub link: &'a Link,
     /// For the increment's next page.
     pub diff: DiffRequest,
+    /// Objects whose bytes the primary cannot read are received without them.
+    pub takes_without_bytes: bool,
 }
 
 /// A part of one of the wanted sources.
@@ -63,8 +68,24 @@ impl Fetcher<'_> {
         })
     }
 
+    /// Like `read`, but a part of an object that the primary cannot read comes without bytes, if that is permitted.
+    pub async fn read_what_is_readable(&self, parts: Vec<Part>) -> Result<Vec<(Part, Option<Bytes>)>> {
+        match self.read(parts.clone()).await {
+            Err(SiteError::Unreadable(_)) if self.takes_without_bytes => {}
+            read => return Ok(read?.into_iter().map(|(part, bytes)| (part, Some(bytes))).collect()),
+        }
+        let read_alone = async |part: Part| match self.read(vec![part]).await {
+            Err(SiteError::Unreadable(_)) if part.source.blob != 0 => Ok((part, None)),
+            read => Ok((part, read?.pop().map(|(_, bytes)| bytes))),
+        };
+        stream::iter(parts).map(read_alone).buffered(READS_AT_ONCE).try_collect().await
+    }
+
     /// Each part with its bytes.
     pub async fn read(&self, parts: Vec<Part>) -> Result<Vec<(Part, Bytes)>> {
+        if let Some(reserve) = self.reserve {
+            reserve.require(self.context).await?;
+        }
         let sources: Vec<Source> = parts.iter().map(|part| part.source).collect();
         let len = sources.iter().map(|source| source.len).sum();
         self.throttle.admit(self.context.clock(), len).await;

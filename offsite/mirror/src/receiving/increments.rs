@@ -20,6 +20,7 @@ pub(super) async fn receive(
     dataset: Dataset,
     offer: &SnapshotOffer,
     goal: Goal,
+    takes_without_bytes: bool,
 ) -> Result<DatasetRow> {
     let mut row = dataset.view.row.clone();
     let volume = match row.kind() {
@@ -31,7 +32,15 @@ pub(super) async fn receive(
     if volume.is_some() && row.transfer.is_some() {
         receiver.at_step_of(&row).await?;
     }
-    let transfer = RunningTransfer { receiver, link, dataset: &dataset, offer, goal, volume: volume.as_ref() };
+    let transfer = RunningTransfer {
+        receiver,
+        link,
+        dataset: &dataset,
+        offer,
+        goal,
+        volume: volume.as_ref(),
+        takes_without_bytes,
+    };
     match transfer.all_increments(&mut row).await {
         Ok(()) => volume.into_iter().for_each(|volume| receiver.attachments.keep(&receiver.context, row.id(), volume)),
         Err(SiteError::SnapshotGone) if row.transfer.is_some() => {
@@ -52,6 +61,8 @@ struct RunningTransfer<'a> {
     offer: &'a SnapshotOffer,
     goal: Goal,
     volume: Option<&'a Volume>,
+    /// See [`Fetcher::takes_without_bytes`].
+    takes_without_bytes: bool,
 }
 
 impl RunningTransfer<'_> {
@@ -133,7 +144,14 @@ impl RunningTransfer<'_> {
             is_from_clone_base: increment.is_from_clone_base,
             cursor: increment.cursor.clone(),
         };
-        let fetcher = Fetcher { context, throttle: &self.receiver.throttle, link: self.link, diff };
+        let fetcher = Fetcher {
+            context,
+            throttle: &self.receiver.throttle,
+            reserve: Some(&self.receiver.reserve).filter(|_| !self.goal.is_final),
+            link: self.link,
+            diff,
+            takes_without_bytes: self.takes_without_bytes,
+        };
         match self.volume {
             _ if increment.is_sent => {}
             Some(volume) => volumes::receive(&fetcher, row, volume, &increment).await?,

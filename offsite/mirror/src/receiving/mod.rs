@@ -6,6 +6,8 @@ mod buckets;
 mod fetching;
 mod increments;
 pub(crate) mod role_changes;
+mod room;
+pub(crate) mod unreadable;
 pub(crate) mod verification;
 pub(crate) mod volumes;
 
@@ -22,6 +24,8 @@ use proto::site::rows::{DatasetKind, DatasetRow, Goal};
 use types::checksum::crc64;
 use types::ids::DatasetId;
 
+use self::room::Reserve;
+use self::unreadable::{ReadFailures, Remedy};
 use self::volumes::Attachments;
 use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
@@ -36,6 +40,8 @@ pub(crate) struct Receiver {
     pub attachments: Attachments,
     /// The hash of the other site's KMS keys when they were last fetched.
     keys_hash: Cell<Option<u64>>,
+    read_failures: ReadFailures,
+    reserve: Reserve,
 }
 
 /// How a round has ended.
@@ -56,6 +62,8 @@ impl Receiver {
             throttle: Throttle::default(),
             attachments: Attachments::default(),
             keys_hash: Cell::default(),
+            read_failures: ReadFailures::default(),
+            reserve: Reserve::default(),
         }
     }
 
@@ -66,13 +74,31 @@ impl Receiver {
         members: &[PeerDataset],
         waits_for: &dyn Fn(DatasetId) -> bool,
     ) -> Result<Pulled> {
+        let first = members[0].id();
+        let remedy = self.read_failures.remedy(first, self.context.clock().now());
+        let result = self.pull_with(link, members, waits_for, remedy).await;
+        self.read_failures.note(first, self.context.clock().now(), &result);
+        result
+    }
+
+    async fn pull_with(
+        &self,
+        link: &Rc<Link>,
+        members: &[PeerDataset],
+        waits_for: &dyn Fn(DatasetId) -> bool,
+        remedy: Remedy,
+    ) -> Result<Pulled> {
         let meta = &self.context.meta;
         let clock = self.context.clock();
         let known = try_join_all(members.iter().map(|member| self.known(member))).await?;
         let asked = clock.now();
         let asked_ms = clock.unix_ms();
         let prepare = Prepare {
-            members: members.iter().zip(&known).map(|(member, own)| confirmation(member, own.as_ref())).collect(),
+            members: members
+                .iter()
+                .zip(&known)
+                .map(|(member, own)| confirmation(member, own.as_ref(), remedy))
+                .collect(),
         };
         let answer = link.ask(PeerQuestion::Prepare(prepare)).await?;
         let (taken_ms, Some(first)) =
@@ -114,10 +140,18 @@ impl Receiver {
         if datasets.iter().zip(&answer.offers).all(is_current) {
             return Ok(Pulled { asked, age_ms: first.age_ms, has_committed: false, pause_ms });
         }
+        let has_level = link.has_own_level(proto::level::PROVEN_MIRROR);
+        // The last transfer of a switchover must end, because neither site takes writes until then.
+        if has_level && !first.is_final {
+            let beginning = datasets.iter().filter(|dataset| dataset.view.row.transfer.is_none());
+            try_join_all(beginning.map(|dataset| room::require_share(&self.context, dataset.view.row.id()))).await?;
+        }
         let transfers = datasets.into_iter().zip(&answer.offers).map(|(dataset, offer)| {
             let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;
             let goal = Goal { name, is_final, instant, asked_ms: asked_ms.unwrap_or(0), taken_ms, total_bytes };
-            increments::receive(self, link, dataset, offer, goal)
+            let is_known_to_lack = !dataset.view.row.unreadable.is_empty();
+            let takes_without_bytes = has_level && !is_final && (remedy.takes_without_bytes || is_known_to_lack);
+            increments::receive(self, link, dataset, offer, goal, takes_without_bytes)
         });
         let rows = try_join_all(transfers).await?;
         let members = rows.iter().map(|row| AtStep { dataset: row.id, step: row.step, volume_epoch: 0 }).collect();
@@ -226,10 +260,11 @@ impl Receiver {
     }
 }
 
-fn confirmation(member: &PeerDataset, own: Option<&Dataset>) -> Member {
+fn confirmation(member: &PeerDataset, own: Option<&Dataset>, remedy: Remedy) -> Member {
     Member {
         at: DatasetAtEpoch { dataset: member.id, epoch: member.epoch },
         complete: own.and_then(|own| own.view.newest.as_ref()).map(|newest| newest.name),
         verified: own.and_then(|own| own.snapshot_at(own.view.row.verification.snapshot)).map(|snapshot| snapshot.name),
+        wants_later: remedy.wants_later,
     }
 }

@@ -120,6 +120,7 @@ impl Sender {
             answer.progress =
                 reports.progress.into_iter().filter(|progress| progress.role() == Role::Standby).collect();
             answer.peer.get_or_insert_default().addresses = addresses(&self.context, reports.workers);
+            answer.coverage = meta.coverage().await?;
         }
         let page = meta.ask(questions::Datasets(ask)).await?;
         (answer.datasets, answer.has_more) = (page.datasets.into_iter().map(for_peer).collect(), page.has_more);

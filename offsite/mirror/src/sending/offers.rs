@@ -1,7 +1,8 @@
 //! Which snapshot a standby gets next.
 //!
 //! The primary keeps a snapshot until the standby has confirmed a later one, and offers the same one again until then. So it holds
-//! two at most, however long the standby is away.
+//! two at most, however long the standby is away. A primary that has gone back in time offers nothing, because the standby would lose
+//! writes by following it.
 
 use client::volume::{self, Volume};
 use futures_util::future::try_join_all;
@@ -20,12 +21,19 @@ const ROOT_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Returns an offer for each member, and the hash of the KMS keys as they were after the snapshots.
 pub(super) async fn prepare(context: &SiteContext, members: &[Member]) -> Result<(Vec<SnapshotOffer>, u64)> {
     let mut datasets = load(context, members).await?;
+    if members.iter().zip(&datasets).any(|(member, dataset)| is_ahead(member, dataset)) {
+        context.platform().cover("site notices that it has gone back");
+        return Err(SiteError::WentBack);
+    }
+    let gives_up_newest = members.iter().any(|member| member.wants_later)
+        && datasets.iter().any(|dataset| dataset.view.unchanged_ms.is_none());
     for (member, dataset) in members.iter().zip(&datasets) {
         let confirmed = base_of(member, dataset);
+        let is_needless = |local: u64| local < confirmed || gives_up_newest && local > confirmed;
         let older = dataset
             .snapshots
             .iter()
-            .filter(|row| row.is_offered && row.local < confirmed && Some(row.name) != member.verified);
+            .filter(|row| row.is_offered && is_needless(row.local) && Some(row.name) != member.verified);
         let offered: Vec<u64> = older.map(|row| row.local).collect();
         if !offered.is_empty() {
             context
@@ -35,7 +43,7 @@ pub(super) async fn prepare(context: &SiteContext, members: &[Member]) -> Result
         }
     }
     let mut age_ms = datasets.iter().try_fold(0, |age_ms, dataset| Some(dataset.view.unchanged_ms?.max(age_ms)));
-    if !can_offer_newest(members, &datasets) {
+    if gives_up_newest || !can_offer_newest(members, &datasets) {
         take(context, &datasets).await?;
         (datasets, age_ms) = (load(context, members).await?, Some(0));
     }
@@ -89,6 +97,14 @@ fn base_of(member: &Member, dataset: &Dataset) -> u64 {
     member.complete.and_then(|name| dataset.snapshot_named(name)).map_or(0, |row| row.local)
 }
 
+/// Whether the standby has a snapshot that this history of the dataset has never had.
+fn is_ahead(member: &Member, dataset: &Dataset) -> bool {
+    let Some(complete) = member.complete.filter(|name| dataset.snapshot_named(*name).is_none()) else { return false };
+    let kept = dataset.snapshots.iter().filter(|row| row.is_offered && !row.is_of_user && row.name.epoch != 0);
+    let known = Vec::from_iter(kept.map(|row| row.name).chain(dataset.view.row.offered.iter().copied()));
+    !complete.is_in_past_of(&known)
+}
+
 /// Whether the standby lacks the newest snapshots, or nothing has changed since them.
 fn can_offer_newest(members: &[Member], datasets: &[Dataset]) -> bool {
     let Some(newest) = datasets.iter().map(|dataset| dataset.view.newest.as_ref()).collect::<Option<Vec<_>>>() else {
@@ -97,11 +113,8 @@ fn can_offer_newest(members: &[Member], datasets: &[Dataset]) -> bool {
     let is_one_instant =
         newest.len() == 1 || newest.iter().all(|row| row.instant != 0 && row.instant == newest[0].instant);
     let mut all = members.iter().zip(datasets).zip(newest);
-    let are_pending = all.clone().all(|((member, dataset), newest)| {
-        // After a recovery of the metadata, the standby has later ones than this site knows.
-        let is_passed = member.complete.is_some_and(|complete| newest.name.precedes(complete));
-        newest.is_offered && newest.local > base_of(member, dataset) && !is_passed
-    });
+    let are_pending =
+        all.clone().all(|((member, dataset), newest)| newest.is_offered && newest.local > base_of(member, dataset));
     let are_current = all.all(|((member, dataset), newest)| {
         let is_last = dataset.view.row.role() == Role::Primary || newest.is_final;
         newest.local == base_of(member, dataset) && dataset.view.unchanged_ms.is_some() && is_last
@@ -121,9 +134,10 @@ async fn take(context: &SiteContext, datasets: &[Dataset]) -> Result<()> {
         )
         .await?;
     }
+    let stamp = context.platform().random().next_u64().max(1);
     context
         .meta
-        .change(SiteChange::Offer(Offer { datasets: views.map(|view| view.row.id).collect(), request }))
+        .change(SiteChange::Offer(Offer { datasets: views.map(|view| view.row.id).collect(), request, stamp }))
         .await
         .map(drop)
 }

@@ -9,12 +9,13 @@ use std::time::Duration;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Problem, StepResult, Worker};
+use proto::level;
 use proto::site::change::{Named, Nothing, Promote, Promotion, ReceiveStep, SiteChange, Verify};
 use proto::site::content::Description;
 use proto::site::link::PeerDataset;
 use proto::site::query::DatasetView;
 use proto::site::rows::{
-    ACCOUNTS, AWAITED_NAMES_MAX, Awaited, AwaitedDataset, DatasetKind, DatasetRow, PeerRow, Role, SiteRow,
+    ACCOUNTS, AWAITED_NAMES_MAX, Awaited, AwaitedDataset, Coverage, DatasetKind, DatasetRow, PeerRow, Role, SiteRow,
 };
 use types::ids::DatasetId;
 use types::volume::{account_of, in_account};
@@ -24,7 +25,7 @@ use super::tracker::Work;
 use crate::error::{Result, SiteError};
 use crate::link::{Link, Survey};
 use crate::metadata::Dataset;
-use crate::receiving::{role_changes, verification};
+use crate::receiving::{role_changes, unreadable, verification};
 
 const PERIOD: Duration = Duration::from_secs(1);
 const VERIFICATION_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -172,6 +173,12 @@ impl Round<'_> {
         let awaited = Awaited {
             first: lacking.clone().take(AWAITED_NAMES_MAX).map(named).collect(),
             count: lacking.count() as u64,
+            coverage: self
+                .survey
+                .coverage
+                .as_ref()
+                .filter(|_| self.link.has_own_level(level::PROVEN_MIRROR))
+                .map(bounded),
         };
         if self.shared.has(ACCOUNTS, "") && awaited != self.site.awaited {
             self.shared.context().meta.change(SiteChange::NoteAwaited(awaited)).await?;
@@ -210,9 +217,10 @@ impl Round<'_> {
         let row = &view.row;
         let id = view.row.id();
         let peer = self.survey.find(id);
-        if view.is_gone && row.role() == Role::Primary && peer.is_none_or(|peer| peer.epoch == row.epoch) {
-            // The row of a deleted dataset stays until the other site has reached this epoch, because until then only
-            // this row can fence that site.
+        let has_followed = |peer: &PeerDataset| peer.epoch == row.epoch && peer.is_deleted;
+        if view.is_gone && row.role() == Role::Primary && peer.is_none_or(has_followed) {
+            // The row of a deleted dataset stays until the other site has retired its copy. Only this row can fence that
+            // site, and tells it that the dataset was deleted and not lost with a step back in time.
             shared.spawn(vec![id], Work::Mirroring, Queue::Diffs, move |shared| async move {
                 shared
                     .context()
@@ -222,7 +230,11 @@ impl Round<'_> {
                     .map(|()| Duration::ZERO)
             });
         }
-        if !row.is_receiving() || view.is_deleted || row.peer != self.link.peer.cluster {
+        let is_followed = row.is_receiving() && !view.is_deleted && row.peer == self.link.peer.cluster;
+        // A primary that stamps its snapshots also keeps the rows of deleted datasets.
+        let is_unknown = peer.is_none() && view.newest.as_ref().is_some_and(|newest| newest.name.stamp != 0);
+        shared.tracker.borrow_mut().of(id).is_unknown_to_primary = is_followed && is_unknown;
+        if !is_followed || is_unknown {
             return;
         }
         if peer.is_none_or(|peer| peer.is_deleted && peer.epoch == row.epoch) && id != ACCOUNTS {
@@ -247,7 +259,19 @@ impl Round<'_> {
             });
         } else if row.newest != 0 && peer.is_some_and(|peer| self.is_pulled(peer)) && !row.verification.is_repairing {
             self.verify(row);
+            self.fetch_unreadable(view);
         }
+    }
+
+    fn fetch_unreadable(&self, view: &DatasetView) {
+        if view.row.unreadable.is_empty() {
+            return;
+        }
+        let link = Rc::clone(&self.link);
+        let view = view.clone();
+        self.shared.spawn(vec![view.row.id()], Work::Refetching, Queue::Verifications, move |shared| async move {
+            unreadable::try_again(shared.context(), &link, &view).await.map(|()| unreadable::PATIENCE)
+        });
     }
 
     fn verify(&self, row: &DatasetRow) {
@@ -291,6 +315,8 @@ impl Round<'_> {
                 !own.is_deleted && own.newest.as_ref().is_some_and(|newest| Some(newest.name) == member.newest)
             });
             age_ms = age_ms.zip(member.unchanged_ms.filter(|_| has_newest)).map(|(one, other)| other.max(one));
+            // A failure, such as that of a primary which had gone back and is now restored, ends only with a transfer.
+            is_settled &= !tracked.has_problem();
             is_settled &= tracked.seen_revision == Some(member.revision);
             is_settled &= own.is_some_and(|own| own.row.transfer.is_none() && !own.row.verification.is_repairing);
         }
@@ -360,6 +386,17 @@ impl Round<'_> {
             (view.row.transfer.is_none() && !view.is_deleted).then_some(promotion)
         };
         members.iter().map(promotion).collect()
+    }
+}
+
+/// Cuts what the peer has said to the size that a row may have.
+fn bounded(coverage: &Coverage) -> Coverage {
+    let names = |all: &[String]| all.iter().take(AWAITED_NAMES_MAX).map(|name| format!("{name:.64}")).collect();
+    Coverage {
+        unmirrored: names(&coverage.unmirrored),
+        backup_remotes: names(&coverage.backup_remotes),
+        replicated: coverage.replicated.iter().copied().take(AWAITED_NAMES_MAX).collect(),
+        ..*coverage
     }
 }
 

@@ -23,6 +23,8 @@ pub(super) enum Work {
     /// sends afterwards.
     ChangingRole,
     Verifying,
+    /// Asking the primary for bytes that it could not read.
+    Refetching,
     Expiring,
 }
 
@@ -49,6 +51,8 @@ pub(super) struct Tracked {
     pub paused_until: Option<Instant>,
     /// At a primary: what the standby has last said, and when.
     pub heard: Option<(Instant, Progress)>,
+    /// The primary does not know the dataset at all, although it has not deleted it.
+    pub is_unknown_to_primary: bool,
     /// When a first copy was first seen here, and how far it was.
     first_seen: Option<(Instant, u64)>,
     jobs: BTreeMap<Work, JobState>,
@@ -144,6 +148,9 @@ impl Tracked {
         let stored_ms = view.newest.as_ref().and_then(|newest| self.stored_ms(newest, now, now_ms));
         let lag_since = |known_ms: i64| steady_ms(now).saturating_sub(known_ms).max(0) as u64;
         let own = Progress { dataset: row.id, name: view.name.clone(), role: row.role, ..Progress::default() };
+        if !row.is_receiving() || view.newest.as_ref().is_some_and(|newest| newest.name.epoch == 0) {
+            self.forget_being_ahead();
+        }
         if row.role() != Role::Standby {
             let Some((at, heard)) = &self.heard else {
                 // A snapshot that was only offered may never have arrived.
@@ -157,6 +164,9 @@ impl Tracked {
         let known_ms = stored_ms.max(current_ms).filter(|_| view.newest.is_some() && !is_leaving_newest(row));
         let mut progress = Progress { lag_ms: known_ms.map(lag_since), ..own };
         progress.awaits_handover = row.awaits_handover();
+        progress.unreadable_count = row.unreadable.len() as u64;
+        let first_unreadable = row.unreadable.first().and_then(|first| tree::s3_rows::object_key(&first.key).ok());
+        progress.first_unreadable = first_unreadable.unwrap_or_default();
         progress.difference_count = if row.verification.snapshot == 0 { row.verification.difference_count } else { 0 };
         match row.transfer.as_ref().filter(|transfer| transfer.base.is_none()) {
             Some(copy) => {
@@ -183,11 +193,21 @@ impl Tracked {
         stored_ms
     }
 
+    /// An operator has decided, by a failover or a rejoin.
+    fn forget_being_ahead(&mut self) {
+        self.is_unknown_to_primary = false;
+        for job in self.jobs.values_mut() {
+            job.error.take_if(|error| matches!(error, SiteError::WentBack));
+        }
+    }
+
     fn with_problem(&self, progress: Progress) -> Progress {
-        let error = self.jobs.values().find_map(|job| job.error.as_ref());
+        let unknown = self.is_unknown_to_primary.then_some(&SiteError::WentBack);
+        let error = unknown.or_else(|| self.jobs.values().find_map(|job| job.error.as_ref()));
+        let is_ahead = matches!(error, Some(SiteError::WentBack));
         let problem = error.map(SiteError::to_string).unwrap_or_default();
         let is_name_taken = matches!(error, Some(SiteError::NameTaken(_)));
-        Progress { problem, is_name_taken, ..progress }
+        Progress { problem, is_name_taken, is_ahead, ..progress }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The backups in a repository, from its snapshot files, and the choice of those that a restore takes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use proto::site::rows::DatasetKind;
@@ -23,6 +23,8 @@ pub struct Backup {
     pub facts: SnapshotFacts,
     /// Not all volumes of its group have a backup of its instant.
     pub lacks_members: bool,
+    /// restic has made this snapshot from another one, which it may have kept.
+    pub is_rewritten: bool,
 }
 
 #[derive(Default)]
@@ -50,16 +52,34 @@ impl Backup {
             kind,
             name: name.to_owned(),
             tree: file.tree,
-            facts: file.bixi.clone()?,
+            facts: file.facts(s3_client::dates::parse_rfc3339(&file.time))?,
             lacks_members: false,
+            is_rewritten: file.original.is_some(),
         })
+    }
+
+    /// Whether this cluster has made the backup. Earlier releases did not record that, so theirs count as this cluster's if
+    /// they are younger than its plan.
+    pub(super) fn is_made_by(&self, cluster: u64, remote: &proto::remote::rows::RemoteRow) -> bool {
+        match self.facts.cluster {
+            0 => remote.plan.is_some() && self.facts.unix_ms >= remote.record.planned_clock_ms,
+            maker => maker == cluster,
+        }
     }
 }
 
 impl Catalog {
     pub(crate) async fn read(files: &Files, key: &MasterKey) -> Result<Catalog> {
-        let ids = files.list(FileKind::Snapshot).await?.into_keys();
-        let mut catalog = Catalog::default();
+        Catalog::default().updated(files, key).await
+    }
+
+    /// Follows the repository, and reads only the snapshot files that are new.
+    pub(crate) async fn updated(self, files: &Files, key: &MasterKey) -> Result<Catalog> {
+        let mut unknown = files.list(FileKind::Snapshot).await?;
+        let mut catalog = Catalog { problems: Vec::new(), ..self };
+        catalog.backups.retain(|backup| unknown.remove(&backup.id).is_some());
+        catalog.foreign.retain(|(id, _)| unknown.remove(id).is_some());
+        let ids = unknown.into_keys();
         let reads =
             stream::iter(ids).map(async |id| (id, files.open::<SnapshotFile>(key, FileKind::Snapshot, id).await));
         let mut reads = std::pin::pin!(reads.buffered(2 * FILES_AT_ONCE));
@@ -78,16 +98,16 @@ impl Catalog {
     }
 
     pub(super) fn ordered(mut self) -> Catalog {
-        let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
-        self.backups
-            .iter()
-            .filter(|backup| backup.facts.member_count > 1)
-            .for_each(|backup| *counts.entry(backup.facts.instant).or_default() += 1);
+        let mut members: BTreeMap<u64, BTreeSet<String>> = BTreeMap::new();
+        for backup in self.backups.iter().filter(|backup| backup.facts.member_count > 1) {
+            members.entry(backup.facts.instant).or_default().insert(backup.name.clone());
+        }
         for Backup { facts, lacks_members, .. } in &mut self.backups {
-            *lacks_members = facts.member_count > 1 && counts[&facts.instant] < facts.member_count;
+            *lacks_members = facts.member_count > 1 && members[&facts.instant].len() < facts.member_count as usize;
         }
         let order = |backup: &Backup| {
-            (backup.kind.directory(), backup.name.clone(), backup.facts.unix_ms, !backup.facts.is_last_of_name)
+            let Backup { kind, name, facts, is_rewritten, .. } = backup;
+            (kind.directory(), name.clone(), facts.order(), !facts.is_last_of_name, !is_rewritten)
         };
         self.backups.sort_by_cached_key(order);
         self
@@ -96,6 +116,14 @@ impl Catalog {
     /// The backups of each dataset.
     pub fn by_dataset(&self) -> impl Iterator<Item = &[Backup]> {
         self.backups.chunk_by(|one, next| (one.kind, &one.name) == (next.kind, &next.name))
+    }
+
+    /// The backups with this kind and name, the oldest first.
+    pub fn of_name(&self, kind: DatasetKind, name: &str) -> &[Backup] {
+        let wanted = (kind.directory(), name);
+        let start = self.backups.partition_point(|backup| (backup.kind.directory(), backup.name.as_str()) < wanted);
+        let end = self.backups.partition_point(|backup| (backup.kind.directory(), backup.name.as_str()) <= wanted);
+        &self.backups[start..end]
     }
 
     /// Of each dataset that existed at a time, the newest backup from before.
@@ -117,8 +145,9 @@ impl Catalog {
     }
 }
 
+/// Times need not rise, because a clock may have been wrong.
 fn until(all: &[Backup], at_ms: u64) -> &[Backup] {
-    &all[..all.partition_point(|backup| backup.facts.unix_ms <= at_ms)]
+    &all[..all.iter().rposition(|backup| backup.facts.unix_ms <= at_ms).map_or(0, |last| last + 1)]
 }
 
 /// A run that broke off may have backed up only some volumes of a group.
@@ -141,6 +170,7 @@ pub(super) mod tests {
             tree: Id::default(),
             facts,
             lacks_members: false,
+            is_rewritten: false,
         }
     }
 
@@ -165,6 +195,13 @@ pub(super) mod tests {
             ["b", "/volumes/b", "trees/b", ""].map(|name| described(catalog.named_at(name, 99))),
             ["b@20", "b@20", "", ""]
         );
+    }
+
+    #[test]
+    fn the_last_backup_is_the_latest_whatever_the_clock_has_said() {
+        let backups = vec![backup("a", 900, |_| ()), backup("a", 300, |facts| facts.order = 901)];
+        let catalog = Catalog { backups, ..Catalog::default() }.ordered();
+        assert_eq!([299, 300, 999].map(|at_ms| described(catalog.all_at(at_ms))), ["", "a@300", "a@300"]);
     }
 
     #[test]

@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::remote::change::{NoteFindings, RemoteChange};
 use proto::remote::rows::{JobKind, PackFate};
+use proto::site::rows::DatasetKind;
 use restic::files::{BlobKind, FileKind};
 use restic::id::Id;
 use restic::tree::Node;
 use s3_client::dates::iso8601;
 
+use super::archive;
 use super::catalog::Catalog;
 use super::job::Job;
 use crate::error::Result;
 use crate::repository::blobs::Repository;
 use crate::repository::index::Index;
-use crate::repository::locks::LockKind;
 use crate::repository::walk::{Visit, Walk};
 
 const PACKS_AT_ONCE: usize = 4;
@@ -25,13 +26,18 @@ const READ_BACK_SHARE: usize = 100;
 const BLOBS_AT_ONCE: usize = 16;
 
 pub(super) async fn check(job: &Job<'_>) -> Result<()> {
-    job.lock(LockKind::Shared).await?;
     // Read the snapshot files before the index, so that a backup that restic itself finishes meanwhile does not look
     // damaged.
     let catalog = Catalog::read(&job.files, &job.key).await?;
     let repository = job.open_repository().await?;
     let reads_data = job.row.kind() == JobKind::Check;
     catalog.problems.iter().for_each(|problem| job.reporter.note_problem("", problem));
+    for chain in job.meta.all_chains().await? {
+        let last = chain.last.filter(|last| !last.is_last_of_name);
+        if let Some(last) = last.filter(|last| catalog.of_name(chain.id.kind(), &last.name).is_empty()) {
+            job.reporter.note_problem(&last.name, "has no backup in the remote any more; run bixi backup run");
+        }
+    }
     if reads_data {
         job.reporter.set_activity("reading all packs");
         let packs = Vec::from_iter(repository.study_index(Index::packs).await);
@@ -68,7 +74,7 @@ pub(super) async fn read_back(job: &Job<'_>, repository: &Repository) -> Result<
 /// Before a backup builds on the last one: finds out whether that needs a pack which has vanished.
 ///
 /// A replaced worker can also leave an index file that names a deleted pack. That harms nothing.
-pub(super) async fn look_for_lost_packs(job: &Job<'_>, repository: &Repository) -> Result<()> {
+pub(super) async fn look_for_lost_packs(job: &Job<'_>, repository: &Repository, catalog: &Catalog) -> Result<()> {
     let marked = job.meta.marked_packs().await?;
     let missing = repository.study_index(Index::missing_packs).await;
     let vanished = Vec::from_iter(
@@ -77,7 +83,7 @@ pub(super) async fn look_for_lost_packs(job: &Job<'_>, repository: &Repository) 
     if vanished.is_empty() && repository.problems.is_empty() {
         return Ok(());
     }
-    if let Some(what) = reach_all(job, repository, &Catalog::read(&job.files, &job.key).await?).await? {
+    if let Some(what) = reach_all(job, repository, catalog).await? {
         job.note_damage(what).await?;
     }
     job.meta.change(RemoteChange::NoteFindings(NoteFindings { damage: None, has_garbage: Some(true) })).await?;
@@ -89,17 +95,18 @@ pub(super) async fn reach_all(job: &Job<'_>, repository: &Repository, catalog: &
     job.reporter.set_activity("reading the trees");
     let own = catalog.by_dataset().zip(1..).flat_map(|(backups, number)| {
         backups.iter().rev().map(move |backup| {
-            (number, backup.name.clone(), format!("the backup of {}", iso8601(backup.facts.unix_ms)), backup.tree)
+            let described = format!("the backup of {}", iso8601(backup.facts.unix_ms));
+            (number, backup.name.clone(), described, backup.tree, Some(backup.kind))
         })
     });
     let foreign = catalog
         .foreign
         .iter()
-        .map(|(id, tree)| (u32::MAX, String::new(), format!("restic's snapshot {}", id.short()), *tree));
+        .map(|(id, tree)| (u32::MAX, String::new(), format!("restic's snapshot {}", id.short()), *tree, None));
     let mut first = None;
     let mut damaged_trees = BTreeSet::new();
-    for (number, dataset, backup, tree) in own.chain(foreign) {
-        reach(repository, tree, number, |path| {
+    for (number, dataset, backup, tree, kind) in own.chain(foreign) {
+        reach(repository, tree, number, kind, |path| {
             let text = format!("{path} is lost in {backup}, and in the older ones that share it");
             job.reporter.note_problem(&dataset, &text);
             first.get_or_insert(text);
@@ -116,11 +123,13 @@ pub(super) async fn reach_all(job: &Job<'_>, repository: &Repository, catalog: &
     Ok(first)
 }
 
-/// Like `reach_all`, for one tree. It skips what a walk with the same number has already reached.
+/// Like `reach_all`, for one tree. It skips what a walk with the same number has already reached. With the kind of
+/// one of Bixi's backups, a node whose rows do not fit it counts as lost too.
 pub(super) async fn reach(
     repository: &Repository,
     tree: Id,
     number: u32,
+    kind: Option<DatasetKind>,
     mut on_lost: impl FnMut(String),
 ) -> Result<()> {
     let mut walk = Walk::numbered(repository, tree, number);
@@ -128,6 +137,9 @@ pub(super) async fn reach(
         match visit {
             Visit::LostDirectory(path) => on_lost(format!("{}/", path.text)),
             Visit::Node(path, node) if !has_content(repository, &node, number).await? => on_lost(path.text),
+            Visit::Node(path, node) if kind.is_some_and(|kind| !archive::is_intact(kind, &path.text, &node)) => {
+                on_lost(path.text)
+            }
             Visit::Node(..) => {}
         }
     }

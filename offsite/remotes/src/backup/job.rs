@@ -29,6 +29,8 @@ pub(super) struct Job<'a> {
     pub key: MasterKey,
     pub locker: Locker,
     pub reporter: &'a JobReporter,
+    /// The highest [`restic::files::SnapshotFacts::order`] in the repository, once a backup has read its catalog.
+    pub last_order: Cell<u64>,
 }
 
 /// How far a job is, and what it has to say.
@@ -41,6 +43,10 @@ pub(super) struct JobReporter {
     has_saved_all: Cell<bool>,
     /// The time of the oldest earlier backup that this job counts as current instead of making a new one.
     pub oldest_counted: Cell<Option<Moment>>,
+    /// At a standby: by how much the oldest data in this job's backups is older than the job.
+    pub lag_ms: Cell<u64>,
+    /// A backup has given up a dataset of which it had sent a part. Those packs may be what fills the remote.
+    pub has_wasted_packs: Cell<bool>,
 }
 
 impl JobReporter {
@@ -75,6 +81,13 @@ impl JobReporter {
     pub fn note_failure(&self, dataset: &str, error: &RemoteError) {
         self.failure.borrow_mut().get_or_insert_with(|| format!("{dataset}: {error}"));
         self.note_problem(dataset, &format!("is not backed up: {error}"));
+    }
+
+    /// Records a problem that makes a backup incomplete, although it has saved what it could.
+    pub fn note_gap(&self, dataset: &str, text: &str) {
+        let named = || if dataset.is_empty() { text.to_owned() } else { format!("{dataset}: {text}") };
+        self.failure.borrow_mut().get_or_insert_with(named);
+        self.note_problem(dataset, text);
     }
 
     pub fn failure(&self) -> Option<String> {
@@ -125,15 +138,22 @@ impl Job<'_> {
 
     /// Waits for as long as restic has the repository.
     pub async fn lock(&self, kind: LockKind) -> Result<()> {
-        while let Some(holder) = self.locker.try_take(kind).await? {
+        self.wait_until(async || self.locker.try_take(kind).await).await
+    }
+
+    /// Waits until `obstacle` names no holder of a lock.
+    pub async fn wait_until(&self, obstacle: impl AsyncFn() -> Result<Option<String>>) -> Result<()> {
+        while let Some(holder) = obstacle().await? {
             self.reporter.set_activity(format!("waiting for restic's lock, of {holder}"));
             self.site.clock().sleep(LOCK_PAUSE).await;
         }
         Ok(())
     }
 
-    /// Another cluster may take the remote over while a job runs. It must then commit and delete nothing.
+    /// Another cluster may take the remote over while a job runs, or restic may remove its lock. It must then commit and
+    /// delete nothing.
     pub async fn require_owner(&self) -> Result<()> {
+        self.locker.require_held().await?;
         self.files.remote.require_owner(RemoteOwner { cluster: self.site.cluster(), remote: self.remote.id() }).await
     }
 

@@ -1,18 +1,15 @@
 //! What an operator does with remotes and backups. What takes long becomes a job, and [`state`] shows how far that is.
 
-use std::rc::Rc;
-
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use crypto::data_key::DataKey;
 use crypto::hash::hex_encode;
 use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
-use proto::outcome::Registered;
 use proto::remote::change::RemoteChange;
 use proto::remote::questions;
 use proto::remote::replication::{RetryRow, StreamView};
-use proto::remote::rows::{BackupPlan, JobKind, JobRow, KeepRules, RemoteAccess, RemoteRow, RestoreOrder};
+use proto::remote::rows::{BackupPlan, JobKind, JobRow, KeepRules, RemoteRow, RestoreOrder};
 use proto::remote::tiering::{SetClassRemote, TierView};
 use proto::site::change::Nothing;
 use proto::site::rows::DatasetKind;
@@ -24,28 +21,15 @@ use types::volume::{VolumeName, split_account};
 
 use super::catalog::{Backup, Catalog};
 use super::context::BackupContext;
+use super::remote_setup::{change, hasty};
+use super::saving;
 use crate::error::{RemoteError, Result};
-use crate::remote::location::Location;
-use crate::remote::store::Remote;
 use crate::repository::files::Files;
 use crate::repository::keys;
 
-const NAME_LEN_MAX: usize = 63;
 const PASSPHRASE_LEN_MIN: usize = 8;
 /// The most datasets that a restore names.
 const NAMED_MAX: usize = 1000;
-
-pub struct NewRemote {
-    pub name: String,
-    pub url: String,
-    pub is_virtual_hosted: bool,
-    /// How the remote is reached, without the secret key.
-    pub access: RemoteAccess,
-    pub secret_key: Secret<String>,
-    pub is_read_only: bool,
-    /// Take the remote even if another cluster writes to it. That cluster then stops writing.
-    pub takes_over: bool,
-}
 
 /// A plan without its key.
 pub struct NewPlan {
@@ -68,6 +52,7 @@ pub struct RestoreChoice {
     pub names: Vec<String>,
     pub new_name: Option<String>,
     pub at_ms: Option<u64>,
+    pub restores_deleted_keys: bool,
 }
 
 /// The remotes by name, and the cluster clock.
@@ -123,99 +108,6 @@ pub async fn set_class(context: &BackupContext, remote: &RemoteRow, class: u32, 
     let key = DataKey::draw(GcmSuite::Aes256, |bytes| context.site.platform().random().fill(bytes));
     let sealed_key = context.secrets.seal(&Secret::new(hex_encode(key.secret.expose()))).await?;
     change(context, remote, RemoteChange::SetClass(SetClassRemote { class, is_local, sealed_key })).await.map(drop)
-}
-
-/// Adds a remote. A dry run only reads from it.
-#[boxed(?Send)]
-pub async fn add(context: &BackupContext, new: NewRemote, is_dry_run: bool) -> Result<RemoteRow> {
-    let is_name = |one: char| one.is_ascii_lowercase() || one.is_ascii_digit() || ".-".contains(one);
-    if !(1..=NAME_LEN_MAX).contains(&new.name.len())
-        || !new.name.chars().all(is_name)
-        || new.name.starts_with(['.', '-'])
-    {
-        return Err(RemoteError::Invalid(format!(
-            "the name of a remote has 1 to {NAME_LEN_MAX} small letters, digits, dots and hyphens"
-        )));
-    }
-    let location = Location::parse(&new.url, new.is_virtual_hosted)?;
-    let row = RemoteRow {
-        // Set the top bit, so that the id cannot collide with the numbers of the accounts and of buckets, which also
-        // identify holders of snapshots.
-        id: context.site.platform().random().next_u64() | 1 << 63,
-        name: new.name,
-        url: location.url(),
-        is_virtual_hosted: location.is_virtual_hosted,
-        access: RemoteAccess { sealed_secret: context.secrets.seal(&new.secret_key).await?, ..new.access },
-        is_read_only: new.is_read_only,
-        ..RemoteRow::default()
-    };
-    let known = context.remotes().await?.remotes;
-    let own = context.owner_of(&row);
-    if let Some(other) = known.iter().find(|other| other.name == row.name || other.url == row.url) {
-        return Err(RemoteError::Conflict(format!("the remote {} has this name or this URL", other.name)));
-    }
-    let store = hasty(context, &row).await?;
-    store.try_reading().await?;
-    match store.owner().await? {
-        _ if row.is_read_only => {}
-        Some(owner) if owner.cluster != own.cluster && !new.takes_over => {
-            return Err(RemoteError::Conflict(format!(
-                "another cluster, {:016x}, writes to {}. Add --read-only to restore from it, or --take-over if that cluster is gone",
-                owner.cluster, row.url
-            )));
-        }
-        Some(owner) if owner.cluster == own.cluster && known.iter().any(|other| other.id() == owner.remote) => {
-            return Err(RemoteError::Conflict("another remote of this cluster leads to the same place".into()));
-        }
-        _ if is_dry_run => {}
-        _ => {
-            store.try_writing().await?;
-            store.set_owner(own).await?;
-        }
-    }
-    if !is_dry_run {
-        change(context, &row, RemoteChange::Add(row.clone())).await?;
-    }
-    Ok(row)
-}
-
-/// A new key, region or authority is tried first. A new bandwidth also holds for the job that runs.
-#[boxed(?Send)]
-pub async fn set_access(
-    context: &BackupContext,
-    remote: RemoteRow,
-    mut access: RemoteAccess,
-    secret_key: Option<Secret<String>>,
-    is_dry_run: bool,
-) -> Result<RemoteRow> {
-    if let Some(secret_key) = secret_key {
-        access.sealed_secret = context.secrets.seal(&secret_key).await?;
-    }
-    let needs_trial =
-        RemoteAccess { bandwidth: remote.access.bandwidth, accounts: remote.access.accounts.clone(), ..access.clone() }
-            != remote.access;
-    let remote = RemoteRow { access, ..remote };
-    if needs_trial {
-        let store = hasty(context, &remote).await?;
-        if remote.is_read_only || is_dry_run { store.try_reading().await? } else { store.try_writing().await? }
-    }
-    if !is_dry_run {
-        change(context, &remote, RemoteChange::SetAccess(remote.access.clone())).await?;
-    }
-    Ok(remote)
-}
-
-/// Removes a remote from the cluster. The data in the remote is not deleted.
-#[boxed(?Send)]
-pub async fn remove(context: &BackupContext, remote: &RemoteRow) -> Result<()> {
-    context.metadata(remote.id()).change_all_pages(RemoteChange::Remove(Nothing {})).await?;
-    context.changed.notify_waiters();
-    if !remote.is_read_only
-        && let Err(error) = async { hasty(context, remote).await?.clear_owner(context.owner_of(remote)).await }.await
-    {
-        tracing::warn!(remote = remote.name, %error, "the removed remote still names this cluster as its owner");
-    }
-    Ok(())
 }
 
 /// With a passphrase it opens the repository, or makes one. Returns whether it has made one, or would.
@@ -275,6 +167,13 @@ pub async fn set_plan(context: &BackupContext, remote: &RemoteRow, new: NewPlan,
     Ok(is_new)
 }
 
+/// Those of the patterns that select no dataset now.
+#[boxed(?Send)]
+pub async fn unmatched(context: &BackupContext, remote: &RemoteRow, patterns: &[String]) -> Result<Vec<String>> {
+    let sources = saving::sources(&context.metadata(remote.id())).await?;
+    Ok(saving::unmatched(patterns, &sources).into_iter().cloned().collect())
+}
+
 /// Ends the backup plan. The repository is left unchanged.
 #[boxed(?Send)]
 pub async fn end_plan(context: &BackupContext, remote: &RemoteRow) -> Result<()> {
@@ -327,6 +226,7 @@ pub async fn restore(
         new_name: choice.new_name.unwrap_or_default(),
         at_ms,
         as_of_ms: access.as_of_ms,
+        restores_deleted_keys: choice.restores_deleted_keys,
     };
     let job = JobRow { kind: JobKind::Restore.into(), restore: Some(order), ..JobRow::default() };
     Ok((chosen, Some(change(context, remote, RemoteChange::AskJob(job)).await?)))
@@ -392,21 +292,6 @@ async fn open(context: &BackupContext, remote: &RemoteRow, access: &RepositoryAc
         (None, None) => return Err(needs_passphrase()),
     };
     Ok((files, key.ok_or_else(|| RemoteError::NotFound(format!("the remote {} has no backups", remote.name)))?))
-}
-
-/// A client of the remote for an operator's request. Such a request is short, and does not wait for its share of the
-/// bandwidth.
-async fn hasty(context: &BackupContext, remote: &RemoteRow) -> Result<Rc<Remote>> {
-    let mut config = context.secrets.config_of(remote).await?;
-    config.access.bandwidth = 0;
-    Remote::hasty(context.site.platform(), config).map(Rc::new)
-}
-
-/// Returns the number in the outcome.
-async fn change(context: &BackupContext, remote: &RemoteRow, change: RemoteChange) -> Result<u64> {
-    let outcome = context.metadata(remote.id()).change(change).await?;
-    context.changed.notify_waiters();
-    Ok(outcome.read::<Registered>().id)
 }
 
 fn needs_passphrase() -> RemoteError {

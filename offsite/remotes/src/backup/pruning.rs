@@ -15,7 +15,7 @@ use restic::chunker::Chunk;
 use restic::files::{BlobKind, FileKind, IndexFile, IndexedPack};
 use restic::id::Id;
 
-use super::catalog::Catalog;
+use super::catalog::{Backup, Catalog};
 use super::job::Job;
 use super::{checking, retention};
 use crate::error::{RemoteError, Result};
@@ -26,16 +26,24 @@ use crate::repository::writer::Writer;
 /// The walk number that is used for the trees that the metadata refers to.
 const OF_METADATA: u32 = u32::MAX - 1;
 
-/// Deletes the snapshot files of expired backups, and returns the rest.
-pub(super) async fn expire(job: &Job<'_>) -> Result<Catalog> {
+/// Deletes the snapshot files of expired backups, and returns the rest. `known` is what the job has read of them before.
+///
+/// The backups of a dataset expire only if this cluster has made the last of them. It has never had the others.
+pub(super) async fn expire(job: &Job<'_>, known: Catalog) -> Result<Catalog> {
     job.reporter.set_activity("looking for expired backups");
-    let mut catalog = Catalog::read(&job.files, &job.key).await?;
+    let mut catalog = known.updated(&job.files, &job.key).await?;
     let rules = job.plan()?.keep;
     catalog.problems.iter().for_each(|problem| job.reporter.note_problem("", problem));
     let now_ms = job.site.clock().unix_ms();
     let expired = catalog.by_dataset().flat_map(|backups| retention::expired(backups, rules, now_ms));
     let mut expired: BTreeSet<Id> = expired.map(|backup| backup.id).collect();
-    // After the wall clock was set back, the last backup is not the newest by its time.
+    let is_own = |last: &Backup| last.is_made_by(job.site.cluster(), job.remote);
+    for of_name in catalog.by_dataset() {
+        let of_datasets = of_name.split_inclusive(|backup| backup.facts.is_last_of_name);
+        let foreign = of_datasets.filter(|all| !all.last().is_some_and(is_own));
+        foreign.flatten().for_each(|backup| _ = expired.remove(&backup.id));
+    }
+    // The next backup builds on the last one, which a worker of an earlier release may have given an earlier place.
     for last in job.meta.all_chains().await?.into_iter().filter_map(|chain| chain.last) {
         expired.remove(&Id::from_bytes(&last.file).unwrap_or_default());
     }
@@ -50,8 +58,8 @@ pub(super) async fn expire(job: &Job<'_>) -> Result<Catalog> {
 }
 
 /// The caller has the exclusive lock, and has written the snapshot files of all committed backups.
-pub(super) async fn prune(job: &Job<'_>) -> Result<()> {
-    let catalog = expire(job).await?;
+pub(super) async fn prune(job: &Job<'_>, known: Catalog) -> Result<()> {
+    let catalog = expire(job, known).await?;
     let repository = job.open_repository().await?;
     let lost = checking::reach_all(job, &repository, &catalog).await?;
     reach_unlisted(job, &repository, &catalog).await?;
@@ -88,6 +96,7 @@ pub(super) async fn prune(job: &Job<'_>) -> Result<()> {
     // Delete the unreadable index files. No backup needs a blob that only they list.
     job.files.delete(FileKind::Index, &Vec::from_iter(repository.problems.keys().copied())).await?;
     job.reporter.set_activity("deleting packs");
+    job.locker.require_held().await?;
     job.files.delete(FileKind::Pack, &deleted).await?;
     job.reporter.update(|progress| progress.freed_bytes += freed_bytes);
     job.meta.change_marks(RemoteChange::Unmark, &unmarked, PackFate::Deleting).await?;
@@ -104,7 +113,7 @@ async fn reach_unlisted(job: &Job<'_>, repository: &Repository, catalog: &Catalo
         let trees =
             checkpoint.into_iter().chain(chain.last.map(|last| last.tree)).filter_map(|tree| Id::from_bytes(&tree));
         for tree in trees.filter(|tree| !listed.contains(tree)) {
-            checking::reach(repository, tree, OF_METADATA, drop).await?;
+            checking::reach(repository, tree, OF_METADATA, None, drop).await?;
         }
     }
     Ok(())

@@ -58,10 +58,12 @@ fn kept_by_rules(backups: &[Backup], rules: KeepRules, counts: fn(&Backup) -> bo
         let newest_of_each = times().filter(|(_, unix_ms)| later.replace(period_of(*unix_ms)) != later);
         newest_of_each.take(count as usize).for_each(|(index, _)| is_kept[index] = true);
     }
+    // The last whole backup may have what the later ones could not read.
+    times().find(|(index, _)| backups[*index].facts.left_out_count == 0).inspect(|(index, _)| is_kept[*index] = true);
     // Otherwise a backup of damaged data would at once push out the good one of an hour before.
     let newest_ms = times().next().map_or(0, |(_, unix_ms)| unix_ms);
     times()
-        .filter(|(_, unix_ms)| newest_ms - unix_ms < reach_ms(rules).min(DAY_MS))
+        .filter(|(_, unix_ms)| newest_ms.saturating_sub(*unix_ms) < reach_ms(rules).min(DAY_MS))
         .for_each(|(index, _)| is_kept[index] = true);
     is_kept
 }

@@ -8,9 +8,10 @@ use proto::remote::change::{EndJob, RemoteChange};
 use proto::remote::rows::{JobCounters, JobKind, JobRow, RemoteRow};
 use proto::site::change::Nothing;
 
+use super::catalog::Catalog;
 use super::context::BackupContext;
 use super::job::{Job, JobReporter};
-use super::{checking, pruning, restoring, saving};
+use super::{checking, pruning, rehearsing, restoring, saving};
 use crate::error::{RemoteError, Result};
 use crate::remote::store::Remote;
 use crate::remote_metadata::RemoteMetadata;
@@ -51,6 +52,9 @@ pub(super) async fn run(context: &BackupContext, remote: &LeasedRemote, row: &Jo
     }
     let failure =
         reporter.failure().or_else(|| error.clone().filter(|_| !reporter.has_saved_all())).unwrap_or_default();
+    if let Some(error) = error.clone().filter(|_| row.kind() == JobKind::Rehearsal) {
+        remote.meta.change(RemoteChange::NoteRehearsal(error)).await?;
+    }
     if row.kind() == JobKind::Restore {
         remote.meta.change(RemoteChange::DiscardRestore(Nothing {})).await?;
     }
@@ -59,6 +63,7 @@ pub(super) async fn run(context: &BackupContext, remote: &LeasedRemote, row: &Jo
         error: error.unwrap_or_default(),
         failure,
         oldest_counted: reporter.oldest_counted.get(),
+        lag_ms: reporter.lag_ms.get(),
     };
     remote.meta.change(RemoteChange::EndJob(end)).await.map(drop)
 }
@@ -76,8 +81,18 @@ async fn work(
     let key =
         context.open_key(sealed_key.ok_or_else(|| RemoteError::Conflict("the backups were stopped".into()))?).await?;
     let files = Files::as_of(&remote.store, row.restore.as_ref().and_then(|order| order.as_of_ms)).await?;
-    let locker = Locker::new(&files, &key);
-    let job = Job { site: &context.site, meta: &remote.meta, remote: &remote.row, row, files, key, locker, reporter };
+    let locker = Locker::new(&files, &key, context.owner_of(&remote.row), !remote.row.is_read_only);
+    let job = Job {
+        site: &context.site,
+        meta: &remote.meta,
+        remote: &remote.row,
+        row,
+        files,
+        key,
+        locker,
+        reporter,
+        last_order: Default::default(),
+    };
     let result = tokio::select! {
         biased;
         result = Box::pin(dispatch(context, &job)) => result,
@@ -111,37 +126,40 @@ async fn dispatch(context: &BackupContext, job: &Job<'_>) -> Result<()> {
     }
     job.require_owner().await?;
     keys::require_writable(&job.files, &job.key).await?;
+    job.lock(if job.row.kind() == JobKind::Prune { LockKind::Exclusive } else { LockKind::Shared }).await?;
     saving::commit::write_committed(job).await?;
     match job.row.kind() {
         JobKind::Backup => Box::pin(back_up(context, job)).await,
-        JobKind::Prune => {
-            job.lock(LockKind::Exclusive).await?;
-            Box::pin(pruning::prune(job)).await
-        }
+        JobKind::Prune => Box::pin(pruning::prune(job, Catalog::default())).await,
+        JobKind::Rehearsal => Box::pin(rehearsing::rehearse(job, &Catalog::read(&job.files, &job.key).await?)).await,
         JobKind::Check | JobKind::QuickCheck => Box::pin(checking::check(job)).await,
         JobKind::Restore => Err(RemoteError::Invalid("the restore names nothing".into())),
     }
 }
 
 async fn back_up(context: &BackupContext, job: &Job<'_>) -> Result<()> {
-    job.lock(LockKind::Shared).await?;
+    let catalog = Catalog::read(&job.files, &job.key).await?;
+    job.last_order.set(catalog.backups.iter().map(|backup| backup.facts.order()).max().unwrap_or(0));
     let repository = job.open_repository().await?;
-    checking::look_for_lost_packs(job, &repository).await?;
-    Box::pin(saving::save_all(job, &repository)).await?;
+    checking::look_for_lost_packs(job, &repository, &catalog).await?;
+    Box::pin(saving::save_all(job, &repository, &catalog)).await?;
     job.reporter.note_saved_all();
     if !job.is_retry() {
         checking::read_back(job, &repository).await?;
     }
     drop(repository);
-    pruning::expire(job).await?;
+    let catalog = pruning::expire(job, catalog).await?;
     let view = context.remotes().await?;
+    if rehearsing::follows_backup(job, &catalog, view.clock_ms).await? {
+        Box::pin(rehearsing::rehearse(job, &catalog)).await?;
+    }
     let record = view.remotes.iter().find(|remote| remote.id == job.remote.id).map(|remote| &remote.record);
     let is_due = record.is_some_and(|record| {
         record.has_garbage && view.clock_ms >= record.pruned_clock_ms.max(record.planned_clock_ms) + PRUNE_PERIOD_MS
     });
     // If restic is using the repository, skip the prune and leave it to a later backup.
-    if is_due && job.locker.try_take(LockKind::Exclusive).await?.is_none() {
-        Box::pin(pruning::prune(job)).await?;
+    if (is_due || job.reporter.has_wasted_packs.get()) && job.locker.try_take(LockKind::Exclusive).await?.is_none() {
+        Box::pin(pruning::prune(job, catalog)).await?;
     }
     Ok(())
 }

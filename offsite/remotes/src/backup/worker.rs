@@ -27,17 +27,15 @@ impl Backups {
         Backups { context: Rc::clone(context), lease: Rc::clone(lease), job_count: 0 }
     }
 
-    /// Runs the oldest job that has not ended, or else a scheduled backup if one is due.
+    /// Runs the oldest job that has not ended, or else a scheduled one if that is due.
     async fn run_next_job(&mut self) -> Result<()> {
         let Lease { meta, snapshots, needs_probe, .. } = &*self.lease;
         // The row that has woken this worker may be older than the end of its last job.
         let list = self.context.remotes().await?;
         let Some(row) = list.remotes.into_iter().find(|row| row.id() == meta.remote) else { return Ok(()) };
         if row.ended_job == row.last_job {
-            if !is_backup_due(&row, list.clock_ms) {
-                return Ok(());
-            }
-            let scheduled = JobRow { kind: JobKind::Backup.into(), is_scheduled: true, ..JobRow::default() };
+            let Some(kind) = due_job(&row, list.clock_ms) else { return Ok(()) };
+            let scheduled = JobRow { kind: kind.into(), is_scheduled: true, ..JobRow::default() };
             meta.change(RemoteChange::AskJob(scheduled)).await?;
         }
         let jobs = meta.ask(questions::Jobs).await?.jobs;
@@ -67,7 +65,7 @@ impl Worker for Backups {
 
     async fn step(&mut self) -> StepResult {
         let (row, clock_ms) = self.lease.next_row().await;
-        if row.ended_job != row.last_job || is_backup_due(&row, clock_ms) {
+        if row.ended_job != row.last_job || due_job(&row, clock_ms).is_some() {
             let result = Box::pin(self.run_next_job()).await;
             result.map_err(|error| {
                 Problem::new("a job has not begun, or its result is not stored", error, Duration::ZERO)
@@ -75,6 +73,11 @@ impl Worker for Backups {
         }
         Ok(Next::Now)
     }
+}
+
+fn due_job(row: &RemoteRow, clock_ms: u64) -> Option<JobKind> {
+    let rehearsal = super::rehearsing::is_overdue(row, clock_ms).then_some(JobKind::Rehearsal);
+    is_backup_due(row, clock_ms).then_some(JobKind::Backup).or(rehearsal)
 }
 
 fn is_backup_due(row: &RemoteRow, clock_ms: u64) -> bool {

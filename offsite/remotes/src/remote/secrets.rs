@@ -8,6 +8,7 @@ use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use platform::tls::ClientTls;
 use proto::remote::rows::RemoteRow;
+use s3_client::proxy::Proxy;
 use s3_client::signer::Credentials;
 
 use super::location::Location;
@@ -26,14 +27,18 @@ pub(crate) struct RemoteSecrets {
 
 impl RemoteSecrets {
     pub async fn config_of(&self, remote: &RemoteRow) -> Result<RemoteConfig> {
+        let access = &remote.access;
+        let login = self.open_if_present(&access.sealed_proxy_login).await?;
         Ok(RemoteConfig {
             name: remote.name.clone(),
             location: Location::parse(&remote.url, remote.is_virtual_hosted)?,
             access: remote.access.clone(),
-            credentials: Credentials::new(
-                remote.access.access_key.clone(),
-                self.open(&remote.access.sealed_secret).await?,
-            ),
+            credentials: Credentials {
+                access_key: access.access_key.clone(),
+                secret_key: self.open(&access.sealed_secret).await?,
+                session_token: self.open_if_present(&access.sealed_token).await?,
+            },
+            proxy: (!access.proxy.is_empty()).then(|| Proxy { addr: access.proxy.clone(), login }),
             system_tls: self.system_tls.clone(),
         })
     }
@@ -44,6 +49,10 @@ impl RemoteSecrets {
 
     pub async fn open(&self, sealed: &[u8]) -> Result<Secret<String>> {
         Ok(self.accounts.open_secret(SEALED_FOR, sealed).await?.ok_or_else(cannot_open)?.text)
+    }
+
+    async fn open_if_present(&self, sealed: &[u8]) -> Result<Option<Secret<String>>> {
+        if sealed.is_empty() { Ok(None) } else { self.open(sealed).await.map(Some) }
     }
 
     /// Decrypts a data key that was sealed in hex form.

@@ -13,12 +13,14 @@ use platform::Platform;
 use platform::tls::ClientTls;
 use proto::remote::rows::RemoteAccess;
 use s3_client::client::{Call, Client, Endpoint};
-use s3_client::connection::{ClientError, ClientResponse, RequestBody};
+use s3_client::connection::{ClientResponse, RequestBody};
+use s3_client::proxy::Proxy;
 use s3_client::retry;
 use s3_client::signer::Credentials;
 use s3_client::xml::read::Limits;
 use tokio::sync::mpsc;
 
+use super::failure::Failed;
 use super::location::Location;
 use crate::error::{RemoteError, Result};
 
@@ -30,7 +32,7 @@ const HASTY_TIMEOUT: Duration = Duration::from_secs(5);
 const ERROR_DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 256 };
 /// Nothing longer is read into memory.
 const BODY_LEN_MAX: usize = 1 << 30;
-const TEXT_LEN_MAX: usize = 300;
+const TAGS_HEADER: &str = "x-amz-tagging";
 
 /// A prefix in a bucket of an S3 store.
 pub(crate) struct Remote {
@@ -39,6 +41,12 @@ pub(crate) struct Remote {
     client: Client,
     throttle: Rc<Throttle>,
     pauses_ms: &'static [u64],
+    /// The longest `Retry-After` that is waited for.
+    timeout: Duration,
+    /// The store has refused tags as something that it does not implement.
+    lacks_tags: Cell<bool>,
+    /// See [`RemoteAccess::storage_class`].
+    cold_class: String,
     /// Whether requests carry a `Content-MD5` header, which a bucket with object lock requires.
     sends_md5: Cell<bool>,
     sent_bytes: Cell<u64>,
@@ -51,6 +59,7 @@ pub(crate) struct RemoteConfig {
     pub location: Location,
     pub access: RemoteAccess,
     pub credentials: Credentials,
+    pub proxy: Option<Proxy>,
     /// The authorities that the machine trusts.
     pub system_tls: Option<ClientTls>,
 }
@@ -62,6 +71,7 @@ struct Payload {
 }
 
 /// A request that changes an object.
+#[derive(Clone)]
 pub(crate) struct ObjectRequest<'a> {
     pub method: &'a str,
     pub name: &'a str,
@@ -76,37 +86,6 @@ pub(crate) struct Received {
     pub body: Bytes,
 }
 
-/// An attempt that did not succeed.
-struct Failed {
-    /// `None` if no whole response came.
-    status: Option<u16>,
-    code: String,
-    why: String,
-}
-
-impl From<ClientError> for Failed {
-    fn from(error: ClientError) -> Failed {
-        let status = matches!(error, ClientError::LinkLocal | ClientError::Request(_)).then_some(400);
-        Failed { status, code: String::new(), why: error.to_string() }
-    }
-}
-
-impl Failed {
-    fn is_transient(&self) -> bool {
-        retry::is_transient(self.status) || self.code == "RequestTimeout"
-    }
-
-    /// Whether the store itself says that the object does not exist. A 404 for a missing bucket, or from a proxy, does
-    /// not count.
-    fn is_no_such_key(&self) -> bool {
-        self.status == Some(404) && ["NoSuchKey", "NoSuchVersion"].contains(&self.code.as_str())
-    }
-
-    fn asks_for_md5(&self) -> bool {
-        self.status == Some(400) && self.why.to_ascii_lowercase().contains("md5")
-    }
-}
-
 impl Remote {
     /// Creates a client that waits for a while for a slow or failing store.
     pub fn patient(platform: &Platform, config: RemoteConfig) -> Result<Remote> {
@@ -119,7 +98,7 @@ impl Remote {
     }
 
     fn new(platform: &Platform, config: RemoteConfig, pauses_ms: &'static [u64], timeout: Duration) -> Result<Remote> {
-        let RemoteConfig { name, location, access, credentials, system_tls } = config;
+        let RemoteConfig { name, location, access, credentials, proxy, system_tls } = config;
         let tls = match (location.is_https, access.ca_pem.as_bytes()) {
             (false, _) => None,
             (true, []) => Some(system_tls.ok_or_else(|| {
@@ -132,7 +111,7 @@ impl Remote {
         let client =
             Client::new(platform, Endpoint { addr: location.address(), tls }, credentials, &access.region, timeout);
         // Refuse only link-local addresses. Only an operator configures a remote, and it is often on a private network.
-        let client = client.with_host(&location.host_header()).refusing_link_local();
+        let client = client.with_host(&location.host_header()).refusing_link_local().with_proxy(proxy);
         let throttle = Rc::new(Throttle::default());
         throttle.set_limit(access.bandwidth);
         Ok(Remote {
@@ -141,6 +120,9 @@ impl Remote {
             client,
             throttle,
             pauses_ms,
+            timeout,
+            lacks_tags: Cell::new(false),
+            cold_class: access.storage_class,
             sends_md5: Cell::new(false),
             sent_bytes: Cell::new(0),
         })
@@ -162,19 +144,43 @@ impl Remote {
 
     /// Names are relative to the prefix. `hash` is the SHA-256 of the bytes, by which the store checks them.
     pub async fn put(&self, name: &str, bytes: Bytes, hash: [u8; 32]) -> Result<()> {
-        let payload = Payload { bytes, hash };
+        self.put_with(name, Payload { bytes, hash }, None).await.map_err(|failed| self.error("write", name, failed))
+    }
+
+    /// Like `put`, in the storage class that the operator has chosen for cold data.
+    pub async fn put_cold(&self, name: &str, bytes: Bytes, hash: [u8; 32]) -> Result<()> {
+        let class = (!self.cold_class.is_empty()).then_some(("x-amz-storage-class", self.cold_class.as_str()));
+        self.put_with(name, Payload { bytes, hash }, class).await.map_err(|failed| self.error("write", name, failed))
+    }
+
+    /// Like `put`, but an object that exists stays as it is, if the store has conditional writes. The caller reads the object
+    /// to learn whose it is.
+    pub async fn put_unless_present(&self, name: &str, bytes: Bytes, hash: [u8; 32]) -> Result<()> {
+        match self.put_with(name, Payload { bytes: bytes.clone(), hash }, Some(("if-none-match", "*"))).await {
+            Err(failed) if failed.lacks("if-none-match") => self.put(name, bytes, hash).await,
+            Err(failed) if failed.status != Some(412) => Err(self.error("write", name, failed)),
+            _ => Ok(()),
+        }
+    }
+
+    async fn put_with(
+        &self,
+        name: &str,
+        payload: Payload,
+        header: Option<(&str, &str)>,
+    ) -> std::result::Result<(), Failed> {
         let path = self.path_of(name);
         loop {
             let sends_md5 = self.sends_md5.get();
             let bytes = payload.bytes.clone();
-            let mut headers = Vec::new();
+            let mut headers = Vec::from_iter(header.map(|(name, value)| (name.to_owned(), value.to_owned())));
             if sends_md5 {
                 let digest = self.platform().hashing_pool().run(move || md5(&bytes)).await;
                 headers.push(("content-md5".to_owned(), base64_encode(&digest)));
             }
             match self.repeat(&Call { method: "PUT", path: &path, query: &[], headers: &headers }, &payload).await {
                 Err(failed) if failed.asks_for_md5() && !sends_md5 => self.sends_md5.set(true),
-                Err(failed) => return Err(self.error("write", name, failed)),
+                Err(failed) => return Err(failed),
                 Ok(_) => break,
             }
         }
@@ -203,15 +209,52 @@ impl Remote {
 
     /// It succeeds if there is no such object.
     pub async fn delete(&self, name: &str) -> Result<()> {
-        let call = Call { method: "DELETE", path: &self.path_of(name), query: &[], headers: &[] };
+        self.delete_version(name, None).await
+    }
+
+    /// Without a version, a bucket with versioning only gets a delete marker.
+    pub async fn delete_version(&self, name: &str, version: Option<&str>) -> Result<()> {
+        let query = Vec::from_iter(version.map(|version| ("versionId", version)));
+        let call = Call { method: "DELETE", path: &self.path_of(name), query: &query, headers: &[] };
         match self.repeat(&call, &Payload::empty()).await {
-            Err(failed) if !failed.is_no_such_key() => Err(self.error("delete", name, failed)),
+            Err(failed) if !failed.is_already_deleted() => Err(self.error("delete", name, failed)),
             _ => Ok(()),
         }
     }
 
-    /// Sets `has_doubt` if an attempt has got no clear answer, and may still take effect.
-    pub async fn write(&self, request: ObjectRequest<'_>, has_doubt: &Cell<bool>) -> Result<Received> {
+    /// Sets `has_doubt` if an attempt has got no clear answer, and may still take effect. A store that does not implement tags
+    /// gets the object without them. The answer is `None` if nothing was left to do: the request only sets tags, and the store
+    /// has none, or it deletes what is not there.
+    pub async fn write(&self, request: ObjectRequest<'_>, has_doubt: &Cell<bool>) -> Result<Option<Received>> {
+        let sets_tags = request.query.iter().any(|(parameter, _)| *parameter == "tagging");
+        let has_tags = request.headers.iter().any(|(header, _)| header == TAGS_HEADER);
+        let without_tags = || {
+            let mut plain = request.clone();
+            plain.headers.retain(|(header, _)| header != TAGS_HEADER);
+            plain
+        };
+        let first = if self.lacks_tags.get() { without_tags() } else { request.clone() };
+        let result = match self.write_once(first, has_doubt).await {
+            Err(failed) if sets_tags && failed.lacks("tagging") => return Ok(None),
+            Err(failed) if request.method == "DELETE" && failed.is_already_deleted() => return Ok(None),
+            Err(failed) if has_tags && failed.lacks("tagging") => {
+                self.write_once(without_tags(), has_doubt).await.inspect(|_| self.lacks_tags.set(true))
+            }
+            result => result,
+        };
+        result.map(Some).map_err(|failed| self.error("write", request.name, failed))
+    }
+
+    /// Whether the store has refused tags, and has then taken an object without them.
+    pub(super) fn lacks_tags(&self) -> bool {
+        self.lacks_tags.get()
+    }
+
+    async fn write_once(
+        &self,
+        request: ObjectRequest<'_>,
+        has_doubt: &Cell<bool>,
+    ) -> std::result::Result<Received, Failed> {
         let ObjectRequest { method, name, query, mut headers, body: bytes } = request;
         let hashed = bytes.clone();
         let (hash, digest) = self.platform().hashing_pool().run(move || (sha256(&hashed), md5(&hashed))).await;
@@ -224,8 +267,7 @@ impl Remote {
                 .await
                 .inspect_err(|failed| has_doubt.update(|had| had || failed.is_transient()))
         };
-        let result = retry::repeat(self.platform().clock(), self.pauses_ms, Failed::is_transient, attempt).await;
-        result.map_err(|failed| self.error("write", name, failed))
+        self.with_pauses(attempt).await
     }
 
     /// `None` if there is no such object.
@@ -267,8 +309,15 @@ impl Remote {
     }
 
     async fn repeat(&self, call: &Call<'_>, payload: &Payload) -> std::result::Result<Received, Failed> {
-        let attempt = async || self.attempt(call, payload).await;
-        retry::repeat(self.platform().clock(), self.pauses_ms, Failed::is_transient, attempt).await
+        self.with_pauses(async || self.attempt(call, payload).await).await
+    }
+
+    async fn with_pauses(
+        &self,
+        attempt: impl AsyncFn() -> std::result::Result<Received, Failed>,
+    ) -> std::result::Result<Received, Failed> {
+        let least_pause = |failed: &Failed| failed.is_transient().then_some(failed.retry_after.min(self.timeout));
+        retry::repeat_as_asked(self.platform().clock(), self.pauses_ms, least_pause, attempt).await
     }
 
     async fn attempt(&self, call: &Call<'_>, payload: &Payload) -> std::result::Result<Received, Failed> {
@@ -287,7 +336,7 @@ impl Remote {
         let mut whole = Vec::new();
         while let Some(piece) = self.client.next(&mut response).await? {
             if whole.len() + piece.len() > BODY_LEN_MAX {
-                return Err(Failed { status: Some(status), code: String::new(), why: "the answer is too long".into() });
+                return Err(Failed { status: Some(status), why: "the answer is too long".into(), ..Failed::default() });
             }
             self.throttle.admit(self.platform().clock(), piece.len() as u64).await;
             whole.extend_from_slice(&piece);
@@ -316,20 +365,13 @@ impl Remote {
         let region = response.header("x-amz-bucket-region").filter(|_| matches!(status, 301 | 307 | 400));
         let region = region.map(|region| format!(" Its region is {region}.")).unwrap_or_default();
         let why = format!("{status} {code}: {}{region}", document.message.unwrap_or_default());
-        Failed { status: Some(status), code, why }
+        let now_ms = self.platform().clock().unix_ms();
+        let retry_after = response.header("retry-after").and_then(|header| retry::retry_after(header, now_ms));
+        Failed { status: Some(status), code, why, retry_after: retry_after.unwrap_or_default() }
     }
 
-    /// Builds the error for a failed request. The store's text is shortened and stripped of control characters, because
-    /// it ends up in logs and terminals.
     fn error(&self, action: &str, name: &str, failed: Failed) -> RemoteError {
-        let why: String = failed.why.chars().filter(|character| !character.is_control()).take(TEXT_LEN_MAX).collect();
-        let text =
-            format!("cannot {action} {name} at the remote {}: {}", self.name, why.trim_end_matches([' ', ':', '.']));
-        match failed.status {
-            _ if failed.is_transient() => RemoteError::Unreachable(text),
-            Some(401 | 403) => RemoteError::Denied(text),
-            _ => RemoteError::Conflict(text),
-        }
+        failed.into_error(action, name, &self.name)
     }
 }
 

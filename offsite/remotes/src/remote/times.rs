@@ -8,6 +8,8 @@ pub struct RetryTimes {
     pub request_lifetime: Duration,
     /// The pause after a version was refused.
     pub refused: Duration,
+    /// The pause after a version has met an error that passes by itself, such as an overloaded store.
+    pub passing: Duration,
     /// How often the blobs there are compared with the metadata.
     pub inventory: Duration,
 }
@@ -18,6 +20,7 @@ impl Default for RetryTimes {
         RetryTimes {
             request_lifetime: Duration::from_secs(20 * 60),
             refused: Duration::from_secs(3600),
+            passing: Duration::from_secs(10),
             inventory: Duration::from_secs(86_400),
         }
     }

@@ -79,15 +79,15 @@ impl<'a> KeySender<'a> {
         if let Some(version) = retagged {
             self.noting_refusal(&version, self.replica().set_tags(&version).await.map(|()| true)).await?;
         }
-        if self.has_doubt.get() { self.note(None).await } else { Ok(()) }
+        if self.has_doubt.get() { self.note_doubt().await } else { Ok(()) }
     }
 
     pub async fn retry(self, retry: &RetryRow) -> Result<()> {
         let Some(refused) = &retry.refused else {
             // Record the key for another retry first, because this attempt may end without an answer too.
-            self.note(None).await?;
+            self.note_doubt().await?;
             self.restore_order(None).await?;
-            return if self.has_doubt.get() { self.note(None).await } else { self.clear(retry).await };
+            return if self.has_doubt.get() { self.note_doubt().await } else { self.clear(retry).await };
         };
         let found = self
             .history(refused.number.saturating_add(1))
@@ -95,13 +95,13 @@ impl<'a> KeySender<'a> {
             .await?
             .filter(|pair| pair.row.version == refused.number);
         if let Some(version) = found.as_ref().and_then(|pair| self.selected_at_any_age(pair)) {
-            self.note(None).await?;
+            self.note_doubt().await?;
             let is_sent = self.send(&version).await?;
             if is_sent {
                 self.restore_order(Some(version.number)).await?;
             }
             if self.has_doubt.get() {
-                self.note(None).await?;
+                self.note_doubt().await?;
             }
             if !is_sent && self.replica().exists(&version).await? {
                 return Ok(());
@@ -179,8 +179,11 @@ impl<'a> KeySender<'a> {
             Err(RemoteError::Unreadable(_) | RemoteError::Invalid(_)) => {}
             Err(_) => self.source.destination.store.try_reading().await?,
         }
+        let is_passing = matches!(result, Err(RemoteError::Unreachable(_)));
         let why = result.err().map(|error| error.to_string()).unwrap_or_default();
-        self.note(Some(RefusedVersion { number: version.number, why })).await.map(|()| false)
+        let times = self.source.destination.times;
+        let wait = if is_passing { times.passing } else { times.refused };
+        self.note_retry(Some(RefusedVersion { number: version.number, why }), wait).await.map(|()| false)
     }
 
     fn selected(&self, VersionPair { row, .. }: &VersionPair) -> Option<Version<'a>> {
@@ -222,14 +225,17 @@ impl<'a> KeySender<'a> {
         }
     }
 
-    async fn note(&self, refused: Option<RefusedVersion>) -> Result<()> {
-        let times = self.source.destination.times;
-        let wait = match refused {
-            Some(_) => times.refused,
-            None if self.injected(InjectedBug::UnansweredForgotten) => return Ok(()),
-            None if self.injected(InjectedBug::CheckBeforeExpiry) => Duration::ZERO,
-            None => times.request_lifetime,
-        };
+    /// Records that a request for the key may still arrive.
+    async fn note_doubt(&self) -> Result<()> {
+        if self.injected(InjectedBug::UnansweredForgotten) {
+            return Ok(());
+        }
+        let lifetime = self.source.destination.times.request_lifetime;
+        self.note_retry(None, if self.injected(InjectedBug::CheckBeforeExpiry) { Duration::ZERO } else { lifetime })
+            .await
+    }
+
+    async fn note_retry(&self, refused: Option<RefusedVersion>, wait: Duration) -> Result<()> {
         let retry = RetryRow { key: self.key.to_owned(), refused, noted_clock_ms: 0, wait_ms: wait.as_millis() as u64 };
         self.source.destination.meta.change_stream(self.source.stream, StreamChange::NoteRetry(retry)).await.map(drop)
     }

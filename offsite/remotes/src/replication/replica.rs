@@ -1,6 +1,7 @@
 //! The requests that write one version to the remote: its bytes in the clear, its headers, tags and lock.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,10 +19,11 @@ use proto::remote::replication::{REPLICA_FIELD, REPLICA_HEADER, REPLICATION_HEAD
 use s3_client::xml::read::{self, Limits};
 use s3_client::xml::write::Writer;
 use s3_client::{dates, metadata, uri};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use types::names::ObjectKey;
 
 use crate::error::{RemoteError, Result};
+use crate::remote::abilities::{OddPart, Versioning};
 use crate::remote::store::{ObjectRequest, Received, Remote};
 use crate::remote::times::RetryTimes;
 use crate::remote_metadata::RemoteMetadata;
@@ -36,7 +38,9 @@ const PARTS_AT_ONCE: usize = 4;
 /// The bodies of all requests to a remote, in MiB. Each request counts as 4 at least.
 const MEMORY_MIB: u32 = 256;
 const REQUEST_MIB_MIN: u32 = 4;
-const VERSIONING_PERIOD: Duration = Duration::from_secs(60);
+/// How old the knowledge of the remote's versioning may be before a page of versions, and before a delete marker.
+pub(super) const VERSIONING_AGE: Duration = Duration::from_secs(10);
+const VERSIONING_AGE_FOR_MARKER: Duration = Duration::from_secs(1);
 const ANSWER: Limits = Limits { bytes: 64 << 10, elements: 64 };
 
 /// What all streams to a remote share.
@@ -46,7 +50,10 @@ pub(super) struct Destination {
     pub store: Rc<Remote>,
     pub times: RetryTimes,
     memory: Semaphore,
-    versioned_until: Cell<Instant>,
+    /// When the remote's bucket was last seen to have versioning.
+    versioning_seen: Mutex<Option<Instant>>,
+    /// The odd parts of keys that the store has been seen to keep.
+    kept_apart: Mutex<BTreeSet<OddPart>>,
 }
 
 /// A version that a rule selects.
@@ -86,25 +93,39 @@ impl Destination {
             store,
             times,
             memory: Semaphore::new(MEMORY_MIB as usize),
-            versioned_until: Cell::new(Instant(0)),
+            versioning_seen: Mutex::default(),
+            kept_apart: Mutex::default(),
         }
     }
 
-    /// Fails if the remote bucket has no versioning, because a replica or a delete marker would then destroy what is
-    /// there. A store that does not report its versioning is trusted.
-    pub async fn require_versioning(&self) -> Result<()> {
-        if self.site.clock().now() < self.versioned_until.get() {
+    /// Fails unless the remote bucket is known to have had versioning within the last `age_max`. Without it a replica or a
+    /// delete marker would destroy what is there.
+    pub async fn require_versioning(&self, age_max: Duration) -> Result<()> {
+        let mut seen = self.versioning_seen.lock().await;
+        let now = self.site.clock().now();
+        if seen.is_some_and(|seen| now < seen + age_max) {
             return Ok(());
         }
-        let status =
-            self.store.get_setting("versioning").await?.and_then(|document| read::parse(&document, &ANSWER).ok());
-        if status.is_some_and(|root| root.child_text("Status") != Some("Enabled")) {
+        *seen = None;
+        if self.store.versioning().await? != Versioning::Enabled {
             return Err(RemoteError::Conflict(format!(
                 "the bucket of the remote {} must have versioning enabled",
                 self.store.name
             )));
         }
-        self.versioned_until.set(self.site.clock().now() + VERSIONING_PERIOD);
+        *seen = Some(now);
+        Ok(())
+    }
+
+    /// Fails if the store would take the key for another one, whose replica it would then overwrite.
+    async fn require_distinct(&self, key: &str) -> Result<()> {
+        for part in OddPart::all_in(key) {
+            let mut known = self.kept_apart.lock().await;
+            if !known.contains(&part) && !self.store.keeps_apart(part).await? {
+                return Err(RemoteError::Invalid(format!("the remote does not keep keys that {}", part.description())));
+            }
+            known.insert(part);
+        }
         Ok(())
     }
 }
@@ -146,11 +167,11 @@ impl Replica<'_> {
         if self.key.split('/').any(|part| part == "..") {
             return Err(RemoteError::Invalid("a key with the part .. is not replicated".into()));
         }
+        self.destination.require_distinct(self.key).await?;
         if version.is_marker {
-            return self
-                .request("DELETE", &[], vec![(REPLICA_HEADER.to_owned(), self.mark(version))], Bytes::new())
-                .await
-                .map(|_| true);
+            self.destination.require_versioning(VERSIONING_AGE_FOR_MARKER).await?;
+            let headers = vec![(REPLICA_HEADER.to_owned(), self.mark(version))];
+            return self.write("DELETE", &[], headers, Bytes::new()).await.map(|_| true);
         }
         let Some(mut object) = self.open(version).await? else { return Ok(false) };
         let headers = self.headers(version, &object)?;
@@ -180,7 +201,7 @@ impl Replica<'_> {
         document.close("TagSet");
         let query =
             Vec::from_iter([("tagging", "")].into_iter().chain(version_id.as_deref().map(|id| ("versionId", id))));
-        self.request("PUT", &query, Vec::new(), document.finish("Tagging").into()).await.map(drop)
+        self.write("PUT", &query, Vec::new(), document.finish("Tagging").into()).await.map(drop)
     }
 
     async fn open(&self, version: &Version<'_>) -> Result<Option<ObjectInfo>> {
@@ -288,7 +309,7 @@ impl Replica<'_> {
         };
         let result = complete.await;
         if result.is_err()
-            && let Err(error) = self.request("DELETE", &[("uploadId", &id)], Vec::new(), Bytes::new()).await
+            && let Err(error) = self.write("DELETE", &[("uploadId", &id)], Vec::new(), Bytes::new()).await
         {
             tracing::debug!(%error, "an unfinished upload stays at the remote");
         }
@@ -302,6 +323,17 @@ impl Replica<'_> {
         headers: Vec<(String, String)>,
         body: Bytes,
     ) -> Result<Received> {
+        let answer = self.write(method, query, headers, body).await?;
+        Ok(answer.expect("only a request for tags or a delete can be left without an answer"))
+    }
+
+    async fn write(
+        &self,
+        method: &str,
+        query: &[(&str, &str)],
+        headers: Vec<(String, String)>,
+        body: Bytes,
+    ) -> Result<Option<Received>> {
         self.destination
             .store
             .write(ObjectRequest { method, name: self.key, query, headers, body }, self.has_doubt)

@@ -14,7 +14,7 @@ use proto::site::change::Nothing;
 use types::names::BucketName;
 
 use super::key::{KeySender, Source};
-use super::replica::Destination;
+use super::replica::{Destination, VERSIONING_AGE};
 use crate::error::{RemoteError, Result};
 
 const KEYS_AT_ONCE: usize = 32;
@@ -68,7 +68,7 @@ async fn try_work(destination: &Destination, mut view: StreamView, clock_ms: u64
         destination.site.objects.forget_bucket(&view.name);
         return Err(RemoteError::Outdated);
     }
-    destination.require_versioning().await?;
+    destination.require_versioning(VERSIONING_AGE).await?;
     let source = Source { destination, stream: &view.row, bucket: &bucket };
     match &view.row.round {
         Some(round) => send_round(source, round, is_resumed || retries).await,
@@ -89,6 +89,7 @@ async fn send_round(source: Source<'_>, round: &Round, is_resumed: bool) -> Resu
     // The attempt before may have sent any key of its last page.
     let mut may_be_sent = is_resumed;
     while let Some(cursor) = advance.cursor.take() {
+        source.destination.require_versioning(VERSIONING_AGE).await?;
         let page = meta.page(questions::Versions(diff), cursor).await?;
         let (changed, len_bytes) = by_key(&page.versions)?;
         let has_rule = |key: &str| row.rules.iter().any(|one| key.starts_with(&one.rule.prefix));
@@ -146,7 +147,7 @@ async fn retry_all(source: Source<'_>, clock_ms: u64) -> Result<()> {
     }
     // Pause between passes, because retry rows come due one by one and each pass reads them all. New versions are sent
     // in between.
-    let pause_ms = source.destination.times.request_lifetime.as_millis() as u64 / 20;
+    let pause_ms = source.destination.times.passing.as_millis() as u64;
     let due_ms = first_due_ms.map_or(0, |due_ms| due_ms.max(ended_ms + pause_ms));
     meta.change_stream(row, StreamChange::ScheduleRetries(due_ms)).await.map(drop)
 }

@@ -27,7 +27,7 @@ pub(crate) async fn unlock(files: &Files, passphrase: &Secret<String>) -> Result
     Err(RemoteError::Denied(format!("the passphrase does not open the repository at the remote {}", files.remote.name)))
 }
 
-/// The config is written last, and makes the repository exist.
+/// The config is written last, and makes the repository exist. If another program creates it meanwhile, its key is returned.
 pub(crate) async fn create(files: &Files, passphrase: &Secret<String>) -> Result<MasterKey> {
     if !files.list(FileKind::Snapshot).await?.is_empty() {
         let name = &files.remote.name;
@@ -37,13 +37,29 @@ pub(crate) async fn create(files: &Files, passphrase: &Secret<String>) -> Result
     let salt = files.random();
     let nonce = files.random();
     let sealer = key.clone();
-    let passphrase = passphrase.clone();
+    let typed = passphrase.clone();
     let now_ms = files.platform().clock().unix_ms();
-    let file = files.compute(move || sealer.to_key_file(passphrase.expose(), salt, nonce, now_ms)).await;
-    files.put(FileKind::Key, Id::of(&file), file.into()).await?;
+    let file = files.compute(move || sealer.to_key_file(typed.expose(), salt, nonce, now_ms)).await;
+    let key_file = Id::of(&file);
+    files.put(FileKind::Key, key_file, file.into()).await?;
     let config = Config::sealed(&key, files.random(), Id(files.random()));
     let hash = Id::of(&config).0;
-    files.remote.put(CONFIG, config.into(), hash).await.map(|()| key)
+    // Look again, because making the key took long, and not every store has conditional writes.
+    if files.get(CONFIG, None).await?.is_none() {
+        files.remote.put_unless_present(CONFIG, config.into(), hash).await?;
+    }
+    if opens(files, &key).await? {
+        return Ok(key);
+    }
+    // restic gives up at the first key file that the passphrase opens, so one of a wrong key must not stay.
+    files.delete(FileKind::Key, &[key_file]).await?;
+    let gone = || RemoteError::Unreachable(format!("the remote {} has lost the file `config`", files.remote.name));
+    unlock(files, passphrase).await?.ok_or_else(gone)
+}
+
+/// Whether the remote has a repository of this key.
+pub(crate) async fn opens(files: &Files, key: &MasterKey) -> Result<bool> {
+    Ok(files.get(CONFIG, None).await?.is_some_and(|config| key.open_file::<Config>(&config).is_ok()))
 }
 
 /// Fails unless the repository is there, is this key's, and has the version that is written here.

@@ -2,15 +2,20 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use client::blob::remote::RemotePiece;
 use crypto::data_key::DataKey;
 use crypto::hash::sha256;
+use platform::clock::Instant;
 use proto::remote::tiering::FreedName;
 use proto::remote_place::{PIECE_LEN, RemotePlace};
+use tokio::sync::Mutex;
 
 use crate::error::{RemoteError, Result};
+use crate::remote::abilities::{Versioning, unless_refused};
+use crate::remote::listing::{ListedVersion, Listing};
 use crate::remote::store::Remote;
 
 /// The most pieces that a blob can have. An object with a higher piece number was not written by Bixi.
@@ -20,11 +25,13 @@ pub(super) struct Pieces {
     pub store: Rc<Remote>,
     key: DataKey,
     directory: String,
+    /// Whether the bucket keeps versions that its key can list, and until when that counts as known.
+    has_versions: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Pieces {
     pub fn new(store: Rc<Remote>, key: DataKey, cluster: u64) -> Pieces {
-        Pieces { store, key, directory: format!("blobs/{cluster:016x}/") }
+        Pieces { store, key, directory: format!("blobs/{cluster:016x}/"), has_versions: Mutex::default() }
     }
 
     pub async fn put(&self, piece: RemotePiece, plain: Bytes) -> Result<()> {
@@ -34,7 +41,7 @@ impl Pieces {
             (sha256(&sealed), sealed)
         };
         let (hash, sealed) = self.store.platform().hashing_pool().run(seal).await;
-        self.store.put(&self.path(piece.place.name, piece.index), sealed, hash).await
+        self.store.put_cold(&self.path(piece.place.name, piece.index), sealed, hash).await
     }
 
     pub async fn read(&self, place: RemotePlace, range: Range<u64>) -> Result<Bytes> {
@@ -53,11 +60,66 @@ impl Pieces {
         Ok(if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() })
     }
 
+    /// In a bucket with versioning it deletes all versions, since a delete marker frees nothing. If the key may not do that,
+    /// they stay behind a marker.
     pub async fn delete(&self, FreedName { name, piece_count }: FreedName) -> Result<()> {
+        if self.has_versions().await? {
+            let versions = self.store.list_versions(&format!("{}{name:016x}-", self.directory)).await?;
+            for of_piece in versions.chunk_by(|one, next| one.name == next.name) {
+                self.delete_versions(of_piece).await?;
+            }
+            return Ok(());
+        }
         for index in 0..piece_count {
             self.store.delete(&self.path(name, index)).await?;
         }
         Ok(())
+    }
+
+    /// `versions` are those of one piece, the newest first.
+    async fn delete_versions(&self, versions: &[ListedVersion]) -> Result<()> {
+        for version in versions.iter().rev() {
+            match self.store.delete_version(&version.name, version.id.as_deref()).await {
+                Err(RemoteError::Denied(_)) if versions[0].is_marker => return Ok(()),
+                Err(RemoteError::Denied(_)) => return self.store.delete(&version.name).await,
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn has_versions(&self) -> Result<bool> {
+        const KNOWN_FOR: Duration = Duration::from_secs(60);
+        let mut known = self.has_versions.lock().await;
+        let now = self.store.platform().clock().now();
+        if let Some((_, has_versions)) = known.filter(|(until, _)| now < *until) {
+            return Ok(has_versions);
+        }
+        let versioning = unless_refused(self.store.versioning().await)?.unwrap_or(Versioning::Off);
+        let has_versions = versioning != Versioning::Off
+            && unless_refused(self.store.list_versions(&self.path(0, 0)).await)?.is_some();
+        *known = Some((now + KNOWN_FOR, has_versions));
+        Ok(has_versions)
+    }
+
+    /// Those of the blobs that lack a piece in the remote, or have one that is too short. They are in the order of their names.
+    pub async fn missing(&self, places: &[RemotePlace]) -> Result<Vec<RemotePlace>> {
+        let Some((first, last)) = places.first().zip(places.last()) else { return Ok(Vec::new()) };
+        let end = format!("{}{:016x}.", self.directory, last.name);
+        let mut next = Some(format!("{}{:016x}", self.directory, first.name));
+        let mut found = Listing::new();
+        while let Some(after) = next.filter(|after| *after < end) {
+            let (mut page, has_more) = self.store.list_page(&self.directory, &after).await?;
+            next = page.keys().next_back().filter(|_| has_more).cloned();
+            found.append(&mut page);
+        }
+        let has_piece = |piece: RemotePiece| {
+            let plain_len = piece.range().end - piece.range().start;
+            found.get(&self.path(piece.place.name, piece.index)).is_some_and(|object| object.len >= plain_len)
+        };
+        let is_whole =
+            |place: RemotePlace| (0..place.piece_count()).all(|index| has_piece(RemotePiece { place, index }));
+        Ok(places.iter().copied().filter(|place| !is_whole(*place)).collect())
     }
 
     /// Lists the blob names in the remote, starting at `from`. It passes the names of each page to `take`, each with
@@ -70,6 +132,12 @@ impl Pieces {
             (self.path(name, index) == *path).then_some(FreedName { name, piece_count: index + 1 })
         };
         let after = (from > 0).then(|| format!("{}{from:016x}", self.directory));
+        // Versions that lie behind a marker count only if they can be deleted. Otherwise they would be found for ever.
+        if self.has_versions().await? && self.store.abilities().await?.deletes_versions {
+            let names = |page: Vec<ListedVersion>| page.iter().filter_map(|version| parse(&version.name)).collect();
+            let take_versions = async |page| take(names(page)).await;
+            return self.store.for_each_page_of_versions(&self.directory, after.as_deref(), take_versions).await;
+        }
         self.store
             .for_each_page(&self.directory, after.as_deref(), async |page| {
                 take(page.keys().filter_map(parse).collect()).await

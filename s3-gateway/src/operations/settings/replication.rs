@@ -13,6 +13,8 @@ use proto::rows::Pair;
 use s3_client::xml::read::{Element, Limits};
 use s3_client::xml::schema::require;
 
+use crate::accounts::context::GlobalContext;
+use crate::authorization::pass_role;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::operations::encryption::key_id;
@@ -40,13 +42,34 @@ pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
 }
 
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
-    let replication = read(call.document("ReplicationConfiguration", &DOCUMENT).await?)?;
+    let document = call.document("ReplicationConfiguration", &DOCUMENT).await?;
+    let role = document.child_text("Role").unwrap_or("").trim().to_owned();
+    let replication = read(document)?;
+    require_pass_role(call, bucket, &role, &replication)?;
     call.gateway.objects.needs_level(level::REMOTES, "replication rules").await?;
     let entry = SettingEntry::new(SettingKind::Replication, proto::encode(&replication));
     match call.gateway.objects.configure(bucket, vec![entry]).await {
         Err(ObjectError::BucketState(why)) => Err(S3Error::new(Code::InvalidRequest, why)),
         result => Ok(result.map(|()| Reply::ok())?),
     }
+}
+
+/// A rule writes to a remote that other buckets of the account may use too, so the rights on one bucket do not suffice for
+/// it. Rules for a remote that the bucket already replicates to can be changed without that right.
+fn require_pass_role(call: &Call, bucket: &BucketInfo, role: &str, new: &Replication) -> S3Result<()> {
+    let stored = bucket.settings.get(SettingKind::Replication).and_then(|bytes| proto::decode(bytes).ok());
+    let Replication { rules: known, .. } = stored.unwrap_or_default();
+    let now_ms = call.gateway.platform.clock().unix_ms();
+    let global = GlobalContext::new(&call.caller.identity, &call.parts, &call.gateway.config.region, now_ms);
+    if new.rules.iter().all(|rule| known.iter().any(|old| old.remote == rule.remote))
+        || pass_role::allows(global, &bucket.owner, role)
+    {
+        return Ok(());
+    }
+    Err(S3Error::new(
+        Code::AccessDenied,
+        "A rule for a new destination needs iam:PassRole on the configuration's role.",
+    ))
 }
 
 /// Adds the header with an object's replication status. The leader is asked only for a bucket with replication rules.
@@ -64,7 +87,7 @@ pub async fn status_header(out: &mut HeaderMap, call: &Call, bucket: &BucketInfo
     Ok(())
 }
 
-/// Parses a replication configuration. Its IAM role is stored but not used, because the operator's grant of the remote
+/// Parses a replication configuration. Its IAM role is never assumed, because the operator's grant of the remote
 /// takes its place.
 fn read(mut root: Element) -> S3Result<Replication> {
     require((1..=RULES_MAX).contains(&root.allow(&["Role"], &["Rule"])?.all("Rule").count()))?;

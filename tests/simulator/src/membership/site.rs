@@ -13,12 +13,14 @@ use node::directories::identity::DataDir;
 use node::membership::replicas::Replicas;
 use node::membership::supervisor::{OpenedState, StateEngine};
 use platform::Platform;
-use platform::sim::Simulation;
+use platform::fault::DiskFault;
+use platform::sim::{DiskImage, Simulation};
 use types::ids::ClusterId;
 
 use super::disaster::Disaster;
 use crate::checkers::{Checker, Report, Violation};
 use crate::draw::Draw;
+use crate::slots::LIFECYCLE_DAY;
 
 const STATE_POINTER: &str = "state-current";
 const ZONES: u64 = 3;
@@ -56,8 +58,15 @@ impl Machine {
     /// Creates a machine that forms a cluster by itself.
     pub fn alone(name: &str, dir_count: u64) -> Machine {
         let dirs = (0..dir_count).map(|dir| format!("/disk{dir}").into()).collect();
-        Machine { name: name.to_owned(), dirs, reactors: 1, ..Machine::default() }
+        let times = Cell::new(ServerTimes { lifecycle_day: LIFECYCLE_DAY, ..ServerTimes::default() });
+        Machine { name: name.to_owned(), dirs, reactors: 1, times, ..Machine::default() }
     }
+}
+
+/// All that a stopped machine had stored at one time.
+pub struct MachineImage {
+    disks: Vec<DiskImage>,
+    states: BTreeMap<Vec<u8>, MemoryStore>,
 }
 
 impl StateEngine for Machine {
@@ -161,6 +170,41 @@ impl Site {
         self.fault(format!("{} loses power", machine.name));
         self.kill(machine);
         self.simulation.crash(&machine.name);
+    }
+
+    /// Stops the machine and copies all that it stores.
+    pub fn take_image(&self, machine: &Machine) -> MachineImage {
+        self.fault(format!("{} is stopped, and an image of it is taken", machine.name));
+        self.kill(machine);
+        MachineImage {
+            disks: machine.dirs.iter().map(|dir| self.simulation.disk_image(&machine.name, dir)).collect(),
+            states: machine.states.borrow().iter().map(|(key, state)| (key.clone(), state.image())).collect(),
+        }
+    }
+
+    /// Stops the machine and puts an image back, so that it has forgotten all that happened since.
+    pub fn restore_image(&self, machine: &Machine, image: MachineImage) {
+        self.fault(format!("{} is restored from its image", machine.name));
+        self.kill(machine);
+        for (dir, disk) in machine.dirs.iter().zip(&image.disks) {
+            self.simulation.restore_disk(&machine.name, dir, disk);
+        }
+        machine.states.replace(image.states);
+    }
+
+    /// Flips a bit wherever the machine's disks hold these bytes.
+    pub fn rot(&self, machine: &Machine, bytes: &[u8]) {
+        for dir in &machine.dirs {
+            let image = self.simulation.disk_image(&machine.name, dir);
+            for (file, _) in self.simulation.disk_files(&machine.name, dir) {
+                let content = image.file(&file).unwrap_or_default();
+                if let Some(offset) = content.windows(bytes.len()).position(|window| window == bytes) {
+                    self.fault(format!("a bit flips in an object at {}", machine.name));
+                    let fault = DiskFault::RotBit { file, offset: offset as u64, bit: 0 };
+                    self.simulation.disk_fault(&machine.name, dir, fault);
+                }
+            }
+        }
     }
 
     pub fn fault(&self, what: String) {

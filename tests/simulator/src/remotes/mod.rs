@@ -3,8 +3,9 @@
 //! The cluster is killed and stalled, and its operator asks for backups, prunes and restores and cancels them at any moment. A
 //! restore must give a state that the dataset had, and no older one than the last complete backup. In the end the repository has
 //! no damage, and the replicas have every version, the newest as the current one. Every tiered object reads, and the remote
-//! holds exactly the live blobs.
+//! holds exactly the live blobs. Lifecycle rules, a tenant and damaged objects change none of this.
 
+mod neighbours;
 mod operator;
 mod server;
 mod store;

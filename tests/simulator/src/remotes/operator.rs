@@ -7,14 +7,16 @@ use client::volume::{self, Volume, VolumeContext};
 use crypto::secret::Secret;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::remote::replication::{Replication, ReplicationRule};
-use proto::remote::rows::{JobKind, JobRow, KeepRules, RemoteAccess, RemoteRow};
+use proto::remote::rows::{JobKind, JobNote, JobRow, KeepRules, RemoteAccess, RemoteRow};
 use proto::rows::{BucketKind, Versioning};
 use remotes::backup::context::BackupContext;
-use remotes::backup::operator::{self, NewPlan, NewRemote, RepositoryAccess, RestoreChoice};
+use remotes::backup::operator::{self, NewPlan, RepositoryAccess, RestoreChoice};
+use remotes::backup::remote_setup::{self, NewRemote, NewSecrets};
 use types::ids::Partition;
 use types::names::{BucketName, ROOT_ACCOUNT};
 use types::redundancy::Redundancy;
 
+use super::neighbours::is_of_damage;
 use super::store::ADDRESS;
 use super::world::{BACKUPS, NAMES, Phase, REMOTE_CLASS, REPLICAS, REPLICATED, StoredVersion, TIERED, VOLUME, World};
 use crate::checkers::Checker;
@@ -43,11 +45,11 @@ impl Operator<'_> {
                 url: format!("http://{ADDRESS}/{name}"),
                 is_virtual_hosted: false,
                 access: RemoteAccess { region: "here".into(), access_key: "key".into(), ..RemoteAccess::default() },
-                secret_key: Secret::new("secret".into()),
+                secrets: NewSecrets { secret_key: Some(Secret::new("secret".into())), ..NewSecrets::default() },
                 is_read_only: false,
                 takes_over: false,
             };
-            operator::add(self.backups, new, false).await?;
+            remote_setup::add(self.backups, new, false).await?;
         }
         let create = async |index: usize, kind| -> Fallible<_> {
             Ok(self.objects.create_bucket_of_kind(&BucketName::new(NAMES[index])?, ROOT_ACCOUNT, kind).await?)
@@ -64,6 +66,7 @@ impl Operator<'_> {
             vec![ReplicationRule { remote: REPLICAS.into(), sends_markers: true, ..ReplicationRule::default() }];
         let setting = proto::encode(&Replication { rules, ..Replication::default() });
         self.objects.configure(&replicated, vec![SettingEntry::new(SettingKind::Replication, setting)]).await?;
+        self.set_up_neighbours(&replicated).await?;
         let draw = &self.world.run.draw;
         let plan = NewPlan {
             every_ms: *draw.pick(&[0, 8000]),
@@ -78,12 +81,14 @@ impl Operator<'_> {
     pub async fn operate(&self) {
         let draw = &self.world.run.draw;
         while self.world.phase.get() == Phase::Faults {
-            let result = match draw.below(12) {
+            let result = match draw.below(14) {
+                13 => self.copy_as_tenant().await,
+                12 => Box::pin(self.back_up_beside_damage()).await,
                 10 => self.place_class(draw.chance(0.3)).await,
                 11 => self.read_tiered().await,
                 0..=3 => self.back_up().await,
                 4..=6 => self.run_job(JobKind::Prune).await.map(drop),
-                _ => Box::pin(self.restore(draw.below(REPLICATED as u64) as usize, None)).await,
+                _ => Box::pin(self.restore(draw.below(REPLICATED as u64) as usize, None)).await.map(drop),
             };
             if let Err(error) = result {
                 self.world.run.log(&format!("the operator has no result: {error}"));
@@ -101,7 +106,9 @@ impl Operator<'_> {
         if self.world.late_count.get() > 0 || !streams.iter().all(is_settled) {
             return Err(format!("requests are under way, or replication is not done: {streams:?}").into());
         }
+        self.remove_damage().await?;
         self.check_tier().await?;
+        self.check_original().await?;
         self.back_up().await?;
         for kind in [JobKind::Prune, JobKind::Check] {
             let job = self.run_job(kind).await?;
@@ -172,27 +179,45 @@ impl Operator<'_> {
         self.world.objects.borrow().iter().filter(is_blob).count() as u64
     }
 
-    async fn back_up(&self) -> Fallible<()> {
+    /// Fails unless the backup is complete. One that lacks only a damaged object must still have all the slots.
+    pub async fn back_up(&self) -> Fallible<()> {
         let acknowledged = self.world.logs.each_ref().map(|log| log.borrow().acknowledged());
         let job = self.run_job(JobKind::Backup).await?;
+        let problems = Vec::from_iter(job.progress.notes.iter().filter(|note| note.is_problem));
+        if problems.len() as u64 == job.progress.problem_count && problems.iter().all(|note| is_of_damage(note)) {
+            self.world.logs.iter().zip(acknowledged).for_each(|(log, index)| log.borrow_mut().backed_up = index);
+        }
         if job.progress.problem_count > 0 {
             return Err(format!("the backup is not complete: {:?}", job.progress.notes).into());
         }
-        self.world.logs.iter().zip(acknowledged).for_each(|(log, index)| log.borrow_mut().backed_up = index);
         Ok(())
     }
 
-    /// Restores a dataset as of `at_ms`, or from the newest backup if no time is given.
-    async fn restore(&self, index: usize, at_ms: Option<u64>) -> Fallible<()> {
+    /// Restores a dataset as of `at_ms`, or from the newest backup if no time is given. Returns its new name.
+    pub async fn restore(&self, index: usize, at_ms: Option<u64>) -> Fallible<String> {
         let log = &self.world.logs[index];
         let remote = self.remote(BACKUPS).await?;
         let oldest = if at_ms.is_some() { 0 } else { log.borrow().backed_up };
         let name = format!("restored-{}", self.world.restore_count.replace(self.world.restore_count.get() + 1));
-        let choice = RestoreChoice { names: vec![NAMES[index].into()], new_name: Some(name.clone()), at_ms };
+        let choice = RestoreChoice {
+            names: vec![NAMES[index].into()],
+            new_name: Some(name.clone()),
+            at_ms,
+            restores_deleted_keys: false,
+        };
         let (_, number) = operator::restore(self.backups, &remote, &WITH_STORED_KEY, choice, false).await?;
         let job = self.ended(&remote, number.ok_or("it was no dry run")?).await?;
         if job.progress.notes.iter().any(|note| note.text.contains("lost") || note.text.contains("missing")) {
             self.violated(format!("the restore of {} finds {:?}", NAMES[index], job.progress.notes));
+        }
+        // While the remote was down, the backup could not read the cold object, and both it and the restore have said so.
+        let is_gap = |note: &&JobNote| note.is_problem && note.text.contains("could not be read for this backup");
+        let gaps = Vec::from_iter(job.progress.notes.iter().filter(is_gap));
+        if !gaps.is_empty() && at_ms.is_none() && self.world.phase.get() == Phase::Checking {
+            self.violated(format!("the last backup of {} still lacks something", NAMES[index]));
+        }
+        if !gaps.iter().all(|note| is_of_damage(note)) {
+            return Ok(name);
         }
         let state = match index {
             VOLUME => {
@@ -208,7 +233,7 @@ impl Operator<'_> {
                 NAMES[index]
             ));
         }
-        Ok(())
+        Ok(name)
     }
 
     fn check_replicas(&self) -> Fallible<()> {
@@ -258,7 +283,7 @@ impl Operator<'_> {
         Ok(operator::named(self.backups, name).await?)
     }
 
-    fn violated(&self, what: String) {
+    pub fn violated(&self, what: String) {
         self.world.run.violated(Checker::Remotes, what);
     }
 }

@@ -31,6 +31,7 @@ const CONTENTS: u64 = 7;
 const TIMES: RetryTimes = RetryTimes {
     request_lifetime: LATE_MAX.saturating_add(Duration::from_secs(5)),
     refused: Duration::from_secs(10),
+    passing: Duration::from_secs(1),
     inventory: Duration::from_secs(3),
 };
 

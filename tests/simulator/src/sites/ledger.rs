@@ -14,6 +14,8 @@ pub struct Acknowledged {
     pub at: Instant,
     /// The dataset's epoch at the time of the write; 0 before the dataset was mirrored.
     pub epoch: u64,
+    /// The site that has acknowledged it.
+    pub side: usize,
 }
 
 #[derive(Default)]
@@ -23,6 +25,10 @@ pub struct Ledger {
     acknowledged: Vec<Acknowledged>,
     /// The writes of the final state and of the diverged ones.
     kept: BTreeSet<u64>,
+    /// The writes that each site was seen to hold in its copy.
+    mirrored: [BTreeSet<u64>; 2],
+    /// The writes that a site forgot when it was restored from an image.
+    forgotten: BTreeSet<u64>,
 }
 
 impl Ledger {
@@ -43,7 +49,18 @@ impl Ledger {
     /// A write of this epoch that was acknowledged before a time, and that the state lacks.
     pub fn lacking(&self, state: &SlotState, epoch: u64, before: Instant) -> Option<u64> {
         let due = self.acknowledged.iter().filter(|one| one.epoch == epoch && one.at < before);
+        let due = due.filter(|one| !self.forgotten.contains(&one.write));
         due.map(|one| one.write).find(|write| !self.states.get(state).is_some_and(|included| included.contains(write)))
+    }
+
+    pub fn note_mirrored(&mut self, side: usize, state: &SlotState) {
+        self.mirrored[side].extend(self.states.get(state).into_iter().flatten());
+    }
+
+    /// Records that a site has forgotten what it acknowledged since a time.
+    pub fn roll_back(&mut self, side: usize, to: Instant) {
+        let since = self.acknowledged.iter().filter(|one| one.side == side && one.at >= to);
+        self.forgotten.extend(since.map(|one| one.write));
     }
 
     pub fn keep(&mut self, state: &SlotState) {
@@ -51,10 +68,13 @@ impl Ledger {
     }
 
     /// Checks the final result, and describes the acknowledged writes that are neither live nor kept as diverged, if
-    /// there are any.
+    /// there are any. A write that its site has forgotten counts only if it had reached the other site.
     pub fn lost(&self) -> Option<String> {
-        let lost =
-            Vec::from_iter(self.acknowledged.iter().map(|one| one.write).filter(|write| !self.kept.contains(write)));
+        let must_stay = |one: &&Acknowledged| {
+            !self.forgotten.contains(&one.write) || self.mirrored[1 - one.side].contains(&one.write)
+        };
+        let writes = self.acknowledged.iter().filter(must_stay).map(|one| one.write);
+        let lost = Vec::from_iter(writes.filter(|write| !self.kept.contains(write)));
         (!lost.is_empty()).then(|| format!("the acknowledged writes {lost:?} are neither live nor diverged"))
     }
 }
@@ -71,7 +91,7 @@ mod tests {
         let west = vec![Some(3)];
         for (write, before, after) in [(1, &vec![None], &first), (2, &first, &east), (3, &first, &west)] {
             ledger.begin(write, before, after.clone());
-            ledger.acknowledge(Acknowledged { write, at: Instant(write), epoch: 1 });
+            ledger.acknowledge(Acknowledged { write, at: Instant(write), epoch: 1, side: 0 });
         }
         assert!(ledger.has_had(&east) && !ledger.has_had(&vec![Some(4)]));
         assert_eq!([Instant(2), Instant(3)].map(|before| ledger.lacking(&first, 1, before)), [None, Some(2)]);
@@ -79,5 +99,18 @@ mod tests {
         assert!(ledger.lost().is_some_and(|what| what.contains("[2]")));
         ledger.keep(&east);
         assert_eq!(ledger.lost(), None);
+    }
+
+    #[test]
+    fn a_write_that_its_site_has_forgotten_must_stay_only_if_it_was_mirrored() {
+        let mut ledger = Ledger::default();
+        for write in 1..=2 {
+            ledger.begin(write, &vec![Some(write - 1)], vec![Some(write)]);
+            ledger.acknowledge(Acknowledged { write, at: Instant(write), epoch: 1, side: 0 });
+        }
+        ledger.note_mirrored(1, &vec![Some(1)]);
+        ledger.roll_back(0, Instant(0));
+        assert_eq!(ledger.lacking(&vec![None], 1, Instant(3)), None);
+        assert!(ledger.lost().is_some_and(|what| what.contains("[1]")));
     }
 }

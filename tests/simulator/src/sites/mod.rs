@@ -2,7 +2,8 @@
 //!
 //! Clients write wherever a dataset takes writes, while sites are killed, stalled and cut off from each other, and operators at
 //! both switch over, fail over and rejoin at any moment. A standby must always hold a state that a primary had, and no less than
-//! its lag says. In the end the sites are equal, and every acknowledged write is live or kept as diverged.
+//! its lag says. In the end the sites are equal, and every acknowledged write is live or kept as diverged. In some seeds a site is
+//! restored from an image; it may then lose only the writes that had not reached the other site.
 
 mod datasets;
 mod ledger;
@@ -10,6 +11,7 @@ mod observer;
 mod pair;
 mod server;
 mod shape;
+mod tenant;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -111,6 +113,9 @@ async fn inject_fault(pair: &Pair) {
     let side = pair.run.draw.below(2) as usize;
     let one = &run.machines[side];
     let other = &run.machines[1 - side];
+    if pair.shape.has_rollback && !pair.was_rolled_back.get() && run.draw.chance(0.35) {
+        return pair.step_towards_rollback(side);
+    }
     // Other faults would keep the distant workers from sending the pages at which they are held.
     if pair.shape.has_many_holds && run.draw.chance(0.85) {
         return;

@@ -16,7 +16,8 @@ use types::ids::DatasetId;
 use types::names::BucketName;
 
 use super::datasets::{ALL, GROUP};
-use super::pair::{Pair, Phase};
+use super::pair::{DatasetSight, Pair, Phase};
+use super::tenant;
 use crate::checkers::Checker;
 use crate::slots::{self, Fallible, SlotState};
 
@@ -82,14 +83,22 @@ impl<'a> Observer<'a> {
     async fn check_copies(&self) -> Fallible<()> {
         let began = self.pair.run.simulation.now();
         let site = status::state(self.site).await?;
+        let was_rolled_back = self.pair.was_rolled_back.get();
+        if let Some(progress) = site.progress.iter().find(|progress| progress.is_ahead && !was_rolled_back) {
+            self.violated(format!("{} is said to be ahead, although no site has gone back", progress.name));
+        }
+        if let Some(wrong) = tenant::check_copy(self.site, &site).await? {
+            self.violated(wrong);
+        }
         let mut states = BTreeMap::new();
         for (index, view) in views_of(&site).filter(|(_, view)| view.row.is_receiving() && view.row.newest != 0) {
-            if view.row.transfer.as_ref().is_some_and(|transfer| transfer.base.is_none()) {
+            if !was_rolled_back && view.row.transfer.as_ref().is_some_and(|transfer| transfer.base.is_none()) {
                 self.violated(format!("{} is copied anew, since the sites have no snapshot in common", view.name));
             }
             self.check_history(view, began).await?;
             let state = self.read_copy(view).await?;
-            let ledger = self.pair.ledgers[index].borrow();
+            let mut ledger = self.pair.ledgers[index].borrow_mut();
+            ledger.note_mirrored(self.side, &state);
             if !ledger.has_had(&state) {
                 self.violated(format!("{} has a state that no primary had: {state:?}", view.name));
             }
@@ -160,10 +169,10 @@ impl<'a> Observer<'a> {
         }
     }
 
-    async fn views(&self) -> Fallible<Vec<(Role, SlotState)>> {
+    async fn views(&self) -> Fallible<Vec<DatasetSight>> {
         let site = status::state(self.site).await?;
         let mut views = Vec::new();
-        for (_, view) in views_of(&site) {
+        for view in views_of(&site).map(|(_, view)| view).chain(tenant::view_of(&site)) {
             if view.row.role_change.is_some() {
                 return Err("it changes its role".into());
             }
@@ -177,7 +186,11 @@ impl<'a> Observer<'a> {
                 (Role::Primary, _) => slots::read_bucket(self.objects, &view.name).await?,
                 (Role::Demoted | Role::Fenced, _) => SlotState::new(),
             };
-            views.push((view.row.role(), state));
+            let is_well = site.progress_of(view.row.id).is_some_and(|progress| {
+                !progress.is_ahead && progress.unreadable_count == 0 && progress.problem.is_empty()
+            });
+            let is_well = is_well && (view.name != tenant::BUCKET || tenant::has_expired(&state));
+            views.push(DatasetSight { role: view.row.role(), epoch: view.row.epoch, state, is_well });
         }
         Ok(views)
     }
@@ -185,10 +198,10 @@ impl<'a> Observer<'a> {
     async fn keep_all(&self) -> Fallible<()> {
         let site = status::state(self.site).await?;
         let views = self.views().await?;
-        for ((index, view), (_, state)) in views_of(&site).zip(views) {
-            self.pair.ledgers[index].borrow_mut().keep(&state);
+        for ((index, view), sight) in views_of(&site).zip(views) {
+            self.pair.ledgers[index].borrow_mut().keep(&sight.state);
             for diverged in &view.row.diverged {
-                if !self.pair.shape.has_failovers {
+                if !self.pair.shape.has_failovers && !self.pair.was_rolled_back.get() {
                     self.violated(format!("{} has diverged without a failover", view.name));
                 }
                 let state = self.read_diverged(view, diverged).await?;

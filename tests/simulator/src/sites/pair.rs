@@ -16,16 +16,17 @@ use proto::site::rows::Role;
 use super::datasets::ALL;
 use super::ledger::Ledger;
 use super::shape::Shape;
+use super::tenant;
 use crate::distant::Distance;
 use crate::draw::Draw;
-use crate::membership::site::{Machine, Site};
+use crate::membership::site::{Machine, MachineImage, Site};
 use crate::slots::SlotState;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     Pairing,
     Faults,
-    /// Clients have stopped writing, and the only command that operators issue is a rejoin.
+    /// Clients have stopped writing. Operators only rejoin, and fail over what has no primary.
     Settling,
     Checking,
 }
@@ -41,13 +42,32 @@ pub struct Pair {
     pub is_alarmed: [Cell<bool>; 2],
     /// A command that each site's operator began during the faults has not ended. A failover may wait for seconds.
     pub is_changing_roles: [Cell<bool>; 2],
+    /// The image that a site will be restored from.
+    image: RefCell<Option<SiteImage>>,
+    pub was_rolled_back: Cell<bool>,
     pub token: RefCell<Option<String>>,
     /// In the order of [`ALL`].
     pub ledgers: [RefCell<Ledger>; ALL.len()],
     /// The states that the two volumes of the group have had together.
     pub group_states: RefCell<BTreeSet<[SlotState; 2]>>,
-    /// What each site last saw of each dataset, since its clients have stopped.
-    pub views: [RefCell<Vec<(Role, SlotState)>>; 2],
+    /// What each site last saw of each dataset, since its clients have stopped. The tenant's bucket comes last.
+    pub views: [RefCell<Vec<DatasetSight>>; 2],
+}
+
+/// What a site holds of a dataset.
+#[derive(Debug)]
+pub struct DatasetSight {
+    pub role: Role,
+    pub epoch: u64,
+    pub state: SlotState,
+    /// Its status shows nothing that needs an operator.
+    pub is_well: bool,
+}
+
+struct SiteImage {
+    side: usize,
+    taken: Instant,
+    stored: MachineImage,
 }
 
 impl Pair {
@@ -63,6 +83,8 @@ impl Pair {
             held_until: [(); 2].map(|()| Cell::new(Instant(0))),
             is_alarmed: Default::default(),
             is_changing_roles: Default::default(),
+            image: RefCell::default(),
+            was_rolled_back: Cell::default(),
             token: RefCell::default(),
             ledgers: Default::default(),
             group_states: RefCell::default(),
@@ -79,13 +101,43 @@ impl Pair {
         let east = self.views[0].borrow();
         let west = self.views[1].borrow();
         let is_settled = |index: &usize| {
-            east.get(*index).zip(west.get(*index)).is_some_and(|((east, at_east), (west, at_west))| {
-                matches!((east, west), (Role::Primary, Role::Standby) | (Role::Standby, Role::Primary))
-                    && at_east == at_west
+            east.get(*index).zip(west.get(*index)).is_some_and(|(east, west)| {
+                matches!((east.role, west.role), (Role::Primary, Role::Standby) | (Role::Standby, Role::Primary))
+                    && east.state == west.state
+                    && east.is_well
+                    && west.is_well
             })
         };
-        let index = (0..ALL.len()).find(|index| !is_settled(index))?;
-        Some(format!("{} is {:?} at east and {:?} at west", ALL[index].name, east.get(index), west.get(index)))
+        let (index, name) = self.names().enumerate().find(|(index, _)| !is_settled(index))?;
+        Some(format!("{name} is {:?} at east and {:?} at west", east.get(index), west.get(index)))
+    }
+
+    /// The datasets that have no primary, and of which this site has the later copy. A site that is restored from an image
+    /// of its time as the standby leaves them so.
+    pub fn without_primary(&self, side: usize) -> Vec<String> {
+        let own = self.views[side].borrow();
+        let other = self.views[1 - side].borrow();
+        let is_orphan = |(own, other): (&DatasetSight, &DatasetSight)| {
+            own.role != Role::Primary && other.role != Role::Primary && (own.epoch, side) > (other.epoch, 1 - side)
+        };
+        let both = self.names().zip(own.iter().zip(other.iter()));
+        both.filter(|(_, sights)| is_orphan(*sights)).map(|(name, _)| name.to_owned()).collect()
+    }
+
+    fn names(&self) -> impl Iterator<Item = &'static str> {
+        ALL.iter().map(|slots| slots.name).chain(self.shape.has_tenant.then_some(tenant::BUCKET))
+    }
+
+    /// Takes an image of a site the first time, and restores that site from it the second time.
+    pub fn step_towards_rollback(&self, side: usize) {
+        let Some(image) = self.image.take() else {
+            let stored = self.run.take_image(&self.run.machines[side]);
+            self.image.replace(Some(SiteImage { side, taken: self.run.simulation.now(), stored }));
+            return;
+        };
+        self.run.restore_image(&self.run.machines[image.side], image.stored);
+        self.ledgers.iter().for_each(|ledger| ledger.borrow_mut().roll_back(image.side, image.taken));
+        self.was_rolled_back.set(true);
     }
 
     /// Holds up the calls of a site's distant server.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::object::Objects;
 use client::volume::{self, MaintenanceConfig, Volume, VolumeContext};
-use futures_util::future::{OptionFuture, join3, join4, try_join};
+use futures_util::future::{OptionFuture, join4, try_join};
 use mirror::context::SiteContext;
 use mirror::operator::roles::{self, FailoverOptions};
 use mirror::operator::{pairing, status};
@@ -26,6 +26,7 @@ use super::datasets::{ALL, GROUP};
 use super::ledger::Acknowledged;
 use super::observer::{HISTORY, Observer};
 use super::pair::{Pair, PairSide, Phase};
+use super::tenant;
 use crate::checkers::Checker;
 use crate::distant;
 use crate::membership::machine::config;
@@ -84,7 +85,7 @@ async fn serve(pair: &Rc<Pair>, side: usize, platform: &Platform) -> Result<(), 
         pair.run.violated(Checker::Sites, format!("{} is not set up: {error}", machine.name));
     }
     let clients = async {
-        join3(server.write_bucket(0), server.write_bucket(1), server.write_volumes()).await;
+        join4(server.write_bucket(0), server.write_bucket(1), server.write_volumes(), server.write_as_tenant()).await;
     };
     let observer = Observer::new(pair, side, server.site, server.objects, &server.volumes);
     let ending = async {
@@ -136,6 +137,9 @@ impl Server<'_> {
                     .await?;
             }
             volume::set_group(&self.volumes.meta, "database", members.to_vec()).await?;
+            if pair.shape.has_tenant {
+                tenant::set_up(self.site).await?;
+            }
             pair.token.replace(Some(pairing::token(self.site, name, Duration::from_secs(600)).await?));
             return Ok(());
         }
@@ -153,6 +157,7 @@ impl Server<'_> {
             history_ms,
             max_lag_ms: 60_000,
             bandwidth: pair.shape.bandwidth,
+            history_factor: Some(tenant::HISTORY_FACTOR),
             ..SiteSettings::default()
         };
         let paired = pairing::pair(self.site, &token, name, settings, false).await;
@@ -173,8 +178,12 @@ impl Server<'_> {
                 Phase::Faults => draw.below(6),
                 _ => u64::MAX,
             };
+            let orphans = if pair.was_rolled_back.get() { pair.without_primary(self.side) } else { Vec::new() };
             pair.is_changing_roles[self.side].set(pair.phase.get() == Phase::Faults);
             let (command, result) = match choice {
+                _ if !orphans.is_empty() => {
+                    ("failover", roles::failover(self.site, &orphans, FailoverOptions::default()).await)
+                }
                 0 | 1 => ("switchover", roles::switchover(self.site, &names, true, false).await),
                 2 if pair.shape.has_failovers => {
                     let now_ms = self.volumes.meta.platform().clock().unix_ms();
@@ -219,6 +228,16 @@ impl Server<'_> {
             };
             if let Err(error) = Box::pin(writing).await {
                 tracing::trace!(%error, "a bucket was not written");
+                self.sleep(PAUSE).await;
+            }
+        }
+    }
+
+    async fn write_as_tenant(&self) {
+        while self.pair.shape.has_tenant && self.is_writing() {
+            self.sleep(self.pair.run.draw.wait(tenant::WRITE_MEAN)).await;
+            if let Err(error) = Box::pin(tenant::write(&self.pair.run, self.side, self.objects)).await {
+                tracing::trace!(%error, "the tenant has not written");
                 self.sleep(PAUSE).await;
             }
         }
@@ -299,6 +318,7 @@ impl Server<'_> {
             write,
             at: self.pair.run.simulation.now(),
             epoch,
+            side: self.side,
         });
     }
 }

@@ -21,6 +21,10 @@ pub struct Shape {
     pub has_versions: bool,
     /// Bytes a second; 0 = no limit. Under a limit, a diff is half applied for most of the time.
     pub bandwidth: u64,
+    /// One site is restored from an image of itself.
+    pub has_rollback: bool,
+    /// A tenant fills a bucket that has a quota, a lifecycle rule and damaged objects.
+    pub has_tenant: bool,
 }
 
 impl Shape {
@@ -41,6 +45,8 @@ impl Shape {
             has_distant_owner: chance(0.4, &[GroupNotHeld]),
             has_versions: !is_limited && draw.chance(0.4),
             bandwidth: if is_limited { draw.between(30_000, 100_000) } else { 0 },
+            has_rollback: profile.is_none() && draw.chance(0.35),
+            has_tenant: profile.is_none() && !is_limited && draw.chance(0.4),
         }
     }
 }

@@ -95,17 +95,20 @@ function OfRemote(row: RemoteBackups) {
   );
 }
 
-function factsOf({ remote, plan, last_complete_ms, overdue, failure, damage }: RemoteBackups): Fact[] {
+function factsOf(backups: RemoteBackups): Fact[] {
+  const { remote, plan, last_complete_ms, overdue, failure, damage, last_rehearsal_ms, rehearsal_failure } = backups;
   const facts: Fact[] = [[t("backups.place"), <Name of={remote.url} />]];
   if (plan) {
     const last = last_complete_ms === null ? t("backups.never") : time(last_complete_ms);
     const every = plan.every_ms ? t("backups.every", { every: plan.every_ms / 1000 }) : t("backups.on_request");
     facts.push([t("backups.schedule"), every], [t("backups.last"), overdue ? t("backups.overdue", { last }) : last]);
+    facts.push([t("backups.rehearsed"), last_rehearsal_ms ? time(last_rehearsal_ms) : t("backups.never")]);
   }
   const problems: [string, string | null][] = [
     [t("backups.down"), remote.problem],
     [t("backups.incomplete"), failure],
     [t("backups.damage"), damage],
+    [t("backups.rehearsal_failed"), rehearsal_failure],
   ];
   return [...facts, ...problems.flatMap(([label, text]): Fact[] => (text ? [[label, <Name of={text} />]] : []))];
 }
@@ -113,6 +116,7 @@ function factsOf({ remote, plan, last_complete_ms, overdue, failure, damage }: R
 function kindOf({ kind }: BackupJob): string {
   if (kind === "backup") return t("jobs.type.backup");
   if (kind === "prune") return t("jobs.type.prune");
+  if (kind === "rehearsal") return t("backups.rehearsal");
   if (kind === "restore") return t("jobs.type.restore");
   return kind === "other" ? "–" : t("jobs.type.check");
 }

@@ -32,15 +32,16 @@ export function Findings({ findings, machines }: { findings: Finding[]; machines
   );
 }
 
-/** One line above the answers, because the findings themselves may be out of view. */
+/** One line above the answers, because the findings themselves may be out of view. Notes are not urgent enough for it. */
 export function FindingsSummary({ findings }: { findings: Finding[] }) {
-  const [worst] = findings;
+  const urgent = findings.filter(({ level }) => level !== "note");
+  const [worst] = urgent;
   if (!worst) return null;
   return (
     <p class="banner row spread">
       <span>
         <Mark level={worst.level} />
-        {[...new Set(findings.map(({ title }) => say(title)))].join(" ")}
+        {[...new Set(urgent.map(({ title }) => say(title)))].join(" ")}
       </span>
       <button class="quiet" onClick={() => document.querySelector(".finding")?.scrollIntoView({ block: "center" })}>
         {t("overview.what_to_do")}

@@ -74,7 +74,7 @@ impl MirroredKeys {
             if present.is_none() && is_primary && !import.is_restore && key.name != DEFAULT_KEY {
                 continue;
             }
-            let Some(row) = self.merged(present, key)? else { continue };
+            let Some(row) = self.merged(present, key, import.is_restore)? else { continue };
             let keys = vec![RewrappedKmsKey { row, replaces: crc64(&stored.unwrap_or_default()) }];
             let change = ChangeSite { change: Some(SiteChange::StoreKeys(StoreKeys { keys })) };
             if self.context.propose_own(Body::ChangeSite(Box::new(change))).await?.refusal().is_some() {
@@ -99,9 +99,15 @@ impl MirroredKeys {
         Ok(Encryption { suite, number, root: root.name().to_vec(), wrapped })
     }
 
-    /// Returns the KMS key's row with the versions of both sites, the peer's newest last, or `None` if the row already
-    /// has them all. An existing version is never replaced.
-    fn merged(&self, present: Option<KmsKeyRow>, key: &OpenKmsKey) -> Result<Option<KmsKeyRow>, MetaServerError> {
+    /// Returns the KMS key's row with the versions of both sites, or `None` if the row already has them all. An
+    /// existing version is never replaced. The last version is the current one: the peer's newest, but never one from a
+    /// backup while the key has one of its own.
+    fn merged(
+        &self,
+        present: Option<KmsKeyRow>,
+        key: &OpenKmsKey,
+        is_restore: bool,
+    ) -> Result<Option<KmsKeyRow>, MetaServerError> {
         let mut versions = present.as_ref().map(|row| self.open_versions(row)).transpose()?.unwrap_or_default();
         let known_count = versions.len();
         for version in &key.versions {
@@ -111,6 +117,9 @@ impl MirroredKeys {
         }
         if versions.len() == known_count {
             return Ok(None);
+        }
+        if is_restore {
+            versions.rotate_left(known_count);
         }
         let root = self.current_root()?;
         let wrap = |version: Vec<u8>| {

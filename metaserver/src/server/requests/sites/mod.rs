@@ -1,5 +1,6 @@
 //! The leader's answers to the workers and operators of a site. What reads more than a row does so off the reactor.
 
+mod coverage;
 pub(super) mod datasets;
 mod keys;
 mod reports;
@@ -7,12 +8,16 @@ mod rows;
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
+use platform::clock::Instant;
 use proto::keys as metadata;
 use proto::question::Question;
 use proto::service::{class, code};
 use proto::site::query::{SiteHealth, SiteView};
 use proto::site::questions::{self, AskSite, FoundSite, KeysAdded, SiteQuestion, WorkerReports, WrappedKey};
+use proto::site::questions::{FoundCoverage, FoundHistoryUse};
+use proto::site::rows::Coverage;
 use proto::site::rows::SiteRow;
 use types::ids::DatasetId;
 
@@ -25,18 +30,28 @@ use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
 use crate::store::FrozenState;
 
+const COVERAGE_KEPT_MAX: Duration = Duration::from_secs(5);
+
 pub(super) struct SiteQueries {
     context: Rc<Context>,
     volume_watch: Rc<VolumeWatch>,
     keys: MirroredKeys,
     reports: RefCell<ReportTable>,
+    /// The last answer about coverage, and until when it is given again.
+    coverage: RefCell<Option<(Instant, Coverage)>>,
 }
 
 impl SiteQueries {
     pub(super) fn new(context: &Rc<Context>, volume_watch: &Rc<VolumeWatch>, keyring: Keyring) -> SiteQueries {
         let keys = MirroredKeys::new(context, keyring);
         let volume_watch = Rc::clone(volume_watch);
-        SiteQueries { context: Rc::clone(context), volume_watch, keys, reports: RefCell::default() }
+        SiteQueries {
+            context: Rc::clone(context),
+            volume_watch,
+            keys,
+            reports: RefCell::default(),
+            coverage: RefCell::default(),
+        }
     }
 
     pub(super) async fn answer(&self, ask: AskSite) -> Result<SiteView, MetaServerError> {
@@ -77,6 +92,16 @@ impl SiteQueries {
             SiteQuestion::Diverged(ask) => {
                 self.read(move |state| rows::diverged(state, &ask).map(questions::Diverged::view)).await?
             }
+            SiteQuestion::Protection(_) => {
+                questions::Protection::view(FoundCoverage { coverage: Some(self.coverage().await?) })
+            }
+            SiteQuestion::History(named) => {
+                self.read(move |state| {
+                    let history_use = coverage::history_use(state, named.dataset())?;
+                    Ok(questions::History::view(FoundHistoryUse { history_use }))
+                })
+                .await?
+            }
             SiteQuestion::ExportKeys(_) => questions::ExportKeys::view(self.keys.export()?),
             SiteQuestion::AddKeys(import) => {
                 self.keys.import(&import).await.map(|()| questions::AddKeys::view(KeysAdded {}))?
@@ -91,11 +116,27 @@ impl SiteQueries {
     }
 
     /// `None` if the cluster has never been paired.
-    pub(super) fn health(&self) -> Result<Option<SiteHealth>, MetaServerError> {
+    pub(super) async fn health(&self) -> Result<Option<SiteHealth>, MetaServerError> {
         let term = self.context.replica.term();
         let now = self.context.platform.clock().now();
         let site = self.site()?.filter(|_| self.context.cluster().is_ok_and(|cluster| cluster.has_datasets));
-        Ok(site.map(|site| self.reports.borrow_mut().health(term, now, site)))
+        let Some(site) = site else { return Ok(None) };
+        let health = self.reports.borrow_mut().health(term, now, site);
+        Ok(Some(SiteHealth { coverage: self.coverage().await?, ..health }))
+    }
+
+    /// Finding the coverage reads the rows of all buckets and volumes. So the answer is kept, for longer the longer it took.
+    async fn coverage(&self) -> Result<Coverage, MetaServerError> {
+        const KEPT_PER_READ: u32 = 100;
+        let Context { platform, replica, .. } = &*self.context;
+        let began = platform.clock().now();
+        if let Some((_, known)) = self.coverage.borrow().as_ref().filter(|(until, _)| began < *until) {
+            return Ok(known.clone());
+        }
+        let found = replica.store().read_page(platform, |state| Ok(coverage::of_site(state))).await??;
+        let kept = (platform.clock().now().saturating_since(began) * KEPT_PER_READ).min(COVERAGE_KEPT_MAX);
+        self.coverage.replace(Some((began + kept, found.clone())));
+        Ok(found)
     }
 
     fn site(&self) -> Result<Option<SiteRow>, MetaServerError> {

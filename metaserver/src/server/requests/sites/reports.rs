@@ -73,6 +73,8 @@ impl ReportTable {
             has_workers: !workers.is_empty(),
             problem: workers.into_iter().find(|_| is_link_down).map(|worker| worker.problem).unwrap_or_default(),
             progress: self.progress(now),
+            peer_coverage: site.awaited.coverage.unwrap_or_default(),
+            ..SiteHealth::default()
         }
     }
 

@@ -15,9 +15,11 @@ use tree::keys;
 
 use super::batches::{Batch, BatchEntry, Destination};
 use super::rows::RowSender;
+use crate::backup::archive;
 use crate::backup::layout::{self, FileLayout};
 use crate::error::{RemoteError, Result};
 use crate::repository::walk::{Visit, Walk};
+use proto::site::rows::DatasetKind;
 
 const PIECE_LEN_MAX: u64 = 16 << 20;
 /// Removals in one command.
@@ -106,6 +108,9 @@ impl FileWriter<'_> {
             };
             if range.start == 0 {
                 self.begin(&found.node)?;
+                if self.open.take_if(|_| !archive::has_all_bytes(DatasetKind::Tree, &found.node)).is_some() {
+                    self.omit(found.node.inode, &found.path.text);
+                }
             }
             for id in &found.node.blobs()[range.clone()] {
                 match blobs.get(id) {

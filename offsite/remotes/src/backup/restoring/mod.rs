@@ -1,4 +1,4 @@
-//! Restores datasets from a repository, which it only reads. What is damaged there is named, and the rest is restored.
+//! Restores datasets from a repository, in which it writes nothing but its lock. What is damaged there is named, and the rest is restored.
 
 mod accounts;
 mod batches;
@@ -6,8 +6,6 @@ mod files;
 mod objects;
 mod rows;
 mod volumes;
-
-use std::collections::BTreeMap;
 
 use client::object::copies;
 use proto::bucket::SettingKind;
@@ -20,17 +18,39 @@ use proto::remote::rows::{RestoreOrder, RestoredCopy};
 use proto::site::questions;
 use proto::site::rows::DatasetKind;
 use proto::{ask, level};
-use restic::tree::Node;
+use restic::files::FileKind;
 use s3_client::dates::iso8601;
 
 use self::batches::Destination;
+use self::rows::KeyImporter;
 use super::catalog::{Backup, Catalog};
 use super::job::{Job, ends_job};
-use super::layout;
+use super::{archive, layout};
 use crate::error::{RemoteError, Result};
+use crate::remote::abilities::unless_refused;
 use crate::repository::blobs::{MarkedPacks, Repository};
+use crate::repository::locks::LockKind;
 
+/// It takes a shared lock, so that no prune moves what it reads. The past of a repository does not change, and needs none.
 pub(super) async fn restore(job: &Job<'_>, order: &RestoreOrder) -> Result<()> {
+    if order.as_of_ms.is_some() || unless_refused(job.lock(LockKind::Shared).await)?.is_some() {
+        return restore_all(job, order).await;
+    }
+    // The key may not write, or the remote is full.
+    job.wait_until(async || job.locker.obstacle(LockKind::Shared).await).await?;
+    let index_before = job.files.list(FileKind::Index).await?;
+    restore_all(job, order).await?;
+    let index_after = job.files.list(FileKind::Index).await?;
+    if job.reporter.report(0).progress.problem_count > 0 && index_before.keys().any(|id| !index_after.contains_key(id))
+    {
+        return Err(RemoteError::Conflict(
+            "the repository was pruned meanwhile, and this key cannot lock it. What seemed lost may be there: restore it again".into(),
+        ));
+    }
+    Ok(())
+}
+
+async fn restore_all(job: &Job<'_>, order: &RestoreOrder) -> Result<()> {
     job.reporter.set_activity("reading the index");
     let catalog = Catalog::read(&job.files, &job.key).await?;
     // Another copy of a blob is preferred to one in a damaged pack. A pack that a prune has marked may still be read.
@@ -61,7 +81,7 @@ pub(super) async fn restore(job: &Job<'_>, order: &RestoreOrder) -> Result<()> {
         });
         let name = if order.new_name.is_empty() { &backup.name } else { &order.new_name };
         job.reporter.set_activity(name);
-        match Box::pin(restore_one(job, &repository, backup, name)).await {
+        match Box::pin(restore_one(job, &repository, order, backup, name)).await {
             Ok(()) => {
                 job.reporter.note(name, &format!("is restored from the backup of {}", iso8601(backup.facts.unix_ms)))
             }
@@ -75,8 +95,14 @@ pub(super) async fn restore(job: &Job<'_>, order: &RestoreOrder) -> Result<()> {
     Ok(())
 }
 
-async fn restore_one(job: &Job<'_>, repository: &Repository, backup: &Backup, name: &str) -> Result<()> {
-    let (mut manifest, mut directories) = read_root(repository, backup).await?;
+async fn restore_one(
+    job: &Job<'_>,
+    repository: &Repository,
+    order: &RestoreOrder,
+    backup: &Backup,
+    name: &str,
+) -> Result<()> {
+    let (mut manifest, mut directories) = archive::read_root(repository, backup).await?;
     let level = job.site.meta.feature_level().await?;
     if manifest.feature_level > level {
         return Err(RemoteError::Conflict(format!(
@@ -86,7 +112,14 @@ async fn restore_one(job: &Job<'_>, repository: &Repository, backup: &Backup, na
     }
     let has_new_name = name != backup.name;
     let copy = if has_new_name { give_new_name(job, &mut manifest, backup, name, level).await? } else { None };
-    let kms_keys = std::mem::take(&mut manifest.kms_keys);
+    let spares_deleted = backup.is_made_by(job.site.cluster(), job.remote) && !order.restores_deleted_keys;
+    let kms_keys = KeyImporter::new(job, std::mem::take(&mut manifest.kms_keys), spares_deleted).await?;
+    for item in std::mem::take(&mut manifest.left_out) {
+        job.reporter.note_problem(
+            name,
+            &format!("{} could not be read for this backup; an earlier one may have it", item.name),
+        );
+    }
     let volume = manifest.description.volume.clone().unwrap_or_default();
     let encryption = match manifest.volume_key.take() {
         Some(key) => job.site.meta.ask(questions::WrapVolumeKey(key)).await?.encryption,
@@ -116,21 +149,6 @@ async fn restore_one(job: &Job<'_>, repository: &Repository, backup: &Backup, na
         }))
         .await
         .map(drop)
-}
-
-/// The manifest, and the dataset's directory in each directory of the root.
-async fn read_root(repository: &Repository, backup: &Backup) -> Result<(Manifest, BTreeMap<Vec<u8>, Node>)> {
-    let mut manifest = None;
-    let mut directories = BTreeMap::new();
-    for top in repository.tree(backup.tree).await? {
-        if top.name == backup.kind.directory().as_bytes() {
-            manifest =
-                proto::decode::<Manifest>(&top.bixi).ok().filter(|manifest| manifest.description.kind() == backup.kind);
-        }
-        let own = repository.tree(top.subtree.ok_or_else(layout::malformed)?).await?.pop();
-        directories.extend(own.map(|own| (top.name, own)));
-    }
-    Ok((manifest.filter(|manifest| manifest.feature_level != 0).ok_or_else(layout::malformed)?, directories))
 }
 
 /// Changes the manifest of a dataset that gets another name. A volume leaves its group, and a bucket gets the settings of a copy.

@@ -7,21 +7,21 @@ use proto::remote::archive::ArchivedRow;
 use proto::remote::change::RestoreAction;
 use proto::rows::ObjectRow;
 use proto::site::change::Nothing;
-use proto::site::content::OpenKmsKey;
+use proto::site::rows::DatasetKind;
 use restic::tree::{Node, NodeKind};
 
 use super::batches::{Batch, BatchEntry, Destination, FoundNode};
 use super::rows::{KeyImporter, RowSender};
-use crate::backup::layout;
+use crate::backup::{archive, layout};
 use crate::error::Result;
 
 pub(super) async fn restore(
     destination: &Destination<'_>,
     directories: [Option<Node>; 2],
-    kms_keys: Vec<OpenKmsKey>,
+    keys: KeyImporter,
 ) -> Result<()> {
     let sender = RowSender::new(destination).await?;
-    let mut writer = VersionWriter { destination, sender, keys: KeyImporter::new(kms_keys), open: None };
+    let mut writer = VersionWriter { destination, sender, keys, open: None };
     for directory in directories.iter().flatten() {
         destination.for_each_batch(directory, async |batch| writer.write(batch).await).await?;
     }
@@ -75,6 +75,10 @@ impl VersionWriter<'_> {
     }
 
     async fn begin(&mut self, found: &FoundNode) -> Result<()> {
+        if !archive::has_all_bytes(DatasetKind::Bucket, &found.node) {
+            self.destination.note_lost(found.path.text.trim_start_matches('/'), ", and is left out");
+            return Ok(());
+        }
         let mut archived = layout::rows_of(&found.node)?.rows.pop().ok_or_else(layout::malformed)?;
         let mut row: ObjectRow = proto::decode(&archived.value).map_err(|_| layout::malformed())?;
         // The bucket is restored under another name, and at this feature level the metaserver cannot withhold its
@@ -85,6 +89,13 @@ impl VersionWriter<'_> {
         if !row.meta.encryption.is_empty() {
             let method = proto::decode::<ObjectEncryption>(&row.meta.encryption).unwrap_or_default().method;
             let named = method.key_id.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(DEFAULT_KEY);
+            if method.kind() == SseKind::Kms && self.keys.deleted().contains(named) {
+                let text = format!(
+                    "the objects under the deleted KMS key {named} are left out. With --with-deleted-keys the key comes back, for all buckets"
+                );
+                self.destination.job.reporter.note_problem(self.destination.name, &text);
+                return Ok(());
+            }
             self.keys.import(self.destination, |name| method.kind() != SseKind::Customer && name == named).await?;
         }
         self.open = Some(OpenVersion { archived, row, done_count: 0, blob: None });

@@ -7,6 +7,7 @@ use client::chunk::writer::Pin;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, ready, try_join_all};
 use proto::ask;
+use proto::encryption::DEFAULT_KEY;
 use proto::keys::partition_of;
 use proto::meta::NewBody;
 use proto::remote::change::{RemoteChange, RestoreAction, RestoreItem, RestoreRows};
@@ -16,6 +17,7 @@ use proto::site::query::ImportKeys;
 use proto::site::questions;
 
 use super::batches::Destination;
+use crate::backup::job::Job;
 use crate::error::Result;
 
 const COMMAND_LEN_MAX: usize = 1 << 20;
@@ -73,21 +75,39 @@ impl<'a> RowSender<'a> {
     }
 }
 
-/// The KMS keys of a backup. One comes back only when something needs it, since it may have been deleted on purpose.
+/// The KMS keys of a backup. One comes back only when something needs it. A key that this cluster has deleted stays deleted unless
+/// the operator asks for it, because it would also open the objects of all other buckets again.
 pub(super) struct KeyImporter {
     keys: Vec<OpenKmsKey>,
+    deleted: BTreeSet<String>,
     imported: BTreeSet<String>,
 }
 
 impl KeyImporter {
-    pub fn new(keys: Vec<OpenKmsKey>) -> KeyImporter {
-        KeyImporter { keys, imported: BTreeSet::new() }
+    /// `spares_deleted` says that this cluster has had all of the keys, so that it has deleted those that it lacks.
+    pub async fn new(job: &Job<'_>, keys: Vec<OpenKmsKey>, spares_deleted: bool) -> Result<KeyImporter> {
+        let mut deleted = BTreeSet::new();
+        if spares_deleted && keys.iter().any(|key| key.name != DEFAULT_KEY) {
+            let present = job.site.meta.ask(questions::ExportKeys).await?.kms_keys;
+            let shares_version =
+                |key: &OpenKmsKey, own: &OpenKmsKey| key.versions.iter().any(|one| own.versions.contains(one));
+            let is_present =
+                |key: &OpenKmsKey| present.iter().any(|own| own.name == key.name && shares_version(key, own));
+            deleted.extend(
+                keys.iter().filter(|key| key.name != DEFAULT_KEY && !is_present(key)).map(|key| key.name.clone()),
+            );
+        }
+        Ok(KeyImporter { keys, deleted, imported: BTreeSet::new() })
+    }
+
+    pub fn deleted(&self) -> &BTreeSet<String> {
+        &self.deleted
     }
 
     /// Adds the versions that this cluster lacks.
     pub async fn import(&mut self, destination: &Destination<'_>, is_wanted: impl Fn(&str) -> bool) -> Result<()> {
-        let wanted = self.keys.iter().filter(|key| is_wanted(&key.name) && self.imported.insert(key.name.clone()));
-        let keys = Vec::from_iter(wanted.cloned());
+        let wanted = self.keys.iter().filter(|key| is_wanted(&key.name) && !self.deleted.contains(&key.name));
+        let keys = Vec::from_iter(wanted.filter(|key| self.imported.insert(key.name.clone())).cloned());
         if !keys.is_empty() {
             destination.job.site.meta.ask(questions::AddKeys(ImportKeys { keys, is_restore: true })).await?;
         }

@@ -1,5 +1,7 @@
 //! Restores a volume: writes its blocks as they were stored, and leaves out their zeroes.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use client::volume::{AttachOptions, Volume};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -28,7 +30,13 @@ pub(super) async fn restore(destination: &Destination<'_>, directory: &Node) -> 
         return Err(RemoteError::Conflict(format!("another volume is called {name} now")));
     }
     let unit = if described.is_encrypted { CIPHER_UNIT } else { PLAIN_UNIT };
+    let met_count = Cell::new(0);
     let write = async |batch: Batch| {
+        let begins_file = |entry: &&BatchEntry| match entry {
+            BatchEntry::Part { found, blobs } => found.node.kind == NodeKind::File && blobs.start == 0,
+            BatchEntry::LostDirectory(_) => true,
+        };
+        met_count.update(|count| count + batch.entries.iter().filter(begins_file).count() as u64);
         let blocks = blocks_of(destination, batch, described.size)?;
         job.reporter.add_done(blocks.iter().map(|(_, bytes)| bytes.len() as u64).sum());
         let runs: Vec<_> = job
@@ -39,6 +47,9 @@ pub(super) async fn restore(destination: &Destination<'_>, directory: &Node) -> 
         Ok(writes.buffer_unordered(WRITES_AT_ONCE).try_collect().await?)
     };
     destination.for_each_batch(directory, write).await?;
+    if met_count.get() < described.size.div_ceil(FILE_BLOCKS * BLOCK_LEN) {
+        destination.note_lost("a file of its blocks", ", and that range reads as zeroes");
+    }
     Ok(volume.detach().await?)
 }
 
@@ -56,6 +67,11 @@ fn blocks_of(destination: &Destination<'_>, Batch { entries, blobs }: Batch, siz
         match entry {
             BatchEntry::Part { found, blobs: range } if found.node.kind == NodeKind::File => {
                 let first = first_block(&found.path.text).ok_or_else(layout::malformed)?;
+                // restic's repair removes lost blobs from a file, after which no block's place is known.
+                if found.node.size != size.saturating_sub(first * BLOCK_LEN).min(FILE_BLOCKS * BLOCK_LEN) {
+                    note_lost(first * BLOCK_LEN, FILE_BLOCKS * BLOCK_LEN);
+                    continue;
+                }
                 for (index, id) in range.clone().zip(&found.node.blobs()[range]).filter(|(_, id)| **id != ZEROES.id) {
                     let start = (first + index as u64) * BLOCK_LEN;
                     match blobs.get(id) {

@@ -11,18 +11,23 @@ use restic::id::Id;
 use crate::backup::job::Job;
 use crate::error::Result;
 
-/// restic shows this tag on the snapshot that ends a name.
-const DELETED_TAG: &str = "deleted";
-
 /// Index files must name all blobs of the tree.
-pub(super) async fn finish(job: &Job<'_>, source: &BackupSource, pending: &PendingBackup, tree: Id) -> Result<()> {
+pub(super) async fn finish(
+    job: &Job<'_>,
+    source: &BackupSource,
+    pending: &PendingBackup,
+    tree: Id,
+    left_out_count: u64,
+) -> Result<()> {
+    job.reporter.lag_ms.update(|longest| longest.max(pending.lag_ms));
     let facts = SnapshotFacts {
-        unix_ms: pending.taken.unix_ms,
+        unix_ms: pending.taken.unix_ms.saturating_sub(pending.lag_ms),
         bytes: source.bytes,
         group: source.group.clone(),
         instant: pending.instant,
         member_count: pending.member_count,
-        is_last_of_name: false,
+        left_out_count,
+        ..SnapshotFacts::default()
     };
     commit(job, source.id, (pending.snapshot, pending.taken), &source.name, tree, facts).await
 }
@@ -57,15 +62,9 @@ async fn commit(
     facts: SnapshotFacts,
 ) -> Result<()> {
     let is_last_of_name = facts.is_last_of_name;
-    let file = SnapshotFile {
-        time: restic::times::format_ms(facts.unix_ms),
-        tree,
-        paths: vec![chain.kind().path_of(name)],
-        hostname: "bixi".into(),
-        username: "bixi".into(),
-        tags: Vec::from_iter(is_last_of_name.then(|| DELETED_TAG.to_owned())),
-        bixi: Some(facts),
-    };
+    job.last_order.update(|last| facts.unix_ms.max(last.saturating_add(1)));
+    let facts = SnapshotFacts { order: job.last_order.get(), cluster: job.site.cluster(), ..facts };
+    let file = SnapshotFile::new(chain.kind().path_of(name), tree, facts);
     let sealed = Bytes::from(job.key.seal_file(job.files.random(), &file));
     let [tree, file] = [tree, Id::of(&sealed)].map(|id| Bytes::copy_from_slice(&id.0));
     let backup =

@@ -54,8 +54,8 @@ impl Run<'_> {
 }
 
 impl ContentSaver<'_> {
-    /// Stores the contents, and returns the blob ids of each.
-    pub async fn save(&self, contents: &[Content]) -> Result<Vec<Vec<Id>>> {
+    /// Stores the contents, and returns the blob ids of each, or `None` for one that cannot be read.
+    pub async fn save(&self, contents: &[Content]) -> Result<Vec<Option<Vec<Id>>>> {
         let runs = contents.iter().flat_map(|content| {
             let unread = content
                 .segments
@@ -68,35 +68,49 @@ impl ContentSaver<'_> {
         let mut all = Vec::new();
         for content in contents {
             let mut blobs = Vec::new();
+            let mut is_whole = true;
             for segment in &content.segments {
                 match segment {
                     Segment::Stored(stored) => blobs.extend(stored),
-                    Segment::Unread(_) => blobs.extend(saved.next().expect("each run was saved")),
+                    Segment::Unread(_) => match saved.next().expect("each run has a result") {
+                        Some(ids) => blobs.extend(ids),
+                        None => is_whole = false,
+                    },
                     Segment::Zeroes(len) => blobs.extend(save_zeroes(self.writer, *len).await?),
                 }
             }
-            all.push(blobs);
+            all.push(is_whole.then_some(blobs));
         }
         Ok(all)
     }
 
-    async fn save_batch(&self, runs: Vec<Run<'_>>) -> Result<Vec<Vec<Id>>> {
+    async fn save_batch(&self, runs: Vec<Run<'_>>) -> Result<Vec<Option<Vec<Id>>>> {
         if let [run] = runs[..] {
-            return Ok(vec![self.save_run(run).await?]);
+            return Ok(vec![self.save_if_readable(run).await?]);
         }
         let sources = Vec::from_iter(runs.iter().flat_map(|run| run.sources).copied());
         let mut bytes = match self.read(&sources).await {
-            // Retry the runs one by one, so that the error names the one that is unreadable.
+            // Retry the runs one by one, so that only the unreadable one is left out.
             Err(RemoteError::Unreadable(_)) => {
-                return stream::iter(runs).then(|run| self.save_run(run)).try_collect().await;
+                return stream::iter(runs).then(|run| self.save_if_readable(run)).try_collect().await;
             }
             read => read?,
         };
         let parts = Vec::from_iter(runs.iter().map(|run| bytes.split_to(run.len() as usize)));
         let chunks: Vec<Vec<Chunk>> =
             self.job.files.compute(move || parts.iter().map(chunker::cut_all).collect()).await;
-        let ids = chunks.iter().map(|chunks| chunks.iter().map(|chunk| chunk.id).collect()).collect();
+        let ids = chunks.iter().map(|chunks| Some(chunks.iter().map(|chunk| chunk.id).collect())).collect();
         self.writer.store(BlobKind::Data, chunks.concat()).await.map(|()| ids)
+    }
+
+    async fn save_if_readable(&self, run: Run<'_>) -> Result<Option<Vec<Id>>> {
+        match self.save_run(run).await {
+            Err(RemoteError::Unreadable(why)) => {
+                tracing::warn!(why, "a backup leaves something out");
+                Ok(None)
+            }
+            saved => saved.map(Some),
+        }
     }
 
     /// The chunks of one window are stored while the next is read and cut.

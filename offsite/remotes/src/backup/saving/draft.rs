@@ -1,5 +1,6 @@
 //! The backup of one dataset while it is made: its tree, the tree of the one before, and its checkpoints.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use futures_util::future::{OptionFuture, try_join};
 use mirror::reading::bytes::BucketSnapshot;
 use platform::clock::Instant;
 use proto::question::{Page, Question};
-use proto::remote::archive::Manifest;
+use proto::remote::archive::{LeftOut, Manifest};
 use proto::remote::change::{RemoteChange, SaveCheckpoint};
 use proto::remote::query::{BackupDiff, BackupSource};
 use proto::remote::questions::{self, RemoteQuestion};
@@ -28,6 +29,8 @@ use crate::repository::blobs::Repository;
 use crate::repository::editor::{DirectoryHandle, Editor};
 use crate::repository::writer::Writer;
 
+/// If more objects or files cannot be read, a disk or a remote is probably away, and the dataset's backup fails.
+const LEFT_OUT_MAX: usize = 1000;
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) struct Draft<'a> {
@@ -44,6 +47,8 @@ pub(super) struct Draft<'a> {
     pub editor: Editor<'a>,
     /// The backup before. It is only read.
     pub former: Editor<'a>,
+    /// What cannot be read, by the key of its row or the number of its inode.
+    pub left_out: BTreeMap<Bytes, LeftOut>,
     checkpointed: Instant,
 }
 
@@ -61,9 +66,9 @@ impl<'a> Draft<'a> {
         // have deleted its blobs.
         if let Some(tree) = checkpoint.and_then(|checkpoint| Id::from_bytes(&checkpoint.tree)) {
             let number = job.site.platform().random().next_u64() as u32 | 1 << 30;
-            checking::reach(repository, tree, number, |_| checkpoint = None).await?;
+            checking::reach(repository, tree, number, None, |_| checkpoint = None).await?;
         }
-        Ok(Draft {
+        let mut draft = Draft {
             job,
             repository,
             source,
@@ -74,8 +79,25 @@ impl<'a> Draft<'a> {
             writer: Writer::new(repository),
             editor: Editor::new(repository, checkpoint.map_or(former, |checkpoint| Id::from_bytes(&checkpoint.tree))),
             former: Editor::new(repository, former),
+            left_out: BTreeMap::new(),
             checkpointed: job.site.clock().now(),
-        })
+        };
+        let root = draft.editor.root().await?;
+        let earlier = draft.editor.get(root, source.id.kind().directory().as_bytes()).await?;
+        let earlier: Manifest = earlier.and_then(|node| proto::decode(&node.bixi).ok()).unwrap_or_default();
+        for (number, item) in (0_u64..).zip(earlier.left_out) {
+            let key = item.row.as_ref().map_or_else(|| format!("earlier {number}").into(), |row| row.key.clone());
+            draft.left_out.insert(key, item);
+        }
+        Ok(draft)
+    }
+
+    pub fn leave_out(&mut self, key: Bytes, item: LeftOut) -> Result<()> {
+        if self.left_out.len() >= LEFT_OUT_MAX {
+            return Err(RemoteError::Unreadable(format!("{} and {LEFT_OUT_MAX} others cannot be read", item.name)));
+        }
+        self.left_out.insert(key, item);
+        Ok(())
     }
 
     pub fn diff(&self) -> BackupDiff {
@@ -161,14 +183,17 @@ impl<'a> Draft<'a> {
         for top in [self.main(), VERSIONS, REMOVED] {
             self.directory(top).await?;
         }
+        self.save().await
+    }
+
+    /// A checkpoint gets the manifest too, for what it has left out so far.
+    async fn save(&mut self) -> Result<Id> {
+        self.directory(self.main()).await?;
+        self.manifest.left_out = self.left_out.values().cloned().collect();
         let root = self.editor.root().await?;
         let main = self.main();
         let node = Node { bixi: proto::encode(&self.manifest), ..Node::plain(NodeKind::Dir, main) };
         self.editor.update(root, main.as_bytes(), node).await?;
-        self.save().await
-    }
-
-    async fn save(&mut self) -> Result<Id> {
         let root = self.editor.save(&self.writer).await?;
         self.writer.flush().await.map(|()| root)
     }

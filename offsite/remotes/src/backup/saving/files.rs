@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use proto::remote::archive::{ByteRange, NodeRows};
+use proto::remote::archive::{ByteRange, LeftOut, NodeRows};
 use proto::remote::query::{AskPieces, FileChange, FilePage, InodePlace, PieceRange};
 use proto::remote::questions;
 use proto::site::content::Source;
@@ -73,9 +73,14 @@ async fn save_page(draft: &mut Draft<'_>, FilePage { changes, places, former_pla
         });
     }
     let saved = draft.content().save(&contents).await?;
-    for ((path, node), blobs) in nodes.into_iter().zip(saved) {
+    for (((path, node), blobs), content) in nodes.into_iter().zip(saved).zip(contents) {
         draft.limit_memory().await?;
         let (directory, name) = open_parent(draft, &path, &former).await?;
+        let Some(blobs) = blobs else {
+            draft.editor.remove(directory, &name).await?;
+            draft.leave_out(node.inode.to_string().into(), LeftOut { name: content.name, row: None })?;
+            continue;
+        };
         if node.kind == NodeKind::Dir {
             ensure(draft, directory, &name, node.inode, &former).await?;
             draft.editor.update(directory, &name.clone(), Node { name, ..node }).await?;

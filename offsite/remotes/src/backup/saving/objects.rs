@@ -1,7 +1,7 @@
 //! The backup of a flat bucket: each current object is a file at the path of its key, and each old version one below that path in
 //! another directory.
 
-use proto::remote::archive::{ArchivedRow, NodeRows};
+use proto::remote::archive::{ArchivedRow, LeftOut, NodeRows};
 use proto::remote::query::VersionChange;
 use proto::remote::questions;
 use proto::rows::ObjectRow;
@@ -42,7 +42,12 @@ struct NewVersion {
 pub(super) async fn save(draft: &mut Draft<'_>) -> Result<()> {
     draft
         .for_each_page(questions::Versions(draft.diff()), async |draft, page| save_page(draft, page.versions).await)
-        .await
+        .await?;
+    // The diff does not have the unchanged versions that an earlier backup has left out.
+    let rows = draft.left_out.values().filter_map(|item| item.row.clone());
+    let again =
+        rows.map(|ArchivedRow { key, value }| VersionChange { key, before: None, after: Some(value) }).collect();
+    save_page(draft, again).await
 }
 
 async fn save_page(draft: &mut Draft<'_>, changes: Vec<VersionChange>) -> Result<()> {
@@ -53,6 +58,7 @@ async fn save_page(draft: &mut Draft<'_>, changes: Vec<VersionChange>) -> Result
         draft.limit_memory().await?;
         let name = tree::s3_rows::object_key(&key).map_err(|_| layout::malformed())?;
         let is_current = key[0] == OBJECT;
+        draft.left_out.remove(&key);
         if let Some(before) = before {
             remove(draft, &VersionPath::new(&name, &decode(&before)?, is_current)).await?;
         }
@@ -76,7 +82,13 @@ async fn save_page(draft: &mut Draft<'_>, changes: Vec<VersionChange>) -> Result
         contents.push(Content { name, segments: vec![segment] });
     }
     let saved = draft.content().save(&contents).await?;
-    for (NewVersion { path, row, archived }, blobs) in versions.into_iter().zip(saved) {
+    for ((NewVersion { path, row, archived }, blobs), Content { name, .. }) in
+        versions.into_iter().zip(saved).zip(contents)
+    {
+        let Some(blobs) = blobs else {
+            draft.leave_out(archived.key.clone(), LeftOut { name, row: Some(archived) })?;
+            continue;
+        };
         let time = restic::times::format_ms(row.modified_ms);
         let node = Node {
             size: row.body.blobs.iter().map(|part| part.len).sum(),

@@ -1,0 +1,94 @@
+//! What the mirror does not cover, and how much a standby holds for one account.
+
+use proto::bucket::UsageRow;
+use proto::keys::{self, table};
+use proto::remote::replication::StreamRow;
+use proto::remote::rows::RemoteRow;
+use proto::rows::{BucketRow, ChunkRow};
+use proto::site::query::HistoryUse;
+use proto::site::rows::{
+    ACCOUNTS, AWAITED_NAMES_MAX, Coverage, DatasetKind, DatasetRow, HISTORY_FACTOR, ReceivedBytesRow, Role, SiteRow,
+};
+use proto::volume::{VolumeChunkRow, VolumeRow};
+use tree::rows::Result;
+use types::ids::{ChunkId, DatasetId, VolumeId};
+use types::volume::account_of;
+
+use crate::apply::sites::datasets;
+use crate::apply::txn::{Row, Txn};
+use crate::store::FrozenState;
+
+/// The most names of unmirrored buckets and volumes that are listed.
+const NAMED_MAX: usize = 5;
+
+pub(super) fn of_site(state: &dyn FrozenState) -> Result<Coverage> {
+    let txn = &Txn::new(state);
+    let site: SiteRow = txn.get(&keys::site())?.unwrap_or_default();
+    let accounts: DatasetRow = txn.get(&keys::dataset(ACCOUNTS))?.unwrap_or_default();
+    let remotes = txn.table::<RemoteRow>(table::REMOTE)?.into_iter();
+    let mut coverage = Coverage {
+        backup_remotes: remotes.filter(|remote| remote.plan.is_some()).map(|remote| remote.name).collect(),
+        has_taken_over: accounts.role() == Role::Primary && accounts.began_with.is_some(),
+        ..Coverage::default()
+    };
+    for stream in txn.table::<StreamRow>(table::STREAM)?.iter().filter(|stream| !stream.rules.is_empty()) {
+        let dataset = datasets::by_index(txn, &keys::dataset_of_bucket(stream.bucket()))?;
+        coverage.replicated.extend(dataset.map(|dataset| dataset.id));
+    }
+    coverage.replicated.dedup();
+    coverage.replicated.truncate(AWAITED_NAMES_MAX);
+    // The primary of the accounts mirrors all that it has and does not exclude.
+    if accounts.role() == Role::Primary {
+        return Ok(coverage);
+    }
+    let buckets = txn.table::<BucketRow>(table::BUCKET)?.into_iter().filter(|row| !row.is_of_drill);
+    let volumes = txn.table::<VolumeRow>(table::VOLUME)?.into_iter().filter(|row| !row.is_drill_clone());
+    let buckets = buckets.map(|row| (keys::dataset_of_bucket(row.id()), row.name));
+    for (index_key, name) in buckets.chain(volumes.map(|row| (keys::dataset_of_volume(row.id()), row.name))) {
+        if !site.settings.excludes(&name) && txn.get_bytes(&index_key)?.is_none() {
+            coverage.unmirrored_count += 1;
+            coverage.unmirrored.extend((coverage.unmirrored.len() < NAMED_MAX).then_some(name));
+        }
+    }
+    Ok(coverage)
+}
+
+/// `None` if the owner of the dataset has no quota of bytes, or the site sets no limit.
+pub(super) fn history_use(state: &dyn FrozenState, id: DatasetId) -> Result<Option<HistoryUse>> {
+    let txn = &Txn::new(state);
+    let Some(dataset) = txn.get::<DatasetRow>(&keys::dataset(id))? else { return Ok(None) };
+    let owner = match dataset.kind() {
+        DatasetKind::Accounts => None,
+        DatasetKind::Volume => {
+            datasets::find_volume(txn, dataset.volume())?.map(|found| account_of(&found.row.name).to_owned())
+        }
+        DatasetKind::Bucket | DatasetKind::Tree => datasets::find_bucket(txn, &dataset)?.map(|found| found.row.owner),
+    };
+    let Some(account) = owner else { return Ok(None) };
+    let factor = txn.get::<SiteRow>(&keys::site())?.and_then(|site| site.settings.history_factor);
+    let quota = txn.get::<UsageRow>(&keys::account_usage(&account))?.unwrap_or_default().quota;
+    let limit_bytes = quota.bytes.saturating_mul(factor.unwrap_or(HISTORY_FACTOR).into());
+    if limit_bytes == 0 {
+        return Ok(None);
+    }
+    let held_bytes = match dataset.kind() {
+        DatasetKind::Volume => bytes_of_snapshots(txn, dataset.volume())?,
+        _ => {
+            txn.get::<ReceivedBytesRow>(&keys::received_bytes(keys::account_hash(&account)))?.map_or(0, |row| row.bytes)
+        }
+    };
+    Ok(Some(HistoryUse { account, held_bytes, limit_bytes }))
+}
+
+/// The size of the chunks that a volume keeps only for its snapshots.
+fn bytes_of_snapshots(txn: &Txn<'_>, volume: VolumeId) -> Result<u64> {
+    let mut bytes = 0;
+    for (key, value) in txn.scan_prefix(&keys::volume_chunks(volume), usize::MAX)? {
+        if VolumeChunkRow::from_bytes(&value)?.is_dropped()
+            && let Some(chunk) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(keys::last_u64(&key).unwrap_or(0))))?
+        {
+            bytes += chunk.sealed_len * chunk.redundancy.policy().map_or(1, |policy| policy.needed()) as u64;
+        }
+    }
+    Ok(bytes)
+}
