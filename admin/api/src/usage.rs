@@ -121,4 +121,8 @@ pub struct ObjectCheck {
     pub problem_count: u64,
     /// The first 100 of them.
     pub problems: Vec<String>,
+    /// Versions whose bytes are nowhere: their remote was removed, or they came from a primary that could not read them.
+    pub lost_count: u64,
+    /// The first 100 of them, as `BUCKET/KEY`.
+    pub lost: Vec<String>,
 }

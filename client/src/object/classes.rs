@@ -10,7 +10,7 @@ use proto::operations::Body as CommandBody;
 use proto::query::AskObject;
 use proto::rows::{BlobRow, ClusterRow};
 use proto::version::Transition;
-use proto::{ask, class};
+use proto::{ask, class, level};
 use types::ids::Partition;
 use types::redundancy::ChunkPolicy;
 
@@ -85,7 +85,8 @@ impl TransitionWorker {
     /// Returns how many transitions the leader handed out.
     async fn batch(&mut self) -> Result<usize, ObjectError> {
         let cluster = self.objects.cluster().await?;
-        if cluster.classes.is_empty() {
+        // Without classes only shared bytes are moved.
+        if cluster.classes.is_empty() && cluster.feature_level < level::CAREFUL_LIFECYCLE {
             return Ok(0);
         }
         let due = self.objects.0.meta.query(ask::Transitions).await?;

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use proto::counter::StoredCounter;
 use proto::remote::archive::ArchivedRow;
+use proto::remote::change::LackingEntries;
 use proto::remote::query::{AskHistory, BackupDiff, FileChange, FilePage, InodePlace, PieceRange, VersionChange};
 use proto::remote::replication::VersionPair;
 use proto::rows::{BodyRow, ObjectRow};
 use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
-use proto::tree::rows::{Attributes, DentryRow, InodeRef, InodeRow, Node, Piece};
+use proto::tree::rows::{Attributes, DentryRow, InodeRef, InodeRow, Node, Piece, Usage};
 use proto::version::NULL;
 use types::ids::{BucketId, Tick};
 
@@ -21,7 +23,7 @@ use crate::inode::{Inode, ROOT};
 use crate::row_diff::{Next, RowChange, RowDiff, Visit};
 use crate::rows::Result;
 use crate::store::{self, Tree};
-use crate::{internal_snapshots, keys, mode, names, s3_rows, snapshot_scan};
+use crate::{internal_snapshots, keys, mode, names, s3_rows, snapshot_scan, usage};
 
 /// The row of an object with 10,000 parts has most of a MiB, so few are read ahead.
 const ROWS_AT_ONCE: usize = 16;
@@ -139,6 +141,8 @@ pub struct ArchivedFile {
     pub node: Node,
     /// The inode's usage is counted under this name. Of all its hard links, only this one restores its rows and bytes.
     pub is_main_name: bool,
+    /// The directory that has this name; `None` for a top directory.
+    pub directory: Option<u64>,
 }
 
 impl ArchivedFile {
@@ -147,10 +151,16 @@ impl ArchivedFile {
         let of_table = |table: u8| rows.iter().find(|row| keys::table(&row.key) == table);
         let InodeRow { parent, name, node } = proto::decode(&of_table(keys::INODE)?.value).ok()?;
         let Some(dentry) = of_table(keys::DENTRY) else {
-            return Some(ArchivedFile { node: *node?, is_main_name: true });
+            return Some(ArchivedFile { node: *node?, is_main_name: true, directory: None });
         };
         let node = *node.or(proto::decode::<DentryRow>(&dentry.value).ok()?.node)?;
-        Some(ArchivedFile { is_main_name: dentry.key == keys::dentry(parent, &name, node.attributes.mode), node })
+        let is_main_name = dentry.key == keys::dentry(parent, &name, node.attributes.mode);
+        Some(ArchivedFile { node, is_main_name, directory: Some(place_of_dentry(&dentry.key).0) })
+    }
+
+    /// What this name adds to the usage of its directory.
+    pub fn usage(&self) -> Usage {
+        if self.is_main_name { usage::weight_of(&self.node) } else { Usage::default() }
     }
 
     /// The rows that a restore writes for the name, but for its pieces.
@@ -181,6 +191,17 @@ pub fn omit(tree: &mut Tree<'_>, inode: u64) -> Result<()> {
         names::unlink(tree, &Dentry::new(found.parent, &found.name), found)?;
     }
     Ok(())
+}
+
+/// Takes the entries that a restore has not found out of the counts of their directory and of those above it.
+pub fn discount(tree: &mut Tree<'_>, lacking: &LackingEntries) -> Result<()> {
+    let mut inode = Inode::load(tree, lacking.directory)?;
+    let directory = inode.node.directory.as_mut().ok_or(Errno::Io)?;
+    directory.entries = tree.rows.lowered(StoredCounter::DirectoryEntries, directory.entries, lacking.entry_count);
+    let links = &mut inode.node.attributes.links;
+    *links = tree.rows.lowered(StoredCounter::Subdirectories, (*links).into(), lacking.subdirectory_count) as u32;
+    inode.save(tree)?;
+    usage::charge(tree, inode, usage::negated(lacking.usage))
 }
 
 /// Sets a file's link count to the number of names that a restore has found. If the restore lacks the file's rows, the

@@ -3,7 +3,7 @@
 use proto::counter::StoredCounter;
 use proto::tree::change::SetQuota;
 use proto::tree::errno::Errno;
-use proto::tree::rows::Usage;
+use proto::tree::rows::{Node, Usage};
 
 use crate::inode::{Inode, ROOT};
 use crate::rows::{OwnerQuota, Result, require};
@@ -12,11 +12,15 @@ use crate::{mode, owner_quota};
 
 /// What an inode adds to the usage of the directories above it.
 pub(crate) fn weight(inode: &Inode) -> Usage {
-    match inode.node.directory {
-        Some(directory) => Usage { directories: directory.usage.directories + 1, ..directory.usage },
-        None if mode::is_file(inode.mode()) => {
-            let bytes = inode.node.attributes.size as i64;
-            let hole_bytes = inode.node.hole_bytes as i64;
+    weight_of(&inode.node)
+}
+
+pub(crate) fn weight_of(node: &Node) -> Usage {
+    match node.directory {
+        Some(directory) => Usage { directories: directory.usage.directories.wrapping_add(1), ..directory.usage },
+        None if mode::is_file(node.attributes.mode) => {
+            let bytes = node.attributes.size as i64;
+            let hole_bytes = node.hole_bytes as i64;
             Usage { bytes, files: 1, directories: 0, hole_bytes }
         }
         None => Usage { files: 1, ..Usage::default() },
@@ -24,7 +28,12 @@ pub(crate) fn weight(inode: &Inode) -> Usage {
 }
 
 pub(crate) fn negated(usage: Usage) -> Usage {
-    Usage { bytes: -usage.bytes, files: -usage.files, directories: -usage.directories, hole_bytes: -usage.hole_bytes }
+    Usage {
+        bytes: usage.bytes.wrapping_neg(),
+        files: usage.files.wrapping_neg(),
+        directories: usage.directories.wrapping_neg(),
+        hole_bytes: usage.hole_bytes.wrapping_neg(),
+    }
 }
 
 /// Adds `delta` to a directory and to all above it, and saves them.

@@ -17,7 +17,7 @@ use types::ids::BlobId;
 
 use super::bucket_rows::StoredVersion;
 use super::txn::{Row, Txn};
-use super::{account_storage, trees};
+use super::{account_storage, tier_rows, trees};
 use crate::store::{FrozenState, StoreFault};
 
 const PROBLEMS_MAX: usize = 100;
@@ -28,25 +28,35 @@ type Checked = Result<(), StoreFault>;
 pub fn run(state: &dyn FrozenState) -> CheckReport {
     let pass = |looks_up_blobs| {
         let (accounts, report) = Default::default();
-        let mut recount = Recount { state, looks_up_blobs, balance: 0, has_half_received: false, accounts, report };
+        let mut recount = Recount {
+            state,
+            looks_up_blobs,
+            balance: 0,
+            has_half_received: false,
+            has_empty_blobs: false,
+            accounts,
+            report,
+        };
         if let Err(error) = recount.all() {
             recount.problem(format!("the metadata cannot be read: {error}"));
         }
         recount
     };
     let first = pass(false);
-    if first.balance == 0 { first.report } else { pass(true).report }
+    if first.balance == 0 && !first.has_empty_blobs { first.report } else { pass(true).report }
 }
 
 struct Recount<'a> {
     state: &'a dyn FrozenState,
-    /// Names the objects whose blobs are missing. That takes a random read for each, so only a second pass does it.
+    /// Names the objects whose blobs are missing or lack their bytes. That takes a random read for each, so only a second pass does it.
     looks_up_blobs: bool,
     /// The hashes of all references to blobs, minus those that the blobs' counts account for. It is 0 at the end if the
     /// counts are right.
     balance: u64,
     /// A standby has a diff half applied, in which parts may lack their upload.
     has_half_received: bool,
+    /// Some blob lacks its bytes. It may be one that only a snapshot keeps.
+    has_empty_blobs: bool,
     accounts: BTreeMap<String, Usage>,
     report: CheckReport,
 }
@@ -60,7 +70,9 @@ impl Recount<'_> {
             .iter()
             .try_for_each(|bucket| self.bucket(bucket))?;
         self.scan(&[table::BLOB], |this, key, value| {
-            let references = BlobRow::from_bytes(value)?.shares.wrapping_add(1);
+            let blob = BlobRow::from_bytes(value)?;
+            let references = blob.shares.wrapping_add(1);
+            this.has_empty_blobs |= this.lacks_bytes(&blob)?;
             this.balance = this.balance.wrapping_sub(hash(key).wrapping_mul(references));
             Ok(())
         })?;
@@ -189,14 +201,32 @@ impl Recount<'_> {
     }
 
     fn body(&mut self, bucket: &BucketRow, place: &[u8], body: &BodyRow) -> Checked {
+        let name = || format!("{}/{}", bucket.name, keys::object_key_of(place).unwrap_or_default());
+        let mut is_lost = false;
         for part in &body.blobs {
             let blob = self.add_reference(bucket, part.blob);
-            if self.looks_up_blobs && self.state.get(&blob)?.is_none() {
-                let key = keys::object_key_of(place).unwrap_or_default();
-                self.problem(format!("{}/{key} names blob {}, which does not exist", bucket.name, part.blob));
+            if !self.looks_up_blobs {
+                continue;
+            }
+            match self.state.get(&blob)? {
+                Some(stored) => is_lost |= self.lacks_bytes(&BlobRow::from_bytes(&stored)?)?,
+                None => self.problem(format!("{} names blob {}, which does not exist", name(), part.blob)),
             }
         }
+        self.report.lost_count += u64::from(is_lost);
+        if is_lost && self.report.lost.len() < PROBLEMS_MAX {
+            self.report.lost.push(name());
+        }
         Ok(())
+    }
+
+    /// Whether the blob's remote was given up, or it stands for bytes that a primary could not read.
+    fn lacks_bytes(&self, blob: &BlobRow) -> Result<bool, StoreFault> {
+        match blob.remote {
+            _ if !blob.extents.is_empty() || !blob.inline.is_empty() => Ok(false),
+            Some(place) => tier_rows::is_given_up(&Txn::new(self.state), place),
+            None => Ok(blob.origin.is_some()),
+        }
     }
 
     /// Returns the key of the blob's row.

@@ -5,9 +5,9 @@
 
 use crypto::data_key::KEY_LEN;
 use proto::encryption::{ChangeKmsKey, DEFAULT_KEY, KmsAction, KmsKeyRow, is_key_name};
-use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::BucketRow;
+use proto::{keys, level};
 use types::ids::BucketId;
 
 use super::context::{Applied, Env, Stop, refuse};
@@ -44,7 +44,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeKmsKey) -> Appli
         KmsAction::Disable => row.is_disabled = true,
         KmsAction::Enable => row.is_disabled = false,
         KmsAction::Use => txn.put_bytes(keys::kms_use(name, body.bucket()), Vec::new()),
-        KmsAction::Delete => return delete(txn, name),
+        KmsAction::Delete => return delete(txn, env, name),
     }
     txn.put(keys::kms_key(name), &row);
     Ok(())
@@ -61,7 +61,7 @@ fn add_version(row: &mut KmsKeyRow, seed: &[u8]) -> Result<(), Stop> {
     Ok(())
 }
 
-fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
+fn delete(txn: &mut Txn<'_>, env: &Env, name: &str) -> Applied {
     if let Some(bucket) = locked_bucket_using(txn, name)? {
         let why = format!("key {name} encrypts bucket {bucket}, which has object lock; it can only be disabled");
         return refuse(Refusal::KmsKeyState, why);
@@ -69,8 +69,16 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
     for bucket in buckets_using(txn, name)? {
         txn.delete(keys::kms_use(name, BucketId(bucket)));
     }
-    txn.delete(keys::kms_key(name));
+    erase(txn, env, name);
     Ok(())
+}
+
+/// Removes a key's versions, and remembers only its name.
+pub(super) fn erase(txn: &mut Txn<'_>, env: &Env, name: &str) {
+    txn.delete(keys::kms_key(name));
+    if env.level >= level::PROVEN_BACKUPS {
+        txn.put_bytes(keys::deleted_kms_key(name), Vec::new());
+    }
 }
 
 pub(super) fn buckets_using(txn: &Txn<'_>, name: &str) -> Applied<Vec<u64>> {

@@ -9,6 +9,7 @@ use proto::operations::Body;
 use proto::outcome::{Outcome, Progress};
 use proto::query::{AskBucket, DiskEntry};
 use proto::question::Question;
+use proto::rows::SPACE_MIN;
 use proto::site::change::{AtStep, ChangeSite, Named, Receive, ReceiveStep, SiteChange};
 use proto::site::content::Description;
 use proto::site::query::{AskDatasets, DatasetView, SiteView};
@@ -71,6 +72,14 @@ impl Metadata {
         let disks = self.0.query(ask::Disks).await?;
         let sum = |bytes: fn(&DiskEntry) -> u64| disks.iter().filter(|disk| disk.is_working()).map(bytes).sum::<u64>();
         Ok(sum(|disk| disk.available_bytes) < sum(|disk| disk.total_bytes) / FREE_SHARE)
+    }
+
+    /// The bytes on all disks that transfers may still fill. The rest is kept for the writes after a failover.
+    pub async fn spare_bytes(&self) -> Result<u64> {
+        let disks = self.0.query(ask::Disks).await?;
+        let sum = |bytes: fn(&DiskEntry) -> u64| disks.iter().filter(|disk| disk.is_working()).map(bytes).sum::<u64>();
+        let kept = sum(|disk| (disk.total_bytes / FREE_SHARE).max(SPACE_MIN));
+        Ok(sum(|disk| disk.available_bytes.saturating_sub(SPACE_MIN)).saturating_sub(kept))
     }
 
     /// `None` below feature level 26.

@@ -118,6 +118,7 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
             && disks_unchecked == 0
             && is_complete
             && objects.problem_count == 0
+            && objects.lost_count == 0
             && trees.iter().all(TreeReport::is_sound),
         differences,
         disks_unchecked,
@@ -137,6 +138,7 @@ fn next_steps(report: &Report) -> Vec<Sentence> {
         (report.differences > 0 || degraded > 0, "cli.fsck_repairs"),
         (report.objects.problem_count > 0 || trees::problem_count(&report.trees) > 0, "cli.fsck_metadata"),
         (!report.cold_data.iter().all(RemoteReport::is_sound), "cli.fsck_cold_data"),
+        (report.objects.lost_count > 0, "cli.fsck_lost"),
     ];
     steps.into_iter().filter(|(applies, _)| *applies).map(|(_, code)| sentence!(code)).collect()
 }
@@ -170,6 +172,7 @@ fn as_text(report: &Report) -> String {
         out.push_str(&table(&["disk", "kind", "chunk", "placement", "have", "want"], &rows));
     }
     out.extend(report.objects.problems.iter().map(|what| format!("objects: {}\n", printable(what))));
+    out.extend(report.objects.lost.iter().map(|name| format!("without its bytes: {}\n", printable(name))));
     out.extend(report.cold_data.iter().map(RemoteReport::as_text));
     out + &trees::as_text(&report.trees)
 }
@@ -184,7 +187,8 @@ mod tests {
 
     #[test]
     fn wrong_reference_count_is_not_sound() {
-        let objects = ObjectCheck { done: true, problem_count: 1, problems: vec!["blob 7".into()] };
+        let objects =
+            ObjectCheck { done: true, problem_count: 1, problems: vec!["blob 7".into()], ..ObjectCheck::default() };
         let text = as_text(&report(Some(ChunkCounts::default()), Vec::new(), Vec::new(), objects));
         assert!(text.starts_with("NOT SOUND") && text.contains("blob 7"), "{text}");
     }

@@ -84,7 +84,7 @@ pub enum SiteCommand {
         #[command(flatten)]
         roles: RoleArgs,
     },
-    /// At the former primary, after a failover: become the standby, and keep what the other site never got
+    /// After a failover, or when the primary has gone back in time: follow the other site, and keep what it lacks
     Rejoin(RoleArgs),
     /// List, clone or discard the writes that a rejoin or a failover to an earlier time has set aside
     Diverged(DivergedArgs),

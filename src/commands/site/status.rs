@@ -92,8 +92,12 @@ pub fn describe_settings(settings: &SiteSettings) -> String {
         format!("; excluded: {}", printable(&settings.exclude.join(" ")))
     };
     let [every, history, max_lag] = [settings.every_ms, settings.history_ms, settings.max_lag_ms].map(period);
+    let per_account = match settings.history_factor {
+        0 => String::new(),
+        factor => format!(", up to {factor} times an account's quota"),
+    };
     format!(
-        "a snapshot every {every}; history: {history}; alert at a lag of {max_lag}; bandwidth: {bandwidth}{excluded}"
+        "a snapshot every {every}; history: {history}{per_account}; alert at a lag of {max_lag}; bandwidth: {bandwidth}{excluded}"
     )
 }
 

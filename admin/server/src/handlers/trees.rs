@@ -100,7 +100,7 @@ impl Handle<CheckTree> for AdminCall {
     async fn handle(&self, CheckTree { bucket, id }: CheckTree) -> ApiResult<TreeCheck> {
         let Tree { bucket, number, .. } = self.describe_tree(self.any_bucket(&bucket).await?)?;
         match TreeClient::new(self.meta().clone(), BucketId(number), STATUS_TIMEOUT).check(id).await {
-            Ok(Some(CheckReport { problem_count, problems, unheld_orphans, over_quota, metadata_bytes })) => {
+            Ok(Some(CheckReport { problem_count, problems, unheld_orphans, over_quota, metadata_bytes, .. })) => {
                 Ok(TreeCheck { done: true, problem_count, problems, unheld_orphans, over_quota, metadata_bytes })
             }
             Ok(None) => Ok(TreeCheck::default()),

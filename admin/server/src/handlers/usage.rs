@@ -36,8 +36,8 @@ impl Handle<CheckObjects> for AdminCall {
         }
         let report = self.meta().query(ask::CheckObjects(AskCheck { id })).await.map_err(meta_error)?;
         let done = report.is_some();
-        let CheckReport { problem_count, problems, .. } = report.unwrap_or_default();
-        Ok(ObjectCheck { done, problem_count, problems })
+        let CheckReport { problem_count, problems, lost_count, lost, .. } = report.unwrap_or_default();
+        Ok(ObjectCheck { done, problem_count, problems, lost_count, lost })
     }
 }
 

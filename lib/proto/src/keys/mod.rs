@@ -218,6 +218,11 @@ pub fn kms_key(name: &str) -> Vec<u8> {
     Key::table(table::KMS).bytes(&[0]).bytes(name.as_bytes()).0
 }
 
+/// Says that this cluster has deleted a KMS key of this name, so that a restore does not bring it back unasked.
+pub fn deleted_kms_key(name: &str) -> Vec<u8> {
+    Key::table(table::KMS).bytes(&[2]).bytes(name.as_bytes()).0
+}
+
 pub fn kms_use(name: &str, bucket: BucketId) -> Vec<u8> {
     Key(kms_uses(name)).u64(bucket.0).0
 }

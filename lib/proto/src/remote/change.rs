@@ -208,7 +208,7 @@ pub struct RestoreRows {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RestoreItem {
-    #[prost(oneof = "RestoreAction", tags = "1,2,3,4,5")]
+    #[prost(oneof = "RestoreAction", tags = "1,2,3,4,5,6")]
     pub action: Option<RestoreAction>,
 }
 
@@ -229,6 +229,23 @@ pub enum RestoreAction {
     /// rows is among the lost ones, the other names are removed too.
     #[prost(uint64, tag = "5")]
     CountNames(u64),
+    /// Since feature level 26.
+    #[prost(message, tag = "6")]
+    Discount(LackingEntries),
+}
+
+/// What a directory counts although its backup does not have it, because it was unreadable or restic has removed it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LackingEntries {
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+    #[prost(uint64, tag = "2")]
+    pub entry_count: u64,
+    #[prost(uint64, tag = "3")]
+    pub subdirectory_count: u64,
+    /// The usage of those entries, with all that was below them.
+    #[prost(message, required, tag = "4")]
+    pub usage: crate::tree::rows::Usage,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -272,6 +272,8 @@ pub struct SiteView {
     pub(super) coverage: Option<super::rows::Coverage>,
     #[prost(message, optional, tag = "22")]
     pub(super) history_use: Option<HistoryUse>,
+    #[prost(string, repeated, tag = "23")]
+    pub(super) deleted_keys: Vec<String>,
 }
 
 /// What the monitor judges of a pair.
@@ -306,8 +308,7 @@ pub struct SiteHealth {
 pub struct HistoryUse {
     #[prost(string, tag = "1")]
     pub account: String,
-    /// For a bucket: the bytes that were received for all of the account's buckets. For a volume: those that only its
-    /// snapshots hold.
+    /// The bytes that were received for the account's buckets, and those that only the history of its volumes holds.
     #[prost(uint64, tag = "2")]
     pub held_bytes: u64,
     /// The account's quota times the site's history factor.

@@ -39,10 +39,12 @@ questions! {
         AddKeys(ImportKeys) = 10 -> KeysAdded;
         /// Wraps a volume's key with this cluster's root encryption key.
         WrapVolumeKey(VolumeKey) = 11 -> WrappedKey;
-        /// What this site protects apart from the mirror. This and the next question need feature level 26.
+        /// What this site protects apart from the mirror. This and the later questions need feature level 26.
         Protection(Nothing) = 12 -> FoundCoverage;
         /// What this site holds for the owner of a dataset. The answer is empty if no limit applies.
         History(Named) = 13 -> FoundHistoryUse;
+        /// The names of the KMS keys that this cluster or its primary has deleted.
+        DeletedKeys(Nothing) = 14 -> DeletedKeyNames;
     }
 }
 
@@ -71,6 +73,7 @@ answers! {
     PresentBlobs { is_present: Vec<bool> };
     DivergedRows { diff: Option<DiffPage> };
     ExportedKeys { kms_keys: Vec<OpenKmsKey>, keys_hash: u64 };
+    DeletedKeyNames { deleted_keys: Vec<String> };
     KeysAdded {};
     FoundCoverage { coverage: Option<super::rows::Coverage> };
     FoundHistoryUse { history_use: Option<super::query::HistoryUse> };

@@ -294,4 +294,10 @@ pub struct CheckReport {
     /// What the tree's rows take in a Raft snapshot.
     #[prost(uint64, tag = "5")]
     pub metadata_bytes: u64,
+    /// Versions whose bytes are nowhere: their remote was given up, or they came from a primary that could not read them.
+    #[prost(uint64, tag = "6")]
+    pub lost_count: u64,
+    /// The first 100 of them, as `BUCKET/KEY`.
+    #[prost(string, repeated, tag = "7")]
+    pub lost: Vec<String>,
 }

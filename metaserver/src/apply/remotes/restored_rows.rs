@@ -91,7 +91,10 @@ impl RowWriter {
             RestoreAction::CountNames(inode) if is_tree => {
                 Ok(TreeRows::new(rows.txn, env, bucket.id()).run(|tree| archive::count_names(tree, *inode))?)
             }
-            RestoreAction::Omit(_) | RestoreAction::CountNames(_) => malformed(),
+            RestoreAction::Discount(lacking) if is_tree => {
+                Ok(TreeRows::new(rows.txn, env, bucket.id()).run(|tree| archive::discount(tree, lacking))?)
+            }
+            RestoreAction::Omit(_) | RestoreAction::CountNames(_) | RestoreAction::Discount(_) => malformed(),
             RestoreAction::Write(row) => match row.key.first() {
                 Some(&(OBJECT | OLD_VERSION)) if !is_tree => self.write_version(rows, row),
                 Some(&PIECE) if is_tree => self.write_piece(rows, row),

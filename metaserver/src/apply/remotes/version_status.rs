@@ -11,7 +11,7 @@ use types::ids::BucketId;
 use crate::apply::bucket_lookup;
 use crate::apply::trees::inspect;
 use crate::apply::txn::{Row, Txn};
-use crate::store::FrozenState;
+use crate::store::{FrozenState, StoreFault};
 
 pub(crate) fn of(state: &dyn FrozenState, AskStatus { bucket, key, number }: &AskStatus) -> Result<ReplicationStatus> {
     let txn = &Txn::new(state);
@@ -38,4 +38,20 @@ pub(crate) fn of(state: &dyn FrozenState, AskStatus { bucket, key, number }: &As
         });
     }
     Ok(worst)
+}
+
+/// Whether a request for the key has got no answer from a remote, and may still arrive there. If it does, the key's newest
+/// version has to be sent again, so that version must still exist.
+pub(crate) fn has_request_under_way(
+    txn: &Txn<'_>,
+    bucket: BucketId,
+    key: &str,
+) -> std::result::Result<bool, StoreFault> {
+    for (_, value) in txn.scan_prefix(&keys::remotes::streams(bucket), usize::MAX)? {
+        let remote = StreamRow::from_bytes(&value)?.remote();
+        if txn.get_bytes(&keys::remotes::retry(bucket, remote, key, None))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -224,11 +224,11 @@ pub(super) fn store_keys(txn: &mut Txn<'_>, body: &StoreKeys) -> Applied {
 /// Deletes the KMS keys that the primary deleted before the history began.
 pub(super) fn purge_retired_keys(txn: &mut Txn<'_>, env: &Env) -> Applied {
     let history_ms = datasets::site(txn)?.settings.history_ms;
-    for (key, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
+    for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
         let row = KmsKeyRow::from_bytes(&value)?;
         let is_due = row.retired_clock_ms.is_some_and(|at| at.saturating_add(history_ms) <= env.clock_ms);
         if is_due && !encrypts_diverged_state(txn, &row.name)? {
-            txn.delete(key);
+            kms::erase(txn, env, &row.name);
         }
     }
     Ok(())

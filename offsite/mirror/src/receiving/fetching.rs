@@ -83,11 +83,11 @@ impl Fetcher<'_> {
 
     /// Each part with its bytes.
     pub async fn read(&self, parts: Vec<Part>) -> Result<Vec<(Part, Bytes)>> {
-        if let Some(reserve) = self.reserve {
-            reserve.require(self.context).await?;
-        }
         let sources: Vec<Source> = parts.iter().map(|part| part.source).collect();
         let len = sources.iter().map(|source| source.len).sum();
+        if let Some(reserve) = self.reserve {
+            reserve.admit(self.context, len).await?;
+        }
         self.throttle.admit(self.context.clock(), len).await;
         let request = ReadRequest { dataset: self.diff.dataset, snapshot: self.diff.target, sources };
         let mut bytes = self.link.read(PeerQuestion::Read(request)).await?;

@@ -1,7 +1,8 @@
 //! Stops transfers before they fill the standby, which must have room for writes after a failover. It never drops history for
 //! that, because a primary in the wrong hands could then push the good snapshots out.
 
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use platform::clock::Instant;
@@ -15,31 +16,53 @@ use crate::context::SiteContext;
 use crate::error::{Result, SiteError};
 
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
+/// What was received within this time may not show in the disks' reports yet.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
+/// A received byte takes at most this many on the disks.
+const STORED_PER_BYTE: u64 = 3;
 
-/// Whether this site's disks are nearly full, and until when that counts as known.
+/// Admits reads while the disks have room to spare.
 #[derive(Default)]
-pub(super) struct Reserve(Cell<Option<(Instant, bool)>>);
+pub(super) struct Reserve(RefCell<VecDeque<Period>>);
+
+/// The time from one look at the disks to the next.
+struct Period {
+    began: Instant,
+    spare_bytes: u64,
+    admitted_bytes: u64,
+}
 
 impl Reserve {
-    /// Fails if the disks are nearly full.
-    pub async fn require(&self, context: &SiteContext) -> Result<()> {
-        let now = context.clock().now();
-        let is_full = match self.0.get().filter(|(until, _)| now < *until) {
-            Some((_, is_full)) => is_full,
-            None => {
-                let is_full = context.meta.is_nearly_full().await?;
-                self.0.set(Some((now + CHECK_PERIOD, is_full)));
-                is_full
+    /// Fails if the disks are nearly full. Close to that, it waits until their reports show what was admitted before.
+    pub async fn admit(&self, context: &SiteContext, len: u64) -> Result<()> {
+        loop {
+            let now = context.clock().now();
+            if self.0.borrow().back().is_none_or(|last| now >= last.began + CHECK_PERIOD) {
+                let spare_bytes = context.meta.spare_bytes().await?;
+                let mut periods = self.0.borrow_mut();
+                periods.retain(|period| now < period.began + REPORT_DELAY);
+                periods.push_back(Period { began: now, spare_bytes, admitted_bytes: 0 });
             }
-        };
-        if is_full {
+            if self.try_admit(len)? {
+                return Ok(());
+            }
+            context.clock().sleep(CHECK_PERIOD).await;
+        }
+    }
+
+    fn try_admit(&self, len: u64) -> Result<bool> {
+        let mut periods = self.0.borrow_mut();
+        let unreported: u64 = periods.iter().map(|period| period.admitted_bytes).sum();
+        let Some(last) = periods.back_mut().filter(|last| last.spare_bytes > 0) else {
             return Err(SiteError::Conflict(
                 "the standby is nearly full, and keeps the rest for writes after a failover. Add disks there, or shorten its \
                  history with bixi site set --history"
                     .into(),
             ));
-        }
-        Ok(())
+        };
+        let fits = unreported * STORED_PER_BYTE < last.spare_bytes;
+        last.admitted_bytes += if fits { len } else { 0 };
+        Ok(fits)
     }
 }
 

@@ -65,7 +65,8 @@ impl OddPart {
 }
 
 impl Remote {
-    /// A key that may not read the bucket's setting learns it from the version id that a write gets.
+    /// A key that may not read the bucket's setting learns it from a write and a delete. A version id alone proves nothing,
+    /// because Garage gives one although it keeps no versions.
     pub(crate) async fn versioning(&self) -> Result<Versioning> {
         let document = self.get_setting("versioning").await?.and_then(|bytes| read::parse(&bytes, &ANSWER).ok());
         if let Some(root) = document.filter(|root| root.name == "VersioningConfiguration") {
@@ -76,8 +77,30 @@ impl Remote {
             });
         }
         let version = self.write_probe(PROBE, Vec::new()).await?;
-        self.delete_probe(PROBE, version.as_deref()).await?;
-        Ok(if version.is_some() { Versioning::Enabled } else { Versioning::Off })
+        let delete =
+            ObjectRequest { method: "DELETE", name: PROBE, query: &[], headers: Vec::new(), body: Bytes::new() };
+        let deleted = unless_refused(self.write(delete, &Cell::new(false)).await)?;
+        let head = deleted.as_ref().and_then(Option::as_ref).map(|answer| &answer.head);
+        let marker = head.filter(|head| head.header("x-amz-delete-marker") == Some("true"));
+        for id in version.as_deref().into_iter().chain(marker.and_then(|head| head.header("x-amz-version-id"))) {
+            unless_refused(self.delete_version(PROBE, Some(id)).await)?;
+        }
+        // A key that may not delete sends no delete marker either, but its replicas must not replace each other.
+        let keeps_versions = match (&version, deleted.is_some()) {
+            (None, _) => false,
+            (Some(_), true) => marker.is_some(),
+            (Some(_), false) => self.keeps_replaced_version().await?,
+        };
+        Ok(if keeps_versions { Versioning::Enabled } else { Versioning::Off })
+    }
+
+    /// Whether an object can still be read by its version id after it has been overwritten.
+    async fn keeps_replaced_version(&self) -> Result<bool> {
+        let replaced = self.write_probe(PROBE, Vec::new()).await?;
+        let other = Bytes::from_static(b"another probe\n");
+        self.put(PROBE, other.clone(), sha256(&other)).await?;
+        let read = unless_refused(self.get(PROBE, replaced.as_deref(), None).await)?.flatten();
+        Ok(read.is_some_and(|bytes| bytes != other))
     }
 
     pub(crate) async fn abilities(&self) -> Result<Abilities> {
@@ -88,7 +111,7 @@ impl Remote {
             None => (self.write_probe(PROBE, Vec::new()).await?, false),
         };
         let lists_versions = unless_refused(self.list_versions(PROBE).await)?.is_some();
-        let deletes_versions = self.delete_probe(PROBE, version.as_deref()).await?;
+        let deletes_versions = self.delete_probe(PROBE, version.as_deref()).await? && versioning != Versioning::Off;
         Ok(Abilities { versioning, lists_versions, deletes_versions, keeps_tags })
     }
 

@@ -14,7 +14,7 @@ use proto::remote::replication::{RefusedVersion, ReplicationRule, RetryRow, Stre
 use proto::rows::ObjectRow;
 
 use super::history::History;
-use super::replica::{Current, Destination, Replica, Version};
+use super::replica::{Current, Destination, Replica, VERSIONING_AGE, Version};
 use crate::error::{RemoteError, Result};
 
 /// A bucket, and where it goes.
@@ -177,7 +177,10 @@ impl<'a> KeySender<'a> {
             Ok(is_sent) => return Ok(is_sent),
             Err(error @ RemoteError::Unavailable(_)) => return Err(error),
             Err(RemoteError::Unreadable(_) | RemoteError::Invalid(_)) => {}
-            Err(_) => self.source.destination.store.try_reading().await?,
+            Err(_) => {
+                self.source.destination.store.try_reading().await?;
+                self.source.destination.require_versioning(VERSIONING_AGE).await?;
+            }
         }
         let is_passing = matches!(result, Err(RemoteError::Unreachable(_)));
         let why = result.err().map(|error| error.to_string()).unwrap_or_default();

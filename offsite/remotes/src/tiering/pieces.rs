@@ -102,7 +102,7 @@ impl Pieces {
         Ok(has_versions)
     }
 
-    /// Those of the blobs that lack a piece in the remote, or have one that is too short. They are in the order of their names.
+    /// Those of the blobs that lack a piece in the remote, or have one of another length. They are in the order of their names.
     pub async fn missing(&self, places: &[RemotePlace]) -> Result<Vec<RemotePlace>> {
         let Some((first, last)) = places.first().zip(places.last()) else { return Ok(Vec::new()) };
         let end = format!("{}{:016x}.", self.directory, last.name);
@@ -114,8 +114,8 @@ impl Pieces {
             found.append(&mut page);
         }
         let has_piece = |piece: RemotePiece| {
-            let plain_len = piece.range().end - piece.range().start;
-            found.get(&self.path(piece.place.name, piece.index)).is_some_and(|object| object.len >= plain_len)
+            let (_, sealed) = piece.opener(&self.key, piece.range());
+            found.get(&self.path(piece.place.name, piece.index)).is_some_and(|object| object.len == sealed.end)
         };
         let is_whole =
             |place: RemotePlace| (0..place.piece_count()).all(|index| has_piece(RemotePiece { place, index }));

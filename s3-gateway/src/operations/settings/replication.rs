@@ -55,20 +55,23 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
 }
 
 /// A rule writes to a remote that other buckets of the account may use too, so the rights on one bucket do not suffice for
-/// it. Rules for a remote that the bucket already replicates to can be changed without that right.
+/// it. Without that right a rule can be changed only within the remote and the prefix of a rule that the bucket has.
 fn require_pass_role(call: &Call, bucket: &BucketInfo, role: &str, new: &Replication) -> S3Result<()> {
     let stored = bucket.settings.get(SettingKind::Replication).and_then(|bytes| proto::decode(bytes).ok());
     let Replication { rules: known, .. } = stored.unwrap_or_default();
     let now_ms = call.gateway.platform.clock().unix_ms();
     let global = GlobalContext::new(&call.caller.identity, &call.parts, &call.gateway.config.region, now_ms);
-    if new.rules.iter().all(|rule| known.iter().any(|old| old.remote == rule.remote))
+    if new
+        .rules
+        .iter()
+        .all(|rule| known.iter().any(|old| old.remote == rule.remote && rule.prefix.starts_with(&old.prefix)))
         || pass_role::allows(global, &bucket.owner, role)
     {
         return Ok(());
     }
     Err(S3Error::new(
         Code::AccessDenied,
-        "A rule for a new destination needs iam:PassRole on the configuration's role.",
+        "A rule for a new destination or a wider prefix needs iam:PassRole on the configuration's role.",
     ))
 }
 

@@ -74,7 +74,7 @@ impl Operator<'_> {
         slots::write_bucket(self.objects, NAMES[0], ROTTING, Some(write)).await?;
         run.rot(&run.machines[0], &slots::middle_of(write));
         let is_complete = self.back_up().await.is_ok();
-        let restored = self.bucket(&Box::pin(self.restore(0, None)).await?).await?;
+        let restored = self.bucket(&Box::pin(self.restore(0, None)).await?.name).await?;
         let found = slots::read_slot(self.objects, &restored, ROTTING).await?;
         if is_complete && found != Some(write) {
             self.violated(format!("a complete backup has {found:?} in place of the damaged write {write}"));

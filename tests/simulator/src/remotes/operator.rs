@@ -33,6 +33,13 @@ pub struct Operator<'a> {
     pub volumes: &'a VolumeContext,
 }
 
+pub struct Restored {
+    /// The dataset's new name.
+    pub name: String,
+    /// Its backup has left something out, and the restore has said so.
+    pub has_gaps: bool,
+}
+
 impl Operator<'_> {
     pub async fn sleep(&self, time: Duration) {
         self.volumes.meta.platform().clock().sleep(time).await;
@@ -117,7 +124,9 @@ impl Operator<'_> {
             }
         }
         for index in 0..REPLICATED {
-            Box::pin(self.restore(index, None)).await?;
+            if Box::pin(self.restore(index, None)).await?.has_gaps {
+                self.violated(format!("the last backup of {} still lacks something", NAMES[index]));
+            }
         }
         let catalog = operator::catalog(self.backups, &self.remote(BACKUPS).await?, &WITH_STORED_KEY).await?;
         let any = self.world.run.draw.pick(&catalog.backups);
@@ -193,8 +202,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Restores a dataset as of `at_ms`, or from the newest backup if no time is given. Returns its new name.
-    pub async fn restore(&self, index: usize, at_ms: Option<u64>) -> Fallible<String> {
+    /// Restores a dataset as of `at_ms`, or from the newest backup if no time is given.
+    pub async fn restore(&self, index: usize, at_ms: Option<u64>) -> Fallible<Restored> {
         let log = &self.world.logs[index];
         let remote = self.remote(BACKUPS).await?;
         let oldest = if at_ms.is_some() { 0 } else { log.borrow().backed_up };
@@ -213,11 +222,9 @@ impl Operator<'_> {
         // While the remote was down, the backup could not read the cold object, and both it and the restore have said so.
         let is_gap = |note: &&JobNote| note.is_problem && note.text.contains("could not be read for this backup");
         let gaps = Vec::from_iter(job.progress.notes.iter().filter(is_gap));
-        if !gaps.is_empty() && at_ms.is_none() && self.world.phase.get() == Phase::Checking {
-            self.violated(format!("the last backup of {} still lacks something", NAMES[index]));
-        }
+        let restored = Restored { name: name.clone(), has_gaps: !gaps.is_empty() };
         if !gaps.iter().all(|note| is_of_damage(note)) {
-            return Ok(name);
+            return Ok(restored);
         }
         let state = match index {
             VOLUME => {
@@ -233,7 +240,7 @@ impl Operator<'_> {
                 NAMES[index]
             ));
         }
-        Ok(name)
+        Ok(restored)
     }
 
     fn check_replicas(&self) -> Fallible<()> {

@@ -9,6 +9,7 @@ use proto::site::query::HistoryUse;
 use proto::site::rows::{
     ACCOUNTS, AWAITED_NAMES_MAX, Coverage, DatasetKind, DatasetRow, HISTORY_FACTOR, ReceivedBytesRow, Role, SiteRow,
 };
+use proto::trash::TrashedVolumeRow;
 use proto::volume::{VolumeChunkRow, VolumeRow};
 use tree::rows::Result;
 use types::ids::{ChunkId, DatasetId, VolumeId};
@@ -71,20 +72,30 @@ pub(super) fn history_use(state: &dyn FrozenState, id: DatasetId) -> Result<Opti
     if limit_bytes == 0 {
         return Ok(None);
     }
-    let held_bytes = match dataset.kind() {
-        DatasetKind::Volume => bytes_of_snapshots(txn, dataset.volume())?,
-        _ => {
-            txn.get::<ReceivedBytesRow>(&keys::received_bytes(keys::account_hash(&account)))?.map_or(0, |row| row.bytes)
-        }
-    };
-    Ok(Some(HistoryUse { account, held_bytes, limit_bytes }))
+    let received = txn.get::<ReceivedBytesRow>(&keys::received_bytes(keys::account_hash(&account)))?;
+    Ok(Some(HistoryUse { account, held_bytes: received.map_or(0, |row| row.bytes), limit_bytes }))
 }
 
-/// The size of the chunks that a volume keeps only for its snapshots.
-fn bytes_of_snapshots(txn: &Txn<'_>, volume: VolumeId) -> Result<u64> {
+/// What a standby keeps only as the history of an account's volumes: the chunks that just snapshots need, and all chunks of
+/// the volumes that the primary has deleted. Garbage in other chunks is not counted, since no expiry would free it.
+pub(super) fn history_of_volumes(state: &dyn FrozenState, account: &str) -> Result<u64> {
+    let txn = &Txn::new(state);
+    let mut bytes = 0;
+    for (_, value) in txn.scan_prefix(&keys::volume(&format!("{account}/")), usize::MAX)? {
+        bytes += bytes_of_chunks(txn, VolumeRow::from_bytes(&value)?.id(), VolumeChunkRow::is_dropped)?;
+    }
+    for TrashedVolumeRow { volume, .. } in txn.table(table::TRASHED_VOLUME)? {
+        if account_of(&volume.name) == account {
+            bytes += bytes_of_chunks(txn, volume.id(), |_| true)?;
+        }
+    }
+    Ok(bytes)
+}
+
+fn bytes_of_chunks(txn: &Txn<'_>, volume: VolumeId, counts: fn(&VolumeChunkRow) -> bool) -> Result<u64> {
     let mut bytes = 0;
     for (key, value) in txn.scan_prefix(&keys::volume_chunks(volume), usize::MAX)? {
-        if VolumeChunkRow::from_bytes(&value)?.is_dropped()
+        if counts(&VolumeChunkRow::from_bytes(&value)?)
             && let Some(chunk) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(keys::last_u64(&key).unwrap_or(0))))?
         {
             bytes += chunk.sealed_len * chunk.redundancy.policy().map_or(1, |policy| policy.needed()) as u64;

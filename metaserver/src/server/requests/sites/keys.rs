@@ -61,6 +61,20 @@ impl MirroredKeys {
         Ok(ExportedKeys { kms_keys, keys_hash: hash_of_keys(&txn)? })
     }
 
+    /// The names of deleted keys, with those that a standby still keeps for its history.
+    pub(super) fn deleted(&self) -> Result<Vec<String>, StoreFault> {
+        let txn = Txn::new(self.context.replica.store());
+        let prefix = keys::deleted_kms_key("");
+        let erased = txn.scan_prefix(&prefix, usize::MAX)?.into_iter();
+        let mut names =
+            Vec::from_iter(erased.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned()));
+        for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
+            let row = KmsKeyRow::from_bytes(&value)?;
+            names.extend(row.retired_clock_ms.map(|_| row.name));
+        }
+        Ok(names)
+    }
+
     /// Imports KMS keys. The primary of the accounts does not add a key that it lacks, since it may have deleted that
     /// key, unless the import is part of a restore.
     pub(super) async fn import(&self, import: &ImportKeys) -> Result<(), MetaServerError> {

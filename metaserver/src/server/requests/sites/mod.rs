@@ -2,25 +2,25 @@
 
 mod coverage;
 pub(super) mod datasets;
+mod kept_answers;
 mod keys;
 mod reports;
 mod rows;
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
-use platform::clock::Instant;
 use proto::keys as metadata;
 use proto::question::Question;
 use proto::service::{class, code};
-use proto::site::query::{SiteHealth, SiteView};
+use proto::site::query::{HistoryUse, SiteHealth, SiteView};
 use proto::site::questions::{self, AskSite, FoundSite, KeysAdded, SiteQuestion, WorkerReports, WrappedKey};
-use proto::site::questions::{FoundCoverage, FoundHistoryUse};
+use proto::site::questions::{DeletedKeyNames, FoundCoverage, FoundHistoryUse};
 use proto::site::rows::Coverage;
 use proto::site::rows::SiteRow;
 use types::ids::DatasetId;
 
+use self::kept_answers::KeptAnswers;
 use self::keys::MirroredKeys;
 use self::reports::ReportTable;
 use super::volumes::VolumeWatch;
@@ -30,15 +30,14 @@ use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
 use crate::store::FrozenState;
 
-const COVERAGE_KEPT_MAX: Duration = Duration::from_secs(5);
-
 pub(super) struct SiteQueries {
     context: Rc<Context>,
     volume_watch: Rc<VolumeWatch>,
     keys: MirroredKeys,
     reports: RefCell<ReportTable>,
-    /// The last answer about coverage, and until when it is given again.
-    coverage: RefCell<Option<(Instant, Coverage)>>,
+    coverage: KeptAnswers<(), Coverage>,
+    /// The bytes in the history of each account's volumes.
+    volume_history: KeptAnswers<String, u64>,
 }
 
 impl SiteQueries {
@@ -50,7 +49,8 @@ impl SiteQueries {
             volume_watch,
             keys,
             reports: RefCell::default(),
-            coverage: RefCell::default(),
+            coverage: KeptAnswers::default(),
+            volume_history: KeptAnswers::default(),
         }
     }
 
@@ -96,11 +96,10 @@ impl SiteQueries {
                 questions::Protection::view(FoundCoverage { coverage: Some(self.coverage().await?) })
             }
             SiteQuestion::History(named) => {
-                self.read(move |state| {
-                    let history_use = coverage::history_use(state, named.dataset())?;
-                    Ok(questions::History::view(FoundHistoryUse { history_use }))
-                })
-                .await?
+                questions::History::view(FoundHistoryUse { history_use: self.history_use(named.dataset()).await? })
+            }
+            SiteQuestion::DeletedKeys(_) => {
+                questions::DeletedKeys::view(DeletedKeyNames { deleted_keys: self.keys.deleted()? })
             }
             SiteQuestion::ExportKeys(_) => questions::ExportKeys::view(self.keys.export()?),
             SiteQuestion::AddKeys(import) => {
@@ -125,18 +124,18 @@ impl SiteQueries {
         Ok(Some(SiteHealth { coverage: self.coverage().await?, ..health }))
     }
 
-    /// Finding the coverage reads the rows of all buckets and volumes. So the answer is kept, for longer the longer it took.
     async fn coverage(&self) -> Result<Coverage, MetaServerError> {
-        const KEPT_PER_READ: u32 = 100;
+        self.coverage.get(&self.context, (), coverage::of_site).await
+    }
+
+    async fn history_use(&self, dataset: DatasetId) -> Result<Option<HistoryUse>, MetaServerError> {
         let Context { platform, replica, .. } = &*self.context;
-        let began = platform.clock().now();
-        if let Some((_, known)) = self.coverage.borrow().as_ref().filter(|(until, _)| began < *until) {
-            return Ok(known.clone());
-        }
-        let found = replica.store().read_page(platform, |state| Ok(coverage::of_site(state))).await??;
-        let kept = (platform.clock().now().saturating_since(began) * KEPT_PER_READ).min(COVERAGE_KEPT_MAX);
-        self.coverage.replace(Some((began + kept, found.clone())));
-        Ok(found)
+        let of_buckets = move |state: &dyn FrozenState| Ok(coverage::history_use(state, dataset));
+        let Some(used) = replica.store().read_page(platform, of_buckets).await?? else { return Ok(None) };
+        let account = used.account.clone();
+        let read = move |state: &dyn FrozenState| coverage::history_of_volumes(state, &account);
+        let of_volumes = self.volume_history.get(&self.context, used.account.clone(), read).await?;
+        Ok(Some(HistoryUse { held_bytes: used.held_bytes + of_volumes, ..used }))
     }
 
     fn site(&self) -> Result<Option<SiteRow>, MetaServerError> {

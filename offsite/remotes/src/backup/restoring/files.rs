@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use client::blob::writer::BlobWriter;
+use proto::level;
 use proto::remote::archive::ArchivedRow;
 use proto::remote::change::RestoreAction;
 use proto::tree::rows::Piece;
@@ -14,6 +15,7 @@ use tree::inode::ROOT;
 use tree::keys;
 
 use super::batches::{Batch, BatchEntry, Destination};
+use super::lacking_entries::EntryTally;
 use super::rows::RowSender;
 use crate::backup::archive;
 use crate::backup::layout::{self, FileLayout};
@@ -32,12 +34,17 @@ pub(super) async fn restore(destination: &Destination<'_>, root: Node, removed: 
         open: None,
         lost: Vec::new(),
         has_lost_names: false,
+        tally: EntryTally::default(),
     };
     writer.begin(&root)?;
     writer.sender.send().await?;
     let tops = Vec::from_iter([root].into_iter().chain(removed));
     for directory in &tops {
         destination.for_each_batch(directory, async |batch| writer.write(batch).await).await?;
+        // A removed directory is emptied whatever it counts.
+        if directory.inode == ROOT {
+            writer.discount_lacking().await?;
+        }
     }
     let linked = if writer.has_lost_names { files_with_lost_names(destination, &tops).await? } else { Vec::new() };
     // Files that could not be restored are removed like any other file, so that the totals of the directories above
@@ -82,6 +89,7 @@ struct FileWriter<'a> {
     /// The inodes that are not whole.
     lost: Vec<u64>,
     has_lost_names: bool,
+    tally: EntryTally,
 }
 
 struct OpenFile {
@@ -103,6 +111,7 @@ impl FileWriter<'_> {
                 BatchEntry::LostDirectory(path) => {
                     self.omit(path.inode, &format!("{}/", path.text));
                     self.has_lost_names = true;
+                    self.tally.forget(path.inode);
                     continue;
                 }
             };
@@ -129,6 +138,21 @@ impl FileWriter<'_> {
         self.sender.send().await
     }
 
+    async fn discount_lacking(&mut self) -> Result<()> {
+        let lacking = self.tally.take();
+        if !lacking.is_empty() && self.destination.job.site.meta.feature_level().await? < level::PROVEN_BACKUPS {
+            return Err(RemoteError::Conflict(
+                "its backup lacks some files. Run bixi cluster finalize, and restore it again".into(),
+            ));
+        }
+        for some in lacking.chunks(OMITTED_AT_ONCE) {
+            self.has_lost_names = true;
+            some.iter().for_each(|entries| self.sender.push(RestoreAction::Discount(*entries)));
+            self.sender.send().await?;
+        }
+        Ok(())
+    }
+
     fn omit(&mut self, inode: u64, path: &str) {
         self.destination.note_lost(path, ", and is left out");
         self.lost.push(inode);
@@ -137,6 +161,7 @@ impl FileWriter<'_> {
     fn begin(&mut self, node: &Node) -> Result<()> {
         let rows = layout::rows_of(node)?;
         let file = ArchivedFile::of(&rows.rows).ok_or_else(layout::malformed)?;
+        self.tally.add(node.inode, &file);
         self.open = (file.is_main_name && node.kind == NodeKind::File).then(|| {
             let layout = FileLayout::new(&file.node.attributes, &rows.data);
             OpenFile { inode: node.inode, unwritten: layout.content().into_iter().rev().collect(), layout, piece: None }

@@ -3,6 +3,7 @@
 mod accounts;
 mod batches;
 mod files;
+mod lacking_entries;
 mod objects;
 mod rows;
 mod volumes;
@@ -112,8 +113,13 @@ async fn restore_one(
     }
     let has_new_name = name != backup.name;
     let copy = if has_new_name { give_new_name(job, &mut manifest, backup, name, level).await? } else { None };
-    let spares_deleted = backup.is_made_by(job.site.cluster(), job.remote) && !order.restores_deleted_keys;
-    let kms_keys = KeyImporter::new(job, std::mem::take(&mut manifest.kms_keys), spares_deleted).await?;
+    let saved_keys = std::mem::take(&mut manifest.kms_keys);
+    let kms_keys = match order.restores_deleted_keys {
+        true => KeyImporter::of_all(saved_keys),
+        false => {
+            KeyImporter::without_deleted(job, saved_keys, backup.is_made_by(job.site.cluster(), job.remote)).await?
+        }
+    };
     for item in std::mem::take(&mut manifest.left_out) {
         job.reporter.note_problem(
             name,

@@ -9,6 +9,7 @@ use futures_util::future::{LocalBoxFuture, ready, try_join_all};
 use proto::ask;
 use proto::encryption::DEFAULT_KEY;
 use proto::keys::partition_of;
+use proto::level;
 use proto::meta::NewBody;
 use proto::remote::change::{RemoteChange, RestoreAction, RestoreItem, RestoreRows};
 use proto::rows::ClusterRow;
@@ -84,20 +85,28 @@ pub(super) struct KeyImporter {
 }
 
 impl KeyImporter {
-    /// `spares_deleted` says that this cluster has had all of the keys, so that it has deleted those that it lacks.
-    pub async fn new(job: &Job<'_>, keys: Vec<OpenKmsKey>, spares_deleted: bool) -> Result<KeyImporter> {
-        let mut deleted = BTreeSet::new();
-        if spares_deleted && keys.iter().any(|key| key.name != DEFAULT_KEY) {
-            let present = job.site.meta.ask(questions::ExportKeys).await?.kms_keys;
-            let shares_version =
-                |key: &OpenKmsKey, own: &OpenKmsKey| key.versions.iter().any(|one| own.versions.contains(one));
-            let is_present =
-                |key: &OpenKmsKey| present.iter().any(|own| own.name == key.name && shares_version(key, own));
-            deleted.extend(
-                keys.iter().filter(|key| key.name != DEFAULT_KEY && !is_present(key)).map(|key| key.name.clone()),
-            );
+    pub fn of_all(keys: Vec<OpenKmsKey>) -> KeyImporter {
+        KeyImporter { keys, deleted: BTreeSet::new(), imported: BTreeSet::new() }
+    }
+
+    /// Leaves out the keys that this cluster has deleted. If it has made the backup, those are all that it lacks.
+    pub async fn without_deleted(job: &Job<'_>, keys: Vec<OpenKmsKey>, is_own_backup: bool) -> Result<KeyImporter> {
+        let meta = &job.site.meta;
+        if keys.iter().all(|key| key.name == DEFAULT_KEY) {
+            return Ok(KeyImporter::of_all(keys));
         }
-        Ok(KeyImporter { keys, deleted, imported: BTreeSet::new() })
+        let present = meta.ask(questions::ExportKeys).await?.kms_keys;
+        let remembers_deletions = meta.feature_level().await? >= level::PROVEN_BACKUPS;
+        let remembered =
+            if remembers_deletions { meta.ask(questions::DeletedKeys).await?.deleted_keys } else { Vec::new() };
+        let shares_version =
+            |key: &OpenKmsKey, own: &OpenKmsKey| key.versions.iter().any(|one| own.versions.contains(one));
+        let is_present = |key: &OpenKmsKey| present.iter().any(|own| own.name == key.name && shares_version(key, own));
+        let is_deleted = |key: &&OpenKmsKey| {
+            key.name != DEFAULT_KEY && !is_present(key) && (is_own_backup || remembered.contains(&key.name))
+        };
+        let deleted = keys.iter().filter(is_deleted).map(|key| key.name.clone()).collect();
+        Ok(KeyImporter { deleted, ..KeyImporter::of_all(keys) })
     }
 
     pub fn deleted(&self) -> &BTreeSet<String> {

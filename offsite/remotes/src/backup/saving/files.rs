@@ -65,12 +65,11 @@ async fn save_page(draft: &mut Draft<'_>, FilePage { changes, places, former_pla
         }
         let file = ArchivedFile::of(rows).ok_or_else(layout::malformed)?.node;
         let (layout, segments) = plan_content(draft, place.inode, &file.attributes, &former).await?;
+        let names = Vec::from_iter(path[1..].iter().map(|place| String::from_utf8_lossy(&place.name)));
+        let name = format!("the file {}", names.join("/"));
         nodes
             .push((path, node_of(place.inode, &file, NodeRows { rows: rows.clone(), data: layout.listed() }, &layout)));
-        contents.push(Content {
-            name: format!("the file {} (inode {})", String::from_utf8_lossy(&place.name), place.inode),
-            segments,
-        });
+        contents.push(Content { name, segments });
     }
     let saved = draft.content().save(&contents).await?;
     for (((path, node), blobs), content) in nodes.into_iter().zip(saved).zip(contents) {
