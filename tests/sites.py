@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 
 import harness
 from identities import Principal, unique
@@ -97,6 +98,38 @@ class Site(Caller):
 
     def findings(self) -> dict:
         return {row["code"]: row["cause"]["text"] for row in json.loads(self.send("GET /v1/overview").body)["findings"]}
+
+    def finding(self, code: str, *words: str) -> dict:
+        """Waits for a finding whose cause has these words."""
+
+        def matching():
+            rows = json.loads(self.send("GET /v1/overview").body)["findings"]
+            return next((row for row in rows if row["code"] == code and all(word in row["cause"]["text"] for word in words)), None)
+
+        try:
+            return harness.wait_for(f"{self.site_name} has the finding {code} with {words}", matching, pause=0.3)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.findings()}") from None
+
+    def wait_without(self, *codes: str) -> None:
+        """Until none of these findings is left."""
+        try:
+            harness.wait_for(f"{self.site_name} has none of {codes}", lambda: not self.findings().keys() & codes, pause=0.3)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.findings()}") from None
+
+    def flip_bits(self, *needles: bytes) -> None:
+        """Flips a bit of these bytes wherever they are stored, while the server is down."""
+        assert self.server.stop() == 0
+        paths = [path for path in self.server.dirs[0].rglob("data*") if path.is_file()]
+        for needle in needles:
+            found = [(path, match.start()) for path in paths for match in re.finditer(re.escape(needle), path.read_bytes())]
+            assert found, "the bytes are not where they should be"
+            for path, at in found:
+                with open(path, "r+b") as file:
+                    file.seek(at)
+                    file.write(bytes([needle[0] ^ 1]))
+        self.server.start()
 
 
 def start_site(folder, name: str, *flags: str, host: str = "127.0.0.1", **more) -> Site:

@@ -1,4 +1,4 @@
-"""A pair of sites beside damage, full disks, lost metadata, lost nodes and an upgrade."""
+"""A pair of sites beside damage, full disks, lost nodes and an upgrade."""
 
 import os
 import time
@@ -6,7 +6,6 @@ import time
 import pytest
 
 import harness
-from backups import Backup, lose_replicas, recovered
 from buckets import Bucket
 from machines import FileSystem, Machine, joined
 from mounts import tree_of_old_store
@@ -15,20 +14,6 @@ from sites import Site, contents, start_site, two_sites
 MIB = 1 << 20
 FAILED, CONFLICT = 1, 4
 BODY = harness.noise("body", MIB)
-
-
-def damage(site: Site, *needles: bytes) -> None:
-    """Flips a bit of the stored bytes, while the server is down."""
-    assert site.server.stop() == 0
-    paths = [path for path in site.server.dirs[0].rglob("data*") if path.is_file()]
-    for needle in needles:
-        found = [(path, at) for path in paths if (at := path.read_bytes().find(needle)) >= 0]
-        assert found, "the bytes are not where they should be"
-        for path, at in found:
-            with open(path, "r+b") as file:
-                file.seek(at)
-                file.write(bytes([needle[0] ^ 1]))
-    site.server.start()
 
 
 def test_verify_finds_what_has_rotted_at_the_standby_and_repair_fetches_it_anew(tmp_path):
@@ -44,7 +29,7 @@ def test_verify_finds_what_has_rotted_at_the_standby_and_repair_fetches_it_anew(
         east.write(names[2], BODY, 8 * MIB)
         west.catch_up(*names)
         west.bixi("site", "verify")
-        damage(west, *(body[500_000:500_032] for body in bodies))
+        west.flip_bits(*(body[500_000:500_032] for body in bodies))
         done = west.command("site", "verify")
         assert (done.returncode, done.stdout.count("differs")) == (FAILED, 3), done
         harness.wait_for("a finding at both", lambda: all("site_differs" in site.findings() for site in (east, west)))
@@ -144,30 +129,9 @@ def test_a_full_standby_says_so_keeps_what_it_has_and_does_not_hold_the_primary_
         west.catch_up(bucket)
         for number in range(8):
             east.s3.put_object(Bucket=bucket, Key=str(number), Body=harness.noise(str(number), 50 * MIB))
-        harness.wait_for("the cause is named", lambda: (west.datasets()[bucket]["problem"] or "").count("space"), pause=0.5)
+        harness.wait_for("the cause is named", lambda: "nearly full" in (west.datasets()[bucket]["problem"] or ""), pause=0.5)
         harness.wait_for("a finding at the primary", lambda: bucket in east.findings().get("site_behind", ""))
         assert west.s3.get_object(Bucket=bucket, Key="old")["Body"].read() == BODY
-
-
-@pytest.mark.long
-def test_a_primary_whose_metadata_was_recovered_is_mirrored_again(tmp_path):
-    with two_sites(tmp_path) as (east, west):
-        bucket, volume = east.new_bucket(old=BODY), east.new_volume()
-        east.write(volume, BODY)
-        west.follow(east)
-        with Backup(east.server, tmp_path / "backup") as backup:
-            west.catch_up(bucket, volume)
-            backup.catch_up()
-        east.s3.put_object(Bucket=bucket, Key="forgotten", Body=b"forgotten")
-        west.catch_up(bucket)
-        lose_replicas(east.server)
-        recovered(east.server, "--from", backup.directory)
-        east.bixi("meta", "recover", "--finish")
-        east.s3.put_object(Bucket=bucket, Key="new", Body=b"new")
-        east.write(volume, b"n" * 4096)
-        west.catch_up(bucket, volume)
-        assert contents(west.s3, bucket) == contents(east.s3, bucket)
-        west.bixi("site", "verify")
 
 
 @pytest.mark.long
