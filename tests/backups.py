@@ -1,4 +1,4 @@
-"""Runs `bixi meta backup` and `bixi meta recover` for a `Server`."""
+"""Runs `bixi meta backup` and `bixi meta recover` for a `Server`, and sets the clock of the programs that a test starts."""
 
 import os
 import pathlib
@@ -6,9 +6,12 @@ import shutil
 import subprocess
 from typing import Self
 
+import pytest
+
 from harness import Server, program, wait_for
 
 REPLICA_FILES = ("log-", "ballot", "state-", "ahead")
+FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 
 
 class Backup:
@@ -53,6 +56,24 @@ class Backup:
         """What it says as it ends with an error."""
         assert self.process.wait(60) != 0
         return self.log.read_text()
+
+
+class Clock:
+    """The wall clock of all servers and commands that are started from now on. The test and restic keep the true one."""
+
+    def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch):
+        if not FAKETIME:
+            pytest.skip("needs libfaketime (Debian: faketime)")
+        self.path = folder / "clock-offset"
+        self.set_ahead(0)
+        monkeypatch.setenv("LD_PRELOAD", str(FAKETIME[0]))
+        monkeypatch.setenv("FAKETIME_TIMESTAMP_FILE", str(self.path))
+        monkeypatch.setenv("FAKETIME_NO_CACHE", "1")
+        monkeypatch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+
+    def set_ahead(self, seconds: int) -> None:
+        (new := self.path.with_suffix(".new")).write_text(f"{seconds:+d}s\n")
+        new.replace(self.path)
 
 
 def lose_replicas(server: Server) -> None:
