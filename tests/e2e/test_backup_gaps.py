@@ -1,7 +1,9 @@
 """One bad item stops no other backup, a removed cause ends the trouble, and a restore brings back no deleted key unasked."""
 
+import base64
 import json
 import os
+import re
 
 import pytest
 
@@ -56,6 +58,16 @@ def under(key: str) -> dict:
 
 def kms_keys(source: Source) -> dict:
     return {key["name"]: key for key in source.bixi("kms", "list")["keys"] if key["name"] != "default"}
+
+
+def key_versions(source: Source, bucket: str) -> dict:
+    """The id of the KMS key's version that wraps each object's data key. Only the rows in a backup show it."""
+    tree = json.loads(source.store.restic("cat", "snapshot", source.backups(bucket)[-1]["id"]))["tree"]
+    for name in ("buckets", bucket):
+        tree = next(node for node in json.loads(source.store.restic("cat", "blob", tree))["nodes"] if node["name"] == name)["subtree"]
+    nodes = json.loads(source.store.restic("cat", "blob", tree))["nodes"]
+    # In `ObjectEncryption`, the suite is followed by the wrapped key, which begins with that id.
+    return {node["name"]: re.search(rb"payroll.*?\x10\x01\x1a.(.{8})", base64.b64decode(node["bixi"]), re.DOTALL)[1] for node in nodes}
 
 
 @pytest.mark.parametrize("ending", ["deleted", "overwritten"])
@@ -231,7 +243,7 @@ def test_a_restore_leaves_a_disabled_key_disabled(home, store):
     refused("KMS.DisabledException", home.s3.get_object, Bucket=home.restored(bucket.name), Key="secret")
 
 
-def test_old_versions_join_a_new_key_of_the_same_name_only_on_request_and_all_objects_stay_readable(home, store):
+def test_old_versions_join_a_new_key_of_the_same_name_only_on_request_and_never_become_the_current_one(home, store):
     home.bixi("kms", "create", "payroll")
     (bucket := Bucket(home.s3)).put("old", BAD, **under("payroll"))
     home.plan(store)
@@ -245,3 +257,6 @@ def test_old_versions_join_a_new_key_of_the_same_name_only_on_request_and_all_ob
     bucket.put("newest", BODY, **under("payroll"))
     assert contents(home.s3, bucket.name) == {"old": BAD, "new": BODY, "newest": BODY}
     assert kms_keys(home)["payroll"]["versions"] == 2
+    home.back_up()
+    used = key_versions(home, bucket.name)
+    assert used["newest"] == used["new"] != used["old"]
