@@ -280,13 +280,17 @@ class Work:
         """Waits for the transitions that are due, and makes them in the model."""
         for bucket in (one for one in self.live() if not one.is_tree):
             s3 = self.s3(self.primary, bucket.owner)
+            # A version with SSE-C fails to replicate, and lifecycle rules spare it. After the failover nothing replicates.
+            spared = "customer" if bucket.name == REPLICATED and self.standby else None
+            due = [(key, version) for key, version in bucket.stored() if key.startswith("cold/") and version.encryption != spared]
 
-            def is_cold(name=bucket.name, s3=s3) -> bool:
+            def is_cold(name=bucket.name, s3=s3, due=due) -> bool:
                 rows = s3.list_object_versions(Bucket=name, Prefix="cold/").get("Versions", [])
-                return all(row["StorageClass"] == COLD for row in rows)
+                cold = {(row["Key"], row["VersionId"]) for row in rows if row["StorageClass"] == COLD}
+                return cold >= {(key, version.id) for key, version in due}
 
             harness.wait_for(f"cold/ of {bucket.name} is cold", is_cold, pause=0.2)
-            for key, version in (one for one in bucket.stored() if one[0].startswith("cold/")):
+            for key, version in due:
                 bucket.replace(key, version, dataclasses.replace(version, storage_class=COLD))
 
     def may_read(self, person: str, bucket: ModelBucket, key: str) -> bool:
