@@ -261,3 +261,19 @@ def test_a_bucket_and_its_clone_go_cold_one_without_the_other(home, far, goes_co
     cold, warm = (original, clone) if goes_cold == "original" else (clone, original)
     cold.set_rules(GO_COLD)
     assert_goes_cold_alone(home, far, cold, warm)
+
+
+def test_a_copy_in_an_archive_class_does_not_keep_its_original_from_coming_back(home, far):
+    original, copies = two_accounts(home)
+    for name in (COLD, "GLACIER"):
+        home.bixi("class", "set", name, "--remote", REMOTE)
+    original.put("key", LARGE, StorageClass=COLD)
+    holds(home, 5)
+    copy_whole(copies, f"{original.name}/key", StorageClass=COLD)
+    copies.set_rules({"Transitions": [{"Days": 0, "StorageClass": "GLACIER"}]})
+    harness.wait_for("it is archived", lambda: copies.head_object(Key="key")["StorageClass"] == "GLACIER", pause=0.2)
+    assert original.read("key") == LARGE
+    home.bixi("class", "set", COLD, "--local")
+    holds(home, 5)
+    far.server.kill()
+    assert original.read("key") == LARGE

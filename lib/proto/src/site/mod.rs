@@ -8,4 +8,5 @@ mod paths;
 pub mod query;
 pub mod questions;
 pub mod rows;
+mod snapshots;
 mod source;

@@ -18,7 +18,7 @@ pub(super) struct Fetcher<'a> {
     pub context: &'a SiteContext,
     pub throttle: &'a Throttle,
     /// Absent if the transfer may use up the disks.
-    pub reserve: Option<&'a super::room::Reserve>,
+    pub reserve: Option<&'a super::free_capacity::Reserve>,
     pub link: &'a Link,
     /// For the increment's next page.
     pub diff: DiffRequest,

@@ -4,9 +4,9 @@
 
 mod buckets;
 mod fetching;
+mod free_capacity;
 mod increments;
 pub(crate) mod role_changes;
-mod room;
 pub(crate) mod unreadable;
 pub(crate) mod verification;
 pub(crate) mod volumes;
@@ -24,7 +24,7 @@ use proto::site::rows::{DatasetKind, DatasetRow, Goal};
 use types::checksum::crc64;
 use types::ids::DatasetId;
 
-use self::room::Reserve;
+use self::free_capacity::Reserve;
 use self::unreadable::{ReadFailures, Remedy};
 use self::volumes::Attachments;
 use crate::context::SiteContext;
@@ -144,7 +144,8 @@ impl Receiver {
         // The last transfer of a switchover must end, because neither site takes writes until then.
         if has_level && !first.is_final {
             let beginning = datasets.iter().filter(|dataset| dataset.view.row.transfer.is_none());
-            try_join_all(beginning.map(|dataset| room::require_share(&self.context, dataset.view.row.id()))).await?;
+            try_join_all(beginning.map(|dataset| free_capacity::require_share(&self.context, dataset.view.row.id())))
+                .await?;
         }
         let transfers = datasets.into_iter().zip(&answer.offers).map(|(dataset, offer)| {
             let SnapshotOffer { name, is_final, instant, total_bytes, .. } = *offer;

@@ -43,6 +43,8 @@ pub(super) struct Tracked {
     /// The name of the newest snapshot, and the time up to which its row says that the standby is complete. Another
     /// process may have written that row.
     stored: Option<(SnapshotName, i64)>,
+    /// When the newest snapshot was asked for. It falls only if a rejoin takes the copy back.
+    newest_asked_ms: u64,
     /// The peer's revision at which nothing was left to do.
     pub seen_revision: Option<u64>,
     /// When the next snapshot is asked for.
@@ -146,6 +148,10 @@ impl Tracked {
         self.name.clear();
         let row = &view.row;
         let stored_ms = view.newest.as_ref().and_then(|newest| self.stored_ms(newest, now, now_ms));
+        let asked_ms = view.newest.as_ref().map_or(0, |newest| newest.asked_ms);
+        if asked_ms < std::mem::replace(&mut self.newest_asked_ms, asked_ms) {
+            self.current = None;
+        }
         let lag_since = |known_ms: i64| steady_ms(now).saturating_sub(known_ms).max(0) as u64;
         let own = Progress { dataset: row.id, name: view.name.clone(), role: row.role, ..Progress::default() };
         if !row.is_receiving() || view.newest.as_ref().is_some_and(|newest| newest.name.epoch == 0) {

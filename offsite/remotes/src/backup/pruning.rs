@@ -124,7 +124,7 @@ async fn repack(job: &Job<'_>, repository: &Repository, packs: &[IndexedPack]) -
     job.reporter.set_activity("copying from packs that are partly used");
     let len_of = |pack: &IndexedPack| pack.blobs.iter().map(|blob| u64::from(blob.length)).sum::<u64>();
     job.reporter.update(|progress| progress.total_bytes = progress.done_bytes + packs.iter().map(len_of).sum::<u64>());
-    let writer = Writer::new(repository);
+    let writer = Writer::new(repository, &job.locker);
     let mut copied = Vec::new();
     for pack in packs {
         let mut has_all = true;
@@ -180,6 +180,7 @@ async fn rewrite_index(job: &Job<'_>, repository: &Repository, going: BTreeSet<I
             }
         }
         if blob_count >= INDEX_FILE_BLOBS || Some(id) == outdated.last() && !packs.is_empty() {
+            job.locker.require_held().await?;
             job.files.save(&job.key, FileKind::Index, IndexFile { packs: std::mem::take(&mut packs) }).await?;
             blob_count = 0;
         }

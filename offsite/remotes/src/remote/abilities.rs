@@ -6,11 +6,10 @@ use bytes::Bytes;
 use crypto::hash::sha256;
 use s3_client::xml::read::{self, Limits};
 
-use super::store::{ObjectRequest, Remote};
+use super::store::{ObjectRequest, PROBE, Remote, TAGS_HEADER};
 use crate::error::{RemoteError, Result};
 
 const ANSWER: Limits = Limits { bytes: 64 << 10, elements: 64 };
-const PROBE: &str = ".bixi/abilities";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Versioning {
@@ -105,7 +104,7 @@ impl Remote {
 
     pub(crate) async fn abilities(&self) -> Result<Abilities> {
         let versioning = self.versioning().await?;
-        let tags = vec![("x-amz-tagging".to_owned(), "probe=1".to_owned())];
+        let tags = vec![(TAGS_HEADER.to_owned(), "probe=1".to_owned())];
         let (version, keeps_tags) = match unless_refused(self.write_probe(PROBE, tags).await)? {
             Some(version) => (version, !self.lacks_tags()),
             None => (self.write_probe(PROBE, Vec::new()).await?, false),

@@ -32,7 +32,9 @@ const HASTY_TIMEOUT: Duration = Duration::from_secs(5);
 const ERROR_DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 256 };
 /// Nothing longer is read into memory.
 const BODY_LEN_MAX: usize = 1 << 30;
-const TAGS_HEADER: &str = "x-amz-tagging";
+/// The object on which requests are tried.
+pub(super) const PROBE: &str = ".bixi/abilities";
+pub(super) const TAGS_HEADER: &str = "x-amz-tagging";
 
 /// A prefix in a bucket of an S3 store.
 pub(crate) struct Remote {
@@ -238,11 +240,29 @@ impl Remote {
             Err(failed) if sets_tags && failed.lacks("tagging") => return Ok(None),
             Err(failed) if request.method == "DELETE" && failed.is_already_deleted() => return Ok(None),
             Err(failed) if has_tags && failed.lacks("tagging") => {
+                if request.name != PROBE && Box::pin(self.takes_plain_tags()).await? {
+                    return Err(self.error("write", request.name, failed));
+                }
                 self.write_once(without_tags(), has_doubt).await.inspect(|_| self.lacks_tags.set(true))
             }
             result => result,
         };
         result.map(Some).map_err(|failed| self.error("write", request.name, failed))
+    }
+
+    /// Whether the store takes an object with a simple tag. If so, a refusal of other tags concerns only their object.
+    async fn takes_plain_tags(&self) -> Result<bool> {
+        let headers = vec![(TAGS_HEADER.to_owned(), "probe=1".to_owned())];
+        let request = ObjectRequest { method: "PUT", name: PROBE, query: &[], headers, body: Bytes::new() };
+        match self.write_once(request, &Cell::new(false)).await {
+            Err(failed) if failed.lacks("tagging") => Ok(false),
+            Err(failed) => Err(self.error("write", PROBE, failed)),
+            Ok(answer) => {
+                // A key that may not delete leaves the probe behind.
+                _ = self.delete_version(PROBE, answer.head.header("x-amz-version-id")).await;
+                Ok(true)
+            }
+        }
     }
 
     /// Whether the store has refused tags, and has then taken an object without them.

@@ -110,6 +110,15 @@ impl<'a> KeySender<'a> {
         self.clear(retry).await
     }
 
+    /// Forgets that a version has failed, if it has been deleted.
+    pub async fn forget_if_deleted(self, number: u64) -> Result<()> {
+        if self.history(number.saturating_add(1)).next().await?.is_some_and(|pair| pair.row.version == number) {
+            return Ok(());
+        }
+        let refused = Some(RefusedVersion { number, why: String::new() });
+        self.clear(&RetryRow { key: self.key.to_owned(), refused, ..RetryRow::default() }).await
+    }
+
     /// A key's rows can lie in several pages. Each run of new or unsent versions belongs to the page that has its newest.
     async fn plan(&self, changed: &BTreeSet<u64>) -> Result<KeyPlan<'a>> {
         let mut history = self.history(u64::MAX);

@@ -17,6 +17,8 @@ use super::key::{KeySender, Source};
 use super::replica::{Destination, VERSIONING_AGE};
 use crate::error::{RemoteError, Result};
 
+type VersionsByKey = BTreeMap<String, BTreeSet<u64>>;
+
 const KEYS_AT_ONCE: usize = 32;
 const PAUSE_AFTER_PROBLEM: Duration = Duration::from_secs(5);
 
@@ -91,7 +93,10 @@ async fn send_round(source: Source<'_>, round: &Round, is_resumed: bool) -> Resu
     while let Some(cursor) = advance.cursor.take() {
         source.destination.require_versioning(VERSIONING_AGE).await?;
         let page = meta.page(questions::Versions(diff), cursor).await?;
-        let (changed, len_bytes) = by_key(&page.versions)?;
+        let (changed, len_bytes) = by_key(page.versions.iter().map(|change| (&change.key, &change.after)))?;
+        if row.failed_count > 0 {
+            forget_deleted(source, &page.versions, &changed).await?;
+        }
         let has_rule = |key: &str| row.rules.iter().any(|one| key.starts_with(&one.rule.prefix));
         let is_unsure = may_be_sent || row.has_lost_round;
         let sends = changed
@@ -106,11 +111,20 @@ async fn send_round(source: Source<'_>, round: &Round, is_resumed: bool) -> Resu
     Ok(())
 }
 
-/// The numbers of the versions that were written, and their size together.
-fn by_key(changes: &[VersionChange]) -> Result<(BTreeMap<String, BTreeSet<u64>>, u64)> {
-    let mut keys = BTreeMap::<String, BTreeSet<u64>>::new();
+/// Ends the failures of the versions that a page of a diff has removed.
+async fn forget_deleted(source: Source<'_>, changes: &[VersionChange], written: &VersionsByKey) -> Result<()> {
+    let (former, _) = by_key(changes.iter().map(|change| (&change.key, &change.before)))?;
+    let versions = former.iter().flat_map(|(key, numbers)| numbers.iter().map(move |number| (key, *number)));
+    let removed = versions.filter(|(key, number)| written.get(*key).is_none_or(|numbers| !numbers.contains(number)));
+    let checks = removed.map(|(key, number)| KeySender::new(source, key).forget_if_deleted(number));
+    stream::iter(checks).buffer_unordered(KEYS_AT_ONCE).try_collect().await
+}
+
+/// The numbers of the versions in these rows, and their size together.
+fn by_key<'a>(rows: impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>) -> Result<(VersionsByKey, u64)> {
+    let mut keys = VersionsByKey::new();
     let mut len_bytes = 0;
-    for (key, value) in changes.iter().filter_map(|change| Some((&change.key, change.after.as_ref()?))) {
+    for (key, value) in rows.filter_map(|(key, value)| Some((key, value.as_ref()?))) {
         let (Ok(key), Ok(row)) = (tree::s3_rows::object_key(key), proto::decode::<ObjectRow>(value)) else {
             return Err(RemoteError::Invalid("the row of an object is malformed".into()));
         };

@@ -14,6 +14,7 @@ use restic::pack::PackBuilder;
 
 use super::blobs::Repository;
 use super::index::INDEX_FILE_BLOBS;
+use super::locks::Locker;
 use crate::error::{RemoteError, Result};
 
 const DATA_PACK_LEN: u64 = 16 << 20;
@@ -32,6 +33,7 @@ type PackUpload = TaskHandle<Result<(IndexedPack, u64)>>;
 /// are not.
 pub(crate) struct Writer<'a> {
     repository: &'a Repository,
+    locker: &'a Locker,
     data: RefCell<PackBuilder>,
     trees: RefCell<PackBuilder>,
     /// Blobs that are on their way to the index.
@@ -42,9 +44,10 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(repository: &'a Repository) -> Writer<'a> {
+    pub fn new(repository: &'a Repository, locker: &'a Locker) -> Writer<'a> {
         Writer {
             repository,
+            locker,
             data: RefCell::default(),
             trees: RefCell::default(),
             pending: RefCell::default(),
@@ -139,6 +142,8 @@ impl<'a> Writer<'a> {
         self.indexed.set(files.platform().clock().now());
         let mut taken = TakenPacks { packs: unindexed.take(), home: unindexed };
         if !taken.packs.is_empty() {
+            // Without the lock, a prune may have deleted these packs.
+            self.locker.require_held().await?;
             files.save(key, FileKind::Index, IndexFile { packs: taken.packs.clone() }).await?;
             taken.packs.clear();
         }

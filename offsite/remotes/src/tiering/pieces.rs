@@ -79,10 +79,8 @@ impl Pieces {
     /// `versions` are those of one piece, the newest first.
     async fn delete_versions(&self, versions: &[ListedVersion]) -> Result<()> {
         for version in versions.iter().rev() {
-            match self.store.delete_version(&version.name, version.id.as_deref()).await {
-                Err(RemoteError::Denied(_)) if versions[0].is_marker => return Ok(()),
-                Err(RemoteError::Denied(_)) => return self.store.delete(&version.name).await,
-                result => result?,
+            if unless_refused(self.store.delete_version(&version.name, version.id.as_deref()).await)?.is_none() {
+                return if versions[0].is_marker { Ok(()) } else { self.store.delete(&version.name).await };
             }
         }
         Ok(())

@@ -4,26 +4,17 @@ use std::time::Duration;
 
 use client::object::api::{BucketInfo, WriteConditions};
 use proto::lifecycle::{LifecycleAction, LifecycleRule};
-use proto::remote::rows::JobNote;
 use types::names::BucketName;
 
 use super::operator::Operator;
-use super::world::{NAMES, REMOTE_CLASS};
+use super::world::{NAMES, ORIGINAL, REMOTE_CLASS, ROTTING};
 use crate::slots::{self, Fallible, SLOTS};
 
 /// The tenant's bucket, all of whose objects go cold.
 const TENANT_BUCKET: &str = "tenant";
 const TENANT: &str = "guest";
-/// The slots of the flat bucket beyond the checked ones: an object that the tenant copies, and one that rots.
-const ORIGINAL: usize = 1_000_000;
-const ROTTING: usize = 2_000_000;
 /// These objects have write numbers from here on, so that no other object has the same bytes.
 const FIRST_WRITE: u64 = (1 << 32) + 1;
-
-/// Whether a job's note is about the object that rots.
-pub fn is_of_damage(note: &JobNote) -> bool {
-    note.text.contains(&ROTTING.to_string())
-}
 
 impl Operator<'_> {
     pub async fn set_up_neighbours(&self, replicated: &BucketInfo) -> Fallible<()> {

@@ -16,9 +16,10 @@ use types::ids::Partition;
 use types::names::{BucketName, ROOT_ACCOUNT};
 use types::redundancy::Redundancy;
 
-use super::neighbours::is_of_damage;
 use super::store::ADDRESS;
-use super::world::{BACKUPS, NAMES, Phase, REMOTE_CLASS, REPLICAS, REPLICATED, StoredVersion, TIERED, VOLUME, World};
+use super::world::{
+    BACKUPS, NAMES, Phase, REMOTE_CLASS, REPLICAS, REPLICATED, ROTTING, StoredVersion, TIERED, VOLUME, World,
+};
 use crate::checkers::Checker;
 use crate::slots::{self, Fallible, SLOTS, STRIDE};
 
@@ -123,9 +124,9 @@ impl Operator<'_> {
                 self.violated(format!("the {kind:?} finds {:?}", job.progress.notes));
             }
         }
-        for index in 0..REPLICATED {
+        for (index, name) in NAMES[..REPLICATED].iter().enumerate() {
             if Box::pin(self.restore(index, None)).await?.has_gaps {
-                self.violated(format!("the last backup of {} still lacks something", NAMES[index]));
+                self.violated(format!("the last backup of {name} still lacks something"));
             }
         }
         let catalog = operator::catalog(self.backups, &self.remote(BACKUPS).await?, &WITH_STORED_KEY).await?;
@@ -293,4 +294,9 @@ impl Operator<'_> {
     pub fn violated(&self, what: String) {
         self.world.run.violated(Checker::Remotes, what);
     }
+}
+
+/// Whether a job's note is about the object that rots.
+fn is_of_damage(note: &JobNote) -> bool {
+    note.text.contains(&ROTTING.to_string())
 }

@@ -18,6 +18,9 @@ pub const TIERED: usize = 4;
 pub const REMOTE_CLASS: &str = "STANDARD_IA";
 pub const VOLUME: usize = 2;
 pub const REPLICATED: usize = 3;
+/// The slots of the flat bucket beyond the checked ones: an object that a tenant copies, and one that rots.
+pub const ORIGINAL: usize = 1_000_000;
+pub const ROTTING: usize = 2_000_000;
 /// The names of the remotes, and of their buckets in the store.
 pub const BACKUPS: &str = "backups";
 pub const REPLICAS: &str = "replicas";

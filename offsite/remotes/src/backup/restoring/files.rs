@@ -15,7 +15,7 @@ use tree::inode::ROOT;
 use tree::keys;
 
 use super::batches::{Batch, BatchEntry, Destination};
-use super::lacking_entries::EntryTally;
+use super::lacking_entries::EntryCounter;
 use super::rows::RowSender;
 use crate::backup::archive;
 use crate::backup::layout::{self, FileLayout};
@@ -34,7 +34,7 @@ pub(super) async fn restore(destination: &Destination<'_>, root: Node, removed: 
         open: None,
         lost: Vec::new(),
         has_lost_names: false,
-        tally: EntryTally::default(),
+        entries: EntryCounter::default(),
     };
     writer.begin(&root)?;
     writer.sender.send().await?;
@@ -89,7 +89,7 @@ struct FileWriter<'a> {
     /// The inodes that are not whole.
     lost: Vec<u64>,
     has_lost_names: bool,
-    tally: EntryTally,
+    entries: EntryCounter,
 }
 
 struct OpenFile {
@@ -111,7 +111,7 @@ impl FileWriter<'_> {
                 BatchEntry::LostDirectory(path) => {
                     self.omit(path.inode, &format!("{}/", path.text));
                     self.has_lost_names = true;
-                    self.tally.forget(path.inode);
+                    self.entries.forget(path.inode);
                     continue;
                 }
             };
@@ -139,7 +139,7 @@ impl FileWriter<'_> {
     }
 
     async fn discount_lacking(&mut self) -> Result<()> {
-        let lacking = self.tally.take();
+        let lacking = self.entries.take();
         if !lacking.is_empty() && self.destination.job.site.meta.feature_level().await? < level::PROVEN_BACKUPS {
             return Err(RemoteError::Conflict(
                 "its backup lacks some files. Run bixi cluster finalize, and restore it again".into(),
@@ -161,7 +161,7 @@ impl FileWriter<'_> {
     fn begin(&mut self, node: &Node) -> Result<()> {
         let rows = layout::rows_of(node)?;
         let file = ArchivedFile::of(&rows.rows).ok_or_else(layout::malformed)?;
-        self.tally.add(node.inode, &file);
+        self.entries.add(node.inode, &file);
         self.open = (file.is_main_name && node.kind == NodeKind::File).then(|| {
             let layout = FileLayout::new(&file.node.attributes, &rows.data);
             OpenFile { inode: node.inode, unwritten: layout.content().into_iter().rev().collect(), layout, piece: None }

@@ -13,9 +13,9 @@ const OWN_LINKS: u32 = 2;
 
 /// The directories whose entries have not all come yet. In a whole backup these are only the ones above the present file.
 #[derive(Default)]
-pub(super) struct EntryTally(BTreeMap<u64, LackingEntries>);
+pub(super) struct EntryCounter(BTreeMap<u64, LackingEntries>);
 
-impl EntryTally {
+impl EntryCounter {
     /// Counts a name. A directory must come before its entries.
     pub fn add(&mut self, inode: u64, file: &ArchivedFile) {
         if let Some(directory) = file.node.directory.filter(|directory| directory.entries > 0) {

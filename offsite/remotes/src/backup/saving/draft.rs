@@ -76,7 +76,7 @@ impl<'a> Draft<'a> {
             base: chain.base,
             snapshot: pending.snapshot,
             cursor: checkpoint.map(|checkpoint| checkpoint.cursor.clone()).unwrap_or_default(),
-            writer: Writer::new(repository),
+            writer: Writer::new(repository, &job.locker),
             editor: Editor::new(repository, checkpoint.map_or(former, |checkpoint| Id::from_bytes(&checkpoint.tree))),
             former: Editor::new(repository, former),
             left_out: BTreeMap::new(),
