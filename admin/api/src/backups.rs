@@ -68,27 +68,23 @@ pub struct BackupPlan {
 #[serde(default)]
 pub struct KeepRules {
     /// Keeps this many of the most recent backups.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub last: u32,
     /// Keeps the newest backup of each hour, for this many hours that have a backup.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub hours: u32,
     /// Keeps the newest backup of each day (UTC), for this many days that have a backup.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub days: u32,
     /// Keeps the newest backup of each week, for this many weeks that have a backup.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub weeks: u32,
     /// Keeps the newest backup of each month, for this many months that have a backup.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub months: u32,
     /// Keeps the newest backup of each year, for this many years that have a backup.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub years: u32,
-}
-
-fn is_zero(count: &u32) -> bool {
-    *count == 0
 }
 
 /// Sets the plan of a remote. What is absent stays as it is, or gets its default.

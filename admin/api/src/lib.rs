@@ -44,3 +44,8 @@ pub mod error;
 pub mod outcome;
 
 pub mod openapi;
+
+/// For counts that are left out of JSON while they are 0.
+fn is_zero<N: Default + PartialEq>(count: &N) -> bool {
+    *count == N::default()
+}

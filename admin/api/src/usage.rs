@@ -122,7 +122,10 @@ pub struct ObjectCheck {
     /// The first 100 of them.
     pub problems: Vec<String>,
     /// Versions whose bytes are nowhere: their remote was removed, or they came from a primary that could not read them.
+    /// This and the next field are absent if there are none.
+    #[serde(skip_serializing_if = "crate::is_zero")]
     pub lost_count: u64,
     /// The first 100 of them, as `BUCKET/KEY`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<String>,
 }

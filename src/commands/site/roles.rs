@@ -88,7 +88,7 @@ pub async fn failover(platform: &Platform, args: &RoleArgs, at: Option<Moment>, 
     let has_accounts = |dataset: &Dataset| dataset.kind == Some(DatasetKind::Accounts) && is_primary(dataset);
     if after.datasets.iter().any(has_accounts) && !before.datasets.iter().any(has_accounts) {
         eprintln!(
-            "The other site's root keys still rule all buckets here. If that site was attacked, find them with bixi key list, \
+            "The other site's root credentials still rule all buckets here. If that site was attacked, find them with bixi key list, \
              and delete them with bixi key delete."
         );
     }

@@ -129,7 +129,7 @@ impl AdminCall {
         // not get host credentials.
         if mirror::operator::status::has_mirrored_accounts(&self.parts.site).await.map_err(site_error)? {
             return Err(denied(
-                "this key is mirrored from the other site; a direct host needs this site's own root key",
+                "this key is mirrored from the other site; a direct host needs this site's own root credentials",
             ));
         }
         Ok(())

@@ -95,9 +95,9 @@ pub async fn keep_mirrored_keys_out(
     }
     match mirror::metadata::Metadata(meta.clone()).has_mirrored_accounts().await {
         Ok(false) => Ok(()),
-        Ok(true) => {
-            Err(denied("this key is mirrored from the other site; a change here needs this site's own root key"))
-        }
+        Ok(true) => Err(denied(
+            "this key is mirrored from the other site; a change here needs this site's own root credentials",
+        )),
         Err(error) => Err(ApiError::new(503, "ServiceUnavailable", error.to_string())),
     }
 }

@@ -146,6 +146,7 @@ impl Tracked {
 
     pub fn progress(&mut self, view: &DatasetView, now: Instant, now_ms: u64) -> Progress {
         self.name.clear();
+        self.forget_ended_failures(now);
         let row = &view.row;
         let stored_ms = view.newest.as_ref().and_then(|newest| self.stored_ms(newest, now, now_ms));
         let asked_ms = view.newest.as_ref().map_or(0, |newest| newest.asked_ms);
@@ -199,6 +200,13 @@ impl Tracked {
         stored_ms
     }
 
+    /// Work that has failed and is not tried again is no longer needed, for example because another worker has done it.
+    /// Mirroring is always needed.
+    fn forget_ended_failures(&mut self, now: Instant) {
+        let is_left = |job: &JobState| !job.is_running && job.not_before.is_some_and(|at| at + RETRY_MAX < now);
+        self.jobs.retain(|work, job| *work == Work::Mirroring || job.error.is_none() || !is_left(job));
+    }
+
     /// An operator has decided, by a failover or a rejoin.
     fn forget_being_ahead(&mut self) {
         self.is_unknown_to_primary = false;
@@ -233,7 +241,10 @@ fn steady_ms(at: Instant) -> i64 {
 mod tests {
     use proto::site::rows::RoleChange;
 
-    use super::{DatasetRow, DatasetView, Duration, Instant, MirrorSnapshotRow, Role, Tracked};
+    use super::{
+        DatasetId, DatasetRow, DatasetView, Duration, Instant, MirrorSnapshotRow, Role, SiteError, SnapshotName,
+        Tracked, Tracker, Work,
+    };
 
     const HOUR_MS: u64 = 3_600_000;
 
@@ -253,6 +264,39 @@ mod tests {
         assert_eq!([lag_ms(true, 7), lag_ms(false, 7), lag_ms(true, 0)], [None; 3]);
         assert_eq!(lag_ms(true, 9), Some(500), "the newest is the common one");
         assert_eq!(lag_ms(false, 0), Some(500), "a mere undo");
+    }
+
+    #[test]
+    fn a_failure_ends_when_its_work_is_no_longer_tried() {
+        let problem = |work, at| {
+            let mut tracker = Tracker::default();
+            let dataset = DatasetId(7);
+            tracker.end(&[dataset], work, second(1), &Err(SiteError::Conflict("it has lost a race".into())));
+            tracker.of(dataset).progress(&standby(), second(at), HOUR_MS).problem
+        };
+        assert_eq!([problem(Work::ChangingRole, 2), problem(Work::Mirroring, 60)], ["it has lost a race"; 2]);
+        assert_eq!(problem(Work::ChangingRole, 60), "");
+    }
+
+    #[test]
+    fn a_copy_that_a_rejoin_takes_back_has_the_lag_of_its_older_snapshot() {
+        let at = |asked_ms| DatasetView { newest: Some(snapshot_of(asked_ms)), ..standby() };
+        let mut tracked = Tracked::default();
+        tracked.advance(standby().row.epoch, second(100), 0);
+        assert_eq!(tracked.progress(&at(HOUR_MS - 5000), second(100), HOUR_MS).lag_ms, Some(0));
+        assert_eq!(tracked.progress(&at(HOUR_MS - 9000), second(100), HOUR_MS).lag_ms, Some(9000));
+    }
+
+    fn standby() -> DatasetView {
+        DatasetView {
+            row: DatasetRow { role: Role::Standby.into(), ..DatasetRow::default() },
+            ..DatasetView::default()
+        }
+    }
+
+    fn snapshot_of(asked_ms: u64) -> MirrorSnapshotRow {
+        let name = SnapshotName { epoch: 1, number: asked_ms, ..SnapshotName::default() };
+        MirrorSnapshotRow { name, asked_ms, ..MirrorSnapshotRow::default() }
     }
 
     #[test]

@@ -186,11 +186,13 @@ impl<'a> Observer<'a> {
                 (Role::Primary, _) => slots::read_bucket(self.objects, &view.name).await?,
                 (Role::Demoted | Role::Fenced, _) => SlotState::new(),
             };
-            let is_well = site.progress_of(view.row.id).is_some_and(|progress| {
+            let progress = site.progress_of(view.row.id);
+            let is_well = progress.is_some_and(|progress| {
                 !progress.is_ahead && progress.unreadable_count == 0 && progress.problem.is_empty()
             });
             let is_well = is_well && (view.name != tenant::BUCKET || tenant::has_expired(&state));
-            views.push(DatasetSight { role: view.row.role(), epoch: view.row.epoch, state, is_well });
+            let trouble = (!is_well).then(|| format!("{progress:?}"));
+            views.push(DatasetSight { role: view.row.role(), epoch: view.row.epoch, state, trouble });
         }
         Ok(views)
     }

@@ -60,8 +60,8 @@ pub struct DatasetSight {
     pub role: Role,
     pub epoch: u64,
     pub state: SlotState,
-    /// Its status shows nothing that needs an operator.
-    pub is_well: bool,
+    /// What its status shows that needs an operator.
+    pub trouble: Option<String>,
 }
 
 struct SiteImage {
@@ -104,8 +104,8 @@ impl Pair {
             east.get(*index).zip(west.get(*index)).is_some_and(|(east, west)| {
                 matches!((east.role, west.role), (Role::Primary, Role::Standby) | (Role::Standby, Role::Primary))
                     && east.state == west.state
-                    && east.is_well
-                    && west.is_well
+                    && east.trouble.is_none()
+                    && west.trouble.is_none()
             })
         };
         let (index, name) = self.names().enumerate().find(|(index, _)| !is_settled(index))?;
