@@ -47,12 +47,14 @@ impl ActiveRules {
         if due.is_none() || !self.spares_unsent {
             return Ok(due);
         }
-        if version_status::has_request_under_way(txn, self.bucket, key)? {
-            return Ok(None);
-        }
         let ask = AskStatus { bucket: self.bucket.0, key: key.to_owned(), number: row.version };
         // If the status cannot be found, the version stays too.
         let status = version_status::of(txn, &ask).unwrap_or(ReplicationStatus::Pending);
+        // An older version that reaches the remote late would undo the deletion there, so the marker may have to be sent again.
+        let is_sent_marker = row.delete_marker && status == ReplicationStatus::Completed;
+        if is_sent_marker && version_status::has_request_under_way(txn, self.bucket, key)? {
+            return Ok(None);
+        }
         Ok(due.filter(|_| status <= ReplicationStatus::Completed))
     }
 

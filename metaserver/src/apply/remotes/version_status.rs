@@ -40,8 +40,7 @@ pub(crate) fn of(state: &dyn FrozenState, AskStatus { bucket, key, number }: &As
     Ok(worst)
 }
 
-/// Whether a request for the key has got no answer from a remote, and may still arrive there. If it does, the key's newest
-/// version has to be sent again, so that version must still exist.
+/// Whether a request for the key has got no answer from a remote, and may still arrive there.
 pub(crate) fn has_request_under_way(
     txn: &Txn<'_>,
     bucket: BucketId,

@@ -113,15 +113,19 @@ impl Pair {
     }
 
     /// The datasets that have no primary, and of which this site has the later copy. A site that is restored from an image
-    /// of its time as the standby leaves them so.
+    /// of its time as the standby leaves them so, and so does a switchover that meets a damaged object.
     pub fn without_primary(&self, side: usize) -> Vec<String> {
         let own = self.views[side].borrow();
         let other = self.views[1 - side].borrow();
         let is_orphan = |(own, other): (&DatasetSight, &DatasetSight)| {
-            own.role != Role::Primary && other.role != Role::Primary && (own.epoch, side) > (other.epoch, 1 - side)
+            let rank = |sight: &DatasetSight, side| (sight.epoch, sight.role == Role::Standby, side);
+            own.role != Role::Primary && other.role != Role::Primary && rank(own, side) > rank(other, 1 - side)
         };
         let both = self.names().zip(own.iter().zip(other.iter()));
-        both.filter(|(_, sights)| is_orphan(*sights)).map(|(name, _)| name.to_owned()).collect()
+        let may_lack_one = |name: &str| self.was_rolled_back.get() || name == tenant::BUCKET;
+        both.filter(|(name, sights)| may_lack_one(name) && is_orphan(*sights))
+            .map(|(name, _)| name.to_owned())
+            .collect()
     }
 
     fn names(&self) -> impl Iterator<Item = &'static str> {

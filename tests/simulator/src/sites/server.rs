@@ -178,7 +178,7 @@ impl Server<'_> {
                 Phase::Faults => draw.below(6),
                 _ => u64::MAX,
             };
-            let orphans = if pair.was_rolled_back.get() { pair.without_primary(self.side) } else { Vec::new() };
+            let orphans = pair.without_primary(self.side);
             pair.is_changing_roles[self.side].set(pair.phase.get() == Phase::Faults);
             let (command, result) = match choice {
                 _ if !orphans.is_empty() => {
