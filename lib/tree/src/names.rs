@@ -344,7 +344,8 @@ fn count_entry(tree: &mut Tree<'_>, at: &Dentry, child: &Inode, step: i32, delta
     let mut parent = Inode::load(tree, at.parent)?;
     let directory = parent.node.directory.as_mut().ok_or(Errno::Io)?;
     directory.entries = tree.rows.changed(StoredCounter::DirectoryEntries, directory.entries, step.into());
-    if child.is_directory() {
+    // A removed directory that is still being emptied has no links.
+    if child.is_directory() && parent.node.attributes.links > 0 {
         let links = &mut parent.node.attributes.links;
         *links = tree.rows.changed(StoredCounter::Subdirectories, (*links).into(), step.into()) as u32;
     }
