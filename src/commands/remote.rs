@@ -239,7 +239,7 @@ fn describe_probe(probe: &RemoteProbe) -> impl Iterator<Item = &'static str> {
         (has_versions && lacks(probe.lists_versions), "The key cannot list versions, which restore --as-of needs."),
         (
             has_versions && frees_cold_data,
-            "The key can delete versions, so they do not protect backups from whoever has it.",
+            "The key can delete versions, so they do not protect the backups if this key is stolen.",
         ),
         (
             has_versions && !frees_cold_data,

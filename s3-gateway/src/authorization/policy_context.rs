@@ -42,7 +42,7 @@ pub struct PolicyContext<'a> {
 impl PolicyContext<'_> {
     /// Whether the sender has all the rights that are needed.
     ///
-    /// Whoever controls the other site controls all keys that are mirrored from there. So in a bucket that belongs to this
+    /// An attacker at the other site controls all keys that are mirrored from there. So in a bucket that belongs to this
     /// site alone, such a key also needs a grant in the bucket's own policy or ACL.
     pub fn allow(&self) -> bool {
         let identity = self.global.identity;
