@@ -24,7 +24,7 @@ impl Store {
     /// Reads `len` bytes at `offset`, all durable, all verified. A shard that is corrupt or unreadable is recorded as
     /// damaged, so that it is repaired.
     ///
-    /// Fails with `Beyond` if the range is not all durable, `NoShard` if the shard is not here, `Rot` if a checksum
+    /// Fails with `Beyond` if the shard ends before the range, `NoShard` if the shard is not here, `Rot` if a checksum
     /// does not match, and `Disk` if the device fails. Wrong bytes are never returned.
     #[boxed(?Send)]
     pub async fn read(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
@@ -81,7 +81,13 @@ impl Store {
             return Err(StoreError::BadRequest("read of 0 or more than 1 MiB"));
         }
         let end = offset.checked_add(len as u64).ok_or(StoreError::BadRequest("offset overflows"))?;
-        let records = self.find_records(target, offset, end).await?;
+        let records = match self.find_records(target, offset, end).await {
+            // Boxed, so that the future of every other read stays small.
+            Err(StoreError::Beyond { len }) => {
+                Box::pin(self.find_cut_records(target.placement, offset..end, len)).await?
+            }
+            found => found?,
+        };
         if let [only] = records.as_slice()
             && only.offset <= offset
             && only.offset + u64::from(only.len) >= end

@@ -1,6 +1,7 @@
 //! Finds the records of a range of a shard. The list of a sealed shard is read from the base when it is needed, and
 //! kept in a cache; if it is damaged there, it is rebuilt from the shard's slots.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use platform::disk::File;
@@ -60,6 +61,42 @@ impl Store {
         Ok(list.find(offset, end))
     }
 
+    /// The records for a range that ends beyond `len`, the length of the shard. Fails with `Beyond` unless recovery has cut
+    /// them off and the shard is still unsealed.
+    ///
+    /// Clients read only acknowledged ranges, and a range of a chunk is written once. So a block whose checksum matches has the
+    /// right bytes, although the store cannot tell whether its record was acknowledged.
+    pub(super) async fn find_cut_records(
+        &self,
+        placement: PlacementId,
+        range: Range<u64>,
+        len: u64,
+    ) -> Result<Vec<RecordRef>, StoreError> {
+        let mut records;
+        let slots;
+        let cut_records;
+        {
+            let state = self.0.state.borrow();
+            let shard = state.shards.open(placement).filter(|shard| shard.cut && !shard.sealed);
+            let shard = shard.ok_or(StoreError::Beyond { len })?;
+            let last_slot = shard.records.last().map(|record| record.position / self.0.config.slot_size);
+            let first = shard.slots.iter().position(|(slot, _)| Some(*slot) == last_slot).unwrap_or(0);
+            records = shard.find(range.start, len).to_vec();
+            slots = shard.slots[first..].to_vec();
+            cut_records = Rc::clone(&shard.cut_records);
+        }
+        let search = async || {
+            tail::records_from(&self.slot_reader(), placement, &slots, len).await.map(|found| RecordList::pack(&found))
+        };
+        let list = cut_records.get_or_try_init(search).await.map_err(Rc::new)?;
+        records.extend(list.find(range.start.max(len), range.end));
+        if records.last().is_none_or(|record| record.end_offset() < range.end) {
+            return Err(StoreError::Beyond { len });
+        }
+        tracing::debug!(%placement, len, ?range, "records beyond the cut of a shard are read");
+        Ok(records)
+    }
+
     async fn fetch_list(
         &self,
         placement: PlacementId,
@@ -83,17 +120,20 @@ impl Store {
     /// Rebuilds a sealed shard's record list from its slots. The list stays in memory until the next base includes it.
     async fn rebuild_list(&self, placement: PlacementId) -> Result<RecordList, StoreError> {
         let sealed = self.0.state.borrow().shards.sealed(placement).ok_or(StoreError::NoShard)?.unpack();
-        let reader = SlotReader {
+        let list = RecordList::pack(&tail::records_of(&self.slot_reader(), sealed).await.map_err(Rc::new)?);
+        self.0.platform.cover("record list is rebuilt");
+        self.0.state.borrow_mut().shards.move_list(placement, ListLocation::Memory(list.clone()));
+        self.0.checkpoints.is_base_damaged.set(true);
+        Ok(list)
+    }
+
+    fn slot_reader(&self) -> SlotReader<'_> {
+        SlotReader {
             data: &self.0.data,
             store: self.0.id,
             slot_size: self.0.config.slot_size,
             progress: &|| (),
             cut_at_rot: false,
-        };
-        let list = RecordList::pack(&tail::records_of(&reader, sealed).await.map_err(Rc::new)?);
-        self.0.platform.cover("record list is rebuilt");
-        self.0.state.borrow_mut().shards.move_list(placement, ListLocation::Memory(list.clone()));
-        self.0.checkpoints.is_base_damaged.set(true);
-        Ok(list)
+        }
     }
 }

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use proto::chunk::{ShardName, ShardState};
-use proto::disk::packed::RecordRef;
+use proto::disk::packed::{RecordList, RecordRef};
 use proto::disk::record::{BLOCK, RecordKind, record_len};
+use tokio::sync::OnceCell;
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -112,6 +113,8 @@ pub struct Shard {
     pub slots: Vec<(u64, u64)>,
     /// Durable data records in order of offset.
     pub records: Vec<RecordRef>,
+    /// The data records beyond the length of a shard that was cut. They are searched for when a read first needs them.
+    pub cut_records: Rc<OnceCell<RecordList>>,
     /// Where the next record begins in the data file; 0 = in a new slot.
     pub tail: u64,
     /// Slot index and file position after the last durable record; position 0 = the slot's start.
@@ -159,6 +162,7 @@ impl Shard {
             has_holes: false,
             slots: Vec::new(),
             records: Vec::new(),
+            cut_records: Rc::default(),
             tail: 0,
             durable_tail: (0, 0),
             writing: 0,

@@ -175,13 +175,17 @@ impl Sealer {
                 // A volume's writes are acknowledged without a commit, so `committed_len` does not cover them.
                 outvote_short_shards(policy, &mut answers);
             }
-            // A chunk with too few shards left and no live bytes is sealed empty. It may have been granted in a zone
-            // that was already down, and waiting would not bring its shards back.
-            let is_lost_and_unused = answers.len() + unanswered < policy.needed()
+            // A chunk with too few whole shards and no live bytes is sealed empty, since waiting would not bring them back. It
+            // may have been granted in a zone that was already down, or have lost a tail whose objects are deleted by now.
+            let whole = answers.iter().filter(|answer| answer.len.saturating_mul(needed) >= row.committed_len);
+            let is_lost_and_unused = whole.count() + unanswered < policy.needed()
                 && row.live_bytes == 0
                 && self.context.level() >= level::EMPTY_SEALS;
-            let decided = decide(policy, &answers, unanswered)
-                .or_else(|| is_lost_and_unused.then(|| Decision { len: 0, keep: Vec::new() }));
+            let decided = if is_lost_and_unused {
+                Some(Decision { len: 0, keep: Vec::new() })
+            } else {
+                decide(policy, &answers, unanswered)
+            };
             let kept = decided.as_ref().map_or(0, |decision| decision.keep.len());
             tracing::debug!(chunk = %ChunkId(chunk), ?row.shards, ?answers, unanswered, ?decided, "asked to seal");
             if unanswered > 0 && kept <= policy.needed() && self.is_too_soon(chunk) {

@@ -3,13 +3,16 @@
 //! A bad record below a later record's durable mark is rot: it stays a hole that reads report and repair fills. Any
 //! other bad record ends the shard, which then reports its length as a lower bound and takes no appends until it is
 //! fenced. The simulator's model `torn_or_rot` checks this rule.
+//!
+//! The records that are cut off stay in their slots. They may have been acknowledged and have rotted since, so their intact
+//! blocks can be read until the shard is sealed.
 
 use futures_util::{StreamExt, stream};
 use platform::buffer::Buffer;
 use platform::disk::DiskError;
 use proto::disk::packed::RecordRef;
 use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, record_len, verify_blocks};
-use types::ids::{Epoch, StoreId};
+use types::ids::{Epoch, PlacementId, StoreId};
 
 use crate::store::data_files::DataFiles;
 use crate::store::shard::Shard;
@@ -37,6 +40,12 @@ impl SlotReader<'_> {
     pub(super) async fn read(&self, position: u64, len: usize) -> Result<Buffer, DiskError> {
         self.data.read_at(position, len).await.inspect(|_| (self.progress)())
     }
+
+    /// The header in `block`, if it is intact and was written for this shard in this use of the slot.
+    fn header_in(&self, block: &[u8], placement: PlacementId, sequence: u64) -> Option<RecordHeader> {
+        let header = RecordHeader::decode(block, self.store).ok()?;
+        (header.placement == placement && header.slot_sequence == sequence).then_some(header)
+    }
 }
 
 /// Finds the data records of a sealed shard in its slots. Those that are damaged stay holes.
@@ -51,6 +60,34 @@ pub async fn records_of(reader: &SlotReader<'_>, sealed: Shard) -> Result<Vec<Re
     // still in `found`. No payload is verified here, because every read verifies its own.
     let found = tail.found;
     Ok(shard.records.into_iter().chain(found).filter(|record| record.offset < len).collect())
+}
+
+/// Finds the data records of a shard that begin at `len` or later, in order of offset. `slots` has each slot with its sequence.
+pub async fn records_from(
+    reader: &SlotReader<'_>,
+    placement: PlacementId,
+    slots: &[(u64, u64)],
+    mut len: u64,
+) -> Result<Vec<RecordRef>, DiskError> {
+    let mut records = Vec::new();
+    for (slot, sequence) in slots.iter().copied() {
+        let mut position = reader.data.slot_start(slot);
+        let mut window = Window::new(reader, (slot + 1) * reader.slot_size);
+        window.step = WINDOW_BEYOND;
+        while position < window.end {
+            let Some(header) = reader.header_in(window.block(position).await?, placement, sequence) else {
+                position += BLOCK as u64;
+                continue;
+            };
+            let record = RecordRef { offset: header.offset, position, len: header.payload_len };
+            if header.kind == RecordKind::Data && record.offset >= len {
+                len = record.end_offset();
+                records.push(record);
+            }
+            position += record_len(record.len as usize) as u64;
+        }
+    }
+    Ok(records)
 }
 
 /// Reads the tail of a shard. `gap` means that a slot is missing after its known ones. Returns `false` if the shard was
@@ -88,10 +125,7 @@ async fn scan(reader: &SlotReader<'_>, tail: &mut Tail<'_>) -> Result<bool, Disk
         let mut window = Window::new(reader, (slot + 1) * reader.slot_size);
         while position < window.end {
             let block = window.block(position).await?;
-            let decoded = RecordHeader::decode(block, reader.store)
-                .ok()
-                .filter(|header| header.placement == tail.shard.placement && header.slot_sequence == sequence);
-            let Some(header) = decoded else {
+            let Some(header) = reader.header_in(block, tail.shard.placement, sequence) else {
                 tail.bad |= RecordHeader::resembles(block, tail.shard.placement, sequence);
                 position += BLOCK as u64;
                 window.step = WINDOW_BEYOND;

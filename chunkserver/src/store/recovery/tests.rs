@@ -263,3 +263,37 @@ fn rotten_record_of_a_tail_is_reported_at_the_start() {
         assert!(matches!(store.read(target(1), 9000, 10).await, Err(StoreError::Rot { .. })));
     });
 }
+
+#[test]
+fn rot_in_the_last_record_costs_only_its_block() {
+    const BLOCKS: u64 = 5;
+    for rotten in 0..BLOCKS {
+        simulated(move |sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            let bytes = pattern(1, (1 + BLOCKS as usize) * 4096);
+            append(&platform, &store, 1, 1, 0, &bytes[..4096]).await.expect("append");
+            append(&platform, &store, 1, 1, 4096, &bytes[4096..]).await.expect("append");
+            let (position, _) = store.records(target(1).placement)[1];
+            sim.rot(position + (1 + rotten) * 4096 + 7);
+            // The later starts find the cut in the checkpoint and in the fence.
+            for epoch in 2..5 {
+                sim.crash();
+                let store = open(&sim.node()).await;
+                for block in 0..BLOCKS {
+                    let start = (1 + block as usize) * 4096;
+                    match store.read(target(1), start as u64, 4096).await {
+                        Ok(read) => assert!(block != rotten && read == bytes[start..start + 4096]),
+                        Err(error) => assert!(block == rotten && matches!(error, StoreError::Rot { .. }), "{error}"),
+                    }
+                }
+                let intact = (1 + rotten as usize) * 4096;
+                assert_eq!(store.read(target(1), 0, intact).await.expect("read across the cut"), bytes[..intact]);
+                let beyond = store.read(target(1), bytes.len() as u64 - 1, 2).await;
+                assert!(matches!(beyond, Err(StoreError::Beyond { len: 4096 })));
+                let state = store.fence(target(1), Epoch(epoch), RequestId(1)).await.expect("fence");
+                assert_eq!((state.len, state.cut), (4096, true), "a seal must not count on the record");
+            }
+        });
+    }
+}
