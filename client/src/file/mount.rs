@@ -33,8 +33,8 @@ use crate::trees::{Result, TreeClient};
 
 /// A mount of a tree. It is known to the tree by its session, so a process has at most one for each bucket.
 pub struct Mount {
-    context: Rc<Context>,
-    files: Rc<OpenFiles>,
+    pub(super) context: Rc<Context>,
+    pub(super) files: Rc<OpenFiles>,
     read_ahead: Rc<ReadAhead>,
     last_handle: Cell<u64>,
     workers: Vec<TaskHandle<()>>,
