@@ -3,20 +3,23 @@
 The limits are those of an optimised program. The quick build copies far more.
 """
 
-import json
+import http.client
 import pathlib
 import subprocess
 import sys
 
 import pytest
 
-from harness import Server
-from mounts import Tree
+from harness import Server, noise
+from mounts import Tree, stopped
+from raw import Raw
 
 # docs/decisions/building.md says what the copies of a PUT are. Lower its limit when some of them go.
 PUT_KIB_MAX = 200
 CREATE_KIB_MAX = 200
+# These fit into one memtable. Flushes and compactions come later, in the background, and are no part of a commit.
 COUNT = 800
+AT_ONCE = 16
 
 
 @pytest.fixture
@@ -34,16 +37,21 @@ def copied_kib(server) -> float:
     return int.from_bytes((server.folder / "copies").read_bytes(), sys.byteorder) / 1024
 
 
-# On a busy machine fewer PUTs share a round of Raft, and each pays a little more.
-@pytest.mark.alone
 def test_a_put_of_4_kib_stays_within_its_limit_of_copies(server):
+    """The number of PUTs is fixed, and they arrive in groups, so that the count does not depend on the machine's speed."""
+    server.client().create_bucket(Bucket="bucket")
+    raw, body = Raw(server.access), noise("body", 4096)
+    connections = [http.client.HTTPConnection(server.s3) for _ in range(AT_ONCE)]
     before = copied_kib(server)
-    count = 0
-    while count < COUNT:
-        done = server.command("bench", "s3", "--op", "put", "--size", "4k", "-c", "16", "--secs", "1", "--keep", "--output", "json")
-        assert done.returncode == 0, done.stderr
-        count += json.loads(done.stdout)["requests"]
-    each = (copied_kib(server) - before) / count
+    for first in range(0, COUNT, AT_ONCE):
+        with stopped(server.process):
+            for number, connection in enumerate(connections, first):
+                path = f"/bucket/{noise(str(number), 8).hex()}"
+                connection.request("PUT", path, body, raw.signed("PUT", path, (), {"host": server.s3}, body))
+        for connection in connections:
+            answer = connection.getresponse()
+            assert (answer.status, answer.read()) == (200, b"")
+    each = (copied_kib(server) - before) / COUNT
     print(f"a PUT copies {each:.0f} KiB")
     # Each of three logs and three states needs the body, so a lower count would mean that copies are missed.
     assert 6 * 4 < each <= PUT_KIB_MAX
