@@ -109,6 +109,9 @@ impl From<MetaError> for ObjectError {
             MetaError::Failed(failure) if failure.code == proto::service::code::CONFLICT => {
                 ObjectError::Trash(failure.text)
             }
+            MetaError::Failed(failure) if failure.code == proto::service::code::DELEGATED => {
+                ObjectError::SlowDown(failure.text)
+            }
             MetaError::Failed(failure) => ObjectError::Unavailable(failure.text),
             MetaError::Refused { refusal, text } => refused(refusal, text),
         }

@@ -212,7 +212,7 @@ impl MetaClient {
         let clock = self.0.peers.platform().clock();
         let deadline = clock.now() + patience;
         let mut pause = Duration::from_millis(5);
-        let mut last = "no replica answered".to_owned();
+        let mut last = MetaError::Unavailable("no replica answered".to_owned());
         let mut tried = 0;
         while clock.now() < deadline {
             let address = {
@@ -224,15 +224,18 @@ impl MetaClient {
             match called {
                 Ok(reply) => return Ok((reply, tried)),
                 Err(CallError::Refused(failure)) if failure.class == class::ELSEWHERE => {
-                    last = failure.text;
+                    last = MetaError::Unavailable(failure.text);
                     self.0.at.set(self.0.at.get() + 1);
                 }
+                Err(CallError::Refused(failure)) if failure.code == code::DELEGATED => {
+                    last = MetaError::Failed(failure)
+                }
                 Err(CallError::Refused(failure)) if failure.class == class::RETRY && failure.code != code::FULL => {
-                    last = failure.text;
+                    last = MetaError::Unavailable(failure.text);
                 }
                 Err(CallError::Refused(failure)) => return Err(MetaError::Failed(failure)),
                 Err(error) => {
-                    last = error.to_string();
+                    last = MetaError::Unavailable(error.to_string());
                     self.0.at.set(self.0.at.get() + 1);
                 }
             }
@@ -242,7 +245,7 @@ impl MetaClient {
                 pause = (pause * 2).min(Duration::from_millis(200));
             }
         }
-        Err(MetaError::Unavailable(last))
+        Err(last)
     }
 
     /// Registers this process start; needed before commands. Idempotent.
@@ -320,8 +323,8 @@ impl MetaClient {
     /// [`MetaClient::command`], but only in `session`, and for as long as the caller wants to wait.
     ///
     /// # Errors
-    /// `SessionEnded` only if the command was certainly not applied. Outcomes end with their session, so after an
-    /// attempt without an answer the error is `Unavailable`.
+    /// `SessionEnded` only if the command was certainly not applied. Unless the session keeps its outcomes beyond its
+    /// end, the error after an attempt without an answer is `Unavailable`.
     pub(crate) async fn command_in_session(
         &self,
         session: u64,
@@ -334,8 +337,10 @@ impl MetaClient {
             self.ticket().await.ok().filter(|ticket| ticket.session == session).ok_or(MetaError::SessionEnded)?;
         let proposal = self.proposal(&ticket, partition, Command { body: Some(body), leases, ..Command::default() });
         let (reply, failed_attempts) = self.ask_counting(self.0.peers.new_request(), &proposal, patience).await?;
+        let is_certain =
+            matches!(&reply.answer, Answer::Outcome(outcome) if outcome.refusal() == Some(Refusal::NeverApplied));
         match self.checked_outcome(&ticket, reply) {
-            Err(MetaError::SessionEnded) if failed_attempts > 0 => {
+            Err(MetaError::SessionEnded) if failed_attempts > 0 && !is_certain => {
                 Err(MetaError::Unavailable("the session ended before the outcome was known".into()))
             }
             outcome => outcome,
@@ -354,7 +359,7 @@ impl MetaClient {
 
     fn checked_outcome(&self, ticket: &Ticket, reply: Reply) -> Result<Box<Outcome>, MetaError> {
         match outcome_of(reply) {
-            Err(MetaError::Refused { refusal: Refusal::NoSession, .. }) => {
+            Err(MetaError::Refused { refusal: Refusal::NoSession | Refusal::NeverApplied, .. }) => {
                 if self.0.session.get() == ticket.session {
                     tracing::warn!(session = ticket.session, "session has ended, registering again");
                     self.0.session.set(0);

@@ -1,5 +1,7 @@
 //! Commands and queries of one tree. They wait through leader changes and restarts.
 
+mod registration;
+
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,11 +15,12 @@ use proto::outcome::QueueApplied;
 use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{
-    Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName,
+    Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName, Write,
 };
 use proto::tree::delegation::{ApplyQueued, RevokeAll};
 use proto::tree::errno::Errno;
 use proto::tree::lease::{AskFacts, Leases};
+use proto::tree::mounts::{AskLocks, AskMounts, MountInfo, MountsView};
 use proto::tree::query::{
     AskCheck, AskEntries, AskInode, AskMap, AskStatus, AskTree, AskXattr, CheckReport, Question, TreeStatus, TreeView,
 };
@@ -25,6 +28,7 @@ use proto::tree::rows::SnapshotRow;
 use tree::inode::ROOT;
 use types::ids::{BucketId, Partition};
 
+use self::registration::Registration;
 use crate::level::KnownLevel;
 use crate::meta::{MetaClient, MetaError};
 use crate::tree_cache::local::LocalChange;
@@ -78,13 +82,25 @@ pub struct TreeClient {
     wants_transitions: bool,
     cache: Option<Rc<TreeCache>>,
     level: Rc<KnownLevel>,
+    hides_lost_and_found: bool,
+    registration: Rc<Registration>,
 }
 
 impl TreeClient {
     /// A call that no leader has answered after `timeout` fails with EIO. Calls to a bucket that is no tree fail with ESTALE.
     pub fn new(meta: MetaClient, bucket: BucketId, timeout: Duration) -> TreeClient {
         let level = Rc::new(KnownLevel::new(&meta, proto::level::TREES));
-        TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false, wants_transitions: false, cache: None, level }
+        TreeClient {
+            meta,
+            bucket,
+            timeout,
+            sees_hidden_snapshots: false,
+            wants_transitions: false,
+            cache: None,
+            level,
+            hides_lost_and_found: false,
+            registration: Rc::default(),
+        }
     }
 
     /// The same tree with a new cache of this size, which stays empty until a mount or a `LeaseRenewer` is started on it.
@@ -105,6 +121,12 @@ impl TreeClient {
     #[must_use]
     pub fn with_transitions(self) -> TreeClient {
         TreeClient { wants_transitions: true, ..self }
+    }
+
+    /// A client of the same tree that finds no directory in which mounts have saved changes.
+    #[must_use]
+    pub fn without_lost_and_found(self) -> TreeClient {
+        TreeClient { hides_lost_and_found: true, ..self }
     }
 
     /// The queue of uncommitted changes, which exists only with write-back.
@@ -170,14 +192,30 @@ impl TreeClient {
         self.ask(Question::Status(AskStatus {})).await?.status.ok_or(Errno::Io)
     }
 
-    /// Has all mounts commit what they have completed, so that totals include it.
+    /// Has all mounts commit what they have completed, so that totals include it. Returns the mounts that have not answered.
     #[boxed(?Send)]
-    pub async fn flush_mounts(&self) -> Result<()> {
-        match self.ask(Question::RevokeAll(RevokeAll {})).await {
+    pub async fn flush_mounts(&self) -> Result<Vec<MountInfo>> {
+        match self.ask_about_mounts(Question::RevokeAll(RevokeAll {})).await {
             // A leader of an older release has no delegations, so there is nothing to flush.
-            Ok(_) | Err(Errno::Unsupported) => Ok(()),
-            Err(errno) => Err(errno),
+            Err(Errno::Unsupported) => Ok(Vec::new()),
+            view => Ok(view?.mounts),
         }
+    }
+
+    /// The mounts, and the notes of changes that they have saved.
+    #[boxed(?Send)]
+    pub async fn mounts(&self) -> Result<MountsView> {
+        self.ask_about_mounts(Question::Mounts(AskMounts {})).await
+    }
+
+    /// A page of the locks that are held or waited for.
+    #[boxed(?Send)]
+    pub async fn locks(&self, after_inode: u64) -> Result<MountsView> {
+        self.ask_about_mounts(Question::Locks(AskLocks { after_inode })).await
+    }
+
+    async fn ask_about_mounts(&self, question: Question) -> Result<MountsView> {
+        Ok(*self.ask(question).await?.mounts.unwrap_or_default())
     }
 
     /// Starts the consistency check with this random id, or asks for its report. `None` until it has ended.
@@ -232,6 +270,11 @@ impl TreeClient {
     /// A client of the same tree without a timeout, for work that no application waits for.
     pub(crate) fn without_timeout(&self) -> TreeClient {
         TreeClient { timeout: FOR_EVER, ..self.clone() }
+    }
+
+    /// A client of the same mount that asks the leader for everything.
+    pub(crate) fn without_cache(&self) -> TreeClient {
+        TreeClient { cache: None, ..self.clone() }
     }
 
     pub(crate) fn partition(&self) -> Partition {
@@ -323,6 +366,9 @@ impl TreeClient {
             | Question::Check(_)
             | Question::RevokeAll(_) => self.wait_for_queue().await,
             Question::Poll(_)
+            | Question::Mounts(_)
+            | Question::Locks(_)
+            | Question::AwaitLock(_)
             | Question::RenewLease(_)
             | Question::AcknowledgeRecalls(_)
             | Question::EndLease(_)
@@ -333,7 +379,7 @@ impl TreeClient {
 
     /// Makes a command wait for the queued changes before it. A command that changes files fails if those were lost.
     async fn wait_for_turn(&self, change: Option<&Change>, discard_count: u64) -> Result<()> {
-        if matches!(change, Some(Change::Report(_) | Change::ReserveInodes(_)))
+        if change.is_some_and(Change::is_about_mount)
             || self.meta.platform().injected(InjectedBug::CommandOvertakesQueue)
         {
             return Ok(());
@@ -386,7 +432,15 @@ impl TreeClient {
             question: Some(question),
         }));
         let view = self.meta.query_within(ask, self.timeout).await.map_err(classify)?;
-        Ok((*view.tree.ok_or(Errno::Stale)?, view.chunks))
+        let mut answer = view.tree.ok_or(Errno::Stale)?;
+        if self.hides_lost_and_found {
+            if answer.attributes.is_lost_and_found {
+                return Err(Errno::Access);
+            }
+            // NFS gives a handle to each entry that has attributes.
+            answer.entries.iter_mut().for_each(|entry| _ = entry.attributes.take_if(|own| own.is_lost_and_found));
+        }
+        Ok((*answer, view.chunks))
     }
 
     /// Carries out a change that names no stored bytes, in whichever session the process has.
@@ -403,44 +457,45 @@ impl TreeClient {
         {
             return Ok(local.enqueue(fence.lock_session, None));
         }
-        self.complete(fence, self.body(caller, change)).await
+        self.complete(fence, Body::ChangeTree(self.body(caller, change))).await
     }
 
     /// Carries out a change only if `session` is still alive.
     pub(crate) async fn change_in(&self, session: u64, change: Change) -> std::result::Result<Changed, SendError> {
-        self.change_in_as(session, &Caller::default(), change).await
+        self.send(session, self.discard_count(), Body::ChangeTree(self.body(&Caller::default(), change))).await
     }
 
-    /// Like `change_in`, on behalf of a user.
-    pub(crate) async fn change_in_as(
+    /// Commits buffered writes of a user in `session`. `lock_session` held a lock on the file when they were made.
+    pub(crate) async fn write_in(
         &self,
         session: u64,
+        lock_session: Option<u64>,
         caller: &Caller,
-        change: Change,
+        write: Write,
     ) -> std::result::Result<Changed, SendError> {
-        self.send(session, self.discard_count(), self.body(caller, change)).await
+        let lost_lock_session = self.lost_lock_session(session, lock_session).map_err(SendError::Refused)?;
+        let body = ChangeTree { lost_lock_session, ..self.body(caller, Change::Write(write)) };
+        self.send(session, self.discard_count(), Body::ChangeTree(body)).await
     }
 
-    /// The process's session, registering one if it has none.
-    pub(crate) async fn session(&self) -> Result<u64> {
-        let clock = self.meta.platform().clock();
-        let deadline = clock.now() + self.timeout;
-        loop {
-            match self.meta.register().await {
-                Err(MetaError::Unavailable(_)) if clock.now() < deadline => {}
-                registered => return Ok(registered.map_err(classify)?),
-            }
+    /// The value of `ChangeTree::lost_lock_session` for a change that is sent in `session`. Only a mount with write-back
+    /// commits a change whose lock has ended; any other fails with ENOLCK.
+    pub(crate) fn lost_lock_session(&self, session: u64, lock_session: Option<u64>) -> Result<u64> {
+        match lock_session.filter(|locked| *locked != session) {
+            Some(_) if self.queue().is_none() || !self.has_joined(session) => Err(Errno::NoLocks),
+            ended => Ok(ended.unwrap_or(0)),
         }
     }
 
-    fn body(&self, caller: &Caller, change: Change) -> Body {
+    fn body(&self, caller: &Caller, change: Change) -> ChangeTree {
         let TreeClient { bucket, wants_transitions, .. } = *self;
-        Body::ChangeTree(ChangeTree {
+        ChangeTree {
             bucket: bucket.0,
             caller: caller.clone(),
             wants_transitions,
             change: Some(change),
-        })
+            lost_lock_session: 0,
+        }
     }
 
     #[boxed(?Send)]
@@ -486,6 +541,7 @@ pub(crate) fn classify(error: MetaError) -> SendError {
         MetaError::Refused { refusal: Refusal::NotPrimary, .. } => SendError::Refused(Errno::ReadOnly),
         MetaError::SessionEnded | MetaError::Refused { refusal: Refusal::Chunk, .. } => SendError::NotApplied,
         MetaError::Failed(failure) if failure.code == code::FULL => SendError::Refused(Errno::NoSpace),
+        MetaError::Failed(failure) if failure.code == code::DELEGATED => SendError::Unknown,
         error => {
             tracing::warn!(%error, "a call about files failed");
             if matches!(error, MetaError::Unavailable(_)) { SendError::Unknown } else { SendError::Refused(Errno::Io) }

@@ -1,7 +1,7 @@
 //! The changes that a mount has completed under write delegations and that are not committed yet, oldest first.
 //!
-//! They are committed in order. If one is refused, all behind it are discarded too, so what survives is a prefix. The rules and
-//! their reasons are in `docs/decisions/delegations.md`.
+//! They are committed in order. If one is refused, all behind it leave the queue too and are saved aside, so what is applied
+//! is a prefix. The rules and their reasons are in `docs/decisions/delegations.md`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,7 +79,6 @@ pub struct WriteQueue {
     marked_session: Cell<u64>,
     is_paused: Cell<bool>,
     discard_count: Cell<u64>,
-    has_unreported_discard: Cell<bool>,
     losses: RefCell<BTreeMap<u64, Loss>>,
 }
 
@@ -153,6 +152,11 @@ impl WriteQueue {
         self.pending.borrow().last_of_inode.get(&inode).copied().unwrap_or(0)
     }
 
+    /// Whether a queued change makes, changes or removes this unit.
+    pub(crate) fn changes_unit(&self, unit: u64) -> bool {
+        self.end_of(unit) != 0 || self.pending.borrow().counters.contains_key(&unit)
+    }
+
     /// The position up to which a caller must wait before it adds a change.
     pub(crate) fn end_of_excess(&self) -> u64 {
         (self.end() + 1).saturating_sub(CHANGES_MAX as u64)
@@ -222,16 +226,9 @@ impl WriteQueue {
         self.finished.notify_waiters();
     }
 
-    /// Drops the oldest changes, because the first of them was refused, and returns them.
-    pub(crate) fn discard(&self, count: usize, errno: Errno) -> Vec<QueuedChange> {
-        let cause = match errno {
-            Errno::WouldBlock => "another client has changed their files".into(),
-            Errno::NoLocks => "their lock has ended with its session".into(),
-            other => other.to_string(),
-        };
-        tracing::warn!(count, cause, "completed changes are lost; fsync and close report it");
+    /// Takes the oldest changes out, because the first of them was refused. The caller saves them.
+    pub(crate) fn discard(&self, count: usize, errno: Errno) -> Vec<Rc<Entry>> {
         self.discard_count.update(|count| count + 1);
-        self.has_unreported_discard.set(true);
         let errno = if errno == Errno::NoSpace { errno } else { Errno::Io };
         let loss = Loss { discard_count: self.discard_count(), errno, is_reported: false, is_old_directory: false };
         let mut made = BTreeSet::new();
@@ -243,7 +240,7 @@ impl WriteQueue {
                 let is_unit = entry.change.counters.iter().any(|counter| counter.unit == *inode);
                 losses.insert(*inode, Loss { is_old_directory: is_unit && !made.contains(inode), ..loss });
             }
-            lost.push(entry.change.clone());
+            lost.push(Rc::clone(entry));
         }
         while losses.len() > LOSSES_MAX {
             losses.pop_first();
@@ -273,11 +270,6 @@ impl WriteQueue {
         let loss = losses.get_mut(&inode).filter(|loss| !loss.is_reported)?;
         loss.is_reported = true;
         Some(loss.errno)
-    }
-
-    /// Whether the queue was discarded since this was last asked.
-    pub(crate) fn take_unreported_discard(&self) -> bool {
-        self.has_unreported_discard.take()
     }
 }
 

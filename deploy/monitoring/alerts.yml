@@ -228,6 +228,15 @@ groups:
           summary: A counter in the metadata was wrong.
           runbook: docs/runbooks/counter-wrong.md
 
+      - alert: BixiChangesSaved
+        expr: max without (instance, level) (bixi_finding{code="changes_saved"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A mount could not commit some changes.
+          runbook: docs/runbooks/changes-saved.md
+
       - alert: BixiClockDrift
         expr: max without (instance, level) (bixi_finding{code="clock_drift"}) > 0
         for: 5m

@@ -1,22 +1,23 @@
 """`-o writeback`: a mount that is alone in a directory completes calls at once, and other clients still see them."""
 
+import concurrent.futures
 import errno
 import fcntl
 import itertools
 import os
-import re
 import sqlite3
 import subprocess
 import sys
 
 import pytest
 
+from buckets import refused
 from harness import noise, wait_for
 from mounts import Tree, delegated, errno_of, finishes, is_delegated, race, shell, stopped, sync, tree_of_old_store
 from nfs import Client, NfsServer
 
 probes = itertools.count()
-OVERTAKEN = """
+QUEUING = """
 import os, signal, sys
 os.chdir(sys.argv[1])
 file = os.open("file", os.O_CREAT | os.O_WRONLY)
@@ -29,10 +30,7 @@ os.mknod("neu\\n\\u00e4/first")
 os.rename("neu\\n\\u00e4/first", "second")
 os.chmod("second", 0o640)
 input("queued\\n")
-try:
-    os.fsync(file)
-except OSError as error:
-    print(error.errno)
+os.fsync(file)
 """
 
 
@@ -198,13 +196,13 @@ def test_reserved_locks_exclude_another_mount_only_while_they_are_held(tree, loc
                 lock(second, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def test_stalled_mount_loses_its_delegation_and_keeps_its_lock(tree):
+def test_stalled_mount_keeps_its_lock(tree):
     mount, other = tree.mount("writeback"), tree.mount().path
     with open(delegated(tree, mount) / "file", "w") as first:
         fcntl.flock(first, fcntl.LOCK_EX)
-        with stopped(mount.process), open(other / "top/file", "w") as second:
-            (other / "top/new").touch()
+        with stopped(mount.process), open(other / "top/file") as second:
             assert errno_of(fcntl.flock, second, fcntl.LOCK_EX | fcntl.LOCK_NB) == errno.EAGAIN
+        (other / "top/new").touch()
     assert (mount.path / "top/new").exists()
 
 
@@ -227,34 +225,27 @@ def test_sqlite_on_two_mounts_loses_no_row(tree):
 
 # The calls must fit into what is left of the lease when the server stops.
 @pytest.mark.alone
-def test_changes_that_another_client_has_overtaken_are_reported_as_lost(tmp_path):
+def test_no_client_overtakes_the_changes_that_a_mount_has_queued(tmp_path):
     """The server dies with changes queued, and comes back while the mount is stopped."""
     with NfsServer(tmp_path) as server, Tree(server) as tree:
         mount = tree.mount("writeback")
         top = delegated(tree, mount)
         # In a process of its own, since starting the server would close a copy of the descriptor on the stopped mount.
-        argv = [sys.executable, "-c", OVERTAKEN, top, str(server.process.pid)]
+        argv = [sys.executable, "-c", QUEUING, top, str(server.process.pid)]
         with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as writer:
             writer.stdout.readline()
             server.kill()
-            with stopped(mount.process):
+            with concurrent.futures.ThreadPoolExecutor() as pool, stopped(mount.process):
                 server.start()
-                server.client().put_object(Bucket=tree.name, Key="top/other", Body=b"")
-            assert int(writer.communicate(b"\n")[0]) == errno_of(sync, top) == errno.EIO
-        sync(top)
-        assert "another client has changed their files" in mount.log.read_text()
-        wait_for("the last loss is logged", lambda: 'of "/top/second"' in mount.log.read_text())
-        assert re.findall("lost: (.*)", mount.log.read_text()) == [
-            'writing to "/top/file"',
-            'changing attributes of "/top/file"',
-            r'making "/top/neu\nä"',
-            r'making "/top/neu\nä/first"',
-            r'renaming "/top/neu\nä/first" to "/top/second"',
-            'changing attributes of "/top/second"',
-        ]
-        wait_for("the kernel has forgotten them", lambda: (top / "file").read_bytes() == b"")
-        (top / "file").write_bytes(b"again")
-        assert server.client().get_object(Bucket=tree.name, Key="top/file")["Body"].read() == b"again"
+                s3 = server.client()
+                put = pool.submit(refused, "PreconditionFailed", s3.put_object, Bucket=tree.name, Key="top/second", IfNoneMatch="*")
+                assert s3.get_object(Bucket=tree.name, Key="top/file")["Body"].read() == b"", "a reader sees what is committed"
+                assert not concurrent.futures.wait([put], timeout=0.3).done
+            put.result()
+            writer.communicate(b"\n")
+        assert writer.returncode == 0
+        assert s3.get_object(Bucket=tree.name, Key="top/file")["Body"].read() == b"mine"
+        assert sorted(os.listdir(top)) == ["file", "neu\nä", "second"]
         tree.fsck()
 
 

@@ -94,6 +94,10 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/directory", {"bucket": "tree"})
     call("POST /v1/trees/directory/quota", {"bucket": "tree", "inodes": 100})
     call("POST /v1/trees/remove", {"bucket": "tree", "path": "file", "dry_run": True})
+    call("POST /v1/trees/mounts", {"bucket": "tree"})
+    call("POST /v1/trees/locks", {"bucket": "tree"})
+    call("POST /v1/trees/mounts/evict", {"bucket": "tree", "mount": 0}, "error of an unknown mount")
+    call("POST /v1/trees/mounts/acknowledge", {"bucket": "tree", "ids": []})
 
 
 def bucket_snapshots(call: Recorder, s3):

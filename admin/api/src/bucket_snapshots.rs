@@ -77,6 +77,9 @@ pub struct BucketSnapshot {
     pub created_ms: u64,
     /// Whether the snapshot was taken automatically by the schedule.
     pub automatic: bool,
+    /// The first few mounts that did not answer when it was taken. It may lack their last changes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missed_mounts: Vec<String>,
     /// The bucket's size then.
     pub bytes: u64,
     /// The number of object versions (current and old) in the snapshot, or for a tree bucket the number of files and

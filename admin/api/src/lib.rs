@@ -30,6 +30,7 @@ pub mod replication;
 pub mod rights;
 pub mod sites;
 pub mod status;
+pub mod tree_mounts;
 pub mod tree_paths;
 pub mod trees;
 pub mod usage;

@@ -11,7 +11,7 @@ use crate::{
     usage,
 };
 use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, status};
-use crate::{exports, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
+use crate::{exports, tree_mounts, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -368,6 +368,14 @@ routes! {
     /// Restore a file or directory from a snapshot.
     Policy["bixi:RestoreTreePath"] POST "/v1/trees/restore" tree_paths::RestoreTreePath
         => 200 tree_paths::RestoredTreePath;
+    /// List the mounts of a tree bucket, and the changes that they could not commit.
+    Root POST "/v1/trees/mounts" tree_mounts::ListMounts => 200 tree_mounts::MountList;
+    /// List the locks on the files of a tree bucket, and their waiters.
+    Root POST "/v1/trees/locks" tree_mounts::ListLocks => 200 tree_mounts::LockList;
+    /// End the locks and delegations of a mount, and refuse its changes from now on.
+    Root POST "/v1/trees/mounts/evict" tree_mounts::EvictMount => 200 tree_mounts::TreeMount;
+    /// Acknowledge changes that mounts could not commit, so that fsync works there again.
+    Root POST "/v1/trees/mounts/acknowledge" tree_mounts::AcknowledgeSavedChanges => 200 tree_mounts::MountList;
     /// Issue credentials with which a host mounts trees.
     Policy[CONNECT_DIRECT] POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
 

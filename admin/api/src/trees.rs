@@ -146,6 +146,9 @@ pub struct TreeSnapshot {
     pub created_ms: u64,
     /// Whether the snapshot was taken automatically by the schedule.
     pub automatic: bool,
+    /// The first few mounts that did not answer when it was taken. It may lack their last changes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missed_mounts: Vec<String>,
 }
 
 /// Limits the size of a whole tree bucket.

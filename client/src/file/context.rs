@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use platform::Platform;
-use platform::tasks::TaskHandle;
 use tokio::sync::Semaphore;
 
 use super::fragments::Fragments;
+use super::refused::RefusedChanges;
 use super::stalls::Stalls;
 use crate::blob::Blobs;
 use crate::blob::file_content;
@@ -37,8 +37,7 @@ pub(super) struct Context {
     pub fragments: RefCell<Fragments>,
     /// The stall detector. It is present only if this mount abandons its writes after a stall.
     pub stalls: Option<Stalls>,
-    /// The task that logs which changes were lost when the write queue was last discarded.
-    pub loss_log: Cell<Option<TaskHandle<()>>>,
+    pub refused: RefusedChanges,
 }
 
 impl Context {
@@ -53,7 +52,7 @@ impl Context {
             is_snapshot_pending: Cell::new(false),
             fragments: RefCell::default(),
             stalls,
-            loss_log: Cell::new(None),
+            refused: RefusedChanges::default(),
         }
     }
 

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -26,13 +25,10 @@ use crate::trees::{Result, SendError};
 pub const IO_LEN_MAX: usize = 16 << 20;
 /// The least that a write is charged against the budget of dirty bytes, to cover its bookkeeping.
 const WRITE_COST_MIN: usize = 128;
-/// A waiting lock is tested again after a pause that doubles between these.
-const LOCK_PAUSE_MIN: Duration = Duration::from_millis(1);
-const LOCK_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// An open file or directory. While it exists the file is not purged. If it is dropped, its writes are still committed.
 pub struct Handle {
-    context: Rc<Context>,
+    pub(super) context: Rc<Context>,
     files: Rc<OpenFiles>,
     read_ahead: Rc<ReadAhead>,
     pub(super) file: Rc<OpenFile>,
@@ -44,7 +40,7 @@ pub struct Handle {
     /// Like `known_failures`, but counts the times that the mount's write queue was discarded.
     known_discards: Cell<u64>,
     lock_losses_at_open: u64,
-    is_released: Cell<bool>,
+    pub(super) is_released: Cell<bool>,
 }
 
 impl Handle {
@@ -112,7 +108,7 @@ impl Handle {
     #[boxed(?Send)]
     pub async fn write_as(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
         let end = self.buffer(caller, position, data).await?;
-        if self.file.writes.may_buffer(end) { Ok(()) } else { self.flush().await }
+        if self.file.writes.may_buffer(end) { Ok(()) } else { self.commit().await }
     }
 
     /// Calls [`Handle::write_through_as`] with root as the caller.
@@ -140,8 +136,14 @@ impl Handle {
     }
 
     /// `fsync`: makes the file's writes durable and visible everywhere. Reports, once, that buffered writes were dropped.
+    /// Like [`Mount::sync`](super::mount::Mount::sync), it fails for as long as refused changes are not acknowledged.
     #[boxed(?Send)]
     pub async fn flush(&self) -> Result<()> {
+        let committed = self.commit().await;
+        committed.and(self.context.refused.require_acknowledged(&self.context.tree).await)
+    }
+
+    async fn commit(&self) -> Result<()> {
         let known = self.known_failures.get();
         self.file.writes.drain().await?;
         self.context.tree.wait_for_queue().await?;
@@ -259,24 +261,6 @@ impl Handle {
         }
     }
 
-    /// Waits for a lock, or fails with EINTR once `is_interrupted` is set.
-    #[boxed(?Send)]
-    pub async fn wait_for_lock(&self, lock: Lock, is_interrupted: &Cell<bool>) -> Result<()> {
-        let mut result = self.try_lock(lock).await;
-        let mut pause = LOCK_PAUSE_MIN;
-        while result == Err(Errno::WouldBlock) {
-            self.context.platform().clock().sleep(pause).await;
-            pause = (pause * 2).min(LOCK_PAUSE_MAX);
-            if is_interrupted.get() || self.is_released.get() {
-                return Err(Errno::Interrupted);
-            }
-            if self.test_lock(lock).await?.is_none() {
-                result = self.try_lock(lock).await;
-            }
-        }
-        result
-    }
-
     /// Releases a process's `fcntl` locks on the file, as closing any of its descriptors does.
     #[boxed(?Send)]
     pub async fn release_locks_of(&self, owner: u64) -> Result<()> {
@@ -336,6 +320,7 @@ impl Handle {
         let end = end_of(start, data.len() as u64)?;
         match data.len() {
             _ if tree::inode::is_in_snapshot(self.inode()) => return Err(Errno::ReadOnly),
+            _ if self.context.tree.is_evicted() => return Err(Errno::Io),
             0 => return Ok(0),
             1..=IO_LEN_MAX => {}
             _ => return Err(Errno::Invalid),

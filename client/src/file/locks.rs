@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
@@ -35,6 +36,8 @@ pub(super) struct LockOwners {
     loss_count: Cell<u64>,
     /// Changes of locks go one at a time in the order of their calls, so a lock does not overtake the release before it.
     pub turn: tokio::sync::Mutex<()>,
+    /// Each call that waits for a lock holds a clone. Waiters queue at the leader, so no locks are reserved meanwhile.
+    pub waiters: Rc<()>,
 }
 
 impl LockOwners {
@@ -54,6 +57,10 @@ impl LockOwners {
     /// The session that holds locks on the file.
     pub fn session(&self) -> Option<u64> {
         (!self.owners.borrow().is_empty()).then(|| self.session.get())
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        Rc::strong_count(&self.waiters) > 1
     }
 
     pub fn holds(&self, owner: Owner) -> bool {
@@ -141,7 +148,8 @@ impl LockOwners {
     ) -> std::result::Result<Option<bool>, SendError> {
         self.return_unless_usable(tree, inode).await?;
         let now = tree.meta().platform().clock().now();
-        if self.reserved_at().is_none() && self.owners.borrow().is_empty() && is_delegated(tree, inode) {
+        let is_unused = self.reserved_at().is_none() && self.owners.borrow().is_empty() && !self.has_waiters();
+        if is_unused && is_delegated(tree, inode) {
             self.session.set(session);
             self.reservation.replace(Some(Reservation { locks: Vec::new(), is_certain: false, used_at: now }));
             match tree.change_in(session, Change::ReserveLocks(ReserveLocks { inode })).await {
@@ -153,6 +161,7 @@ impl LockOwners {
         let mut reservation = self.reservation.borrow_mut();
         let Some(reservation) = reservation.as_mut() else { return Ok(None) };
         (reservation.is_certain, reservation.used_at) = (true, now);
+        tree.cache().inspect(|cache| cache.note_use(inode));
         tree::locks::set_among(&mut reservation.locks, Lock { session, ..lock }).map(Some).map_err(SendError::Refused)
     }
 }

@@ -24,6 +24,7 @@ use super::open_files::OpenFiles;
 use super::queue_sender::QueueSender;
 use super::read_ahead::ReadAhead;
 use super::reporter::Reporter;
+use super::rescue::{LocalRescue, Rescuer, SharedLocalRescue};
 use super::reservations::Reservations;
 use super::space::{self, Space};
 use super::stalls::Stalls;
@@ -38,6 +39,7 @@ pub struct Mount {
     read_ahead: Rc<ReadAhead>,
     last_handle: Cell<u64>,
     workers: Vec<TaskHandle<()>>,
+    local_rescue: SharedLocalRescue,
 }
 
 impl Mount {
@@ -56,7 +58,9 @@ impl Mount {
     }
 
     async fn register(context: Context) -> Result<Mount> {
+        context.tree.set_mounted(true);
         let context = Rc::new(context);
+        let local_rescue = Rc::default();
         let files = Rc::default();
         let read_ahead = Rc::default();
         let mut reporter = Reporter::new(Rc::clone(&context), Rc::clone(&files), Rc::clone(&read_ahead));
@@ -71,9 +75,20 @@ impl Mount {
             workers.push(platform.spawn_worker(reservations));
             workers.push(platform.spawn_worker(DelegationRequester::new(&context.tree, cache)));
             workers.push(platform.spawn_worker(QueueSender::new(Rc::clone(&context), cache)));
+            workers.push(platform.spawn_worker(Rescuer::new(&context, &files, &local_rescue)));
         }
         workers.extend(renewer.map(|renewer| platform.spawn_worker(renewer)));
-        Ok(Mount { context, files, read_ahead, last_handle: Cell::new(0), workers })
+        Ok(Mount { context, files, read_ahead, last_handle: Cell::new(0), workers, local_rescue })
+    }
+
+    /// Sets where changes are saved that neither their files nor the tree's `lost+found` can take.
+    pub fn set_local_rescue(&self, local: Rc<dyn LocalRescue>) {
+        self.local_rescue.replace(Some(local));
+    }
+
+    /// How often changes that were confirmed to programs have been refused.
+    pub fn refusal_count(&self) -> u64 {
+        self.context.refused.refusal_count()
     }
 
     /// [`Mount::finish`], then [`Mount::unregister`].
@@ -88,11 +103,9 @@ impl Mount {
     #[boxed(?Send)]
     pub async fn finish(&self) -> Result<()> {
         if let Some(queue) = self.tree().queue() {
-            self.files.send_all();
+            while self.files.drain_all().await.is_err() {}
             queue.wait_for(queue.end()).await;
-        }
-        if let Some(logging) = self.context.loss_log.take() {
-            _ = logging.await;
+            self.context.refused.wait_until_saved().await;
         }
         self.sync().await
     }
@@ -104,8 +117,11 @@ impl Mount {
         _ = Reservations { tree: self.tree().clone(), files: Rc::clone(&self.files) }.give_back(|_| true).await;
         self.workers.iter().for_each(TaskHandle::abort);
         end_lease(self.tree()).await;
-        match self.tree().change(&Caller::default(), Change::Report(Report { mount: None })).await {
+        let reported = self.tree().change(&Caller::default(), Change::Report(Report { mount: None })).await;
+        self.tree().set_mounted(false);
+        match reported {
             Ok(_) | Err(Errno::Stale) => Ok(()),
+            Err(_) if self.tree().is_evicted() => Ok(()),
             Err(errno) => Err(errno),
         }
     }
@@ -125,14 +141,15 @@ impl Mount {
         self.files.get(inode).map_or(0, |file| file.writes.foreign_version())
     }
 
-    /// Commits all buffered writes and queued changes. EIO if any fail, or if the queue was discarded since the last call.
+    /// Commits all buffered writes and queued changes. EIO if any fail, or if earlier ones were refused and no operator
+    /// has acknowledged that.
     #[boxed(?Send)]
     pub async fn sync(&self) -> Result<()> {
         let before = self.write_verifier();
         self.files.drain_all().await?;
         self.tree().wait_for_queue().await?;
-        let was_discarded = self.tree().queue().is_some_and(|queue| queue.take_unreported_discard());
-        if self.write_verifier() == before && !was_discarded { Ok(()) } else { Err(Errno::Io) }
+        self.context.refused.require_acknowledged(self.tree()).await?;
+        if self.write_verifier() == before { Ok(()) } else { Err(Errno::Io) }
     }
 
     /// The inode of a name.

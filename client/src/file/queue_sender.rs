@@ -1,7 +1,7 @@
 //! The worker that commits a mount's queue: one command at a time, each with many changes.
 //!
 //! A command is applied whole or not at all. After a refusal its first half is sent alone, and so on, so that only the refused
-//! change and those behind it are lost.
+//! change and those behind it are saved aside.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use proto::tree::delegation::{ApplyQueued, QueuedChange};
 use proto::tree::errno::Errno;
 
 use super::context::Context;
-use super::loss_log::log_lost;
 use crate::chunk::writer::Pin;
 use crate::error::ObjectError;
 use crate::tree_cache::TreeCache;
@@ -45,17 +44,14 @@ impl QueueSender {
         let tree = self.context.tree.without_timeout();
         loop {
             let session = tree.session().await?;
-            if batch.iter().any(|entry| entry.lock_session.is_some_and(|locked| locked != session)) {
-                return Err(Errno::NoLocks);
-            }
-            match try_join_all(batch.iter().map(|entry| self.store(entry))).await {
+            let changes = batch.iter().map(|entry| self.in_session(entry, session)).collect::<Result<Vec<_>>>()?;
+            match try_join_all(batch.iter().zip(changes).map(|(entry, change)| self.store(entry, change))).await {
                 Ok(stored) => {
                     // The pins keep the chunks from being released before the command is applied.
                     let (changes, _pins): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
-                    match tree
-                        .apply_queued(session, ApplyQueued { bucket: tree.bucket().0, queue: self.id, changes })
-                        .await
-                    {
+                    let holds_new_directories = tree.has_joined(session);
+                    let body = ApplyQueued { bucket: tree.bucket().0, queue: self.id, changes, holds_new_directories };
+                    match tree.apply_queued(session, body).await {
                         Err(SendError::NotApplied) => {}
                         Err(SendError::Unknown) => {
                             if let Some(applied) = self.outcome_after_session(batch).await? {
@@ -72,13 +68,17 @@ impl QueueSender {
         }
     }
 
-    /// Finds out whether a batch was applied in a session that has since ended, and returns its outcome if so. It sends
+    /// Finds out whether a batch was applied in a session whose outcomes are gone, and returns its outcome if so. It sends
     /// the batch's last change without its content: apply recognises a change that it has already applied, and refuses
     /// it otherwise.
     async fn outcome_after_session(&self, batch: &[Rc<Entry>]) -> Result<Option<QueueApplied>> {
         let tree = self.context.tree.without_timeout();
-        let changes = Vec::from_iter(batch.last().map(|last| QueuedChange { change: None, ..last.change.clone() }));
-        let probe = ApplyQueued { bucket: tree.bucket().0, queue: self.id, changes };
+        let changes = Vec::from_iter(batch.last().map(|last| QueuedChange {
+            change: None,
+            precondition: None,
+            ..last.change.clone()
+        }));
+        let probe = ApplyQueued { bucket: tree.bucket().0, queue: self.id, changes, holds_new_directories: false };
         loop {
             match tree.apply_queued(tree.session().await?, probe.clone()).await {
                 Err(SendError::NotApplied | SendError::Unknown) => {
@@ -89,10 +89,23 @@ impl QueueSender {
         }
     }
 
-    /// The change as it is sent: a write names its stored bytes.
-    async fn store(&self, entry: &Entry) -> std::result::Result<(QueuedChange, Vec<Vec<Pin>>), ObjectError> {
+    /// The change as it is sent in a session. Replicas below feature level 27 know no precondition.
+    fn in_session(&self, entry: &Entry, session: u64) -> Result<QueuedChange> {
+        let tree = &self.context.tree;
+        Ok(QueuedChange {
+            precondition: entry.change.precondition.filter(|_| tree.has_joined(session)),
+            lost_lock_session: tree.lost_lock_session(session, entry.lock_session)?,
+            ..entry.change.clone()
+        })
+    }
+
+    /// Stores the bytes of a write, and returns the change that names them.
+    async fn store(
+        &self,
+        entry: &Entry,
+        mut change: QueuedChange,
+    ) -> std::result::Result<(QueuedChange, Vec<Vec<Pin>>), ObjectError> {
         let Context { tree, blobs, .. } = &*self.context;
-        let mut change = entry.change.clone();
         let (Some(Change::Write(write)), Some(content)) = (&mut change.change, &entry.content) else {
             return Ok((change, Vec::new()));
         };
@@ -129,6 +142,11 @@ impl Worker for QueueSender {
                 if applied.is_near_quota {
                     self.cache.drop_delegations();
                 }
+                // The cache may have these directories with another client's changes but without this mount's own.
+                if applied.merged_count > 0 {
+                    platform.cover("queued change is merged with another client's");
+                    self.cache.give_up();
+                }
                 queue.finish(batch.len());
             }
             Err(_) if batch.len() > 1 => self.batch_len_max = batch.len() / 2,
@@ -139,9 +157,7 @@ impl Worker for QueueSender {
                 // The cache includes changes that will never be committed, so drop it.
                 self.cache.give_up();
                 let count = if platform.injected(InjectedBug::QueueOutlivesRefusal) { 1 } else { queue.len() };
-                // Log in a separate task, because its name lookups wait for the changes that are queued from now on.
-                let logging = log_lost(self.context.tree.clone(), queue.discard(count, errno));
-                self.context.loss_log.set(Some(platform.tasks().spawn(logging)));
+                self.context.refused.add(queue.discard(count, errno), errno);
             }
         }
         Ok(Next::Now)

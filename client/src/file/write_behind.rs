@@ -3,7 +3,8 @@
 //! A batch keeps its bytes until it is committed, so it can store them again if its session ends. Two kinds are never sent again:
 //! appends whose fate is unknown, and writes made under a lock that ended with the session. A batch that fails takes all that
 //! were written before the failure was known with it, so that the file does not go on behind a gap.
-//! Under a write delegation a batch goes into the mount's queue instead, and counts as finished at once.
+//! Under a write delegation a batch goes into the mount's queue instead, and counts as finished at once. With write-back,
+//! apply decides on writes whose lock has ended, and a batch that fails after its writes were confirmed is saved aside.
 //! A mount that watches for [stalls](super::stalls) also abandons the batches that were begun before one.
 
 use std::cell::{Cell, RefCell};
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use platform::tasks::{TaskHandle, yield_now};
 use proto::tree::change::{Caller, Change, Changed, Run, Transition, Write};
+use proto::tree::delegation::QueuedChange;
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskInode, Question};
 use proto::tree::rows::Attributes;
@@ -25,7 +27,7 @@ use super::stalls::{StallCount, Stalls};
 use crate::chunk::writer::Pin;
 use crate::error::ObjectError;
 use crate::trees::{Result, SendError};
-use crate::write_queue::Content;
+use crate::write_queue::{Content, Entry};
 
 /// A batch is sent when it has this many bytes or runs, or is this old.
 const BATCH_BYTES: usize = 8 << 20;
@@ -76,6 +78,8 @@ struct Terms {
     uid: u32,
     /// The export through which all of the writes came; 0 if there is none.
     export: u64,
+    /// False if all of its writers wait for its outcome.
+    may_be_confirmed: bool,
 }
 
 impl Terms {
@@ -94,6 +98,8 @@ pub(super) struct WriteBehind {
     failures: Cell<Failures>,
     /// Why a batch failed, until some call has returned that error.
     unreported: Cell<Option<Errno>>,
+    /// A batch has failed and was saved aside. Later writes wait for their outcome, so that not each of them is saved too.
+    was_saved_aside: Cell<bool>,
     committed: Cell<Committed>,
     foreign_version: Cell<u64>,
     quota_left: Cell<Option<u64>>,
@@ -112,6 +118,7 @@ impl WriteBehind {
             finished: Notify::new(),
             failures: Cell::default(),
             unreported: Cell::default(),
+            was_saved_aside: Cell::default(),
             committed: Cell::default(),
             foreign_version: Cell::default(),
             quota_left: Cell::default(),
@@ -170,7 +177,9 @@ impl WriteBehind {
     /// Whether a write that ends here may be acknowledged before it is committed.
     pub fn may_buffer(&self, end: u64) -> bool {
         let growth = end.saturating_sub(self.committed().size);
-        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN) && self.context.may_buffer()
+        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
+            && self.context.may_buffer()
+            && !self.was_saved_aside.get()
     }
 
     pub fn add(
@@ -212,6 +221,7 @@ impl WriteBehind {
                     stalls_before,
                     uid,
                     export,
+                    may_be_confirmed: !self.was_saved_aside.get(),
                 },
                 timer: self.send_later(),
             },
@@ -246,7 +256,10 @@ impl WriteBehind {
                 let alone =
                     |own: Transition| Transition { before: own.before.filter(|_| terms.write_count == 1), ..own };
                 this.transition.set(transition.map(|transition| (earlier + 1, alone(transition))));
-                this.record(&runs, result);
+                if let Err(errno) = result {
+                    this.save_aside(&runs, terms, errno);
+                }
+                this.record(&runs, result.map_err(|errno| if errno == Errno::NoLocks { Errno::Io } else { errno }));
             }
             this.finished_count.update(|count| count + 1);
             this.finished.notify_waiters();
@@ -300,6 +313,32 @@ impl WriteBehind {
         None
     }
 
+    /// Hands a failed batch of a mount with write-back to the rescue. As on a local disk, a lack of room is only reported.
+    fn save_aside(&self, runs: &[DirtyRun], terms: Terms, errno: Errno) {
+        let lacks_room = matches!(errno, Errno::NoSpace | Errno::Quota | Errno::FileTooLarge);
+        if self.context.tree.queue().is_none() || !terms.may_be_confirmed || lacks_room {
+            return;
+        }
+        self.was_saved_aside.set(true);
+        let run_of = |run: &DirtyRun| Run {
+            offset: if let Position::At(offset) = run.position { Some(offset) } else { None },
+            body: tree::local::unstored_body(run.len),
+        };
+        let write = Write { inode: self.inode, runs: runs.iter().map(run_of).collect() };
+        let entry = Entry {
+            change: QueuedChange {
+                caller: terms.caller(),
+                change: Some(Change::Write(write)),
+                ..QueuedChange::default()
+            },
+            content: Some(Content { runs: runs.iter().map(|run| run.parts.clone()).collect(), budget: terms.budget }),
+            lock_session: terms.lock_session,
+            inodes: Vec::new(),
+            queued_at: self.context.platform().clock().now(),
+        };
+        self.context.refused.add(vec![Rc::new(entry)], errno);
+    }
+
     /// Why earlier writes to the file were dropped since a batch began.
     fn failure_since(&self, terms: &Terms) -> Option<Errno> {
         let lost = self.context.tree.queue().and_then(|queue| queue.loss_after(self.inode, terms.discards_before));
@@ -326,9 +365,7 @@ impl WriteBehind {
         let can_repeat = runs.iter().all(|run| run.position != Position::End);
         loop {
             let session = tree.session().await?;
-            if terms.lock_session.is_some_and(|locked| locked != session) {
-                return Err(Errno::Io);
-            }
+            tree.lost_lock_session(session, terms.lock_session)?;
             match self.store(runs, terms.budget.num_permits()).await {
                 // The pins keep the chunks from being released before the command is applied.
                 Ok((runs, _pins)) => {
@@ -336,7 +373,7 @@ impl WriteBehind {
                     if let Some(errno) = self.failure_since(terms) {
                         return Err(errno);
                     }
-                    match tree.change_in_as(session, &caller, Change::Write(Write { inode: self.inode, runs })).await {
+                    match tree.write_in(session, terms.lock_session, &caller, Write { inode: self.inode, runs }).await {
                         Err(SendError::NotApplied) => {}
                         Err(SendError::Unknown) if can_repeat => {}
                         done => return Ok(done?),

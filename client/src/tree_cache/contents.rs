@@ -303,7 +303,12 @@ fn subjects(change: &Change) -> (Vec<&Dentry>, Option<u64>) {
         | Change::ReserveInodes(_)
         | Change::SetLock(_)
         | Change::ReserveLocks(_)
-        | Change::ReturnLocks(_) => (Vec::new(), None),
+        | Change::ReturnLocks(_)
+        | Change::Join(_)
+        | Change::HoldDelegations(_)
+        | Change::ReturnDelegations(_)
+        | Change::MakeRescueDirectory(_)
+        | Change::NoteSaved(_) => (Vec::new(), None),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The write delegations that a mount holds, and which ones it should ask for.
+//! The write delegations that a mount holds, which ones it should ask for, and which ones it should give back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -15,11 +15,16 @@ const BUSY_WITHIN: Duration = Duration::from_secs(1);
 /// After a revocation a unit is not asked for again for a time that doubles between these, and falls back after a quiet spell.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(32);
+/// A delegation is given back when the mount has used none for the first time, or this one for the second. If the mount then
+/// fails, other clients need not wait for it.
+const MOUNT_IDLE: Duration = Duration::from_secs(2);
+const UNIT_IDLE: Duration = Duration::from_secs(30);
 
 struct HeldDelegation {
     delegation: Delegation,
     /// Commands up to this number may change the unit without naming it.
     after_command: u64,
+    used_at: Instant,
 }
 
 #[derive(Default)]
@@ -31,6 +36,8 @@ struct History {
 
 pub(super) struct Delegations {
     held: LruCache<u64, HeldDelegation>,
+    /// The units that are not held, but whose row may still name this mount.
+    released: BTreeSet<u64>,
     histories: LruCache<u64, History>,
     wanted: BTreeSet<u64>,
     /// By number, the commands under way, and the units that each may change; `None` if that is not known. They raise counters,
@@ -46,6 +53,7 @@ impl Delegations {
         Delegations {
             held: LruCache::sparse(UNITS_MAX),
             histories: LruCache::sparse(UNITS_MAX),
+            released: BTreeSet::new(),
             wanted: BTreeSet::new(),
             commands: BTreeMap::new(),
             received: 0,
@@ -62,24 +70,57 @@ impl Delegations {
     }
 
     /// Returns the unit's delegation if a change of the unit can be decided locally at this moment.
-    pub fn usable(&mut self, unit: u64) -> Option<Delegation> {
-        let held = self.held.get(&unit)?;
+    pub fn usable(&self, unit: u64) -> Option<Delegation> {
+        let held = self.held.peek(&unit)?;
         let is_elsewhere = |(number, units): (&u64, &Option<Vec<u64>>)| {
             *number > held.after_command && units.as_ref().is_some_and(|units| !units.contains(&unit))
         };
         self.commands.iter().all(is_elsewhere).then_some(held.delegation)
     }
 
-    pub fn add(&mut self, unit: u64, delegation: Delegation, after_command: u64) {
-        self.held.put(unit, HeldDelegation { delegation, after_command });
+    pub fn add(&mut self, unit: u64, delegation: Delegation, after_command: u64, now: Instant) {
+        let evicted = self.held.push(unit, HeldDelegation { delegation, after_command, used_at: now });
+        self.released.extend(evicted.map(|(unit, _)| unit));
+        self.released.remove(&unit);
+        self.wanted.remove(&unit);
+    }
+
+    pub fn note_use(&mut self, unit: u64, now: Instant) {
+        if let Some(held) = self.held.get_mut(&unit) {
+            held.used_at = now;
+        }
     }
 
     pub fn remove(&mut self, unit: u64) {
-        self.held.pop(&unit);
+        self.released.extend(self.held.pop(&unit).map(|_| unit));
     }
 
     pub fn remove_all(&mut self) {
+        self.released.extend(self.held.iter().map(|(unit, _)| unit));
         self.held.clear();
+    }
+
+    pub fn remove_idle(&mut self, now: Instant) {
+        if self.held.peek_mru().is_some_and(|(_, held)| held.used_at + MOUNT_IDLE <= now) {
+            self.remove_all();
+        }
+        while let Some((&unit, _)) = self.held.peek_lru().filter(|(_, held)| held.used_at + UNIT_IDLE <= now) {
+            self.remove(unit);
+        }
+    }
+
+    /// The mount is about to write the row of a unit that it does not hold yet.
+    pub fn note_row(&mut self, unit: u64) {
+        self.held.pop(&unit);
+        self.released.insert(unit);
+    }
+
+    pub fn released(&self) -> impl Iterator<Item = u64> {
+        self.released.iter().copied()
+    }
+
+    pub fn note_returned(&mut self, units: &[u64]) {
+        units.iter().for_each(|unit| _ = self.released.remove(unit));
     }
 
     pub fn end_lease(&mut self) {
@@ -114,8 +155,9 @@ impl Delegations {
     /// Records that a command has changed a unit. It may have moved the unit, so commands in flight up to
     /// `last_command` may affect the unit without naming it.
     pub fn note_change(&mut self, unit: u64, last_command: u64, now: Instant) {
-        if let Some(held) = self.held.peek_mut(&unit) {
+        if let Some(held) = self.held.get_mut(&unit) {
             held.after_command = last_command;
+            held.used_at = now;
             return;
         }
         let history = self.histories.get_or_insert_mut(unit, History::default);
@@ -149,7 +191,7 @@ mod tests {
     fn nothing_is_decided_while_a_command_may_change_the_unit() {
         let mut delegations = Delegations::new();
         delegations.begin_command(1, Some(vec![9]));
-        delegations.add(UNIT, Delegation::default(), 1);
+        delegations.add(UNIT, Delegation::default(), 1, Instant(0));
         assert!(delegations.usable(UNIT).is_none(), "the command began when the unit could still move");
         delegations.end_command(1);
         for (units, is_usable) in [(Some(vec![9]), true), (Some(vec![9, UNIT]), false), (None, false)] {

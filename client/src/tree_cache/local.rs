@@ -40,12 +40,19 @@ impl TreeCache {
         unit.is_some_and(|unit| self.delegations.borrow().holds(unit))
     }
 
+    /// Keeps the delegation of an inode's unit from being given back as idle.
+    pub(crate) fn note_use(&self, inode: u64) {
+        if let Some(unit) = self.usable().and_then(|mut contents| Some(contents.inode(inode)?.unit)) {
+            self.delegations.borrow_mut().note_use(unit, self.platform.clock().now());
+        }
+    }
+
     /// Decides a change locally under a delegation. Returns `None` if the leader has to decide, which includes every
     /// change that would fail.
     pub(crate) fn decide(&self, session: u64, caller: &Caller, change: &Change) -> Option<LocalChange<'_>> {
         let queue = self.queue.as_ref().filter(|queue| queue.accepts(session))?;
         let known = self.usable_for_changes()?.known_for(change)?;
-        let mut delegations = self.delegations.borrow_mut();
+        let delegations = self.delegations.borrow();
         let held: Vec<Delegation> = known.iter().map(|one| delegations.usable(one.unit)).collect::<Option<_>>()?;
         let delegation = *held.first()?;
         let mut new_inode = 0;
@@ -68,18 +75,38 @@ impl TreeCache {
             caller: caller.clone(),
             now_ms,
             new_inode,
-            counters: Vec::new(),
             change: Some(change.clone()),
+            ..QueuedChange::default()
         };
         let completed = local::complete(&known, &change)?;
         Some(LocalChange { cache: self, queue, change, completed, delegation })
     }
 
-    /// Returns when a delegation is wanted, or the mount needs more inode numbers.
+    /// Returns when a delegation is wanted or revoked, or the mount needs more inode numbers.
     pub(crate) async fn wait_for_demand(&self) {
-        if !self.delegations.borrow().has_wanted() {
+        if !self.wants_delegation() {
             self.demand.notified().await;
         }
+    }
+
+    pub(crate) fn wants_delegation(&self) -> bool {
+        self.delegations.borrow().has_wanted()
+    }
+
+    /// At most `max` units whose rows can go: the mount no longer holds them, and has committed its changes in them.
+    pub(crate) fn units_to_return(&self, max: usize) -> Vec<u64> {
+        let mut delegations = self.delegations.borrow_mut();
+        delegations.remove_idle(self.platform.clock().now());
+        let is_committed = |unit: &u64| self.queue().is_none_or(|queue| !queue.changes_unit(*unit));
+        delegations.released().filter(is_committed).take(max).collect()
+    }
+
+    pub(crate) fn note_row(&self, unit: u64) {
+        self.delegations.borrow_mut().note_row(unit);
+    }
+
+    pub(crate) fn note_returned(&self, units: &[u64]) {
+        self.delegations.borrow_mut().note_returned(units);
     }
 
     /// The next delegation to request. None is requested until everything queued under earlier leases is committed.
@@ -95,7 +122,9 @@ impl TreeCache {
         let is_current =
             (self.lease.get().id, delegations.received) == (pending.ask.lease, pending.revocations_received);
         match delegation {
-            Some(delegation) if is_current => delegations.add(pending.ask.unit, delegation, self.last_number.get()),
+            Some(delegation) if is_current => {
+                delegations.add(pending.ask.unit, delegation, self.last_number.get(), self.platform.clock().now())
+            }
             Some(_) => {}
             None => delegations.back_off(pending.ask.unit, self.platform.clock().now()),
         }
@@ -106,8 +135,9 @@ impl TreeCache {
         self.delegations.borrow_mut().remove_all();
     }
 
-    /// Lets later renewals repeat an acknowledgement, since it may be lost.
+    /// Lets later renewals repeat an acknowledgement, since it may be lost, and has the rows of its units deleted.
     pub(crate) fn note_acknowledgement(&self, ack: AcknowledgeRevocations) {
+        self.demand.notify_one();
         if ack.lease == self.lease.get().id {
             let mut delegations = self.delegations.borrow_mut();
             delegations.acknowledged = delegations.acknowledged.max(ack.upto);
@@ -126,12 +156,15 @@ impl TreeCache {
 impl LocalChange<'_> {
     /// Makes the change visible on this mount, and queues it to be committed.
     pub fn enqueue(self, lock_session: Option<u64>, content: Option<Content>) -> Changed {
-        let LocalChange { cache, queue, mut change, completed: Completed { changed, updates, made }, delegation } =
-            self;
+        let LocalChange { cache, queue, mut change, completed, delegation } = self;
+        let Completed { changed, updates, made, precondition } = completed;
+        let now = cache.platform.clock().now();
+        change.precondition = Some(precondition);
         let mut inodes = Vec::new();
         for update in &updates {
             change.counters.push(UnitCounter { unit: update.unit, changes: update.changes - 1 });
             inodes.extend(update.inodes.iter().map(|fact| fact.attributes.inode).chain(update.left.iter().copied()));
+            cache.delegations.borrow_mut().note_use(update.unit, now);
             cache.raise_floors(update.unit, update.changes);
             cache.contents.borrow_mut().update(update);
         }
@@ -143,12 +176,12 @@ impl LocalChange<'_> {
                 &TreeView::default(),
             );
             let delegation = Delegation { depth: delegation.depth + 1, ..delegation };
-            cache.delegations.borrow_mut().add(made.unit, delegation, 0);
+            cache.delegations.borrow_mut().add(made.unit, delegation, 0, now);
         }
         if change.new_inode != 0 && cache.lacks_inodes() {
             cache.demand.notify_one();
         }
-        queue.push(Entry { change, content, lock_session, inodes, queued_at: cache.platform.clock().now() });
+        queue.push(Entry { change, content, lock_session, inodes, queued_at: now });
         cache.downstream().inspect(|downstream| downstream.changed(&updates));
         changed
     }

@@ -337,13 +337,6 @@ impl Drop for PendingCommand<'_> {
 
 /// Whether a change can raise the counter of any unit.
 pub(crate) fn changes_units(change: &Change) -> bool {
-    !matches!(
-        change,
-        Change::Rewrite(_)
-            | Change::Report(_)
-            | Change::ReserveInodes(_)
-            | Change::SetLock(_)
-            | Change::ReserveLocks(_)
-            | Change::ReturnLocks(_)
-    )
+    !change.is_about_mount()
+        && !matches!(change, Change::Rewrite(_) | Change::SetLock(_) | Change::ReserveLocks(_) | Change::ReturnLocks(_))
 }

@@ -167,6 +167,12 @@ mistakes! {
     StuckQueueAwaited = "stuck-queue-awaited",
     /// A mount gives its reservation of a file's locks back without the locks that it holds.
     LocksNotReturned = "locks-not-returned",
+    /// The leader lets other clients change a delegated directory as soon as its holder's lease has expired.
+    DelegationEndsWithLease = "delegation-ends-with-lease",
+    /// A mount drops the changes that it cannot commit, instead of saving them.
+    RefusedChangesDropped = "refused-changes-dropped",
+    /// `fsync` succeeds again after a mount has failed to commit earlier changes.
+    SyncOutlivesLoss = "sync-outlives-loss",
     /// A volume's owner confirms the end of an export while writes through it are running.
     ExportWritesNotAwaited = "export-writes-not-awaited",
     /// A deleted export ends as soon as its volume has a new epoch, before the old owner's chunks are sealed.

@@ -82,6 +82,7 @@ counters! {
     XattrBytes = "extended attributes of a file", u32, up Wraps, down Wraps until SATURATING_COUNTERS;
     DirectoryEntries = "entries of a directory", u64, up Saturates, down Saturates;
     Subdirectories = "subdirectories of a directory", u32, up Saturates, down Saturates;
+    Delegations = "delegated directories", u64, up Saturates, down Saturates;
     DirectoryUsage = "files and bytes below a directory", i64, up Wraps, down Wraps;
 }
 

@@ -32,10 +32,11 @@
 //! | 24 | a copy of a bucket keeps the restrictions of its source; a drill knows its clones by their rows, not by their names; counters saturate |
 //! | 25 | all counters in rows saturate in both directions, and the cluster's row records each of them |
 //! | 26 | a site that has gone back in time is noticed; a standby passes over unreadable objects and limits a tenant's history; lifecycle rules spare unsent versions and copy shared bytes; backups are rehearsed; remotes get another address, a proxy, or are given up |
+//! | 27 | delegations are rows; a queue is applied up to its first conflict, and the rest goes to `lost+found`; mounts are evicted; an object names the upload that made it; a tree has folder markers; a standby counts the rows in its history |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 26;
+pub const CURRENT: u64 = 27;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -139,5 +140,13 @@ pub const CAREFUL_LIFECYCLE: u64 = 26;
 pub const PROVEN_BACKUPS: u64 = 26;
 /// From this level on a remote can get another address, a proxy, a session token and a storage class, or be given up.
 pub const REMOTE_OPTIONS: u64 = 26;
+/// From this level on delegations outlast an outage, mounts save the changes that they cannot commit, and they can be evicted.
+pub const DURABLE_DELEGATIONS: u64 = 27;
+/// From this level on an object names the multipart upload that made it.
+pub const COMPLETED_UPLOADS: u64 = 27;
+/// From this level on a directory that S3 made only for the keys below it is no object, and a deleted folder marker stays deleted.
+pub const FOLDER_MARKERS: u64 = 27;
+/// From this level on the rows that a standby keeps as history count against their account's share.
+pub const HISTORY_ROWS_COUNTED: u64 = 27;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

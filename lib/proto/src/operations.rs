@@ -309,6 +309,7 @@ fn level_of_settings(settings: &[SettingEntry]) -> u64 {
 fn effects_of_managing(body: &change::ManageTree) -> Effects<'_> {
     match &body.action {
         Some(Action::DeleteSnapshot(snapshot)) => Bucket(body.bucket()).removing(Removal::Snapshot(&snapshot.name)),
+        Some(Action::Evict(_) | Action::AcknowledgeSaved(_)) => NoDataset.into(),
         _ => Bucket(body.bucket()).into(),
     }
 }
@@ -317,6 +318,7 @@ fn effects_of_managing(body: &change::ManageTree) -> Effects<'_> {
 fn changes_of_tree(body: &change::ChangeTree) -> Changes<'_> {
     match body.change {
         Some(Change::Report(_) | Change::SetLock(_) | Change::ReserveLocks(_) | Change::ReturnLocks(_)) => NoDataset,
+        Some(Change::Join(_) | Change::ReturnDelegations(_) | Change::NoteSaved(_)) => NoDataset,
         _ => Bucket(body.bucket()),
     }
 }

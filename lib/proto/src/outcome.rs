@@ -112,8 +112,9 @@ results! {
     PageDone { id: u64 => number, has_more: bool => flag }
     /// Whether a command of background work should be sent again.
     Progress { has_more: bool => flag }
-    /// Queued changes of a mount are applied. Near a quota it must not queue more.
-    QueueApplied { is_near_quota: bool => flag }
+    /// Queued changes of a mount are applied. Near a quota it must not queue more. `merged_count` counts those in
+    /// directories that another client had changed meanwhile.
+    QueueApplied { is_near_quota: bool => flag, merged_count: u64 => number }
     EpochRaised { epoch: u64 => number, chunks: Vec<ChunkEntry> => chunks }
     MoveStarted { id: u64 => number, chunks: Vec<ChunkEntry> => chunks }
     UploadCreated { id: u64 => number, row: Option<Box<UploadRow>> => upload }

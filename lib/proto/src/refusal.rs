@@ -100,6 +100,8 @@ refusals! {
     KmsKeyState = 71,
     /// A mount may cache what the command would change. The leader recalls it and proposes again; no client sees this.
     NotRecalled = 80,
+    /// The session has ended, and no attempt of this command was applied. Only a session that keeps its outcomes is told so.
+    NeverApplied = 81,
     /// The bucket, the volume or the accounts are mirrored, and this site is not their primary.
     NotPrimary = 90,
     /// The state of the pair of sites or of the dataset does not allow this command.

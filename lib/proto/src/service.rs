@@ -251,6 +251,8 @@ pub mod code {
     pub const WENT_BACK: u32 = 20;
     /// The primary cannot read stored bytes of a snapshot.
     pub const UNREADABLE: u32 = 21;
+    /// The command changes a directory that is delegated to a mount, which has not given it back yet.
+    pub const DELEGATED: u32 = 22;
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

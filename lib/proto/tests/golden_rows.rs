@@ -160,7 +160,7 @@ fn golden_bytes_of_the_other_rows() {
     };
     assert_golden(cluster, "08c10110011810220410041802288080804030808004");
     assert_golden(CounterRow { last: 300 }, "08ac02");
-    assert_golden(SessionRow { name: "s3".into(), floor: 9, ended: true }, "0a02733310091801");
+    assert_golden(SessionRow { name: "s3".into(), floor: 9, ended: true, ..SessionRow::default() }, "0a02733310091801");
     let outcome = OutcomeRow { body_hash: 0xfedc_ba98_7654_3210, outcome: vec![0x18, 5].into() };
     assert_golden(outcome, "0890e4d0b287d3aeeefe0112021805");
     let disk = DiskRow {

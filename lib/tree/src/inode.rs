@@ -32,6 +32,19 @@ pub(crate) fn join(at: u32, number: u64) -> u64 {
     u64::from(at) << NUMBER_BITS | number
 }
 
+/// One path of a live inode, beginning with a slash; `None` if it has none. It revokes no delegation, so a mount may have
+/// renamed it meanwhile.
+pub(crate) fn path_for_display(tree: &Tree<'_>, mut number: u64) -> Result<Option<Bytes>> {
+    let mut names = Vec::new();
+    while number != ROOT {
+        let Some(row) = tree.get::<InodeRow>(LIVE, &keys::of(keys::INODE, &[number]))? else { return Ok(None) };
+        number = row.parent;
+        names.push(row.name);
+    }
+    names.reverse();
+    Ok(Some([b"/", &names.join(&b'/')[..]].concat().into()))
+}
+
 /// An inode in memory.
 pub(crate) struct Inode {
     /// The directory in whose usage it counts; 0 = none.

@@ -18,6 +18,10 @@
 //! | sweep | `16` tick u64, and `01` after an internal snapshot | SweepRow |
 //! | internal snapshot | `17` tick u64, holder u64 | SnapshotRow |
 //! | trim of table `22` | `18` | SweepRow |
+//! | absent mount | `19` session u64 | MountInfo |
+//! | delegation | `1a` unit u64 | DelegationRow |
+//! | delegation by session | `1b` session u64, unit u64 | empty |
+//! | saved changes | `1c` id u64 | SavedChanges |
 //! | old row | `20` its key escaped, tick at which it was replaced u64 | its value |
 //! | old row by tick | `21` tick at which it was replaced u64, its key | OldRow |
 //! | row by tick | `22` tick at which it was written u64, its key | empty |
@@ -46,6 +50,10 @@ pub const SNAPSHOT: u8 = 0x15;
 pub const SWEEP: u8 = 0x16;
 pub const INTERNAL_SNAPSHOT: u8 = 0x17;
 pub const TRIM: u8 = 0x18;
+pub const ABSENT_MOUNT: u8 = 0x19;
+pub const DELEGATION: u8 = 0x1a;
+pub const DELEGATION_BY_SESSION: u8 = 0x1b;
+pub const SAVED_CHANGES: u8 = 0x1c;
 pub const OLD: u8 = 0x20;
 pub const OLD_BY_TICK: u8 = 0x21;
 pub const WRITTEN_BY_TICK: u8 = 0x22;

@@ -44,6 +44,8 @@ pub struct Completed {
     pub updates: Vec<UnitFacts>,
     /// Of a directory that it makes.
     pub made: Option<UnitFacts>,
+    /// See [`queued::precondition`].
+    pub precondition: u64,
 }
 
 /// Stands for bytes of a write that are not stored yet.
@@ -58,16 +60,15 @@ pub fn may_deepen(depth: u32) -> bool {
 
 /// Runs a change on the inodes that it names and their directories. `None` if it fails, or if only the leader can tell its result.
 pub fn complete(known: &[Known], change: &QueuedChange) -> Option<Completed> {
-    if !can_decide(known, change.change.as_ref()?) {
-        return None;
-    }
+    let wanted = change.change.as_ref().filter(|wanted| can_decide(known, wanted))?;
     let mut rows = KnownRows::of(known).ok()?;
     let completed = Tree::run(&mut rows, change.now_ms, |tree| {
+        let precondition = queued::precondition(tree, wanted)?;
         let changed = queued::apply(tree, 0, 0, change)?;
         let mut updates = units::count_changes(tree)?;
         updates.iter_mut().try_for_each(|facts| units::describe_change(tree, facts))?;
         let list = Question::List(AskEntries { inode: change.new_inode, ..AskEntries::default() });
-        Ok(Completed { changed, updates, made: units::read(tree, &list, None)?.pop() })
+        Ok(Completed { changed, updates, made: units::read(tree, &list, None)?.pop(), precondition })
     });
     let changes_content = match &change.change {
         Some(Change::SetAttributes(set)) => set.size.is_some(),

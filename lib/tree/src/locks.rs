@@ -1,7 +1,8 @@
 //! Advisory locks. A lock ends with its session. Waiters are in no row, so a dead one cannot inherit a lock.
 
-use proto::tree::change::{ReturnLocks, SetLock};
+use proto::tree::change::{Change, ReturnLocks, SetLock};
 use proto::tree::errno::Errno;
+use proto::tree::mounts::{LockInfo, MountsView};
 use proto::tree::rows::{Lock, LockKind, LocksRow};
 
 use crate::inode::{self, Inode};
@@ -11,6 +12,9 @@ use crate::store::{LIVE, Tree};
 
 /// Locked ranges of one file.
 const LOCKS_MAX: usize = 10_000;
+/// A page of the list of locks ends after this many files, or with the file that brings it to this many locks.
+const PAGE_FILES: usize = 100;
+const PAGE_LOCKS: usize = 1000;
 
 /// A lock among `held` that stands in the way of the wanted one.
 pub fn conflict_among(held: &[Lock], wanted: &Lock) -> Option<Lock> {
@@ -72,12 +76,56 @@ pub(crate) fn give_back(tree: &mut Tree<'_>, session: u64, returned: &ReturnLock
     save(tree, returned.inode, locks.collect())
 }
 
+/// Fails with ENOLCK if any session has changed the locks of the file that `change` writes since `ended_session` held one.
+/// Every such change drops the locks of ended sessions from the row. For the session 0 it checks nothing.
+pub fn require_unchanged_since(tree: &Tree<'_>, ended_session: u64, change: &Change) -> Result<()> {
+    let inode = match change {
+        _ if ended_session == 0 => return Ok(()),
+        Change::Write(write) => write.inode,
+        Change::SetAttributes(set) => set.inode,
+        _ => return Err(Errno::NoLocks.into()),
+    };
+    let row = tree.get::<LocksRow>(LIVE, &keys::of(keys::LOCKS, &[inode]))?.unwrap_or_default();
+    require(row.locks.iter().any(|lock| lock.session == ended_session), Errno::NoLocks)
+}
+
+/// The locks of live sessions on the files after an inode number.
+pub fn page(tree: &Tree<'_>, after_inode: u64) -> Result<MountsView> {
+    let mut view = MountsView::default();
+    let from = keys::of(keys::LOCKS, &[after_inode.saturating_add(1)]);
+    for (count, row) in (1..).zip(tree.scan::<()>(LIVE, &[keys::LOCKS], &from, PAGE_FILES)?) {
+        let inode = keys::number(&row.key, 0);
+        view.locks.extend(describe(tree, inode, held(tree, inode)?)?);
+        if count == PAGE_FILES || view.locks.len() >= PAGE_LOCKS {
+            view.next_after_inode = Some(inode);
+            break;
+        }
+    }
+    Ok(view)
+}
+
+/// Adds the file's path and the names of their sessions to some locks.
+pub fn describe(tree: &Tree<'_>, inode: u64, locks: Vec<Lock>) -> Result<Vec<LockInfo>> {
+    let path = inode::path_for_display(tree, inode)?.unwrap_or_default();
+    let describe_one = |lock: Lock| {
+        Ok(LockInfo {
+            inode,
+            path: path.clone(),
+            lock,
+            holder: tree.rows.session_name(lock.session)?,
+            is_waiting: false,
+        })
+    };
+    locks.into_iter().map(describe_one).collect()
+}
+
 fn save(tree: &mut Tree<'_>, inode: u64, locks: Vec<Lock>) -> Result<()> {
     let key = keys::of(keys::LOCKS, &[inode]);
     if locks.is_empty() { tree.delete(&key) } else { tree.put(&key, &LocksRow { locks }) }
 }
 
-fn held(tree: &Tree<'_>, inode: u64) -> Result<Vec<Lock>> {
+/// The locks of live sessions on a file.
+pub fn held(tree: &Tree<'_>, inode: u64) -> Result<Vec<Lock>> {
     let row = tree.get::<LocksRow>(LIVE, &keys::of(keys::LOCKS, &[inode]))?.unwrap_or_default();
     let mut live = Vec::new();
     for locks in row.locks.chunk_by(|one, next| one.session == next.session) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::tree::change::{Action, Caller, Change, Changed, Transition};
 use proto::tree::errno::Errno;
+use proto::tree::mounts::MountsView;
 use proto::tree::query::{Question, TreeStatus, TreeView};
 use proto::tree::rows::{Lock, TreeRow};
 
@@ -11,8 +12,8 @@ use crate::inode::{Inode, ROOT};
 use crate::rows::{Result, Rows};
 use crate::store::{self, Tree};
 use crate::{
-    attributes, content, copy, directory, keys, locks, mode, mounts, names, orphans, security, snapshots, sweep, time,
-    usage, xattrs,
+    attributes, content, copy, delegations, directory, keys, locks, lost_and_found, mode, mounts, names, orphans,
+    security, snapshots, sweep, time, usage, xattrs,
 };
 
 /// Makes an empty tree. Any user may write to its root until an operator changes the mode.
@@ -62,6 +63,15 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
         }
         Change::ReserveLocks(reserve) => locks::reserve(tree, session, reserve.inode).map(nothing),
         Change::ReturnLocks(returned) => locks::give_back(tree, session, returned).map(nothing),
+        Change::Join(join) => mounts::join(tree, session, join).map(nothing),
+        Change::HoldDelegations(held) => {
+            held.units.iter().try_for_each(|unit| delegations::hold(tree, session, *unit)).map(nothing)
+        }
+        Change::ReturnDelegations(returned) => delegations::give_back(tree, session, &returned.units).map(nothing),
+        Change::MakeRescueDirectory(name) => {
+            lost_and_found::make_directory(tree, name).and_then(|inode| outcome(tree, &inode))
+        }
+        Change::NoteSaved(saved) => lost_and_found::note(tree, session, saved).map(nothing),
     }?;
     // Quotas are not enforced for a queued change, because refusing it would lose all changes queued after it. Mounts
     // stop queuing when they are near a quota.
@@ -102,6 +112,8 @@ pub fn manage(tree: &mut Tree<'_>, action: &Action) -> Result<()> {
         Action::TakeSnapshot(snapshot) => snapshots::request(tree, &snapshot.name),
         Action::DeleteSnapshot(snapshot) => snapshots::delete(tree, &snapshot.name),
         Action::SetSchedule(schedule) => snapshots::set_schedule(tree, *schedule),
+        Action::Evict(session) => mounts::evict(tree, *session),
+        Action::AcknowledgeSaved(id) => lost_and_found::acknowledge(tree, *id),
         Action::SetSnapDirectory(set) => {
             tree.head.hides_snapshots = set.is_hidden;
             Ok(())
@@ -157,8 +169,15 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
         Question::Parents(ask) => TreeView { parents: names::parents(tree, ask.inode)?, ..TreeView::default() },
         // It reads the whole tree, so it needs frozen rows: see `check::run`.
         Question::Check(_) => return Err(Errno::Unsupported.into()),
-        // Leases and delegations are in the leader's memory, not in rows.
-        Question::RenewLease(_)
+        Question::Mounts(_) => TreeView::of_mounts(MountsView {
+            mounts: mounts::all_with_paths(tree)?,
+            saved: lost_and_found::notes(tree)?,
+            ..MountsView::default()
+        }),
+        // These need what the leader has in memory.
+        Question::Locks(_)
+        | Question::AwaitLock(_)
+        | Question::RenewLease(_)
         | Question::AcknowledgeRecalls(_)
         | Question::EndLease(_)
         | Question::Delegation(_)

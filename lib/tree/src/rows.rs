@@ -68,6 +68,14 @@ pub trait Rows {
     fn feature_level(&self) -> u64;
     /// Whether a session has begun and not ended.
     fn is_session_alive(&self, session: u64) -> Result<bool>;
+    /// The name under which a session was registered; empty once it is forgotten.
+    fn session_name(&self, _session: u64) -> Result<String> {
+        Ok(String::new())
+    }
+    /// Sets whether the outcomes of a session's commands outlive it.
+    fn keep_outcomes(&mut self, _session: u64, _keeps: bool) -> Result<()> {
+        Ok(())
+    }
 
     /// Makes a blob of extents that the caller has stored.
     fn create_blob(&mut self, body: &NewBody) -> Result<u64>;

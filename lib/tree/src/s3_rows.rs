@@ -87,9 +87,9 @@ pub(crate) fn count_at(tree: &mut Tree<'_>, tick: Tick, key: &[u8], version: &Ob
         let kept: ObjectRow = store::decode(&old.value)?;
         let entry = keys::by_tick(keys::OLD_BY_TICK, old.until, &key);
         if (kept.id(), kept.body.first_blob()) == (version.id(), version.body.first_blob())
-            && tree.get::<OldRow>(store::LIVE, &entry)?.is_some_and(|row| row.snapshot_bytes == 0)
+            && let Some(uncounted) = tree.get::<OldRow>(store::LIVE, &entry)?.filter(|row| row.snapshot_bytes == 0)
         {
-            let row = OldRow { snapshot_bytes: tree.hold_bytes(version.size) };
+            let row = OldRow { snapshot_bytes: tree.hold_bytes(version.size), ..uncounted };
             tree.put_as_of(store::since(&old.value), &entry, &proto::encode(&row));
             return Ok(row.snapshot_bytes);
         }

@@ -5,6 +5,7 @@
 use proto::bucket_snapshot::SnapshotList;
 use proto::level;
 use proto::tree::errno::Errno;
+use proto::tree::mounts::MountInfo;
 use proto::tree::rows::{InodeRow, Schedule, SnapshotRow, SweepRow, Totals};
 use types::ids::Tick;
 
@@ -18,8 +19,9 @@ pub const SNAPSHOTS_MAX: usize = 1024;
 /// The shortest period of a schedule.
 pub const EVERY_MS_MIN: u64 = 1000;
 /// A requested snapshot waits at most this long for mounts to flush. For a mount that has not flushed by then, the
-/// snapshot holds what a crash of that mount would have left.
+/// snapshot holds what a crash of that mount would have left, and names it.
 const FLUSH_TIMEOUT_MS: u64 = 5000;
+const MISSED_MOUNTS_MAX: usize = 10;
 
 /// What an operator is shown.
 pub fn list(tree: &Tree<'_>) -> Result<SnapshotList> {
@@ -103,7 +105,10 @@ pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
         let requested = tree.head.requested.remove(0);
         // A request without a name takes no snapshot. Its only purpose was to make the mounts flush.
         if !requested.name.is_empty() {
-            take(tree, requested.name, requested.is_automatic, tree.now_ms)?;
+            let missed_mounts = missed_mounts(tree, request)?;
+            let SnapshotRow { name, is_automatic, .. } = requested;
+            let snapshot = SnapshotRow { name, is_automatic, missed_mounts, ..of_now(tree)? };
+            add(tree, &snapshot)?;
         }
         if requested.is_automatic {
             expire(tree)?;
@@ -115,9 +120,20 @@ pub(crate) fn take_requested(tree: &mut Tree<'_>) -> Result<bool> {
 /// Takes a user's snapshot of this instant, and returns its tick.
 pub(crate) fn take(tree: &mut Tree<'_>, name: String, is_automatic: bool, created_ms: u64) -> Result<u32> {
     let snapshot = SnapshotRow { name, is_automatic, created_ms, ..of_now(tree)? };
-    tree.put(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]), &snapshot)?;
+    add(tree, &snapshot).map(|()| snapshot.tick)
+}
+
+fn add(tree: &mut Tree<'_>, snapshot: &SnapshotRow) -> Result<()> {
+    tree.put(&keys::of(keys::SNAPSHOT, &[snapshot.number().into()]), snapshot)?;
     tree.head.tick += 1;
-    note_change(tree).map(|()| snapshot.tick)
+    note_change(tree)
+}
+
+fn missed_mounts(tree: &Tree<'_>, request: u64) -> Result<Vec<String>> {
+    if tree.rows.feature_level() < level::DURABLE_DELEGATIONS {
+        return Ok(Vec::new());
+    }
+    Ok(mounts::not_flushed(tree, request)?.iter().take(MISSED_MOUNTS_MAX).map(MountInfo::label).collect())
 }
 
 /// Has the mounts flush as they do for a snapshot.

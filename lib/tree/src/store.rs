@@ -301,7 +301,11 @@ impl Tree<'_> {
         // What only internal snapshots hold counts against no quota. Objects are counted when their last row goes.
         let is_counted = table == keys::PIECE && sees(self.head.newest_snapshot(), since);
         let len = if is_counted { decode::<Piece>(&value)?.len } else { 0 };
-        let old = OldRow { snapshot_bytes: self.hold_bytes(len) };
+        let is_history = self.head.is_read_only && self.rows.feature_level() >= level::HISTORY_ROWS_COUNTED;
+        let history_bytes = if is_history { (key.len() + value.len()) as u64 } else { 0 };
+        self.head.history_bytes =
+            self.rows.raised(StoredCounter::ReceivedBytes, self.head.history_bytes, history_bytes);
+        let old = OldRow { snapshot_bytes: self.hold_bytes(len), history_bytes };
         self.rows.put(&keys::by_tick(keys::OLD_BY_TICK, until, key), encode(since, &old));
         self.rows.put(&keys::old(key, until.into()), value);
         Ok(Fate::Kept)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use proto::counter::StoredCounter;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{OldRow, SnapshotRow, SweepRow};
 use types::ids::Tick;
@@ -87,7 +88,7 @@ fn sweep_row(tree: &mut Tree<'_>, ticks: &Ticks, entry: &Version<OldRow>) -> Res
         s3_rows::count_at(tree, previous, key, &store::decode(&value)?)?;
     }
     if is_seen(&ticks.internal) {
-        tree.put_as_of(entry.since, &entry.key, &proto::encode(&OldRow::default()));
+        tree.put_as_of(entry.since, &entry.key, &proto::encode(&OldRow { snapshot_bytes: 0, ..entry.row }));
         return Ok(0);
     }
     if let Some(piece) = content::blob_holder(&old_key, &value)? {
@@ -95,6 +96,8 @@ fn sweep_row(tree: &mut Tree<'_>, ticks: &Ticks, entry: &Version<OldRow>) -> Res
     }
     let body = s3_rows::kept_body(&old_key, &value)?;
     body.blobs.iter().try_for_each(|part| tree.rows.release_blob_of_object(part.blob))?;
+    tree.head.history_bytes =
+        tree.rows.lowered(StoredCounter::ReceivedBytes, tree.head.history_bytes, entry.row.history_bytes);
     tree.unindex(entry.since, key);
     tree.delete(&old_key)?;
     tree.delete(&entry.key)?;

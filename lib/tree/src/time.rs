@@ -29,7 +29,7 @@ pub(crate) fn after(last: Time, now_ms: u64) -> Time {
 }
 
 /// `20261225T031500Z`, at most the end of the year 9999. Names of automatic snapshots hold it, so all replicas must agree.
-pub(crate) fn compact_utc(ms: u64) -> String {
+pub fn compact_utc(ms: u64) -> String {
     let utc = UtcDateTime::from_unix_timestamp(of_ms(ms).seconds).unwrap_or(UtcDateTime::MAX);
     let (year, month, day) = utc.to_calendar_date();
     let (hour, minute, second) = utc.as_hms();

@@ -3,7 +3,7 @@
 //!
 //! Exactly once: a command carries (session, sequence) and the floor up to which its client has all outcomes, and is
 //! recognised by the hash of its body. A retry returns the first outcome; a command below the floor, or of an unknown
-//! or ended session, is refused.
+//! or ended session, is refused. A mount with write-back still gets its outcomes for a day after its session has ended.
 
 mod account_quotas;
 pub(crate) mod account_storage;
@@ -106,7 +106,10 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
         Some(session) => session,
         None => return refuse(Refusal::NoSession, format!("session {} is unknown", env.session)),
     };
-    if session.ended && !txn.injected(InjectedBug::CommitOfEndedSession) {
+    let has_ended = session.ended && !txn.injected(InjectedBug::CommitOfEndedSession);
+    let is_answered =
+        session.keeps_outcomes && matches!(command.body, Some(Body::ChangeTree(_) | Body::ApplyQueued(_)));
+    if has_ended && !is_answered {
         return refuse(Refusal::NoSession, format!("session {} has ended", env.session));
     }
     if command.sequence <= session.floor {
@@ -123,6 +126,9 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
             return refuse(Refusal::OtherBody, "this sequence number was used for another command");
         }
         return Ok(Box::new(Outcome::from_bytes(&first.outcome)?));
+    }
+    if has_ended {
+        return Err(Refusal::NeverApplied.into());
     }
     if command.floor > session.floor && command.floor < command.sequence {
         for sequence in session.floor + 1..=command.floor {
@@ -231,7 +237,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::InitCluster(_) => return refuse(Refusal::Malformed, "unreachable"),
         Body::RegisterSession(body) => sessions::register(txn, env, body)?.into(),
         Body::EndSession(body) => sessions::end(txn, env, body)?.into(),
-        Body::PurgeSessions(body) => sessions::purge(txn, body)?.into(),
+        Body::PurgeSessions(body) => sessions::purge(txn, env, body)?.into(),
         Body::RegisterDisk(row) => disks::register_disk(txn, env, row)?.into(),
         Body::LoseDisk(body) => disks::lose_disk(txn, env, body.disk)?.into(),
         Body::GrantChunks(body) => chunks::grant(txn, env, body)?.into(),

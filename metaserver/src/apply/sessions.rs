@@ -23,7 +23,7 @@ pub(super) fn register(txn: &mut Txn<'_>, env: &Env, body: &RegisterSession) -> 
         return Ok(Registered { id: row.last });
     }
     let number = txn.next(ROOT, Counter::Session)?;
-    txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), floor: 0, ended: false });
+    txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), ..SessionRow::default() });
     txn.put(nonce_key, &CounterRow { last: number });
     skip_blob_numbers(txn, env)?;
     Ok(Registered { id: number })
@@ -57,13 +57,12 @@ pub(super) fn end(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {
         return Ok(());
     }
     row.ended = true;
-    txn.put(key, &row);
-    // The scan starts above the floor. The outcomes below it are already deleted, and skipping millions of deleted rows
-    // would take seconds.
-    let first_outcome = keys::outcome(ROOT, session, row.floor + 1);
-    for (key, _) in txn.scan_prefix_from(&keys::outcomes(ROOT, session), &first_outcome, usize::MAX)? {
-        txn.delete(key);
+    if row.keeps_outcomes {
+        row.kept_until_clock_ms = env.clock_ms.saturating_add(tree::mounts::SILENT_REMEMBERED_MS);
+    } else {
+        delete_outcomes(txn, session, &row)?;
     }
+    txn.put(key, &row);
     // Its open chunks stay listed, so that the leader fences and seals them; no command of the session can name them
     // any more. From `level::PAGES` on, later commands release them page by page.
     if env.level >= level::PAGES {
@@ -78,10 +77,23 @@ pub(super) fn end(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {
     Ok(())
 }
 
-pub(super) fn purge(txn: &mut Txn<'_>, body: &PurgeSessions) -> Applied {
+fn delete_outcomes(txn: &mut Txn<'_>, session: SessionId, row: &SessionRow) -> Applied {
+    // The scan starts above the floor. The outcomes below it are already deleted, and skipping millions of deleted rows
+    // would take seconds.
+    let first_outcome = keys::outcome(ROOT, session, row.floor + 1);
+    for (key, _) in txn.scan_prefix_from(&keys::outcomes(ROOT, session), &first_outcome, usize::MAX)? {
+        txn.delete(key);
+    }
+    Ok(())
+}
+
+pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeSessions) -> Applied {
     for key in body.nonces.iter().map(|nonce| keys::registration(*nonce)) {
         let Some(session) = txn.get::<CounterRow>(&key)?.map(|row| SessionId(row.last)) else { continue };
-        if can_be_purged(txn, session)? {
+        if can_be_purged(txn, session, env.clock_ms)? {
+            if let Some(row) = txn.get::<SessionRow>(&keys::session(ROOT, session))?.filter(|row| row.keeps_outcomes) {
+                delete_outcomes(txn, session, &row)?;
+            }
             txn.delete(keys::session(ROOT, session));
             txn.delete(key);
         }
@@ -89,8 +101,11 @@ pub(super) fn purge(txn: &mut Txn<'_>, body: &PurgeSessions) -> Applied {
     Ok(())
 }
 
-/// Whether a session has ended and all its chunks are sealed and released.
-pub(crate) fn can_be_purged(txn: &Txn<'_>, session: SessionId) -> Result<bool, StoreFault> {
+/// Whether a session has ended, all its chunks are sealed and released, and its outcomes need not be kept any longer.
+pub(crate) fn can_be_purged(txn: &Txn<'_>, session: SessionId, clock_ms: u64) -> Result<bool, StoreFault> {
+    if txn.get::<SessionRow>(&keys::session(ROOT, session))?.is_some_and(|row| clock_ms < row.kept_until_clock_ms) {
+        return Ok(false);
+    }
     Ok(state(txn, session)? == SessionState::Ended && txn.scan_prefix(&keys::open_chunks(session), 1)?.is_empty())
 }
 

@@ -5,13 +5,13 @@ use proto::bucket::UsageRow;
 use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
 use proto::refusal::Refusal;
-use proto::rows::{BlobRow, BucketKind, ExtentRow};
+use proto::rows::{BlobRow, BucketKind, ExtentRow, SessionRow};
 use proto::tree::rows::Totals;
 use proto::{keys, level};
 use tree::rows::{BucketState, KeyValue, OwnerQuota, Rows, TreeError};
 use tree::s3_rows;
 use tree::store::Tree;
-use types::ids::{BlobId, BucketId, SessionId};
+use types::ids::{BlobId, BucketId, Partition, SessionId};
 
 use super::blob_queue::Releases;
 use super::chunks::live_session;
@@ -79,6 +79,18 @@ impl Rows for TreeRows<'_, '_> {
             Err(Stop::Fault(fault)) => Err(fault.into()),
             checked => Ok(checked.is_ok()),
         }
+    }
+
+    fn session_name(&self, session: u64) -> tree::rows::Result<String> {
+        Ok(self.txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(session)))?.unwrap_or_default().name)
+    }
+
+    fn keep_outcomes(&mut self, session: u64, keeps_outcomes: bool) -> tree::rows::Result<()> {
+        let key = keys::session(Partition(0), SessionId(session));
+        if let Some(row) = self.txn.get::<SessionRow>(&key)? {
+            self.txn.put(key, &SessionRow { keeps_outcomes, ..row });
+        }
+        Ok(())
     }
 
     fn create_blob(&mut self, body: &NewBody) -> tree::rows::Result<u64> {

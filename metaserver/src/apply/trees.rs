@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use platform::injected::InjectedBug;
+use proto::meta::EndSession;
 use proto::outcome::{Progress, QueueApplied};
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BodyRow};
-use proto::tree::change::{ChangeTree, Changed, MaintainTree, ManageTree};
+use proto::tree::change::{Action, ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::delegation::ApplyQueued;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Piece, TreeRow};
 use proto::{keys, level};
 use tree::owner_quota::TreeBytes;
 use tree::store::Tree;
-use tree::{operations, queued, subtree, units};
+use tree::{delegations, locks, mode, operations, queued, subtree, units};
 use types::ids::{BlobId, BucketId, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
+use super::sessions::{self, SessionState};
 use super::tree_rows::TreeRows;
 use super::txn::Txn;
 use super::{export_rows, references};
@@ -106,6 +108,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
         if let Some(root) = root {
             subtree::check_change(tree, root?, change)?;
         }
+        locks::require_unchanged_since(tree, body.lost_lock_session, change)?;
         operation(tree, env.session.0, &body.caller, change)
     })
 }
@@ -117,13 +120,21 @@ pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> 
     // The sending mount has already applied these changes to its cache, so the outcome need not describe them.
     txn.changed_units.wants_updates = false;
     let checks_counters = !txn.injected(InjectedBug::QueuedCountersUnchecked);
+    let mut merged_count = 0;
     if !run(txn, env, body.bucket(), |tree| queued::was_applied(tree, body.queue, last))? {
         for change in &body.changes {
             run(txn, &Env { now_ms: change.now_ms, ..*env }, body.bucket(), |tree| {
-                if checks_counters && !queued::is_current(tree, change)? {
+                let is_merged = checks_counters && !queued::is_current(tree, change)?;
+                if is_merged && !queued::can_merge(tree, change)? {
                     return Err(Errno::WouldBlock.into());
                 }
-                queued::apply(tree, env.session.0, body.queue, change)
+                merged_count += u64::from(is_merged);
+                // After a merge the counters are ahead of the queue's, so they must not be taken as signs of its later changes.
+                let changed = queued::apply(tree, env.session.0, if is_merged { 0 } else { body.queue }, change)?;
+                if body.holds_new_directories && change.new_inode != 0 && mode::is_directory(changed.attributes.mode) {
+                    delegations::hold(tree, env.session.0, change.new_inode)?;
+                }
+                Ok(())
             })?;
         }
     }
@@ -131,12 +142,18 @@ pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> 
     let is_any_near = |tree: &mut Tree<'_>| {
         units.iter().try_fold(false, |is_near, unit| Ok(is_near || queued::is_near_quota(tree, *unit)?))
     };
-    Ok(QueueApplied { is_near_quota: run(txn, env, body.bucket(), is_any_near)? })
+    Ok(QueueApplied { is_near_quota: run(txn, env, body.bucket(), is_any_near)?, merged_count })
 }
 
 pub(super) fn manage(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
     let Some(action) = &body.action else { return refuse(Refusal::Malformed, "unknown operation") };
-    run(txn, env, body.bucket(), |tree| operations::manage(tree, action))
+    run(txn, env, body.bucket(), |tree| operations::manage(tree, action))?;
+    match *action {
+        Action::Evict(session) if sessions::state(txn, SessionId(session))? == SessionState::Live => {
+            sessions::end(txn, env, &EndSession { session })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Does a page of work in a tree, or on the snapshots of a flat bucket. There may be more for as long as there was any.

@@ -25,6 +25,7 @@ use types::ids::{BucketId, ChunkId, Partition, StoreId};
 
 use super::cluster_clock::ClusterClock;
 use super::error::MetaServerError;
+use super::lock_queues::LockQueues;
 use super::placement::absence::Patience;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
@@ -65,6 +66,9 @@ pub(crate) struct Context {
     pub tree_leases: Rc<TreeLeases>,
     /// See `WriteAdvice::is_state_large`. Set by `maintenance::reserve`.
     pub is_state_large: Cell<bool>,
+    /// See `HealthView::trees_with_saved_changes`. Set by `maintenance::tree_maintenance`.
+    pub trees_with_saved_changes: RefCell<Vec<String>>,
+    pub lock_queues: LockQueues,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
@@ -83,6 +87,8 @@ impl Context {
         let disk_table = RefCell::default();
         Context {
             tree_leases: Rc::new(TreeLeases::new(platform.clone(), replica.clone())),
+            lock_queues: LockQueues::new(platform.clone(), replica.clone()),
+            trees_with_saved_changes: RefCell::default(),
             platform,
             peers,
             replica,
@@ -173,14 +179,16 @@ impl Context {
     }
 
     /// The units that a command will probably change. A wrong guess costs another entry in the log, since apply checks them.
-    fn expected_units(&self, command: &Command, sender: u64) -> Result<Option<Units>, StoreFault> {
+    fn expected_units(&self, command: &Command, sender: u64) -> Result<Option<Units>, MetaServerError> {
         if let Some(Body::ApplyQueued(body)) = &command.body {
             self.tree_leases.adopt(body, sender);
             let units: BTreeSet<u64> = body.changes.iter().flat_map(|one| &one.counters).map(|one| one.unit).collect();
             return Ok(Some(Units { bucket: body.bucket, units: units.into_iter().collect(), is_whole_tree: false }));
         }
         let Some(bucket) = self.tree_of(command)? else { return Ok(None) };
-        if self.tree_leases.is_unshared(BucketId(bucket), sender) {
+        if self.tree_leases.is_unshared(BucketId(bucket), sender)
+            && !self.tree_leases.has_rows_beside(BucketId(bucket), command.session)?
+        {
             return Ok(Some(Units::whole_tree(BucketId(bucket))));
         }
         Ok(crate::apply::apply(&mut Txn::new(self.replica.store()), command)?.to_recall)
@@ -194,6 +202,7 @@ impl Context {
     ) -> Result<Box<Outcome>, MetaServerError> {
         for _ in 0..RECALL_ROUNDS_MAX {
             let guard = self.tree_leases.recall(units.clone(), sender).await?;
+            self.tree_leases.wait_for_rows(&guard, command.session, self.times.session_silent).await?;
             command.leases = Some(Leases { sender, recalled: Some(units.clone()) });
             self.stamp(&mut command).await?;
             let replica = self.replica.clone();

@@ -18,6 +18,7 @@ mod context;
 mod error;
 mod inventory;
 pub mod keyring;
+mod lock_queues;
 mod maintenance;
 mod parts;
 pub mod placement;

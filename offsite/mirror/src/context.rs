@@ -2,15 +2,21 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use client::object::Objects;
+use client::trees::TreeClient;
 use client::volume::VolumeContext;
 use platform::Platform;
 use platform::clock::Clock;
 use proto::site::query::AskReports;
 use proto::site::questions;
+use proto::tree::errno::Errno;
+use proto::tree::mounts::MountInfo;
 use tokio::sync::Notify;
+use types::ids::BucketId;
 
+use crate::error::{Result, SiteError};
 use crate::link::Links;
 use crate::link::credentials::Issuer;
 use crate::metadata::Metadata;
@@ -31,6 +37,18 @@ pub struct SiteContext {
 }
 
 impl SiteContext {
+    /// Has the mounts of a tree commit what they have completed, and names the first few that did not answer.
+    pub async fn flush_mounts(&self, tree: BucketId) -> Result<Vec<String>> {
+        const PATIENCE: Duration = Duration::from_secs(30);
+        const NAMED_MAX: usize = 5;
+        match TreeClient::new(self.volumes.meta.clone(), tree, PATIENCE).flush_mounts().await {
+            Ok(missed) => Ok(missed.iter().take(NAMED_MAX).map(MountInfo::label).collect()),
+            // A tree in the trash has no mounts.
+            Err(Errno::Stale) => Ok(Vec::new()),
+            Err(errno) => Err(SiteError::Conflict(format!("the mounts of a tree cannot be asked: {errno}"))),
+        }
+    }
+
     pub fn new(objects: &Objects, volumes: &VolumeContext, address: String, issuer: Issuer) -> Rc<SiteContext> {
         Rc::new(SiteContext {
             meta: Metadata(volumes.meta.clone()),

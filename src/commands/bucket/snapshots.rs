@@ -190,8 +190,10 @@ fn describe_snapshots(found: &BucketSnapshots) -> String {
     let rows = found.snapshots.iter();
     let rows = rows
         .map(|one| vec![one.name.clone(), iso8601(one.created_ms), one.objects.to_string(), format_size(one.bytes)]);
+    let missed: String =
+        found.snapshots.iter().map(|one| crate::commands::fs::describe_missed(&one.name, &one.missed_mounts)).collect();
     let mut lines = vec![
-        table(&["SNAPSHOT", "TAKEN", "OBJECTS", "SIZE"], &rows.collect::<Vec<_>>()),
+        table(&["SNAPSHOT", "TAKEN", "OBJECTS", "SIZE"], &rows.collect::<Vec<_>>()) + &missed,
         format!(
             "held only by snapshots: {}{}",
             format_size(found.held_bytes),

@@ -49,6 +49,37 @@ pub enum FsCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// List the mounts of a tree bucket, their delegations, and the changes that they could not commit
+    Mounts {
+        /// A tree bucket
+        bucket: String,
+        #[command(flatten)]
+        read: ReadArgs,
+    },
+    /// List the locks on files, with their holders and waiters
+    Locks {
+        /// A tree bucket, or a file or directory in it
+        #[arg(value_name = "BUCKET[/PATH]")]
+        path: String,
+        #[command(flatten)]
+        read: ReadArgs,
+    },
+    /// End the locks and delegations of a mount at once; it commits nothing afterwards
+    Evict {
+        /// A tree bucket
+        bucket: String,
+        /// The number that bixi fs mounts shows
+        mount: u64,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Acknowledge the changes that mounts could not commit, so that fsync works there again
+    Acknowledge {
+        /// A tree bucket
+        bucket: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
 }
 
 /// `bixi fs snapshots BUCKET`.

@@ -2,6 +2,8 @@
 //! trees.
 
 pub mod flags;
+mod holders;
+mod local_rescue;
 pub mod mount;
 pub mod tree;
 
@@ -14,7 +16,7 @@ use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, Output};
 use cli::input::schedule::{describe, parse_period_ms, with_period};
-use cli::output::{end_dry_run, print_bytes, print_json, print_line, print_result, table};
+use cli::output::{end_dry_run, print_bytes, print_json, print_line, print_result, printable, table};
 use platform::Platform;
 use proto::tree::errno::Errno;
 use s3_client::dates::iso8601;
@@ -37,6 +39,18 @@ async fn dispatch(platform: Platform, command: FsCommand) -> Result<(), Failure>
         }
         FsCommand::Quota { path, bytes, inodes, change } => {
             quota(&Admin::new(&platform, &change.access)?, &path, bytes, inodes, &change).await
+        }
+        FsCommand::Mounts { bucket, read } => {
+            holders::mounts(&Admin::new(&platform, &read.access)?, &bucket, read.output).await
+        }
+        FsCommand::Locks { path, read } => {
+            holders::locks(&Admin::new(&platform, &read.access)?, &path, read.output).await
+        }
+        FsCommand::Evict { bucket, mount, change } => {
+            holders::evict(&Admin::new(&platform, &change.access)?, &bucket, mount, &change).await
+        }
+        FsCommand::Acknowledge { bucket, change } => {
+            holders::acknowledge(&Admin::new(&platform, &change.access)?, &bucket, &change).await
         }
         FsCommand::Snapshots(args) => snapshots(&Admin::new(&platform, &args.change.access)?, &args).await,
         FsCommand::Restore { path, from, change } => restore(&platform, &path, &from, &change).await,
@@ -181,12 +195,24 @@ fn print_snapshots(totals: &TreeTotals, output: Output) -> Result<(), Failure> {
         }));
     }
     let rows: Vec<_> = snapshots.iter().map(|one| vec![one.name.clone(), iso8601(one.created_ms)]).collect();
+    let missed: String = snapshots.iter().map(|one| describe_missed(&one.name, &one.missed_mounts)).collect();
     let schedule = describe(every_ms, keep);
     let snap_directory = describe_snap_directory(snapshots_hidden);
     print_line(&format!(
-        "{}\n.snap: {snap_directory}\nautomatic snapshots: {schedule}",
+        "{}{missed}\n.snap: {snap_directory}\nautomatic snapshots: {schedule}",
         table(&["SNAPSHOT", "TAKEN"], &rows)
     ))
+}
+
+/// A line about the mounts that a snapshot has missed; nothing if there are none.
+pub fn describe_missed(snapshot: &str, mounts: &[String]) -> String {
+    if mounts.is_empty() {
+        return String::new();
+    }
+    printable(&format!(
+        "{snapshot} has missed {}, which did not answer; it may lack the last changes made there",
+        mounts.join(", ")
+    )) + "\n"
 }
 
 fn print_done(path: &str, done: &str, output: Output) -> Result<(), Failure> {

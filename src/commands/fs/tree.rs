@@ -1,5 +1,7 @@
 //! The direct connection to a tree bucket that `bixi mount` has.
 
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::trees::GetTree;
@@ -11,8 +13,10 @@ use client::trees::TreeClient;
 use node::gateways::{self, ChunkLayer};
 use platform::Platform;
 use proto::tree::errno::Errno;
+use proto::tree::mounts::SESSION_INFIX;
 use types::ids::BucketId;
 
+use super::local_rescue::{DEFAULT_DIRECTORY, LocalDirectory};
 use crate::host::{self, Purpose};
 
 /// The read cache of a mount. It is small because the kernel caches pages too.
@@ -21,6 +25,8 @@ const CACHE_BYTES: usize = 32 << 20;
 /// A tree bucket, and a session in its cluster.
 pub struct Tree {
     pub client: TreeClient,
+    /// Where the mount saves changes that the tree does not take.
+    pub rescue_directory: PathBuf,
     metadata_copies: usize,
 }
 
@@ -35,10 +41,11 @@ impl Tree {
         let admin = Admin::new(platform, access)?;
         let found = admin.call(&GetTree { bucket: bucket.to_owned() }).await?;
         // The session's name has a random part, because host names and process ids repeat among containers.
-        let owner = format!("{}:mount-{:016x}", host::name(platform).await, platform.random().next_u64());
+        let owner = format!("{}{SESSION_INFIX}{:016x}", host::name(platform).await, platform.random().next_u64());
         let meta = host::connect(platform, admin, Purpose::Mount, &owner).await?;
         Ok(Tree {
             client: TreeClient::new(meta, BucketId(found.number), timeout),
+            rescue_directory: DEFAULT_DIRECTORY.into(),
             metadata_copies: found.metadata_copies,
         })
     }
@@ -50,7 +57,14 @@ impl Tree {
         let objects =
             gateways::objects(meta, &ChunkLayer::new(meta, CACHE_BYTES), &cluster, policy, self.metadata_copies);
         objects.blobs().follow_policy();
-        Mount::start(self.client.clone(), objects.blobs().clone()).await.map_err(failure("cannot register the mount"))
+        let mount = Mount::start(self.client.clone(), objects.blobs().clone())
+            .await
+            .map_err(failure("cannot register the mount"))?;
+        mount.set_local_rescue(Rc::new(LocalDirectory {
+            platform: meta.platform().clone(),
+            path: self.rescue_directory.clone(),
+        }));
+        Ok(mount)
     }
 }
 

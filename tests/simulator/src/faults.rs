@@ -10,6 +10,7 @@ mod full;
 mod leaders;
 pub mod metadata;
 mod operators;
+mod outages;
 mod rot;
 mod silent_loss;
 mod traps;

@@ -108,7 +108,10 @@ pub fn has_session_ended(meta: &MetaServer, session: u64) -> bool {
 pub fn tree_leftovers(meta: &impl Metadata) -> Vec<String> {
     let permanent = [vec![tree::keys::HEAD], tree::keys::of(tree::keys::INODE, &[tree::inode::ROOT])];
     let all = rows(meta, table::TREE_ROW).into_iter().map(|(key, _)| key[keys::TREE_PREFIX_LEN..].to_vec());
-    all.filter(|key| !permanent.contains(key)).map(|key| format!("row {key:02x?} is left in an empty tree")).collect()
+    // A mount that has died with delegations is remembered for a day.
+    all.filter(|key| !permanent.contains(key) && key[0] != tree::keys::ABSENT_MOUNT)
+        .map(|key| format!("row {key:02x?} is left in an empty tree"))
+        .collect()
 }
 
 /// Whether every chunk can be read without the disks of these chunkservers, and there is a leader

@@ -204,7 +204,10 @@ async fn story(cluster: Rc<Cluster>) {
     cluster.simulation.platform().tasks().spawn(moves_are_whole(cluster.clone())).detach();
     cluster.simulation.set_faults(true);
     let faults = Faults::start(cluster.clone(), &layers);
-    clock.sleep(cluster.shape.safety).await;
+    match cluster.shape.rates.outage {
+        Some(length) => _ = futures_util::future::join(clock.sleep(cluster.shape.safety), faults.outage(length)).await,
+        None => clock.sleep(cluster.shape.safety).await,
+    }
     let patience = clock.now() + OPERATIONS_PATIENCE;
     while cluster.counts.operations.get() < OPERATIONS_MIN && clock.now() < patience {
         clock.sleep(Duration::from_secs(1)).await;

@@ -99,6 +99,8 @@ pub struct Rates {
     pub split_owner: Option<Duration>,
     /// A client that has a mount is cut off from the chunkservers only.
     pub split_mount: Option<Duration>,
+    /// The length of one outage, in which the leader is paused or a mount is cut off from everything.
+    pub outage: Option<Duration>,
     /// The owner of a volume loses its power at a critical moment, or is paused there.
     pub owner: Option<Duration>,
     /// A metaserver loses its power at a critical moment.
@@ -439,8 +441,10 @@ impl Shape {
         self.times.session_silent = draw.millis(4000, 8000);
         self.rates.crash_client = rate(&draw, 0.7, 4, 15);
         self.rates.split_owner = rate(&draw, 0.7, 6, 20);
-        self.work.write_back = draw.chance(0.5);
+        self.work.write_back = true;
+        let is_brief = draw.chance(0.5);
         self.rates.split_mount = rate(&draw, 0.3, 10, 30);
+        self.rates.outage = Some(draw.millis(1000, if is_brief { 4000 } else { *draw.pick(&[15_000, 60_000]) }));
         self.reduce_other_work();
     }
 

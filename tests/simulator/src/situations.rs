@@ -151,6 +151,9 @@ pub const FILES: &[&str] = &[
     "cached unit is recalled",
     "change is completed under a delegation",
     "queue of a mount is discarded",
+    "queued change is merged with another client's",
+    "mount has a long outage",
+    "leader has a long pause",
     "mount is cut off from the chunkservers",
 ];
 

@@ -151,8 +151,15 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
         | InjectedBug::LocksNotReturned => have_write_back(shape, Rates::default()),
         InjectedBug::QueuedCountersUnchecked
         | InjectedBug::QueueOutlivesRefusal
+        | InjectedBug::RefusedChangesDropped
+        | InjectedBug::SyncOutlivesLoss
         | InjectedBug::DelegationOutlivesLease => {
             have_write_back(shape, Rates { split_owner: often(5), ..Rates::default() });
+            shape.times.session_silent = Duration::from_secs(3);
+        }
+        InjectedBug::DelegationEndsWithLease => {
+            have_write_back(shape, Rates { split_owner: often(5), ..Rates::default() });
+            shape.times.session_silent = Duration::from_secs(30);
         }
         InjectedBug::OldQueuesIgnored => {
             have_write_back(shape, Rates { crash_meta: often(5), ..Rates::default() });

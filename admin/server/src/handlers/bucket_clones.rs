@@ -96,7 +96,7 @@ impl AdminCall {
         if bucket.kind == BucketKind::Flat {
             return Ok(());
         }
-        self.tree_of(bucket.clone())?.client.flush_mounts().await.map_err(tree_error(&bucket.name))
+        self.tree_of(bucket.clone())?.client.flush_mounts().await.map(drop).map_err(tree_error(&bucket.name))
     }
 
     async fn clone_source(&self, name: &str) -> ApiResult<BucketInfo> {

@@ -144,6 +144,7 @@ impl AdminCall {
             name: row.name,
             created_ms: row.created_ms,
             automatic: row.is_automatic,
+            missed_mounts: row.missed_mounts,
         });
         Ok(BucketSnapshots {
             schema: 1,

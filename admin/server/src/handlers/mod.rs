@@ -32,6 +32,7 @@ mod site_pairing;
 mod site_roles;
 mod site_status;
 mod status;
+mod tree_mounts;
 mod tree_paths;
 mod trees;
 mod usage;

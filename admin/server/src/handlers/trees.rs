@@ -158,7 +158,8 @@ impl AdminCall {
 
     pub(super) fn tree_of(&self, bucket: BucketInfo) -> ApiResult<TreeBucket> {
         let bucket = require_tree(bucket)?;
-        Ok(TreeBucket { client: TreeClient::new(self.meta().clone(), bucket.id, CALL_TIMEOUT), bucket })
+        let client = TreeClient::new(self.meta().clone(), bucket.id, CALL_TIMEOUT);
+        Ok(TreeBucket { client: if self.caller.is_root { client } else { client.without_lost_and_found() }, bucket })
     }
 
     fn describe_tree(&self, bucket: BucketInfo) -> ApiResult<Tree> {
@@ -183,6 +184,7 @@ impl TreeBucket {
             name: row.name,
             created_ms: row.created_ms,
             automatic: row.is_automatic,
+            missed_mounts: row.missed_mounts,
         });
         Ok(TreeTotals {
             bucket: self.bucket.name.clone(),

@@ -17,7 +17,7 @@ use super::survey::Survey;
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 29] = [
+pub const CODES: [&str; 30] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -44,6 +44,7 @@ pub const CODES: [&str; 29] = [
     "tiering_stuck",
     "worker_failing",
     "counter_wrong",
+    "changes_saved",
     "clock_drift",
     "certificate_expiring",
     "mixed_versions",
@@ -96,6 +97,7 @@ impl Evidence<'_> {
         all.extend(remotes::causes(&self.survey.health.remotes).map(|(code, cause)| finding(code, Level::Care, cause)));
         all.extend(self.survey.health.servers.iter().filter_map(failing_worker));
         all.extend(self.wrong_counter());
+        all.extend(self.saved_changes());
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
         all.extend(self.mixed_versions());
@@ -133,6 +135,12 @@ impl Evidence<'_> {
         is_recent.then(|| {
             finding("counter_wrong", Level::Care, sentence!("finding.counter_wrong.cause", counter = counter.name))
         })
+    }
+
+    fn saved_changes(&self) -> Option<Finding> {
+        let buckets = &self.survey.health.trees_with_saved_changes;
+        let cause = || sentence!("finding.changes_saved.cause", names = buckets.join(", "));
+        (!buckets.is_empty()).then(|| finding("changes_saved", Level::Care, cause()))
     }
 
     fn machines_down(&self) -> impl Iterator<Item = Finding> {

@@ -154,6 +154,9 @@ pub struct HealthView {
     pub site: Option<crate::site::query::SiteHealth>,
     #[prost(message, repeated, tag = "22")]
     pub remotes: Vec<crate::remote::query::RemoteHealth>,
+    /// The first few trees in which a mount has saved changes that no operator has acknowledged.
+    #[prost(string, repeated, tag = "23")]
+    pub trees_with_saved_changes: Vec<String>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

@@ -17,6 +17,13 @@ pub struct SessionRow {
     pub floor: u64,
     #[prost(bool, tag = "3")]
     pub ended: bool,
+    /// Its outcomes outlive it, so that a mount with write-back learns after an outage what was applied. This and the next since
+    /// feature level 27.
+    #[prost(bool, tag = "4")]
+    pub keeps_outcomes: bool,
+    /// The cluster clock at which the outcomes of an ended session may be deleted.
+    #[prost(uint64, tag = "5")]
+    pub kept_until_clock_ms: u64,
 }
 
 /// The outcome of a command, kept until the client has acknowledged it.

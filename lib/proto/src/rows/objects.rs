@@ -66,6 +66,9 @@ pub struct MetaRow {
     /// The bucket is a copy, and its source had deleted or changed this object when the copy was made. Since feature level 24.
     #[prost(bool, tag = "13")]
     pub is_withheld: bool,
+    /// The multipart upload that made the object; 0 = none. Since feature level 27.
+    #[prost(uint64, tag = "14")]
+    pub upload: u64,
 }
 
 /// Where an object's or part's bytes are: blobs one behind another.

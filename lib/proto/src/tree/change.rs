@@ -3,6 +3,7 @@
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message, Oneof};
 
+use super::mounts::{DelegatedUnits, Join, SavedChanges};
 use super::rows::{Attributes, Lock, MountRow, Quota, Schedule, Time};
 use crate::level;
 use crate::meta::NewBody;
@@ -35,8 +36,12 @@ pub struct ChangeTree {
     /// Asks for `Changed::transitions`. Ignored below feature level 17, and outside the command's hash.
     #[prost(bool, tag = "3")]
     pub wants_transitions: bool,
-    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26")]
+    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31")]
     pub change: Option<Change>,
+    /// The ended session under whose lock the change was made; 0 = none. The change fails with ENOLCK if the locks of its file
+    /// have changed since. Since feature level 27.
+    #[prost(uint64, tag = "4")]
+    pub lost_lock_session: u64,
 }
 
 /// The operations of a mount.
@@ -78,6 +83,19 @@ pub enum Change {
     ReserveLocks(ReserveLocks),
     #[prost(message, tag = "26")]
     ReturnLocks(ReturnLocks),
+    #[prost(message, tag = "27")]
+    Join(Join),
+    /// Records delegations that the leader has granted. Fails with EAGAIN if another live session holds one of them.
+    #[prost(message, tag = "28")]
+    HoldDelegations(DelegatedUnits),
+    /// Ends those of these delegations that the session holds.
+    #[prost(message, tag = "29")]
+    ReturnDelegations(DelegatedUnits),
+    /// Makes a directory of this name in the tree's `lost+found`, which is made too if it is missing.
+    #[prost(string, tag = "30")]
+    MakeRescueDirectory(String),
+    #[prost(message, tag = "31")]
+    NoteSaved(SavedChanges),
 }
 
 impl Change {
@@ -86,6 +104,11 @@ impl Change {
         match self {
             Change::CreateUnnamed(_) | Change::RenameWithWhiteout(_) | Change::CopyRange(_) => level::LINUX_FILES,
             Change::ReserveInodes(_) | Change::ReserveLocks(_) | Change::ReturnLocks(_) => level::WRITE_BACK,
+            Change::Join(_)
+            | Change::HoldDelegations(_)
+            | Change::ReturnDelegations(_)
+            | Change::MakeRescueDirectory(_)
+            | Change::NoteSaved(_) => level::DURABLE_DELEGATIONS,
             _ => level::TREES,
         }
     }
@@ -105,8 +128,26 @@ impl Change {
             | Change::Report(_)
             | Change::ReserveInodes(_)
             | Change::ReserveLocks(_)
-            | Change::ReturnLocks(_) => false,
+            | Change::ReturnLocks(_)
+            | Change::Join(_)
+            | Change::HoldDelegations(_)
+            | Change::ReturnDelegations(_)
+            | Change::MakeRescueDirectory(_)
+            | Change::NoteSaved(_) => false,
         }
+    }
+
+    /// Whether it only changes what the tree knows about a mount, and so depends on none of that mount's queued changes.
+    pub fn is_about_mount(&self) -> bool {
+        matches!(
+            self,
+            Change::Report(_)
+                | Change::ReserveInodes(_)
+                | Change::Join(_)
+                | Change::HoldDelegations(_)
+                | Change::ReturnDelegations(_)
+                | Change::NoteSaved(_)
+        )
     }
 }
 
@@ -375,7 +416,7 @@ pub struct Transition {
 pub struct ManageTree {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
-    #[prost(oneof = "Action", tags = "10,11,12,13,14,15")]
+    #[prost(oneof = "Action", tags = "10,11,12,13,14,15,16,17")]
     pub action: Option<Action>,
 }
 
@@ -396,12 +437,22 @@ pub enum Action {
     SetSchedule(Schedule),
     #[prost(message, tag = "15")]
     SetSnapDirectory(SetSnapDirectory),
+    /// Ends this session of a mount, with its locks and delegations. The mount commits nothing afterwards.
+    #[prost(uint64, tag = "16")]
+    Evict(u64),
+    /// Forgets the [`SavedChanges`] with this id, so that `fsync` works again on their mount.
+    #[prost(uint64, tag = "17")]
+    AcknowledgeSaved(u64),
 }
 
 impl Action {
     /// The feature level since which the cluster knows it.
     pub fn level(&self) -> u64 {
-        if matches!(self, Action::SetSnapDirectory(_)) { level::TREE_GUARDS } else { level::TREES }
+        match self {
+            Action::SetSnapDirectory(_) => level::TREE_GUARDS,
+            Action::Evict(_) | Action::AcknowledgeSaved(_) => level::DURABLE_DELEGATIONS,
+            _ => level::TREES,
+        }
     }
 }
 

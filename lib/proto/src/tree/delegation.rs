@@ -1,6 +1,7 @@
 //! Write delegations: a mount that is alone in a directory completes changes there by itself, and sends them afterwards.
 //!
-//! A delegation covers one [unit](super::lease), and is part of the mount's read lease.
+//! A delegation covers one [unit](super::lease), and is used only under the mount's read lease. Its row keeps other
+//! clients from changing the unit while that lease is interrupted.
 
 use prost::Message;
 
@@ -64,7 +65,8 @@ pub struct AcknowledgeRevocations {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RevokeAll {}
 
-/// Applies the oldest changes of a mount's queue, all or none. Fails with EAGAIN if a unit has changed since one was decided.
+/// Applies the oldest changes of a mount's queue, all or none. Fails with EAGAIN if another client has changed
+/// what one of them depends on.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ApplyQueued {
     #[prost(uint64, tag = "1")]
@@ -75,6 +77,9 @@ pub struct ApplyQueued {
     pub queue: u64,
     #[prost(message, repeated, tag = "3")]
     pub changes: Vec<QueuedChange>,
+    /// The directories that these changes make get rows as delegations of the session. Since feature level 27.
+    #[prost(bool, tag = "4")]
+    pub holds_new_directories: bool,
 }
 
 /// A change that a mount has completed, with all that its result depends on.
@@ -91,8 +96,15 @@ pub struct QueuedChange {
     /// The change counters of the affected units, as they were before this change.
     #[prost(message, repeated, tag = "4")]
     pub counters: Vec<UnitCounter>,
-    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26")]
+    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31")]
     pub change: Option<Change>,
+    /// A checksum of the names and inodes that the change depends on. If they are the same, it is applied although a counter
+    /// differs. This and the next since feature level 27.
+    #[prost(fixed64, optional, tag = "5")]
+    pub precondition: Option<u64>,
+    /// See [`ChangeTree::lost_lock_session`](super::change::ChangeTree::lost_lock_session).
+    #[prost(uint64, tag = "6")]
+    pub lost_lock_session: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

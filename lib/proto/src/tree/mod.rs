@@ -6,5 +6,6 @@ pub mod change;
 pub mod delegation;
 pub mod errno;
 pub mod lease;
+pub mod mounts;
 pub mod query;
 pub mod rows;

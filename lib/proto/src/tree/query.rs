@@ -7,6 +7,7 @@ use super::change::{Caller, Dentry, SetLock};
 use super::delegation::{AcknowledgeRevocations, AskDelegation, Delegation, RevokeAll};
 use super::errno::Errno;
 use super::lease::{AcknowledgeRecalls, AskFacts, EndLease, RenewLease, Renewal, UnitFacts};
+use super::mounts::{AskLocks, AskMounts, MountsView};
 use super::rows::{Attributes, Directory, Lock, Piece, Schedule, SnapshotRow, Usage};
 use crate::rows::ExtentRow;
 
@@ -27,7 +28,7 @@ pub struct AskTree {
     /// From a mount with write-back, whose own delegations a question does not revoke.
     #[prost(uint64, tag = "5")]
     pub session: u64,
-    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27")]
+    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30")]
     pub question: Option<Question>,
 }
 
@@ -74,8 +75,17 @@ pub enum Question {
     Delegation(AskDelegation),
     #[prost(message, tag = "26")]
     AcknowledgeRevocations(AcknowledgeRevocations),
+    /// Its answer names the mounts that have not committed their changes.
     #[prost(message, tag = "27")]
     RevokeAll(RevokeAll),
+    #[prost(message, tag = "28")]
+    Mounts(AskMounts),
+    #[prost(message, tag = "29")]
+    Locks(AskLocks),
+    /// Takes or keeps a place in the queue for a lock, and waits a moment. Fails with EAGAIN unless it is this waiter's turn.
+    /// A lock of the kind `Unlocked` gives the place up.
+    #[prost(message, tag = "30")]
+    AwaitLock(SetLock),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -181,11 +191,17 @@ pub struct TreeView {
     pub renewal: Option<Renewal>,
     #[prost(message, optional, tag = "17")]
     pub delegation: Option<Delegation>,
+    #[prost(message, optional, boxed, tag = "18")]
+    pub mounts: Option<Box<MountsView>>,
 }
 
 impl TreeView {
     pub fn failed(errno: Errno) -> TreeView {
         TreeView { refusal: errno.code(), ..TreeView::default() }
+    }
+
+    pub fn of_mounts(mounts: MountsView) -> TreeView {
+        TreeView { mounts: Some(Box::new(mounts)), ..TreeView::default() }
     }
 
     /// Why the question has no answer; EIO for a reason that this release does not know.

@@ -61,6 +61,12 @@ pub struct TreeRow {
     /// Present while a diff is half applied: the tick of the snapshot that readers see; 0 = there is none yet.
     #[prost(uint32, optional, tag = "18")]
     pub reader_tick: Option<u32>,
+    /// The sum of [`MountRow::delegation_count`]. Since feature level 27.
+    #[prost(uint64, tag = "19")]
+    pub delegation_count: u64,
+    /// The sum of [`OldRow::history_bytes`]. Since feature level 27.
+    #[prost(uint64, tag = "20")]
+    pub history_bytes: u64,
 }
 
 /// Automatic snapshots.
@@ -122,6 +128,9 @@ pub struct Attributes {
     /// It has an access ACL, so the mode does not tell all. Since feature level 17.
     #[prost(bool, tag = "14")]
     pub has_acl: bool,
+    /// It is a directory in which mounts save changes, and which only mounts can enter. Since feature level 27.
+    #[prost(bool, tag = "15")]
+    pub is_lost_and_found: bool,
 }
 
 /// A file, directory or other inode.
@@ -267,6 +276,9 @@ pub struct OldRow {
     /// What it adds to [`TreeRow::snapshot_bytes`]; 0 for rows replaced below feature level 18.
     #[prost(uint64, tag = "1")]
     pub snapshot_bytes: u64,
+    /// The size of the replaced row if a standby keeps it, with the bytes of a small file; otherwise 0. Since feature level 27.
+    #[prost(uint64, tag = "2")]
+    pub history_bytes: u64,
 }
 
 /// A run of a file's bytes. It is the only holder of its blob.
@@ -358,6 +370,12 @@ pub struct MountRow {
     /// It may have completed changes that are not committed. Set by `ReserveInodes`, and kept by reports.
     #[prost(bool, tag = "4")]
     pub writes_back: bool,
+    /// The directories that are delegated to it. This and the next are kept by reports, and exist since feature level 27.
+    #[prost(uint64, tag = "5")]
+    pub delegation_count: u64,
+    /// Where it is mounted on its machine.
+    #[prost(string, tag = "6")]
+    pub place: String,
 }
 
 /// A snapshot of a whole bucket.
@@ -381,6 +399,9 @@ pub struct SnapshotRow {
     /// Stored only for a flat bucket. A tree's are in its root directory.
     #[prost(message, optional, tag = "7")]
     pub totals: Option<Totals>,
+    /// The first few mounts that did not flush for it. Since feature level 27.
+    #[prost(string, repeated, tag = "8")]
+    pub missed_mounts: Vec<String>,
 }
 
 impl SnapshotRow {

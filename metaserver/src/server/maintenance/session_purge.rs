@@ -38,6 +38,7 @@ impl Periodic for SessionPurge {
         if context.level() < level::SESSIONS_PURGED {
             return Ok(());
         }
+        let clock_ms = context.cluster_clock_ms().await?;
         let mut from = Vec::new();
         loop {
             let txn = Txn::new(context.replica.store());
@@ -47,7 +48,7 @@ impl Periodic for SessionPurge {
             from = keys::after(last);
             let mut nonces = Vec::new();
             for (key, value) in &page {
-                if can_be_purged(&txn, SessionId(CounterRow::from_bytes(value)?.last))? {
+                if can_be_purged(&txn, SessionId(CounterRow::from_bytes(value)?.last), clock_ms)? {
                     nonces.extend(keys::last_u64(key));
                 }
             }

@@ -9,6 +9,10 @@ use proto::rows::DiskRow;
 
 /// After a longer gap between calls of `begin`, the leader itself was suspended and cannot judge silence.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(10);
+/// A leader that runs calls `begin` at least this often.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// A longer gap than this is a pause of the leader, which does not count as silence of a session.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
 
 /// In memory; begins empty with each leader.
 #[derive(Default)]
@@ -29,8 +33,11 @@ pub(crate) struct Liveness {
 impl Liveness {
     /// Restarts all timers if the term is new or the leader was suspended.
     pub fn begin(&mut self, term: u64, now: Instant) {
-        let was_suspended = self.looked.replace(now).is_some_and(|last| now.saturating_since(last) > SUSPENDED_AFTER);
-        if was_suspended || self.leading.is_none_or(|(known, _)| known != term) {
+        let gap = self.looked.replace(now).map_or(Duration::ZERO, |last| now.saturating_since(last));
+        if gap > PAUSED_AFTER {
+            self.sessions.values_mut().for_each(|heard| *heard = now.min(*heard + (gap - LOOK_PERIOD)));
+        }
+        if gap > SUSPENDED_AFTER || self.leading.is_none_or(|(known, _)| known != term) {
             *self = Liveness { leading: Some((term, now)), looked: Some(now), ..Liveness::default() };
         }
     }

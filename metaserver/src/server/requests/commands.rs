@@ -86,7 +86,7 @@ impl Commands {
             &command.body,
             Some(Body::ChangeSite(body)) if matches!(body.change, Some(SiteChange::Demote(_) | SiteChange::Hear(_) | SiteChange::Promote(_)))
         );
-        let outcome = context.propose(command).await?;
+        let outcome = super::mount_commands::propose(context, command).await?;
         if detaches_volumes {
             self.volume_watch.notify_all();
         }

@@ -105,6 +105,7 @@ impl HealthReports {
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
             site: None,
             remotes: Vec::new(),
+            trees_with_saved_changes: context.trees_with_saved_changes.borrow().clone(),
         };
         Ok(ClusterView { status: None, disks, cluster: Some(cluster), health: Some(Box::new(health)) })
     }

@@ -18,6 +18,7 @@ use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
 use proto::tree::delegation::AskDelegation;
 use proto::tree::errno::Errno;
+use proto::tree::mounts::{LockInfo, MountsView};
 use proto::tree::query::{AskTree, Question, TreeView};
 use types::ids::BucketId;
 
@@ -296,9 +297,18 @@ impl Queries {
                 leases.acknowledge_revocations(bucket, ack);
                 TreeView::default()
             }
-            Some(Question::RevokeAll(_)) => {
-                leases.revoke_all(bucket, ask.session).await?;
-                TreeView::default()
+            Some(Question::RevokeAll(_)) => TreeView::of_mounts(MountsView {
+                mounts: leases.flush_mounts(bucket, ask.session).await?,
+                ..MountsView::default()
+            }),
+            Some(Question::AwaitLock(wanted)) => match context.lock_queues.wait(bucket, wanted).await {
+                true => TreeView::default(),
+                false => TreeView::failed(Errno::WouldBlock),
+            },
+            Some(Question::Locks(page)) => TreeView::of_mounts(self.locks(bucket, page.after_inode)?),
+            // A standby's readers see a snapshot, which has no mounts, so this is answered from the live rows.
+            Some(ref question @ Question::Mounts(_)) => {
+                context.read_tree(bucket, |tree| tree::operations::answer(tree, &ask.caller, question))?
             }
             _ => {
                 return self
@@ -307,6 +317,21 @@ impl Queries {
             }
         };
         Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
+    }
+
+    /// A page of the locks that are held, with those that are waited for.
+    fn locks(&self, bucket: BucketId, after_inode: u64) -> tree::rows::Result<MountsView> {
+        let context = &self.parts.context;
+        context.read_tree(bucket, |tree| {
+            let mut page = tree::locks::page(tree, after_inode)?;
+            let inodes = after_inode.saturating_add(1)..=page.next_after_inode.unwrap_or(u64::MAX);
+            for (inode, wanted) in context.lock_queues.wanted(bucket, inodes) {
+                let described = tree::locks::describe(tree, inode, wanted)?.into_iter();
+                page.locks.extend(described.map(|lock| LockInfo { is_waiting: true, ..lock }));
+            }
+            page.locks.sort_by_key(|lock| lock.inode);
+            Ok(page)
+        })
     }
 
     fn delegate(&self, bucket: BucketId, wanted: AskDelegation) -> Result<TreeView, MetaServerError> {

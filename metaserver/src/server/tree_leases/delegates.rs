@@ -55,6 +55,19 @@ impl Delegates {
         self.mounts.values().any(|mount| mount.session == session)
     }
 
+    /// Whether the session's mount has a lease, and has acknowledged all that was revoked up to this time. Its other leases
+    /// are older ones, for which the newest has answered.
+    pub fn has_answered(&self, session: u64, upto: Instant) -> bool {
+        self.mounts.values().rfind(|mount| mount.session == session).is_some_and(|mount| {
+            mount.backlog_since.is_none() && mount.revocations.values().all(|unit| self.revoked_at(*unit) > Some(upto))
+        })
+    }
+
+    /// Present while the revocation of a unit is not acknowledged.
+    pub fn revoked_at(&self, unit: u64) -> Option<Instant> {
+        self.by_unit.get(&unit)?.revoked_at
+    }
+
     /// Whether a mount of another session may have queued changes.
     pub fn has_others(&self, session: u64) -> bool {
         let is_idle =

@@ -9,14 +9,15 @@ use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::tree::change::Change;
 use proto::tree::delegation::{AcknowledgeRevocations, ApplyQueued, AskDelegation};
-use proto::tree::lease::Units;
+use proto::tree::lease::{LEASE_AT_LEADER, Units};
 use types::ids::BucketId;
 
 use super::delegates::{Awaited, is_same_session};
-use super::{TreeLeases, TreeState};
+use super::{TreeLeases, TreeState, WAIT_STEP};
 use crate::consensus::replica::ReplicaError;
 
-/// A mount that still renews its lease is waited for this long, so that a stuck queue does not block other clients for ever.
+/// A mount that still renews its lease is waited for this long, so that a stuck queue does not block readers for ever. A change
+/// goes on to wait for the row of the delegation.
 const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a new leader waits for mounts with write-back to find it. Their call to the old one may take three seconds to fail.
 const OLD_MOUNTS_WAIT: Duration = Duration::from_secs(4);
@@ -134,7 +135,11 @@ impl TreeLeases {
         while let Some(until) = awaited_until().filter(|until| self.now() < *until) {
             self.check_leads(term)?;
             let acknowledged = Rc::clone(&self.tree(bucket).acknowledged);
-            _ = self.platform.clock().timeout(until.saturating_since(self.now()), acknowledged.notified()).await;
+            _ = self
+                .platform
+                .clock()
+                .timeout(until.saturating_since(self.now()).min(WAIT_STEP), acknowledged.notified())
+                .await;
             has_waited = true;
         }
         // After waiting, the term is checked again, because this table does not know the delegations of another term.
@@ -161,11 +166,13 @@ impl TreeLeases {
     }
 
     fn awaited_until(&self, tree: &TreeState, Awaited { lease, since }: Awaited) -> Option<Instant> {
-        let expires = tree.holders.expires(lease)?;
+        // No renewal could arrive while this leader was paused.
+        let resumed = self.pauses.get().ended;
+        let expires = tree.holders.expires(lease)?.max(resumed + LEASE_AT_LEADER);
         Some(if self.platform.injected(InjectedBug::StuckQueueAwaited) {
             expires
         } else {
-            expires.min(since + REVOCATION_WAIT_MAX)
+            expires.min((since + REVOCATION_WAIT_MAX).max(resumed + LEASE_AT_LEADER))
         })
     }
 

@@ -1,15 +1,17 @@
 //! The leader's side of read leases: what mounts may cache of trees, and its recall before a change. Write delegations are
-//! part of a lease.
+//! granted and revoked along with a lease.
 //!
-//! All of it is in memory and belongs to one term. A new leader knows no lease, so it changes no unit until those of the old one
+//! Apart from the rows of delegations, all of it is in memory and belongs to one term. A new leader knows no lease, so it changes no unit until those of the old one
 //! have expired. The rules and their reasons are in `docs/decisions/leases.md`.
 
 mod delegates;
 mod delegations;
 mod holders;
+mod pauses;
+mod recorded;
 mod under_way;
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,11 +26,15 @@ use types::ids::BucketId;
 
 use self::delegates::Delegates;
 use self::holders::Holders;
+use self::pauses::Pauses;
+use self::recorded::RECALL_REMEMBERED;
 use self::under_way::UnderWay;
 use crate::consensus::replica::{Replica, ReplicaError};
 
 /// How long a renewal waits for recalls.
 const RENEWAL_WAIT: Duration = Duration::from_millis(200);
+/// A wait for a delegation looks again after this long, since nothing announces the end of a session or of a pause.
+const WAIT_STEP: Duration = Duration::from_millis(250);
 /// Units that one mount may hold, and all mounts of all trees together. Each costs the leader about 50 bytes.
 const UNITS_OF_MOUNT_MAX: usize = 100_000;
 const UNITS_MAX: usize = 2_000_000;
@@ -37,6 +43,7 @@ pub(crate) struct TreeLeases {
     platform: Platform,
     replica: Replica,
     table: RefCell<Table>,
+    pauses: Cell<Pauses>,
 }
 
 #[derive(Default)]
@@ -54,6 +61,8 @@ struct TreeState {
     delegates: Delegates,
     under_way: UnderWay,
     acknowledged: Rc<Notify>,
+    /// By session and unit, the value of [`Pauses::running`] when the row of a delegation was first in the way of a change.
+    rows_recalled_at: BTreeMap<(u64, u64), Duration>,
 }
 
 /// While it exists, no mount but the sender of a change is given these units.
@@ -75,7 +84,7 @@ pub(crate) struct CachedRead<'a> {
 
 impl TreeLeases {
     pub fn new(platform: Platform, replica: Replica) -> TreeLeases {
-        TreeLeases { platform, replica, table: RefCell::default() }
+        TreeLeases { platform, replica, table: RefCell::default(), pauses: Cell::default() }
     }
 
     /// Renews a lease, or begins another if it is unknown, and waits a moment for recalls. The caller has passed a read barrier.
@@ -166,11 +175,13 @@ impl TreeLeases {
     /// Frees what mounts that are gone have held.
     pub fn forget_expired(&self) {
         let now = self.now();
+        let pauses = self.pauses.get();
         let mut table = self.table();
         table.trees.retain(|_, tree| {
-            tree.holders.forget_expired(now);
+            tree.holders.forget_expired(if now < pauses.ended + LEASE_AT_LEADER { pauses.began } else { now });
+            tree.rows_recalled_at.retain(|_, since| pauses.running < *since + RECALL_REMEMBERED);
             tree.delegates.retain(|lease| tree.holders.expires(lease).is_some());
-            !tree.holders.is_empty() || !tree.under_way.is_empty()
+            !tree.holders.is_empty() || !tree.under_way.is_empty() || !tree.rows_recalled_at.is_empty()
         });
         table.lease_count = table.trees.values().map(|tree| tree.holders.lease_count()).sum();
     }
@@ -208,7 +219,9 @@ impl TreeLeases {
     }
 
     fn now(&self) -> Instant {
-        self.platform.clock().now()
+        let now = self.platform.clock().now();
+        self.pauses.update(|pauses| pauses.after_reading(now));
+        now
     }
 
     fn table(&self) -> RefMut<'_, Table> {

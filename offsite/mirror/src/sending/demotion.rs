@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::site::change::{DATASETS_MAX, DatasetAtEpoch, Demote, Named, SiteChange};
 use proto::site::query::DatasetView;
-use proto::site::rows::DatasetKind;
+use proto::site::rows::{DatasetKind, Role};
 use types::ids::DatasetId;
 
 use crate::context::SiteContext;
@@ -28,6 +28,9 @@ pub(super) async fn demote(context: &SiteContext, Demote { datasets, detaches }:
     };
     let asked: Vec<(DatasetAtEpoch, &DatasetView)> = datasets.into_iter().map(with_view).collect::<Result<_>>()?;
     let trees = asked.iter().filter(|(_, view)| view.row.kind() == DatasetKind::Tree);
+    let writable = trees.clone().filter(|(_, view)| view.row.role() == Role::Primary);
+    let checks = stream::iter(writable).map(|(_, view)| require_mounts_answer(context, view));
+    checks.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     flush(context, &trees.map(|(at, _)| at.dataset).collect::<Vec<_>>()).await?;
     for kind in [DatasetKind::Volume, DatasetKind::Bucket, DatasetKind::Tree, DatasetKind::Accounts] {
         let of_kind = Vec::from_iter(asked.iter().filter(|(_, view)| view.row.kind() == kind));
@@ -39,6 +42,19 @@ pub(super) async fn demote(context: &SiteContext, Demote { datasets, detaches }:
     }
     context.wake_workers().await;
     Ok(())
+}
+
+/// A switchover loses nothing, so it does not pass over a mount that may hold confirmed changes.
+async fn require_mounts_answer(context: &SiteContext, tree: &DatasetView) -> Result<()> {
+    let missed = context.flush_mounts(tree.row.bucket()).await?;
+    if missed.is_empty() {
+        return Ok(());
+    }
+    Err(SiteError::Conflict(format!(
+        "{} may have uncommitted changes in {1}, and does not answer. Wait for it, or run bixi fs evict {1} MOUNT at the primary",
+        missed.join(", "),
+        tree.name
+    )))
 }
 
 async fn flush(context: &SiteContext, trees: &[u64]) -> Result<()> {

@@ -95,7 +95,14 @@ impl LogChecker {
 
     fn check(&mut self, command: &Command, body: &Body, outcome: &Outcome) -> Verdict {
         if self.ended_sessions.contains(&command.session) {
-            return compare("the refusal", outcome.refusal(), Some(Refusal::NoSession));
+            // A session that is shared with a mount with write-back still gets its first outcomes.
+            return match (outcome.refusal(), self.first_outcomes.get(&(command.session, command.sequence))) {
+                (Some(Refusal::NoSession | Refusal::BelowFloor | Refusal::Chunk), _) => Ok(()),
+                (refusal, Some(first)) => {
+                    compare("as a retry", (refusal, &outcome.changed), (first.refusal(), &first.changed))
+                }
+                (refusal, None) => compare("the refusal", refusal, Some(Refusal::NeverApplied)),
+            };
         }
         // These refusals neither decide the call nor change the tree.
         if matches!(outcome.refusal(), Some(Refusal::BelowFloor | Refusal::Chunk | Refusal::NotRecalled)) {

@@ -2,7 +2,7 @@
 //!
 //! The mounts append numbered records to log files. A record that was synced is never lost, and the surviving records
 //! of a mount are a prefix of those it wrote. A record whose file was only closed is seen by every later read, unless
-//! its mount has lost its lease since.
+//! its mount has lost its lease since. A mount that does not die loses no record: each is in its log, or is saved aside.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +26,10 @@ pub(crate) struct WriteBackHistory {
     /// By log, the session that has its lock.
     pub lock_holders: BTreeMap<u64, u64>,
     pub chain_count: u64,
+    /// By log and mount, when that mount last changed or locked it.
+    pub uses: BTreeMap<(u64, usize), Instant>,
+    /// The numbers of the records that are found among saved changes.
+    pub saved: BTreeSet<usize>,
 }
 
 pub(crate) struct Record {
@@ -35,6 +39,8 @@ pub(crate) struct Record {
     pub chain: u64,
     pub began: Instant,
     pub closed: Option<Instant>,
+    /// Its write has succeeded, and no call has reported a lack of room for it.
+    pub is_confirmed: bool,
     pub is_synced: bool,
 }
 
@@ -43,6 +49,8 @@ pub(crate) struct LeaseHistory {
     pub last_check: Instant,
     /// When the mount was last found without the lease that it had at the check before.
     pub last_lapse: Instant,
+    /// Its process has lived until it was unmounted.
+    pub has_finished: bool,
 }
 
 impl LeaseHistory {
@@ -92,6 +100,10 @@ impl WriteBackHistory {
             found.extend(numbers);
         }
         for (number, record) in self.records.iter().enumerate() {
+            let is_kept = found.contains(&number) || self.saved.contains(&number);
+            if record.is_confirmed && self.mounts[record.mount].has_finished && !is_kept {
+                return Some(format!("record {number} of a healthy mount is neither in its log nor saved"));
+            }
             match (found.contains(&number), broken_chains.get(&record.chain)) {
                 (false, _) if record.is_synced => return Some(format!("synced record {number} is lost")),
                 (false, _) => _ = broken_chains.insert(record.chain, number),
@@ -100,6 +112,16 @@ impl WriteBackHistory {
             }
         }
         None
+    }
+
+    pub fn note_saved(&mut self, bytes: &[u8]) {
+        self.saved.extend(bytes.as_chunks::<8>().0.iter().map(|word| u64::from_be_bytes(*word) as usize));
+    }
+
+    /// Whether a log that this mount has used since a moment was ever used by another.
+    pub fn has_shared_since(&self, mount: usize, moment: Instant) -> bool {
+        let mut own = self.uses.iter().filter(|((_, user), at)| *user == mount && **at >= moment);
+        own.any(|((log, _), _)| self.uses.range((*log, 0)..=(*log, usize::MAX)).count() > 1)
     }
 
     /// A log consists of big-endian record numbers.

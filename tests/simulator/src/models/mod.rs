@@ -11,6 +11,8 @@ pub mod index;
 #[cfg(test)]
 mod moves;
 #[cfg(test)]
+mod outages;
+#[cfg(test)]
 mod reclaim;
 #[cfg(test)]
 mod returning_disk;

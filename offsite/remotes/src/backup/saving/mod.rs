@@ -229,6 +229,16 @@ async fn save_group(
         }
         _ => 0,
     };
+    for tree in members.iter().filter(|member| member.id.kind() == DatasetKind::Tree && !member.is_standby) {
+        let text = match job.site.flush_mounts(types::ids::BucketId(tree.id.local)).await {
+            Ok(missed) if missed.is_empty() => continue,
+            Ok(missed) => {
+                format!("the backup may lack the last changes of {}, which did not answer", missed.join(", "))
+            }
+            Err(error) => format!("the backup may lack the last changes of mounts with write-back: {error}"),
+        };
+        job.reporter.note(&tree.name, &text);
+    }
     let lag_ms = reported_lag_ms(job, members).await?;
     let ids = members.iter().map(|member| member.id).collect();
     let instant = job.site.platform().random().next_u64() >> 11;

@@ -35,6 +35,7 @@ impl Replica {
     /// Applies a change, repeatedly if it takes several commands.
     pub fn change(&mut self, session: u64, caller: Caller, change: Change) -> Result<(), Errno> {
         let body = Body::ChangeTree(ChangeTree {
+            lost_lock_session: 0,
             bucket: self.bucket.0,
             caller,
             wants_transitions: false,

@@ -7,7 +7,7 @@
 //! /log         all mounts append at once; an acknowledged record is there exactly once
 //! ```
 //!
-//! In some seeds each process also mounts a second tree, with [`write_back`].
+//! Each process also mounts a second tree, with [`write_back`].
 //!
 //! A turn that ends in a crash or with an unknown outcome may have applied any prefix of its operations. The next turn
 //! waits until the session of a crashed mount has ended, and must then find one of those states.
@@ -15,5 +15,6 @@
 pub mod actor;
 pub mod driver;
 mod racer;
+mod refusals;
 mod watcher;
 pub mod write_back;

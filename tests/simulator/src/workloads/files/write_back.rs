@@ -11,7 +11,7 @@ use client::file::dirty::Position;
 use client::file::handle::IO_LEN_MAX;
 use client::file::mount::Mount;
 use client::trees::{FOR_EVER, Result, TreeClient};
-use futures_util::future::join5;
+use futures_util::future::{join3, join5};
 use platform::clock::Instant;
 use proto::tree::change::{Caller, Change, Create, Dentry, SetAttributes};
 use proto::tree::errno::Errno;
@@ -21,6 +21,7 @@ use tree::inode::ROOT;
 use tree::mode;
 
 use super::actor::FileActor;
+use super::refusals::{self, Refusals};
 use crate::cluster::{Cluster, Running};
 use crate::history::plain_tree::PlainTree;
 use crate::history::write_back::{LEASE_CHECK_PERIOD, LeaseHistory, Record, WriteBackHistory};
@@ -48,18 +49,27 @@ pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
             Err(_) => layers.meta.platform().clock().sleep(APPEND_PAUSE).await,
         }
     };
+    mount.set_local_rescue(Rc::new(refusals::LocalDisk(Rc::clone(&cluster))));
     let number = cluster.files.write_back.borrow().mounts.len();
     cluster.files.write_back.borrow_mut().mounts.push(LeaseHistory::default());
-    let writer = Writer { actor: FileActor { cluster: &cluster, mount }, number, has_lapsed: Cell::new(false) };
-    join5(writer.watch_lease(), writer.append(), writer.visit(), writer.lock(), writer.operate()).await;
+    let writer = Writer {
+        actor: FileActor { cluster: &cluster, mount },
+        number,
+        has_lapsed: Cell::new(false),
+        refusals: Refusals::default(),
+    };
+    let work = join5(writer.watch_lease(), writer.append(), writer.visit(), writer.lock(), writer.operate());
+    join3(work, refusals::watch(&writer.actor, number), writer.refusals.acknowledge(&writer.actor)).await;
     if writer.tree().discard_count() > 0 {
         cluster.situation("queue of a mount is discarded");
     }
     writer.actor.judge("unmounting", writer.actor.mount.stop().await);
+    writer.history().mounts[number].has_finished = true;
 }
 
 /// Reads all logs when no mount is left.
 pub(super) async fn verify_logs(actor: &FileActor<'_>) -> Result<()> {
+    refusals::collect_saved(actor).await?;
     let logs = actor.cluster.files.write_back.borrow().logs.clone();
     let mut contents = BTreeMap::new();
     for log in logs {
@@ -75,6 +85,7 @@ struct Writer<'a> {
     number: usize,
     /// Its lease has run out since it last visited a log.
     has_lapsed: Cell<bool>,
+    refusals: Refusals,
 }
 
 /// A directory that only this mount knows.
@@ -109,6 +120,10 @@ impl Writer<'_> {
     /// error, because the files that the call refers to may never have been created.
     fn judge(&self, what: &str, discard_count: u64, result: Result<()>) {
         self.actor.judge(what, if discard_count == self.tree().discard_count() { result } else { Err(Errno::Io) });
+    }
+
+    fn note_use(&self, log: u64) {
+        self.history().uses.insert((log, self.number), self.now());
     }
 
     fn recent_log(&self) -> Option<u64> {
@@ -157,7 +172,7 @@ impl Writer<'_> {
 
     /// Syncs the mount. Unlike `fsync`, it fails for every caller whose queued changes may have been discarded.
     async fn sync(&self, discard_count: u64) -> Result<()> {
-        self.actor.mount.sync().await?;
+        self.refusals.sync(&self.actor).await?;
         if discard_count == self.tree().discard_count() { Ok(()) } else { Err(Errno::Io) }
     }
 
@@ -203,6 +218,12 @@ impl Writer<'_> {
         for log in own_logs {
             self.actor.mount.attributes(*log).await?;
         }
+        // Another name beside the log of another mount conflicts with nothing that this one may have queued.
+        if let Some(log) = self.busy_log(false).filter(|_| draw.chance(0.05)) {
+            for parent in self.tree().ask(Question::Parents(AskInode { inode: log })).await?.parents {
+                self.make(parent, mode::FIFO).await?;
+            }
+        }
         for _ in 0..draw.between(1, 5) {
             let log = self.recent_log().filter(|_| draw.chance(0.1)).unwrap_or(*draw.pick(own_logs));
             self.append_record(log, chain, discard_count).await?;
@@ -223,6 +244,7 @@ impl Writer<'_> {
         let began = self.now();
         let lease = self.lease();
         let set = SetAttributes { inode, mode: Some(0o666), ..SetAttributes::default() };
+        self.note_use(inode);
         self.actor.mount.set_attributes(&Caller::default(), set).await?;
         if self.now() == began {
             self.actor.cluster.situation("change is completed under a delegation");
@@ -238,10 +260,21 @@ impl Writer<'_> {
         }
         let number = self.history().records.len();
         let began = self.now();
-        self.history().records.push(Record { log, mount: self.number, chain, began, closed: None, is_synced: false });
+        self.history().records.push(Record {
+            log,
+            mount: self.number,
+            chain,
+            began,
+            closed: None,
+            is_confirmed: false,
+            is_synced: false,
+        });
+        self.note_use(log);
         let appending = async {
             handle.write(Position::End, Bytes::copy_from_slice(&(number as u64).to_be_bytes())).await?;
-            handle.publish().await
+            let published = handle.publish().await;
+            self.history().records[number].is_confirmed = published != Err(Errno::NoSpace);
+            published
         };
         let result = appending.await;
         let mut history = self.history();
@@ -307,8 +340,13 @@ impl Writer<'_> {
         let cluster = self.actor.cluster;
         let (handle, _) = self.actor.mount.open(log).await?;
         let session = self.tree().meta().session();
-        let result =
-            handle.try_lock(Lock { kind: LockKind::Exclusive.into(), last: u64::MAX, ..Lock::default() }).await;
+        let lock = Lock { kind: LockKind::Exclusive.into(), last: u64::MAX, ..Lock::default() };
+        self.note_use(log);
+        let result = if cluster.draw.chance(0.5) {
+            handle.try_lock(lock).await
+        } else {
+            handle.wait_for_lock(lock, &cluster.stopping).await
+        };
         let is_alive = |session: u64| session != 0 && !cluster.files.shared.borrow().has_session_ended(session);
         if result.is_ok() && is_alive(session) {
             let other = self.history().lock_holders.insert(log, session).filter(|other| is_alive(*other));
@@ -318,7 +356,7 @@ impl Writer<'_> {
             self.history().lock_holders.retain(|locked, holder| (*locked, *holder) != (log, session));
         }
         handle.release().await;
-        if result == Err(Errno::WouldBlock) { Ok(()) } else { result }
+        if matches!(result, Err(Errno::WouldBlock | Errno::Interrupted)) { Ok(()) } else { result }
     }
 
     async fn operate(&self) {
