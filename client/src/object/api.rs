@@ -91,6 +91,8 @@ pub struct ObjectInfo {
     pub meta: ObjectMeta,
     /// The parts it was completed from, in order; empty otherwise.
     pub parts: Vec<ObjectPart>,
+    /// The id of the multipart upload that made it, if that is recorded.
+    pub upload_id: Option<String>,
     /// Where the bytes are.
     pub(super) body: crate::blob::body::Body,
     /// The unwrapped key of an encrypted object, which the caller sets before it reads the bytes.

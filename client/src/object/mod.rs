@@ -92,6 +92,7 @@ fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> Object
         version: version_id::format(bucket, row.id()),
         is_latest: row.is_latest(),
         reference: VersionRef::of(bucket.id, key, &row),
+        upload_id: (row.meta.upload != 0).then(|| convert::upload_id(row.meta.upload)),
         meta: convert::object_meta(row.meta),
         parts: row.parts.into_iter().map(convert::object_part).collect(),
         body,

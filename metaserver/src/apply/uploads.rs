@@ -107,7 +107,8 @@ pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> A
     let old = current(txn, env, body.bucket(), &body.key)?;
     check(txn, &body.conditions, old.as_ref())?;
     let MetaRow { etag, checksums, checksum_type, .. } = body.meta.clone();
-    let meta = MetaRow { etag, checksums, checksum_type, ..upload.meta };
+    let number = if env.level >= level::COMPLETED_UPLOADS { body.upload } else { 0 };
+    let meta = MetaRow { etag, checksums, checksum_type, upload: number, ..upload.meta };
     let mut row = ObjectRow { size: parts.iter().map(|part| part.size).sum(), meta, parts, ..ObjectRow::default() };
     let upload_key = keys::upload(env.partition, body.bucket(), &body.key, body.upload);
     BucketRows::change(txn, env, &bucket, |rows| {

@@ -53,7 +53,7 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
     let (upload, known) = match all_parts(call, &bucket, &key, &upload_id).await {
         Ok(found) => found,
         Err(error) if error.code == Code::NoSuchUpload => {
-            let made = completed_before(call, &bucket, &key, &named).await.ok_or(error)?;
+            let made = completed_before(call, &bucket, &key, &upload_id, &named).await?;
             return Ok(answer(call, &bucket, &made));
         }
         Err(error) => return Err(error),
@@ -80,6 +80,10 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
     }
     match objects.complete_upload(&bucket, &key, &upload_id, &named, meta, &conditions).await {
         Ok(made) => Ok(answer(call, &bucket, &made)),
+        // An earlier attempt of this request may have completed the upload meanwhile.
+        Err(ObjectError::NoSuchUpload) => {
+            Ok(answer(call, &bucket, &completed_before(call, &bucket, &key, &upload_id, &named).await?))
+        }
         Err(error) => Err(refusal(call, error, &bucket, &key, &conditions).await),
     }
 }
@@ -127,16 +131,23 @@ async fn all_parts(
     }
 }
 
-/// The object that an earlier, equal request made, if it is still there.
+/// The object that this very upload has made of these parts. Fails with `NoSuchUpload` unless that is still the key's object.
 async fn completed_before(
     call: &Call,
     bucket: &BucketInfo,
     key: &ObjectKey,
+    upload_id: &str,
     named: &[CompletePart],
-) -> Option<ObjectInfo> {
-    let etag = whole_etag(named.iter().map(|part| part.etag.as_str()))?;
-    let found: Result<ObjectInfo, ObjectError> = call.gateway.objects.head(bucket, key).await;
-    found.ok().filter(|found| found.meta.etag == etag && found.parts.len() == named.len())
+) -> S3Result<ObjectInfo> {
+    let found = match call.gateway.objects.head(bucket, key).await {
+        // `NoSuchUpload` would tell the client that its upload has failed, which is not known.
+        Err(error @ (ObjectError::Unavailable(_) | ObjectError::SlowDown(_))) => return Err(error.into()),
+        found => found.map_err(|_| Code::NoSuchUpload)?,
+    };
+    let is_same = found.upload_id.as_deref() == Some(upload_id)
+        && found.parts.iter().map(|part| part.number).eq(named.iter().map(|part| part.number))
+        && whole_etag(named.iter().map(|part| part.etag.as_str())).is_some_and(|etag| etag == found.meta.etag);
+    if is_same { Ok(found) } else { Err(Code::NoSuchUpload.into()) }
 }
 
 fn read_document(document: &[u8]) -> S3Result<Vec<CompletePart>> {
