@@ -1,6 +1,7 @@
 """The same tree by S3 and by a mount."""
 
 import os
+import random
 
 import pytest
 from botocore.exceptions import ClientError
@@ -51,7 +52,7 @@ def test_objects_are_files_and_files_are_objects(tree, s3):
 
 
 def test_tree_lists_like_a_flat_bucket(tree, s3):
-    keys = ["a-b", "a/b", "a/c-d/e", "a/c/d", "a0", "empty/", "z/\N{SNOWMAN}"]
+    keys = ["a-b", "a/", "a/b", "a/c/", "a/c-d/e", "a/c/d", "a0", "empty/", "z/\N{SNOWMAN}"]
     s3.create_bucket(Bucket="flat")
     for bucket in "flat", tree.name:
         for key in keys:
@@ -63,6 +64,39 @@ def test_tree_lists_like_a_flat_bucket(tree, s3):
                 assert listing(s3, tree.name, **query) == listing(s3, "flat", **query), query
     assert status_of(s3.delete_bucket, Bucket=tree.name) == 409
     for key in keys:
+        s3.delete_object(Bucket=tree.name, Key=key)
+    s3.delete_bucket(Bucket=tree.name)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_random_requests_with_folder_markers_give_what_a_flat_bucket_gives(tree, s3, seed):
+    draw, flat = random.Random(seed), f"flat-{seed}"
+    folders = ["a/", "a/b/", "a/b/c/", "a-/", "a/b-/"]
+    keys = folders + [folder + name for folder in ("", *folders) for name in ("f", "g-h")]
+    s3.create_bucket(Bucket=flat)
+
+    def answer(call, bucket: str, **arguments):
+        try:
+            found = call(Bucket=bucket, **arguments)
+        except ClientError as error:
+            return error.response["ResponseMetadata"]["HTTPStatusCode"]
+        return [found.get(field) for field in ("ETag", "Metadata", "ContentLength")]
+
+    for number in range(250):
+        key = draw.choice(draw.choice([folders, keys]))
+        puts = [(s3.put_object, {"Metadata": {"n": str(number)}}), (s3.put_object, {"IfNoneMatch": "*"})]
+        call, more = draw.choice([*puts, (s3.delete_object, {}), (s3.delete_object, {}), (s3.head_object, {})])
+        assert answer(call, tree.name, Key=key, **more) == answer(call, flat, Key=key, **more), (call, key)
+        query = {
+            "Prefix": draw.choice(keys)[: draw.randrange(6)],
+            "Delimiter": draw.choice(["", "/", "-", "b/"]),
+            "StartAfter": draw.choice(["", draw.choice(keys)]),
+            "MaxKeys": draw.choice([1, 3, 1000]),
+        }
+        assert listing(s3, tree.name, **query) == listing(s3, flat, **query), query
+    listed, _ = listing(s3, tree.name)
+    for key in draw.sample(listed, len(listed)):
         s3.delete_object(Bucket=tree.name, Key=key)
     s3.delete_bucket(Bucket=tree.name)
 

@@ -1,6 +1,6 @@
 //! S3's listing of a tree: a depth-first walk, which meets keys in S3's order.
 //!
-//! Regular files and empty directories are keys. Names that are not UTF-8 and paths longer than a key are left out.
+//! Regular files, folder markers and empty directories are keys. Names that are not UTF-8 and paths longer than a key are left out.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,8 @@ pub fn list(tree: &Tree<'_>, ask: &AskObjects) -> Result<ObjectListing> {
     let path = &ask.prefix[..ask.prefix.rfind('/').map_or(0, |slash| slash + 1)];
     let is_listed = ask.max > 0 && objects::is_in_place(tree, path)?;
     let Some(top) = objects::resolve(tree, path)?.filter(|_| is_listed) else { return Ok(page.listing) };
-    if !path.is_empty() && path == ask.prefix && !top.has_entries() && top.at() != SNAP_DIRECTORY {
+    let is_key = !top.has_entries() || objects::is_folder_marker(&top);
+    if !path.is_empty() && path == ask.prefix && is_key && top.at() != SNAP_DIRECTORY {
         page.add(path, &top);
     }
     let mut stack = Vec::from_iter(Cursor::open(tree, ask, path, &top)?);
@@ -37,12 +38,16 @@ pub fn list(tree: &Tree<'_>, ask: &AskObjects) -> Result<ObjectListing> {
         };
         let Ok(key) = str::from_utf8(&name).map(|name| format!("{}{name}", cursor.path)) else { continue };
         let inode = Inode::of_dentry(tree, cursor.directory, &name, dentry)?;
-        if key.len() > KEY_LEN_MAX || !(inode.is_directory() || mode::is_file(inode.mode())) {
+        let is_served = inode.is_directory() && !inode.node.attributes.is_lost_and_found || mode::is_file(inode.mode());
+        if key.len() > KEY_LEN_MAX || !is_served {
             continue;
         }
         let common = ask.common_prefix(&key);
         // If the marker is inside a directory, its common prefix counts only if a key follows the marker.
         if inode.has_entries() && common.is_none_or(|common| ask.after != common && ask.after.starts_with(&key)) {
+            if objects::is_folder_marker(&inode) {
+                page.add(&key, &inode);
+            }
             stack.extend(Cursor::open(tree, ask, &key, &inode)?);
             continue;
         }

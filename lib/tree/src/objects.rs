@@ -24,6 +24,11 @@ const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
 /// The inode number of a key, and its row without a body.
 pub fn head(tree: &Tree<'_>, key: &str) -> Result<Option<(u64, ObjectRow)>> {
     let Some(inode) = resolve(tree, key)? else { return Ok(None) };
+    // A query runs at the level 0. Only apply must give the result that older replicas give.
+    let knows_markers = !(level::FIRST..level::FOLDER_MARKERS).contains(&tree.rows.feature_level());
+    if knows_markers && inode.node.directory.is_some_and(|directory| directory.is_implicit && directory.entries > 0) {
+        return Ok(None);
+    }
     let mut row = summary(&inode);
     row.meta.user = user_metadata(tree, &inode)?;
     if inode.node.has_parts {
@@ -104,6 +109,9 @@ pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
     check_key(key)?;
     if let Some(directory) = inode.node.directory.as_mut().filter(|directory| directory.entries > 0) {
         directory.is_implicit = true;
+        if tree.rows.feature_level() >= level::FOLDER_MARKERS {
+            inode.node.object = None;
+        }
         return inode.save(tree);
     }
     // The parent is looked up by the key's path, because the inode of a file with several hard links may name another
@@ -129,11 +137,17 @@ pub(crate) fn resolve(tree: &Tree<'_>, key: &str) -> Result<Option<Inode>> {
 fn resolve_below(tree: &Tree<'_>, mut inode: Inode, key: &str) -> Result<Option<Inode>> {
     for name in components(key) {
         let child = if inode.is_directory() { directory::child(tree, &inode, name)? } else { None };
-        let Some(child) = child else { return Ok(None) };
+        let Some(child) = child.filter(|child| !child.node.attributes.is_lost_and_found) else { return Ok(None) };
         inode = child;
     }
     let kind = if key.is_empty() || key.ends_with('/') { mode::DIRECTORY } else { mode::FILE };
     Ok((inode.mode() & mode::KIND == kind).then_some(inode))
+}
+
+/// Whether a directory was written as the object `dir/`, and that object has not been deleted.
+pub(crate) fn is_folder_marker(inode: &Inode) -> bool {
+    let was_put = inode.node.object.as_ref().is_some_and(|object| !object.etag.is_empty());
+    was_put && inode.node.directory.is_some_and(|directory| !directory.is_implicit)
 }
 
 /// What a listing shows of an inode. The hyphen in the ETag of a file that a mount wrote tells clients that it is no MD5.
@@ -186,6 +200,7 @@ fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
         && let Some(child) = directory::child(tree, &parent, name)?
     {
         require(child.is_directory(), Errno::NotDirectory)?;
+        require(!child.node.attributes.is_lost_and_found, Errno::ReadOnly)?;
         parent = child;
         missing.next();
     }
