@@ -151,7 +151,7 @@ def test_a_tree_and_a_volume_go_on_once_their_damaged_bytes_are_gone(apart, when
     west.bixi("site", "switchover")
 
 
-@pytest.mark.parametrize("way", ["flat", "tree", "volume", "new buckets", "new volumes"])
+@pytest.mark.parametrize("way", ["flat", "tree", "volume", "new buckets", "new volumes", "small objects", "small files in a tree"])
 def test_a_tenant_cannot_grow_the_history_beyond_a_multiple_of_its_quota(pair, way):
     east, west = pair
     tenant, others = Caller(east.server, new_account(east.server)), east.new_bucket()
@@ -166,13 +166,15 @@ def test_a_tenant_cannot_grow_the_history_beyond_a_multiple_of_its_quota(pair, w
             east.bixi(*deletion, f"{tenant.name}/" * is_volume + f"data{number - 1}", "--yes", "--keep-days", "0")
             harness.wait_for("the quota is free", lambda: not tenant.usage()["quota_used_bytes"], pause=0.2)
         if number == 0 or "new" in way:
-            kind = "tree" if way == "tree" else "flat"
+            kind = "tree" if "tree" in way else "flat"
             tenant.bixi(*(("volume", "create", name, "--size", "2M") if is_volume else ("bucket", "create", name, "--kind", kind)))
         if is_volume:
             tenant.write(name, body[:MIB])
             tenant.write(name, body[MIB:], MIB)
             return f"{tenant.name}/{name}"
-        tenant.principal.s3.put_object(Bucket=name, Key="key", Body=body)
+        size = 8192 if "small" in way else len(body)
+        for start in range(0, len(body), size):
+            tenant.principal.s3.put_object(Bucket=name, Key=f"key{start or ''}", Body=body[start : start + size])
         return name
 
     def is_stopped(name: str) -> bool:

@@ -4,7 +4,7 @@ use proto::bucket::UsageRow;
 use proto::keys::{self, table};
 use proto::remote::replication::StreamRow;
 use proto::remote::rows::RemoteRow;
-use proto::rows::{BucketRow, ChunkRow};
+use proto::rows::{BucketRow, ChunkRow, TrashRow};
 use proto::site::query::HistoryUse;
 use proto::site::rows::{
     ACCOUNTS, AWAITED_NAMES_MAX, Coverage, DatasetKind, DatasetRow, HISTORY_FACTOR, ReceivedBytesRow, Role, SiteRow,
@@ -16,6 +16,7 @@ use types::ids::{ChunkId, DatasetId, VolumeId};
 use types::volume::account_of;
 
 use crate::apply::sites::datasets;
+use crate::apply::trees;
 use crate::apply::txn::{Row, Txn};
 use crate::store::FrozenState;
 
@@ -72,14 +73,34 @@ pub(super) fn history_use(state: &dyn FrozenState, id: DatasetId) -> Result<Opti
     if limit_bytes == 0 {
         return Ok(None);
     }
-    let received = txn.get::<ReceivedBytesRow>(&keys::received_bytes(keys::account_hash(&account)))?;
-    Ok(Some(HistoryUse { account, held_bytes: received.map_or(0, |row| row.bytes), limit_bytes }))
+    Ok(Some(HistoryUse { held_bytes: received_bytes(txn, &account)?, account, limit_bytes }))
+}
+
+/// What a standby holds for an account beside the blobs that it has received: the rows in its history, small files, which lie
+/// in rows too, and the history of volumes.
+pub(super) fn held_beside_blobs(state: &dyn FrozenState, account: &str) -> Result<u64> {
+    let txn = &Txn::new(state);
+    let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| row.bucket);
+    let mut row_bytes = 0;
+    let mut file_bytes: u64 = 0;
+    for bucket in txn.table::<BucketRow>(table::BUCKET)?.into_iter().chain(trashed).filter(|row| row.owner == account) {
+        if let Some(head) = trees::head(state, bucket.id())?.filter(|head| head.is_read_only) {
+            row_bytes += head.history_bytes;
+            file_bytes = file_bytes.saturating_add(trees::share(txn, bucket.id())?.files);
+        }
+    }
+    // No row says which files are small. They have at least the bytes that the blobs do not account for.
+    let small_file_bytes = file_bytes.saturating_sub(received_bytes(txn, account)?);
+    Ok(small_file_bytes.saturating_add(row_bytes + history_of_volumes(txn, account)?))
+}
+
+fn received_bytes(txn: &Txn<'_>, account: &str) -> Result<u64> {
+    Ok(txn.get::<ReceivedBytesRow>(&keys::received_bytes(keys::account_hash(account)))?.map_or(0, |row| row.bytes))
 }
 
 /// What a standby keeps only as the history of an account's volumes: the chunks that just snapshots need, and all chunks of
 /// the volumes that the primary has deleted. Garbage in other chunks is not counted, since no expiry would free it.
-pub(super) fn history_of_volumes(state: &dyn FrozenState, account: &str) -> Result<u64> {
-    let txn = &Txn::new(state);
+fn history_of_volumes(txn: &Txn<'_>, account: &str) -> Result<u64> {
     let mut bytes = 0;
     for (_, value) in txn.scan_prefix(&keys::volume(&format!("{account}/")), usize::MAX)? {
         bytes += bytes_of_chunks(txn, VolumeRow::from_bytes(&value)?.id(), VolumeChunkRow::is_dropped)?;

@@ -36,8 +36,8 @@ pub(super) struct SiteQueries {
     keys: MirroredKeys,
     reports: RefCell<ReportTable>,
     coverage: KeptAnswers<(), Coverage>,
-    /// The bytes in the history of each account's volumes.
-    volume_history: KeptAnswers<String, u64>,
+    /// See [`coverage::held_beside_blobs`].
+    held_beside_blobs: KeptAnswers<String, u64>,
 }
 
 impl SiteQueries {
@@ -50,7 +50,7 @@ impl SiteQueries {
             keys,
             reports: RefCell::default(),
             coverage: KeptAnswers::default(),
-            volume_history: KeptAnswers::default(),
+            held_beside_blobs: KeptAnswers::default(),
         }
     }
 
@@ -133,9 +133,9 @@ impl SiteQueries {
         let of_buckets = move |state: &dyn FrozenState| Ok(coverage::history_use(state, dataset));
         let Some(used) = replica.store().read_page(platform, of_buckets).await?? else { return Ok(None) };
         let account = used.account.clone();
-        let read = move |state: &dyn FrozenState| coverage::history_of_volumes(state, &account);
-        let of_volumes = self.volume_history.get(&self.context, used.account.clone(), read).await?;
-        Ok(Some(HistoryUse { held_bytes: used.held_bytes + of_volumes, ..used }))
+        let read = move |state: &dyn FrozenState| coverage::held_beside_blobs(state, &account);
+        let more = self.held_beside_blobs.get(&self.context, used.account.clone(), read).await?;
+        Ok(Some(HistoryUse { held_bytes: used.held_bytes.saturating_add(more), ..used }))
     }
 
     fn site(&self) -> Result<Option<SiteRow>, MetaServerError> {
