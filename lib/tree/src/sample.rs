@@ -72,7 +72,8 @@ impl Sample {
         sample.manage(Action::TakeSnapshot(SnapshotName { name: "gone".into() }));
         sample.manage(Action::DeleteSnapshot(SnapshotName { name: "gone".into() }));
         sample.change(Change::Remove(Remove { at: Dentry::new(ROOT, "orphan"), is_directory: false }));
-        let mount = Some(MountRow { orphans_upto: 1, open_orphans: vec![5], flushed_request: 2, writes_back: false });
+        let mount =
+            Some(MountRow { orphans_upto: 1, open_orphans: vec![5], flushed_request: 2, ..MountRow::default() });
         sample.change(Change::Report(Report { mount }));
         sample
     }

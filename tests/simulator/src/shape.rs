@@ -442,7 +442,7 @@ impl Shape {
         self.rates.crash_client = rate(&draw, 0.7, 4, 15);
         self.rates.split_owner = rate(&draw, 0.7, 6, 20);
         self.work.write_back = true;
-        let is_brief = draw.chance(0.5);
+        let is_brief = draw.chance(0.3);
         self.rates.split_mount = rate(&draw, 0.3, 10, 30);
         self.rates.outage = Some(draw.millis(1000, if is_brief { 4000 } else { *draw.pick(&[15_000, 60_000]) }));
         self.reduce_other_work();

@@ -150,6 +150,7 @@ pub const FILES: &[&str] = &[
     "lock ends with its session",
     "cached unit is recalled",
     "change is completed under a delegation",
+    "record of a mount is queued",
     "queue of a mount is discarded",
     "queued change is merged with another client's",
     "mount has a long outage",

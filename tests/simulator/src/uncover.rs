@@ -154,11 +154,17 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
         | InjectedBug::RefusedChangesDropped
         | InjectedBug::SyncOutlivesLoss
         | InjectedBug::DelegationOutlivesLease => {
-            have_write_back(shape, Rates { split_owner: often(5), ..Rates::default() });
+            have_write_back(
+                shape,
+                Rates { split_owner: often(8), outage: Some(Duration::from_secs(8)), ..Rates::default() },
+            );
             shape.times.session_silent = Duration::from_secs(3);
         }
         InjectedBug::DelegationEndsWithLease => {
-            have_write_back(shape, Rates { split_owner: often(5), ..Rates::default() });
+            have_write_back(
+                shape,
+                Rates { split_owner: often(8), outage: Some(Duration::from_secs(8)), ..Rates::default() },
+            );
             shape.times.session_silent = Duration::from_secs(30);
         }
         InjectedBug::OldQueuesIgnored => {

@@ -1,19 +1,27 @@
 //! One long outage, which mounts with write-back must outlast.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::select;
+
 use super::Faults;
+use crate::history::write_back::RECORD_QUEUED;
 use crate::shape::{METAS, Node};
 
+/// The outage begins when the mount has queued a record, or after this long.
+const QUEUE_PATIENCE: Duration = Duration::from_secs(15);
 /// The outage is renewed this often, because the end of another fault heals all links.
 const RENEWAL_PERIOD: Duration = Duration::from_millis(100);
 
 impl Faults {
     /// Pauses the leader or all metaservers, or cuts a mount off from everything. Returns when that is over.
     pub async fn outage(self: &Rc<Faults>, length: Duration) {
-        self.wait(self.cluster.draw.millis(3000, 15_000)).await;
+        self.wait(self.cluster.draw.millis(1000, 8000)).await;
         let mount = Node::Client(self.below(self.cluster.shape.work.clients)).name();
+        select(pin!(self.simulation().trap(&mount, RECORD_QUEUED)), pin!(self.wait(QUEUE_PATIENCE))).await;
+        self.simulation().resume(&mount);
         let leader = self.cluster.leader().map(|meta| meta.replica().address().trim_end_matches(":7000").to_owned());
         let paused: Vec<String> = match self.below(4) {
             0 => leader.into_iter().collect(),

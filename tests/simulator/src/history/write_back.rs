@@ -12,6 +12,8 @@ use types::ids::BucketId;
 
 /// The interval at which a mount checks its lease.
 pub(crate) const LEASE_CHECK_PERIOD: Duration = Duration::from_millis(25);
+/// The mark that a mount passes when it has completed an append under a delegation.
+pub(crate) const RECORD_QUEUED: &str = "record of a mount is queued";
 /// The leader waits ten seconds for a queue that is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(9);
 
@@ -25,7 +27,7 @@ pub(crate) struct WriteBackHistory {
     pub mounts: Vec<LeaseHistory>,
     /// By log, the session that has its lock.
     pub lock_holders: BTreeMap<u64, u64>,
-    pub chain_count: u64,
+    chain_count: u64,
     /// By log and mount, when that mount last changed or locked it.
     pub uses: BTreeMap<(u64, usize), Instant>,
     /// The numbers of the records that are found among saved changes.
@@ -112,6 +114,20 @@ impl WriteBackHistory {
             }
         }
         None
+    }
+
+    pub fn new_chain(&mut self) -> u64 {
+        self.chain_count += 1;
+        self.chain_count
+    }
+
+    /// The last record that another mount has completed locally, if that mount has no lease now.
+    pub fn stranded_record(&self, own_mount: usize, now: Instant) -> Option<usize> {
+        self.records.iter().rposition(|record| {
+            let mount = &self.mounts[record.mount];
+            let has_lapsed = mount.is_running(now) && mount.last_lapse == mount.last_check;
+            record.mount != own_mount && has_lapsed && record.closed == Some(record.began) && !record.is_synced
+        })
     }
 
     pub fn note_saved(&mut self, bytes: &[u8]) {

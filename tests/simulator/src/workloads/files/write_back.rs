@@ -11,7 +11,7 @@ use client::file::dirty::Position;
 use client::file::handle::IO_LEN_MAX;
 use client::file::mount::Mount;
 use client::trees::{FOR_EVER, Result, TreeClient};
-use futures_util::future::{join3, join5};
+use futures_util::future::{join4, join5};
 use platform::clock::Instant;
 use proto::tree::change::{Caller, Change, Create, Dentry, SetAttributes};
 use proto::tree::errno::Errno;
@@ -24,7 +24,7 @@ use super::actor::FileActor;
 use super::refusals::{self, Refusals};
 use crate::cluster::{Cluster, Running};
 use crate::history::plain_tree::PlainTree;
-use crate::history::write_back::{LEASE_CHECK_PERIOD, LeaseHistory, Record, WriteBackHistory};
+use crate::history::write_back::{LEASE_CHECK_PERIOD, LeaseHistory, RECORD_QUEUED, Record, WriteBackHistory};
 use crate::workloads::layers::Layers;
 use crate::workloads::real_tree::{RealTree, Request, difference};
 
@@ -59,7 +59,8 @@ pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
         refusals: Refusals::default(),
     };
     let work = join5(writer.watch_lease(), writer.append(), writer.visit(), writer.lock(), writer.operate());
-    join3(work, refusals::watch(&writer.actor, number), writer.refusals.acknowledge(&writer.actor)).await;
+    join4(work, writer.overtake(), refusals::watch(&writer.actor, number), writer.refusals.acknowledge(&writer.actor))
+        .await;
     if writer.tree().discard_count() > 0 {
         cluster.situation("queue of a mount is discarded");
     }
@@ -183,11 +184,7 @@ impl Writer<'_> {
         while self.think(APPEND_PAUSE).await {
             let discard_count = self.tree().discard_count();
             chain.take_if(|(_, since)| *since != discard_count);
-            let (number, _) = *chain.get_or_insert_with(|| {
-                let mut history = self.history();
-                history.chain_count += 1;
-                (history.chain_count, discard_count)
-            });
+            let (number, _) = *chain.get_or_insert_with(|| (self.history().new_chain(), discard_count));
             let result = if logs.len() < 2 || self.actor.cluster.draw.chance(0.2) {
                 self.new_log(&mut home, &mut logs, discard_count).await
             } else {
@@ -217,12 +214,6 @@ impl Writer<'_> {
         self.touch(own_logs[0]).await?;
         for log in own_logs {
             self.actor.mount.attributes(*log).await?;
-        }
-        // Another name beside the log of another mount conflicts with nothing that this one may have queued.
-        if let Some(log) = self.busy_log(false).filter(|_| draw.chance(0.05)) {
-            for parent in self.tree().ask(Question::Parents(AskInode { inode: log })).await?.parents {
-                self.make(parent, mode::FIFO).await?;
-            }
         }
         for _ in 0..draw.between(1, 5) {
             let log = self.recent_log().filter(|_| draw.chance(0.1)).unwrap_or(*draw.pick(own_logs));
@@ -280,12 +271,36 @@ impl Writer<'_> {
         let mut history = self.history();
         if discard_count != self.tree().discard_count() {
             // The append may have come before or after the discard of the queue, so it gets a chain of its own.
-            history.chain_count += 1;
-            history.records[number].chain = history.chain_count;
+            history.records[number].chain = history.new_chain();
             return Err(Errno::Io);
         }
         history.records[number].closed = result.is_ok().then(|| self.now());
+        if result.is_ok() && self.now() == began {
+            self.tree().meta().platform().cover(RECORD_QUEUED);
+        }
         result
+    }
+
+    /// Goes for the log of a record that a silent mount has probably queued. Appending to it is a conflict, and making another
+    /// name beside it is none.
+    async fn overtake(&self) {
+        let mut last = None;
+        while self.think(OPERATE_PAUSE).await {
+            let found = self.history().stranded_record(self.number, self.now()).filter(|found| Some(*found) > last);
+            let Some(number) = found else { continue };
+            last = found;
+            let log = self.history().records[number].log;
+            let discard_count = self.tree().discard_count();
+            let overtaking = async {
+                if self.actor.cluster.draw.chance(0.5) {
+                    let chain = self.history().new_chain();
+                    return self.append_record(log, chain, discard_count).await;
+                }
+                let parents = self.tree().ask(Question::Parents(AskInode { inode: log })).await?.parents;
+                self.make(parents[0], mode::FIFO).await.map(drop)
+            };
+            self.judge("overtaking a silent mount", discard_count, overtaking.await);
+        }
     }
 
     /// Visits logs at random. It also does so right after the lease has lapsed, since the leader has then probably
