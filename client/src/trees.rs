@@ -470,11 +470,12 @@ impl TreeClient {
         &self,
         session: u64,
         lock_session: Option<u64>,
+        if_version: Option<u64>,
         caller: &Caller,
         write: Write,
     ) -> std::result::Result<Changed, SendError> {
         let lost_lock_session = self.lost_lock_session(session, lock_session).map_err(SendError::Refused)?;
-        let body = ChangeTree { lost_lock_session, ..self.body(caller, Change::Write(write)) };
+        let body = ChangeTree { lost_lock_session, if_version, ..self.body(caller, Change::Write(write)) };
         self.send(session, self.discard_count(), Body::ChangeTree(body)).await
     }
 
@@ -495,6 +496,7 @@ impl TreeClient {
             wants_transitions,
             change: Some(change),
             lost_lock_session: 0,
+            if_version: None,
         }
     }
 

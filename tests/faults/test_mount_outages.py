@@ -6,7 +6,7 @@ import errno
 import fcntl
 import os
 import pathlib
-import shutil
+import sqlite3
 import subprocess
 import sys
 import time
@@ -47,7 +47,7 @@ class Scene:
         launcher.write_text(f'#!/bin/sh\nexec nsenter --net=/run/netns/{networks.space("far")} {program()} "$@"\n')
         launcher.chmod(0o755)
         self.other = tree.mount("cache=0").path
-        self.mount = tree.mount("writeback", binary=str(launcher))
+        self.mount = tree.mount("writeback", f"saveto={tree.folder}", binary=str(launcher))
         self.top = delegated(tree, self.mount)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.program = subprocess.Popen([sys.executable, "-c", INTERPRETER], cwd=self.top, text=True, bufsize=1, **pipes)
@@ -243,10 +243,9 @@ def test_an_evicted_mount_frees_others_at_once_and_commits_nothing(scene):
         assert tree.run("fs", "evict", tree.name, str(listed["id"]))["mount"]["state"] == "evicted"
         shell(scene.other, "flock --nonblock top/locked touch top/theirs")
     [note] = scene.saved()
-    try:
-        assert note["local"] and files(pathlib.Path(note["path"]) / "files/top/own") == RESULTS
-    finally:
-        shutil.rmtree(note["path"])
+    assert note["local"] and files(pathlib.Path(note["path"]) / "files/top/own") == RESULTS
+    assert note["path"].startswith(str(tree.folder)) and note["mount"] == snapshot["missed_mounts"][0]
+    assert str(scene.mount.path) in note["mount"]
     tree.run("fs", "acknowledge", tree.name)
     assert errno_of((scene.top / "later").touch) == errno_of(sync, scene.top) == errno.EIO
     assert sorted(os.listdir(scene.other / "top")) == ["locked", "theirs"]
@@ -257,3 +256,37 @@ def test_an_idle_mount_holds_no_directory(scene):
     with scene.cut():
         scene.s3.put_object(Bucket=scene.tree.name, Key="top/file", Body=b"")
         assert scene.listed()["state"] == "live"
+
+
+def test_a_late_write_outside_a_delegation_does_not_replace_newer_bytes(scene):
+    scene.prepare("write('file', 'base'); held = open('file', 'r+b', buffering=0); held.write(b'BASE'); os.fsync(held)")
+    wait_for("the delegations are given back", lambda: scene.listed()["delegations"] == 0, pause=0.3)
+    scene.do("os.fstat(held.fileno())")
+    with scene.cut():
+        scene.do("os.pwrite(held.fileno(), b'mine', 0)")
+        scene.wait_until_silent()
+        (scene.other / "top/file").write_bytes(b"theirs")
+        [snapshot] = scene.tree.run("fs", "snapshots", scene.tree.name, "--take", "one")["snapshots"]
+        assert len(snapshot["missed_mounts"]) == 1
+    [note] = scene.saved()
+    assert (scene.other / "top/file").read_bytes() == b"theirs"
+    assert files(scene.other / note["path"].lstrip("/") / "files") == {"top/file": b"mine"}
+
+
+@pytest.mark.parametrize("journal", ["delete", "persist"])
+def test_the_journal_of_a_database_is_fenced_with_its_locks(scene, journal):
+    scene.prepare(
+        f"import sqlite3; db = sqlite3.connect('db', isolation_level=None); db.execute('pragma journal_mode={journal}')",
+        "db.execute('pragma synchronous=off'); db.execute('create table t (n)'); db.execute('begin immediate')",
+    )
+    with scene.cut(), contextlib.closing(sqlite3.connect(scene.other / "top/db", timeout=90, isolation_level=None)) as theirs:
+        scene.begin("db.execute('insert into t values (0)'); db.execute('commit')")
+        for number in 1, 2, 3:
+            theirs.execute("insert into t values (?)", [number])
+    scene.program.stdin.close()
+    scene.program.wait()
+    with contextlib.suppress(OSError):
+        sync(scene.top)
+    for top in scene.other / "top", scene.top:
+        with contextlib.closing(sqlite3.connect(top / "db")) as again:
+            assert again.execute("select n from t").fetchall() == [(1,), (2,), (3,)]

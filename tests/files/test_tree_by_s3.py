@@ -101,6 +101,20 @@ def test_random_requests_with_folder_markers_give_what_a_flat_bucket_gives(tree,
     s3.delete_bucket(Bucket=tree.name)
 
 
+@pytest.mark.long
+def test_a_recursive_delete_lets_a_tree_be_deleted_that_a_mount_has_filled(tree, s3):
+    top = tree.mount().path
+    for directory in "a/b/c", "a/empty", "only/empty":
+        (top / directory).mkdir(parents=True)
+    for name in "a/b/c/file", "a/file":
+        (top / name).touch()
+    for key in listing(s3, tree.name)[0]:
+        assert status_of(s3.delete_bucket, Bucket=tree.name) == 409
+        s3.delete_object(Bucket=tree.name, Key=key)
+    assert (top / "a/b/c").is_dir(), "programs on a mount keep the directories that they have made"
+    s3.delete_bucket(Bucket=tree.name)
+
+
 def test_keys_that_are_no_paths_are_refused_and_leave_nothing(tree, s3):
     s3.put_object(Bucket=tree.name, Key="dir/file")
     for key in "dir", "dir/file/below", "x//y", "x/../y", "x/./y", "x/" + "n" * 256, ".snap/a/b":

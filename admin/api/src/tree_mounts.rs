@@ -33,7 +33,7 @@ pub struct TreeMount {
     pub place: String,
     /// Whether it is a server, which cannot be evicted.
     pub gateway: bool,
-    /// `live`; `silent` if its session has ended while it held delegations; or `evicted`.
+    /// `live`; `silent` if it has write-back and its session has ended; or `evicted`.
     pub state: String,
     /// Whether it was mounted with `-o writeback`.
     pub writeback: bool,

@@ -32,6 +32,8 @@ pub struct Handle {
     files: Rc<OpenFiles>,
     read_ahead: Rc<ReadAhead>,
     pub(super) file: Rc<OpenFile>,
+    /// Present if the file is a [journal](super::journals).
+    pub(super) database: Option<Rc<OpenFile>>,
     id: u64,
     streak: Cell<Streak>,
     /// The number of the file's failed write batches that this handle need not report, because they failed before the
@@ -56,6 +58,7 @@ impl Handle {
             context: Rc::clone(context),
             files: Rc::clone(files),
             read_ahead: Rc::clone(read_ahead),
+            database: None,
             id,
             streak: Cell::default(),
             is_released: Cell::new(false),
@@ -108,7 +111,7 @@ impl Handle {
     #[boxed(?Send)]
     pub async fn write_as(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
         let end = self.buffer(caller, position, data).await?;
-        if self.file.writes.may_buffer(end) { Ok(()) } else { self.commit().await }
+        if self.file.writes.try_confirm(end) { Ok(()) } else { self.commit().await }
     }
 
     /// Calls [`Handle::write_through_as`] with root as the caller.
@@ -284,6 +287,8 @@ impl Handle {
                 tracing::debug!(%errno, "a lock went with its session or its file");
             }
         }
+        self.file.locks.loss_count(self.context.tree.meta().session());
+        self.file.locks.note_closed(self.id);
     }
 
     /// Fails if locks on the file were lost since it was opened: another client may have changed what they protected.
@@ -328,7 +333,11 @@ impl Handle {
         let budget = self.reserve(data.len().max(WRITE_COST_MIN) as u32).await?;
         self.check_locks()?;
         self.pending_failure().map_or(Ok(()), Err)?;
-        writes.add(caller, position, data, budget, self.file.locks.session());
+        let journal_session = match &self.database {
+            Some(database) => database.locks.session_for_journal(self.context.tree.meta().session())?,
+            None => None,
+        };
+        writes.add(caller, position, data, budget, self.file.locks.session().or(journal_session));
         Ok(end)
     }
 

@@ -34,6 +34,8 @@ pub(super) struct LockOwners {
     reservation: RefCell<Option<Reservation>>,
     /// Counts the times that locks were lost.
     loss_count: Cell<u64>,
+    /// The open handles through which lost locks were taken.
+    handles_with_loss: RefCell<BTreeSet<u64>>,
     /// Changes of locks go one at a time in the order of their calls, so a lock does not overtake the release before it.
     pub turn: tokio::sync::Mutex<()>,
     /// Each call that waits for a lock holds a clone. Waiters queue at the leader, so no locks are reserved meanwhile.
@@ -47,7 +49,9 @@ impl LockOwners {
             return self.loss_count.get();
         }
         self.reservation.take();
-        if !self.owners.take().is_empty() {
+        let lost = self.owners.take();
+        if !lost.is_empty() {
+            self.handles_with_loss.borrow_mut().extend(lost.into_values());
             tracing::warn!("locks have ended with their session; descriptors that were open on the file give EIO");
             self.loss_count.update(|count| count + 1);
         }
@@ -57,6 +61,20 @@ impl LockOwners {
     /// The session that holds locks on the file.
     pub fn session(&self) -> Option<u64> {
         (!self.owners.borrow().is_empty()).then(|| self.session.get())
+    }
+
+    /// Like [`LockOwners::session`], for a change of this database's journal. Fails with EIO from a loss of the locks until
+    /// their descriptors are closed or new locks are taken.
+    pub fn session_for_journal(&self, present: u64) -> Result<Option<u64>> {
+        self.loss_count(present);
+        match self.session() {
+            None if !self.handles_with_loss.borrow().is_empty() => Err(Errno::Io),
+            session => Ok(session),
+        }
+    }
+
+    pub fn note_closed(&self, handle: u64) {
+        self.handles_with_loss.borrow_mut().remove(&handle);
     }
 
     pub fn has_waiters(&self) -> bool {

@@ -11,6 +11,7 @@ mod delegation_requester;
 pub mod dirty;
 mod fragments;
 pub mod handle;
+mod journals;
 mod lock_wait;
 mod locks;
 pub mod mount;

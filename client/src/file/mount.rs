@@ -20,6 +20,7 @@ use super::context::Context;
 use super::defragment::Defragmenter;
 use super::delegation_requester::DelegationRequester;
 use super::handle::Handle;
+use super::journals::Journals;
 use super::open_files::OpenFiles;
 use super::queue_sender::QueueSender;
 use super::read_ahead::ReadAhead;
@@ -36,6 +37,7 @@ use crate::trees::{Result, TreeClient};
 pub struct Mount {
     pub(super) context: Rc<Context>,
     pub(super) files: Rc<OpenFiles>,
+    pub(super) journals: Journals,
     read_ahead: Rc<ReadAhead>,
     last_handle: Cell<u64>,
     workers: Vec<TaskHandle<()>>,
@@ -78,7 +80,15 @@ impl Mount {
             workers.push(platform.spawn_worker(Rescuer::new(&context, &files, &local_rescue)));
         }
         workers.extend(renewer.map(|renewer| platform.spawn_worker(renewer)));
-        Ok(Mount { context, files, read_ahead, last_handle: Cell::new(0), workers, local_rescue })
+        Ok(Mount {
+            context,
+            files,
+            journals: Journals::default(),
+            read_ahead,
+            last_handle: Cell::new(0),
+            workers,
+            local_rescue,
+        })
     }
 
     /// Sets where changes are saved that neither their files nor the tree's `lost+found` can take.
@@ -155,7 +165,8 @@ impl Mount {
     /// The inode of a name.
     #[boxed(?Send)]
     pub async fn lookup(&self, caller: &Caller, at: Dentry) -> Result<Attributes> {
-        let attributes = self.tree().ask_cached_as(caller, Question::Lookup(at)).await?.0.attributes;
+        let attributes = self.tree().ask_cached_as(caller, Question::Lookup(at.clone())).await?.0.attributes;
+        self.journals.note_name(attributes.inode, &at);
         if self.is_current(&attributes) { Ok(attributes) } else { self.attributes(attributes.inode).await }
     }
 
@@ -187,8 +198,10 @@ impl Mount {
     /// A page of a directory. Entries may come without attributes; those of files with buffered writes do.
     #[boxed(?Send)]
     pub async fn list(&self, caller: &Caller, ask: AskEntries) -> Result<TreeView> {
+        let parent = ask.inode;
         let mut page = self.tree().ask_cached_as(caller, Question::List(ask)).await?.0;
         for entry in &mut page.entries {
+            self.journals.note_name(entry.inode, &Dentry { parent, name: entry.name.clone() });
             entry.attributes = entry.attributes.filter(|attributes| self.is_current(attributes));
         }
         Ok(page)
@@ -206,6 +219,12 @@ impl Mount {
     /// Opens a file or directory. The attributes are the committed ones.
     #[boxed(?Send)]
     pub async fn open(&self, inode: u64) -> Result<(Handle, Attributes)> {
+        let (mut handle, attributes) = self.open_with_quota(inode).await?;
+        handle.database = self.database_of_inode(inode).await?;
+        Ok((handle, attributes))
+    }
+
+    async fn open_with_quota(&self, inode: u64) -> Result<(Handle, Attributes)> {
         // Under a write delegation no quota is close to its limit, so the leader need not be asked.
         if self.tree().cache().is_some_and(|cache| cache.is_delegated(inode)) {
             return self.open_for_reading(inode).await;
@@ -237,7 +256,14 @@ impl Mount {
             Change::SetAttributes(set) => {
                 let truncated = self.files.get(set.inode).filter(|_| set.size.is_some());
                 fence.lock_session = truncated.and_then(|file| file.locks.session());
+                if set.size.is_some() && fence.lock_session.is_none() {
+                    fence.lock_session = self.journal_session(self.database_of_inode(set.inode).await?)?;
+                }
                 self.drain(set.inode).await?;
+            }
+            Change::Remove(remove) => {
+                fence.lock_session = self.journal_session(self.database_of_name(&remove.at).await?)?;
+                self.journals.forget_name(&remove.at);
             }
             // Commit buffered writes first: a write that is committed later would clear a file capability or the set-id
             // bits.
@@ -258,7 +284,12 @@ impl Mount {
     /// Makes a file and opens it.
     #[boxed(?Send)]
     pub async fn create_and_open(&self, caller: &Caller, create: Create) -> Result<(Handle, Attributes)> {
-        self.open_new(caller, Change::Create(create)).await
+        let at = create.at.clone();
+        let database = self.database_of_name(&at).await?;
+        let (mut handle, attributes) = self.open_new(caller, Change::Create(create)).await?;
+        self.journals.note_name(attributes.inode, &at);
+        handle.database = database;
+        Ok((handle, attributes))
     }
 
     /// `O_TMPFILE`: makes a file without a name, and opens it.

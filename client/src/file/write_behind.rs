@@ -4,7 +4,7 @@
 //! appends whose fate is unknown, and writes made under a lock that ended with the session. A batch that fails takes all that
 //! were written before the failure was known with it, so that the file does not go on behind a gap.
 //! Under a write delegation a batch goes into the mount's queue instead, and counts as finished at once. With write-back,
-//! apply decides on writes whose lock has ended, and a batch that fails after its writes were confirmed is saved aside.
+//! apply decides on writes whose session has ended, and a batch that fails after its writes were confirmed is saved aside.
 //! A mount that watches for [stalls](super::stalls) also abandons the batches that were begun before one.
 
 use std::cell::{Cell, RefCell};
@@ -78,8 +78,8 @@ struct Terms {
     uid: u32,
     /// The export through which all of the writes came; 0 if there is none.
     export: u64,
-    /// False if all of its writers wait for its outcome.
-    may_be_confirmed: bool,
+    /// The process's session when the batch was begun.
+    session: u64,
 }
 
 impl Terms {
@@ -100,6 +100,10 @@ pub(super) struct WriteBehind {
     unreported: Cell<Option<Errno>>,
     /// A batch has failed and was saved aside. Later writes wait for their outcome, so that not each of them is saved too.
     was_saved_aside: Cell<bool>,
+    /// The writers of all batches after this many wait for their outcome.
+    confirmed_count: Cell<u64>,
+    /// The version of the file on top of which the oldest unfinished batch was written.
+    base_version: Cell<u64>,
     committed: Cell<Committed>,
     foreign_version: Cell<u64>,
     quota_left: Cell<Option<u64>>,
@@ -119,6 +123,8 @@ impl WriteBehind {
             failures: Cell::default(),
             unreported: Cell::default(),
             was_saved_aside: Cell::default(),
+            confirmed_count: Cell::default(),
+            base_version: Cell::default(),
             committed: Cell::default(),
             foreign_version: Cell::default(),
             quota_left: Cell::default(),
@@ -174,12 +180,20 @@ impl WriteBehind {
         self.gathering.borrow().is_some() || self.finished_count.get() < self.sent_count.get()
     }
 
-    /// Whether a write that ends here may be acknowledged before it is committed.
-    pub fn may_buffer(&self, end: u64) -> bool {
+    /// Decides whether the last write, which ends here, is confirmed to its program before it is committed.
+    pub fn try_confirm(&self, end: u64) -> bool {
         let growth = end.saturating_sub(self.committed().size);
-        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
+        let is_confirmed = self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
             && self.context.may_buffer()
-            && !self.was_saved_aside.get()
+            && !self.was_saved_aside.get();
+        if is_confirmed {
+            self.confirmed_count.set(self.batch_count());
+        }
+        is_confirmed
+    }
+
+    fn batch_count(&self) -> u64 {
+        self.sent_count.get() + u64::from(self.gathering.borrow().is_some())
     }
 
     pub fn add(
@@ -191,6 +205,9 @@ impl WriteBehind {
         lock_session: Option<u64>,
     ) {
         self.context.free_bytes.update(|free| free.saturating_sub(data.len() as u64));
+        if !self.is_dirty() {
+            self.base_version.set(self.committed().version);
+        }
         let failures_before = self.failures().count;
         let discards_before = self.context.tree.discard_count();
         let stalls_before = self.context.stalls.as_ref().map(Stalls::count).unwrap_or_default();
@@ -221,7 +238,7 @@ impl WriteBehind {
                     stalls_before,
                     uid,
                     export,
-                    may_be_confirmed: !self.was_saved_aside.get(),
+                    session: self.context.tree.meta().session(),
                 },
                 timer: self.send_later(),
             },
@@ -256,10 +273,13 @@ impl WriteBehind {
                 let alone =
                     |own: Transition| Transition { before: own.before.filter(|_| terms.write_count == 1), ..own };
                 this.transition.set(transition.map(|transition| (earlier + 1, alone(transition))));
-                if let Err(errno) = result {
+                if let Err(errno) = result
+                    && this.is_owed(earlier)
+                {
                     this.save_aside(&runs, terms, errno);
                 }
-                this.record(&runs, result.map_err(|errno| if errno == Errno::NoLocks { Errno::Io } else { errno }));
+                let is_conflict = matches!(result, Err(Errno::NoLocks | Errno::WouldBlock));
+                this.record(&runs, if is_conflict { Err(Errno::Io) } else { result });
             }
             this.finished_count.update(|count| count + 1);
             this.finished.notify_waiters();
@@ -279,7 +299,7 @@ impl WriteBehind {
     /// Group commit: waits until everything written so far is committed or has failed, but leaves the batch open for other
     /// writers while an earlier one is under way. Returns the file's attributes around that batch, if they were asked for.
     pub async fn drain_together(self: &Rc<Self>) -> Option<Transition> {
-        let batch_count = self.sent_count.get() + u64::from(self.gathering.borrow().is_some());
+        let batch_count = self.batch_count();
         yield_now().await;
         self.wait_for(batch_count.saturating_sub(1)).await;
         if self.sent_count.get() < batch_count {
@@ -313,12 +333,13 @@ impl WriteBehind {
         None
     }
 
-    /// Hands a failed batch of a mount with write-back to the rescue. As on a local disk, a lack of room is only reported.
+    /// Whether the batch after `earlier` others may hold writes that a mount with write-back has confirmed.
+    fn is_owed(&self, earlier: u64) -> bool {
+        self.context.tree.queue().is_some() && earlier < self.confirmed_count.get()
+    }
+
+    /// Hands a failed batch to the rescue.
     fn save_aside(&self, runs: &[DirtyRun], terms: Terms, errno: Errno) {
-        let lacks_room = matches!(errno, Errno::NoSpace | Errno::Quota | Errno::FileTooLarge);
-        if self.context.tree.queue().is_none() || !terms.may_be_confirmed || lacks_room {
-            return;
-        }
         self.was_saved_aside.set(true);
         let run_of = |run: &DirtyRun| Run {
             offset: if let Position::At(offset) = run.position { Some(offset) } else { None },
@@ -373,7 +394,12 @@ impl WriteBehind {
                     if let Some(errno) = self.failure_since(terms) {
                         return Err(errno);
                     }
-                    match tree.write_in(session, terms.lock_session, &caller, Write { inode: self.inode, runs }).await {
+                    let is_late = session != terms.session && tree.has_joined(session) && self.is_owed(earlier);
+                    let if_version = (is_late && can_repeat).then(|| self.base_version.get());
+                    match tree
+                        .write_in(session, terms.lock_session, if_version, &caller, Write { inode: self.inode, runs })
+                        .await
+                    {
                         Err(SendError::NotApplied) => {}
                         Err(SendError::Unknown) if can_repeat => {}
                         done => return Ok(done?),
@@ -406,6 +432,8 @@ impl WriteBehind {
         match result {
             Ok(changed) => {
                 self.observe_after(1, &changed.attributes);
+                self.base_version.set(changed.attributes.version);
+                self.was_saved_aside.set(false);
                 self.observe_quota(changed.quota_left);
                 for run in runs {
                     let offset = if let Position::At(offset) = run.position {
@@ -420,6 +448,7 @@ impl WriteBehind {
                 match errno {
                     Errno::NoSpace => self.context.free_bytes.set(0),
                     Errno::Quota => self.observe_quota(Some(0)),
+                    _ if self.was_saved_aside.get() => {}
                     _ => {
                         tracing::warn!(inode = self.inode, %errno, "buffered writes are dropped; fsync and close report it")
                     }

@@ -67,6 +67,7 @@ impl TreeClient {
     /// Tells operators of saved changes. This is the one command that an evicted mount still sends.
     pub(crate) async fn note_saved(&self, saved: SavedChanges) -> Result<()> {
         self.require_level(level::DURABLE_DELEGATIONS).await?;
+        let saved = SavedChanges { session: self.registration.joined.get(), ..saved };
         let body = Body::ChangeTree(self.body(&Caller::default(), Change::NoteSaved(saved)));
         loop {
             match self.send(self.process_session().await?, 0, body.clone()).await {

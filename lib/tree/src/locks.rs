@@ -1,9 +1,9 @@
 //! Advisory locks. A lock ends with its session. Waiters are in no row, so a dead one cannot inherit a lock.
 
-use proto::tree::change::{Change, ReturnLocks, SetLock};
+use proto::tree::change::{Change, Dentry, ReturnLocks, SetAttributes, SetLock, Write};
 use proto::tree::errno::Errno;
 use proto::tree::mounts::{LockInfo, MountsView};
-use proto::tree::rows::{Lock, LockKind, LocksRow};
+use proto::tree::rows::{InodeRow, Lock, LockKind, LocksRow};
 
 use crate::inode::{self, Inode};
 use crate::keys;
@@ -76,17 +76,34 @@ pub(crate) fn give_back(tree: &mut Tree<'_>, session: u64, returned: &ReturnLock
     save(tree, returned.inode, locks.collect())
 }
 
-/// Fails with ENOLCK if any session has changed the locks of the file that `change` writes since `ended_session` held one.
+/// The name of the database whose journal has this name. SQLite takes no lock on a journal: the database's locks protect it.
+pub fn database_of(journal: &Dentry) -> Option<Dentry> {
+    let name = [&b"-journal"[..], b"-wal"].into_iter().find_map(|suffix| journal.name.strip_suffix(suffix))?;
+    (!name.is_empty()).then(|| Dentry { parent: journal.parent, name: journal.name.slice(..name.len()) })
+}
+
+/// Fails with ENOLCK if any session has changed the locks that protect the file of `change` since `ended_session` held one.
 /// Every such change drops the locks of ended sessions from the row. For the session 0 it checks nothing.
 pub fn require_unchanged_since(tree: &Tree<'_>, ended_session: u64, change: &Change) -> Result<()> {
-    let inode = match change {
+    let is_unchanged = |inode: u64| -> Result<bool> {
+        let row = tree.get::<LocksRow>(LIVE, &keys::of(keys::LOCKS, &[inode]))?.unwrap_or_default();
+        Ok(row.locks.iter().any(|lock| lock.session == ended_session))
+    };
+    let at = match change {
         _ if ended_session == 0 => return Ok(()),
-        Change::Write(write) => write.inode,
-        Change::SetAttributes(set) => set.inode,
+        Change::Write(Write { inode, .. }) | Change::SetAttributes(SetAttributes { inode, .. }) => {
+            if is_unchanged(*inode)? {
+                return Ok(());
+            }
+            let row = tree.get::<InodeRow>(LIVE, &keys::of(keys::INODE, &[*inode]))?.unwrap_or_default();
+            Dentry { parent: row.parent, name: row.name }
+        }
+        Change::Remove(remove) => remove.at.clone(),
         _ => return Err(Errno::NoLocks.into()),
     };
-    let row = tree.get::<LocksRow>(LIVE, &keys::of(keys::LOCKS, &[inode]))?.unwrap_or_default();
-    require(row.locks.iter().any(|lock| lock.session == ended_session), Errno::NoLocks)
+    let at = database_of(&at).ok_or(Errno::NoLocks)?;
+    let database = crate::directory::child(tree, &Inode::load(tree, at.parent)?, &at.name)?.ok_or(Errno::NoLocks)?;
+    require(is_unchanged(database.number())?, Errno::NoLocks)
 }
 
 /// The locks of live sessions on the files after an inode number.

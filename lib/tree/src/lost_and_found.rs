@@ -30,6 +30,7 @@ pub(crate) fn make_directory(tree: &mut Tree<'_>, name: &str) -> Result<Inode> {
 pub(crate) fn note(tree: &mut Tree<'_>, session: u64, saved: &SavedChanges) -> Result<()> {
     require(saved.path.len() <= PATH_LEN_MAX, Errno::NameTooLong)?;
     require(notes(tree)?.len() < NOTES_MAX, Errno::TooMany)?;
+    let session = if saved.session == 0 { session } else { saved.session };
     let row = SavedChanges { mount: mounts::label(tree, session)?, noted_ms: tree.now_ms, ..saved.clone() };
     tree.put(&keys::of(keys::SAVED_CHANGES, &[saved.id]), &row)
 }

@@ -1,6 +1,6 @@
 //! The mounts of a tree: a row for each, which counts for as long as its session lives.
 //!
-//! A mount that may come back after its session has ended is remembered in a second table: one that held delegations, so that
+//! A mount that may come back after its session has ended is remembered in a second table: one with write-back, so that
 //! snapshots can name it, and one that was evicted, so that it is refused.
 
 use std::collections::BTreeMap;
@@ -31,8 +31,11 @@ pub(crate) fn report(tree: &mut Tree<'_>, session: u64, report: &Report) -> Resu
         }
         return remove(tree, session, &old);
     };
-    let MountRow { writes_back, delegation_count, place, .. } = old;
-    tree.put(&keys::of(keys::MOUNT, &[session]), &MountRow { writes_back, delegation_count, place, ..mount.clone() })
+    let MountRow { writes_back, delegation_count, place, has_joined, .. } = old;
+    tree.put(
+        &keys::of(keys::MOUNT, &[session]),
+        &MountRow { writes_back, delegation_count, place, has_joined, ..mount.clone() },
+    )
 }
 
 pub(crate) fn join(tree: &mut Tree<'_>, session: u64, join: &Join) -> Result<()> {
@@ -55,7 +58,7 @@ pub(crate) fn join(tree: &mut Tree<'_>, session: u64, join: &Join) -> Result<()>
     let old = row(tree, session)?.unwrap_or_default();
     tree.put(
         &keys::of(keys::MOUNT, &[session]),
-        &MountRow { writes_back: join.writes_back, place: join.place.clone(), ..old },
+        &MountRow { writes_back: join.writes_back, place: join.place.clone(), has_joined: true, ..old },
     )
 }
 
@@ -73,7 +76,7 @@ pub fn all(tree: &Tree<'_>) -> Result<Vec<MountInfo>> {
     let mut mounts = Vec::new();
     for found in tree.first::<MountRow>(&[keys::MOUNT], usize::MAX)? {
         let mount = describe(tree, keys::number(&found.key, 0), &found.row)?;
-        if mount.state() == MountState::Live || mount.delegation_count > 0 {
+        if mount.state() == MountState::Live || may_bring_changes(&found.row) {
             mounts.push(mount);
         }
     }
@@ -105,7 +108,10 @@ pub(crate) fn not_flushed(tree: &Tree<'_>, request: u64) -> Result<Vec<MountInfo
 
 /// See [`MountInfo::label`].
 pub(crate) fn label(tree: &Tree<'_>, session: u64) -> Result<String> {
-    Ok(describe(tree, session, &row(tree, session)?.unwrap_or_default())?.label())
+    match tree.get::<MountInfo>(LIVE, &keys::of(keys::ABSENT_MOUNT, &[session]))? {
+        Some(absent) => Ok(absent.label()),
+        None => Ok(describe(tree, session, &row(tree, session)?.unwrap_or_default())?.label()),
+    }
 }
 
 /// Notes that a mount may queue changes from now on.
@@ -142,7 +148,7 @@ pub(crate) fn forget_dead(tree: &mut Tree<'_>) -> Result<bool> {
         }
         remove(tree, session, &mount.row)?;
         // A mount may have thousands of delegations, so one command removes those of only one.
-        if mount.row.delegation_count > 0 {
+        if may_bring_changes(&mount.row) {
             let silent = describe(tree, session, &mount.row)?;
             return remember(tree, silent).map(|()| true);
         }
@@ -157,6 +163,10 @@ pub(crate) fn forget_dead(tree: &mut Tree<'_>) -> Result<bool> {
         }
     }
     Ok(found)
+}
+
+fn may_bring_changes(mount: &MountRow) -> bool {
+    mount.delegation_count > 0 || (mount.writes_back && mount.has_joined)
 }
 
 fn row(tree: &Tree<'_>, session: u64) -> Result<Option<MountRow>> {

@@ -344,6 +344,7 @@ fn count_entry(tree: &mut Tree<'_>, at: &Dentry, child: &Inode, step: i32, delta
     let mut parent = Inode::load(tree, at.parent)?;
     let directory = parent.node.directory.as_mut().ok_or(Errno::Io)?;
     directory.entries = tree.rows.changed(StoredCounter::DirectoryEntries, directory.entries, step.into());
+    directory.is_emptied_by_s3 = false;
     // A removed directory that is still being emptied has no links.
     if child.is_directory() && parent.node.attributes.links > 0 {
         let links = &mut parent.node.attributes.links;

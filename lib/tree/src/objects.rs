@@ -7,7 +7,7 @@ use proto::level;
 use proto::rows::{MetaRow, ObjectRow, Pair};
 use proto::tree::change::{Caller, Dentry};
 use proto::tree::errno::Errno;
-use proto::tree::rows::{PartsRow, Piece};
+use proto::tree::rows::{DentryRow, PartsRow, Piece};
 
 use crate::inode::{self, Inode, ROOT};
 use crate::rows::{Result, require};
@@ -18,6 +18,8 @@ use crate::{content, directory, keys, mode, names, security, time, usage, xattrs
 const USER: &[u8] = b"user.";
 /// Bytes of attributes that are shown as user metadata: clients refuse long headers.
 const METADATA_BYTES_MAX: usize = 8 << 10;
+/// The most directories that the deletion of a bucket looks at.
+const LEFT_DIRECTORIES_MAX: i64 = 10_000;
 /// The MD5 of no bytes.
 const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
@@ -122,11 +124,39 @@ pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
     loop {
         names::unlink(tree, &at, inode)?;
         inode = Inode::load(tree, at.parent)?;
-        if !inode.node.directory.is_some_and(|directory| directory.is_implicit && directory.entries == 0) {
+        let Some(emptied) = inode.node.directory.as_mut().filter(|directory| directory.entries == 0) else {
             return Ok(());
+        };
+        if !emptied.is_implicit {
+            emptied.is_emptied_by_s3 = tree.rows.feature_level() >= level::FOLDER_MARKERS;
+            return if emptied.is_emptied_by_s3 { inode.save_counters(tree) } else { Ok(()) };
         }
         at = Dentry { parent: inode.parent, name: inode.name.clone() };
     }
+}
+
+/// Whether the tree holds nothing, or only the directories that a recursive delete by S3 leaves: those that mounts have made.
+/// No listing has shown them to that client, so they do not keep it from deleting the bucket.
+pub fn is_emptied(tree: &Tree<'_>) -> Result<bool> {
+    let usage = Inode::load_for_totals(tree, ROOT)?.node.directory.unwrap_or_default().usage;
+    if usage.files + usage.directories <= 0 {
+        return Ok(true);
+    }
+    if usage.files > 0 || usage.directories > LEFT_DIRECTORIES_MAX {
+        return Ok(false);
+    }
+    let mut pending = vec![ROOT];
+    while let Some(parent) = pending.pop() {
+        for dentry in tree.first::<DentryRow>(&keys::of(keys::DENTRY, &[parent]), LEFT_DIRECTORIES_MAX as usize)? {
+            let child = Inode::load(tree, dentry.row.inode)?;
+            let is_left_over = child.node.directory.is_some_and(|own| own.entries > 0 || own.is_emptied_by_s3);
+            if !is_left_over || is_folder_marker(&child) {
+                return Ok(false);
+            }
+            pending.extend(child.has_entries().then_some(child.number()));
+        }
+    }
+    Ok(true)
 }
 
 /// The regular file of a key, or the directory if the key is empty or ends with a slash.

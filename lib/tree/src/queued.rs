@@ -62,6 +62,12 @@ pub fn can_merge(tree: &Tree<'_>, queued: &QueuedChange) -> Result<bool> {
     Ok(precondition(tree, change)? == expected)
 }
 
+/// Fails with EAGAIN if a write that has waited out its session outside the queue would replace what others have written since.
+pub fn require_version(tree: &Tree<'_>, version: Option<u64>, change: &Change) -> Result<()> {
+    let (Some(version), Change::Write(write)) = (version, change) else { return Ok(()) };
+    require(Inode::load(tree, write.inode)?.node.attributes.version == version, Errno::WouldBlock)
+}
+
 /// Whether one of its units shows that this change was applied, in a session whose outcomes are gone.
 pub fn was_applied(tree: &Tree<'_>, queue: u64, queued: &QueuedChange) -> Result<bool> {
     for counter in &queued.counters {

@@ -169,8 +169,9 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
     let row = named(txn, env, &body.name)?;
     require_no_clone_of(txn, &row)?;
     if row.kind() == BucketKind::Tree {
-        let status = trees::run(txn, env, row.id(), |tree| tree::operations::status(tree))?;
-        if status.usage.files + status.usage.directories > 0 || !status.snapshots.is_empty() {
+        if !trees::run(txn, env, row.id(), |tree| {
+            Ok(tree::objects::is_emptied(tree)? && !tree::snapshots::has_any(tree))
+        })? {
             return refuse(Refusal::BucketNotEmpty, "bucket holds files or snapshots");
         }
         // The tree may still have orphans and unfinished uploads, so it goes to the trash to be purged.

@@ -109,6 +109,7 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
             subtree::check_change(tree, root?, change)?;
         }
         locks::require_unchanged_since(tree, body.lost_lock_session, change)?;
+        tree::queued::require_version(tree, body.if_version, change)?;
         operation(tree, env.session.0, &body.caller, change)
     })
 }

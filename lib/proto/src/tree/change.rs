@@ -42,6 +42,9 @@ pub struct ChangeTree {
     /// have changed since. Since feature level 27.
     #[prost(uint64, tag = "4")]
     pub lost_lock_session: u64,
+    /// A write fails with EAGAIN unless its file has this version. Since feature level 27.
+    #[prost(uint64, optional, tag = "5")]
+    pub if_version: Option<u64>,
 }
 
 /// The operations of a mount.

@@ -104,6 +104,9 @@ pub struct SavedChanges {
     /// That directory is on the mount's machine, not in the tree.
     #[prost(bool, tag = "6")]
     pub is_local: bool,
+    /// The last session in which the mount has joined the tree; 0 = that of the command.
+    #[prost(uint64, tag = "7")]
+    pub session: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

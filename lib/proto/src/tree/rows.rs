@@ -196,6 +196,9 @@ pub struct Directory {
     /// S3 made it for a key below it, and removes it with its last key.
     #[prost(bool, tag = "4")]
     pub is_implicit: bool,
+    /// S3 has deleted its last entry, and it stays only for mounts. Since feature level 27.
+    #[prost(bool, tag = "5")]
+    pub is_emptied_by_s3: bool,
 }
 
 /// Totals of a subtree. A file with several names counts at one of them.
@@ -376,6 +379,9 @@ pub struct MountRow {
     /// Where it is mounted on its machine.
     #[prost(string, tag = "6")]
     pub place: String,
+    /// The mount names this session when it comes back in another. Since feature level 27.
+    #[prost(bool, tag = "7")]
+    pub has_joined: bool,
 }
 
 /// A snapshot of a whole bucket.

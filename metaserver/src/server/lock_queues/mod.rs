@@ -49,7 +49,8 @@ impl LockQueues {
         if !has_turn() {
             _ = self.platform.clock().timeout(QUESTION_WAIT, called.notified()).await;
         }
-        has_turn()
+        // Only a command makes a mount give its reservation back.
+        has_turn() || self.held(bucket, wanted.inode).iter().any(|lock| lock.is_reservation)
     }
 
     /// Delays a command that takes a lock until the waiters whose turn it is have taken theirs, or for a second at most.
@@ -90,10 +91,13 @@ impl LockQueues {
 
     fn advance(&self, bucket: BucketId, inode: u64) {
         if let Some(waiters) = self.files.borrow_mut().get_mut(&(bucket, inode)) {
-            // If the locks cannot be read, the waiters go ahead, and their commands report the error.
-            let held =
-                crate::apply::trees::inspect(self.replica.store(), bucket, 0, |tree| tree::locks::held(tree, inode));
-            waiters.advance(held.unwrap_or_default(), self.platform.clock().now());
+            waiters.advance(self.held(bucket, inode), self.platform.clock().now());
         }
+    }
+
+    /// If the locks cannot be read, the waiters go ahead, and their commands report the error.
+    fn held(&self, bucket: BucketId, inode: u64) -> Vec<Lock> {
+        crate::apply::trees::inspect(self.replica.store(), bucket, 0, |tree| tree::locks::held(tree, inode))
+            .unwrap_or_default()
     }
 }

@@ -86,7 +86,11 @@ impl Commands {
             &command.body,
             Some(Body::ChangeSite(body)) if matches!(body.change, Some(SiteChange::Demote(_) | SiteChange::Hear(_) | SiteChange::Promote(_)))
         );
-        let outcome = super::mount_commands::propose(context, command).await?;
+        let outcome = if matches!(command.body, Some(Body::ChangeTree(_))) {
+            Box::pin(super::mount_commands::propose(context, command)).await?
+        } else {
+            context.propose(command).await?
+        };
         if detaches_volumes {
             self.volume_watch.notify_all();
         }

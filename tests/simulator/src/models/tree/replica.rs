@@ -36,6 +36,7 @@ impl Replica {
     pub fn change(&mut self, session: u64, caller: Caller, change: Change) -> Result<(), Errno> {
         let body = Body::ChangeTree(ChangeTree {
             lost_lock_session: 0,
+            if_version: None,
             bucket: self.bucket.0,
             caller,
             wants_transitions: false,
