@@ -23,6 +23,9 @@ pub struct Config {
     /// Domains under which `BUCKET.DOMAIN` is a bucket (without port). Default: `localhost`, and
     /// path style always works.
     pub domains: Vec<String>,
+    /// Whose behaviour clients get where AWS and MinIO differ. `minio` also turns on `ignore_acls`, `accept_any_region`
+    /// and `assume_role_ignores_arn`, and makes an empty `cors_allow_origins` mean every origin. Default `aws`.
+    pub compatibility: Dialect,
     /// Whether presigned links and POST forms may use Signature Version 2. Default true.
     pub signature_v2: bool,
     /// Seconds that temporary credentials last at most, whatever was asked for. Default 604800, a week.
@@ -114,17 +117,16 @@ pub struct NotifyTarget {
     pub token: Option<String>,
     /// The file to which each event is appended as a line.
     pub file: Option<PathBuf>,
-    /// Whose messages the receiver expects. Default `aws`.
-    pub format: NotifyFormat,
+    /// Whose messages the receiver expects. Default: as `compatibility` in `[s3]`.
+    pub format: Option<Dialect>,
 }
 
-/// The dialects of an event's message, by their names in the configuration.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+/// The dialects of S3 and of its events, by their names in the configuration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum NotifyFormat {
+pub enum Dialect {
     #[default]
     Aws,
-    /// As MinIO sends it, with the object's content type and user metadata.
     Minio,
 }
 
@@ -133,6 +135,7 @@ impl Default for Config {
         Config {
             region: "us-east-1".to_owned(),
             domains: vec!["localhost".to_owned()],
+            compatibility: Dialect::Aws,
             signature_v2: true,
             session_max_s: 604_800,
             object_ownership: ObjectOwnership::default(),
@@ -168,6 +171,28 @@ impl Config {
     /// The client for URLs that users choose.
     pub fn egress(&self, platform: &Platform) -> Egress {
         Egress::new(platform, self.outbound_allow.clone(), self.outbound_tls.clone())
+    }
+
+    /// Turns on the single settings that `compatibility` includes.
+    pub fn apply_compatibility(&mut self) {
+        if !self.is_like_minio() {
+            return;
+        }
+        self.ignore_acls = true;
+        self.accept_any_region = true;
+        self.assume_role_ignores_arn = true;
+        if self.cors_allow_origins.is_empty() {
+            self.cors_allow_origins.push("*".to_owned());
+        }
+    }
+
+    pub fn is_like_minio(&self) -> bool {
+        self.compatibility == Dialect::Minio
+    }
+
+    /// The dialect of the messages that a notification target gets.
+    pub fn notify_format(&self, target: &str) -> Dialect {
+        self.notify.get(target).and_then(|target| target.format).unwrap_or(self.compatibility)
     }
 
     /// Writes domains as hosts are compared: in lower case, without a port and without the dot that ends a full name.

@@ -118,6 +118,9 @@ pub struct ServerArgs {
     /// Region that S3 clients sign for [default: us-east-1]
     #[arg(long, value_name = "REGION", env = "BIXI_S3_REGION")]
     pub s3_region: Option<String>,
+    /// Whose behaviour S3 clients get where AWS and MinIO differ [default: aws]
+    #[arg(long, value_enum, value_name = "STORE", env = "BIXI_S3_COMPATIBILITY")]
+    pub s3_compatibility: Option<S3Compatibility>,
     /// After a signal to stop, fail /health/ready and go on serving for this long, so that a load balancer notices
     #[arg(long, value_name = "SECONDS", env = "BIXI_STOP_DELAY", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u64).range(..=60))]
@@ -125,6 +128,13 @@ pub struct ServerArgs {
     /// text or json, on standard error [default: text]
     #[arg(long, value_enum, env = "BIXI_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
+}
+
+/// The values of `--s3-compatibility`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum S3Compatibility {
+    Aws,
+    Minio,
 }
 
 #[derive(Args, Clone, Debug)]

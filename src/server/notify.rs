@@ -13,7 +13,7 @@ use proto::ask;
 use proto::event::{AcknowledgeEvents, AskEvents, EventQueueRow, EventRow};
 use proto::operations::Body;
 use s3_client::egress::{Egress, Url};
-use s3_gateway::config::{Config, NotifyFormat, NotifyTarget};
+use s3_gateway::config::{Config, Dialect, NotifyTarget};
 use s3_gateway::protocol::event_message;
 use types::ids::Partition;
 
@@ -57,7 +57,7 @@ impl NotifyTargets {
                 meta: meta.clone(),
                 egress: config.egress(platform),
                 region: config.region.clone(),
-                format: config.notify.get(&target).map(|target| target.format).unwrap_or_default(),
+                format: config.notify_format(&target),
                 ask: AskEvents { target, consumer: platform.random().next_u64() },
                 sink,
                 queue: EventQueueRow::default(),
@@ -99,7 +99,7 @@ struct Delivery {
     meta: MetaClient,
     egress: Egress,
     region: String,
-    format: NotifyFormat,
+    format: Dialect,
     ask: AskEvents,
     sink: EventSink,
     queue: EventQueueRow,

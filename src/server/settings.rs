@@ -13,10 +13,11 @@ use node::startup::local_node::NodeConfig;
 use node::stores::StoreSettings;
 use platform::Platform;
 use platform::net::Listener;
+use s3_gateway::config::Dialect;
 use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
-use super::flags::ServerArgs;
+use super::flags::{S3Compatibility, ServerArgs};
 use super::notify::NotifyTargets;
 use super::provision::Provision;
 use crate::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
@@ -145,6 +146,12 @@ fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config, warnings: &m
     if let Some(region) = &args.s3_region {
         s3.region = checked("--s3-region", region, values::region)?;
     }
+    s3.compatibility = match args.s3_compatibility {
+        Some(S3Compatibility::Aws) => Dialect::Aws,
+        Some(S3Compatibility::Minio) => Dialect::Minio,
+        None => s3.compatibility,
+    };
+    s3.apply_compatibility();
     let mut warn = |flag: &str, verdict: Result<(), String>| {
         warnings.extend(verdict.err().map(|why| format!("{flag}: {why}; correct or remove it")));
     };

@@ -24,7 +24,7 @@ TESTS = pathlib.Path(__file__).parent.parent
 SHOWN_ELSEWHERE = {
     "clients/test_encryption.py": "s3.sse_c_needs_tls s3.create_kms_keys",
     "clients/test_minio_settings.py": "s3.cors_allow_origins s3.ignore_acls s3.accept_any_region s3.assume_role_ignores_arn "
-    "s3.notify.hook.format",
+    "s3.notify.hook.format s3.compatibility",
     "clients/test_proxies.py": "s3.trusted_proxies",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
 }

@@ -163,6 +163,8 @@ pub struct Compatibility {
     pub region: String,
     /// The origins that buckets without a CORS configuration answer.
     pub cors_allow_origins: Vec<String>,
+    /// `compatibility` is `minio`.
+    pub is_like_minio: bool,
     /// ACL headers are accepted where ACLs are disabled.
     pub ignore_acls: bool,
     /// Signatures for any region are accepted.

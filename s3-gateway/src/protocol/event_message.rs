@@ -8,10 +8,10 @@ use s3_client::{dates, uri};
 use serde_json::{Map, Value, json};
 use types::ids::RequestId;
 
-use crate::config::NotifyFormat;
+use crate::config::Dialect;
 
 /// One line. Besides S3's `Records` it has `EventName` and `Key`, which receivers written for MinIO read.
-pub fn render(event: &EventRow, region: &str, format: NotifyFormat) -> String {
+pub fn render(event: &EventRow, region: &str, format: Dialect) -> String {
     let bucket = &event.bucket;
     let name = EVENT_NAMES[event.kind() as usize];
     let key = uri::encode_path(&event.key).replace("%20", "+");
@@ -44,7 +44,7 @@ pub fn render(event: &EventRow, region: &str, format: NotifyFormat) -> String {
             "object": object,
         },
     });
-    if format == NotifyFormat::Minio {
+    if format == Dialect::Minio {
         adapt_to_minio(&mut record, event);
     }
     json!({"EventName": format!("s3:{name}"), "Key": format!("{}/{}", bucket.name, event.key), "Records": [record]})

@@ -10,7 +10,7 @@ use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
 use proto::migration::{SEALED_FOR, SourceRow};
 use proto::rows::BucketKind;
-use s3_gateway::config::NotifyFormat;
+use s3_gateway::config::Dialect;
 use s3_gateway::errors::S3Error;
 use s3_gateway::migration::job::JobRequest;
 use s3_gateway::migration::source::{Source, followed};
@@ -91,13 +91,14 @@ impl Handle<GetCompatibility> for AdminCall {
         Ok(Compatibility {
             region: config.region.clone(),
             cors_allow_origins: config.cors_allow_origins.clone(),
+            is_like_minio: config.is_like_minio(),
             ignore_acls: config.ignore_acls,
             accept_any_region: config.accept_any_region,
             assume_role_ignores_arn: config.assume_role_ignores_arn,
             notify_is_minio: config
                 .notify
-                .iter()
-                .map(|(name, target)| (name.clone(), target.format == NotifyFormat::Minio))
+                .keys()
+                .map(|name| (name.clone(), config.notify_format(name) == Dialect::Minio))
                 .collect(),
         })
     }
