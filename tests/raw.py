@@ -21,6 +21,7 @@ class Answer:
     def __init__(self, response: http.client.HTTPResponse):
         self.status = response.status
         self.headers = {name.lower(): value for name, value in response.getheaders()}
+        self.head = "\n".join(f"{name}: {value}" for name, value in response.getheaders())
         self.body = response.read()
 
     @property

@@ -145,6 +145,11 @@ impl Gateway {
         self.reserve(len.min(BODY_OUT_MAX))
     }
 
+    /// The budget itself, for a body whose size in memory is not known beforehand.
+    pub fn body_memory(&self) -> Budget {
+        self.body_memory.clone()
+    }
+
     fn reserve(&self, bytes: u64) -> S3Result<Share> {
         let Some(share) = self.body_memory.take(bytes as usize) else {
             // Evict a paused download, so that its memory is free when the client retries.

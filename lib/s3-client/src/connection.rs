@@ -24,6 +24,9 @@ use platform::tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
+/// Header lines of a response. Each field of an object's metadata takes one.
+const HEADERS_MAX: usize = 512;
+
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -148,7 +151,8 @@ impl Connection {
         };
         let traffic = Traffic::default();
         let counted = Counted { stream, traffic: traffic.clone() };
-        let (sender, connection) = http1::Builder::new().handshake(TokioIo::new(counted)).await?;
+        let (sender, connection) =
+            http1::Builder::new().max_headers(HEADERS_MAX).handshake(TokioIo::new(counted)).await?;
         let task = async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a client's connection ended badly");

@@ -78,6 +78,16 @@ pub fn parse_http_date(text: &str) -> Option<u64> {
     }
 }
 
+/// Reads an HTTP date, or one that ends with an offset such as `+0200`, as `date -R` writes it.
+pub fn parse_mail_date(text: &str) -> Option<u64> {
+    let (local, zone) = text.rsplit_once(' ')?;
+    let [sign @ (b'+' | b'-'), _, _, _, _] = zone.as_bytes() else { return parse_http_date(text) };
+    let offset: u64 = zone.get(1..)?.parse().ok()?;
+    let offset_ms = (offset / 100 * 60 + offset % 100) * 60_000;
+    let local_ms = parse_http_date(&format!("{local} GMT"))?;
+    if *sign == b'+' { local_ms.checked_sub(offset_ms) } else { local_ms.checked_add(offset_ms) }
+}
+
 /// Reads `2026-01-31T12:00:00Z` or with milliseconds.
 pub fn parse_iso8601(text: &str) -> Option<u64> {
     let bytes = text.as_bytes();

@@ -100,6 +100,11 @@ impl Query {
         self.pairs.iter().filter(|(key, _)| key == name).count()
     }
 
+    /// Keeps the pairs for which `keep` returns true. It may change their values.
+    pub fn retain(&mut self, mut keep: impl FnMut(&str, &mut String) -> bool) {
+        self.pairs.retain_mut(|(name, value)| keep(name, value));
+    }
+
     /// All pairs in order.
     pub fn pairs(&self) -> &[(String, String)] {
         &self.pairs

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use proto::class;
 use proto::event::EVENT_NAMES;
 use s3_client::xml::read::Element;
+use s3_gateway::config::Dialect;
 use s3_gateway::operations::settings::{SETTINGS, Setting, lifecycle_rules, tagging};
 
 /// Elements that mean something only in the old store.
@@ -35,9 +36,11 @@ pub fn adapt(setting: &str, mut root: Element, left: &mut Vec<String>) -> Option
             "lifecycle" => lifecycle_rule(row, rule, left),
             "notification" => notification_rule(rule, left),
             "cors" => cors_rule(rule, left),
-            "tagging" => {
-                accepted(tagging::entry(&parent("TagSet", vec![rule.clone()])).err().map(|error| error.message.into()))
-            }
+            "tagging" => accepted(
+                tagging::entry(&parent("TagSet", vec![rule.clone()]), Dialect::Aws)
+                    .err()
+                    .map(|error| error.message.into()),
+            ),
             "encryption" => Ok(encryption_rule(rule, left)),
             _ => Ok(true),
         };

@@ -8,13 +8,14 @@
 //! stream (`body/`), before anything is committed.
 //!
 //! Invariants: identity and signature come from the same place (header or query, never both); an `x-amz-*` header that
-//! arrived unsigned is refused; comparison takes constant time; nothing here prints a secret.
+//! arrived unsigned changes nothing; comparison takes constant time; nothing here prints a secret.
 
 pub mod canonical;
 mod form;
 pub mod keys;
 pub mod policy_document;
 pub mod signature;
+mod unsigned_headers;
 mod version2;
 
 use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256};
@@ -22,6 +23,7 @@ use crypto::secret::Secret;
 use http::request::Parts;
 use policy::principal::{AccountId, Caller};
 use s3_client::signer::UNSIGNED_PAYLOAD;
+use s3_client::uri::Query;
 use telemetry::audit::note::AuditNote;
 
 use self::canonical::Spelling;
@@ -31,7 +33,7 @@ use crate::accounts::directory::Directory;
 use crate::accounts::sender::{Credential, Identity};
 use crate::body::chunk_signature::{ChunkSigning, SignedHead};
 use crate::body::payload::SignedPayload;
-use crate::config::Config;
+use crate::config::{Config, Dialect};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument, signature_mismatch};
 use crate::protocol::target::RequestTarget;
 
@@ -81,6 +83,16 @@ impl Authenticated {
         }
     }
 
+    /// The same sender, for a write whose bytes came in this request's body and have been verified.
+    pub(crate) fn without_body(&self) -> Authenticated {
+        Authenticated { identity: self.identity.clone(), mechanism: self.mechanism, ..Authenticated::anonymous() }
+    }
+
+    /// Whether the signature covers every parameter. One of Version 2 does not.
+    pub fn has_signed_query(&self) -> bool {
+        self.mechanism.is_some_and(|mechanism| mechanism.version == ALGORITHM)
+    }
+
     fn anonymous() -> Authenticated {
         Authenticated { identity: Identity::default(), payload: SignedPayload::Unsigned, mechanism: None, proof: Proof }
     }
@@ -95,6 +107,7 @@ pub struct Verifier {
     keys: SigningKeys,
     takes_version_2: bool,
     takes_any_region: bool,
+    dialect: Dialect,
 }
 
 impl Verifier {
@@ -105,6 +118,7 @@ impl Verifier {
             keys: SigningKeys::default(),
             takes_version_2: false,
             takes_any_region: false,
+            dialect: Dialect::Aws,
         }
     }
 
@@ -112,6 +126,7 @@ impl Verifier {
         Verifier {
             takes_version_2: config.signature_v2,
             takes_any_region: config.accept_any_region,
+            dialect: config.compatibility,
             ..Verifier::new(&config.region)
         }
     }
@@ -144,6 +159,13 @@ impl Verifier {
         Ok(Credential { identity: self.check(parts, authorization, credential)?.identity, secret })
     }
 
+    /// Readies the headers of a request for [`Self::authenticate_s3`].
+    pub fn prepare(&self, parts: &mut Parts, query: &Query) {
+        if self.dialect == Dialect::Minio {
+            unsigned_headers::prepare(parts, query);
+        }
+    }
+
     /// Authenticates an S3 request, which may be anonymous.
     pub async fn authenticate_s3(
         &self,
@@ -158,14 +180,18 @@ impl Verifier {
                 None => Authenticated::anonymous(),
             };
             Authenticated { payload: unsigned_payload(parts)?, ..caller }
-        } else if self.takes_version_2 && version2::is_link(parts, &target.query) {
-            let link = version2::Link::read(&target.query, now_ms)?;
-            let credential = directory.credential(link.access_key, link.token).await?;
-            link.verify(parts, target, &credential)?;
-            let signed = Authenticated::signed(credential, Mechanism::version_2("REST-QUERY-STRING"));
+        } else if self.takes_version_2
+            && let Some(signature) = version2::read(parts, &target.query, self.dialect, now_ms)?
+        {
+            let credential = directory.credential(signature.access_key, signature.token).await?;
+            signature.verify(parts, target, self.dialect, &credential)?;
+            let signed = Authenticated::signed(credential, Mechanism::version_2(signature.location));
             Authenticated { payload: unsigned_payload(parts)?, ..signed }
         } else {
-            let authorization = read_checked(parts, self.s3_endpoint(parts), now_ms)?;
+            let authorization = match self.dialect {
+                Dialect::Aws => read_checked(parts, self.s3_endpoint(parts), now_ms)?,
+                Dialect::Minio => read_as_minio(parts, self.s3_endpoint(parts), now_ms)?,
+            };
             let credential = directory.credential(&authorization.access_key, authorization.token.as_deref()).await?;
             self.check(parts, authorization, credential)?
         };
@@ -181,7 +207,7 @@ impl Verifier {
         now_ms: u64,
         directory: &Directory,
     ) -> S3Result<Authenticated> {
-        let query = s3_client::uri::Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
+        let query = Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
         if signature::is_anonymous(parts, &query) {
             let key = parts.extensions.get().ok_or(Code::MissingAuthenticationToken)?;
             return of_session(key, now_ms, directory).await;
@@ -226,7 +252,16 @@ async fn of_session(SessionKey(key): &SessionKey, now_ms: u64, directory: &Direc
 fn read_checked(parts: &Parts, endpoint: Endpoint<'_>, now_ms: u64) -> S3Result<Authorization> {
     let authorization = signature::read(parts, endpoint)?;
     authorization.check_time(now_ms)?;
-    authorization.check_signed_headers(&parts.headers)?;
+    authorization.check_signed_headers(&parts.headers, |_| false)?;
+    Ok(authorization)
+}
+
+/// As [`read_checked`], but harmless headers may be unsigned, and an empty session token counts as none.
+fn read_as_minio(parts: &Parts, endpoint: Endpoint<'_>, now_ms: u64) -> S3Result<Authorization> {
+    let mut authorization = signature::read(parts, endpoint)?;
+    authorization.check_time(now_ms)?;
+    authorization.check_signed_headers(&parts.headers, unsigned_headers::is_harmless)?;
+    authorization.token.take_if(|token| token.is_empty());
     Ok(authorization)
 }
 

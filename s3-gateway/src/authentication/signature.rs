@@ -12,7 +12,7 @@ use s3_client::uri::Query;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 
 /// The largest accepted difference between a request's date and our clock.
-const SKEW_MAX_MS: u64 = 15 * 60 * 1_000;
+pub(super) const SKEW_MAX_MS: u64 = 15 * 60 * 1_000;
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const EXPIRES_MAX_S: i64 = 604_800;
 const QUERY_NAMES: [&str; 6] =
@@ -64,7 +64,7 @@ pub enum Endpoint<'a> {
 }
 
 /// The only header that a presigned request may add unsigned, because it only adds a check.
-const PAYLOAD_HASH: &str = "x-amz-content-sha256";
+pub(super) const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 
 pub fn read(parts: &Parts, endpoint: Endpoint<'_>) -> S3Result<Authorization> {
     let query = Query::parse(parts.uri.query().unwrap_or("")).ok_or(Code::InvalidURI)?;
@@ -91,7 +91,7 @@ pub(super) fn is_anonymous(parts: &Parts, query: &Query) -> bool {
     !parts.headers.contains_key(http::header::AUTHORIZATION) && !is_presigned(query) && !query.has("AWSAccessKeyId")
 }
 
-fn is_presigned(query: &Query) -> bool {
+pub(super) fn is_presigned(query: &Query) -> bool {
     QUERY_NAMES[..3].iter().any(|name| query.has(name)) || query.has("Signature")
 }
 
@@ -140,8 +140,8 @@ impl Authorization {
         })
     }
 
-    /// Every signed header is there; `host` and all `x-amz-*` that arrived are signed.
-    pub fn check_signed_headers(&self, headers: &HeaderMap) -> S3Result<()> {
+    /// Every signed header is there; `host` and all `x-amz-*` that arrived are signed, unless `is_exempt`.
+    pub fn check_signed_headers(&self, headers: &HeaderMap, is_exempt: fn(&str) -> bool) -> S3Result<()> {
         let not_signed = |name: &str| {
             S3Error::new(Code::AccessDenied, "There were headers present in the request which were not signed")
                 .field("HeadersNotSigned", name)
@@ -157,7 +157,8 @@ impl Authorization {
             return Err(not_signed("host"));
         }
         let may_be_added = |name: &str| self.location == SignatureLocation::Query && name == PAYLOAD_HASH;
-        let is_stray = |name: &&str| name.starts_with("x-amz-") && !signed(name) && !may_be_added(name);
+        let is_stray =
+            |name: &&str| name.starts_with("x-amz-") && !signed(name) && !may_be_added(name) && !is_exempt(name);
         match headers.keys().map(http::HeaderName::as_str).find(is_stray) {
             Some(name) => Err(not_signed(name)),
             None => Ok(()),

@@ -1,4 +1,5 @@
-//! Signature Version 2, for presigned links and POST forms only: boto3 and version 1 of the AWS CLI make those with it.
+//! Signature Version 2, for presigned links and POST forms: boto3 and version 1 of the AWS CLI make those with it. In
+//! MinIO's dialect it may also stand in the `Authorization` header.
 //!
 //! It covers the method, two content headers, `x-amz-*` headers, the path and a fixed list of subresources. Invariant:
 //! a parameter outside that list must not turn a link into another operation, so only harmless ones are accepted.
@@ -10,8 +11,12 @@ use http::request::Parts;
 use s3_client::dates;
 use s3_client::uri::Query;
 
+use super::signature::{SKEW_MAX_MS, is_presigned};
 use crate::accounts::sender::Credential;
+use crate::config::Dialect;
 use crate::errors::{Code, S3Error, S3Result};
+use crate::protocol::headers;
+use crate::protocol::subresources::chooses_operation;
 use crate::protocol::target::RequestTarget;
 
 /// The parameters that are signed as part of the resource, besides `response-*`.
@@ -24,24 +29,53 @@ const HARMLESS: &str = "AWSAccessKeyId Expires Signature content-md5 content-typ
     content-encoding content-language continuation-token delimiter encoding-type fetch-owner key-marker list-type \
     marker max-keys max-parts max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker x-id";
 
-/// The unverified parameters of a link.
-pub(super) struct Link<'a> {
+/// The unverified parameters of a signature.
+pub(super) struct Signature<'a> {
     pub access_key: &'a str,
     pub token: Option<&'a str>,
-    expires: &'a str,
-    signature: &'a str,
+    /// Where it came, in the words of `s3:authType`.
+    pub location: &'static str,
+    /// The line of the signed text that holds a link's end or a request's date.
+    time: &'a str,
+    value: &'a str,
 }
 
-/// Whether the request is signed in this way and no other.
-pub(super) fn is_link(parts: &Parts, query: &Query) -> bool {
-    query.has("Signature") && !query.has("X-Amz-Signature") && !parts.headers.contains_key("authorization")
+/// Returns `None` unless the request is signed in this way and no other.
+pub(super) fn read<'a>(
+    parts: &'a Parts,
+    query: &'a Query,
+    dialect: Dialect,
+    now_ms: u64,
+) -> S3Result<Option<Signature<'a>>> {
+    let signature = match headers::text(&parts.headers, "authorization")?.map(|value| value.strip_prefix("AWS ")) {
+        None if query.has("Signature") && !query.has("X-Amz-Signature") => Signature::of_link(query, now_ms)?,
+        Some(Some(value)) if dialect == Dialect::Minio && !is_presigned(query) => {
+            Signature::of_header(value, parts, now_ms)?
+        }
+        _ => return Ok(None),
+    };
+    let is_safe = |(name, value): &(String, String)| {
+        if is_amz(name) {
+            // A line feed would let one value pass for several signed headers, and so drop all but the first.
+            return !value.contains('\n') && !name.contains([':', '\n']);
+        }
+        // In MinIO's dialect every parameter that chooses an operation is signed, but `metadata` widens a listing.
+        is_subresource(name, dialect)
+            || dialect == Dialect::Minio && (name != "metadata" || !query.has("Signature"))
+            || HARMLESS.split(' ').any(|known| known.eq_ignore_ascii_case(name))
+    };
+    match query.pairs().iter().find(|pair| !is_safe(pair)) {
+        Some((name, _)) => {
+            Err(denied(format!("Signature Version 2 does not cover the parameter {name}; use AWS4-HMAC-SHA256")))
+        }
+        None => Ok(Some(signature)),
+    }
 }
 
-impl Link<'_> {
-    pub fn read(query: &Query, now_ms: u64) -> S3Result<Link<'_>> {
-        let denied = |why: String| S3Error::new(Code::AccessDenied, why);
+impl<'a> Signature<'a> {
+    fn of_link(query: &'a Query, now_ms: u64) -> S3Result<Signature<'a>> {
         let once = |name| query.get(name).filter(|_| query.count(name) == 1);
-        let [Some(access_key), Some(expires), Some(signature)] = ["AWSAccessKeyId", "Expires", "Signature"].map(once)
+        let [Some(access_key), Some(expires), Some(value)] = ["AWSAccessKeyId", "Expires", "Signature"].map(once)
         else {
             return Err(denied(
                 "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters".into(),
@@ -53,37 +87,50 @@ impl Link<'_> {
             let expired = denied("Request has expired".into()).field("Expires", dates::iso8601(end_s * 1_000));
             return Err(expired.field("ServerTime", dates::iso8601(now_ms)));
         }
-        let is_safe = |(name, value): &(String, String)| {
-            // A line feed would let one value pass for several signed headers, and so drop all but the first.
-            is_amz(name) && !value.contains('\n') && !name.contains([':', '\n'])
-                || is_subresource(name)
-                || HARMLESS.split(' ').any(|known| known.eq_ignore_ascii_case(name))
-        };
-        if let Some((name, _)) = query.pairs().iter().find(|pair| !is_safe(pair)) {
-            return Err(denied(format!(
-                "Signature Version 2 does not cover the parameter {name}; use AWS4-HMAC-SHA256"
-            )));
-        }
-        Ok(Link { access_key, token: query.get("x-amz-security-token"), expires, signature })
+        let token = query.get("x-amz-security-token");
+        Ok(Signature { access_key, token, location: "REST-QUERY-STRING", time: expires, value })
     }
 
-    pub fn verify(&self, parts: &Parts, target: &RequestTarget, credential: &Credential) -> S3Result<()> {
+    /// `text` is `ACCESS_KEY:SIGNATURE`.
+    fn of_header(text: &'a str, parts: &'a Parts, now_ms: u64) -> S3Result<Signature<'a>> {
+        let (access_key, value) = text.trim().rsplit_once(':').ok_or(Code::AuthorizationHeaderMalformed)?;
+        let date = headers::text(&parts.headers, "date")?;
+        let amz_date = headers::text(&parts.headers, "x-amz-date")?;
+        let signed_ms = amz_date
+            .or(date)
+            .and_then(|text| dates::parse_amz_date(text).or_else(|| dates::parse_mail_date(text)))
+            .ok_or_else(|| denied("AWS authentication requires a valid Date or x-amz-date header".into()))?;
+        if signed_ms.abs_diff(now_ms) > SKEW_MAX_MS {
+            return Err(S3Error::from(Code::RequestTimeTooSkewed).field("ServerTime", dates::iso8601(now_ms)));
+        }
+        // A link signs its end in the same line, so its signature must not pass for that of a header.
+        let time = date.filter(|date| date.parse::<u64>().is_err()).unwrap_or("");
+        let token = headers::text(&parts.headers, "x-amz-security-token")?;
+        Ok(Signature { access_key, token, location: "REST-HEADER", time, value })
+    }
+
+    pub fn verify(
+        &self,
+        parts: &Parts,
+        target: &RequestTarget,
+        dialect: Dialect,
+        credential: &Credential,
+    ) -> S3Result<()> {
         let header = |name| parts.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
         let [md5, content_type] = ["content-md5", "content-type"].map(|name| header(name).unwrap_or_default());
         let head =
-            format!("{}\n{md5}\n{content_type}\n{}\n{}", parts.method, self.expires, amz_headers(parts, &target.query));
+            format!("{}\n{md5}\n{content_type}\n{}\n{}", parts.method, self.time, amz_headers(parts, &target.query));
         let path = match target.bucket_in_host() {
             Some(bucket) => format!("/{bucket}{}", parts.uri.path()),
             None => parts.uri.path().to_owned(),
         };
-        let subresources = subresources(&target.query)?;
-        let checked = check(credential, &format!("{head}{path}{subresources}"), self.signature);
+        let subresources = subresources(&target.query, dialect)?;
+        let checked = check(credential, &format!("{head}{path}{subresources}"), self.value);
         if target.key.is_some() || path.ends_with('/') {
             return checked;
         }
         // botocore signs a bucket's path with a slash that it does not send.
-        checked
-            .or_else(|error| check(credential, &format!("{head}{path}/{subresources}"), self.signature).or(Err(error)))
+        checked.or_else(|error| check(credential, &format!("{head}{path}/{subresources}"), self.value).or(Err(error)))
     }
 }
 
@@ -112,7 +159,8 @@ fn amz_headers(parts: &Parts, query: &Query) -> String {
     sorted.iter().map(|(name, value)| format!("{name}:{value}\n")).collect()
 }
 
-fn subresources(query: &Query) -> S3Result<String> {
+fn subresources(query: &Query, dialect: Dialect) -> S3Result<String> {
+    let is_subresource = |name: &str| is_subresource(name, dialect);
     let mut signed: Vec<_> = query.pairs().iter().filter(|(name, _)| is_subresource(name)).collect();
     signed.sort_by_key(|(name, _)| name);
     // Values are signed in decoded form, so a value with `&` could absorb the subresource after it, such as a version
@@ -127,8 +175,14 @@ fn subresources(query: &Query) -> S3Result<String> {
     Ok(if joined.is_empty() { joined } else { format!("?{joined}") })
 }
 
-fn is_subresource(name: &str) -> bool {
-    name.starts_with("response-") || SUBRESOURCES.split(' ').any(|known| known == name)
+fn denied(why: String) -> S3Error {
+    S3Error::new(Code::AccessDenied, why)
+}
+
+fn is_subresource(name: &str, dialect: Dialect) -> bool {
+    dialect == Dialect::Minio && chooses_operation(name)
+        || name.starts_with("response-")
+        || SUBRESOURCES.split(' ').any(|known| known == name)
 }
 
 fn is_amz(name: &str) -> bool {

@@ -14,3 +14,4 @@ pub mod controls;
 pub mod explain;
 pub mod pass_role;
 pub mod snapshot_path;
+pub mod visible_buckets;

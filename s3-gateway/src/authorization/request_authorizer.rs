@@ -202,7 +202,8 @@ impl Authorizer for RequestAuthorizer {
         if object.is_none() {
             let mut listing = RequiredPermissions { rights: vec![LIST], ..RequiredPermissions::default() };
             listing.state("s3:prefix", self.need.key.clone().unwrap_or_default());
-            return self.allows(&listing, None);
+            // MinIO also tells those who could read the key that it is missing.
+            return self.allows(&listing, None) || self.gateway.config.is_like_minio() && self.allows(&self.need, None);
         }
         if !self.parts.method.is_safe() {
             self.admitted.replace(object.cloned());

@@ -8,6 +8,7 @@
 //! Invariants: memory is bounded whatever the size; nothing is committed before length, signature and every checksum
 //! that was announced have been verified.
 
+pub mod archive;
 pub mod chunk_signature;
 pub mod chunked;
 pub mod default_checksum;

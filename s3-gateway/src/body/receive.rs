@@ -119,6 +119,26 @@ impl Receiver {
     }
 }
 
+/// Gives each piece of the payload to `take`, which must not act on them before this has succeeded. Returns the ETag.
+pub async fn into_memory(
+    platform: &Platform,
+    md5_queue: &Md5Queue,
+    payload: &mut Payload,
+    expected: &Expected,
+    mut take: impl FnMut(&[u8]) -> S3Result<()>,
+) -> S3Result<String> {
+    let kind = expected.announced.kind;
+    let hashes = Hashes::new(WantedHashes { md5: true, sha256: payload.signed_sha256().is_some(), kind });
+    let mut pipeline = HashPipeline::new(platform, md5_queue, hashes, kind);
+    while let Some(piece) = payload.next().await? {
+        pipeline.update(&piece).await?;
+        take(&piece)?;
+    }
+    let digests = pipeline.finish().await?;
+    check(payload, expected, &digests, hex_encode)?;
+    Ok(hex_encode(&digests.md5.ok_or(Code::InternalError)?))
+}
+
 /// Refuses a request without Content-MD5 or checksum, for the operations of which S3 demands one.
 pub fn require_digest(headers: &HeaderMap) -> S3Result<()> {
     let expected = expected(headers)?;

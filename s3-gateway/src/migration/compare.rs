@@ -36,7 +36,8 @@ pub(super) async fn with_source(
         let local: BTreeMap<_, _> = local.iter().map(|own| (&own.key, (own.size, &own.etag))).collect();
         for object in &page.objects {
             let is_listed = local.get(&object.key) == Some(&(object.size, &object.etag));
-            let found = if is_listed { Some(Pulled::Present) } else { look_up(objects, bucket, object).await? };
+            let found =
+                if is_listed { Some(Pulled::Present) } else { look_up(objects, bucket, source, object).await? };
             let count = match found {
                 Some(Pulled::Superseded) => &mut compared.changed_here,
                 Some(_) => &mut compared.same,
@@ -86,14 +87,19 @@ pub(super) async fn endangered(
 
 /// Looks a source object up in the local bucket. `None` if the key's latest local version is neither the copy of that
 /// object nor written by a client.
-async fn look_up(objects: &Objects, bucket: &BucketInfo, object: &ObjectSummary) -> S3Result<Option<Pulled>> {
+async fn look_up(
+    objects: &Objects,
+    bucket: &BucketInfo,
+    source: &Source,
+    object: &ObjectSummary,
+) -> S3Result<Option<Pulled>> {
     let Ok(key) = ObjectKey::new(&object.key) else { return Ok(None) };
     Ok(match objects.head_version(bucket, &key, None).await {
         Ok(own) if !is_imported(own.number) => Some(Pulled::Superseded),
         // A store's two listings may give times of different precision.
         Ok(own) if own.modified_ms / 1000 == object.modified_ms / 1000 => {
             let listed = ObjectSummary { modified_ms: own.modified_ms, ..object.clone() };
-            pull::is_copy(&own, &listed).then_some(Pulled::Present)
+            pull::is_copy(source, &own, &listed).then_some(Pulled::Present)
         }
         Err(ObjectError::DeleteMarker { version, .. }) => {
             (!version_id::parse(bucket, &version).is_some_and(is_imported)).then_some(Pulled::Superseded)

@@ -16,7 +16,7 @@ use super::source::{Source, failed};
 use super::walk;
 use crate::errors::{Code, S3Result};
 use crate::operations::call::Call;
-use crate::operations::object::copy;
+use crate::operations::object::{copy, get};
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::{Reply, ReplyBody};
 
@@ -91,12 +91,7 @@ impl<'a> MissingKey<'a> {
         // Confirming refreshes stale settings, so the rights below are the current ones.
         call.gateway.objects.confirm(&call.bucket().await?).await?;
         let bucket = call.bucket().await?;
-        let pairs = call.target.query.pairs().iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let query: Vec<_> = pairs
-            .filter(|(name, _)| {
-                *name == "partNumber" || name.starts_with("response-") && call.caller.mechanism.is_some()
-            })
-            .collect();
+        let query = Vec::from_iter(call.target.query.get("partNumber").map(|number| ("partNumber", number)));
         let wanted = call.parts.headers.iter().filter(|(name, _)| *name == "range" || name.as_str().starts_with("if-"));
         let headers: Vec<_> =
             wanted.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned()))).collect();
@@ -123,6 +118,9 @@ impl<'a> MissingKey<'a> {
                 .filter(|(name, _)| is_passed(name.as_str()))
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
+        if response.status.is_success() {
+            reply.headers.extend(get::overrides(call)?);
+        }
         // A body that breaks off is shorter than its Content-Length, which the client notices.
         let pieces = stream::unfold((source, response, connection), |(source, mut response, connection)| async move {
             let piece = source.next(&mut response).await.ok()??;

@@ -84,6 +84,11 @@ pub(super) fn md5_of(etag: &str) -> Option<Vec<u8>> {
     hex_decode(etag).filter(|digest| digest.len() == 16)
 }
 
+/// Whether an ETag has the form of the random UUIDs that `minio --no-compat` gives out. So has one MD5 in 64.
+pub(super) fn may_be_random(source: &Source, etag: &str) -> bool {
+    source.is_minio() && md5_of(etag).is_some_and(|bytes| bytes[6] >> 4 == 4 && bytes[8] >> 6 == 2)
+}
+
 /// The number of parts that an ETag names.
 pub(super) fn parts_count(etag: &str) -> Option<u64> {
     let (digest, count) = etag.split_once('-')?;

@@ -77,8 +77,10 @@ pub(super) async fn tags(source: &Source, key: &str, query: &[(&str, &str)], hea
 }
 
 /// Whether an imported version is the copy of this one. An ETag that is no MD5 is not always kept.
-pub(super) fn is_copy(own: &ObjectInfo, object: &ObjectSummary) -> bool {
-    let is_kept = own.meta.encryption.is_empty() && layout::is_usual(&object.etag);
+pub(super) fn is_copy(source: &Source, own: &ObjectInfo, object: &ObjectSummary) -> bool {
+    let is_kept = own.meta.encryption.is_empty()
+        && layout::is_usual(&object.etag)
+        && !layout::may_be_random(source, &object.etag);
     let etag_fits = !is_kept || own.meta.etag.eq_ignore_ascii_case(&object.etag);
     own.size == object.size && own.modified_ms == object.modified_ms && etag_fits
 }
@@ -115,7 +117,7 @@ impl Pull<'_> {
         let id = has_versions.then_some(if imported.is_null { NULL } else { imported.number });
         Ok(match self.gateway.objects.head_version(self.bucket, key, id).await {
             Ok(own) if !is_imported(own.number) => Some(Pulled::Superseded),
-            Ok(own) if !is_marker && is_copy(&own, object) => Some(Pulled::Present),
+            Ok(own) if !is_marker && is_copy(self.source, &own, object) => Some(Pulled::Present),
             Ok(_) if !imported.is_null => return Err(failed("another version of the same moment was copied before")),
             Err(ObjectError::DeleteMarker { .. }) if !has_versions => Some(Pulled::Superseded),
             Err(ObjectError::DeleteMarker { modified_ms, .. }) if *is_marker && modified_ms == object.modified_ms => {
@@ -159,7 +161,8 @@ impl Pull<'_> {
             let method = response.header(ENCRYPTION).map(str::to_owned);
             // With a KMS key an ETag only looks like an MD5. With SSE-S3 that depends on the store.
             let is_first = pauses.len() == PAUSES.len();
-            if md5.is_none() || is_first && method.as_ref().is_some_and(|method| method != "AES256") {
+            let may_be_random = layout::may_be_random(self.source, &object.etag);
+            if md5.is_none() || may_be_random || is_first && method.as_ref().is_some_and(|method| method != "AES256") {
                 md5 = Some(self.read_md5(&whole, Some((response, connection))).await?);
                 (response, connection) = self.get(&whole).await?;
             }
@@ -190,7 +193,8 @@ impl Pull<'_> {
     }
 
     async fn copy_parts(&self, upload: &str, layout: &Layout, first: Download) -> S3Result<()> {
-        let is_encrypted = first.0.headers.contains_key(ENCRYPTION);
+        // Nothing shows whether MinIO gave the parts random ETags.
+        let has_md5s = !first.0.headers.contains_key(ENCRYPTION) && !self.source.is_minio();
         let mut begun = Some(first);
         let object = &self.version.object;
         let mut named = Vec::new();
@@ -199,7 +203,7 @@ impl Pull<'_> {
             named.push(CompletePart { number, etag, checksums: Default::default() });
         }
         if !layout::explains(&named, &object.etag) {
-            if layout.is_original && !is_encrypted {
+            if layout.is_original && has_md5s {
                 return Err(mismatch());
             }
             for (part, range) in named.iter().zip(&layout.parts) {

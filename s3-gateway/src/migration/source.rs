@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::object::api::BucketInfo;
+use crypto::hash::hex_decode;
 use crypto::secret::Secret;
 use platform::clock::Elapsed;
 use platform::tls::ClientTls;
@@ -33,6 +34,7 @@ pub struct Source {
     pauses_ms: &'static [u64],
     /// Whether a request has used up its retries, and none has succeeded since. Requests for objects then fail at once.
     is_down: Cell<bool>,
+    is_minio: Cell<bool>,
 }
 
 /// A request to the source that did not succeed.
@@ -103,6 +105,7 @@ impl Source {
             bucket: if row.bucket.is_empty() { bucket } else { &row.bucket }.into(),
             pauses_ms: &[],
             is_down: Cell::new(false),
+            is_minio: Cell::new(false),
         })
     }
 
@@ -110,6 +113,11 @@ impl Source {
     #[must_use]
     pub fn patient(self) -> Source {
         Source { pauses_ms: &PAUSES_MS, ..self }
+    }
+
+    /// Whether the last successful response came from MinIO.
+    pub(super) fn is_minio(&self) -> bool {
+        self.is_minio.get()
     }
 
     /// The source that a bucket is following, if any.
@@ -198,6 +206,9 @@ impl Source {
     ) -> SourceResult<(ClientResponse, Connection)> {
         let (mut response, connection) = self.send(method, key, query, headers).await?;
         if response.status.is_success() {
+            // A proxy may have replaced `Server`, but it leaves MinIO's form of a host id.
+            let has_host_id = response.header("x-amz-id-2").and_then(hex_decode).is_some_and(|id| id.len() == 32);
+            self.is_minio.set(has_host_id || response.header("server").is_some_and(|name| name.starts_with("MinIO")));
             return Ok((response, connection));
         }
         let error = self.client.read_error(&mut response, &DOCUMENT).await;

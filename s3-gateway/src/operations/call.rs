@@ -8,20 +8,24 @@ use client::object::api::{BucketInfo, WriteConditions};
 use client::object::metadata::ObjectMeta;
 use http::request::Parts;
 use policy::principal::AccountId;
+use proto::migration::Imported;
+use proto::remote::replication::REPLICATION_HEADER;
 use rpc::budget::Share;
 use s3_client::xml::read::{self, Element, Limits};
 use types::names::{BucketName, ObjectKey};
 
 use crate::access_log::record::LoggedDeletion;
 use crate::accounts::peer::Peer;
-use crate::authentication::Authenticated;
+use crate::authentication::{Authenticated, SessionKey};
 use crate::authorization::request_authorizer::RequestAuthorizer;
 use crate::authorization::required::RequiredPermissions;
 use crate::body::payload::{self, Payload, SignedPayload};
 use crate::body::receive;
 use crate::body::request_body::RequestBody;
+use crate::config::Dialect;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
+use crate::protocol::minio;
 use crate::protocol::target::RequestTarget;
 
 pub struct Call {
@@ -75,6 +79,18 @@ impl Call {
             imported: self.parts.extensions.get().copied(),
             ..crate::protocol::headers::write_conditions(&self.parts.headers)?
         })
+    }
+
+    /// Whether a migration makes this write.
+    pub fn is_import(&self) -> bool {
+        self.parts.extensions.get::<Imported>().is_some()
+    }
+
+    /// How the values of metadata are spelt. The console and other clusters always use AWS's dialect.
+    pub fn metadata_dialect(&self) -> Dialect {
+        let is_console = self.parts.extensions.get::<SessionKey>().is_some();
+        let is_replication = self.parts.headers.contains_key(REPLICATION_HEADER);
+        if is_console || is_replication { Dialect::Aws } else { self.gateway.config.compatibility }
     }
 
     pub fn peer(&self) -> Peer {
@@ -162,7 +178,12 @@ impl Call {
     /// Takes the body as a document with this root element.
     pub async fn document(&mut self, root: &str, limits: &Limits) -> S3Result<Element> {
         let bytes = self.small_body(limits.bytes).await?;
-        read::parse(&bytes, limits).ok().filter(|found| found.name == root).ok_or_else(|| Code::MalformedXML.into())
+        let mut document =
+            read::parse(&bytes, limits).ok().filter(|found| found.name == root).ok_or(Code::MalformedXML)?;
+        if self.gateway.config.is_like_minio() {
+            minio::rewrite_document(&mut document);
+        }
+        Ok(document)
     }
 
     /// Takes the body; its length must be known. Memory is set aside for it.

@@ -3,6 +3,7 @@
 //! Leaves to others: which handler runs, and what a migration does before it (`server/`).
 
 pub mod call;
+pub mod leading_slashes;
 
 pub mod bucket;
 pub mod multipart;

@@ -42,8 +42,12 @@ pub fn sole_grantee(headers: &HeaderMap) -> Option<String> {
     }
 }
 
+pub fn is_acl_header(name: &str) -> bool {
+    name == "x-amz-acl" || name.starts_with("x-amz-grant-")
+}
+
 pub fn remove_headers(headers: &mut HeaderMap) {
-    for name in PERMISSIONS.iter().map(|(.., name)| *name).chain(["x-amz-acl"]) {
+    for name in Vec::from_iter(headers.keys().filter(|name| is_acl_header(name.as_str())).cloned()) {
         headers.remove(name);
     }
 }

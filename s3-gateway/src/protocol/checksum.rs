@@ -156,6 +156,16 @@ pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
     Ok(found)
 }
 
+/// Whether a header carries the checksum of a body that is not empty.
+pub fn is_of_some_bytes(header: &str, value: &str) -> bool {
+    match ChecksumKind::by_header(header) {
+        None => false,
+        Some(ChecksumKind::Sha1) => value != "2jmj7l5rSw0yVb/vlWAYkK/YBwk=",
+        Some(ChecksumKind::Sha256) => value != "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=",
+        Some(crc) => decode(crc, value) != Some(vec![0; crc.size()]),
+    }
+}
+
 /// A kind by the name a client gave.
 pub fn named(name: &str) -> S3Result<ChecksumKind> {
     ChecksumKind::by_name(name).ok_or_else(|| {

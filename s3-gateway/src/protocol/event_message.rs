@@ -8,6 +8,7 @@ use s3_client::{dates, uri};
 use serde_json::{Map, Value, json};
 use types::ids::RequestId;
 
+use super::minio;
 use crate::config::Dialect;
 
 /// One line. Besides S3's `Records` it has `EventName` and `Key`, which receivers written for MinIO read.
@@ -62,17 +63,8 @@ fn adapt_to_minio(record: &mut Value, event: &EventRow) {
     object["key"] = json!(uri::encode(&event.key).replace("%20", "+"));
     if !event.etag.is_empty() {
         let content_type = if event.content_type.is_empty() { "binary/octet-stream" } else { &event.content_type };
-        let user = event.user_metadata.iter().map(|pair| (header_name(&pair.name), json!(pair.value)));
+        let user = event.user_metadata.iter().map(|pair| (minio::metadata_header(&pair.name), json!(pair.value)));
         let metadata = Map::from_iter(user.chain([("content-type".to_owned(), json!(content_type))]));
         (object["contentType"], object["userMetadata"]) = (json!(content_type), Value::Object(metadata));
     }
-}
-
-/// `X-Amz-Meta-Camera-Model` for `camera-model`.
-fn header_name(name: &str) -> String {
-    let mut header = "X-Amz-Meta-".to_owned();
-    for letter in name.chars() {
-        header.push(if header.ends_with('-') { letter.to_ascii_uppercase() } else { letter });
-    }
-    header
 }

@@ -12,12 +12,15 @@ use s3_client::dates;
 use s3_client::metadata::{decoded_word, encoded_word};
 use s3_client::uri::Query;
 
-use super::checksum::ChecksumKind;
+use super::checksum::{self, ChecksumKind};
 use super::conditions::{ReadConditions, bare_tag};
+use crate::config::Dialect;
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented, invalid_argument};
 
 /// Bytes of user metadata an object may carry, names and values.
 pub const USER_METADATA_MAX: usize = 2_048;
+/// The same for an object that a migration brings from a store with a higher limit.
+pub const IMPORTED_METADATA_MAX: usize = 32 << 10;
 /// Bytes of the standard headers that are stored with it, names and values: what S3 takes as a whole head.
 const CONTENT_HEADERS_MAX: usize = 8_192;
 
@@ -38,6 +41,14 @@ const UNIMPLEMENTED: &[&str] = &[
     "x-amz-snowball",
 ];
 
+/// How the user metadata of a write is read.
+#[derive(Clone, Copy)]
+pub struct MetadataRules {
+    /// AWS decodes a value that is an encoded word of RFC 2047. MinIO keeps every value as it came.
+    pub dialect: Dialect,
+    pub size_max: usize,
+}
+
 pub fn text<'a>(headers: &'a HeaderMap, name: &'static str) -> S3Result<Option<&'a str>> {
     match headers.get(name).map(HeaderValue::to_str) {
         None => Ok(None),
@@ -54,6 +65,7 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
         }
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
         match name {
+            "x-amz-checksum-algorithm" if !value.is_empty() => checksum::named(value).map(drop)?,
             "x-amz-acl" if !value.is_empty() && policy::acl::Acl::canned(value, "", "").is_none() => {
                 return Err(invalid_argument(name, value, "The canned ACL you provided is not valid"));
             }
@@ -80,7 +92,7 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
 }
 
 /// What a PUT stores besides the bytes.
-pub fn object_meta(headers: &HeaderMap, owner: &str) -> S3Result<ObjectMeta> {
+pub fn object_meta(headers: &HeaderMap, owner: &str, rules: MetadataRules) -> S3Result<ObjectMeta> {
     let mut meta = ObjectMeta { owner: owner.to_owned(), ..ObjectMeta::default() };
     for name in STORED {
         let Some(value) = headers.get(name) else { continue };
@@ -103,7 +115,7 @@ pub fn object_meta(headers: &HeaderMap, owner: &str) -> S3Result<ObjectMeta> {
     if size > CONTENT_HEADERS_MAX {
         return Err(metadata_too_large(size, CONTENT_HEADERS_MAX));
     }
-    meta.user = user_metadata(headers)?;
+    meta.user = user_metadata(headers, rules)?;
     meta.storage_class = storage_class(headers)?;
     Ok(meta)
 }
@@ -117,17 +129,18 @@ pub fn storage_class(headers: &HeaderMap) -> S3Result<String> {
 const OF_SIGNATURE: [&str; 8] =
     ["algorithm", "credential", "date", "signedheaders", "expires", "signature", "security-token", "content-sha256"];
 
-/// Turns the query parameters of a presigned request into the headers they stand for; some clients send all headers
-/// that way. Checksums are skipped: they describe the empty body at signing time. Fails if a parameter is not a valid
-/// header.
+/// Turns the query parameters of a signed request into the headers they stand for; some clients send all headers
+/// that way. The checksum of an empty body is skipped, because SDKs put it into every link. Fails if a parameter is not
+/// a valid header.
 pub fn take_from_query(headers: &mut HeaderMap, query: &Query) -> S3Result<()> {
-    if !query.has("X-Amz-Signature") && !query.has("Signature") {
+    if !query.has("X-Amz-Signature") && !query.has("Signature") && !headers.contains_key(http::header::AUTHORIZATION) {
         return Ok(());
     }
     for (name, value) in query.pairs() {
         let lower = name.to_ascii_lowercase();
         let Some(short) = lower.strip_prefix("x-amz-") else { continue };
-        if OF_SIGNATURE.contains(&short) || short.starts_with("checksum-") || short.starts_with("sdk-") {
+        let is_placeholder = short.starts_with("checksum-") && !checksum::is_of_some_bytes(&lower, value);
+        if OF_SIGNATURE.contains(&short) || is_placeholder || short.starts_with("sdk-") {
             continue;
         }
         let bad = || invalid_argument(name, value, "This parameter cannot stand for a header.");
@@ -143,11 +156,12 @@ fn metadata_too_large(size: usize, most: usize) -> S3Error {
     S3Error::from(Code::MetadataTooLarge).field("Size", size.to_string()).field("MaxSizeAllowed", most.to_string())
 }
 
-fn user_metadata(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
+fn user_metadata(headers: &HeaderMap, rules: MetadataRules) -> S3Result<BTreeMap<String, String>> {
     let mut user: BTreeMap<String, String> = BTreeMap::new();
     for (name, value) in headers {
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else { continue };
-        let value = decoded_word(lossless(value.as_bytes()));
+        let sent = lossless(value.as_bytes());
+        let value = if rules.dialect == Dialect::Aws { decoded_word(sent) } else { sent };
         user.entry(short.to_owned())
             .and_modify(|known| {
                 known.push(',');
@@ -159,8 +173,8 @@ fn user_metadata(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
     // metadata.
     let counted = user.iter().filter(|(name, value)| *name != REPLICA_FIELD || value.len() > REPLICA_MARK_LEN_MAX);
     let size: usize = counted.map(|(name, value)| name.len() + value.len()).sum();
-    if size > USER_METADATA_MAX {
-        return Err(metadata_too_large(size, USER_METADATA_MAX));
+    if size > rules.size_max {
+        return Err(metadata_too_large(size, rules.size_max));
     }
     Ok(user)
 }
@@ -174,7 +188,7 @@ fn lossless(bytes: &[u8]) -> String {
 }
 
 /// The response headers of a GET or HEAD, except length and range.
-pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo) {
+pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo, dialect: Dialect) {
     set(out, "etag", &format!("\"{}\"", info.meta.etag));
     set(out, "last-modified", &dates::http_date(info.modified_ms));
     out.insert("accept-ranges", HeaderValue::from_static("bytes"));
@@ -183,7 +197,8 @@ pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo) {
         set(out, name, value);
     }
     for (name, value) in &info.meta.user {
-        set(out, &format!("x-amz-meta-{name}"), &encoded_word(value));
+        let value = if dialect == Dialect::Aws { encoded_word(value) } else { value.into() };
+        set(out, &format!("x-amz-meta-{name}"), &value);
     }
     if !info.meta.storage_class.is_empty() && info.meta.storage_class != "STANDARD" {
         set(out, "x-amz-storage-class", &info.meta.storage_class);
@@ -282,11 +297,16 @@ pub fn flag(headers: &HeaderMap, name: &'static str) -> S3Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{object_meta, refuse_unimplemented, take_from_query, user_metadata, write_conditions};
+    use super::{
+        Dialect, MetadataRules, USER_METADATA_MAX, object_meta, refuse_unimplemented, take_from_query, user_metadata,
+        write_conditions,
+    };
     use crate::errors::Code;
     use http::HeaderMap;
     use s3_client::metadata::{decoded_word, encoded_word};
     use s3_client::uri::Query;
+
+    const AWS: MetadataRules = MetadataRules { dialect: Dialect::Aws, size_max: USER_METADATA_MAX };
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();
@@ -319,7 +339,8 @@ mod tests {
     #[test]
     fn metadata_that_is_not_ascii_comes_back_as_a_word() {
         let kept =
-            user_metadata(&headers(&[("x-amz-meta-a", "Zo\u{eb}"), ("x-amz-meta-b", "=?UTF-8?B?Wm/Dqw==?=")])).unwrap();
+            user_metadata(&headers(&[("x-amz-meta-a", "Zo\u{eb}"), ("x-amz-meta-b", "=?UTF-8?B?Wm/Dqw==?=")]), AWS)
+                .unwrap();
         assert_eq!(kept.values().collect::<Vec<_>>(), ["Zo\u{eb}", "Zo\u{eb}"]);
         assert_eq!(encoded_word(&kept["a"]), "=?UTF-8?B?Wm/Dqw==?=");
         assert_eq!(encoded_word("plain"), "plain");
@@ -344,23 +365,24 @@ mod tests {
 
     #[test]
     fn transport_coding_is_not_stored() {
-        let meta = object_meta(&headers(&[("content-encoding", "gzip, aws-chunked")]), "u").unwrap();
+        let meta = object_meta(&headers(&[("content-encoding", "gzip, aws-chunked")]), "u", AWS).unwrap();
         assert_eq!(meta.content.get("content-encoding").map(String::as_str), Some("gzip"));
-        let meta = object_meta(&headers(&[("content-encoding", "aws-chunked, deflate, gzip")]), "u").unwrap();
+        let meta = object_meta(&headers(&[("content-encoding", "aws-chunked, deflate, gzip")]), "u", AWS).unwrap();
         assert_eq!(meta.content.get("content-encoding").map(String::as_str), Some("deflate, gzip"));
-        let meta = object_meta(&headers(&[("content-encoding", "aws-chunked")]), "u").unwrap();
+        let meta = object_meta(&headers(&[("content-encoding", "aws-chunked")]), "u", AWS).unwrap();
         assert!(meta.content.is_empty());
     }
 
     #[test]
     fn user_metadata_is_bounded_and_joined() {
-        let meta = object_meta(&headers(&[("x-amz-meta-a", "1"), ("x-amz-meta-a", "2")]), "u").unwrap();
+        let meta = object_meta(&headers(&[("x-amz-meta-a", "1"), ("x-amz-meta-a", "2")]), "u", AWS).unwrap();
         assert_eq!(meta.user.get("a").map(String::as_str), Some("1,2"));
         let long = "x".repeat(2_047);
-        assert!(object_meta(&headers(&[("x-amz-meta-a", &long)]), "u").is_ok());
-        let error = object_meta(&headers(&[("x-amz-meta-ab", &long)]), "u").map_err(|error| error.code);
+        assert!(object_meta(&headers(&[("x-amz-meta-a", &long)]), "u", AWS).is_ok());
+        let error = object_meta(&headers(&[("x-amz-meta-ab", &long)]), "u", AWS).map_err(|error| error.code);
         assert_eq!(error.err(), Some(Code::MetadataTooLarge));
-        let error = object_meta(&headers(&[("cache-control", &"x".repeat(8_192))]), "u").map_err(|error| error.code);
+        let error =
+            object_meta(&headers(&[("cache-control", &"x".repeat(8_192))]), "u", AWS).map_err(|error| error.code);
         assert_eq!(error.err(), Some(Code::MetadataTooLarge));
     }
 

@@ -3,6 +3,7 @@
 
 pub mod operation;
 pub mod reply;
+pub mod subresources;
 pub mod target;
 
 pub mod acl_request;
@@ -10,6 +11,7 @@ pub mod checksum;
 pub mod conditions;
 pub mod headers;
 pub mod lock;
+pub mod minio;
 pub mod range;
 pub mod tags;
 

@@ -41,6 +41,12 @@ pub fn wanted(header: Option<&str>, size: u64) -> Wanted {
     if first >= size { Wanted::Unsatisfiable } else { Wanted::Part(first..end) }
 }
 
+/// Whether a range ends before it begins. AWS ignores such a header, and MinIO refuses it.
+pub fn is_backwards(header: &str) -> bool {
+    let ends = header.strip_prefix("bytes=").and_then(|spec| spec.split_once('-'));
+    ends.and_then(|(first, last)| number(first).zip(number(last))).is_some_and(|(first, last)| last < first)
+}
+
 /// Reads `bytes=first-last` of a part copy; both ends must be there. End exclusive.
 pub fn copy_source(header: &str) -> Option<Range<u64>> {
     let (first, last) = header.strip_prefix("bytes=")?.split_once('-')?;

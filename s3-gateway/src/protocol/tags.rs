@@ -7,6 +7,7 @@ use s3_client::uri::{self, Query};
 use s3_client::xml::read::{self, Element, Limits};
 use s3_client::xml::write::Writer;
 
+use crate::config::Dialect;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 
 /// Values by key.
@@ -45,6 +46,16 @@ pub fn header(tags: &Tags) -> String {
     tags.iter().map(|(key, value)| format!("{}={}", uri::encode(key), uri::encode(value))).collect::<Vec<_>>().join("&")
 }
 
+/// Refuses the keys that AWS keeps for itself. MinIO has none.
+pub fn refuse_reserved(tags: &Tags, dialect: Dialect) -> S3Result<()> {
+    match tags.keys().find(|key| dialect == Dialect::Aws && key.starts_with("aws:")) {
+        Some(key) => {
+            Err(S3Error::new(Code::InvalidTag, "Your TagKey cannot be prefixed with aws:").field("TagKey", key))
+        }
+        None => Ok(()),
+    }
+}
+
 pub fn pair(tag: &Element) -> S3Result<(String, String)> {
     tag.allow(&["Key", "Value"], &[])?;
     Ok((tag.required("Key")?.text.clone(), tag.child_text("Value").unwrap_or("").to_owned()))
@@ -73,8 +84,6 @@ fn checked(pairs: Vec<(String, String)>, max: usize) -> S3Result<Tags> {
         let invalid = |why| S3Error::new(Code::InvalidTag, why).field("TagKey", &key);
         if key.is_empty() || !is_valid(&key, KEY_LEN_MAX) {
             return Err(invalid("The TagKey you have provided is invalid"));
-        } else if key.starts_with("aws:") {
-            return Err(invalid("Your TagKey cannot be prefixed with aws:"));
         } else if !is_valid(&value, VALUE_LEN_MAX) {
             return Err(invalid("The TagValue you have provided is invalid").field("TagValue", value));
         } else if tags.contains_key(&key) {

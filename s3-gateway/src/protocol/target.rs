@@ -36,6 +36,9 @@ impl RequestTarget {
                 None => (Some(path.to_owned()), ""),
             },
         };
+        if bucket.as_deref() == Some("") && !key.is_empty() {
+            return Err(S3Error::new(Code::InvalidURI, "The path must not begin with two slashes."));
+        }
         let some = |text: String| (!text.is_empty()).then_some(text);
         Ok(RequestTarget { bucket: bucket.and_then(some), key: some(key.to_owned()), query, is_in_host })
     }

@@ -9,19 +9,20 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::dispatch::with_names;
-use super::ignored_acls;
 use super::progress::Progress;
+use super::{ignored_acls, misplaced};
 use crate::authorization::permissions;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, SignedPayload, decoded_len};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Gateway;
 use crate::operations::call::Call;
+use crate::operations::leading_slashes;
 use crate::operations::object::post::{self, Upload};
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
 use crate::protocol::target::RequestTarget;
-use crate::protocol::{headers, tags};
+use crate::protocol::{headers, minio, tags};
 
 /// Fields that begin with `x-amz-` and are the signature's.
 const SIGNATURE: [&str; 4] = ["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
@@ -73,9 +74,10 @@ pub(super) async fn post(
             "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.",
         )
     })?;
-    let key = key.replace("${filename}", &fields.filename);
+    let mut key = key.replace("${filename}", &fields.filename);
     fields.set("key", &key);
     let bucket = target.bucket.clone().unwrap_or_default();
+    leading_slashes::resolve(gateway, &bucket, &mut key).await?;
     progress.audit.resource(&format!("{bucket}/{key}"));
     if let Some(record) = &mut progress.record {
         record.object.key = Some(key.clone());
@@ -92,9 +94,14 @@ pub(super) async fn post(
     for name in [http::header::REFERER, http::header::USER_AGENT] {
         parts.headers.extend(sent.get(&name).map(|value| (name, value.clone())));
     }
-    headers::refuse_unimplemented(&parts.headers)?;
+    if gateway.config.is_like_minio() {
+        minio::rewrite_headers(&parts.method, &mut parts.headers);
+        minio::guess_content_type(&mut parts.headers, &key);
+    }
     target.key = Some(key);
     ignored_acls::drop_headers(gateway, Operation::PutObject, &target, &mut parts.headers).await;
+    headers::refuse_unimplemented(&parts.headers)?;
+    misplaced::refuse(Operation::PutObject, &parts, &target)?;
     let need = permissions::of_request(Operation::PutObject, &target, &parts.headers, now_ms);
     let mut call = Call { reservation: Some(reservation), ..Call::new(gateway, parts, target, caller, need) };
     let upload = Upload { payload, reader, first };

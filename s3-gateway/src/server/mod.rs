@@ -19,6 +19,8 @@ mod route;
 
 mod delayed;
 mod ignored_acls;
+mod minio_requests;
+mod misplaced;
 mod other_apis;
 
 pub mod log_writer;

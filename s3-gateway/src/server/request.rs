@@ -11,8 +11,9 @@ use types::ids::RequestId;
 
 use super::health;
 use super::progress::Progress;
-use super::{delayed, dispatch, form, ignored_acls, other_apis, route};
+use super::{delayed, dispatch, form, ignored_acls, minio_requests, misplaced, other_apis, route};
 use crate::access_log::record::AccessRecord;
+use crate::authentication::Authenticated;
 use crate::authorization::permissions;
 use crate::body::request_body::RequestBody;
 use crate::errors::{Code, S3Result};
@@ -20,6 +21,7 @@ use crate::gateway::Gateway;
 use crate::iam;
 use crate::migration::follow;
 use crate::operations::call::Call;
+use crate::operations::leading_slashes;
 use crate::operations::object::copy;
 use crate::operations::settings::cors;
 use crate::protocol::headers;
@@ -101,7 +103,10 @@ async fn try_handle(
         progress.operation = "Health";
         return Ok(reply);
     }
-    let target = RequestTarget::read(&parts, &gateway.config.domains)?;
+    let mut target = RequestTarget::read(&parts, &gateway.config.domains)?;
+    if let (Some(bucket), Some(key)) = (&target.bucket, &mut target.key) {
+        leading_slashes::resolve(gateway, bucket, key).await?;
+    }
     crate::audit::note_target(&progress.audit, &parts, &target);
     progress.record = AccessRecord::begin(&gateway.objects, gateway.platform.clock(), &parts, &target);
     if parts.method == Method::OPTIONS {
@@ -125,22 +130,24 @@ async fn try_handle(
         (progress.operation, progress.access_key) = ("IamOrSts", access_key);
         return Ok(reply);
     }
+    gateway.verifier.prepare(&mut parts, &target.query);
     let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
     let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
     progress.identify(&caller);
     if let Some(reply) = other_apis::refuse_s3_control(&parts, &progress.audit, request_id) {
         return Ok(reply);
     }
-    let taken = headers::take_from_query(&mut parts.headers, &target.query);
-    let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
+    let operation = find_operation(gateway, &caller, &mut parts, &mut target).await;
     // An anonymous request that maps to no operation gets AccessDenied, since it cannot have been granted to the
     // public.
     let operation =
         operation.map_err(|error| if caller.mechanism.is_some() { error } else { Code::AccessDenied.into() });
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
     progress.name(operation.name(), operation.api_name(&target));
-    headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
     ignored_acls::drop_headers(gateway, operation, &target, &mut parts.headers).await;
+    let honoured =
+        headers::refuse_unimplemented(&parts.headers).and_then(|()| misplaced::refuse(operation, &parts, &target));
+    honoured.inspect_err(|_| progress.resource = target.resource())?;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
     let mut call = Call::new(gateway, parts, target, caller, need);
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
@@ -169,4 +176,19 @@ async fn try_handle(
         progress.resource = call.target.resource();
         dispatch::with_names(error, &call.target)
     })
+}
+
+/// Brings the request into the one spelling that the later stages read, and routes it.
+async fn find_operation(
+    gateway: &Gateway,
+    caller: &Authenticated,
+    parts: &mut http::request::Parts,
+    target: &mut RequestTarget,
+) -> S3Result<Operation> {
+    misplaced::refuse_contradictions(parts)?;
+    headers::take_from_query(&mut parts.headers, &target.query)?;
+    if gateway.config.is_like_minio() {
+        Box::pin(minio_requests::rewrite(gateway, caller, parts, target)).await?;
+    }
+    route::route(&parts.method, target, &parts.headers)
 }

@@ -36,13 +36,17 @@ const UNIMPLEMENTED: [&str; 22] = [
     "vector",
 ];
 
+/// The subresources of MinIO's own extensions.
+const OF_MINIO_BUCKETS: &[&str] =
+    &["events", "replication-check", "replication-metrics", "replication-reset", "replication-reset-status"];
+const OF_MINIO_OBJECTS: &[&str] = &["lambdaArn"];
 /// The parameters that a mutating request may send without a value.
 const PLAIN: [&str; 5] = ["delete", "partNumber", "uploadId", "uploads", "versionId"];
 
 pub fn route(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Result<Operation> {
     match (&target.bucket, &target.key) {
         (None, _) => match *method {
-            Method::GET => Ok(Operation::ListBuckets),
+            Method::GET => refuse_unimplemented(method, target).map(|()| Operation::ListBuckets),
             _ => Err(not_allowed("GET")),
         },
         (Some(_), None) => bucket(method, target),
@@ -133,7 +137,8 @@ fn object(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Res
 }
 
 fn refuse_unimplemented(method: &Method, target: &RequestTarget) -> S3Result<()> {
-    if let Some(name) = UNIMPLEMENTED.iter().find(|name| target.query.has(name)) {
+    let of_minio = if target.key.is_some() { OF_MINIO_OBJECTS } else { OF_MINIO_BUCKETS };
+    if let Some(name) = UNIMPLEMENTED.iter().chain(of_minio).find(|name| target.query.has(name)) {
         return Err(not_implemented(name));
     }
     if matches!(*method, Method::GET | Method::HEAD) {

@@ -51,7 +51,7 @@ async fn in_parts(
     let kept = about.headers.iter().filter_map(|(name, value)| {
         let is_kept =
             KEPT.contains(&name.as_str()) || name.as_str().starts_with("x-amz-meta-") && name != REPLICA_HEADER;
-        is_kept.then(|| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))).flatten()
+        is_kept.then(|| Some((name.as_str().to_owned(), str::from_utf8(value.as_bytes()).ok()?.to_owned()))).flatten()
     });
     let upload = upload::start(s3, target, &kept.collect::<Vec<_>>()).await?;
     // Pin the ETag, because another client may overwrite the source during the copy.

@@ -70,7 +70,7 @@ fn read_configuration(document: &[u8], config: &Config, need: &mut RequiredPermi
             "Tags" if element.children.is_empty() => {}
             "Tags" => {
                 need.rights.push(permissions::TAG_NEW_BUCKET);
-                settings.push(tagging::entry(element)?);
+                settings.push(tagging::entry(element, config.compatibility)?);
             }
             other => {
                 let text = format!("{other} of a CreateBucketConfiguration is not implemented");

@@ -9,6 +9,7 @@ use crypto::hash::{base64_decode, base64_encode};
 use s3_client::uri::{self, Query};
 use s3_client::xml::write::Writer;
 
+use super::listed_metadata::ListedMetadata;
 use crate::authorization::controls::object_owner;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Gateway;
@@ -144,14 +145,15 @@ impl Listing {
         document
     }
 
-    fn contents(&self, document: &mut Writer, page: &ListPage, with_owner: bool) {
-        for object in &page.objects {
+    fn contents(&self, document: &mut Writer, page: &ListPage, with_owner: bool, metadata: &ListedMetadata) {
+        for (index, object) in page.objects.iter().enumerate() {
             document.open("Contents");
             self.encoding.name(document, "Key", &object.key);
             describe(document, object);
             if with_owner {
                 document.owner("Owner", object_owner(&self.bucket, &object.owner));
             }
+            metadata.write(document, index);
             document.close("Contents");
         }
     }
@@ -178,11 +180,11 @@ pub async fn v1(call: &Call, merge: impl MergePage) -> S3Result<Reply> {
     let mut document = listing.start("ListBucketResult", page.objects.len(), Encoding::Plain);
     listing.encoding.name(&mut document, "Marker", marker);
     document.boolean("IsTruncated", page.truncated);
-    // Without a delimiter the last key is the next marker and S3 does not repeat it.
-    if page.truncated && !listing.delimiter.is_empty() {
+    // Without a delimiter the last key is the next marker and AWS does not repeat it.
+    if page.truncated && (!listing.delimiter.is_empty() || call.gateway.config.is_like_minio()) {
         listing.encoding.name(&mut document, "NextMarker", &page.next_after);
     }
-    listing.contents(&mut document, &page, true);
+    listing.contents(&mut document, &page, true, &ListedMetadata::default());
     listing.encoding.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListBucketResult")))
 }
@@ -210,7 +212,9 @@ pub async fn v2(call: &Call, merge: impl MergePage) -> S3Result<Reply> {
     if query.has("start-after") {
         listing.encoding.name(&mut document, "StartAfter", start_after);
     }
-    listing.contents(&mut document, &page, query.get("fetch-owner") == Some("true"));
+    let metadata =
+        ListedMetadata::read(call, &listing.bucket, page.objects.iter().map(|object| (object, None))).await?;
+    listing.contents(&mut document, &page, query.get("fetch-owner") == Some("true"), &metadata);
     listing.encoding.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListBucketResult")))
 }
@@ -243,7 +247,9 @@ pub async fn versions(call: &Call) -> S3Result<Reply> {
         listing.encoding.name(&mut document, "NextKeyMarker", key);
         document.text("NextVersionIdMarker", version);
     }
-    for row in &page.versions {
+    let rows = page.versions.iter().map(|row| (&row.object, Some(row.version.as_str())));
+    let metadata = ListedMetadata::read(call, &listing.bucket, rows).await?;
+    for (index, row) in page.versions.iter().enumerate() {
         let element = if row.delete_marker { "DeleteMarker" } else { "Version" };
         listing.encoding.name(document.open(element), "Key", &row.object.key);
         document.text("VersionId", &row.version).boolean("IsLatest", row.is_latest);
@@ -251,6 +257,7 @@ pub async fn versions(call: &Call) -> S3Result<Reply> {
             document.time("LastModified", row.object.modified_ms);
         } else {
             describe(&mut document, &row.object);
+            metadata.write(&mut document, index);
         }
         document.owner("Owner", object_owner(&listing.bucket, &row.object.owner)).close(element);
     }

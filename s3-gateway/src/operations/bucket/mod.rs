@@ -2,29 +2,30 @@
 
 pub mod create;
 pub mod list;
+mod listed_metadata;
 pub mod rename;
+use client::object::api::BucketInfo;
 use s3_client::xml::write::Writer;
 
 use self::list::number_parameter;
 use super::call::Call;
-use crate::errors::{S3Result, invalid_argument};
+use crate::authorization::visible_buckets;
+use crate::errors::{Code, S3Result, invalid_argument};
 use crate::protocol::reply::Reply;
 
 const PAGE_MAX: usize = 10_000;
 
 /// `GET /`: the caller's buckets; all of them for the root user.
 pub async fn list(call: &Call) -> S3Result<Reply> {
-    call.authorize_in_account("*").await?;
+    let mut buckets = callers_buckets(call).await?;
     let query = &call.target.query;
     let identity = &call.caller.identity;
-    let owner = (!identity.is_root).then_some(identity.user.as_str());
     let prefix = query.get("prefix").unwrap_or("");
     let after = query.get("continuation-token").unwrap_or("");
     let max = number_parameter(query, "max-buckets")?.map_or(PAGE_MAX, |max| max.min(PAGE_MAX));
     if query.has("max-buckets") && max == 0 {
         return Err(invalid_argument("max-buckets", "0", "max-buckets must be between 1 and 10000"));
     }
-    let mut buckets = call.gateway.objects.list_buckets(owner).await?;
     buckets.retain(|bucket| bucket.name.starts_with(prefix) && bucket.name.as_str() > after);
     if query.get("bucket-region").is_some_and(|region| region != call.gateway.config.region) {
         buckets.clear();
@@ -48,6 +49,17 @@ pub async fn list(call: &Call) -> S3Result<Reply> {
         document.optional("ContinuationToken", buckets.last().map(|bucket| bucket.name.as_str()));
     }
     Ok(Reply::xml(document.finish("ListAllMyBucketsResult")))
+}
+
+async fn callers_buckets(call: &Call) -> S3Result<Vec<BucketInfo>> {
+    let identity = &call.caller.identity;
+    match call.authorize_in_account("*").await {
+        Ok(()) => Ok(call.gateway.objects.list_buckets((!identity.is_root).then_some(identity.user.as_str())).await?),
+        Err(error) if error.code == Code::AccessDenied && call.gateway.config.is_like_minio() => {
+            visible_buckets::of(&call.gateway, &call.parts, &call.caller).await
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// `HEAD /BUCKET`.

@@ -2,7 +2,10 @@
 
 pub mod complete;
 pub mod parts;
+use client::error::ObjectError;
+use client::object::api::BucketInfo;
 use s3_client::xml::write::Writer;
+use types::names::ObjectKey;
 
 use super::bucket::list::{Encoding, PAGE_MAX, number_parameter};
 use super::call::Call;
@@ -11,6 +14,7 @@ use super::object::write;
 use super::settings::lifecycle;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::protocol::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT};
+use crate::protocol::conditions::Verdict;
 use crate::protocol::headers;
 use crate::protocol::reply::Reply;
 
@@ -24,6 +28,7 @@ pub async fn create(call: &Call) -> S3Result<Reply> {
     meta.checksum_type = checksum_type(kind, asked)?.to_owned();
     let kind_name = kind.map_or("", ChecksumKind::name);
     let checksum_type = meta.checksum_type.clone();
+    check_conditions(call, &bucket, &key).await?;
     encryption::new_key(call, &bucket, &mut meta).await?;
     let upload = call.gateway.objects.create_upload(&bucket, &key, meta, kind_name).await?;
     let mut document = Writer::with_root("InitiateMultipartUploadResult", 256);
@@ -35,6 +40,21 @@ pub async fn create(call: &Call) -> S3Result<Reply> {
         headers::set(&mut reply.headers, "x-amz-checksum-type", &checksum_type);
     }
     Ok(lifecycle::with_abort_date(reply, &bucket, &upload))
+}
+
+/// MinIO's clients send the conditions of an upload when they create it. Only those that are sent with its completion
+/// decide between racing writers.
+async fn check_conditions(call: &Call, bucket: &BucketInfo, key: &ObjectKey) -> S3Result<()> {
+    let conditions = headers::read_conditions(&call.parts.headers)?;
+    if conditions.matches.is_none() && conditions.none_match.is_none() && conditions.unmodified_since.is_none() {
+        return Ok(());
+    }
+    match call.gateway.objects.head_version(bucket, key, None).await {
+        Ok(object) if conditions.check(&object.meta.etag, object.modified_ms) == Verdict::Go => Ok(()),
+        Ok(_) => Err(Code::PreconditionFailed.into()),
+        Err(ObjectError::NoSuchKey | ObjectError::DeleteMarker { .. }) if conditions.matches.is_none() => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// What the whole object's checksum will be made of.
@@ -74,7 +94,10 @@ fn type_named(name: &str) -> S3Result<&'static str> {
 pub async fn abort(call: &Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let upload_id = call.target.query.get("uploadId").unwrap_or("");
-    call.gateway.objects.abort_upload(&bucket, &call.key()?, upload_id).await?;
+    match call.gateway.objects.abort_upload(&bucket, &call.key()?, upload_id).await {
+        Err(ObjectError::NoSuchUpload) if call.gateway.config.is_like_minio() => {}
+        aborted => aborted?,
+    }
     Ok(Reply::no_content())
 }
 

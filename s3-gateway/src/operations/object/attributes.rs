@@ -4,7 +4,7 @@ use s3_client::dates;
 use s3_client::xml::write::Writer;
 
 use super::copy::checksums;
-use super::get::part_checksum;
+use super::get::{check_conditions, part_checksum};
 use super::versioning;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
@@ -21,6 +21,7 @@ pub async fn get(call: &Call) -> S3Result<Reply> {
 
     let info = versioning::target(call, &bucket).await?;
     encryption::check_head(call, &bucket, &info).await?;
+    check_conditions(call, &info)?;
     let has = |name: &str| wanted.iter().any(|known| known == name);
     let mut document = Writer::with_root("GetObjectAttributesResponse", 512);
     if has("ETag") {

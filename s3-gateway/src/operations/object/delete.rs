@@ -17,6 +17,7 @@ use crate::authorization::permissions;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::call::Call;
+use crate::operations::leading_slashes;
 use crate::protocol::conditions::bare_tag;
 use crate::protocol::headers;
 use crate::protocol::operation::Operation;
@@ -53,7 +54,10 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let payload = call.payload()?;
     receive::require_digest(&call.parts.headers)?;
     let document = receive::document(payload, &call.parts.headers, DOCUMENT.bytes).await?;
-    let (quiet, wanted) = read_document(&document)?;
+    let (quiet, mut wanted) = read_document(&document)?;
+    for one in &mut wanted {
+        leading_slashes::resolve(&call.gateway, &bucket.name, &mut one.key).await?;
+    }
     let shared = &*call;
     let bucket = &bucket;
     let results: Vec<(Wanted, S3Result<Option<String>>)> = futures_util::stream::iter(wanted)
@@ -133,7 +137,13 @@ fn read_document(document: &[u8]) -> S3Result<(bool, Vec<Wanted>)> {
     let mut wanted = Vec::new();
     for element in &root.children {
         match element.name.as_str() {
-            "Quiet" => quiet = element.text.trim().eq_ignore_ascii_case("true"),
+            "Quiet" => {
+                quiet = match element.text.trim().to_ascii_lowercase().as_str() {
+                    "true" | "1" => true,
+                    "false" | "0" | "" => false,
+                    _ => return Err(malformed()),
+                }
+            }
             "Object" => wanted.push(read_object(element).ok_or_else(malformed)?),
             _ => return Err(malformed()),
         }
@@ -145,6 +155,8 @@ fn read_document(document: &[u8]) -> S3Result<(bool, Vec<Wanted>)> {
 }
 
 fn read_object(element: &Element) -> Option<Wanted> {
+    // If a misspelt `VersionId` were ignored, the current version would be deleted.
+    element.allow(&["Key", "VersionId", "ETag", "Size", "LastModifiedTime"], &[]).ok()?;
     let text = |name| element.child_text(name).map(str::to_owned);
     let etag = element.child_text("ETag").map(|tag| bare_tag(tag).to_owned());
     let time = |text: &str| dates::parse_http_date(text).or_else(|| dates::parse_rfc3339(text));

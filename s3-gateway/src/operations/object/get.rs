@@ -59,28 +59,12 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
         Method::GET => versioning::target_to_read(call, &bucket).await?,
         _ => versioning::target(call, &bucket).await?,
     };
-    if call.caller.mechanism.is_none() && OVERRIDES.iter().any(|(name, _)| call.target.query.has(name)) {
-        let why = "Request specific response headers cannot be used for anonymous GET requests.";
-        return Err(S3Error::new(Code::InvalidRequest, why));
-    }
+    let overrides = overrides(call)?;
     match call.parts.method {
         Method::GET => encryption::unlock(call, &bucket, &mut info, &encryption::request::OWN).await?,
         _ => encryption::check_head(call, &bucket, &info).await?,
     }
-    let conditions = headers::read_conditions(&call.parts.headers)?;
-    match conditions.check(&info.meta.etag, info.modified_ms) {
-        Verdict::Go => {}
-        Verdict::Failed => return Err(Code::PreconditionFailed.into()),
-        Verdict::NotModified => {
-            let unchanged = S3Error::from(Code::NotModified)
-                .header("etag", format!("\"{}\"", info.meta.etag))
-                .header("last-modified", dates::http_date(info.modified_ms));
-            // The headers that a 304 must repeat for caches (RFC 9110, 15.4.5).
-            let kept =
-                ["cache-control", "expires"].into_iter().filter_map(|name| Some((name, info.meta.content.get(name)?)));
-            return Err(kept.fold(unchanged, |answer, (name, value)| answer.header(name, value.clone())));
-        }
-    }
+    check_conditions(call, &info)?;
     let archive = call.gateway.objects.archive_state(&info).await?;
     if call.parts.method == Method::GET {
         restore::require_readable(archive, &info)?;
@@ -91,7 +75,7 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
     lifecycle::expiration_header(&mut reply.headers, &bucket, &info);
     replication::status_header(&mut reply.headers, call, &bucket, &info).await?;
     hide_unreadable(call, &bucket, &mut info);
-    headers::object_headers(&mut reply.headers, &info);
+    headers::object_headers(&mut reply.headers, &info, call.metadata_dialect());
     restore::describe(&mut reply.headers, archive);
     if let Some(lock) = &info.meta.lock {
         object_lock::response_headers(&mut reply.headers, call, lock);
@@ -106,7 +90,7 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
     if wants_checksum {
         headers::checksum_headers(&mut reply.headers, &piece.checksums(&info), &info.meta.checksum_type);
     }
-    override_headers(&mut reply.headers, &call.target.query);
+    reply.headers.extend(overrides);
     if call.parts.method == Method::GET {
         reply.body = match body(call, &info, piece.range).await {
             Err(error) if error.code == Code::NoSuchKey => return Ok(None),
@@ -114,6 +98,23 @@ async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
         };
     }
     Ok(Some(versioning::with_id(reply, &bucket, &info)))
+}
+
+pub(super) fn check_conditions(call: &Call, info: &ObjectInfo) -> S3Result<()> {
+    let conditions = headers::read_conditions(&call.parts.headers)?;
+    match conditions.check(&info.meta.etag, info.modified_ms) {
+        Verdict::Go => Ok(()),
+        Verdict::Failed => Err(Code::PreconditionFailed.into()),
+        Verdict::NotModified => {
+            let unchanged = S3Error::from(Code::NotModified)
+                .header("etag", format!("\"{}\"", info.meta.etag))
+                .header("last-modified", dates::http_date(info.modified_ms));
+            // The headers that a 304 must repeat for caches (RFC 9110, 15.4.5).
+            let kept =
+                ["cache-control", "expires"].into_iter().filter_map(|name| Some((name, info.meta.content.get(name)?)));
+            Err(kept.fold(unchanged, |answer, (name, value)| answer.header(name, value.clone())))
+        }
+    }
 }
 
 /// The tag count, the retention and the legal hold are shown only to callers that could ask for them.
@@ -172,7 +173,8 @@ fn piece(call: &Call, info: &ObjectInfo) -> S3Result<SelectedRange> {
     }
     let is_known = |known: &str| conditions::is_unchanged(known, &info.meta.etag, info.modified_ms);
     let range_header = range_header.filter(|_| if_range.is_none_or(is_known));
-    match range::wanted(range_header, info.size) {
+    let is_refused = call.gateway.config.is_like_minio() && range_header.is_some_and(range::is_backwards);
+    match if is_refused { Wanted::Unsatisfiable } else { range::wanted(range_header, info.size) } {
         Wanted::Whole => {
             let status = StatusCode::OK;
             Ok(SelectedRange { range: 0..info.size, status, content_range: None, parts_count: None, checksum: None })
@@ -230,12 +232,26 @@ fn content_range(range: &std::ops::Range<u64>, size: u64) -> String {
     format!("bytes {}-{}/{size}", range.start, range.end.saturating_sub(1))
 }
 
-fn override_headers(out: &mut HeaderMap, query: &Query) {
+/// The headers of the response that the request's parameters replace.
+pub(crate) fn overrides(call: &Call) -> S3Result<HeaderMap> {
+    let mut out = HeaderMap::new();
+    let is_like_minio = call.gateway.config.is_like_minio();
     for (parameter, header) in OVERRIDES {
-        if let Some(value) = query.get(parameter) {
-            headers::set(out, header, value);
-        }
+        let Some(value) = call.target.query.get(parameter) else { continue };
+        let line = if is_like_minio { value.replace(['\r', '\n'], " ") } else { value.to_owned() };
+        let invalid = |_| invalid_argument(parameter, value, "This value cannot stand in a header.");
+        out.insert(header, HeaderValue::from_bytes(line.as_bytes()).map_err(invalid)?);
     }
+    if call.caller.mechanism.is_some() || out.is_empty() {
+        return Ok(out);
+    }
+    if !is_like_minio {
+        let why = "Request specific response headers cannot be used for anonymous GET requests.";
+        return Err(S3Error::new(Code::InvalidRequest, why));
+    }
+    // Anybody can write such a link, so it must not turn an uploaded file into a page that acts in the store's name.
+    out.insert("content-security-policy", HeaderValue::from_static("script-src 'none'; form-action 'none'"));
+    Ok(out)
 }
 
 /// Reads the first piece before anything is answered, so that an unreadable object is an error.

@@ -6,6 +6,7 @@ pub mod delete;
 pub mod get;
 pub mod post;
 pub mod put;
+pub mod snowball;
 
 pub mod acl;
 pub mod object_lock;

@@ -27,7 +27,10 @@ pub async fn put(call: &mut Call) -> S3Result<Reply> {
     if let Ok(tags) = &tags {
         call.need_mut().state_tags(tags);
     }
-    replace(call, &call.bucket().await?, tags?).await
+    let bucket = call.bucket().await?;
+    let tags = tags?;
+    tags::refuse_reserved(&tags, call.gateway.config.compatibility)?;
+    replace(call, &bucket, tags).await
 }
 
 /// `DELETE /BUCKET/KEY?tagging`.

@@ -14,17 +14,21 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::call::Call;
 use crate::operations::encryption;
 use crate::operations::settings::lifecycle;
+use crate::protocol::headers::{IMPORTED_METADATA_MAX, MetadataRules, USER_METADATA_MAX};
 use crate::protocol::reply::Reply;
 use crate::protocol::{headers, tags};
 
 /// Everything that a write stores besides its bytes and their checksums.
 pub async fn requested_meta(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectMeta> {
-    let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
+    let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner, metadata_rules(call))?;
     if !is_from_replication(&call.parts.headers) {
         meta.user.remove(REPLICA_FIELD);
     }
     acl::for_new_object(call, bucket, &mut meta).await?;
     meta.tags = tags::requested(&call.parts.headers)?;
+    if !call.is_import() {
+        tags::refuse_reserved(&meta.tags, call.gateway.config.compatibility)?;
+    }
     meta.lock = object_lock::requested(call).await?;
     // An archive class exists only where an operator has made one.
     if let Some(number) = class::number(&meta.storage_class).filter(|number| class::is_archive(*number)) {
@@ -44,6 +48,13 @@ pub fn created(mut reply: Reply, call: &Call, bucket: &BucketInfo, object: &Obje
     encryption::describe(&mut reply.headers, call, &object.meta);
     lifecycle::expiration_header(&mut reply.headers, bucket, object);
     reply
+}
+
+fn metadata_rules(call: &Call) -> MetadataRules {
+    MetadataRules {
+        dialect: call.metadata_dialect(),
+        size_max: if call.is_import() { IMPORTED_METADATA_MAX } else { USER_METADATA_MAX },
+    }
 }
 
 /// Whether this write comes from another cluster's replication. A client's write must be replicated even if it has the

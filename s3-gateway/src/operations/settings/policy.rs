@@ -26,9 +26,13 @@ pub async fn get(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::xml(accounts.show(&String::from_utf8_lossy(text), &bindings)).with("content-type", "application/json"))
 }
 
-pub async fn status(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
+pub async fn status(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let mut document = Writer::with_root("PolicyStatus", 0);
-    document.boolean("IsPublic", controls::policy(bucket).ok_or(Code::NoSuchBucketPolicy)?.is_public());
+    let policy = controls::policy(bucket);
+    if policy.is_none() && !call.gateway.config.is_like_minio() {
+        return Err(Code::NoSuchBucketPolicy.into());
+    }
+    document.boolean("IsPublic", policy.is_some_and(Policy::is_public));
     Ok(Reply::xml(document.finish("PolicyStatus")))
 }
 
