@@ -56,12 +56,12 @@ def running(argv, **more):
 
 
 @contextlib.contextmanager
-def minio(folder, **settings):
+def minio(folder, *flags, **settings):
     require("minio", "mc")
     access = Access(f"127.0.0.1:{free_port()}", "admin", "old-secret")
     settings |= {"ROOT_USER": access.access_key, "ROOT_PASSWORD": access.secret_key, "UPDATE": "off", "BROWSER": "off"}
     environment = os.environ | {"HOME": str(folder)} | {f"MINIO_{name}": value for name, value in settings.items()}
-    with running(["minio", "server", folder / "data", "--quiet", "--address", access.host], env=environment):
+    with running(["minio", *flags, "server", folder / "data", "--quiet", "--address", access.host], env=environment):
         wait_for("MinIO", lambda: mc(access, folder, "admin user list old", check=False) == 0, pause=0.3)
         yield access
 

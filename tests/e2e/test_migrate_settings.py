@@ -7,7 +7,7 @@ from buckets import Bucket, refused
 from harness import Server, boto3_client, free_port
 from old_stores import Proxy, Response, mc, migrate
 
-SETTINGS = ["cors_allow_origins", "ignore_acls", "accept_any_region", "assume_role_ignores_arn", 'format = "minio"']
+SETTINGS = ["compatibility", "cors_allow_origins", "ignore_acls", "accept_any_region", "assume_role_ignores_arn", 'format = "minio"']
 EXPIRES = "<Status>Enabled</Status><Expiration><Days>9</Days></Expiration>"
 DOCUMENTS = {
     "versioning": """<VersioningConfiguration><Status>Enabled</Status>
@@ -69,8 +69,8 @@ def new(tmp_path_factory):
 def prepared(tmp_path_factory):
     """A server with all that applications of MinIO need."""
     folder = tmp_path_factory.mktemp("prepared")
-    s3 = 'cors_allow_origins = ["*"]\nignore_acls = true\naccept_any_region = true\nassume_role_ignores_arn = true\n'
-    targets = "".join(f'[s3.notify.{name}]\nfile = "{folder}/{name}"\nformat = "minio"\n' for name in ("hook", "absent"))
+    s3 = 'compatibility = "minio"\n'
+    targets = "".join(f'[s3.notify.{name}]\nfile = "{folder}/{name}"\n' for name in ("hook", "absent"))
     yield from bixi(folder, f"[s3]\n{s3}{targets}")
 
 
@@ -136,8 +136,9 @@ def test_the_check_changes_nothing_and_names_the_settings_that_the_server_lacks(
         + "</QueueConfiguration></NotificationConfiguration>"
     }
     report = migrate(new, proxy.access, bucket, more=["--check"])
-    assert [name for name in SETTINGS if name not in " ".join(one["setting"] for one in report["differences"])] == []
-    assert migrate(prepared, proxy.access, bucket, more=["--check"]) == {"schema": 1, "not_brought": [], "differences": []}
+    assert [name for name in SETTINGS if name not in " ".join(one["setting"] or "" for one in report["differences"])] == []
+    staying = [one for one in report["differences"] if "id" in one and not one["setting"]]
+    assert migrate(prepared, proxy.access, bucket, more=["--check"]) == {"schema": 1, "not_brought": [], "differences": staying}
     refused("404", new.client().head_bucket, Bucket=bucket.name)
     assert proxy.methods == {"GET", "HEAD", "OPTIONS"}
 

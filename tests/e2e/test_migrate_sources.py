@@ -11,6 +11,7 @@ import old_stores
 from buckets import Bucket
 from harness import Server, boto3_client, noise
 from old_stores import Proxy, Response, error, follow, migrate
+from raw import Raw
 
 MIB = 1 << 20
 KEYS = [f"t=10%3A00/part-{number}" for number in range(4)] + ["a b+c", "a%2Bb", "猫&<"]
@@ -315,3 +316,33 @@ def test_encrypted_and_compressed_objects_of_real_minio_arrive_once(new, tmp_pat
             assert done[counted] == done["compared"]["same"]["objects"] == 9
         here, there = ({key: digest for key, (_, digest) in contents(bucket, s3).items()} for s3 in (new.client(), bucket.s3))
         assert here == there
+
+
+@pytest.mark.long
+def test_objects_with_random_etags_come_from_minio(new, tmp_path):
+    with old_stores.minio(tmp_path, "--no-compat") as old:
+        bucket = filled(old, "Enabled")
+        bucket.put("empty", b"", Tagging="aws:made=there")
+        upload(bucket, "parts", {1: 5 * MIB, 2: 9})
+        assert migrate(new, old, bucket)["buckets"][bucket.name]["copied"] == len(KEYS) + 2
+        here, there = ({key: body for key, (_, body) in contents(bucket, s3).items()} for s3 in (new.client(), bucket.s3))
+        assert here == there
+        again = migrate(new, old, bucket)["buckets"][bucket.name]
+        assert (again["copied"], again["compared"]["same"]["objects"]) == (0, len(KEYS) + 2)
+
+
+@pytest.mark.long
+def test_large_metadata_comes_from_garage_or_the_check_names_it(new, tmp_path):
+    with old_stores.garage(tmp_path) as old:
+        bucket = Bucket(boto3_client(old))
+        metadata = {"a": "x" * 30_000}
+        bucket.put("whole", Metadata=metadata)
+        upload(bucket, "parts", {1: 9}, Metadata=metadata)
+        assert "over 2 KB of metadata" in str(migrate(new, old, bucket, more=["--check"])["differences"])
+        migrate(new, old, bucket)
+        for key in ("whole", "parts"):
+            assert new.client().head_object(Bucket=bucket.name, Key=key)["Metadata"] == metadata
+        assert Raw(new.access).send("PUT", f"/{bucket.name}/k", headers={"x-amz-meta-a": "x" * 3000}).code == "MetadataTooLarge"
+        bucket.put("huge", Metadata={"a": "x" * 40_000})
+        (said,) = migrate(new, old, bucket, more=["--check"], code=7)["not_brought"]
+        assert "huge: its metadata" in said

@@ -2,18 +2,22 @@
 
 use admin_api::migration::Compatibility;
 use bytes::Bytes;
-use cli::clients::s3::S3;
+use cli::clients::s3::{S3, S3Response};
 use cli::failure::Failure;
 use cli::flags::Output;
 use cli::output::{print_json, print_line, printable};
 use s3_client::client::Call;
 use s3_client::xml::read::Element;
+use s3_gateway::config::Dialect;
 use s3_gateway::operations::settings::{MigrationStage, migrated};
+use s3_gateway::protocol::headers::{self, IMPORTED_METADATA_MAX, MetadataRules, USER_METADATA_MAX};
+use s3_gateway::protocol::tags::{self, OBJECT_TAGS_MAX};
 use serde::Serialize;
 use serde_json::json;
-use types::names::BucketName;
+use types::names::{BucketName, ObjectKey};
 
-use super::old_store::status;
+use super::differences::{KNOWN_DIFFERENCES, Remedy};
+use super::old_store::{OldStore, status};
 use super::settings;
 use super::{Migration, adapt};
 
@@ -25,6 +29,9 @@ pub const NO_REGION: &str = "migration-check";
 
 #[derive(PartialEq, Eq, Serialize)]
 struct Difference {
+    /// Its row in the table of known differences, if it concerns applications and not this store's data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'static str>,
     what: String,
     /// The setting in the server's configuration that keeps this working, if there is one.
     setting: Option<String>,
@@ -118,6 +125,9 @@ impl Check<'_> {
 
     /// Requests the first objects of a bucket, since a listing does not tell whether an object can be read.
     async fn sample(&mut self, bucket: &str) -> Result<(), Failure> {
+        let dialect = if self.server.is_like_minio { Dialect::Minio } else { Dialect::Aws };
+        let rules = MetadataRules { dialect, size_max: IMPORTED_METADATA_MAX };
+        let mut has_large_metadata = false;
         let Migration { old, findings, .. } = &mut *self.migration;
         let has_versions =
             matches!(old.setting(bucket, "versioning").await, Ok(Some(root)) if root.child("Status").is_some());
@@ -131,11 +141,22 @@ impl Check<'_> {
                 Ok(_) if matches!(object.child_text("StorageClass"), Some("GLACIER" | "DEEP_ARCHIVE")) => {
                     "it is archived; restore it there first".into()
                 }
-                Ok(_) => continue,
+                Ok(head) => match obstacle(old, &path, &head, rules).await {
+                    Some(why) => why,
+                    None => {
+                        let of_clients = MetadataRules { size_max: USER_METADATA_MAX, ..rules };
+                        has_large_metadata |= headers::object_meta(&head.headers, "", of_clients).is_err();
+                        continue;
+                    }
+                },
                 Err(failure) if status(&failure) == Some(400) => "it needs a customer's key (SSE-C)".into(),
                 Err(failure) => failure.message,
             };
             findings.errors.push(format!("{path}: {why}"));
+        }
+        if has_large_metadata {
+            let what = "objects with over 2 KB of metadata are copied, but a client's write with that much is refused";
+            self.differ(format!("{bucket}: {what}"), None);
         }
         if has_versions {
             self.differ(format!("{bucket}: its versions get new ids"), None);
@@ -152,43 +173,30 @@ impl Check<'_> {
         let takes_any_region = elsewhere.call(&listing, Bytes::new()).await.is_ok();
         let own = self.migration.old.s3.call(&listing, Bytes::new()).await;
         let is_like_here = own.is_ok_and(|own| matches!(own.header("server"), Some("bixi" | "AmazonS3"))) && !is_minio;
-        let Compatibility { cors_allow_origins, ignore_acls, accept_any_region, assume_role_ignores_arn, .. } =
-            self.server.clone();
-        let browsers = format!(
-            "browsers can no longer use buckets without a CORS configuration: {}",
-            self.open_to_browsers.join(", ")
-        );
-        let region = format!("signatures and links for any region but {} are refused", self.server.region);
-        for (applies, what, setting) in [
-            (
-                !self.open_to_browsers.is_empty() && !cors_allow_origins.iter().any(|origin| origin == "*"),
-                &*browsers,
-                "cors_allow_origins = [\"*\"]",
-            ),
-            (
-                !is_like_here && !ignore_acls,
-                "writes with an ACL, such as x-amz-acl: public-read, are refused",
-                "ignore_acls = true",
-            ),
-            (
-                (takes_any_region || self.migration.request.region != self.server.region) && !accept_any_region,
-                &region,
-                "accept_any_region = true",
-            ),
-            (
-                is_minio && !assume_role_ignores_arn,
-                "AssumeRole with a placeholder for the role's ARN is refused",
-                "assume_role_ignores_arn = true",
-            ),
-        ] {
-            if applies {
-                self.differ(what.into(), Some(format!("[s3] {setting}")));
-            }
+        let server = &self.server;
+        for known in KNOWN_DIFFERENCES {
+            let mut what = known.what.replace('`', "");
+            let applies = match known.remedy {
+                Remedy::AllowOrigins => {
+                    what += &format!(": {}", self.open_to_browsers.join(", "));
+                    !self.open_to_browsers.is_empty() && !server.cors_allow_origins.iter().any(|origin| origin == "*")
+                }
+                Remedy::IgnoreAcls => !is_like_here && !server.ignore_acls,
+                Remedy::AcceptAnyRegion => {
+                    what += &format!(": {}", server.region);
+                    (takes_any_region || self.migration.request.region != server.region) && !server.accept_any_region
+                }
+                Remedy::IgnoreRoleArn => is_minio && !server.assume_role_ignores_arn,
+                Remedy::Compatibility => is_minio && !server.is_like_minio,
+                Remedy::ChangeApplication => is_minio,
+            };
+            let setting = known.remedy.setting().map(|line| format!("[s3] {line}"));
+            self.differences.extend(applies.then_some(Difference { id: Some(known.id), what, setting }));
         }
     }
 
     fn differ(&mut self, what: String, setting: Option<String>) {
-        let difference = Difference { what, setting };
+        let difference = Difference { id: None, what, setting };
         if !self.differences.contains(&difference) {
             self.differences.push(difference);
         }
@@ -203,14 +211,33 @@ impl Check<'_> {
             print_json(&json!({"schema": 1, "not_brought": errors, "differences": self.differences}))?;
         } else {
             errors.iter().try_for_each(|error| print_line(&format!("would not come: {}", printable(error))))?;
-            for Difference { what, setting } in &self.differences {
+            for Difference { what, setting, .. } in &self.differences {
                 print_line(&format!("would differ: {}", printable(what)))?;
                 setting
                     .iter()
                     .try_for_each(|line| print_line(&format!("    to keep it working: {}", printable(line))))?;
             }
+            if self.migration.old.is_minio() && !self.server.is_like_minio {
+                print_line(
+                    "Start every node with --s3-compatibility minio before you migrate; it includes these settings.",
+                )?;
+            }
             print_line(&format!("Nothing was changed. The first {SAMPLE} objects of each bucket were looked at."))?;
         }
         if errors.is_empty() { Ok(()) } else { Err(Failure::partial("not everything would be migrated")) }
     }
+}
+
+/// Why the server would refuse to store an object that the old store can read. `path` is `BUCKET/KEY`.
+async fn obstacle(old: &OldStore, path: &str, head: &S3Response, rules: MetadataRules) -> Option<String> {
+    if let Err(error) = ObjectKey::new(path.split_once('/')?.1) {
+        return Some(error.to_string());
+    }
+    if let Err(error) = headers::object_meta(&head.headers, "", rules) {
+        return Some(format!("its metadata cannot be stored here: {}", error.message));
+    }
+    head.header("x-amz-tagging-count")?;
+    let document = old.call("GET", path, &[("tagging", "")]).await.ok()?.document().ok()?;
+    let error = tags::of_set(document.child("TagSet")?, OBJECT_TAGS_MAX).err()?;
+    Some(format!("its tags cannot be stored here: {}", error.message))
 }

@@ -7,6 +7,7 @@
 mod adapt;
 mod archive;
 mod check;
+mod differences;
 pub mod flags;
 pub mod following;
 mod old_store;
@@ -62,9 +63,9 @@ pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
     if let Some(archive) = &users {
         let iam = Iam::find(&platform, &args.change.access, None).await?;
         if args.check {
-            users::check(&iam, archive, &args.access_key, &mut migration.findings).await?;
+            users::check(&iam, archive, &args.access_key, &migration.server, &mut migration.findings).await?;
         } else {
-            users::import(&iam, archive, &args.access_key, &mut migration.findings).await?;
+            users::import(&iam, archive, &args.access_key, &migration.server, &mut migration.findings).await?;
         }
     }
     if args.check {

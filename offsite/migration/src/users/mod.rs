@@ -11,6 +11,7 @@ mod present;
 
 use std::collections::BTreeSet;
 
+use admin_api::migration::Compatibility;
 use cli::clients::iam::Iam;
 use cli::failure::Failure;
 
@@ -21,9 +22,15 @@ use super::archive::Archive;
 use super::translate::Findings;
 
 /// Imports an archive of `mc admin cluster iam export`. It can be repeated. `old_root` is the key of MinIO's root.
-pub async fn import(iam: &Iam, archive: &Archive, old_root: &str, findings: &mut Findings) -> Result<(), Failure> {
+pub async fn import(
+    iam: &Iam,
+    archive: &Archive,
+    old_root: &str,
+    server: &Compatibility,
+    findings: &mut Findings,
+) -> Result<(), Failure> {
     let mut incomplete = BTreeSet::new();
-    for step in steps(iam, archive, old_root, findings).await? {
+    for step in steps(iam, archive, old_root, server, findings).await? {
         if let Some(missing) = step.needs.iter().find(|need| incomplete.contains(*need)) {
             findings.errors.push(format!("{} is withheld: {missing} did not arrive whole", step.subject));
             incomplete.insert(step.subject);
@@ -36,19 +43,26 @@ pub async fn import(iam: &Iam, archive: &Archive, old_root: &str, findings: &mut
 }
 
 /// Says what [`import`] would leave out or change, and changes nothing.
-pub async fn check(iam: &Iam, archive: &Archive, old_root: &str, findings: &mut Findings) -> Result<(), Failure> {
-    steps(iam, archive, old_root, findings).await.map(drop)
+pub async fn check(
+    iam: &Iam,
+    archive: &Archive,
+    old_root: &str,
+    server: &Compatibility,
+    findings: &mut Findings,
+) -> Result<(), Failure> {
+    steps(iam, archive, old_root, server, findings).await.map(drop)
 }
 
 async fn steps(
     iam: &Iam,
     archive: &Archive,
     old_root: &str,
+    server: &Compatibility,
     findings: &mut Findings,
 ) -> Result<Vec<ImportStep>, Failure> {
     let export = Export::read(archive, findings)?;
     let present = Present::read(iam).await?;
-    Ok(plan::steps(&export, &present, old_root, findings))
+    Ok(plan::steps(&export, &present, old_root, server, findings))
 }
 
 async fn take(iam: &Iam, step: &ImportStep) -> Result<(), Failure> {

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::migration::Compatibility;
+
 use super::export::{Export, Key, Mapping};
 use super::names::{Names, OTHER_LEN_MAX, USER_LEN_MAX, is_allowed};
 use super::present::{Present, Rights};
@@ -14,10 +16,12 @@ use crate::untranslated;
 
 /// Rights that MinIO implies and Bixi does not. Each entry has the actions that suffice in MinIO, the action that Bixi
 /// needs, and what happens without it.
-const IMPLIED: [(&[&str], &str, &str); 3] = [
+const IMPLIED: [(&[&str], &str, &str); 1] =
+    [(&["s3:GetObject"], "s3:GetObjectTagging", "an object with tags cannot be the source of a copy")];
+/// Further ones, which a server with `compatibility = "minio"` implies too.
+const IMPLIED_BY_SETTING: [(&[&str], &str, &str); 2] = [
     (&["s3:ListBucket", "s3:GetBucketLocation"], "s3:ListAllMyBuckets", "ListBuckets is refused, not filtered"),
     (&["s3:GetObject"], "s3:ListBucket", "a missing key answers 403, not 404"),
-    (&["s3:GetObject"], "s3:GetObjectTagging", "an object with tags cannot be the source of a copy"),
 ];
 
 /// An action and its parameters.
@@ -33,7 +37,13 @@ pub struct ImportStep {
 }
 
 /// The steps in their order. What is here already needs no call.
-pub fn steps(export: &Export, present: &Present, old_root: &str, findings: &mut Findings) -> Vec<ImportStep> {
+pub fn steps(
+    export: &Export,
+    present: &Present,
+    old_root: &str,
+    server: &Compatibility,
+    findings: &mut Findings,
+) -> Vec<ImportStep> {
     let (policies, key_policies, has_earlier_import, unfit, steps) = Default::default();
     let users = names("user", export.users.keys(), &present.users, USER_LEN_MAX, findings);
     let groups = names("group", export.groups.keys(), &present.groups, OTHER_LEN_MAX, findings);
@@ -46,7 +56,7 @@ pub fn steps(export: &Export, present: &Present, old_root: &str, findings: &mut 
         let planned = plan.key_step(id, key, old_root);
         plan.finish(format!("key {id}"), planned);
     }
-    plan.warn_of_implied_rights();
+    plan.warn_of_implied_rights(server);
     plan.steps
 }
 
@@ -250,8 +260,9 @@ impl<'a> Plan<'a> {
         Ok((Vec::from_iter(own.map(|_| format!("user {owner}"))), vec![("ImportAccessKey", parameters)]))
     }
 
-    fn warn_of_implied_rights(&mut self) {
-        for (causes, needed, effect) in IMPLIED {
+    fn warn_of_implied_rights(&mut self, server: &Compatibility) {
+        for (causes, needed, effect) in IMPLIED_BY_SETTING.into_iter().filter(|_| !server.is_like_minio).chain(IMPLIED)
+        {
             let loses = |policies: Vec<&IdentityPolicy>| {
                 let reach =
                     |action: &str| policies.iter().map(|policy| policy.reach(action)).max().unwrap_or(Reach::Absent);
