@@ -37,8 +37,10 @@ REPLICATION_RUNBOOKS = [name for name in RUNBOOKS if "/replication-" in name]
 ELSEWHERE = {
     "docs/start/containers.md": "tests/packages/test_containers.py",
     "docs/start/migration.md": "tests/e2e/test_migrate.py",
+    "docs/start/minio.md": "tests/e2e/test_minio_differences.py",
     "docs/operate/monitoring.md": "tests/e2e/test_monitoring.py",
     "docs/reference/performance.md": "benches/compare.py",
+    "docs/runbooks/entry-fails.md": "tests/e2e/test_failing_entry.py",
     "docs/use/nvme.md": "tests/e2e/test_nvme_guest.py",
     "docs/use/kubernetes.md": "tests/e2e/test_kubelet.py",
     "docs/use/console.md": "tests/console",
@@ -512,7 +514,7 @@ def test_maintenance(lab, page):
 
 
 @pytest.mark.long
-@follows(*(name for name in RUNBOOKS if "/site-" not in name and name not in BACKUP_RUNBOOKS + REPLICATION_RUNBOOKS))
+@follows(*(name for name in RUNBOOKS if "/site-" not in name and name not in [*BACKUP_RUNBOOKS, *REPLICATION_RUNBOOKS, *ELSEWHERE]))
 def test_runbooks(lab, pages):
     """The commands are run on a cluster. Provoking each alert is left to test_findings.py."""
     a, b, c, d = lab.cluster(4, redundancy="")

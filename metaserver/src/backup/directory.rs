@@ -42,6 +42,13 @@ pub struct Contents {
 }
 
 impl Reach {
+    pub(super) fn of_snapshot(snapshot: &BackupSnapshot) -> Reach {
+        Reach {
+            position: LogPosition { term: snapshot.term, index: snapshot.index },
+            changed_ms: Some(snapshot.taken_ms),
+        }
+    }
+
     pub(super) fn extend(&mut self, batch: &LogBatch) {
         self.position = LogPosition { term: batch.last_term, index: batch.last_index };
         let last = batch.commands.last().and_then(|last| proto::decode::<Command>(&last.command).ok());
@@ -142,8 +149,7 @@ impl BackupDirectory {
         let Some(index) = self.numbers(SNAPSHOT).await?.pop() else { return Ok(None) };
         let mut file = FrameReader::open(&self.disk, &name(SNAPSHOT, index), self.label.backup).await?;
         let snapshot = read_snapshot(&mut file, take_page).await?;
-        let position = LogPosition { term: snapshot.term, index: snapshot.index };
-        let reach = Reach { position, changed_ms: Some(snapshot.taken_ms) };
+        let reach = Reach::of_snapshot(&snapshot);
         let mut contents = Contents { snapshot, snapshot_bytes: file.len, entries_bytes: 0, reach, damage: None };
         let numbers = self.numbers(ENTRIES).await?;
         let first = numbers.iter().rposition(|number| *number <= snapshot.index).unwrap_or(0);

@@ -11,6 +11,7 @@
 pub mod directory;
 pub mod frames;
 pub mod restore;
+pub mod selection;
 
 use platform::disk::DiskError;
 use thiserror::Error;

@@ -16,9 +16,11 @@ use proto::rows::{ClusterRow, DiskRow};
 
 use super::BackupError;
 use super::directory::{BackupDirectory, Contents, Reach};
+use super::selection::{Selection, part_before};
 use crate::apply::apply;
 use crate::apply::recovery::NewIncarnation;
 use crate::apply::txn::{Row, Txn};
+use crate::consensus::failed_entry::at_entry;
 use crate::consensus::salvage::{LogPosition, LogTail, applied_position, found_group, log_tail, note_applied};
 use crate::store::page::push_row;
 use crate::store::staged::StagedState;
@@ -31,7 +33,7 @@ const PAGE_BYTES: usize = 1 << 20;
 pub struct StoppedReplica {
     pub store: StateStore,
     pub cluster: ClusterRow,
-    pub reach: Reach,
+    pub selection: Selection,
     /// The damage that ends the replica's readable log early, if later entries exist beyond it.
     pub damage: Option<String>,
     tail: Vec<LogBatch>,
@@ -45,11 +47,16 @@ pub struct Founder<'a> {
 }
 
 impl StoppedReplica {
-    /// Reads the replica whose log is in `disk`. `None` if it never held a cluster.
-    pub async fn read(disk: &Disk, store: &StateStore) -> Result<Option<StoppedReplica>, StoreFault> {
-        let LogTail { batches: tail, damage, state_changed_ms } = log_tail(disk, store).await?;
-        let mut reach = Reach { position: applied_position(store)?.unwrap_or_default(), changed_ms: state_changed_ms };
-        tail.iter().for_each(|batch| reach.extend(batch));
+    /// Reads the replica whose log is in `disk`. `None` if it held no cluster before the entry `stop_before`.
+    pub async fn read(
+        disk: &Disk,
+        store: &StateStore,
+        stop_before: Option<u64>,
+    ) -> Result<Option<StoppedReplica>, StoreFault> {
+        let LogTail { batches, damage, state_changed_ms } = log_tail(disk, store, stop_before).await?;
+        let stored = Reach { position: applied_position(store)?.unwrap_or_default(), changed_ms: state_changed_ms };
+        let mut selection = Selection::new(stored, stop_before);
+        let tail: Vec<LogBatch> = batches.into_iter().filter_map(|batch| selection.take(batch)).collect();
         // The state of a young cluster may never have been flushed.
         let mut commands = tail.iter().flat_map(|batch| &batch.commands);
         let in_log = || {
@@ -59,7 +66,7 @@ impl StoppedReplica {
             })
         };
         let cluster = Txn::new(store).get::<ClusterRow>(&keys::cluster())?.or_else(in_log);
-        Ok(cluster.map(|cluster| StoppedReplica { store: store.clone(), cluster, reach, damage, tail }))
+        Ok(cluster.map(|cluster| StoppedReplica { store: store.clone(), cluster, selection, damage, tail }))
     }
 
     /// The disks that its state knows, without those that only its log names.
@@ -99,10 +106,11 @@ impl StoppedReplica {
     }
 }
 
-/// Replaces the content of `target` by a backup, up to its end or its first damaged batch.
+/// Replaces the content of `target` by a backup, up to its end, its first damaged batch or the entry `stop_before`.
 pub async fn restore_backup(
     platform: &Platform,
     backup: &BackupDirectory,
+    stop_before: Option<u64>,
     target: &StateStore,
     progress: &dyn Fn(u64),
 ) -> Result<Option<Contents>, BackupError> {
@@ -121,7 +129,7 @@ pub async fn restore_backup(
     };
     let take_batch = async |batch: LogBatch| {
         progress(batch.commands.iter().map(|logged| logged.command.len() as u64).sum());
-        Ok(apply_batch(target, &batch)?)
+        Ok(part_before(batch, stop_before).map_or(Ok(()), |part| apply_batch(target, &part))?)
     };
     backup.read(take_page, take_batch).await
 }
@@ -142,11 +150,11 @@ pub async fn found(platform: &Platform, store: &StateStore, founder: &Founder<'_
 fn apply_batch(store: &StateStore, batch: &LogBatch) -> Result<(), StoreFault> {
     let mut txn = Txn::new(store);
     for logged in &batch.commands {
-        let command = Command::from_bytes(&logged.command)?;
+        let command = at_entry(logged.index, || Command::from_bytes(&logged.command))?;
         if command.body.is_none() {
             return Err(StoreFault("it holds a command of a newer version; recover with that one".into()));
         }
-        apply(&mut txn, &command)?;
+        at_entry(logged.index, || apply(&mut txn, &command))?;
     }
     note_applied(&mut txn, LogPosition { term: batch.last_term, index: batch.last_index });
     store.write(&txn.into_batch())

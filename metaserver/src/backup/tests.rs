@@ -10,6 +10,7 @@ use proto::backup::{BackupLabel, BackupPage, BackupSnapshot, LogBatch};
 
 use super::BackupError;
 use super::directory::{BackupDirectory, hash_after};
+use super::selection::Selection;
 use crate::store::page::push_row;
 
 const SNAPSHOT: &str = "snapshot-000000000000000a";
@@ -100,5 +101,17 @@ fn a_new_snapshot_removes_only_what_it_holds() {
         write_snapshot(&backup, 15).await;
         assert_eq!(disk.list().await.expect("listed"), [LAST_ENTRIES, "label", "snapshot-000000000000000f"]);
         assert_eq!(end_of(&backup).await, (20, false));
+    });
+}
+
+#[test]
+fn a_selection_ends_just_before_its_index_also_within_a_batch() {
+    with_backup(async |_, backup| {
+        for index in 1..24 {
+            let (selection, _) = Selection::of_backup(&backup, Some(index)).await.expect("read").expect("a snapshot");
+            assert_eq!(selection.kept.position.index, (index - 1).clamp(10, 20));
+            assert_eq!((selection.stored_index, selection.end.position.index), (10, 20));
+            assert_eq!(selection.reaches_the_stop(), index <= 21);
+        }
     });
 }

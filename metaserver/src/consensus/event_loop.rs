@@ -16,6 +16,7 @@ use raft::prelude::{Entry, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
 
 use super::entry_moves;
+use super::failed_entry::at_entry;
 use super::local_rows::{applied_key, encode_applied};
 use super::log::LogEntry;
 use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter};
@@ -292,7 +293,8 @@ impl Replica {
                 EntryType::EntryNormal if entry.data.is_empty() => {}
                 EntryType::EntryNormal => {
                     let mut decoded = proto::decode_shared::<Command>(&entry.command());
-                    let command = decoded.as_mut().map_err(|error| StoreFault(error.to_string()))?;
+                    let decoded = decoded.as_mut();
+                    let command = at_entry(entry.index, || decoded.map_err(|error| StoreFault(error.to_string())))?;
                     if injected.has(InjectedBug::ApplyLooksAtClock) {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
@@ -300,7 +302,7 @@ impl Replica {
                     if let Some(body) = &command.body {
                         self.0.bad_marks.borrow_mut().note(body);
                     }
-                    let outcome = apply(&mut txn, command)?;
+                    let outcome = at_entry(entry.index, || apply(&mut txn, command))?;
                     if let Some(observer) = &*self.0.observer.borrow() {
                         observer(entry.index, command, &outcome);
                     }
@@ -309,7 +311,7 @@ impl Replica {
                     }
                 }
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                    self.apply_change(core, &mut txn, &entry)?;
+                    at_entry(entry.index, || self.apply_change(core, &mut txn, &entry))?;
                     core.note_commit = true;
                 }
             }

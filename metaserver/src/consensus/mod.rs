@@ -13,6 +13,7 @@ mod bad_marks;
 mod catch_up;
 mod entry_moves;
 mod event_loop;
+pub(crate) mod failed_entry;
 mod local_rows;
 pub mod log;
 mod membership;

@@ -46,8 +46,13 @@ pub(crate) struct LogTail {
     pub state_changed_ms: Option<u64>,
 }
 
-/// Reads the log in `disk` up to its first damage. A log that does not fit `state` has no tail.
-pub(crate) async fn log_tail(disk: &Disk, state: &dyn FrozenState) -> Result<LogTail, StoreFault> {
+/// Reads the log in `disk` up to its first damage. A log that does not fit `state` has no tail. The entry
+/// `split_at` begins a batch, so that the term of the entry before it is known.
+pub(crate) async fn log_tail(
+    disk: &Disk,
+    state: &dyn FrozenState,
+    split_at: Option<u64>,
+) -> Result<LogTail, StoreFault> {
     let applied = applied_position(state)?.unwrap_or(FOUNDED);
     let snapshot = state.get(&incarnation_key())?.as_deref().and_then(decode_incarnation).map_or(0, |(_, index)| index);
     let (entries, damage) = read_log(disk, snapshot).await.unwrap_or_else(|why| (Vec::new(), Some(why)));
@@ -61,7 +66,10 @@ pub(crate) async fn log_tail(disk: &Disk, state: &dyn FrozenState) -> Result<Log
     let mut later = entries[first..].iter().map_while(|entry| Entry::decode(entry.data.as_slice()).ok()).peekable();
     let mut batches: Vec<LogBatch> = Vec::new();
     while later.peek().is_some() {
-        batches.push(batch_of(batches.last().map_or(applied.index, |last| last.last_index), &mut later));
+        let after_index = batches.last().map_or(applied.index, |last| last.last_index);
+        let until_split = split_at.and_then(|index| index.checked_sub(after_index + 1)).filter(|count| *count > 0);
+        let count_max = until_split.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
+        batches.push(batch_of(after_index, later.by_ref().take(count_max)));
     }
     Ok(LogTail { batches, damage, state_changed_ms })
 }

@@ -47,6 +47,8 @@ pub struct RecoverOptions {
     pub absent: Vec<String>,
     /// Whether a source with damaged log entries may be used up to the first damage.
     pub up_to_damage: bool,
+    /// The log entry that is left out, with all that follow it.
+    pub stop_before: Option<u64>,
     pub engine: Rc<dyn StateEngine>,
 }
 
@@ -55,7 +57,12 @@ pub struct RecoverOptions {
 pub struct RecoveryPlan {
     pub source: PathBuf,
     pub is_backup: bool,
+    /// The last entry that is recovered.
     pub reach: Reach,
+    /// The last entry of the source. It is later than `reach` if entries are left out.
+    pub source_end: Reach,
+    /// Whether the source itself becomes the new state, and loses its log.
+    pub is_in_place: bool,
     /// About the bytes that are copied; 0 for a replica that stays where it is.
     pub copied_bytes: u64,
     /// Whether the source predates an earlier recovery, so that all changes since that recovery are lost.
@@ -118,7 +125,9 @@ impl Recovery {
         let plan = RecoveryPlan {
             source: source.path.clone(),
             is_backup: matches!(source.kind, SourceKind::Backup(_)),
-            reach: source.reach,
+            reach: source.selection.kept,
+            source_end: source.selection.end,
+            is_in_place: node.holds(&source),
             copied_bytes: if node.holds(&source) { 0 } else { source.bytes },
             undoes_recovery,
             damage: source.damage.clone(),
@@ -197,7 +206,7 @@ impl Recovery {
         let store = self.engine.open(platform, data_dir).await.map_err(NodeError::new)?.store;
         self.source.copy_to(platform, &store, progress).await.map_err(|error| {
             let path = data_dir.disk.path().display();
-            NodeError::new(format!("{error}; see that {path} has room for the metadata, and run this again"))
+            NodeError::new(format!("{error}. If {path} has no room for the metadata, free some and run this again"))
         })?;
         Ok(store)
     }
@@ -332,7 +341,7 @@ impl StoppedNode {
         let from = options.from.as_ref().or(self.unfinished.as_ref().and_then(|unfinished| unfinished.from.as_ref()));
         let mut best = None;
         if let Some(path) = from.filter(|path| self.data_dirs.iter().all(|data_dir| data_dir.disk.path() != *path)) {
-            let named = Source::named(platform, engine, path, self.own.cluster).await?;
+            let named = Source::named(platform, engine, path, self.own.cluster, options.stop_before).await?;
             if named.incarnation != self.incarnation_before() {
                 return Ok(named);
             }
@@ -343,13 +352,14 @@ impl StoppedNode {
             if self.is_half_copied(data_dir).await? {
                 continue;
             }
-            let found = Source::replica_in(platform, engine, data_dir).await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "this replica is no source");
-                why = error.text;
-                None
-            });
+            let found =
+                Source::replica_in(platform, engine, data_dir, options.stop_before).await.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "this replica is no source");
+                    why = error.text;
+                    None
+                });
             let Some(found) = found else { continue };
-            let is_better = best.as_ref().is_none_or(|best| found.reach.position >= best.reach.position);
+            let is_better = best.as_ref().is_none_or(|best| found.is_as_good_as(best));
             if let Some(worse) = if is_better { best.replace(found) } else { Some(found) } {
                 worse.close(platform).await;
             }
@@ -407,7 +417,7 @@ fn refuse_if_further(
     states: &BTreeMap<String, NodeState>,
     source: &Source,
 ) -> Result<(), NodeError> {
-    let is_further = |state: &NodeState| matches!(state, NodeState::Replica(end) if *end > source.reach.position);
+    let is_further = |state: &NodeState| matches!(state, NodeState::Replica(end) if source.is_behind(*end));
     match states.iter().find(|(name, state)| is_further(state) && !others.absent.contains(name)) {
         Some((name, _)) => Err(NodeError::conflict(format!(
             "node {name} has a replica that reaches further than {}; stop that node and recover there",

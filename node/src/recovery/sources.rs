@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use metaserver::backup::BackupError;
-use metaserver::backup::directory::{BackupDirectory, Reach};
+use metaserver::backup::directory::BackupDirectory;
 use metaserver::backup::restore::{StoppedReplica, restore_backup};
+use metaserver::backup::selection::Selection;
+use metaserver::consensus::salvage::LogPosition;
 use metaserver::store::StateStore;
 use platform::Platform;
 use proto::level;
@@ -20,7 +22,7 @@ const CLOSE_POLL: Duration = Duration::from_millis(10);
 
 pub(super) struct Source {
     pub path: PathBuf,
-    pub reach: Reach,
+    pub selection: Selection,
     pub incarnation: u64,
     /// About the bytes that restoring it reads.
     pub bytes: u64,
@@ -40,6 +42,7 @@ impl Source {
         platform: &Platform,
         engine: &dyn StateEngine,
         data_dir: &DataDir,
+        stop_before: Option<u64>,
     ) -> Result<Option<Source>, NodeError> {
         let disk = &data_dir.disk;
         let path = data_dir.disk.path().to_owned();
@@ -50,8 +53,13 @@ impl Source {
         let state = engine.open(platform, data_dir).await.map_err(|why| failed(&why))?;
         let read = match state.damage {
             Some(why) => Err(failed(&why)),
-            None => StoppedReplica::read(disk, &state.store).await.map_err(|fault| failed(&fault)),
+            None => StoppedReplica::read(disk, &state.store, stop_before).await.map_err(|fault| failed(&fault)),
         };
+        let read = read.and_then(|found| match (&found, stop_before) {
+            (Some(replica), _) => check_can_stop("replica", &path, &replica.selection).map(|()| found),
+            (None, Some(index)) => Err(failed(&format!("it holds no cluster before entry {index}"))),
+            (None, None) => Ok(None),
+        });
         let replica = match read {
             Ok(Some(replica)) if replica.cluster.feature_level <= level::CURRENT => replica,
             other => {
@@ -59,11 +67,11 @@ impl Source {
                 return other?.map_or(Ok(None), |_| Err(failed(&"it is of a newer version; recover with that one")));
             }
         };
-        let reach = replica.reach;
+        let selection = replica.selection;
         let incarnation = replica.cluster.incarnation;
         let bytes = replica.store.size_bytes();
-        let damage = replica.damage.clone();
-        Ok(Some(Source { path, reach, incarnation, bytes, damage, kind: SourceKind::Replica(Box::new(replica)) }))
+        let damage = replica.damage.clone().filter(|_| !selection.reaches_the_stop());
+        Ok(Some(Source { path, selection, incarnation, bytes, damage, kind: SourceKind::Replica(Box::new(replica)) }))
     }
 
     /// The backup or replica that an operator has named. All of a backup is checked.
@@ -72,12 +80,13 @@ impl Source {
         engine: &dyn StateEngine,
         path: &Path,
         cluster: ClusterId,
+        stop_before: Option<u64>,
     ) -> Result<Source, NodeError> {
         let disk = platform.open_disk(path).map_err(BackupError::from)?;
         let refused = |why: &str| NodeError::conflict(format!("{} {why}", path.display()));
         let Some(backup) = BackupDirectory::open(&disk).await? else {
             disk.try_lock().map_err(|_| refused("is in use by another bixi process"))?;
-            let source = Source::replica_in(platform, engine, &DataDir::new(disk, None)).await?;
+            let source = Source::replica_in(platform, engine, &DataDir::new(disk, None), stop_before).await?;
             let source = source.ok_or_else(|| refused("holds neither a backup nor a replica of the metadata"))?;
             let is_foreign =
                 matches!(&source.kind, SourceKind::Replica(replica) if replica.cluster.cluster != cluster.0);
@@ -86,38 +95,77 @@ impl Source {
         if backup.label.cluster != cluster.0 {
             return Err(refused("holds the backup of another cluster"));
         }
-        let contents =
-            backup.check().await?.ok_or_else(|| refused("holds a backup whose first snapshot was never finished"))?;
+        let found = Selection::of_backup(&backup, stop_before).await?;
+        let (selection, contents) =
+            found.ok_or_else(|| refused("holds a backup whose first snapshot was never finished"))?;
+        check_can_stop("backup", path, &selection)?;
         Ok(Source {
             path: path.to_owned(),
-            reach: contents.reach,
+            selection,
             incarnation: backup.label.incarnation,
             bytes: contents.snapshot_bytes + contents.entries_bytes,
-            damage: contents.damage.map(|damage| damage.to_string()),
+            damage: contents.damage.filter(|_| !selection.reaches_the_stop()).map(|damage| damage.to_string()),
             kind: SourceKind::Backup(backup),
         })
     }
 
-    /// Replaces the content of `target` by all that this source holds.
+    /// Replaces the content of `target` by what is selected of this source.
     pub(super) async fn copy_to(
         &self,
         platform: &Platform,
         target: &StateStore,
         progress: &dyn Fn(u64),
     ) -> Result<(), NodeError> {
+        let Selection { stop_before, kept, .. } = self.selection;
         match &self.kind {
             SourceKind::Replica(replica) => Ok(replica.copy_to(platform, target, progress).await?),
-            SourceKind::Backup(backup) => match restore_backup(platform, backup, target, progress).await? {
-                Some(contents) if contents.reach.position >= self.reach.position => Ok(()),
-                _ => Err(NodeError::new(format!("{} has changed while it was read; try again", self.path.display()))),
-            },
+            SourceKind::Backup(backup) => {
+                match restore_backup(platform, backup, stop_before, target, progress).await? {
+                    Some(contents)
+                        if contents.reach.position >= kept.position
+                            && stop_before.is_none_or(|index| contents.snapshot.index < index) =>
+                    {
+                        Ok(())
+                    }
+                    _ => {
+                        Err(NodeError::new(format!("{} has changed while it was read; try again", self.path.display())))
+                    }
+                }
+            }
         }
+    }
+
+    /// Whether it gives at least as much as `other`. The whole logs are compared, since only the furthest one is sure to
+    /// hold the committed entries.
+    pub(super) fn is_as_good_as(&self, other: &Source) -> bool {
+        self.selection.end.position >= other.selection.end.position
+            || self.selection.kept.position == other.selection.kept.position
+    }
+
+    /// Whether a replica whose log ends at `end` may have wanted entries that this source lacks.
+    pub(super) fn is_behind(&self, end: LogPosition) -> bool {
+        let own = self.selection.end.position;
+        let is_prefix = matches!(self.kind, SourceKind::Backup(_)) || own.term == end.term;
+        end > own && !(is_prefix && self.selection.reaches_the_stop())
     }
 
     pub(super) async fn close(&self, platform: &Platform) {
         if let SourceKind::Replica(replica) = &self.kind {
             close(platform, &replica.store).await;
         }
+    }
+}
+
+/// An entry that has been applied to the stored rows cannot be taken out of them.
+fn check_can_stop(kind: &str, path: &Path, selection: &Selection) -> Result<(), NodeError> {
+    let stored = selection.stored_index;
+    match selection.stop_before {
+        Some(index) if index <= stored => Err(NodeError::conflict(format!(
+            "the {kind} in {} cannot stop before entry {index}, because its stored state already holds all entries up to \
+             {stored}. Check the index, or use an older source",
+            path.display()
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -2,13 +2,26 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use cli::flags::{Access, ChangeArgs, Output};
+
+/// The fields of [`CopyArgs`].
+const OF_COPY: [&str; 8] = [
+    "access_key",
+    "secret_key_file",
+    "passphrase_file",
+    "region",
+    "virtual_hosted",
+    "remote_ca_file",
+    "session_token_file",
+    "proxy",
+];
 
 /// `bixi meta ...`.
 #[derive(Subcommand)]
 pub enum MetaCommand {
     /// Keep a backup of the metadata in a directory, until stopped; run it as a service, on a machine without a replica
+    #[command(group(ArgGroup::new("of_copy").multiple(true).requires("copy_to").args(OF_COPY)))]
     Backup {
         /// An empty directory, or that of an earlier run
         dir: PathBuf,
@@ -103,11 +116,14 @@ pub struct RecoverArgs {
     /// Use a backup whose entries are damaged, and lose what follows the damage
     #[arg(long)]
     pub up_to_damage: bool,
+    /// Leave out the log entry of this index, which no replica can apply, and lose all that follow it
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub stop_before: Option<u64>,
     /// Do not ask
     #[arg(long)]
     pub yes: bool,
     /// On the running cluster: accept the recovery, so that shards and the old replicas are deleted
-    #[arg(long, conflicts_with_all = ["dirs", "from", "absent", "up_to_damage"])]
+    #[arg(long, conflicts_with_all = ["dirs", "from", "absent", "up_to_damage", "stop_before"])]
     pub finish: bool,
     #[command(flatten)]
     pub change: ChangeArgs,

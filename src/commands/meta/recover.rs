@@ -9,6 +9,7 @@ use cli::failure::Failure;
 use cli::flags::ChangeArgs;
 use cli::output::progress::Progress;
 use cli::output::{ask_to_type, end_dry_run, print_result, printable, shell_word};
+use metaserver::backup::directory::Reach;
 use node::recovery::recover::{RecoverOptions, Recovery, RecoveryPlan};
 use platform::Platform;
 use s3_client::dates::iso8601;
@@ -18,7 +19,7 @@ use super::flags::RecoverArgs;
 use crate::server::state;
 
 pub async fn run(platform: &Platform, args: RecoverArgs) -> Result<(), Failure> {
-    let RecoverArgs { dirs, from, absent, up_to_damage, yes, change, .. } = args;
+    let RecoverArgs { dirs, from, absent, up_to_damage, stop_before, yes, change, .. } = args;
     let from = from.as_deref().map(existing).transpose()?;
     let start: Vec<String> = dirs.iter().map(|dir| shell_word(&dir.to_string_lossy())).collect();
     // A disk that is gone may have left no directory.
@@ -27,13 +28,13 @@ pub async fn run(platform: &Platform, args: RecoverArgs) -> Result<(), Failure> 
         return Err(Failure::not_found("none of these directories exists"));
     }
     eprintln!("asking the other nodes, and checking the sources");
-    let options = RecoverOptions { dirs, from, absent, up_to_damage, engine: state::engine() };
+    let options = RecoverOptions { dirs, from, absent, up_to_damage, stop_before, engine: state::engine() };
     let recovery = Recovery::prepare(platform, options).await?;
     let plan = recovery.plan.clone();
     if change.dry_run {
-        return end_dry_run(change.output, &describe(&plan));
+        return end_dry_run(change.output, &describe(&plan, stop_before));
     }
-    eprintln!("{}", describe(&plan));
+    eprintln!("{}", describe(&plan, stop_before));
     if !yes {
         match ask_to_type("Type `recover` to go on: ")? {
             None => return Err(Failure::usage("the metadata would go back to that state; say --yes if that is meant")),
@@ -51,6 +52,7 @@ pub async fn run(platform: &Platform, args: RecoverArgs) -> Result<(), Failure> 
         "source": plan.source.to_string_lossy(),
         "index": plan.reach.position.index,
         "last_change_ms": plan.reach.changed_ms,
+        "entries_left_out": plan.source_end.position.index - plan.reach.position.index,
         "absent": plan.absent,
     });
     let text = format!(
@@ -84,16 +86,34 @@ fn existing(path: &Path) -> Result<PathBuf, Failure> {
     std::path::absolute(path).map_err(|error| Failure::caused("--from", &error))
 }
 
-fn describe(plan: &RecoveryPlan) -> String {
+fn describe_entry(reach: Reach) -> String {
+    let time = reach.changed_ms.map_or_else(String::new, |changed_ms| format!(", of {}", iso8601(changed_ms)));
+    format!("entry {}{time}", reach.position.index)
+}
+
+fn describe_stop(plan: &RecoveryPlan, index: u64) -> String {
+    if plan.source_end.position.index < index {
+        return format!("- The source ends before entry {index}, so none of its entries is left out.");
+    }
+    let fate = if plan.is_in_place { "They are removed from this replica for good" } else { "The source keeps them" };
+    format!(
+        "- The entries from {index} to {}, the source's last, are left out. {fate}. If a replica has applied them, \
+         changes that were confirmed to clients are lost, and data that they moved may be unreadable.",
+        plan.source_end.position.index
+    )
+}
+
+fn describe(plan: &RecoveryPlan, stop_before: Option<u64>) -> String {
     let kind = if plan.is_backup { "backup" } else { "replica" };
-    let time = plan.reach.changed_ms.map_or_else(String::new, |changed_ms| format!(", of {}", iso8601(changed_ms)));
+    let ends = if plan.reach == plan.source_end { "ends with" } else { "is used up to" };
     let mut lines = vec![
-        format!("The source is the {kind} in {}. It ends with entry {}{time}.", plan.source.display(), plan.reach.position.index),
+        format!("The source is the {kind} in {}. It {ends} {}.", plan.source.display(), describe_entry(plan.reach)),
         "- What was written or changed after that is lost. What was deleted after that comes back, and may be unreadable.".to_owned(),
         "- If the source fell behind while the cluster ran on, older data that was moved meanwhile may be unreadable too.".to_owned(),
         "- Keys, users, policies and exports that were revoked after that are valid again: revoke them again.".to_owned(),
         "- Volumes may go back in time: stop their guests, and then run `bixi volume detach` for each. Mounts must be made again.".to_owned(),
     ];
+    lines.extend(stop_before.map(|index| describe_stop(plan, index)));
     lines.extend(plan.damage.iter().map(|damage| format!("- It ends there because {damage}.")));
     if plan.undoes_recovery {
         lines.push("- The source is older than the last recovery: all that was written since that is lost.".to_owned());

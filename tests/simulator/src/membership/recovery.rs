@@ -127,6 +127,7 @@ async fn recover_despite_crashes(
             from: from.clone(),
             absent: absent.to_vec(),
             up_to_damage: false,
+            stop_before: None,
             engine: machine.clone(),
         };
         let own_site = site.clone();
