@@ -128,6 +128,83 @@ def test_a_wrong_command_gets_its_status_and_the_connection_lives(server, anna):
     assert (path.io.completion().status, path.read(0, 512)) == (nvme.DAMAGED_IN_TRANSPORT, bytes(512))
 
 
+def test_a_write_that_asks_for_what_is_not_offered_is_refused_and_writes_nothing(server, anna):
+    def changed(opcode: int, offset: int, value: int) -> bytes:
+        capsule = bytearray(path.io.capsule(opcode, 1, blocks(0, 512), b"x" * 512, id=opcode))
+        capsule[8 + offset] = value
+        return capsule
+
+    path, compare = Controller(server.nvme, export(anna)["nqn"]), 5
+    path.io.socket.sendall(changed(compare, 1, 0x41) + changed(WRITE, 1, 0x42))
+    assert [path.io.completion().status for _ in range(2)] == [nvme.INVALID_FIELD] * 2
+    for what, offset, value, status in (
+        ("PRPs", 1, 0, nvme.INVALID_FIELD),
+        ("an offset into the capsule", 24, 16, nvme.INVALID_OFFSET),
+        ("a keyed descriptor", 39, 0x40, nvme.INVALID_DESCRIPTOR),
+        ("data that is to be asked for", 39, 0x5A, nvme.INVALID_DESCRIPTOR),
+        ("a directive", 50, 0x10, nvme.INVALID_FIELD),
+        ("a check of protection information", 51, 0x10, nvme.INVALID_FIELD),
+    ):
+        path.io.socket.sendall(changed(WRITE, offset, value))
+        assert path.io.completion().status == status, what
+    assert path.read(0, 512) == bytes(512)
+    path.io.socket.sendall(changed(WRITE, 51, 0xC0))
+    assert (path.io.completion().status, path.read(0, 512)) == (0, b"x" * 512), "forced unit access and limited retry"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("configuration", "done"), [(0x460000, 0), (0x464001, 9), (0x468001, 9)], ids=["reset", "shutdown", "abrupt"])
+def test_no_write_lands_after_a_reset_or_a_shutdown(server, anna, configuration, done):
+    nqn, late = export(anna)["nqn"], (WRITE, 1, blocks(0, 512), b"x" * 512)
+    path = Controller(server.nvme, nqn)
+    old = path.io
+    old.submit(WRITE, 1, blocks(0, 65536), b"x" * 65536)
+    assert old.socket.recv(1, socket.MSG_PEEK)[0] == nvme.READY
+    path.admin.call(nvme.FABRICS, 0, (0, 0x14, configuration))
+    assert path.admin.call(nvme.FABRICS, 4, (0, 0x1C)).result == done
+    assert old.completion().status != 0 and old.status(*late) == nvme.OUT_OF_SEQUENCE
+    assert path.admin.status(nvme.EVENT_REQUEST) == nvme.OUT_OF_SEQUENCE
+    with pytest.raises(NvmeError):
+        Queue(server.nvme).connect(nqn, 2, path.id)
+
+    for value in (0x460000, 0x460001):
+        path.admin.call(nvme.FABRICS, 0, (0, 0x14, value))
+    path.io = Queue(server.nvme)
+    path.io.connect(nqn, 1, path.id)
+    assert old.status(*late) == nvme.OUT_OF_SEQUENCE and path.read(0, 65536) == bytes(65536)
+
+
+@pytest.mark.long
+def test_a_reset_is_complete_only_when_the_running_writes_have_ended(server, anna):
+    anna.bixi("volume", "qos", "db", "--iops", "4")
+    path = Controller(server.nvme, export(anna)["nqn"])
+    sent = [path.io.submit(WRITE, 1, blocks(number * 512, 512), b"x" * 512) for number in range(16)]
+    path.io.completion()
+    path.admin.call(nvme.FABRICS, 0, (0, 0x14, 0))
+    wait_for("it is not ready", lambda: path.admin.call(nvme.FABRICS, 4, (0, 0x1C)).result == 0)
+    anna.bixi("volume", "snapshot", "db@reset")
+    for _ in sent[1:]:
+        path.io.completion()
+    assert anna.read("db", 8192) == anna.read("db@reset", 8192)
+
+
+@pytest.mark.long
+def test_an_admin_command_is_not_answered_as_if_it_were_another(server, anna):
+    nqn, get_features = export(anna)["nqn"], 0x0A
+    path = Controller(server.nvme, nqn)
+    assert path.admin.status(nvme.SET_FEATURES, 0, (1 << 31 | 0x0F, 5000)) == nvme.NOT_SAVEABLE
+    for what, command, length in (
+        ("a default", (get_features, 0, (0x10F,)), 0),
+        ("65,536 queues", (nvme.SET_FEATURES, 0, (7, 0xFFFF)), 0),
+        ("zoned namespaces", (nvme.IDENTIFY, 1, (5, 2 << 24)), 4096),
+        ("beyond a log page", (nvme.LOG_PAGE, 0, (2, 0, 1024)), 4),
+        ("pages of 8 KiB", (nvme.FABRICS, 0, (0, 0x14, 0x460081)), 0),
+    ):
+        assert path.admin.status(*command, length=length) == nvme.INVALID_FIELD, what
+    with pytest.raises(NvmeError):
+        Queue(server.nvme).connect(nqn, controller=path.id)
+
+
 def header_of_length(length: int) -> bytes:
     header = struct.pack("<BBBBI", nvme.COMMAND, 3, 72, 76, length) + bytes(64)
     return header + nvme.crc32c(header)

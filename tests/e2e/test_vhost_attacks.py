@@ -414,6 +414,19 @@ RINGS = {
 }
 
 
+@pytest.mark.long
+def test_a_setting_that_the_device_would_not_heed_is_refused(attached):
+    for request, payload in (
+        (SET_VRING_ADDR, Master.addresses(flags=1)),
+        (SET_VRING_BASE, struct.pack("=II", 0, 1 << 16)),
+        (SET_PROTOCOL_FEATURES, struct.pack("=Q", 0b1011)),
+    ):
+        master = Master(attached).negotiate().share()
+        answer = master.do(request, payload)
+        master.close()
+        assert answer != 0, request
+
+
 @pytest.mark.parametrize("request_, payload", RINGS.values(), ids=RINGS.keys())
 def test_rings_that_cannot_be(attached, request_, payload):
     before = attached.rss()
@@ -632,6 +645,7 @@ def test_corrupt_available_rings(attached, first, available):
         (IN, SIZE // 512, b"", 512),
         (IN, END // 512, b"", 512),
         (IN, 0, b"", 513),
+        (IN, 0, b"x" * 512, 0),
         (11, 0, b"x" * 15, 0),
         (11, 0, struct.pack("<QII", END, 1, 0), 0),
         (11, 0, struct.pack("<QII", 0, 0xFFFFFFFF, 0), 0),

@@ -22,6 +22,8 @@ mod feature {
     pub const QUEUES: u8 = 0x07;
     pub const EVENTS: u8 = 0x0b;
     pub const KEEP_ALIVE: u8 = 0x0f;
+    /// These bits ask for another value than the current one: the default, the saved one, or what can be changed.
+    pub const SELECT: u32 = 0b111 << 8;
 }
 
 /// Executes any admin command except Asynchronous Event Request.
@@ -29,10 +31,11 @@ pub(super) fn answer(controller: &Controller, command: &Command) -> Result<Compl
     match command.opcode() {
         opcode::FABRICS => access_property(controller, command),
         opcode::KEEP_ALIVE => Ok(Completion::DONE),
-        _ if !controller.is_enabled() => Err(Status::OUT_OF_SEQUENCE),
+        _ if !controller.configuration().takes_commands() => Err(Status::OUT_OF_SEQUENCE),
         opcode::IDENTIFY => fill(command, identify::LEN, identify(controller, command)?),
         opcode::GET_LOG_PAGE => log_page(controller, command),
         opcode::SET_FEATURES => set_feature(controller, command),
+        opcode::GET_FEATURES if command.word(10) & feature::SELECT != 0 => Err(Status::INVALID_FIELD),
         opcode::GET_FEATURES => get_feature(controller, command),
         // 1: the command was not aborted.
         opcode::ABORT => Ok(Completion::with_result(1u8)),
@@ -43,19 +46,15 @@ pub(super) fn answer(controller: &Controller, command: &Command) -> Result<Compl
 fn access_property(controller: &Controller, command: &Command) -> Result<Completion, Status> {
     // Contiguous queues, ready within 7.5 s, the NVM command set.
     const CAPABILITIES: u64 = (QUEUE_SIZE_MAX as u64 - 1) | 1 << 16 | 15 << 24 | 1 << 37;
-    const SHUT_DOWN: u32 = 0b11 << 14;
-    const IS_SHUT_DOWN: u32 = 0b10 << 2;
-    let configuration = controller.configuration.get();
+    let configuration = controller.configuration();
+    let has_four_bytes = command.word(10) & 0b111 == 0;
     match (command.fabrics_type(), command.word(11)) {
         (Some(fabrics::GET_PROPERTY), property::CAPABILITIES) => Ok(Completion::with_result(CAPABILITIES)),
         (Some(fabrics::GET_PROPERTY), property::VERSION) => Ok(Completion::with_result(identify::VERSION)),
-        (Some(fabrics::GET_PROPERTY), property::CONFIGURATION) => Ok(Completion::with_result(configuration)),
-        (Some(fabrics::GET_PROPERTY), property::STATUS) => {
-            let shutdown = if configuration & SHUT_DOWN == 0 { 0 } else { IS_SHUT_DOWN };
-            Ok(Completion::with_result(u32::from(controller.is_enabled()) | shutdown))
-        }
-        (Some(fabrics::SET_PROPERTY), property::CONFIGURATION) => {
-            controller.configuration.set(command.word(12));
+        (Some(fabrics::GET_PROPERTY), property::CONFIGURATION) => Ok(Completion::with_result(configuration.bits())),
+        (Some(fabrics::GET_PROPERTY), property::STATUS) => Ok(Completion::with_result(controller.status())),
+        (Some(fabrics::SET_PROPERTY), property::CONFIGURATION) if has_four_bytes => {
+            controller.configure(configuration.changed_to(command.word(12))?);
             Ok(Completion::DONE)
         }
         (Some(fabrics::GET_PROPERTY | fabrics::SET_PROPERTY), _) => Err(Status::INVALID_FIELD),
@@ -71,7 +70,9 @@ fn identify(controller: &Controller, command: &Command) -> Result<Vec<u8>, Statu
     const DESCRIPTORS: u8 = 3;
     const NAMESPACE_OF_COMMAND_SET: u8 = 5;
     const CONTROLLER_OF_COMMAND_SET: u8 = 6;
+    let is_other_command_set = command.word(11) >> 24 != 0;
     match (command.word(10) as u8, command.namespace()) {
+        (NAMESPACE_OF_COMMAND_SET | CONTROLLER_OF_COMMAND_SET, _) if is_other_command_set => Err(Status::INVALID_FIELD),
         (CONTROLLER_DATA, _) => Ok(identify::controller(controller)),
         (NAMESPACE_DATA, NAMESPACE) => Ok(identify::namespace(controller)),
         (DESCRIPTORS, NAMESPACE) => Ok(identify::descriptors(controller)),
@@ -83,33 +84,46 @@ fn identify(controller: &Controller, command: &Command) -> Result<Vec<u8>, Statu
 }
 
 fn log_page(controller: &Controller, command: &Command) -> Result<Completion, Status> {
+    const RETAIN_EVENT: u32 = 1 << 15;
+    const OFFSET_IS_INDEX: u32 = 1 << 23;
+    let mut page = whole_log_page(controller, command)?;
+    let words = (command.word(10) >> 16 | command.word(11) << 16) as usize + 1;
+    let offset = command.two_words(12);
+    let is_in_page = offset.is_multiple_of(4) && offset <= page.len() as u64 && command.word(14) & OFFSET_IS_INDEX == 0;
+    if words > LOG_LEN_MAX / 4 || !is_in_page {
+        return Err(Status::INVALID_FIELD);
+    }
+    let completion = fill(command, words * 4, page.split_off(offset as usize))?;
+    let notice = Notice::ALL.into_iter().find(|notice| notice.log_page() == command.word(10) as u8);
+    if let Some(notice) = notice.filter(|_| command.word(10) & RETAIN_EVENT == 0) {
+        controller.events.read(notice);
+    }
+    Ok(completion)
+}
+
+fn whole_log_page(controller: &Controller, command: &Command) -> Result<Vec<u8>, Status> {
     const ERRORS: u8 = 1;
     const HEALTH: u8 = 2;
     const FIRMWARE: u8 = 3;
     const ONLY_GROUPS: u32 = 1 << 8;
-    let words = (command.word(10) >> 16 | command.word(11) << 16) as usize + 1;
-    let mut page = match command.word(10) as u8 {
-        ERRORS | FIRMWARE => Vec::new(),
-        HEALTH if [0, NAMESPACE, ALL_NAMESPACES].contains(&command.namespace()) => identify::health(),
+    let padded = |mut page: Vec<u8>, len| {
+        page.resize(len, 0);
+        page
+    };
+    Ok(match command.word(10) as u8 {
+        ERRORS => vec![0; 64],
+        FIRMWARE => vec![0; 512],
+        HEALTH if [0, NAMESPACE, ALL_NAMESPACES].contains(&command.namespace()) => padded(identify::health(), 512),
         HEALTH => return Err(Status::INVALID_NAMESPACE),
         id if id == Notice::SizeChanged.log_page() => {
-            if controller.events.read(Notice::SizeChanged) {
-                NAMESPACE.to_le_bytes().to_vec()
-            } else {
-                Vec::new()
-            }
+            let changed = if controller.events.is_unread(Notice::SizeChanged) { NAMESPACE } else { 0 };
+            padded(changed.to_le_bytes().to_vec(), 4096)
         }
         id if id == Notice::PathChanged.log_page() => {
-            controller.events.read(Notice::PathChanged);
             identify::path_state(controller, command.word(10) & ONLY_GROUPS == 0)
         }
         _ => return Err(Status::INVALID_LOG_PAGE),
-    };
-    if words > LOG_LEN_MAX / 4 {
-        return Err(Status::INVALID_FIELD);
-    }
-    let offset = command.two_words(12).min(page.len() as u64);
-    fill(command, words * 4, page.split_off(offset as usize))
+    })
 }
 
 /// Fills the host's buffer, which must have `len` bytes, with `data` and zeroes.
@@ -122,8 +136,13 @@ fn fill(command: &Command, len: usize, mut data: Vec<u8>) -> Result<Completion, 
 }
 
 fn set_feature(controller: &Controller, command: &Command) -> Result<Completion, Status> {
+    const SAVE: u32 = 1 << 31;
+    if command.word(10) & SAVE != 0 {
+        return Err(Status::NOT_SAVEABLE);
+    }
+    let queue_counts = [command.word(11) as u16, (command.word(11) >> 16) as u16];
     match command.word(10) as u8 {
-        feature::QUEUES => {}
+        feature::QUEUES if !queue_counts.contains(&u16::MAX) => {}
         feature::EVENTS => controller.events.enable(command.word(11)),
         feature::KEEP_ALIVE => controller.keep_alive.set(Duration::from_millis(command.word(11).into())),
         _ => return Err(Status::INVALID_FIELD),

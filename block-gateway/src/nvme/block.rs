@@ -32,7 +32,12 @@ pub enum BlockRequest {
 impl BlockRequest {
     pub fn parse(command: &Command, size: u64) -> Result<BlockRequest, Status> {
         const DEALLOCATE: u32 = 1 << 2;
-        let blocks = || bytes_of(command.two_words(10), u64::from(command.word(12) as u16) + 1, size);
+        // Directives, storage tags, protection information, and zeroing a whole namespace.
+        const NOT_OFFERED: u32 = 0x3dff << 16;
+        let blocks = || match command.word(12) & NOT_OFFERED {
+            0 => bytes_of(command.two_words(10), u64::from(command.word(12) as u16) + 1, size),
+            _ => Err(Status::INVALID_FIELD),
+        };
         let transferred = || match blocks()? {
             range if range.end - range.start > TRANSFER_MAX as u64 => Err(Status::INVALID_FIELD),
             range if range.end - range.start != command.data_len() as u64 => Err(Status::INVALID_DATA_LEN),
@@ -105,10 +110,11 @@ pub(super) async fn perform(
     controller: &Controller,
     request: &BlockRequest,
     data: Bytes,
+    is_queue_deleted: impl Fn() -> bool,
 ) -> Result<Completion, Status> {
     let cleared = request.cleared(&data, size_of(controller))?;
     let _running = controller.begin_command();
-    while !controller.is_closed() {
+    while !controller.is_closed() && !is_queue_deleted() {
         if let Some(lease) = controller.lease() {
             match attempt(&lease, controller.subsystem.export.id, request, &data, &cleared).await {
                 Ok(read) => return Ok(Completion::with_data(read)),

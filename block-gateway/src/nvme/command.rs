@@ -39,6 +39,13 @@ pub mod fabrics {
     pub const AUTHENTICATION_RECEIVE: u8 = 6;
 }
 
+/// The types of a command's data descriptor.
+pub(super) mod descriptor {
+    pub const IN_CAPSULE: u8 = 0x01;
+    /// The data travels in PDUs of its own.
+    pub const TRANSFER: u8 = 0x5a;
+}
+
 pub const NAMESPACE: u32 = 1;
 pub const ALL_NAMESPACES: u32 = u32::MAX;
 pub const BLOCK_SIZE: u64 = 512;
@@ -52,6 +59,8 @@ pub const CONNECT_DATA_LEN: usize = 1024;
 pub(super) const CONTROLLER_OFFSET: usize = 16;
 pub(super) const SUBSYSTEM_OFFSET: usize = 256;
 const HOST_OFFSET: usize = 512;
+/// The ids from here on ask for any controller. Controllers are made on demand, so a host cannot choose one.
+const ANY_CONTROLLER: u16 = 0xfffe;
 const NQN_LEN_MAX: usize = 223;
 
 #[derive(Clone, Copy)]
@@ -80,6 +89,30 @@ impl Command {
         u32_at(&self.0, 32) as usize
     }
 
+    /// Checks the fields that all commands have. `in_capsule_len` bytes of data have come with it.
+    pub(super) fn check_common(&self, in_capsule_len: usize) -> Result<(), Status> {
+        const FUSED: u8 = 0b11;
+        const DESCRIPTORS: [u8; 2] = [0b01, 0b10];
+        let flags = self.0[1];
+        // Neither half of a fused pair may run alone.
+        if flags & FUSED != 0 {
+            return Err(Status::INVALID_FIELD);
+        }
+        if in_capsule_len == 0 && self.data_len() == 0 {
+            return Ok(());
+        }
+        if !DESCRIPTORS.contains(&(flags >> 6)) {
+            return Err(Status::INVALID_FIELD);
+        }
+        match self.0[39] {
+            descriptor::TRANSFER if in_capsule_len == 0 => Ok(()),
+            descriptor::IN_CAPSULE if u64_at(&self.0, 24) != 0 => Err(Status::INVALID_DATA_OFFSET),
+            descriptor::IN_CAPSULE if in_capsule_len == self.data_len() => Ok(()),
+            descriptor::IN_CAPSULE => Err(Status::INVALID_DATA_LEN),
+            _ => Err(Status::INVALID_DESCRIPTOR),
+        }
+    }
+
     /// The command's 32-bit word of this number, from 10 to 15.
     pub fn word(&self, number: usize) -> u32 {
         u32_at(&self.0, number * 4)
@@ -105,12 +138,15 @@ impl Status {
     pub const INVALID_NAMESPACE: Status = Status(0x00b | DO_NOT_RETRY);
     pub const OUT_OF_SEQUENCE: Status = Status(0x00c | DO_NOT_RETRY);
     pub const INVALID_DATA_LEN: Status = Status(0x00f | DO_NOT_RETRY);
+    pub const INVALID_DESCRIPTOR: Status = Status(0x011 | DO_NOT_RETRY);
+    pub const INVALID_DATA_OFFSET: Status = Status(0x016 | DO_NOT_RETRY);
     pub const WRITE_PROTECTED: Status = Status(0x020 | DO_NOT_RETRY);
     pub const DAMAGED_IN_TRANSPORT: Status = Status(0x022);
     pub const OUT_OF_RANGE: Status = Status(0x080 | DO_NOT_RETRY);
     pub const CAPACITY_EXCEEDED: Status = Status(0x081 | DO_NOT_RETRY);
     pub const TOO_MANY_EVENT_REQUESTS: Status = Status(0x105 | DO_NOT_RETRY);
     pub const INVALID_LOG_PAGE: Status = Status(0x109 | DO_NOT_RETRY);
+    pub const NOT_SAVEABLE: Status = Status(0x10d | DO_NOT_RETRY);
     pub const INCOMPATIBLE_FORMAT: Status = Status(0x180 | DO_NOT_RETRY);
     pub const CONTROLLER_BUSY: Status = Status(0x181);
     pub const INVALID_CONNECT: Status = Status(0x182 | DO_NOT_RETRY);
@@ -223,10 +259,15 @@ impl Connect {
             let text = str::from_utf8(text).ok().filter(|text| (1..=NQN_LEN_MAX).contains(&text.len()));
             text.map(str::to_owned).ok_or_else(|| Completion::invalid_connect_data(offset))
         };
+        let queue = field(42, 0..IO_QUEUES_MAX + 1)?;
+        let controller = u16_at(data, CONTROLLER_OFFSET);
+        if queue == 0 && controller < ANY_CONTROLLER {
+            return Err(Completion::invalid_connect_data(CONTROLLER_OFFSET));
+        }
         Ok(Connect {
-            queue: field(42, 0..IO_QUEUES_MAX + 1)?,
+            queue,
             queue_size: field(44, 1..QUEUE_SIZE_MAX)? + 1,
-            controller: u16_at(data, CONTROLLER_OFFSET),
+            controller,
             keep_alive: Duration::from_millis(command.word(12).into()),
             subsystem: name(SUBSYSTEM_OFFSET)?,
             host: name(HOST_OFFSET)?,

@@ -5,6 +5,7 @@
 //! ```
 //!
 //! It never goes back. Commands that the host has given up on may still wait in its sockets, so a controller that loses the volume is closed.
+//! A reset or a shutdown deletes its I/O queues for the same reason: their commands are refused, also once it is enabled again.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use tokio::sync::Notify;
 use types::ids::ClusterId;
 
 use super::command::Connect;
+use super::configuration::Configuration;
 use super::events::{Events, Notice};
 use crate::lease::{DrainGuard, Lease};
 
@@ -46,8 +48,6 @@ pub(super) struct Controller {
     /// The Connect command that created the controller's admin queue.
     pub connect: Connect,
     pub events: Events,
-    /// The property that the host sets to enable it and to shut it down.
-    pub configuration: Cell<u32>,
     pub keep_alive: Cell<Duration>,
     /// A command has arrived since the last check.
     pub is_heard: Cell<bool>,
@@ -59,6 +59,11 @@ pub(super) struct Controller {
     closed: Stop,
     /// The I/O queues that are connected or have commands running.
     queues: RefCell<BTreeSet<u16>>,
+    configuration: Cell<Configuration>,
+    /// How often the host has reset it or shut it down.
+    reset_count: Cell<u64>,
+    /// Commands from before the last reset or shutdown are still running.
+    is_resetting: Cell<bool>,
     running: Cell<usize>,
     /// The time at which commands were first seen running with none having completed since. It is used to detect a
     /// stall.
@@ -73,7 +78,12 @@ pub(super) struct Controller {
 pub(super) struct RunningCommand<'a>(&'a Controller);
 
 /// Keeps the number of an I/O queue from being used again.
-pub(super) struct QueueNumber(Rc<Controller>, u16);
+pub(super) struct QueueNumber {
+    controller: Rc<Controller>,
+    queue: u16,
+    /// That of the controller when the queue was connected.
+    reset_count: u64,
+}
 
 impl Controller {
     pub(super) fn new(
@@ -90,7 +100,9 @@ impl Controller {
             keep_alive: Cell::new(connect.keep_alive),
             connect,
             events: Events::default(),
-            configuration: Cell::new(0),
+            configuration: Cell::default(),
+            reset_count: Cell::new(0),
+            is_resetting: Cell::new(false),
             is_heard: Cell::new(false),
             judged: Stop::default(),
             size: Cell::new(0),
@@ -111,8 +123,22 @@ impl Controller {
         self.subsystem.export.id == other.subsystem.export.id && self.connect.host == other.connect.host
     }
 
-    pub(super) fn is_enabled(&self) -> bool {
-        self.configuration.get() & 1 == 1
+    pub(super) fn configuration(&self) -> Configuration {
+        self.configuration.get()
+    }
+
+    pub(super) fn configure(&self, next: Configuration) {
+        if self.configuration.replace(next).takes_commands() && !next.takes_commands() {
+            self.reset_count.update(|count| count + 1);
+            self.is_resetting.set(self.running.get() > 0);
+            self.queues.take();
+            self.events.drop_requests();
+            self.events.enable(0);
+        }
+    }
+
+    pub(super) fn status(&self) -> u32 {
+        self.configuration().status(self.is_resetting.get())
     }
 
     /// Sets the connection record through which the controller's state is reported until it is closed.
@@ -207,10 +233,11 @@ impl Controller {
         since.map_or(Duration::ZERO, |since| now.saturating_since(since))
     }
 
-    /// `None` while an earlier queue of that number could still write.
+    /// `None` unless the controller is enabled, and while a deleted queue or an earlier one of that number could still write.
     pub(super) fn take_queue_number(self: &Rc<Controller>, queue: u16) -> Option<QueueNumber> {
-        let is_free = self.queues.borrow_mut().insert(queue);
-        is_free.then(|| QueueNumber(Rc::clone(self), queue))
+        let is_ready = self.configuration().takes_commands() && !self.is_resetting.get();
+        let is_free = is_ready && self.queues.borrow_mut().insert(queue);
+        is_free.then(|| QueueNumber { controller: Rc::clone(self), queue, reset_count: self.reset_count.get() })
     }
 
     /// Returns when the host has sent nothing for its keep-alive timeout. It counts checks instead of measuring time,
@@ -230,13 +257,25 @@ impl Controller {
 impl Drop for RunningCommand<'_> {
     fn drop(&mut self) {
         self.0.running.set(self.0.running.get() - 1);
+        if self.0.running.get() == 0 {
+            self.0.is_resetting.set(false);
+        }
         self.0.waiting_since.set(None);
         self.0.release_if_drained();
     }
 }
 
+impl QueueNumber {
+    /// Whether the controller was reset or shut down since the queue was connected.
+    pub(super) fn is_deleted(&self) -> bool {
+        self.reset_count != self.controller.reset_count.get()
+    }
+}
+
 impl Drop for QueueNumber {
     fn drop(&mut self) {
-        self.0.queues.borrow_mut().remove(&self.1);
+        if !self.is_deleted() {
+            self.controller.queues.borrow_mut().remove(&self.queue);
+        }
     }
 }

@@ -80,10 +80,15 @@ impl Events {
         self.deliver();
     }
 
-    /// The host reads the notice's log page. Returns whether it was raised since the last time.
-    pub(super) fn read(&self, notice: Notice) -> bool {
+    /// The host reads the notice's log page.
+    pub(super) fn read(&self, notice: Notice) {
         self.undelivered.set(self.undelivered.get() & !notice.bit());
-        self.unread.replace(self.unread.get() & !notice.bit()) & notice.bit() != 0
+        self.unread.set(self.unread.get() & !notice.bit());
+    }
+
+    /// Whether the notice was raised since the host last read its log page.
+    pub(super) fn is_unread(&self, notice: Notice) -> bool {
+        self.unread.get() & notice.bit() != 0
     }
 
     pub(super) fn drop_requests(&self) {

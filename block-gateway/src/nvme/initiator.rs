@@ -9,7 +9,7 @@ use platform::Platform;
 use platform::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
-use super::command::{BLOCK_SIZE, Command, Connect, NAMESPACE, QUEUE_SIZE_MAX, Status, fabrics, opcode};
+use super::command::{BLOCK_SIZE, Command, Connect, NAMESPACE, QUEUE_SIZE_MAX, Status, descriptor, fabrics, opcode};
 use super::pdu::{Framing, GREETING_LEN, IN_CAPSULE_MAX, Transfer, kind, put, u16_at, u32_at, violation};
 
 const READ_LEN: usize = 256 << 10;
@@ -140,10 +140,8 @@ impl HostQueue {
     }
 
     fn submit(&mut self, command_id: u16, mut command: Command, data: &[u8]) {
-        const DESCRIBES_CAPSULE: u8 = 0x01;
-        const DESCRIBES_TRANSFER: u8 = 0x5a;
         put(&mut command.0, 2, &command_id.to_le_bytes());
-        command.0[39] = if data.is_empty() { DESCRIBES_TRANSFER } else { DESCRIBES_CAPSULE };
+        command.0[39] = if data.is_empty() { descriptor::TRANSFER } else { descriptor::IN_CAPSULE };
         self.collect(kind::COMMAND, &command.0, Bytes::copy_from_slice(data));
     }
 

@@ -17,6 +17,7 @@ mod arbiter;
 pub mod block;
 pub mod chap;
 pub mod command;
+mod configuration;
 mod controller;
 mod events;
 mod identify;

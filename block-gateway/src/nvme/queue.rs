@@ -142,12 +142,16 @@ impl Queue {
     fn begin(self: &Rc<Queue>, command: Command, data: Result<Bytes, Status>) {
         self.responder.set(self.responder.get().after_command());
         let mut shares = Shares { _entry: Rc::clone(&self.entries), budget: None };
+        let data = match data.and_then(|data| command.check_common(data.len()).map(|()| data)) {
+            Ok(data) => data,
+            Err(status) => return self.complete(command.id(), status.into(), Some(shares)),
+        };
         if self.number.is_none() {
             return self.begin_admin(&command, shares);
         }
-        match data.and_then(|data| Ok((block::check(&self.controller, &command)?, data))) {
+        match self.check(&command, &data) {
             Err(status) => self.complete(command.id(), status.into(), Some(shares)),
-            Ok((request, data)) => {
+            Ok(request) => {
                 let queue = Rc::clone(self);
                 self.controller.platform.tasks().spawn(async move {
                     let completion = queue.perform(&command, &request, data, &mut shares).await;
@@ -157,9 +161,23 @@ impl Queue {
         }
     }
 
+    fn check(&self, command: &Command, data: &[u8]) -> Result<BlockRequest, Status> {
+        if self.is_deleted() {
+            return Err(Status::OUT_OF_SEQUENCE);
+        }
+        match block::check(&self.controller, command)? {
+            BlockRequest::Read(_) | BlockRequest::WriteZeroes(_) if !data.is_empty() => Err(Status::INVALID_DESCRIPTOR),
+            request => Ok(request),
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.number.as_ref().is_some_and(QueueNumber::is_deleted)
+    }
+
     fn begin_admin(self: &Rc<Queue>, command: &Command, shares: Shares) {
         let command_id = command.id();
-        if command.opcode() != opcode::EVENT_REQUEST {
+        if command.opcode() != opcode::EVENT_REQUEST || !self.controller.configuration().takes_commands() {
             let completion = admin::answer(&self.controller, command).unwrap_or_else(Completion::from);
             return self.complete(command_id, completion, Some(shares));
         }
@@ -189,7 +207,7 @@ impl Queue {
         if request.needs_data() && data.len() != len {
             return Err(Status::INVALID_DATA_LEN);
         }
-        block::perform(&self.controller, request, data).await
+        block::perform(&self.controller, request, data, || self.is_deleted()).await
     }
 
     fn ask_for_data(&self, command_id: u16, len: usize) -> oneshot::Receiver<Result<Bytes, Status>> {

@@ -27,6 +27,8 @@ const DATA_MAX: usize = 8 << 10;
 const ATTACH_PATIENCE: Duration = Duration::from_secs(4);
 /// The bit in the result of a Connect command that tells the host to authenticate.
 const MUST_AUTHENTICATE: u32 = 1 << 17;
+/// The number of NVMe's own authentication among the security protocols.
+const SECURITY_PROTOCOL: u32 = 0xe9;
 
 /// A connection that takes one command at a time. It reads no further than that, so it can move to another reactor.
 pub(super) struct Handshake {
@@ -55,7 +57,18 @@ impl Handshake {
         Ok(Handshake { stream, responder: Responder { framing, queue: 0, size: QUEUE_SIZE_MAX, head: 0 } })
     }
 
+    /// Returns the next command with its data, and refuses those before it whose common fields are wrong.
     pub(super) async fn command(&mut self) -> io::Result<(Command, Vec<u8>)> {
+        loop {
+            let (command, data) = self.read_command().await?;
+            match command.check_common(data.len()) {
+                Ok(()) => return Ok((command, data)),
+                Err(status) => self.complete(command.id(), status.into()).await?,
+            }
+        }
+    }
+
+    async fn read_command(&mut self) -> io::Result<(Command, Vec<u8>)> {
         let framing = self.responder.framing;
         let header = framing.read_header(&mut self.stream).await?;
         if header.kind != kind::COMMAND || header.data_len > DATA_MAX {
@@ -84,6 +97,12 @@ impl Handshake {
                 Completion::with_data(message)
             };
             let completion = match (command.fabrics_type(), verdict.take()) {
+                (Some(fabrics::AUTHENTICATION_SEND | fabrics::AUTHENTICATION_RECEIVE), unchanged)
+                    if command.word(10) >> 24 != SECURITY_PROTOCOL =>
+                {
+                    verdict = unchanged;
+                    Status::INVALID_FIELD.into()
+                }
                 (Some(fabrics::AUTHENTICATION_SEND), None) => {
                     verdict = Some(exchange.answer(connect, &data));
                     Completion::DONE

@@ -97,9 +97,8 @@ pub fn parse(taken: &Taken, terms: &Terms) -> Parsed {
     if matches!(kind, kind::OUT | kind::DISCARD | kind::WRITE_ZEROES) && terms.is_read_only {
         return failed;
     }
-    // A write request must not have device-writable data buffers. If it does, the driver has mixed up its descriptor
-    // flags.
-    if kind == kind::OUT && chain.room() > 0 {
+    // Data goes in one direction, and a flush has none. Otherwise the driver has mixed up its descriptor flags.
+    if kind == kind::OUT && chain.room() > 0 || matches!(kind, kind::IN | kind::FLUSH | kind::GET_ID) && said > 0 {
         return failed;
     }
     match kind {

@@ -172,8 +172,8 @@ impl VhostUserBackendReqHandlerMut for Session {
             | VhostUserProtocolFeatures::CONFIGURE_MEM_SLOTS)
     }
 
-    fn set_protocol_features(&mut self, _features: u64) -> Result<()> {
-        Ok(())
+    fn set_protocol_features(&mut self, features: u64) -> Result<()> {
+        if features & !self.get_protocol_features()?.bits() == 0 { Ok(()) } else { Err(Error::FeatureMismatch) }
     }
 
     fn get_queue_num(&mut self) -> Result<u64> {
@@ -223,12 +223,16 @@ impl VhostUserBackendReqHandlerMut for Session {
     fn set_vring_addr(
         &mut self,
         index: u32,
-        _flags: VhostUserVringAddrFlags,
+        flags: VhostUserVringAddrFlags,
         descriptors: u64,
         used: u64,
         available: u64,
         _log: u64,
     ) -> Result<()> {
+        // The only flag asks for a log of written pages, on which a live migration would rely.
+        if !flags.is_empty() {
+            return not_offered();
+        }
         let guest = |address| self.memory.guest_address(address).ok_or(Error::InvalidParam);
         let addresses =
             Addresses { descriptors: guest(descriptors)?, available: guest(available)?, used: guest(used)? };
@@ -237,7 +241,7 @@ impl VhostUserBackendReqHandlerMut for Session {
     }
 
     fn set_vring_base(&mut self, index: u32, base: u32) -> Result<()> {
-        self.ring(index)?.set_base(base as u16);
+        self.ring(index)?.set_base(u16::try_from(base).map_err(|_| Error::InvalidParam)?);
         Ok(())
     }
 
