@@ -14,7 +14,9 @@ MESSAGES = {
     "Empty": "",
     "Type": "1 type int",
     "Capability": "1 block Empty, 2 mount Mount, 3 access_mode Type",
-    "Mount": "1 fs_type, 2 mount_flags *",
+    "Mount": "1 fs_type, 2 mount_flags *, 3 volume_mount_group",
+    "Topologies": "1 requisite *Topology",
+    "Topology": "1 segments map",
     "Range": "1 required_bytes int, 2 limit_bytes int",
     "Source": "1 snapshot SnapshotSource, 2 volume VolumeSource",
     "SnapshotSource": "1 snapshot_id",
@@ -31,7 +33,10 @@ METHODS = {
     "Identity/GetPluginInfo": ("", "1 name, 2 vendor_version"),
     "Identity/Probe": ("", "1 ready Type"),
     "Controller/CreateVolume": (
-        "1 name, 2 capacity_range Range, 3 volume_capabilities *Capability, 4 parameters map, 5 secrets map, 6 source Source",
+        (
+            "1 name, 2 capacity_range Range, 3 volume_capabilities *Capability, 4 parameters map, 5 secrets map, 6 source Source, "
+            "7 accessibility_requirements Topologies"
+        ),
         "1 volume Volume",
     ),
     "Controller/DeleteVolume": ("1 volume_id", ""),

@@ -88,6 +88,22 @@ def test_bad_requests_are_named_and_make_nothing(server, anna, csi):
         assert csi.refusal(method)[0] == "INVALID_ARGUMENT", method
 
 
+@pytest.mark.long
+def test_a_field_that_the_driver_would_not_heed_is_refused(anna, csi):
+    volume_id = csi.create("made", 2 * MIB)
+    for word, sent in (
+        ("volume_content_source", request(source={})),
+        ("topology", request(accessibility_requirements={"requisite": [{"segments": {"zone": "east"}}]})),
+        ("volume_mount_group", request(usage=EXT4 | {"mount": {"volume_mount_group": "7"}})),
+    ):
+        code, message = csi.refusal("CreateVolume", **sent)
+        assert code == "INVALID_ARGUMENT" and word in message
+    publishing = {"volume_id": volume_id, "node_id": NODE, "volume_capability": EXT4, "volume_context": {"chap": "yes"}}
+    assert csi.refusal("ControllerPublishVolume", **publishing)[0] == "INVALID_ARGUMENT"
+    assert csi.refusal("ControllerExpandVolume", volume_id=volume_id, capacity_range={"limit_bytes": MIB})[0] == "OUT_OF_RANGE"
+    assert anna.volumes() == ["made"]
+
+
 def test_an_id_outlives_a_rename_and_reaches_no_other_account_or_cluster(server, anna, csi, tmp_path_factory):
     volume_id, grown = csi.create("claim", MIB), {"capacity_range": {"required_bytes": 2 * MIB}}
     anna.bixi("volume", "rename", "claim", "renamed")

@@ -34,6 +34,9 @@ impl Usage {
         };
         let mount = match (&capability.block, &capability.mount) {
             (Some(_), None) => None,
+            (None, Some(mount)) if !mount.volume_mount_group.is_empty() => {
+                return Err(invalid("volume_mount_group is not supported; let the orchestrator set the group".into()));
+            }
             (None, Some(mount)) => {
                 let named = Some(mount.fs_type.as_str()).filter(|name| !name.is_empty());
                 let unknown = |name| invalid(format!("the file system {name:.40} is not supported; use ext4 or xfs"));

@@ -68,13 +68,21 @@ pub struct CommonArgs {
     #[arg(long, value_name = "unix://PATH", env = "CSI_ENDPOINT", default_value = "unix:///csi/csi.sock")]
     endpoint: String,
     /// The driver's name; a second cluster of Bixi needs another one
-    #[arg(long, value_name = "NAME", default_value = "csi.bixi")]
+    #[arg(long, value_name = "NAME", default_value = "csi.bixi", value_parser = driver_name)]
     driver_name: String,
     /// Serve Prometheus metrics here; off by default
     #[arg(long, value_name = "HOST:PORT")]
     metrics_addr: Option<String>,
     #[command(flatten)]
     access: Access,
+}
+
+/// An orchestrator registers no driver with another name.
+fn driver_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = |character: char| character.is_ascii_alphanumeric();
+    let has_plain_ends = text.starts_with(is_plain) && text.ends_with(is_plain);
+    let is_valid = text.len() <= 63 && has_plain_ends && text.chars().all(|one| is_plain(one) || "-._".contains(one));
+    is_valid.then(|| text.to_owned()).ok_or("expected a domain name of at most 63 characters, like csi.bixi")
 }
 
 /// Runs until SIGINT or SIGTERM.
@@ -84,7 +92,7 @@ pub async fn run(platform: Platform, command: CsiCommand) -> Result<(), Failure>
         CsiCommand::Node { name, from, common } => (Role::Node(NodeId::new(name, from)?), common),
     };
     let path = args.endpoint.strip_prefix("unix://").or(args.endpoint.strip_prefix("unix:")).unwrap_or(&args.endpoint);
-    if path.contains("://") {
+    if path.is_empty() || path.contains("://") {
         return Err(Failure::usage("--endpoint is a socket file, since the interface has no authentication"));
     }
     let listen = async |address: &str| {

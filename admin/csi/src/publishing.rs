@@ -24,12 +24,14 @@ pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Net
     let id = &VolumeId::required(&request.volume_id)?;
     let node =
         NodeId::parse(holder).ok_or_else(|| Code::NotFound.because(format!("there is no node {holder:.256}")))?;
+    let chap = request.volume_context.get(CHAP).map_or(Ok(false), |value| value.parse());
+    let chap = chap.map_err(|why| Code::InvalidArgument.because(format!("volume attribute {CHAP}: {why}")))?;
     let found = cluster.existing(id).await?;
     let wanted = CreateExport {
         volume: Some(found.volume.name.clone()),
         from: node.addresses.iter().chain(allow).map(Network::to_string).collect(),
         read_only: request.readonly || usage.is_read_only,
-        chap: request.volume_context.get(CHAP).is_some_and(|value| value == "true"),
+        chap,
         holder: Some(holder.to_owned()),
         exclusive: usage.is_for_one_node,
         ..CreateExport::default()

@@ -47,13 +47,21 @@ impl Order {
                 Code::InvalidArgument.because(format!("parameter {name:.100}: there are no mutable parameters"))
             );
         }
+        if request.accessibility_requirements.as_ref().is_some_and(|topology| !topology.requisite.is_empty()) {
+            return Err(Code::InvalidArgument.because("volumes have no topology; leave accessibility_requirements out"));
+        }
         let parameters = Parameters::parse(&request.parameters)?;
         let source = match &request.content_source {
-            Some(ContentSource { snapshot: Some(snapshot), .. }) => {
+            Some(ContentSource { snapshot: Some(snapshot), volume: None }) => {
                 Source::Snapshot(SnapshotId::parse(&snapshot.id).ok_or_else(|| snapshots::not_found(&snapshot.id))?)
             }
-            Some(ContentSource { volume: Some(volume), .. }) => Source::Volume(VolumeId::required(&volume.id)?),
-            _ => Source::Zeroes,
+            Some(ContentSource { volume: Some(volume), snapshot: None }) => {
+                Source::Volume(VolumeId::required(&volume.id)?)
+            }
+            Some(_) => {
+                return Err(Code::InvalidArgument.because("volume_content_source needs either a snapshot or a volume"));
+            }
+            None => Source::Zeroes,
         };
         Ok(Order { name, capacity, size_min, parameters, source })
     }
@@ -181,6 +189,11 @@ pub async fn expand(cluster: &Cluster, request: ControllerExpand) -> Result<Expa
     let capacity = Capacity::of(Some(&range))?;
     if capacity.required > volume.size {
         volume = cluster.call(&ResizeVolume { name: volume.name, size: capacity.size(0)?, discard: false }).await?;
+    }
+    if !capacity.contains(volume.size) {
+        return Err(
+            Code::OutOfRange.because(format!("the volume has {} bytes, which is above limit_bytes", volume.size))
+        );
     }
     // Node expansion is required for a raw block device too, because the node's call waits until its kernel sees the
     // new size.

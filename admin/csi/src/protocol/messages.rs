@@ -98,6 +98,8 @@ pub struct MountVolume {
     pub fs_type: String,
     #[prost(string, repeated, tag = "2")]
     pub mount_flags: Vec<String>,
+    #[prost(string, tag = "3")]
+    pub volume_mount_group: String,
 }
 
 /// 0 means no bound.
@@ -107,6 +109,12 @@ pub struct CapacityRange {
     pub required_bytes: i64,
     #[prost(int64, tag = "2")]
     pub limit_bytes: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct TopologyRequirement {
+    #[prost(message, repeated, tag = "1")]
+    pub requisite: Vec<Empty>,
 }
 
 /// A message whose first field is the id of a volume or snapshot.
@@ -136,6 +144,8 @@ pub struct CreateVolume {
     pub parameters: BTreeMap<String, String>,
     #[prost(message, optional, tag = "6")]
     pub content_source: Option<ContentSource>,
+    #[prost(message, optional, tag = "7")]
+    pub accessibility_requirements: Option<TopologyRequirement>,
     #[prost(btree_map = "string, string", tag = "8")]
     pub mutable_parameters: BTreeMap<String, String>,
 }
