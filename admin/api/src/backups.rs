@@ -1,7 +1,9 @@
 //! Backups of buckets, trees, volumes and accounts in remotes, and their restore.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::body::{display_as_serialized, request_without_body};
 use crate::outcome::RenamedPolicies;
@@ -87,6 +89,17 @@ pub struct KeepRules {
     pub years: u32,
 }
 
+/// A response may have rules of a newer version. In a request, a misspelt rule would let backups expire.
+fn known_rules<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<KeepRules>, D::Error> {
+    const NAMES: [&str; 6] = ["last", "hours", "days", "weeks", "months", "years"];
+    let Some(mut counts) = Option::<BTreeMap<String, u32>>::deserialize(deserializer)? else { return Ok(None) };
+    let [last, hours, days, weeks, months, years] = NAMES.map(|name| counts.remove(name).unwrap_or(0));
+    match counts.keys().next() {
+        Some(name) => Err(serde::de::Error::unknown_field(name, &NAMES)),
+        None => Ok(Some(KeepRules { last, hours, days, weeks, months, years })),
+    }
+}
+
 /// Sets the plan of a remote. What is absent stays as it is, or gets its default.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -97,6 +110,7 @@ pub struct SetBackupPlan {
     /// day.
     pub every_ms: Option<u64>,
     /// By default 7 days, 4 weeks and 12 months.
+    #[serde(deserialize_with = "known_rules")]
     pub keep: Option<KeepRules>,
     /// Patterns for the names of the datasets to back up. They replace all earlier patterns.
     pub only: Option<Vec<String>>,

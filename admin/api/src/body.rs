@@ -64,6 +64,10 @@ impl<T: Serialize + DeserializeOwned + JsonSchema> RequestBody for T {
     }
 
     fn decode(_: &str, body: Bytes) -> ApiResult<T> {
+        // Serde would take the members of an array for the fields, in their order.
+        if body.trim_ascii_start().starts_with(b"[") {
+            return Err(ApiError::invalid("the body is a JSON array; send an object"));
+        }
         serde_json::from_slice(&body).map_err(|error| ApiError::invalid(error.to_string()))
     }
 
@@ -126,7 +130,16 @@ pub fn to_json(value: &impl Serialize) -> String {
     serde_json::to_value(value).expect("our types have string keys only").to_string()
 }
 
-/// Defines a request without parameters. A body sent with it is ignored.
+/// Refuses a body that says anything. A field such as `dry_run` would otherwise be ignored, and the request carried out.
+pub(crate) fn require_no_fields(body: &[u8]) -> ApiResult<()> {
+    let fields = serde_json::from_slice::<Option<serde_json::Map<String, serde_json::Value>>>(body);
+    if body.trim_ascii().is_empty() || fields.is_ok_and(|fields| fields.unwrap_or_default().is_empty()) {
+        return Ok(());
+    }
+    Err(ApiError::invalid("this request has no fields; send it without a body"))
+}
+
+/// Defines a request without parameters.
 macro_rules! request_without_body {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -137,8 +150,8 @@ macro_rules! request_without_body {
                 Default::default()
             }
 
-            fn decode(_: &str, _: bytes::Bytes) -> $crate::error::ApiResult<$name> {
-                Ok($name)
+            fn decode(_: &str, body: bytes::Bytes) -> $crate::error::ApiResult<$name> {
+                $crate::body::require_no_fields(&body).map(|()| $name)
             }
         }
     };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::body::{RequestBody, request_without_body};
+use crate::body::{RequestBody, request_without_body, require_no_fields};
 use crate::error::ApiResult;
 
 request_without_body! {
@@ -66,7 +66,8 @@ impl RequestBody for DeleteKey {
         (self.access_key.clone(), Bytes::new())
     }
 
-    fn decode(parameters: &str, _: Bytes) -> ApiResult<DeleteKey> {
+    fn decode(parameters: &str, body: Bytes) -> ApiResult<DeleteKey> {
+        require_no_fields(&body)?;
         Ok(DeleteKey { access_key: parameters.to_owned() })
     }
 }

@@ -92,6 +92,9 @@ impl Handle<CheckRemoval> for AdminCall {
 
 impl Handle<CreateToken> for AdminCall {
     async fn handle(&self, CreateToken { days }: CreateToken) -> ApiResult<JoinToken> {
+        if !(1..=30).contains(&days) {
+            return Err(ApiError::invalid(format!("a token is valid for 1 to 30 days, not for {days}")));
+        }
         let text = "this process is no node that others can join; see bixi cluster init --help";
         let node_service = self.parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
         Ok(JoinToken { token: node_service.token(days).await.map_err(|error| ApiError::conflict(error.text))? })

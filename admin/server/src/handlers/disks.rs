@@ -78,8 +78,9 @@ impl Handle<DrainDisks> for AdminCall {
             let mut all = meta.query(ask::Disks).await.map_err(meta_error)?;
             all.retain(|entry| !entry.row.removed);
             let own = all.iter().filter(|entry| entry.row.node == node && entry.row.state() == DiskState::In);
+            let named_count = disks.len();
             disks.extend(own.map(|entry| entry.disk));
-            if disks.is_empty() {
+            if disks.len() == named_count {
                 return Err(ApiError::not_found(format!("there is no node {node} with disks in use")));
             }
         }

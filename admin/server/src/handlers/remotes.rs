@@ -14,6 +14,7 @@ use proto::{ask, level};
 use remotes::backup::operator;
 use remotes::backup::remote_setup::{self, AddedRemote, NewRemote, NewSecrets, RemoteUpdate};
 use remotes::remote::abilities::Versioning;
+use remotes::remote::location::check_authorities;
 use remotes::tiering::checking;
 use s3_client::proxy::Proxy;
 use types::size::format_size;
@@ -39,6 +40,7 @@ impl Handle<ListRemotes> for AdminCall {
 impl Handle<AddRemote> for AdminCall {
     async fn handle(&self, request: AddRemote) -> ApiResult<Remote> {
         self.require_level(level_for(&request.settings)).await?;
+        check_authorities(&request.url, request.settings.ca_pem.as_deref()).map_err(remote_error)?;
         let (access, secrets) =
             changed(RemoteAccess { region: DEFAULT_REGION.into(), ..RemoteAccess::default() }, request.settings)?;
         if secrets.secret_key.is_none() || access.access_key.is_empty() {
@@ -75,6 +77,7 @@ impl Handle<ConfigureRemote> for AdminCall {
         let moves = url.is_some() || is_virtual_hosted.is_some();
         self.require_level(if moves { level::REMOTE_OPTIONS } else { level_for(&settings) }).await?;
         let remote = self.remote(&name).await?;
+        check_authorities(url.as_ref().unwrap_or(&remote.url), settings.ca_pem.as_deref()).map_err(remote_error)?;
         let (access, secrets) = changed(remote.access.clone(), settings)?;
         let update = RemoteUpdate { access, secrets, url, is_virtual_hosted };
         Ok(describe(&remote_setup::update(&self.backups, remote, update, dry_run).await.map_err(remote_error)?))

@@ -27,6 +27,9 @@ const PERIOD_MAX_MS: u64 = 36_500 * DAY_MS;
 impl Handle<IssueSiteToken> for AdminCall {
     async fn handle(&self, IssueSiteToken { name, lifetime_ms }: IssueSiteToken) -> ApiResult<SiteToken> {
         let lifetime_ms = period(lifetime_ms.unwrap_or(DAY_MS))?;
+        if lifetime_ms == 0 {
+            return Err(ApiError::invalid("a token that is valid for no time cannot be used; give a longer period"));
+        }
         let token = pairing::token(self.site().await?, name, Duration::from_millis(lifetime_ms)).await;
         Ok(SiteToken { token: token.map_err(site_error)?, expires_ms: self.now_ms() + lifetime_ms })
     }

@@ -133,6 +133,9 @@ impl Handle<PurgeVolume> for AdminCall {
 
 impl AdminCall {
     async fn delete_snapshot(&self, request: DeleteVolume) -> ApiResult<Deletion> {
+        if request.keep_days.is_some_and(|days| days != 0.0) {
+            return Err(ApiError::invalid("snapshots do not go to the trash; leave keep_days out"));
+        }
         let missing = || ApiError::not_found(format!("there is no snapshot {}", request.name));
         let (given, snapshot) = split_snapshot(&request.name).ok_or_else(missing)?;
         let meta = self.meta();

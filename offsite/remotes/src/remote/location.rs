@@ -100,6 +100,15 @@ impl Location {
     }
 }
 
+/// Refuses new certificates to trust for a URL without TLS, where they would protect nothing.
+pub fn check_authorities(url: &str, ca_pem: Option<&str>) -> Result<()> {
+    if ca_pem.is_some_and(|pem| !pem.is_empty()) && !Location::parse(url, false)?.is_https {
+        let text = "certificates are not checked for an http:// URL; write https://, or leave --remote-ca-file out";
+        return Err(RemoteError::Invalid(text.into()));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::Location;
