@@ -2,6 +2,7 @@
 //! that a renewed one is taken up without a restart.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use admin_server::listener::tls::AdminTls;
@@ -9,6 +10,7 @@ use node::NodeError;
 use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Problem, StepResult, Worker};
 use platform::{Platform, text_file};
+use tokio::sync::Notify;
 
 use super::flags::{AdminTlsMode, ServerArgs};
 
@@ -64,12 +66,23 @@ impl Certificate {
     pub fn spawn_reload(self, platform: &Platform) {
         let Some(files) = self.files else { return };
         let listeners = self.s3.into_iter().chain(self.nbd).collect();
-        platform.spawn_worker(Reload { platform: platform.clone(), files, listeners, refusal: None });
+        let hangups = Rc::new(Notify::new());
+        platform.tasks().spawn(note_hangups(Rc::clone(&hangups)));
+        platform.spawn_worker(Reload { platform: platform.clone(), hangups, files, listeners, refusal: None });
+    }
+}
+
+/// A signal that arrives while the files are being read must cause another reading.
+async fn note_hangups(hangups: Rc<Notify>) {
+    loop {
+        platform::signal::wait_for_hangup().await;
+        hangups.notify_one();
     }
 }
 
 struct Reload {
     platform: Platform,
+    hangups: Rc<Notify>,
     files: CertificateFiles,
     listeners: Vec<ServerTls>,
     /// Why the files that were read last cannot be used.
@@ -87,7 +100,7 @@ impl Worker for Reload {
 
     async fn step(&mut self) -> StepResult {
         // The timeout and the signal both lead to a check.
-        let _ = self.platform.clock().timeout(PERIOD, platform::signal::wait_for_hangup()).await;
+        let _ = self.platform.clock().timeout(PERIOD, self.hangups.notified()).await;
         let CertificateFiles { cert, key, last_read } = &mut self.files;
         match read(&self.platform, cert, key).await {
             Ok(found) if found != *last_read => *last_read = found,
