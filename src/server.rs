@@ -52,7 +52,7 @@ use self::settings::{Listeners, Settings};
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
     let settings = Settings::load(args)?;
-    cli::output::log::start_log(settings.args.log_format.unwrap_or(LogFormat::Text));
+    cli::output::log::start_log(settings.args.log_format.unwrap_or(LogFormat::Text))?;
     for why in &settings.warnings {
         tracing::warn!(why, "a setting is not valid");
     }

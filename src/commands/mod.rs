@@ -8,6 +8,7 @@
 // Commands work on the user's files and environment; no cluster decision depends on them.
 #![allow(clippy::disallowed_methods)]
 
+mod arguments;
 mod audit;
 mod backup;
 mod bench;
@@ -204,7 +205,10 @@ pub enum Command {
 
 /// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
-    let matches = tilde::expand_in_arguments(Cli::command()).try_get_matches();
+    let mut definition = tilde::expand_in_arguments(Cli::command());
+    let matches = definition.try_get_matches_from_mut(std::env::args_os());
+    let checked = matches.as_ref().map_or(Ok(()), |matches| arguments::check(&definition, matches));
+    drop(definition);
     let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches)).or_else(|error| {
         let mount = fs::mount::from_fuse_helper(&std::env::args_os().collect::<Vec<_>>());
         mount.map(|args| Cli { command: Command::Mount(args) }).ok_or(error)
@@ -217,11 +221,7 @@ pub fn main() -> i32 {
             return if error.use_stderr() { failure::USAGE } else { 0 };
         }
     };
-    // A server starts its log once it has read its configuration file.
-    if !matches!(cli.command, Command::Server(_)) {
-        start_log(LogFormat::Text);
-    }
-    match run(cli.command) {
+    match checked.and_then(|()| run(cli.command)) {
         Ok(()) => 0,
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -233,6 +233,10 @@ pub fn main() -> i32 {
 }
 
 fn run(command: Command) -> Result<(), Failure> {
+    // A server starts its log once it has read its configuration file.
+    if !matches!(command, Command::Server(_)) {
+        start_log(LogFormat::Text)?;
+    }
     match command {
         Command::Server(args) => server::run(*args),
         Command::Dev(args) => dev::run(args),

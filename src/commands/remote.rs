@@ -7,7 +7,8 @@ use clap::{Args, Subcommand};
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, ReadArgs};
-use cli::input::secrets::SecretInput;
+use cli::input::authorities;
+use cli::input::secrets::{self, SecretInput};
 use cli::output::{end_dry_run, print_change, print_result, printable, table};
 use platform::{Platform, text_file};
 use types::size::{format_size, parse_size};
@@ -61,6 +62,9 @@ pub enum RemoteCommand {
         /// Whether requests go to BUCKET.HOST
         #[arg(long, value_name = "true|false")]
         virtual_hosted: Option<bool>,
+        /// Forget the certificates of --remote-ca-file, and trust those that the server's machine trusts
+        #[arg(long, conflicts_with = "remote_ca_file")]
+        no_remote_ca: bool,
         #[command(flatten)]
         settings: SettingsArgs,
         #[command(flatten)]
@@ -112,10 +116,16 @@ pub struct SettingsArgs {
 
 pub fn session_token(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let Some(file) = file else {
-        return Ok(std::env::var("BIXI_REMOTE_SESSION_TOKEN").ok().filter(|token| !token.is_empty()));
+        return secrets::variable("BIXI_REMOTE_SESSION_TOKEN");
     };
     let text =
         text_file::read(file).map_err(|error| Failure::usage(format!("cannot read --session-token-file: {error}")))?;
+    if text.trim().is_empty() {
+        return Err(Failure::usage(format!(
+            "--session-token-file {} is empty; leave it out for a key without a token",
+            file.display()
+        )));
+    }
     Ok(Some(text.trim().to_owned()))
 }
 
@@ -139,8 +149,7 @@ impl SettingsArgs {
             variable: "BIXI_REMOTE_SECRET_KEY",
         };
         let secret_key = if access_key.is_some() || secret_key_file.is_some() { Some(input.required()?) } else { None };
-        let ca_pem = remote_ca_file.map(|path| text_file::read(&path)).transpose();
-        let ca_pem = ca_pem.map_err(|error| Failure::usage(format!("cannot read --remote-ca-file: {error}")))?;
+        let ca_pem = remote_ca_file.map(|path| authorities::read("--remote-ca-file", &path)).transpose()?;
         let has_new_key = secret_key.is_some() || session_token_file.is_some();
         let session_token = if has_new_key { session_token(session_token_file.as_deref())? } else { None };
         Ok(RemoteSettings {
@@ -193,16 +202,14 @@ pub async fn run(platform: Platform, command: RemoteCommand) -> Result<(), Failu
         }
         RemoteCommand::Status(read) => replication::status(&platform, &read).await,
         RemoteCommand::Failed { name, bucket, read } => replication::failed(&platform, name, bucket, &read).await,
-        RemoteCommand::Set { name, url, virtual_hosted, settings, change } => {
+        RemoteCommand::Set { name, url, virtual_hosted, no_remote_ca, settings, change } => {
             let admin = Admin::new(&platform, &change.access)?;
+            let mut settings = settings.read()?;
+            if no_remote_ca {
+                settings.ca_pem = Some(String::new());
+            }
             let changed = admin
-                .call(&ConfigureRemote {
-                    name,
-                    url,
-                    virtual_hosted,
-                    settings: settings.read()?,
-                    dry_run: change.dry_run,
-                })
+                .call(&ConfigureRemote { name, url, virtual_hosted, settings, dry_run: change.dry_run })
                 .await?
                 .body;
             print_change(&change, &describe(&changed), &changed)

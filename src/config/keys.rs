@@ -57,7 +57,7 @@ pub struct Fault {
 
 /// Whether a server starts with a fault. `bixi config check` refuses all.
 ///
-/// A file that a released server has served with must not stop its successor.
+/// A value that a server cannot heed stops it. One that it can use as it is written, or does not use, gets a warning.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Severity {
     /// It does not start.

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use cli::input::addresses::{host_and_port, is_authority, is_host, is_host_name};
 use policy::network::Network;
 use s3_client::egress::Url;
 use s3_gateway::config::{Config, NotifyTarget};
@@ -23,6 +24,9 @@ const MEMORY_BUDGET_USABLE_BYTES: u64 = 4 << 10;
 pub fn faults(config: &FileConfig) -> Vec<Fault> {
     let mut faults = of_server(&config.server);
     faults.extend(of_s3(&config.s3));
+    if config.audit.roles.as_ref().is_some_and(|roles| roles.of("").is_some()) {
+        faults.push(Fault::new(&["audit", "roles"], "an access key is empty"));
+    }
     if let Err(text) = config.audit.check() {
         let (key, why) = text.split_once(": ").unwrap_or(("", &text));
         faults.push(Fault::new(&["audit", key], why));
@@ -42,14 +46,14 @@ fn of_s3(s3: &Config) -> Vec<Fault> {
     check("header_timeout_s", fatal_if(s3.header_timeout_s == 0), within(s3.header_timeout_s, TIMEOUT_S));
     check("idle_timeout_s", Warning, within(s3.idle_timeout_s, TIMEOUT_S));
     check("body_timeout_s", fatal_if(s3.body_timeout_s == 0), within(s3.body_timeout_s, TIMEOUT_S));
-    check("session_max_s", Warning, at_least(s3.session_max_s, 1));
+    check("session_max_s", Fatal, at_least(s3.session_max_s, 1));
     check("connections_max", Fatal, at_least(s3.connections_max as u64, 1));
     if let Some(bytes) = s3.memory_budget_bytes {
         let severity = fatal_if(bytes < MEMORY_BUDGET_USABLE_BYTES);
         check("memory_budget_bytes", severity, at_least(bytes, MEMORY_BUDGET_MIN_BYTES));
     }
-    faults.extend(of_list(["s3", "domains"], Warning, &s3.domains, domain));
-    faults.extend(of_list(["s3", "outbound_allow"], Warning, &s3.outbound_allow, outbound_host));
+    faults.extend(of_list(["s3", "domains"], Fatal, &s3.domains, domain));
+    faults.extend(of_list(["s3", "outbound_allow"], Fatal, &s3.outbound_allow, outbound_host));
     faults.extend(of_list(["s3", "cors_allow_origins"], Fatal, &s3.cors_allow_origins, cors_origin));
     faults.extend(s3.notify.iter().flat_map(|(name, target)| of_target(name, target)));
     faults
@@ -68,18 +72,23 @@ pub fn public_url(url: &str) -> Result<(), String> {
 }
 
 pub fn otlp_endpoint(url: &str) -> Result<(), String> {
+    if url.contains(['?', '#']) {
+        return Err("the URL has a query or a fragment; give only its host and path".into());
+    }
     traces_url(url).map(drop).map_err(|error| error.to_string())
 }
 
 /// A name under which buckets are hosts. The gateway drops a port, dots at the ends and a leading `*.`.
 pub fn domain(text: &str) -> Result<(), String> {
-    require(is_authority(text.trim().trim_start_matches("*.")), text, "a domain name, such as s3.example.com")
+    let bare = text.trim().trim_start_matches("*.").trim_start_matches('.');
+    let name = host_and_port(bare).map_or(bare, |(host, _)| host);
+    require(is_host_name(name), text, "a domain name, such as s3.example.com")
 }
 
 /// An entry that is neither a range nor a bare host would never match.
 pub fn outbound_host(text: &str) -> Result<(), String> {
-    let is_host = is_authority(text) && Url::parse(&format!("http://{text}")).is_ok_and(|url| url.host() == text);
-    let is_valid = text.is_empty() || is_host || Network::parse(text).is_some();
+    let is_bare = is_host(text) && Url::parse(&format!("http://{text}")).is_ok_and(|url| url.host() == text);
+    let is_valid = text.is_empty() || is_bare || Network::parse(text).is_some();
     require(is_valid, text, "a host name, an address or a CIDR range, without scheme, port or wildcard")
 }
 
@@ -112,10 +121,10 @@ fn of_target(name: &str, target: &NotifyTarget) -> Vec<Fault> {
         (None, _) => None,
     };
     let of_token = match (&target.webhook, &target.file, &target.token) {
-        (None, Some(_), Some(_)) => fault("token", Warning, "only a webhook takes a token"),
-        (_, _, Some(token)) if token.trim().contains(char::is_control) => {
-            fault("token", Warning, "it must be one line")
+        (None, Some(_), Some(token)) => {
+            fault("token", if token.is_empty() { Warning } else { FatalIfUsed }, "only a webhook takes a token")
         }
+        (_, _, Some(token)) if token.trim().contains(char::is_control) => fault("token", Fatal, "it must be one line"),
         _ => None,
     };
     of_place.into_iter().chain(of_token).collect()
@@ -135,8 +144,10 @@ fn of_list(
 
 /// Browsers send an origin without a path, not even a slash.
 fn cors_origin(text: &str) -> Result<(), String> {
-    let has_only_host =
-        text.split_once("://").is_some_and(|(_, rest)| !rest.is_empty() && is_authority(&rest.replace('*', "")));
+    let has_only_host = text.split_once("://").is_some_and(|(scheme, rest)| {
+        let fits = |filling| is_authority(&rest.replace('*', filling));
+        !scheme.is_empty() && !scheme.contains(char::is_whitespace) && (fits("a") || fits("1") || fits(""))
+    });
     require(
         text == "*" || has_only_host && text.matches('*').count() <= 1,
         text,
@@ -153,12 +164,8 @@ fn bucket(name: &str) -> Result<(), String> {
 
 fn of_address(key: &str, text: &str) -> Option<Fault> {
     let parts = text.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    let why = require(parts.is_some_and(|(host, _)| is_authority(host)), text, "HOST:PORT").err()?;
+    let why = require(parts.is_some_and(|(host, _)| is_host(host)), text, "HOST:PORT").err()?;
     Some(Fault::new(&["server", key], why).with(if parts.is_some() { FatalIfUsed } else { Fatal }))
-}
-
-fn is_authority(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]%".contains(&byte))
 }
 
 /// An empty URL turns its setting off.

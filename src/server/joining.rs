@@ -15,7 +15,7 @@ use admin_api::cluster::CreateToken;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::Access;
-use node::directories::naming::{NODE_FILE, check_address};
+use node::directories::naming::{NODE_FILE, check_label};
 use node::membership::founding::{self, NodeOptions};
 use platform::Platform;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,8 +40,11 @@ pub async fn become_node(platform: &Platform, settings: &Settings) -> Result<(),
     let node = &settings.node;
     let admin_addr = args.join.clone().unwrap_or_default();
     let internal = node.internal_addr.clone().unwrap_or_default();
-    check_address("--internal-addr", &internal)?;
-    args.peers.iter().try_for_each(|peer| check_address("--peers", peer))?;
+    // A failed attempt to join is repeated, so what can never succeed is refused first.
+    args.name.iter().try_for_each(|name| check_label("--name", name))?;
+    args.founders.iter().try_for_each(|name| check_label("--founders", name))?;
+    node.zone.iter().try_for_each(|zone| check_label("--zone", zone))?;
+    node.rack.iter().try_for_each(|rack| check_label("--rack", rack))?;
     let needed = || Failure::usage("--join needs BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY");
     let credentials = settings.provision.given_root().ok_or_else(needed)?.clone();
     let ca_file = std::env::var_os("BIXI_CA_FILE").map(Into::into);

@@ -1,12 +1,14 @@
 //! Delivers event notifications: a worker for each target takes events from its queue in the metadata, and acknowledges
 //! them once the target has them. So each arrives at least once, and in order.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cli::failure::Failure;
+use cli::input::addresses::host_and_port;
 use client::meta::MetaClient;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
@@ -35,9 +37,17 @@ pub struct NotifyTargets(Vec<(String, EventSink)>);
 impl NotifyTargets {
     /// Adds the `--notify` flags to the targets in `config`, and checks them all.
     pub fn load(flags: &[String], config: &mut Config) -> Result<NotifyTargets, Failure> {
+        let mut places = BTreeMap::new();
         for flag in flags {
             let (name, place) =
                 flag.split_once('=').ok_or_else(|| Failure::usage("--notify takes NAME=URL or NAME=FILE"))?;
+            let refused = |why: &str| Failure::usage(format!("--notify {name}: {why}"));
+            if places.insert(name, place).is_some_and(|other| other != place) {
+                return Err(refused("it is given twice; give each target a name of its own"));
+            }
+            if place.trim().is_empty() || place.split('/').next().and_then(host_and_port).is_some() {
+                return Err(refused("give a URL that begins with http:// or https://, or the path of a file"));
+            }
             let target = config.notify.entry(name.to_owned()).or_default();
             let path = place.strip_prefix("file://").unwrap_or(place);
             (target.webhook, target.file) =

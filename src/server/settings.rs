@@ -5,7 +5,6 @@ use std::time::Duration;
 use admin_server::listener::starting;
 use cli::failure::Failure;
 use node::NodeError;
-use node::directories::naming::check_address;
 use node::directories::state_dir::StateDir;
 use node::port::listen;
 use node::resources::memory;
@@ -41,8 +40,8 @@ pub struct Settings {
 impl Settings {
     /// Reads the configuration file, if there is one, and checks the result.
     pub fn load(args: ServerArgs) -> Result<Settings, Failure> {
-        let (args, mut s3, mut warnings) = merged(args)?;
-        merge_s3(&args, &mut s3, &mut warnings)?;
+        let (args, mut s3, warnings) = merged(args)?;
+        merge_s3(&args, &mut s3)?;
         if args.nbd_tls && args.tls_cert.is_none() {
             return Err(Failure::usage("--nbd-tls needs a certificate: give --tls-cert and --tls-key"));
         }
@@ -52,12 +51,12 @@ impl Settings {
         let redundancy = args.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
         let redundancy = redundancy.map_err(|error| Failure::usage(error.to_string()))?;
         let trash_keep = admin_server::handlers::trash::trash_keep(args.trash_days)?;
-        args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
-        args.internal_listen.iter().try_for_each(|address| check_address("--internal-listen", address))?;
-        args.nvme_addr.iter().try_for_each(|address| check_address("--nvme-addr", address))?;
-        args.nvme_public_addr.iter().try_for_each(|address| check_address("--nvme-public-addr", address))?;
-        args.site_addr.iter().try_for_each(|address| check_address("--site-addr", address))?;
-        args.site_public_addr.iter().try_for_each(|address| check_address("--site-public-addr", address))?;
+        if args.exports_only && (!args.nfs.nfs_allow.is_empty() || args.nfs.nfs_no_root_squash) {
+            return Err(Failure::usage(
+                "--nfs-allow and --nfs-no-root-squash have no effect with --exports-only; leave them out, and give \
+                 --from and --squash to `bixi export create`",
+            ));
+        }
         let provision = Provision::load(&args.bucket)?;
         s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
@@ -139,7 +138,7 @@ impl Listeners {
 }
 
 /// Checks the flags that have a key in `[s3]` as the file's values are checked, and puts them there.
-fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config, warnings: &mut Vec<String>) -> Result<(), Failure> {
+fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<(), Failure> {
     let checked = |flag: &str, value: &str, check: fn(&str) -> Result<(), String>| {
         check(value).map(|()| value.to_owned()).map_err(|why| Failure::usage(format!("{flag}: {why}")))
     };
@@ -152,17 +151,12 @@ fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config, warnings: &m
         None => s3.compatibility,
     };
     s3.apply_compatibility();
-    let mut warn = |flag: &str, verdict: Result<(), String>| {
-        warnings.extend(verdict.err().map(|why| format!("{flag}: {why}; correct or remove it")));
-    };
     for domain in &args.s3_domain {
-        warn("--s3-domain", values::domain(domain));
-        s3.domains.push(domain.clone());
+        s3.domains.push(checked("--s3-domain", domain, values::domain)?);
     }
     s3.normalise_domains();
-    for host in args.outbound_allow.iter().map(|host| host.trim()) {
-        warn("--outbound-allow", values::outbound_host(host));
-        s3.outbound_allow.push(host.to_owned());
+    for host in &args.outbound_allow {
+        s3.outbound_allow.push(checked("--outbound-allow", host.trim(), values::outbound_host)?);
     }
     // An empty URL turns its setting off.
     let url = |flag, given: &Option<String>, from_file: Option<String>, check| {
@@ -186,7 +180,7 @@ fn overrides(args: &ServerArgs, place: &[&str]) -> bool {
         ["s3", "region"] => args.s3_region.is_some(),
         ["s3", "public_url"] => args.public_url.is_some(),
         ["s3", "otlp_endpoint"] => args.otlp_endpoint.is_some(),
-        ["s3", "notify", name, "webhook" | "file"] => {
+        ["s3", "notify", name, "webhook" | "file" | "token"] => {
             args.notify.iter().any(|flag| flag.starts_with(&format!("{name}=")))
         }
         ["audit", "dir"] => args.audit_dir.is_some(),

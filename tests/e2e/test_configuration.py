@@ -24,7 +24,8 @@ TESTS = pathlib.Path(__file__).parent.parent
 SHOWN_ELSEWHERE = {
     "clients/test_encryption.py": "s3.sse_c_needs_tls s3.create_kms_keys",
     "clients/test_minio_settings.py": "s3.cors_allow_origins s3.ignore_acls s3.accept_any_region s3.assume_role_ignores_arn "
-    "s3.notify.hook.format s3.compatibility",
+    "s3.notify.hook.format",
+    "clients/test_minio_compatibility.py": "s3.compatibility",
     "clients/test_proxies.py": "s3.trusted_proxies",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
 }
@@ -263,6 +264,14 @@ s3 body_timeout_s = 0
 s3 memory_budget_bytes = 512
 s3 cors_allow_origins = ["https://app.test/"]
 s3 trusted_proxies = ["proxy"]
+s3 domains = ["https://s3.store.test"]
+s3 session_max_s = 0
+s3 outbound_allow = ["http://hooks.test"]
+s3 outbound_allow = ["127.0.0.1:8080"]
+s3 outbound_allow = ["*.hooks.test"]
+s3 outbound_allow = ["10.0.0.0/33"]
+s3 domains = [""]
+s3.notify.hook token = "unused"; file = "events"
 s3 notify."a b".file = "events"
 s3 notify.hook.token = "alone"
 s3.notify.hook webhook = "hooks.test/in"
@@ -272,14 +281,8 @@ audit dir = "bixi.toml"
 audit file_bytes = 1
 audit roles = {{ system = ["A"], security = ["B"], audit = ["C"] }}
 """
-# A released server has served with these, under the flags after the bar. So a server only warns of them.
+# A server can use these as they are written, or the flags after the bar override them. So it only warns of them.
 TOLERATED = """
-s3 domains = ["https://s3.store.test"]
-s3 session_max_s = 0
-s3 outbound_allow = ["http://hooks.test"]
-s3 outbound_allow = ["127.0.0.1:8080"]
-s3 outbound_allow = ["*.hooks.test"]
-s3 outbound_allow = ["10.0.0.0/33"]
 s3 idle_timeout_s = 0
 s3 idle_timeout_s = 9223372036854775807
 s3 memory_budget_bytes = 30000
@@ -316,12 +319,6 @@ def test_check_and_server_refuse_the_same_values(tmp_path, case):
             Bucket(server.client()).put("k")
         (warning,) = [line for line in server.log.read_text().replace('\\"', '"').splitlines() if "bixi.toml:" in line]
         assert checked.stderr.removeprefix("bixi: ").strip() in warning and "WARN" in warning and "remove it" in warning
-
-
-def test_a_flag_that_matches_no_host_gets_a_warning(tmp_path):
-    with running(Server(tmp_path, 1, ["--outbound-allow", "127.0.0.1:8080", "--s3-domain", "https://s3.store.test"])) as server:
-        Bucket(server.client()).put("k")
-    assert all(f"{flag}: " in server.log.read_text() for flag in ("--outbound-allow", "--s3-domain"))
 
 
 def test_all_errors_come_at_once_each_with_its_line(tmp_path):

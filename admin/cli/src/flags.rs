@@ -34,7 +34,7 @@ pub struct Access {
     #[arg(long, value_name = "FILE", env = "BIXI_CA_FILE")]
     pub ca_file: Option<PathBuf>,
     /// Seconds to wait for a response
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     pub timeout: u64,
 }
 

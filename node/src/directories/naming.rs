@@ -40,12 +40,9 @@ impl NodeFile {
     /// Validates the values from the command line. Fails if a name or the address is invalid.
     pub fn check(&self) -> Result<(), NodeError> {
         let usage = |text: String| NodeError { text, exit: 2 };
-        let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        for (what, text) in [("--name", &self.name), ("--zone", &self.zone), ("--rack", &self.rack)] {
-            if text.len() > 63 || !is_word(text) || what == "--name" && text.is_empty() {
-                return Err(usage(format!("{what} `{text}`: 1 to 63 letters, digits, `-`, `_` and `.`")));
-            }
-        }
+        check_label("--name", &self.name)?;
+        check_label("--zone", &self.zone)?;
+        check_label("--rack", &self.rack)?;
         check_address("--internal-addr", &self.internal)?;
         if ["0.0.0.0:", "[::]:"].iter().any(|any| self.internal.starts_with(any)) {
             return Err(usage(format!("--internal-addr {}: the other nodes must reach it there", self.internal)));
@@ -104,6 +101,15 @@ impl Naming {
         let path = [own.zone.as_str(), own.rack.as_str(), own.name.as_str(), disk.as_str()];
         path.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
     }
+}
+
+/// Validates the name of a node, a zone or a rack that was given with `flag`.
+pub fn check_label(flag: &str, text: &str) -> Result<(), NodeError> {
+    let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if text.len() > 63 || !is_word || flag == "--name" && text.is_empty() {
+        return Err(NodeError { text: format!("{flag} `{text}`: 1 to 63 letters, digits, `-`, `_` and `.`"), exit: 2 });
+    }
+    Ok(())
 }
 
 /// Validates the node address given with `flag`. Fails if it is not `HOST:PORT`.

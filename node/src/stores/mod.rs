@@ -38,7 +38,9 @@ impl StoreSettings {
     /// `scrub_days` is negative or not a number.
     pub fn new(scrub_days: f64) -> Result<StoreSettings, NodeError> {
         let cycle = Duration::try_from_secs_f64(scrub_days * 86_400.0)
-            .map_err(|_| NodeError { text: format!("--scrub-days {scrub_days} is no number of days"), exit: 2 })?;
+            .ok()
+            .filter(|cycle| !cycle.is_zero() || scrub_days == 0.0)
+            .ok_or_else(|| NodeError { text: format!("--scrub-days {scrub_days} is no number of days"), exit: 2 })?;
         let tables_bytes = memory::shares().tables;
         let config =
             StoreConfig { slot_size: SLOT, tables_bytes, lists_bytes: 2 * tables_bytes, ..StoreConfig::default() };

@@ -38,9 +38,9 @@ pub struct BenchS3Args {
     /// Bytes of an object
     #[arg(long, default_value = "4k", value_parser = parse_size)]
     pub size: u64,
-    /// Of multipart: bytes of a part
-    #[arg(long, default_value = "8m", value_parser = parse_part_size)]
-    pub part_size: u64,
+    /// Of multipart: bytes of a part [default: 8m]
+    #[arg(long, value_parser = parse_part_size)]
+    pub part_size: Option<u64>,
     /// Requests in flight
     #[arg(long, short, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub concurrency: u32,
@@ -81,10 +81,10 @@ pub struct BenchVolumeArgs {
     #[arg(long, value_enum)]
     pub op: Option<VolumeOperation>,
     /// Bytes of a request, with --op
-    #[arg(long, default_value = "4k", value_parser = parse_request_size)]
+    #[arg(long, default_value = "4k", requires = "op", value_parser = parse_request_size)]
     pub size: u64,
     /// Requests in flight, with --op
-    #[arg(long, short, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    #[arg(long, short, default_value_t = 1, requires = "op", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub depth: u32,
     /// Connections that share them, at most
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
@@ -99,7 +99,7 @@ pub struct BenchVolumeArgs {
     #[arg(long)]
     pub redundancy: Option<String>,
     /// Measure this volume, up to --volume-size, and lose what is in it
-    #[arg(long, value_name = "VOLUME")]
+    #[arg(long, value_name = "VOLUME", conflicts_with = "redundancy")]
     pub overwrite: Option<String>,
     /// Leave the volume of the measurement in place
     #[arg(long)]
@@ -147,7 +147,7 @@ pub struct BenchFileArgs {
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     pub files: u32,
     /// The numbers of threads to measure small operations with
-    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,16")]
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,16", conflicts_with = "programs")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=256))]
     pub threads: Vec<u32>,
     /// Size of the large file, rounded up to whole MiB

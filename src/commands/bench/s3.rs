@@ -13,6 +13,7 @@ use super::flags::BenchS3Args;
 use crate::commands::object::listing::Pages;
 use crate::commands::object::{delete_page, delete_versions};
 
+const PART_SIZE: u64 = 8 << 20;
 const VERSIONING: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 const SSE_S3: &str = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
                       <SSEAlgorithm>AES256</SSEAlgorithm>\
@@ -40,7 +41,7 @@ pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
         disk,
         op,
         size,
-        part_size,
+        part_size: part_size.unwrap_or(PART_SIZE),
         concurrency,
         secs,
         cold,
@@ -62,6 +63,12 @@ pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
 fn check(args: &BenchS3Args) -> Result<(), Failure> {
     if args.cold && args.op != BenchOperation::Get {
         return Err(Failure::usage("--cold goes with --op get"));
+    }
+    if args.part_size.is_some() && args.op != BenchOperation::Multipart {
+        return Err(Failure::usage("--part-size goes with --op multipart"));
+    }
+    if args.objects.is_some() && args.op.is_write() {
+        return Err(Failure::usage("--objects goes with --op get or --op list"));
     }
     match &args.reuse {
         Some(_) if args.op.is_write() => Err(Failure::usage("--reuse goes with --op get or --op list")),

@@ -12,6 +12,7 @@ use node::certificates::identity_files::CREDENTIALS;
 
 use super::files::{self, Permissions};
 use super::flags::DoctorArgs;
+use crate::commands::arguments;
 use crate::config;
 use crate::config::keys::ADMIN_ADDR;
 use crate::server::flags::ServerArgs;
@@ -91,7 +92,10 @@ impl Invocation {
             errors.extend(error.to_string().lines().next().map(|line| line.replacen("error: ", "", 1)));
             parse([])
         });
-        let mut server = parsed.map_err(|error| Failure::usage(error.to_string()))?;
+        let matches = parsed.map_err(|error| Failure::usage(error.to_string()))?;
+        errors
+            .extend(arguments::check(&server_command().name("server"), &matches).err().map(|failure| failure.message));
+        let mut server = ServerArgs::from_arg_matches(&matches).map_err(|error| Failure::usage(error.to_string()))?;
         server.config = config.map(absolute).or(server.config.map(|path| self.working_dir.join(path)));
         if let Err(failure) = Settings::load(server.clone()) {
             errors.extend(failure.message.split("\nbixi: ").map(Into::into));
@@ -120,12 +124,12 @@ fn server_command() -> clap::Command {
     ServerArgs::augment_args(clap::Command::new("bixi server")).no_binary_name(true)
 }
 
-fn parse(arguments: impl IntoIterator<Item = String>) -> Result<ServerArgs, clap::Error> {
+fn parse(arguments: impl IntoIterator<Item = String>) -> Result<clap::ArgMatches, clap::Error> {
     let optional = |dirs: clap::Arg| dirs.required_unless_present(clap::builder::Resettable::Reset);
     let command = cli::input::tilde::expand_in_arguments(server_command())
         .mut_args(|arg| arg.env(None))
         .mut_arg("dirs", optional);
-    ServerArgs::from_arg_matches(&command.try_get_matches_from(arguments)?)
+    command.try_get_matches_from(arguments)
 }
 
 /// The directories from our arguments, else from the configuration file, else the one with the credentials.

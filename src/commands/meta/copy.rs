@@ -5,18 +5,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use cli::failure::Failure;
+use cli::input::authorities;
 use cli::input::secrets::SecretInput;
 use cli::output::progress::Progress;
 use cli::output::{print_result, printable, shell_word};
 use crypto::secret::Secret;
 use node::recovery::backup::Backup;
 use node::resources::system_roots::system_roots;
+use platform::Platform;
 use platform::disk::Disk;
 use platform::tls::ClientTls;
-use platform::{Platform, text_file};
 use proto::remote::rows::RemoteAccess;
 use remotes::error::RemoteError;
 use remotes::metadata_copy::{CopyPlace, MetadataCopy};
+use remotes::remote::location::check_authorities;
 use s3_client::dates::iso8601;
 use s3_client::proxy::Proxy;
 use serde_json::json;
@@ -35,13 +37,12 @@ pub async fn open(
     let secret = |name, flag, file: &Option<std::path::PathBuf>, variable| {
         SecretInput { name, flag, file: file.as_deref(), variable }.required().map(Secret::new)
     };
-    let ca_pem = args.remote_ca_file.as_deref().map(text_file::read).transpose();
+    let ca_pem = args.remote_ca_file.as_deref().map(|path| authorities::read("--remote-ca-file", path)).transpose()?;
+    check_authorities(&url, ca_pem.as_deref()).map_err(|error| Failure::usage(error.to_string()))?;
     let access = RemoteAccess {
         access_key: args.access_key.clone().ok_or_else(|| Failure::usage("the other store needs --access-key"))?,
         region: args.region.clone(),
-        ca_pem: ca_pem
-            .map_err(|error| Failure::usage(format!("cannot read --remote-ca-file: {error}")))?
-            .unwrap_or_default(),
+        ca_pem: ca_pem.unwrap_or_default(),
         ..RemoteAccess::default()
     };
     let place = CopyPlace {

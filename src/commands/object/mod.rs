@@ -51,6 +51,10 @@ async fn copy(
     recursive: bool,
     change: &ChangeArgs,
 ) -> Result<(), Failure> {
+    let is_url = |name: &&str| name.split('/').next().is_some_and(|first| first.ends_with(':')) && name.contains("://");
+    if let Some(url) = [source, target].into_iter().filter(is_url).find(|name| remote(name).is_none()) {
+        return Err(Failure::usage(format!("{} is neither a local path nor s3://BUCKET/KEY", printable(url))));
+    }
     if let (Some(from), "-" | "/dev/stdout") = (remote(source), target) {
         return copy_to_output(platform, from, recursive, change).await;
     }

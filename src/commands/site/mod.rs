@@ -64,12 +64,8 @@ fn read_token(given: String) -> Result<String, Failure> {
     if given != "-" {
         return Ok(given);
     }
-    let mut token = String::new();
-    std::io::stdin()
-        .take(TOKEN_BYTES_MAX)
-        .read_to_string(&mut token)
-        .map_err(|error| Failure::caused("cannot read the token", &error))?;
-    Ok(token.trim_start_matches('\u{feff}').to_owned())
+    platform::text_file::read_from(std::io::stdin().take(TOKEN_BYTES_MAX))
+        .map_err(|error| Failure::caused("cannot read the token", &error))
 }
 
 async fn pair(platform: &Platform, request: &PairSite, change: &ChangeArgs) -> Result<(), Failure> {

@@ -167,7 +167,7 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "SIZE")]
         bandwidth: Option<String>,
         /// Seconds for which unused allowance accumulates
-        #[arg(long, value_name = "SECONDS")]
+        #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
         burst: Option<u32>,
         #[command(flatten)]
         change: ChangeArgs,

@@ -29,7 +29,11 @@ use self::flags::VolumeCommand;
 pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failure> {
     match command {
         VolumeCommand::Create { name, size, redundancy, encrypt, from_snapshot, change } => {
-            let size = size.map_or(Ok(0), |size| sectors(&size))?;
+            let size = size.as_deref().map(sectors).transpose()?;
+            if size == Some(0) && from_snapshot.is_some() {
+                return Err(Failure::usage("--size is 0; leave it out for the size of the snapshot"));
+            }
+            let size = size.unwrap_or(0);
             let redundancy = redundancy.unwrap_or_default();
             match from_snapshot {
                 Some(from) => clone(&platform, &from, &name, size, &redundancy, &change).await,
@@ -105,6 +109,9 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
             }
             let iops = iops.unwrap_or(now.iops);
             let per_second = per_second.unwrap_or(now.bytes);
+            if burst.is_some() && iops == 0 && per_second == 0 && now.iops == 0 && now.bytes == 0 {
+                return Err(Failure::usage("--burst has no effect without a limit; give --iops or --bandwidth too"));
+            }
             let burst = burst.unwrap_or(now.burst_s).max(1);
             if is_query {
                 return print_line(&format!("volume {name}: {}", limits(iops, per_second, burst)));

@@ -9,6 +9,12 @@ use crate::failure::Failure;
 
 const LEN_MAX: usize = 4096;
 
+/// The value of an environment variable; `None` if it is missing or empty.
+pub fn variable(name: &str) -> Result<Option<String>, Failure> {
+    let value = std::env::var_os(name).filter(|value| !value.is_empty());
+    value.map(|value| value.into_string().map_err(|_| Failure::usage(format!("{name} is not UTF-8")))).transpose()
+}
+
 /// One secret, and the ways to give it.
 pub struct SecretInput<'a> {
     /// What it is called in a prompt, such as `passphrase`.
@@ -25,13 +31,7 @@ impl SecretInput<'_> {
         let text = match self.file {
             Some(path) if path == Path::new("-") => text_file::read_from(std::io::stdin()),
             Some(path) => text_file::read(path),
-            None => {
-                return std::env::var(self.variable)
-                    .ok()
-                    .filter(|text| !text.is_empty())
-                    .map(|text| self.checked(text))
-                    .transpose();
-            }
+            None => return variable(self.variable)?.map(|text| self.checked(text)).transpose(),
         };
         let text = text.map_err(|error| Failure::usage(format!("cannot read {}: {error}", self.flag)))?;
         // Surrounding whitespace is trimmed, as restic does with a password file.

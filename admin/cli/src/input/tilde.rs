@@ -7,6 +7,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser, ValueParser};
 
 /// Replaces a leading `~` by the home directory, and refuses what else only a shell would expand.
 pub fn expand(path: PathBuf) -> Result<PathBuf, String> {
+    require_local(&path)?;
     let first = path.iter().next().and_then(|first| first.to_str()).unwrap_or_default();
     if first != "~" && !(first.starts_with(['~', '$']) && path.iter().count() > 1) {
         return Ok(path);
@@ -22,6 +23,23 @@ pub fn expand(path: PathBuf) -> Result<PathBuf, String> {
     };
     let home = std::env::home_dir().filter(|home| home != Path::new(""));
     home.map(|home| home.join(rest)).ok_or_else(|| "~ stands for nothing, since HOME is not set".to_owned())
+}
+
+/// A server creates its directories, so it would otherwise store in one that is named like a URL or like MinIO's ranges.
+fn require_local(path: &Path) -> Result<(), &'static str> {
+    let text = path.to_string_lossy();
+    let mut in_braces = text.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    if path.symlink_metadata().is_ok() {
+        Ok(())
+    } else if text.trim().is_empty() {
+        Err("the path is blank")
+    } else if text.contains("://") {
+        Err("it is a URL; give a path on this machine")
+    } else if in_braces.any(|inner| inner.contains("..") || inner.contains(',')) || text.contains('*') {
+        Err("ranges and patterns are not expanded here; write each path")
+    } else {
+        Ok(())
+    }
 }
 
 /// Has every path among the arguments of `command` and its subcommands go through [`expand`].

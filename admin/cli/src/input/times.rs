@@ -28,8 +28,9 @@ pub fn moment(text: &str) -> Result<Moment, &'static str> {
 
 pub fn period_ms(text: &str) -> Result<u64, String> {
     let in_ms = text.strip_suffix("ms").and_then(|digits| digits.parse().ok());
-    in_ms.map_or_else(
-        || parse_period(text).map(|seconds| seconds.saturating_mul(1000)).map_err(|error| error.to_string()),
-        Ok,
-    )
+    let of_seconds = || {
+        let seconds = parse_period(text).map_err(|error| error.to_string())?;
+        seconds.checked_mul(1000).ok_or_else(|| format!("the period {text:?} is too long"))
+    };
+    in_ms.map_or_else(of_seconds, Ok)
 }
