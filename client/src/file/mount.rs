@@ -25,7 +25,6 @@ use super::queue_sender::QueueSender;
 use super::read_ahead::ReadAhead;
 use super::reporter::Reporter;
 use super::reservations::Reservations;
-use super::space::{self, Space};
 use super::stalls::Stalls;
 use crate::blob::Blobs;
 use crate::lease_renewer::{LeaseRenewer, end_lease};
@@ -175,15 +174,6 @@ impl Mount {
             entry.attributes = entry.attributes.filter(|attributes| self.is_current(attributes));
         }
         Ok(page)
-    }
-
-    /// `statfs` of a directory.
-    #[boxed(?Send)]
-    pub async fn space(&self, inode: u64) -> Result<Space> {
-        self.tree().wait_for_queue().await?;
-        let view = self.tree().ask(Question::Open(AskInode { inode })).await?;
-        let pool = space::of_pool(self.tree(), self.context.blobs.config().policy).await?;
-        Ok(Space::of(view.directory.unwrap_or_default(), pool, view.quota_left))
     }
 
     /// Opens a file or directory. The attributes are the committed ones.

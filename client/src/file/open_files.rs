@@ -9,6 +9,7 @@ use proto::tree::rows::{Attributes, MountRow};
 
 use super::context::Context;
 use super::locks::LockOwners;
+use super::references::References;
 use super::write_behind::WriteBehind;
 use crate::trees::Result;
 
@@ -28,6 +29,8 @@ pub(super) struct OpenFiles {
     /// Held in shared mode by each create until its file is in `files`, because the file could be unlinked before the
     /// create's outcome arrives.
     pub creating: tokio::sync::RwLock<()>,
+    /// Present below a kernel. An orphan that it holds counts as open.
+    pub references: RefCell<Option<Rc<dyn References>>>,
 }
 
 #[derive(Default)]
@@ -67,12 +70,19 @@ impl OpenFiles {
         });
         promise.upto = promise.upto.max(poll.orphans_upto);
         promise.except.extend(poll.orphans);
-        promise.except.retain(|inode| files.contains_key(inode));
+        let references = self.references.borrow();
+        promise.except.retain(|inode| {
+            files.contains_key(inode) || references.as_ref().is_some_and(|kernel| kernel.holds(*inode))
+        });
         MountRow {
             orphans_upto: promise.upto,
             open_orphans: promise.except.iter().copied().collect(),
             ..MountRow::default()
         }
+    }
+
+    pub fn has_buffered_writes(&self) -> bool {
+        self.files.borrow().values().any(|file| file.writes.is_dirty())
     }
 
     /// Whether any file has buffered writes, or has lost some without an application knowing.

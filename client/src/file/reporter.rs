@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::tree::change::{Change, Report};
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskOrphans, Poll, Question};
+use proto::tree::query::{AskInode, AskOrphans, Poll, Question};
 use proto::tree::rows::MountRow;
 
 use super::context::Context;
@@ -44,6 +45,7 @@ impl Reporter {
         let tree = &self.context.tree;
         let session = tree.session().await?;
         let after = self.polls.back().map_or(0, |poll| poll.orphans_upto);
+        let asked = context.platform().clock().now();
         let poll = tree.ask(Question::Poll(AskOrphans { after })).await?.poll.ok_or(Errno::Io)?;
         context.is_snapshot_pending.set(poll.snapshot_request != 0);
         self.pause_queue_if_needed();
@@ -52,6 +54,7 @@ impl Reporter {
             self.files.drain_all().await?;
             tree.wait_for_queue().await?;
         }
+        self.drop_names(&poll, asked).await?;
         self.polls.push_back(poll);
         let row = MountRow { flushed_request, ..self.files.promise(self.polls.pop_front().unwrap_or_default()).await };
         if session != self.reported.0 || row != self.reported.1 {
@@ -63,6 +66,23 @@ impl Reporter {
             self.pause_queue_if_needed();
         }
         self.round_count += 1;
+        Ok(())
+    }
+
+    /// Has the kernel drop the names of new orphans, so that it holds only those that are in use when they are reported.
+    async fn drop_names(&self, new: &Poll, asked: Instant) -> Result<()> {
+        let Some(kernel) = self.files.references.borrow().clone() else { return Ok(()) };
+        kernel.drop_names(&new.orphans, asked);
+        // An orphan that got a name after its poll was either linked, or found by a lookup that its deletion overtook.
+        let due = self.polls.front().into_iter().flat_map(|poll| &poll.orphans);
+        for &inode in due.filter(|inode| kernel.has_name(**inode)) {
+            let asked = self.context.platform().clock().now();
+            match self.context.tree.ask(Question::Stat(AskInode { inode })).await {
+                Ok(view) if view.attributes.links == 0 => kernel.drop_names(&[inode], asked),
+                Ok(_) | Err(Errno::Stale) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
         Ok(())
     }
 

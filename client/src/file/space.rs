@@ -28,25 +28,49 @@ pub(super) struct PoolSpace {
 }
 
 impl Space {
-    /// Computes the space that `df` shows for a directory. `quota_left` is what the quotas above the directory leave.
-    /// Holes take no space, but count towards a quota.
+    /// The space of a directory without a quota, in which holes do not count. `quota_left` is what other quotas leave.
     pub(super) fn of(directory: Directory, pool: PoolSpace, quota_left: Option<u64>) -> Space {
-        let Directory { usage, quota, .. } = directory;
+        let usage = directory.usage;
         // Cap the usage at what the pool has in use. It can be too high, because copied files share bytes and holes
         // from before feature level 17 are not counted as holes.
-        let stored_bytes =
+        let used_bytes =
             ((usage.bytes - usage.hole_bytes) as u64).min(pool.total_bytes.saturating_sub(pool.free_bytes));
-        let used_bytes = if quota.bytes == 0 { stored_bytes } else { usage.bytes as u64 };
         let free_bytes = pool.free_bytes.min(quota_left.unwrap_or(u64::MAX));
-        let used_inodes = (usage.files + usage.directories) as u64;
-        let left = |limit: u64, used: u64| if limit == 0 { u64::MAX } else { limit.saturating_sub(used) };
+        Space { used_bytes, free_bytes, used_inodes: inode_count(&directory), free_inodes: INODES_FREE }
+    }
+
+    /// Lowers the free space to what the quotas of these directories leave.
+    pub(super) fn limited_by(self, directories: &[Directory]) -> Space {
         Space {
-            used_bytes,
-            free_bytes: free_bytes.min(left(quota.bytes, used_bytes)),
-            used_inodes,
-            free_inodes: INODES_FREE.min(left(quota.inodes, used_inodes)),
+            free_bytes: directories.iter().filter_map(bytes_left).fold(self.free_bytes, u64::min),
+            free_inodes: directories.iter().filter_map(inodes_left).fold(self.free_inodes, u64::min),
+            ..self
         }
     }
+
+    /// Shows as used what counts for the quota that leaves the least. That includes holes.
+    pub(super) fn with_usage_of_tightest(self, directories: &[Directory]) -> Space {
+        let tightest = |left: fn(&Directory) -> Option<u64>| {
+            directories.iter().filter(|directory| left(directory).is_some()).min_by_key(|directory| left(directory))
+        };
+        Space {
+            used_bytes: tightest(bytes_left).map_or(self.used_bytes, |directory| directory.usage.bytes as u64),
+            used_inodes: tightest(inodes_left).map_or(self.used_inodes, inode_count),
+            ..self
+        }
+    }
+}
+
+fn inode_count(directory: &Directory) -> u64 {
+    (directory.usage.files + directory.usage.directories) as u64
+}
+
+fn bytes_left(directory: &Directory) -> Option<u64> {
+    (directory.quota.bytes != 0).then(|| directory.quota.bytes.saturating_sub(directory.usage.bytes as u64))
+}
+
+fn inodes_left(directory: &Directory) -> Option<u64> {
+    (directory.quota.inodes != 0).then(|| directory.quota.inodes.saturating_sub(inode_count(directory)))
 }
 
 /// Computes the pool's total and free space. Disks that are directories on the same file system are counted once.

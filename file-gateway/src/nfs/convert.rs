@@ -34,8 +34,9 @@ pub(super) fn device(numbers: &specdata3) -> Result<u32, Errno> {
     fits.then_some((minor & 0xff) | (major << 8) | (minor >> 8 << 20)).ok_or(Errno::Invalid)
 }
 
-pub(super) fn set_attributes(inode: u64, new: &sattr3) -> SetAttributes {
-    SetAttributes {
+/// Fails for values that no file can have. A mode may include a file type, which some clients send along.
+pub(super) fn set_attributes(inode: u64, new: &sattr3) -> Result<SetAttributes, Errno> {
+    let set = SetAttributes {
         inode,
         mode: option(new.mode),
         uid: option(new.uid),
@@ -52,7 +53,12 @@ pub(super) fn set_attributes(inode: u64, new: &sattr3) -> SetAttributes {
             set_mtime::SET_TO_CLIENT_TIME(new) => Some(NewTime { time: Some(time(new)) }),
         },
         if_changed: None,
-    }
+    };
+    let mut times = [set.accessed, set.modified].into_iter().filter_map(|new| new?.time);
+    let is_valid = set.mode.is_none_or(|new| new & !(mode::KIND | mode::PERMISSIONS) == 0)
+        && ![set.uid, set.gid].contains(&Some(u32::MAX))
+        && times.all(|time| time.nanos < tree::time::NANOS);
+    if is_valid { Ok(set) } else { Err(Errno::Invalid) }
 }
 
 pub(super) fn option<T: Pack + Unpack>(value: Nfs3Option<T>) -> Option<T> {

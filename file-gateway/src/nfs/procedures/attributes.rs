@@ -1,5 +1,6 @@
 //! GETATTR, SETATTR, ACCESS, FSSTAT, FSINFO and PATHCONF.
 
+use client::file::statfs::Scope;
 use nfs3_types::nfs3::{
     self, ACCESS3resok, FSINFO3resok, FSSTAT3resok, Nfs3Option, PATHCONF3resok, nfstime3, sattr3, sattrguard3, wcc_data,
 };
@@ -33,7 +34,7 @@ impl Operation<'_> {
         // A deleted file may still be open in a FUSE mount, and must not change under it.
         self.committed().await?;
         let if_changed = convert::option(guard).map(convert::time);
-        let set = SetAttributes { if_changed, ..convert::set_attributes(self.file.inode, new) };
+        let set = SetAttributes { if_changed, ..convert::set_attributes(self.file.inode, new)? };
         let changed = self.change(Change::SetAttributes(set)).await?;
         Ok(xdr::success(&wcc_data {
             after: self.post_op(&changed.attributes),
@@ -58,8 +59,9 @@ impl Operation<'_> {
     pub(super) async fn space(&self) -> Result<Vec<u8>> {
         // Clients ask about any file, but only directories have totals.
         let is_directory = self.committed().await?.directory.is_some();
-        let root = self.export.map_or(tree::inode::ROOT, |export| export.target.inode);
-        let space = self.tree.mount.space(if is_directory { self.file.inode } else { root }).await?;
+        let top = self.export.map_or(tree::inode::ROOT, |export| export.target.inode);
+        let without_quota = if is_directory { self.file.inode } else { top };
+        let space = self.tree.mount.space(self.file.inode, Scope { top, without_quota }).await?;
         Ok(xdr::success(&FSSTAT3resok {
             obj_attributes: Nfs3Option::None,
             tbytes: space.used_bytes + space.free_bytes,

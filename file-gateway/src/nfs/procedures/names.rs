@@ -8,9 +8,10 @@ use nfs3_types::nfs3::{
 use proto::tree::change::{Change, Create, Dentry, Link, Remove, Rename, RenameMode, SetAttributes};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
-use tree::mode;
+use tree::{access, mode};
 
 use super::Operation;
+use crate::nfs::call::ANONYMOUS;
 use crate::nfs::errors::{Result, Status};
 use crate::nfs::{convert, handles, xdr};
 
@@ -109,18 +110,44 @@ impl Operation<'_> {
     async fn make(&self, mut create: Create, initial: &sattr3) -> Result<Vec<u8>> {
         let private = if mode::is_directory(create.mode) { 0o700 } else { 0o600 };
         create.mode |= convert::option(initial.mode).unwrap_or(private) & mode::PERMISSIONS;
+        let wanted = self.initial_attributes(&create, initial).await?;
         let changed = self.change(Change::Create(create)).await?;
         let made = changed.attributes;
-        let wanted = convert::set_attributes(made.inode, initial);
         let rest = SetAttributes {
+            inode: made.inode,
             mode: None,
-            // As Linux's server: only root chooses the owner, since a squashed client sends ids that it cannot have.
-            uid: wanted.uid.filter(|uid| self.caller.uid == 0 && *uid != made.uid),
-            gid: wanted.gid.filter(|gid| self.caller.uid == 0 && *gid != made.gid),
+            uid: wanted.uid.filter(|uid| *uid != made.uid),
+            gid: wanted.gid.filter(|gid| *gid != made.gid),
             size: wanted.size.filter(|size| *size != 0 && mode::is_file(made.mode)),
             ..wanted
         };
         self.finish_create(made, rest, self.wcc(changed.transitions.first())).await
+    }
+
+    /// The attributes that a new file is to get. Those that it cannot get are refused before it is made.
+    async fn initial_attributes(&self, create: &Create, initial: &sattr3) -> Result<SetAttributes> {
+        let wanted = convert::set_attributes(0, initial)?;
+        match wanted.size {
+            Some(1..) if !mode::is_file(create.mode) => return Err(Errno::Invalid.into()),
+            Some(size) if size > tree::content::FILE_SIZE_MAX => return Err(Errno::FileTooLarge.into()),
+            _ => {}
+        }
+        match self.caller.uid {
+            0 => return Ok(wanted),
+            // A squashed client does not know that it cannot have the ids that it sends.
+            ANONYMOUS => return Ok(SetAttributes { uid: None, gid: None, ..wanted }),
+            own if wanted.uid.is_some_and(|uid| uid != own) => return Err(Errno::NotPermitted.into()),
+            _ => {}
+        }
+        // Clients send their own group, which may be a squashed 0, or the directory's without meaning to choose one.
+        let is_own = |gid: u32| gid == self.caller.gid || gid == 0 && self.caller.gid == ANONYMOUS;
+        let gid = match wanted.gid.filter(|gid| !is_own(*gid)) {
+            None => None,
+            Some(gid) if access::is_in_group(&self.caller, gid) => Some(gid),
+            Some(gid) if gid == self.committed().await?.attributes.gid => None,
+            Some(_) => return Err(Errno::NotPermitted.into()),
+        };
+        Ok(SetAttributes { gid, ..wanted })
     }
 
     /// Sets the remaining attributes, if any. The results of CREATE, MKDIR, SYMLINK and MKNOD have the same form.
