@@ -93,19 +93,17 @@ def test_link_counts_are_exact(both):
     assert (both[0] / "file").stat().st_nlink == 1
 
 
-def test_open_file_outlives_its_name_and_a_closed_one_does_not(both):
+def test_open_file_outlives_its_name_and_a_closed_one_does_not(tree, both):
     one, other = both
     data = noise("open", 100_000)
     for name in "open", "closed":
         (one / name).write_bytes(data)
-    # O_PATH does not reach the mount, so it shows when a file is purged.
-    witness = os.open(other / "closed", os.O_PATH)
+    assert (other / "closed").read_bytes() == data
     with open(other / "open", "r+b") as file:
         for name in "open", "closed":
             (one / name).unlink()
-        wait_for("the closed file is purged", lambda: not os.path.exists(witness))
+        wait_for("the closed file is purged", lambda: tree.fsck()["orphans"] == 1, pause=0.3)
         assert os.fstat(file.fileno()).st_nlink == 0 and file.read() == data
-    os.close(witness)
 
 
 def test_readdir_under_change_shows_each_stable_entry_once(both):

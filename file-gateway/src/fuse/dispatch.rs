@@ -4,18 +4,18 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 
 use client::trees::Result;
-use fuser::{FileHandle, Owner, ReplyEmpty, ReplyEntry, ReplyXattr, Request, RequestId};
+use fuser::{FileHandle, INodeNo, Owner, ReplyEmpty, ReplyEntry, ReplyXattr, Request, RequestId};
 use proto::tree::change::{Create, Remove, SetXattr};
 use proto::tree::errno::Errno;
 use proto::tree::query::Question;
 use proto::tree::rows::Lock;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::convert::{self, Root, checked};
+use super::convert::{self, Root};
 use super::killed::{Kind, Served};
 use super::plain_inodes::PlainInodes;
 use super::process::Process;
-use super::replies::entry;
+use super::replies::{entry, xattr};
 use super::service::Service;
 
 /// A request on its way to the reactor. The queue is bounded by the processes that wait in the kernel.
@@ -26,6 +26,7 @@ pub(super) struct Requests {
     pub plain: PlainInodes,
     /// Listings carry attributes. That pays only if the kernel may keep them.
     pub lists_attributes: bool,
+    pub fixed_options: String,
     pub jobs: UnboundedSender<Job>,
 }
 
@@ -41,7 +42,10 @@ macro_rules! serve {
             Box::pin(async move {
                 let result: Result<_> = {
                     let mut work = pin!(async { $work });
-                    let result = $service.killed.run(Kind::$kind, $service.platform(), process, work.as_mut()).await;
+                    let result = $service
+                        .killed
+                        .run(Kind::$kind, $service.platform(), &$service.mount, process, work.as_mut())
+                        .await;
                     match result {
                         Served::Done(result) => result,
                         Served::NotBegun => Err(Errno::Interrupted),
@@ -67,6 +71,15 @@ impl Requests {
         let _ = self.jobs.send(job);
     }
 
+    /// Takes references back from the kernel.
+    pub fn forget_inodes(&self, counts: Vec<(INodeNo, u64)>) {
+        let root = self.root;
+        self.send(Box::new(move |service| {
+            counts.into_iter().for_each(|(ino, count)| service.inodes.forget(root.inode(ino), count));
+            Box::pin(async {})
+        }));
+    }
+
     pub fn make(&self, request: &Request, owner: Owner, create: Create, reply: ReplyEntry) {
         let root = self.root;
         let at = create.at.clone();
@@ -81,7 +94,7 @@ impl Requests {
     }
 
     pub fn remove(&self, request: &Request, remove: Remove, reply: ReplyEmpty) {
-        serve!(Change, self, request, reply, |service| service.mount.remove(&checked(), remove).await);
+        serve!(Change, self, request, reply, |service| service.remove(remove).await);
     }
 
     pub fn change_xattr(&self, request: &Request, set: SetXattr, reply: ReplyEmpty) {
@@ -93,24 +106,17 @@ impl Requests {
     }
 
     pub fn read_xattr(&self, request: &Request, question: Question, size: u32, reply: ReplyXattr) {
-        serve!(
-            Other,
-            self,
-            request,
+        serve!(Other, self, request, reply, |service| service.mount.tree().ask_cached(question).await, |view| xattr(
             reply,
-            |service| service.mount.tree().ask_cached(question).await,
-            |view| match size as usize {
-                0 => reply.size(view.value.len() as u32),
-                size if size < view.value.len() => reply.error(convert::errno(Errno::Range)),
-                _ => reply.data(&view.value),
-            }
-        );
+            size,
+            &view.value
+        ));
     }
 
     pub fn lock(&self, request: &Request, waiter: Option<RequestId>, fh: FileHandle, lock: Lock, reply: ReplyEmpty) {
         serve!(Other, self, request, reply, |service| match waiter {
             Some(request) => service.wait_for_lock(request.0, fh, lock).await,
-            None => service.handle(fh)?.try_lock(lock).await,
+            None => service.try_lock(fh, lock).await,
         });
     }
 }

@@ -1,17 +1,22 @@
-//! The thread that makes the kernel forget names and attributes.
+//! Makes the kernel forget attributes and, on a thread of its own, names.
 //!
 //! Expiring a name waits for the requests under way in its directory, and those may wait for a recall from another mount. So it
 //! cannot run on the mount's reactor or on the thread that reads `/dev/fuse`, which serve those requests. Two mounts could also
-//! wait for each other, so a recall waits for this thread only until the names' lifetimes have run out.
+//! wait for each other, so a recall waits for this thread only briefly, and then raises a [barrier](super::walk_barriers).
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::{INodeNo, Notifier};
 use platform::Platform;
 use tokio::sync::{mpsc, oneshot};
+
+/// The kernel processes a reply, and starts its cache lifetime, only when the calling process wakes up. This is the
+/// time allowed for that.
+pub(super) const WAKE_TIME: Duration = Duration::from_millis(20);
 
 /// A name that the kernel may have.
 pub(super) struct Name {
@@ -21,7 +26,6 @@ pub(super) struct Name {
 }
 
 struct Job {
-    inodes: Vec<INodeNo>,
     names: Vec<Name>,
     /// Signalled when the kernel has forgotten everything. It is dropped without a signal if the kernel may have kept
     /// something.
@@ -30,7 +34,7 @@ struct Job {
 
 pub(super) struct Expiry {
     notifier: Notifier,
-    /// A job is skipped once its recall has stopped waiting, which is after a second at most.
+    /// A job is skipped once the names' lifetimes have run out, which is after a second at most.
     jobs: mpsc::UnboundedSender<Job>,
 }
 
@@ -39,9 +43,8 @@ impl Expiry {
         let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
         let kernel = notifier.clone();
         platform.blocking_pool().start_thread("fuse-expiry", move || {
-            while let Some(Job { inodes, names, done }) = queue.blocking_recv() {
-                let forgot_attributes = inodes.into_iter().all(|ino| forget_attributes(&kernel, ino).is_ok());
-                if forgot_attributes && names.iter().all(|name| !done.is_closed() && expire(&kernel, name).is_ok()) {
+            while let Some(Job { names, done }) = queue.blocking_recv() {
+                if names.iter().all(|name| !done.is_closed() && expire(&kernel, name).is_ok()) {
                     _ = done.send(());
                 }
             }
@@ -49,23 +52,19 @@ impl Expiry {
         Ok(Expiry { notifier, jobs })
     }
 
-    /// Makes the kernel forget these inodes' attributes and these names. Returns whether it has forgotten all of them.
-    pub async fn forget(&self, inodes: Vec<INodeNo>, names: Vec<Name>) -> bool {
+    /// Makes the kernel forget these names. Returns whether it has forgotten all of them.
+    pub async fn forget(&self, names: Vec<Name>) -> bool {
         let (done, outcome) = oneshot::channel();
-        self.jobs.send(Job { inodes, names, done }).is_ok() && outcome.await.is_ok()
+        self.jobs.send(Job { names, done }).is_ok() && outcome.await.is_ok()
     }
 
     /// Makes the kernel forget an inode's cached attributes. This never blocks.
     pub fn forget_attributes(&self, ino: INodeNo) {
-        if let Err(error) = forget_attributes(&self.notifier, ino) {
+        // A negative offset leaves the pages alone.
+        if let Err(error) = self.notifier.inval_inode(ino, -1, 0) {
             tracing::debug!(%error, "the kernel keeps attributes until their lifetime ends");
         }
     }
-}
-
-/// A negative offset leaves the pages alone.
-fn forget_attributes(kernel: &Notifier, ino: INodeNo) -> io::Result<()> {
-    kernel.inval_inode(ino, -1, 0)
 }
 
 fn expire(kernel: &Notifier, Name { parent, name, is_directory }: &Name) -> io::Result<()> {

@@ -13,9 +13,12 @@ use bytes::Bytes;
 use client::tree_cache::{Cover, Downstream, TreeCache};
 use client::trees::TreeClient;
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join};
 use lru::LruCache;
+use platform::Platform;
 use platform::clock::{Clock, Instant};
+use platform::stop::Stop;
+use platform::tasks::{Tasks, yield_now};
 use proto::tree::change::{Dentry, Rename, RenameMode};
 use proto::tree::lease::{LEASE, UnitFacts};
 use proto::tree::query::{AskInode, Question};
@@ -23,12 +26,15 @@ use proto::tree::rows::Attributes;
 use tree::mode;
 
 use super::convert::Root;
-use super::expiry::{Expiry, Name};
+use super::expiry::{Expiry, Name, WAKE_TIME};
+use super::page_watch::PageWatch;
 use super::plain_inodes::PlainInodes;
+use super::walk_barriers::{OutdatedNames, WalkBarriers};
 
-/// The kernel processes a reply, and starts its cache lifetime, only when the calling process wakes up. This is the
-/// time allowed for that.
-const WAKE_TIME: Duration = Duration::from_millis(20);
+/// How long a recall waits for the kernel to expire names, before it keeps walks away from them instead.
+const EXPIRY_WAIT: Duration = Duration::from_millis(20);
+/// The attributes of this many inodes are taken back before other requests get their turn.
+const INODES_AT_ONCE: usize = 256;
 /// The most inodes for which it is remembered that they have had an ACL.
 const HAD_ACL_MAX: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
@@ -36,9 +42,16 @@ const HAD_ACL_MAX: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 #[derive(Clone, Copy)]
 struct Given {
     inode: u64,
-    is_directory: bool,
+    mode: u32,
     at: Instant,
     /// When the kernel has forgotten it by itself.
+    until: Instant,
+}
+
+/// A recalled name that may still lead to its inode. That happens if the process that looked the name up woke only after the
+/// name was expired.
+struct RecalledName {
+    name: Dentry,
     until: Instant,
 }
 
@@ -60,6 +73,9 @@ impl Copies {
 
 pub(super) struct KernelCache {
     clock: Clock,
+    tasks: Tasks,
+    watch: Rc<PageWatch>,
+    pub barriers: WalkBarriers,
     root: Root,
     cache: Option<Rc<TreeCache>>,
     /// In strict mode the kernel may not cache names at all.
@@ -67,9 +83,8 @@ pub(super) struct KernelCache {
     expiry: Expiry,
     plain: PlainInodes,
     copies: RefCell<BTreeMap<u64, Copies>>,
-    /// For each inode, the time until which a recalled name may still lead to it. That happens if the process that
-    /// looked the name up woke only after the name was expired.
-    doubtful: RefCell<BTreeMap<u64, Instant>>,
+    /// By inode.
+    doubtful: RefCell<BTreeMap<u64, RecalledName>>,
     next_sweep: Cell<Instant>,
     /// The kernel keeps an ACL without a lifetime, also after it was removed.
     had_acl: RefCell<LruCache<u64, ()>>,
@@ -77,7 +92,8 @@ pub(super) struct KernelCache {
 
 impl KernelCache {
     pub fn new(
-        clock: Clock,
+        platform: &Platform,
+        watch: Rc<PageWatch>,
         root: Root,
         cache: Option<Rc<TreeCache>>,
         is_strict: bool,
@@ -87,7 +103,10 @@ impl KernelCache {
         let (copies, doubtful, next_sweep) = Default::default();
         let had_acl = RefCell::new(LruCache::sparse(HAD_ACL_MAX));
         let kernel = Rc::new(KernelCache {
-            clock,
+            clock: platform.clock().clone(),
+            tasks: platform.tasks().clone(),
+            watch,
+            barriers: WalkBarriers::default(),
             root,
             cache,
             is_strict,
@@ -128,44 +147,79 @@ impl KernelCache {
     }
 
     pub fn name_lifetime(&self, at: &Dentry, attributes: &Attributes) -> Duration {
+        // The kernel repeats a call only once, so what it finds then must not be refused.
+        self.doubtful.borrow_mut().remove(&attributes.inode);
         let cache = self.cache.as_ref().filter(|_| !self.is_strict);
         let cover = cache.and_then(|cache| cache.cover_name(at, attributes.inode));
         self.give(cover, attributes, |copies, given| _ = copies.names.insert(at.name.clone(), given))
     }
 
-    /// Whether an open should be refused with ESTALE, once, so that the kernel looks the name up again.
-    pub fn take_doubt(&self, inode: u64) -> bool {
-        self.doubtful.borrow_mut().remove(&inode).is_some_and(|until| self.clock.now() < until)
+    /// Returns, once, a recalled name by which the kernel may have reached the inode.
+    pub fn take_doubt(&self, inode: u64) -> Option<Dentry> {
+        self.doubtful.borrow_mut().remove(&inode).filter(|doubt| self.clock.now() < doubt.until).map(|doubt| doubt.name)
     }
 
     /// To be awaited before a rename is answered. The kernel moves a name with its lifetime, so the lease must cover the new place
-    /// too. If it does not, this waits for the lifetime's end: the directory is locked, so the name cannot be expired.
-    pub async fn renamed(&self, tree: &TreeClient, rename: &Rename) {
+    /// too. If it does not, the name is expired behind a barrier, since the directory is locked until the reply.
+    pub async fn renamed(self: &Rc<Self>, tree: &TreeClient, rename: &Rename) {
         let Some(cache) = &self.cache else { return };
         let take = |at: &Dentry| self.copies.borrow_mut().get_mut(&at.parent)?.names.remove(&at.name);
         let mut moves = vec![(take(&rename.from), &rename.from, &rename.to)];
         if rename.mode() == RenameMode::Exchange {
             moves.push((take(&rename.to), &rename.to, &rename.from));
         }
-        let mut uncovered_until = None;
         for (given, from, to) in moves {
             let Some(given) = given.filter(|given| self.clock.now() < given.until) else { continue };
             if cache.cover_name(to, given.inode).is_none() {
                 let asking = tree.ask_cached(Question::Lookup(to.clone()));
                 _ = self.clock.timeout(given.until.saturating_since(self.clock.now()), asking).await;
             }
-            if cache.cover_name(to, given.inode).is_some() {
+            if cache.cover_name(to, given.inode).is_some_and(|cover| !cover.is_shared) {
                 let moved = Given { at: self.clock.now(), ..given };
                 self.copies.borrow_mut().entry(to.parent).or_default().names.insert(to.name.clone(), moved);
             } else {
-                // Mark the source directory as shared, so that the next rename out of it need not wait.
+                // Mark the source directory as shared, so that the next name that leaves it has no lifetime.
                 cache.mark_shared(from.parent);
-                uncovered_until = uncovered_until.max(Some(given.until));
+                self.expire_moved(from, to, given);
             }
         }
-        if let Some(until) = uncovered_until {
+    }
+
+    fn expire_moved(self: &Rc<Self>, from: &Dentry, to: &Dentry, given: Given) {
+        let mut outdated = OutdatedNames::default();
+        outdated.add(to.parent, given.mode);
+        let gone = Stop::default();
+        self.raise_barrier(outdated, gone.clone());
+        let old = self.name(from, given);
+        let new = self.name(to, given);
+        let this = Rc::clone(self);
+        self.tasks.spawn(async move {
+            // Some kernels take the directory's lock only for a name that exists, so the old name is what waits for the move.
+            let moving = this.expiry.forget(vec![old]);
+            _ = this.clock.timeout(given.until.saturating_since(this.clock.now()), moving).await;
+            this.expire(vec![new], given.until).await;
+            gone.begin();
+        });
+    }
+
+    fn name(&self, at: &Dentry, given: Given) -> Name {
+        Name { parent: self.root.ino(at.parent), name: at.name.clone(), is_directory: mode::is_directory(given.mode) }
+    }
+
+    /// Ends when the kernel has forgotten these names, or their lifetimes have run out.
+    async fn expire(&self, names: Vec<Name>, until: Instant) {
+        let forgetting = self.expiry.forget(names);
+        if !self.clock.timeout(until.saturating_since(self.clock.now()), forgetting).await.unwrap_or(false) {
             self.clock.sleep_until(until).await;
         }
+    }
+
+    fn raise_barrier(&self, names: OutdatedNames, lifted: Stop) {
+        for directory in names.directories() {
+            self.cache.as_ref().inspect(|cache| cache.mark_shared(directory));
+            self.expiry.forget_attributes(self.root.ino(directory));
+        }
+        self.barriers.raise(names, lifted);
     }
 
     fn give(&self, cover: Option<Cover>, attributes: &Attributes, note: impl FnOnce(&mut Copies, Given)) -> Duration {
@@ -174,21 +228,21 @@ impl KernelCache {
         let mut copies = self.copies.borrow_mut();
         if now >= self.next_sweep.get() {
             copies.retain(|_, copies| copies.retain(|given| now < given.until));
-            self.doubtful.borrow_mut().retain(|_, until| now < *until);
+            self.doubtful.borrow_mut().retain(|_, doubt| now < doubt.until);
             self.plain.forget_expired();
             self.next_sweep.set(now + LEASE);
         }
-        let is_directory = mode::is_directory(attributes.mode);
-        let given = Given { inode: attributes.inode, is_directory, at: now, until: cover.until + WAKE_TIME };
+        let given = Given { inode: attributes.inode, mode: attributes.mode, at: now, until: cover.until + WAKE_TIME };
         note(copies.entry(cover.unit).or_default(), given);
         cover.until.saturating_since(now)
     }
 
-    /// Ends when the kernel has forgotten the units, or their lifetimes have run out, whichever is first.
-    async fn take_back(&self, units: &[u64]) {
+    /// Ends when no call can use what the kernel was told of the units.
+    async fn take_back(self: &Rc<Self>, units: &[u64]) {
         let began = self.clock.now();
         let mut inodes = Vec::new();
         let mut names = Vec::new();
+        let mut outdated = OutdatedNames::default();
         let mut last_reply = None;
         let mut until = began;
         for unit in units {
@@ -201,26 +255,39 @@ impl KernelCache {
             self.plain.remove(copies.attributes.keys().copied());
             inodes.extend(copies.attributes.keys().map(|inode| self.root.ino(*inode)));
             for (name, given) in &copies.names {
-                names.push(Name { parent: self.root.ino(*unit), name: name.clone(), is_directory: given.is_directory });
-                self.doubtful.borrow_mut().insert(given.inode, given.until);
+                let name = Dentry { parent: *unit, name: name.clone() };
+                names.push(self.name(&name, *given));
+                outdated.add(*unit, given.mode);
+                self.doubtful.borrow_mut().insert(given.inode, RecalledName { name, until: given.until });
             }
         }
         let Some(last_reply) = last_reply else { return };
         self.clock.sleep_until(last_reply + WAKE_TIME).await;
-        let forgetting = self.expiry.forget(inodes, names);
-        if !self.clock.timeout(until.saturating_since(self.clock.now()), forgetting).await.unwrap_or(false) {
-            self.clock.sleep_until(until).await;
+        for some in inodes.chunks(INODES_AT_ONCE) {
+            some.iter().for_each(|ino| self.expiry.forget_attributes(*ino));
+            yield_now().await;
         }
-        // Remove the records only at this point, because a concurrent rename had to see them.
-        for unit in units {
-            self.copies.borrow_mut().get_mut(unit).map(|copies| copies.retain(|given| given.at > began));
+        let gone = Stop::default();
+        let this = Rc::clone(self);
+        let units = units.to_vec();
+        let lifted = gone.clone();
+        self.tasks.spawn(async move {
+            this.expire(names, until).await;
+            // Remove the records only at this point, because a concurrent rename had to see them.
+            for unit in units {
+                this.copies.borrow_mut().get_mut(&unit).map(|copies| copies.retain(|given| given.at > began));
+            }
+            lifted.begin();
+        });
+        if self.clock.timeout(EXPIRY_WAIT, gone.begun()).await.is_err() {
+            self.raise_barrier(outdated, gone);
         }
     }
 }
 
 impl Downstream for KernelCache {
     fn recall(self: Rc<Self>, units: Vec<u64>) -> LocalBoxFuture<'static, ()> {
-        async move { self.take_back(&units).await }.boxed_local()
+        async move { _ = join(self.take_back(&units), self.watch.recall(&units)).await }.boxed_local()
     }
 
     fn leaving(&self, inodes: &[u64]) {
@@ -234,6 +301,7 @@ impl Downstream for KernelCache {
     fn changed(&self, updates: &[UnitFacts]) {
         let all = self.copies.borrow();
         for update in updates {
+            update.left.iter().for_each(|inode| self.watch.left_unit(*inode));
             let with_xattrs = update.inodes.iter().filter(|fact| fact.has_xattrs || fact.security.is_some());
             self.plain.remove(with_xattrs.map(|fact| fact.attributes.inode).chain(update.left.iter().copied()));
             let Some(copies) = all.get(&update.unit) else { continue };

@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::pin::{Pin, pin};
 
+use client::file::mount::Mount;
 use platform::Platform;
 use tokio::sync::Notify;
 
@@ -37,15 +38,16 @@ impl KilledRequests {
         &self,
         kind: Kind,
         platform: &Platform,
+        mount: &Mount,
         process: Process,
         work: Pin<&mut impl Future<Output = T>>,
     ) -> Served<T> {
         while kind == Kind::Change && self.count.get() > 0 {
-            if process.unless_gone(platform, pin!(self.ended.notified())).await.is_none() {
+            if process.unless_gone(platform, mount, pin!(self.ended.notified())).await.is_none() {
                 return Served::NotBegun;
             }
         }
-        process.unless_gone(platform, work).await.map_or(Served::Unfinished, Served::Done)
+        process.unless_gone(platform, mount, work).await.map_or(Served::Unfinished, Served::Done)
     }
 
     pub async fn finish(&self, kind: Kind, work: impl Future) {

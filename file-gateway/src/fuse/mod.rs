@@ -3,16 +3,26 @@
 //! The kernel checks permissions (`default_permissions`). It caches pages, and names and attributes for the rest of the
 //! mount's lease. It writes through: its write-back cache would ignore sizes that other mounts have changed.
 
+mod content;
+pub mod control;
 mod convert;
 mod dispatch;
 mod expiry;
+mod flushing;
 pub mod in_memory;
 mod kernel_cache;
+mod kernel_inodes;
 mod killed;
+mod mapped_writes;
+mod notifier_thread;
 mod page_cache;
+mod page_twins;
+mod page_watch;
 mod plain_inodes;
 mod process;
 mod replies;
 mod requests;
 mod service;
 pub mod session;
+mod shared_memory;
+mod walk_barriers;

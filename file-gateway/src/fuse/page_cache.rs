@@ -16,6 +16,7 @@ use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Time};
 use tree::mode;
 
+pub(super) const PAGE_SIZE_MIN: u64 = 4096;
 /// Closed files whose pages the kernel may keep until their next open.
 const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
@@ -27,8 +28,14 @@ struct CachedFile {
     /// such certainty, because the kernel ignores some replies.
     dropped_version: u64,
     has_pages: bool,
+    /// A mapping has written to it. Only the changed bytes are stored, but their whole pages count as data.
+    has_stores: bool,
+    /// The kernel has no page that reaches beyond this offset, if that is known.
+    pages_end: Option<u64>,
     /// The file's state as it was last reported to the kernel.
     told: Stamp,
+    /// The end of this kernel's furthest write since then.
+    extended_to: u64,
     /// The content has changed in a way that the kernel cannot tell from the attributes.
     is_outdated: bool,
 }
@@ -133,6 +140,7 @@ impl PageCache {
             let looks_the_same = (old.size, old.modified) == (new.size, new.modified);
             file.is_outdated |= file.has_pages && looks_the_same && old.version != new.version;
             file.told = new;
+            file.extended_to = if old.version == new.version { file.extended_to } else { 0 };
         }
         !file.is_outdated && !may_hide_data
     }
@@ -168,11 +176,90 @@ impl PageCache {
         Ok(())
     }
 
-    /// Notes a read or write.
+    /// Notes a read or write through the page cache.
     pub fn used(&self, inode: u64) {
         if let Some(file) = self.files.borrow_mut().get(inode) {
             file.has_pages = true;
+            file.pages_end = None;
         }
+    }
+
+    /// To be awaited after a write that has bypassed the page cache. Older kernels keep the pages that it has outdated,
+    /// and would show the zeros behind the former end of the file.
+    pub async fn drop_bypassed(&self, inode: u64, offset: u64) -> Result<()> {
+        let is_due =
+            |file: &mut CachedFile| file.has_pages && file.pages_end.replace(offset).is_none_or(|end| end > offset);
+        if self.files.borrow_mut().get(inode).is_some_and(is_due) {
+            self.write_back(inode, offset, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the kernel drops the pages by itself when `getattr` brings these attributes.
+    pub fn looks_changed(&self, attributes: &Attributes) -> bool {
+        let differs = |file: &mut CachedFile| {
+            file.told.version < attributes.version
+                && (file.told.size, file.told.modified) != (attributes.size, attributes.modified)
+        };
+        self.files.borrow_mut().get(attributes.inode).is_some_and(differs)
+    }
+
+    /// Whether the kernel has yet to notice a change. `foreign_version` is as for `attributes_set`.
+    pub fn is_behind(&self, inode: u64, foreign_version: u64) -> bool {
+        self.files.borrow_mut().get(inode).is_some_and(|file| {
+            file.dropped_version < foreign_version && (file.is_outdated || file.told.version < foreign_version)
+        })
+    }
+
+    /// Notes that no page is older than these attributes.
+    pub fn caught_up(&self, attributes: &Attributes) {
+        if let Some(file) = self.files.borrow_mut().get(attributes.inode) {
+            file.dropped_version = attributes.version;
+        }
+    }
+
+    /// Notes a write, from which the kernel takes a higher size.
+    pub fn extended(&self, inode: u64, end: u64) {
+        if let Some(file) = self.files.borrow_mut().get(inode) {
+            file.extended_to = file.extended_to.max(end);
+        }
+    }
+
+    /// Notes a size that the kernel gets without the other attributes.
+    pub fn told_size(&self, inode: u64, size: u64) {
+        if let Some(file) = self.files.borrow_mut().get(inode) {
+            file.told.size = size;
+        }
+    }
+
+    /// Whether the file is longer than the kernel thinks.
+    pub fn has_grown(&self, attributes: &Attributes) -> bool {
+        self.files.borrow_mut().get(attributes.inode).is_some_and(|file| {
+            file.told.version < attributes.version && file.told.size.max(file.extended_to) < attributes.size
+        })
+    }
+
+    /// Whether the file is shorter than the kernel thinks.
+    pub fn has_shrunk(&self, attributes: &Attributes) -> bool {
+        self.files
+            .borrow_mut()
+            .get(attributes.inode)
+            .is_some_and(|file| attributes.size < file.told.size.max(file.extended_to))
+    }
+
+    /// Notes a short read, from which the kernel takes a lower size. Returns whether that is news to it.
+    pub fn ends_at(&self, inode: u64, end: u64) -> bool {
+        let mut files = self.files.borrow_mut();
+        files.get(inode).filter(|file| end < file.told.size).map(|file| file.told.size = end).is_some()
+    }
+
+    pub fn is_open(&self, inode: u64) -> bool {
+        self.files.borrow().open.contains_key(&inode)
+    }
+
+    /// Whether a mapping can write to the file through one of its handles.
+    pub fn is_mappable(&self, inode: u64) -> bool {
+        self.files.borrow().open.get(&inode).is_some_and(|file| file.mappable_count > 0)
     }
 
     /// Adjusts the attributes for `stat`, so that a file that may have dirty pages does not show zero blocks. Programs
@@ -182,8 +269,47 @@ impl PageCache {
         if may_hide_data { Attributes { stored_bytes: 1, ..attributes } } else { attributes }
     }
 
-    /// Implements `SEEK_DATA`. Dirty pages in the range that it would skip are written back first.
+    /// Notes that the kernel has written pages of a mapping back.
+    pub fn stored(&self, inode: u64) {
+        if let Some(file) = self.files.borrow_mut().get(inode) {
+            file.has_stores = true;
+        }
+    }
+
+    /// Implements `SEEK_DATA`.
     pub async fn seek_data(&self, handle: &Handle, offset: u64) -> Result<u64> {
+        let found = self.find_data(handle, offset).await;
+        if !self.has_stores(handle.inode()) || offset >= handle.known_size() {
+            return found;
+        }
+        let page = offset - offset % PAGE_SIZE_MIN;
+        let data = if page == offset { found? } else { handle.seek_data(page).await? };
+        Ok(offset.max(data - data % PAGE_SIZE_MIN))
+    }
+
+    /// Implements `SEEK_HOLE`.
+    pub async fn seek_hole(&self, handle: &Handle, offset: u64) -> Result<u64> {
+        let mut hole = self.find_hole(handle, offset).await?;
+        while self.has_stores(handle.inode()) && hole < handle.known_size() {
+            match self.seek_data(handle, hole).await {
+                Ok(data) if data == hole => hole = (hole + 1).next_multiple_of(PAGE_SIZE_MIN).min(handle.known_size()),
+                Ok(_) | Err(Errno::PastEnd) => break,
+                Err(errno) => return Err(errno),
+            }
+            hole = match self.find_hole(handle, hole).await {
+                Err(Errno::PastEnd) => break,
+                next => next?,
+            };
+        }
+        Ok(hole)
+    }
+
+    fn has_stores(&self, inode: u64) -> bool {
+        self.files.borrow_mut().get(inode).is_some_and(|file| file.has_stores)
+    }
+
+    /// Returns the first stored byte. Dirty pages in the range that it would skip are written back first.
+    async fn find_data(&self, handle: &Handle, offset: u64) -> Result<u64> {
         let found = handle.seek_data(offset).await;
         let skipped_len = match found {
             _ if !self.may_be_dirty(handle.inode()) => return found,
@@ -195,12 +321,12 @@ impl PageCache {
         handle.seek_data(offset).await
     }
 
-    /// Implements `SEEK_HOLE`. It returns the first hole that is still a hole after the dirty pages in it were written
+    /// Returns the first hole that is still a hole after the dirty pages in it were written
     /// back.
-    pub async fn seek_hole(&self, handle: &Handle, offset: u64) -> Result<u64> {
+    async fn find_hole(&self, handle: &Handle, offset: u64) -> Result<u64> {
         let mut hole = handle.seek_hole(offset).await?;
         while self.may_be_dirty(handle.inode()) {
-            match self.seek_data(handle, hole).await {
+            match self.find_data(handle, hole).await {
                 Ok(data) if data == hole => hole = handle.seek_hole(hole).await?,
                 Ok(_) | Err(Errno::PastEnd) => break,
                 Err(errno) => return Err(errno),

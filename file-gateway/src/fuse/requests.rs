@@ -7,12 +7,11 @@ use std::pin::pin;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use client::file::dirty::Position;
 use client::trees::Result;
 use fuser::{
-    BsdFileFlags, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    BsdFileFlags, FileHandle, Filesystem, Forget, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
 };
 use proto::tree::change::{CopyRange, Create, Link, Remove, Rename, SetAttributes, SetXattr};
 use proto::tree::errno::Errno;
@@ -24,7 +23,8 @@ use super::convert::{self, checked};
 use super::dispatch::{Requests, serve};
 use super::killed::{Kind, Served};
 use super::process::Process;
-use super::replies::{add_entry, created, entry};
+use super::replies::{add_entry, created, entry, xattr};
+use super::{control, flushing};
 
 const WRITE_LEN_MAX: u32 = 1 << 20;
 /// The most read-ahead and write-back requests that the kernel may have in flight.
@@ -78,10 +78,25 @@ impl Filesystem for Requests {
         });
     }
 
+    fn forget(&self, _: &Request, ino: INodeNo, count: u64) {
+        self.forget_inodes(vec![(ino, count)]);
+    }
+
+    fn batch_forget(&self, _: &Request, nodes: &[Forget]) {
+        self.forget_inodes(nodes.iter().map(|node| (node.ino(), node.nlookup())).collect());
+    }
+
     fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let root = self.root;
-        serve!(Other, self, request, reply, |service| service.attributes(root.inode(ino)).await, |found| reply
-            .attr(&service.lifetime(&found), &root.attributes(&found)));
+        let process = Process::of(request);
+        serve!(
+            Other,
+            self,
+            request,
+            reply,
+            |service| service.get_attributes(process, root.inode(ino)).await,
+            |found| reply.attr(&service.lifetime(&found), &root.attributes(&found))
+        );
     }
 
     fn setattr(
@@ -199,7 +214,8 @@ impl Filesystem for Requests {
     fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let root = self.root;
         let link = Link { inode: root.inode(ino), at: root.dentry(parent, name) };
-        serve!(Change, self, request, reply, |service| service.mount.link(&checked(), link.clone()).await, |file| {
+        let process = Process::of(request);
+        serve!(Change, self, request, reply, |service| service.link(process, link.clone()).await, |file| {
             entry(reply, &service, root, &link.at, &file)
         });
     }
@@ -226,13 +242,14 @@ impl Filesystem for Requests {
         reply: ReplyCreate,
     ) {
         let root = self.root;
+        let process = Process::of(request);
         let create = convert::create(self.root.dentry(parent, name), mode | mode::FILE, umask);
         serve!(
             Change,
             self,
             request,
             reply,
-            |service| service.create(convert::caller(owner), create.clone(), flags).await,
+            |service| service.create(process, convert::caller(owner), create.clone(), flags).await,
             |file| { created(reply, &service, root, &create.at, file, flags) }
         );
     }
@@ -268,11 +285,21 @@ impl Filesystem for Requests {
         offset: u64,
         len: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        serve!(Other, self, request, reply, |service| service.read(fh, offset, len as usize).await, |data| reply
-            .data(&data));
+        // Only a read that bypasses the page cache has an owner.
+        serve!(
+            Other,
+            self,
+            request,
+            reply,
+            |service| match owner {
+                Some(_) => service.read_directly(fh, offset, len as usize).await,
+                None => service.read_pages(fh, offset, len as usize).await,
+            },
+            |data| reply.data(&data)
+        );
     }
 
     fn write(
@@ -293,15 +320,8 @@ impl Filesystem for Requests {
         let process =
             if origin.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) { process } else { process.keeping_set_id() };
         if origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            // Pages of a mapping are written back through any handle, whose flags then mean nothing. As on ext4, set-id bits stay.
-            serve!(
-                Change,
-                self,
-                request,
-                reply,
-                |service| service.handle(fh)?.write(Position::At(offset), data).await,
-                |()| { reply.written(len) }
-            );
+            serve!(Change, self, request, reply, |service| service.write_pages(fh, offset, data).await, |()| reply
+                .written(len));
         } else {
             serve!(
                 Change,
@@ -384,9 +404,10 @@ impl Filesystem for Requests {
         serve!(Other, self, request, reply, |service| service.mount.sync().await);
     }
 
-    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, ino: INodeNo, reply: ReplyStatfs) {
+        let process = Process::of(request);
         let root = self.root;
-        serve!(Other, self, request, reply, |service| service.mount.space(root.0).await, |space| {
+        serve!(Other, self, request, reply, |service| service.space(process, root, root.inode(ino)).await, |space| {
             let [all, free] =
                 [space.used_bytes + space.free_bytes, space.free_bytes].map(|len| len / u64::from(BLOCK_SIZE));
             let inodes = space.used_inodes + space.free_inodes;
@@ -404,7 +425,11 @@ impl Filesystem for Requests {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let must_exist = (flags != 0).then_some(flags & libc::XATTR_REPLACE != 0);
+        let must_exist = match flags {
+            0 => None,
+            libc::XATTR_CREATE | libc::XATTR_REPLACE => Some(flags == libc::XATTR_REPLACE),
+            _ => return reply.error(convert::errno(Errno::Invalid)),
+        };
         let value = Some(Bytes::copy_from_slice(value));
         self.change_xattr(
             request,
@@ -422,6 +447,16 @@ impl Filesystem for Requests {
     }
 
     fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        if name.as_bytes() == control::FIXED_OPTIONS.to_bytes() {
+            return xattr(reply, size, self.fixed_options.as_bytes());
+        }
+        if name.as_bytes() == control::FLUSH.to_bytes() {
+            return serve!(Other, self, request, reply, |service| flushing::flush(&service.mount).await, |()| xattr(
+                reply,
+                size,
+                &[]
+            ));
+        }
         if !tree::xattrs::is_supported(name.as_bytes()) {
             return reply.error(convert::errno(Errno::Unsupported));
         }

@@ -9,14 +9,20 @@ use std::{io, ptr};
 use async_recursion::async_recursion as boxed;
 use client::file::mount::Mount;
 use fuser::{Config, MountOption, SessionACL, SessionUnmounter};
+use futures_util::future::join;
 use platform::Platform;
 use platform::stop::Stop;
+use platform::tasks::TaskHandle;
 use tokio::sync::mpsc;
 
 use super::convert::Root;
 use super::dispatch::{Job, Requests};
 use super::expiry::Expiry;
 use super::kernel_cache::KernelCache;
+use super::kernel_inodes::KernelInodes;
+use super::notifier_thread::NotifierThread;
+use super::page_cache::PageCache;
+use super::page_watch::PageWatch;
 use super::plain_inodes::PlainInodes;
 use super::service::Service;
 
@@ -39,6 +45,8 @@ pub struct Options {
     pub dev: bool,
     /// SELinux's options, as they were written.
     pub labels: Vec<String>,
+    /// The answer to [`fixed_options`](super::control::fixed_options).
+    pub fixed_options: String,
 }
 
 /// A file system that the kernel has mounted. The thread that serves it must not touch its files.
@@ -47,6 +55,8 @@ pub struct Session {
     service: Rc<Service>,
     unmounter: SessionUnmounter,
     ended: Stop,
+    /// Tells the kernel of what other clients have changed and deleted.
+    notifying: TaskHandle<()>,
 }
 
 impl Session {
@@ -59,13 +69,29 @@ impl Session {
         let is_strict = options.strict;
         let cache = mount.tree().cache().cloned();
         let plain = PlainInodes::default();
-        let requests = Requests { root, plain: plain.clone(), lists_attributes: cache.is_some() && !is_strict, jobs };
+        let requests = Requests {
+            root,
+            plain: plain.clone(),
+            lists_attributes: cache.is_some() && !is_strict,
+            fixed_options: options.fixed_options.clone(),
+            jobs,
+        };
         let mounting = move || fuser::Session::new(requests, &options.place, &config(&options));
         let mut session = platform.blocking_pool().run(mounting).await?;
         let unmounter = session.unmount_callable();
         let expiry = Expiry::start(platform, session.notifier())?;
-        let kernel = KernelCache::new(platform.clock().clone(), root, cache, is_strict, expiry, plain);
-        let service = Rc::new(Service::new(platform, mount, kernel, session.notifier()));
+        let pages = Rc::new(PageCache::new(platform.clone(), session.notifier()));
+        let page_thread = NotifierThread::start(platform, "fuse-pages", session.notifier())?;
+        let name_thread = NotifierThread::start(platform, "fuse-deletions", session.notifier())?;
+        let watch =
+            Rc::new(PageWatch::new(platform.clock().clone(), Rc::clone(&mount), Rc::clone(&pages), page_thread));
+        let kernel = KernelCache::new(platform, Rc::clone(&watch), root, cache, is_strict, expiry, plain);
+        let inodes = Rc::new(KernelInodes::new(platform.clock().clone(), root));
+        mount.set_references(Rc::<KernelInodes>::clone(&inodes));
+        let service = Rc::new(Service::new(platform, mount, kernel, Rc::clone(&inodes), pages, Rc::clone(&watch)));
+        let notifying = platform.tasks().spawn(async move {
+            join(watch.run_checks(), inodes.announce_deletions(name_thread)).await;
+        });
         let ended = Stop::default();
         let reactor = platform.clone();
         let serving = Rc::clone(&service);
@@ -86,7 +112,7 @@ impl Session {
                 tracing::error!(%error, "the kernel's requests cannot be read");
             }
         })?;
-        Ok(Session { platform: platform.clone(), service, unmounter, ended })
+        Ok(Session { platform: platform.clone(), service, unmounter, ended, notifying })
     }
 
     /// Waits until it has been unmounted.
@@ -97,6 +123,7 @@ impl Session {
     /// Unmounts if it is still mounted, and releases all locks. The caller stops the mount core afterwards.
     #[boxed(?Send)]
     pub async fn stop(self) -> io::Result<()> {
+        self.notifying.abort();
         let mut unmounter = self.unmounter;
         let unmounted = self.platform.blocking_pool().run(move || unmounter.unmount()).await;
         self.service.release_all().await;
