@@ -43,6 +43,7 @@ deb() {
   architecture=$(dpkg --print-architecture)
   stage "$root/usr"
   install -D "$deploy/mount.bixi" "$root/usr/sbin/mount.bixi"
+  install -D "$deploy/umount.fuse.bixi" "$root/usr/sbin/umount.fuse.bixi"
   ln -s mount.bixi "$root/usr/sbin/mount.fuse.bixi"
   install -D -m 644 "$deploy/bixi.default" "$root/etc/default/bixi"
   install -D -t "$root/DEBIAN" "$deploy"/debian/{postinst,prerm,postrm}
@@ -65,6 +66,7 @@ tarball() {
   stage "$work/$name"
   mv "$work/$name"/share/zsh/{vendor-completions,site-functions}
   install -D "$deploy/mount.bixi" "$work/$name/sbin/mount.bixi"
+  install -D "$deploy/umount.fuse.bixi" "$work/$name/sbin/umount.fuse.bixi"
   ln -s share/doc/bixi/docs/start/install.md "$work/$name/INSTALL.md"
   tar -C "$work" --sort=name --owner=0 --group=0 -czf "$out/$name.tar.gz" "$name"
   echo "$out/$name.tar.gz"

@@ -3,6 +3,7 @@
 
 pub mod flags;
 pub mod mount;
+mod mount_place;
 pub mod tree;
 
 use admin_api::routes::NO_ROUTE;

@@ -11,30 +11,34 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, FromArgMatches};
 use cli::failure::Failure;
 use cli::flags::Access;
 use cli::output::print_line;
 use client::trees::FOR_EVER;
+use file_gateway::fuse::control;
 use file_gateway::fuse::session::{self, Options, Session};
 use futures_util::future::select;
 use platform::Platform;
 use proto::tree::errno::Errno;
 
+use super::mount_place;
 use super::tree::{Tree, failure, split};
 
 /// `bixi mount NAME[/DIR] PLACE`.
 #[derive(Args, Clone, Debug)]
 pub struct MountArgs {
     /// A tree bucket, or a directory in it
-    #[arg(value_name = "NAME[/DIR]")]
+    #[arg(value_name = "NAME[/DIR]", default_value_if("flush", ArgPredicate::IsPresent, "none"))]
     pub source: String,
     /// The directory to mount it on
+    #[arg(default_value_if("flush", ArgPredicate::IsPresent, "/"))]
     pub place: PathBuf,
     /// Separated by commas: ro, sync, allow_other (the default for root), noallow_other, noexec, suid, dev,
     /// writeback (many small files are made much faster, and are durable only after fsync or a second), remount, context=LABEL,
-    /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (of
-    /// --daemon; the system's log by default), and the usual words of fstab
+    /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (with
+    /// --daemon the system's log by default), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
     pub options: Vec<String>,
     /// Return when it is mounted, and serve in the background
@@ -43,6 +47,10 @@ pub struct MountArgs {
     /// This is the background process of --daemon
     #[arg(long, hide = true)]
     pub detached: bool,
+    /// For the unmount helper: only wait until the mount on PLACE has stored everything
+    // It is no `PathBuf`, because the parser looks at those, and that would wait for the cluster.
+    #[arg(long, hide = true, value_name = "PLACE", conflicts_with_all = ["source", "place", "daemon", "options"])]
+    pub flush: Option<OsString>,
     /// See [`from_fuse_helper`].
     #[arg(skip)]
     pub is_from_helper: bool,
@@ -74,14 +82,18 @@ pub fn from_fuse_helper(arguments: &[OsString]) -> Option<MountArgs> {
 
 /// Serves until `umount`, SIGINT or SIGTERM; with `--daemon`, starts a process that does.
 pub fn run(args: &MountArgs) -> Result<(), Failure> {
+    if let Some(place) = &args.flush {
+        return flush(Path::new(place));
+    }
     let settings = Settings::parse(args)?;
     if settings.is_remount {
-        return remount(&settings.fuse);
+        return remount(args, &settings);
     }
+    mount_place::require_free(&settings.fuse.place)?;
     if args.daemon && !args.detached {
         return start_daemon(args);
     }
-    let log = args.detached.then(|| open_log(settings.log.as_deref())).transpose()?;
+    let log = (args.detached || settings.log.is_some()).then(|| open_log(settings.log.as_deref())).transpose()?;
     platform::run(|platform| serve(platform, settings, log))
 }
 
@@ -104,19 +116,33 @@ fn open_log(file: Option<&Path>) -> Result<OwnedFd, Failure> {
 
 /// Changes the options of a mounted tree. It first checks that a tree is mounted there, because the kernel would change
 /// any file system at that path.
-fn remount(options: &Options) -> Result<(), Failure> {
-    let subject = format!("cannot remount {}", options.place.display());
-    let table = std::fs::read("/proc/self/mounts").map_err(|error| Failure::caused(&subject, &error))?;
-    let place = options.place.to_string_lossy();
-    let escaped = ['\\', ' ', '\t', '\n']
-        .into_iter()
-        .fold(place.into_owned(), |text, letter| text.replace(letter, &format!("\\{:03o}", letter as u32)));
-    let table = String::from_utf8_lossy(&table);
-    let kind = table.lines().rev().find_map(|line| line.split_once(&format!(" {escaped} "))?.1.split(' ').next());
-    if kind != Some("fuse.bixi") {
+fn remount(args: &MountArgs, settings: &Settings) -> Result<(), Failure> {
+    let place = &settings.fuse.place;
+    let subject = format!("cannot remount {}", place.display());
+    if mount_place::mounted_tree(place).map_err(|error| Failure::caused(&subject, &error))?.is_none() {
         return Err(Failure::not_found(format!("{subject}: no tree is mounted there")));
     }
-    session::remount(options).map_err(|error| Failure::caused(&subject, &error))
+    // mount(8) repeats the options of fstab, so only those that differ are refused. A mount of an older release does not tell.
+    if let Ok(running) = control::fixed_options(place) {
+        let options = running.split(',').map(str::to_owned).chain(args.options.clone()).collect();
+        let wanted = Settings::parse(&MountArgs { options, ..args.clone() })?.fuse.fixed_options;
+        if let Some(option) = wanted.split(',').find(|option| !running.split(',').any(|own| own == *option)) {
+            return Err(Failure::usage(format!("{subject}: -o {option} needs a new mount")));
+        }
+    }
+    session::remount(&settings.fuse).map_err(|error| Failure::caused(&subject, &error))?;
+    if settings.fuse.read_only { flush(place) } else { Ok(()) }
+}
+
+/// Waits until a mount has stored everything. One that was dead before, is another user's or is of an older release cannot
+/// be asked, which must not keep it from being unmounted.
+fn flush(place: &Path) -> Result<(), Failure> {
+    match control::flush(place) {
+        Err(error) if !matches!(error.raw_os_error(), Some(libc::ENOTCONN | libc::EACCES | libc::EOPNOTSUPP)) => Err(
+            Failure::caused(&format!("{}: not all changes are stored; see the mount's log", place.display()), &error),
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// The arguments, with those of `-o` applied.
@@ -129,20 +155,13 @@ struct Settings {
     /// Changes of directories must be committed before they return.
     is_dirsync: bool,
     is_remount: bool,
+    is_detached: bool,
     log: Option<PathBuf>,
 }
 
 impl Settings {
     fn parse(args: &MountArgs) -> Result<Settings, Failure> {
-        let subject = format!("cannot mount on {}", args.place.display());
-        let place = args.place.canonicalize().and_then(|place| place.read_dir().map(|_| place));
-        let place = place.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => Failure::not_found(format!("{subject}: there is no such directory")),
-            io::ErrorKind::NotConnected => {
-                Failure::conflict(format!("{subject}: a dead mount is there; umount it first"))
-            }
-            _ => Failure::caused(&subject, &error),
-        })?;
+        let place = mount_place::resolve(&args.place)?;
         // SAFETY: the call has no arguments and cannot fail.
         let allow_other = unsafe { libc::geteuid() } == 0;
         let fuse = Options { source: args.source.clone(), place, allow_other, ..Options::default() };
@@ -153,14 +172,31 @@ impl Settings {
             cache_bytes: CACHE_BYTES,
             writes_back: false,
             is_dirsync: false,
-            is_remount: false,
+            is_remount: args.options.iter().any(|option| option == "remount"),
+            is_detached: args.detached,
             log: None,
         };
         join_quoted(&args.options).iter().try_for_each(|option| settings.apply(option))?;
-        if settings.writes_back && (settings.cache_bytes == 0 || settings.fuse.sync || settings.is_dirsync) {
+        // A remount with `sync` concerns only writes.
+        let is_sync = settings.fuse.sync && !settings.is_remount;
+        if settings.writes_back && (settings.cache_bytes == 0 || is_sync || settings.is_dirsync) {
             return Err(Failure::usage("-o writeback cannot be combined with sync, dirsync or cache=0"));
         }
+        settings.fuse.fixed_options = settings.fixed_options();
         Ok(settings)
+    }
+
+    /// The options that a remount cannot change.
+    fn fixed_options(&self) -> String {
+        let switch = |is_on: bool, name: &str| format!("{}{name}", if is_on { "" } else { "no" });
+        let options = [
+            switch(self.writes_back, "writeback"),
+            switch(self.fuse.strict, "strict"),
+            switch(self.fuse.allow_other, "allow_other"),
+            format!("cache={}", self.cache_bytes),
+            format!("timeout={}", if self.timeout == FOR_EVER { 0 } else { self.timeout.as_secs() }),
+        ];
+        options.join(",")
     }
 
     fn apply(&mut self, option: &str) -> Result<(), Failure> {
@@ -174,7 +210,16 @@ impl Settings {
             ("strict" | "nostrict", None) => self.fuse.strict = option == "strict",
             ("writeback" | "nowriteback", None) => self.writes_back = option == "writeback",
             ("dirsync", None) => self.is_dirsync = true,
-            ("remount", None) => self.is_remount = true,
+            ("remount", None) => {}
+            // An open quote would swallow the options after it.
+            (name, Some(label))
+                if LABEL_OPTIONS.contains(&name) && (label.is_empty() || label.matches('"').count() % 2 == 1) =>
+            {
+                return Err(Failure::usage(format!("-o {option}: give a label, and close its quotes")));
+            }
+            ("admin" | "credentials" | "log", Some("")) => {
+                return Err(Failure::usage(format!("-o {option}: give a value")));
+            }
             // Like mount(8), this drops the SELinux label options on a machine where the kernel would refuse them.
             (name, Some(_)) if LABEL_OPTIONS.contains(&name) => {
                 self.fuse.labels.extend(Path::new("/sys/fs/selinux/enforce").exists().then(|| option.to_owned()));
@@ -195,15 +240,28 @@ impl Settings {
                 }
             }
             // These are for mount(8) and systemd.
-            ("" | "defaults" | "auto" | "noauto" | "nofail" | "_netdev" | "comment", _) => {}
-            ("user" | "nouser" | "users" | "owner" | "group", _) => {}
+            ("" | "defaults" | "auto" | "noauto" | "nofail" | "_netdev", None) | ("comment" | "user", _) => {}
+            ("nouser" | "users" | "owner" | "group", None) => {}
+            ("X-mount.subdir" | "X-mount.idmap" | "X-mount.owner" | "X-mount.group" | "X-mount.mode", _) => {
+                return Err(Failure::usage(format!("-o {option}: only mount(8) can carry that out")));
+            }
             (name, _) if name.starts_with("x-") || name.starts_with("X-") => {}
             // Reads never change access times.
             ("atime" | "noatime" | "diratime" | "nodiratime" | "relatime" | "norelatime", None) => {}
+            ("strictatime", None) if !self.is_detached && !self.is_remount => {
+                eprintln!("warning: -o strictatime has no effect, since reads do not change access times");
+            }
             ("strictatime" | "nostrictatime" | "lazytime" | "nolazytime", None) => {}
             // These always hold, or come back from the kernel's table with a remount.
             ("default_permissions" | "acl" | "user_xattr" | "iversion" | "noiversion" | "nomand", None) => {}
-            ("silent" | "loud" | "seclabel", None) | ("user_id" | "group_id", Some(_)) => {}
+            ("silent" | "loud" | "seclabel", None) => {}
+            (name @ ("user_id" | "group_id"), Some(id)) => {
+                // SAFETY: the calls have no arguments and cannot fail.
+                let own = unsafe { if name == "user_id" { libc::getuid() } else { libc::getgid() } };
+                if !self.is_remount && id.parse() != Ok(own) {
+                    return Err(Failure::usage(format!("-o {option}: a mount belongs to the user that makes it")));
+                }
+            }
             _ => return Err(Failure::usage(format!("unknown mount option `{option}`; see bixi mount --help"))),
         }
         Ok(())
@@ -222,8 +280,8 @@ fn join_quoted(parts: &[String]) -> Vec<String> {
     options
 }
 
-async fn serve(platform: Platform, settings: Settings, daemon_log: Option<OwnedFd>) -> Result<(), Failure> {
-    let Settings { fuse, access, timeout, cache_bytes, writes_back, .. } = settings;
+async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> Result<(), Failure> {
+    let Settings { fuse, access, timeout, cache_bytes, writes_back, is_detached, .. } = settings;
     let (bucket, path) = split(&fuse.source);
     let mut tree = Tree::connect(&platform, &access, bucket, timeout).await?;
     if writes_back {
@@ -237,14 +295,19 @@ async fn serve(platform: Platform, settings: Settings, daemon_log: Option<OwnedF
     }
     // Signal handlers are installed before mounting, so that no signal leaves a dead mount behind.
     let signal = platform.tasks().spawn(platform::signal::wait_for_stop());
+    let starting = mount_place::lock(&platform, &fuse.place).await;
+    mount_place::require_free(&fuse.place)?;
     let mount = Rc::new(tree.mount().await?);
     let subject = format!("{} on {}", fuse.source, fuse.place.display());
     let served = match Session::start(&platform, Rc::clone(&mount), Options { root: root.inode, ..fuse }).await {
         Ok(session) => {
+            drop(starting);
             // A closed standard output is no reason to stop serving.
             let _ = print_line(&format!("mounted {subject}"));
-            if let Some(log) = &daemon_log {
-                detach(log);
+            match &log {
+                Some(log) if is_detached => detach(log),
+                Some(log) => log_into(log),
+                None => {}
             }
             select(pin!(signal), pin!(session.ended())).await;
             session.stop().await.map_err(|error| Failure::caused(&format!("cannot unmount {subject}"), &error))
@@ -290,7 +353,12 @@ fn detach(log: &OwnedFd) {
     unsafe {
         libc::setsid();
         libc::chdir(c"/".as_ptr());
-        libc::dup2(log.as_raw_fd(), libc::STDERR_FILENO);
         libc::dup2(log.as_raw_fd(), libc::STDOUT_FILENO);
     }
+    log_into(log);
+}
+
+fn log_into(log: &OwnedFd) {
+    // SAFETY: `log` is open.
+    unsafe { libc::dup2(log.as_raw_fd(), libc::STDERR_FILENO) };
 }

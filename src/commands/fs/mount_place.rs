@@ -1,0 +1,59 @@
+//! The directory that a tree is mounted on, and what the kernel's table says about it.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cli::failure::Failure;
+use platform::Platform;
+
+/// How long a mount waits for another that is starting on the same place.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
+
+/// The real path of a directory to mount on.
+pub fn resolve(place: &Path) -> Result<PathBuf, Failure> {
+    let subject = format!("cannot mount on {}", place.display());
+    place.canonicalize().and_then(|place| place.read_dir().map(|_| place)).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Failure::not_found(format!("{subject}: there is no such directory")),
+        io::ErrorKind::NotConnected => Failure::conflict(format!("{subject}: a dead mount is there; umount it first")),
+        _ => Failure::caused(&subject, &error),
+    })
+}
+
+/// The source of the tree that is mounted on a real path, unless another mount hides it.
+pub fn mounted_tree(place: &Path) -> io::Result<Option<String>> {
+    let device = place.metadata()?.dev();
+    let device = format!("{}:{}", libc::major(device), libc::minor(device));
+    let escaped = ['\\', ' ', '\t', '\n'].into_iter().fold(place.to_string_lossy().into_owned(), |text, letter| {
+        text.replace(letter, &format!("\\{:03o}", letter as u32))
+    });
+    let source = |line: &str| {
+        let (mount, file_system) = line.split_once(" - fuse.bixi ")?;
+        let [_, _, own_device, _, own_place, ..] = mount.split(' ').collect::<Vec<_>>()[..] else { return None };
+        file_system.split(' ').next().filter(|_| own_device == device && own_place == escaped).map(str::to_owned)
+    };
+    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).lines().find_map(source))
+}
+
+/// Fails if a tree is mounted there: a second mount would hide it, and `umount` would end only one of them.
+pub fn require_free(place: &Path) -> Result<(), Failure> {
+    // A machine without `/proc` can mount all the same.
+    let Ok(Some(source)) = mounted_tree(place) else { return Ok(()) };
+    Err(Failure::conflict(format!(
+        "cannot mount on {}: {source} is already mounted there; umount it first",
+        place.display()
+    )))
+}
+
+/// Makes other mounts on this place wait while the file is kept. Any program can hold that lock, so it is not insisted on.
+pub async fn lock(platform: &Platform, place: &Path) -> Option<File> {
+    let directory = File::open(place).ok()?;
+    let deadline = platform.clock().now() + LOCK_TIMEOUT;
+    while matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) && platform.clock().now() < deadline {
+        platform.clock().sleep(LOCK_PAUSE).await;
+    }
+    Some(directory)
+}
