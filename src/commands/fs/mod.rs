@@ -5,6 +5,7 @@ pub mod flags;
 mod holders;
 mod local_rescue;
 pub mod mount;
+mod mount_place;
 pub mod tree;
 
 use admin_api::routes::NO_ROUTE;
