@@ -111,7 +111,11 @@ impl Handle {
     #[boxed(?Send)]
     pub async fn write_as(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
         let end = self.buffer(caller, position, data).await?;
-        if self.file.writes.try_confirm(end) { Ok(()) } else { self.commit().await }
+        if !self.file.writes.may_buffer(end) {
+            return self.commit().await;
+        }
+        self.file.writes.note_confirmed();
+        Ok(())
     }
 
     /// Calls [`Handle::write_through_as`] with root as the caller.

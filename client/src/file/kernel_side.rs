@@ -18,12 +18,13 @@ impl Mount {
         self.tree().queue().is_none_or(|queue| queue.is_empty()) && !self.files.has_buffered_writes()
     }
 
-    /// Waits, without a timeout, until all that is buffered or queued by now is committed or has failed.
+    /// Waits, without a timeout, until all that is buffered or queued by now is committed, is saved aside or has failed.
     #[boxed(?Send)]
     pub async fn settle(&self) {
         while self.files.drain_all().await.is_err() {}
         if let Some(queue) = self.tree().queue() {
             queue.wait_for(queue.end()).await;
+            self.context.refused.wait_until_saved().await;
         }
     }
 

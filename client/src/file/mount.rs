@@ -111,10 +111,8 @@ impl Mount {
     /// been told that those are complete.
     #[boxed(?Send)]
     pub async fn finish(&self) -> Result<()> {
-        if let Some(queue) = self.tree().queue() {
-            while self.files.drain_all().await.is_err() {}
-            queue.wait_for(queue.end()).await;
-            self.context.refused.wait_until_saved().await;
+        if self.tree().queue().is_some() {
+            self.settle().await;
         }
         self.sync().await
     }

@@ -180,16 +180,17 @@ impl WriteBehind {
         self.gathering.borrow().is_some() || self.finished_count.get() < self.sent_count.get()
     }
 
-    /// Decides whether the last write, which ends here, is confirmed to its program before it is committed.
-    pub fn try_confirm(&self, end: u64) -> bool {
+    /// Whether a write that ends here may be acknowledged before it is committed.
+    pub fn may_buffer(&self, end: u64) -> bool {
         let growth = end.saturating_sub(self.committed().size);
-        let is_confirmed = self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
+        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
             && self.context.may_buffer()
-            && !self.was_saved_aside.get();
-        if is_confirmed {
-            self.confirmed_count.set(self.batch_count());
-        }
-        is_confirmed
+            && !self.was_saved_aside.get()
+    }
+
+    /// The last write is acknowledged before it is committed.
+    pub fn note_confirmed(&self) {
+        self.confirmed_count.set(self.batch_count());
     }
 
     fn batch_count(&self) -> u64 {

@@ -20,10 +20,7 @@ pub(super) async fn flush(mount: &Mount) -> Result<()> {
 /// `sync` opens its argument without blocking. Other programs do that mostly for `opendir`, which has a flag of its own.
 pub(super) async fn before_open(platform: &Platform, mount: &Mount, process: Process, flags: i32) -> Result<()> {
     let may_be_sync = flags & (libc::O_NONBLOCK | libc::O_DIRECTORY | libc::O_NOFOLLOW) == libc::O_NONBLOCK;
-    if may_be_sync
-        && (!mount.is_settled() || mount.tree().discard_count() > 0)
-        && process.is_named(platform, "sync").await
-    {
+    if may_be_sync && (!mount.is_settled() || mount.refusal_count() > 0) && process.is_named(platform, "sync").await {
         return mount.sync().await;
     }
     Ok(())

@@ -117,7 +117,7 @@ impl OpenTrees {
 
     /// Calls wait for a leader without limit: when to give up is the client's choice (`hard` or `soft`).
     fn tree(&self, bucket: BucketId) -> TreeClient {
-        TreeClient::new(self.meta.clone(), bucket, FOR_EVER).with_transitions()
+        TreeClient::new(self.meta.clone(), bucket, FOR_EVER).with_transitions().without_lost_and_found()
     }
 
     fn now(&self) -> Instant {

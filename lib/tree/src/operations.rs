@@ -191,6 +191,11 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
 pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
     let mounts = mounts::live(tree)?;
     let open: BTreeSet<&u64> = mounts.values().flat_map(|mount| &mount.open_orphans).collect();
+    // A kernel also holds the deleted directories above a file that is in use, so only files are counted.
+    let mut open_orphans = 0;
+    for inode in open {
+        open_orphans += u64::from(Inode::try_load(tree, *inode)?.is_some_and(|inode| !inode.is_directory()));
+    }
     let has_rows = |table: u8| tree.first::<()>(&[table], 1).map(|rows| !rows.is_empty());
     Ok(TreeStatus {
         usage: Inode::load_for_totals(tree, ROOT)?.node.directory.unwrap_or_default().usage,
@@ -198,7 +203,7 @@ pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
         requested: tree.head.requested.iter().filter(|one| !one.name.is_empty()).cloned().collect(),
         schedule: tree.head.schedule,
         orphans: orphans::poll(tree, 0)?.orphans.len() as u64,
-        open_orphans: open.len() as u64,
+        open_orphans,
         is_freeing: has_rows(keys::REMOVAL)? || snapshots::is_freeing(tree)?,
         hides_snapshots: tree.head.hides_snapshots,
         mounts: mounts.keys().copied().collect(),

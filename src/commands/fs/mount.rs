@@ -38,7 +38,7 @@ pub struct MountArgs {
     /// Separated by commas: ro, sync, allow_other (the default for root), noallow_other, noexec, suid, dev,
     /// writeback (many small files are made much faster, and are durable only after fsync or a second), remount, context=LABEL,
     /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (with
-    /// --daemon the system's log by default), and the usual words of fstab
+    /// --daemon the system's log by default), saveto=DIR (for changes that the tree does not take; /var/tmp), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
     pub options: Vec<String>,
     /// Return when it is mounted, and serve in the background
@@ -157,6 +157,7 @@ struct Settings {
     is_remount: bool,
     is_detached: bool,
     log: Option<PathBuf>,
+    rescue_directory: Option<PathBuf>,
 }
 
 impl Settings {
@@ -175,6 +176,7 @@ impl Settings {
             is_remount: args.options.iter().any(|option| option == "remount"),
             is_detached: args.detached,
             log: None,
+            rescue_directory: None,
         };
         join_quoted(&args.options).iter().try_for_each(|option| settings.apply(option))?;
         // A remount with `sync` concerns only writes.
@@ -232,6 +234,15 @@ impl Settings {
             ("admin", Some(address)) => self.access.admin_addr = address.to_owned(),
             ("credentials", Some(file)) => self.access.credentials = file.into(),
             ("log", Some(file)) => self.log = Some(file.into()),
+            ("saveto", Some(directory)) => {
+                let directory = Path::new(directory);
+                if !directory.is_absolute() || directory.starts_with(&self.fuse.place) || !directory.is_dir() {
+                    return Err(Failure::usage(format!(
+                        "-o {option}: give the full path of a directory outside the mount"
+                    )));
+                }
+                self.rescue_directory = Some(directory.into());
+            }
             ("timeout", Some(seconds)) => {
                 self.timeout = match seconds.parse() {
                     Ok(0) => FOR_EVER,
@@ -281,13 +292,17 @@ fn join_quoted(parts: &[String]) -> Vec<String> {
 }
 
 async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> Result<(), Failure> {
-    let Settings { fuse, access, timeout, cache_bytes, writes_back, is_detached, .. } = settings;
+    let Settings { fuse, access, timeout, cache_bytes, writes_back, is_detached, rescue_directory, .. } = settings;
     let (bucket, path) = split(&fuse.source);
     let mut tree = Tree::connect(&platform, &access, bucket, timeout).await?;
     if writes_back {
         tree.client = tree.client.with_write_back(cache_bytes);
     } else if cache_bytes > 0 {
         tree.client = tree.client.with_cache(cache_bytes);
+    }
+    tree.client.set_place(fuse.place.display().to_string());
+    if let Some(directory) = rescue_directory {
+        tree.rescue_directory = directory;
     }
     let root = tree.client.resolve(path.as_bytes()).await.map_err(failure(&fuse.source))?.attributes;
     if !tree::mode::is_directory(root.mode) {

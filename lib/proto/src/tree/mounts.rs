@@ -80,7 +80,7 @@ impl MountInfo {
 pub enum MountState {
     /// Its session lives.
     Live = 0,
-    /// Its session ended while it held delegations, so it may come back with changes.
+    /// It has write-back and its session has ended, so it may come back with changes.
     Silent = 1,
     Evicted = 2,
 }

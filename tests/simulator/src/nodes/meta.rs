@@ -57,7 +57,10 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         if server.level() > cluster.level_of(node) {
             return super::exchange_program(&cluster, node);
         }
-        if let Some(why) = server.replica().stopped().filter(|_| !cluster.is_excused(index)) {
+        // A damaged disk excuses a replica that stops, but never a panic in `apply`.
+        if let Some(why) =
+            server.replica().stopped().filter(|why| why.contains("panicked") || !cluster.is_excused(index))
+        {
             return cluster.violated(Checker::Replicas, format!("replica {} stopped: {why}", node.name()));
         }
     }
