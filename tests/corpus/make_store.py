@@ -609,6 +609,46 @@ def check_copy_rights(running):
         assert [user.raw.send("GET", f"/{clone}/{key}", sign=False).status for key in STAFF_KEYS] == [200, 200, 403]
 
 
+# Since this level a tree knows its mounts and its folder markers, and an object knows its upload.
+DURABLE_DELEGATIONS = 27
+
+
+def fill_outages(running, place):
+    """A mount is frozen with a buffered write, and misses a snapshot. NFS changes the file, so the write is saved aside."""
+    s3 = running.client()
+    tell(running, "bucket", "create", "outage", "--kind", "tree")
+    s3.put_object(Bucket="outage", Key="marked/", Body=b"")
+    upload = {"Bucket": "outage", "Key": "marked/file"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    upload["MultipartUpload"] = {"Parts": [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]}]}
+    s3.complete_multipart_upload(**upload)
+    s3.put_object(Bucket="vault", Key="upload", Body=json.dumps(upload))
+    place.mkdir()
+    argv = [harness.program(), "mount", "outage", place, "-o", f"writeback,admin={running.admin},credentials={running.credentials_path}"]
+    with subprocess.Popen(argv, stdout=subprocess.PIPE) as mount:
+        mount.stdout.readline()
+        script = "late = os.open('late', os.O_CREAT | os.O_WRONLY); os.fchmod(late, 0o666); os.fsync(late); os.write(late, b'mine')"
+        writer = subprocess.Popen([sys.executable, "-c", f"import os, signal; {script}; os.kill({mount.pid}, signal.SIGSTOP)"], cwd=place)
+        harness.wait_for("it is silent", lambda: "silent" in tell(running, "fs", "mounts", "outage"), pause=1)
+        tell(running, "fs", "snapshots", "outage", "--take", "lacking")
+        other = nfs.Client(running)
+        other.write(other.lookup(other.mount("/outage"), "late"), 0, b"theirs")
+        mount.send_signal(signal.SIGCONT)
+        writer.wait()
+        harness.wait_for("it has saved the write", lambda: "lost+found" in tell(running, "fs", "mounts", "outage"))
+        mount.terminate()
+
+
+def check_outages(running):
+    s3 = running.client()
+    assert sites.contents(s3, "outage") == {"late": b"theirs", "marked/": b"", "marked/file": b"part"}
+    s3.complete_multipart_upload(**json.load(s3.get_object(Bucket="vault", Key="upload")["Body"]))
+    assert "lacking has missed mount" in tell(running, "bucket", "snapshots", "outage")
+    assert "/lost+found/" in tell(running, "fs", "mounts", "outage")
+    client = nfs.Client(running)
+    assert nfs.status(client.lookup, client.mount("/outage"), "lost+found") == "ACCES"
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -641,6 +681,8 @@ if __name__ == "__main__":
             fill_tiering(running, root)
         if running.status()["upgrade"]["level"] >= COPY_RIGHTS:
             fill_copy_rights(running)
+        if running.status()["upgrade"]["level"] >= DURABLE_DELEGATIONS:
+            fill_outages(running, root / "frozen")
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -58,5 +58,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_tiering(server)
             if level >= make_store.COPY_RIGHTS:
                 make_store.check_copy_rights(server)
+            if level >= make_store.DURABLE_DELEGATIONS:
+                make_store.check_outages(server)
         finally:
             assert server.stop() == 0

@@ -1,14 +1,16 @@
 """Waiters for a lock queue, and an operator sees who holds it and who waits."""
 
+import fcntl
 import itertools
 import signal
 import subprocess
 import sys
+import time
 
 import pytest
 
 from harness import wait_for
-from mounts import in_both_modes, stopped
+from mounts import delegated, in_both_modes, stopped
 
 TAKER = """
 import fcntl, sys
@@ -97,3 +99,26 @@ def test_an_eviction_gives_the_lock_to_the_next_waiter(tree):
     with pytest.raises(OSError, match="Input/output"):
         (evicted.path / "later").touch()
     assert "evicted" in tree.server.command("fs", "mounts", tree.name, text=True).stdout
+
+
+@pytest.mark.long
+def test_a_waiter_that_has_lost_its_place_gets_a_lock_that_was_reserved_meanwhile(tree):
+    busy, slow = tree.mount("writeback"), tree.mount("cache=0")
+    top = delegated(tree, busy)
+    with open(top / "file", "w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        waiter = subprocess.Popen(["flock", slow.path / "top/file", "true"])
+        wait_for("it waits", lambda: len(tree.run("fs", "locks", tree.name)["locks"]) == 2)
+
+        def lock_once():
+            fcntl.flock(file, fcntl.LOCK_EX)
+            (top / "work").write_bytes(b"work")
+            fcntl.flock(file, fcntl.LOCK_UN)
+            return waiter.poll() == 0
+
+        with stopped(slow.process):
+            time.sleep(1.5)
+            lock_once()
+            delegated(tree, busy)
+            lock_once()
+        wait_for("the waiter has had the lock", lock_once, pause=0.1)

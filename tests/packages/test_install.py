@@ -87,6 +87,7 @@ def test_the_package_holds_program_units_manual_and_completions(deb, tmp_path):
     assert f"Version: {version}\n" in control and "libc6 (>=" in control
     assert sorted(os.listdir(usr / "lib/systemd/system")) == ["bixi-volume@.service", "bixi.service"]
     assert os.access(usr / "sbin/mount.bixi", os.X_OK)
+    assert os.access(usr / "sbin/umount.fuse.bixi", os.X_OK)
     assert rb"\-\-settle" in gzip.decompress((usr / "share/man/man1/bixi-cluster-upgrade.1.gz").read_bytes())
     complete = 'COMP_WORDS=(bixi doc) COMP_CWORD=1; _bixi bixi doc bixi; echo "$COMPREPLY"'
     assert shell([], f". {usr}/share/bash-completion/completions/bixi; {complete}") == "doctor\n"
