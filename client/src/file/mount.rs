@@ -36,7 +36,7 @@ use crate::trees::{Result, TreeClient};
 pub struct Mount {
     pub(super) context: Rc<Context>,
     pub(super) files: Rc<OpenFiles>,
-    pub(super) journals: Journals,
+    journals: Journals,
     read_ahead: Rc<ReadAhead>,
     last_handle: Cell<u64>,
     workers: Vec<TaskHandle<()>>,
@@ -79,15 +79,8 @@ impl Mount {
             workers.push(platform.spawn_worker(Rescuer::new(&context, &files, &local_rescue)));
         }
         workers.extend(renewer.map(|renewer| platform.spawn_worker(renewer)));
-        Ok(Mount {
-            context,
-            files,
-            journals: Journals::default(),
-            read_ahead,
-            last_handle: Cell::new(0),
-            workers,
-            local_rescue,
-        })
+        let journals = Journals::new(context.tree.clone(), Rc::clone(&files));
+        Ok(Mount { context, files, journals, read_ahead, last_handle: Cell::new(0), workers, local_rescue })
     }
 
     /// Sets where changes are saved that neither their files nor the tree's `lost+found` can take.
@@ -208,7 +201,7 @@ impl Mount {
     #[boxed(?Send)]
     pub async fn open(&self, inode: u64) -> Result<(Handle, Attributes)> {
         let (mut handle, attributes) = self.open_with_quota(inode).await?;
-        handle.database = self.database_of_inode(inode).await?;
+        handle.database = self.journals.database_of_inode(inode).await?;
         Ok((handle, attributes))
     }
 
@@ -245,12 +238,13 @@ impl Mount {
                 let truncated = self.files.get(set.inode).filter(|_| set.size.is_some());
                 fence.lock_session = truncated.and_then(|file| file.locks.session());
                 if set.size.is_some() && fence.lock_session.is_none() {
-                    fence.lock_session = self.journal_session(self.database_of_inode(set.inode).await?)?;
+                    fence.lock_session =
+                        self.journals.lock_session(self.journals.database_of_inode(set.inode).await?)?;
                 }
                 self.drain(set.inode).await?;
             }
             Change::Remove(remove) => {
-                fence.lock_session = self.journal_session(self.database_of_name(&remove.at).await?)?;
+                fence.lock_session = self.journals.lock_session(self.journals.database_of_name(&remove.at).await?)?;
                 self.journals.forget_name(&remove.at);
             }
             // Commit buffered writes first: a write that is committed later would clear a file capability or the set-id
@@ -273,7 +267,7 @@ impl Mount {
     #[boxed(?Send)]
     pub async fn create_and_open(&self, caller: &Caller, create: Create) -> Result<(Handle, Attributes)> {
         let at = create.at.clone();
-        let database = self.database_of_name(&at).await?;
+        let database = self.journals.database_of_name(&at).await?;
         let (mut handle, attributes) = self.open_new(caller, Change::Create(create)).await?;
         self.journals.note_name(attributes.inode, &at);
         handle.database = database;
