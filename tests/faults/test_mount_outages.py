@@ -158,6 +158,8 @@ def test_a_long_outage_without_a_conflict_loses_nothing(scene):
         refused("SlowDown", scene.s3.put_object, Bucket=scene.tree.name, Key="top/early", Body=b"")
         scene.begin("write('waited', 'waited')")
         (scene.other / "top/theirs").write_bytes(b"theirs")
+        # The recall and the session each end after 30 seconds, in either order.
+        scene.wait_until_silent()
         assert scene.listed()["state"] == "silent"
     assert scene.result() == 0
     sync(scene.top)

@@ -13,7 +13,9 @@ from harness import wait_for
 from mounts import delegated, in_both_modes, stopped
 
 TAKER = """
-import fcntl, sys
+import fcntl, signal, sys
+# A shell lets its background jobs ignore this signal.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 path, call, record, name, rounds = sys.argv[1:]
 file = open(path, "r+")
 for _ in range(int(rounds)):
