@@ -115,4 +115,5 @@ def test_s3_serves_no_snapshot_under_a_path_that_its_directory_did_not_have(tree
     for prefix in ("public/.snap/", "public/.snap/mon/"):
         assert s3.list_objects_v2(Bucket=tree.name, Prefix=prefix)["KeyCount"] == 0
     (mount / "public").rename(mount / "dir")
-    assert s3.list_objects_v2(Bucket=tree.name, Prefix="dir/.snap/")["Contents"][0]["Key"] == "dir/.snap/mon/pay"
+    listed = s3.list_objects_v2(Bucket=tree.name, Prefix="dir/.snap/")["Contents"]
+    assert [one["Key"] for one in listed] == ["dir/.snap/mon/", "dir/.snap/mon/pay"]
