@@ -26,7 +26,7 @@ fn golden_numbers_of_refusals() {
         12 Chunk, 13 Epoch, 14 NoAccessKey, 15 BelowFloor, 16 OtherBody, 17 TooManyOutstanding, 18 Exists, 19 Malformed, \
         20 Disk, 21 NotInitialised, 22 NoDisk, 23 NoBackup, 30 Trash, 40 NoVolume, 41 VolumeBusy, 42 VolumeFenced, \
         43 NoExport, 50 Locked, 51 Quota, 52 BucketState, 53 Replaced, 60 OldGeneration, 70 NoKmsKey, 71 KmsKeyState, \
-        80 NotRecalled, 90 NotPrimary, 91 SiteState, 92 NoDataset, 95 NoRemote, 96 RemoteState";
+        80 NotRecalled, 81 NeverApplied, 90 NotPrimary, 91 SiteState, 92 NoDataset, 95 NoRemote, 96 RemoteState";
     assert_eq!(found.join(", "), pinned);
 }
 
