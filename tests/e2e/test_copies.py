@@ -4,7 +4,9 @@ The limits are those of an optimised program. The quick build copies far more.
 """
 
 import http.client
+import itertools
 import pathlib
+import statistics
 import subprocess
 import sys
 
@@ -42,7 +44,7 @@ def test_a_put_of_4_kib_stays_within_its_limit_of_copies(server):
     server.client().create_bucket(Bucket="bucket")
     raw, body = Raw(server.access), noise("body", 4096)
     connections = [http.client.HTTPConnection(server.s3) for _ in range(AT_ONCE)]
-    before = copied_kib(server)
+    totals = [copied_kib(server)]
     for first in range(0, COUNT, AT_ONCE):
         with stopped(server.process):
             for number, connection in enumerate(connections, first):
@@ -51,7 +53,9 @@ def test_a_put_of_4_kib_stays_within_its_limit_of_copies(server):
         for connection in connections:
             answer = connection.getresponse()
             assert (answer.status, answer.read()) == (200, b"")
-    each = (copied_kib(server) - before) / COUNT
+        totals.append(copied_kib(server))
+    # The server's timers copy too, and more of them fire on a slow machine. The median leaves out the groups that they hit.
+    each = statistics.median(after - before for before, after in itertools.pairwise(totals)) / AT_ONCE
     print(f"a PUT copies {each:.0f} KiB")
     # Each of three logs and three states needs the body, so a lower count would mean that copies are missed.
     assert 6 * 4 < each <= PUT_KIB_MAX
