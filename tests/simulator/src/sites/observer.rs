@@ -176,7 +176,10 @@ impl<'a> Observer<'a> {
             if view.row.role_change.is_some() {
                 return Err("it changes its role".into());
             }
+            let lacks_bytes = !view.row.unreadable.is_empty() && view.row.role() == Role::Standby;
             let state = match (view.row.role(), view.row.kind()) {
+                // Such a copy cannot be read and is not well. The operator must still see its role, to end a switchover.
+                (Role::Standby, _) if lacks_bytes => SlotState::new(),
                 (Role::Standby, _) => self.read_copy(view).await?,
                 (Role::Primary, DatasetKind::Volume) => {
                     let volume = Volume::attach(self.volumes, &view.name, true, None).await?;
@@ -190,7 +193,7 @@ impl<'a> Observer<'a> {
             let is_well = progress.is_some_and(|progress| {
                 !progress.is_ahead && progress.unreadable_count == 0 && progress.problem.is_empty()
             });
-            let is_well = is_well && (view.name != tenant::BUCKET || tenant::has_expired(&state));
+            let is_well = is_well && !lacks_bytes && (view.name != tenant::BUCKET || tenant::has_expired(&state));
             let trouble = (!is_well).then(|| format!("{progress:?}"));
             views.push(DatasetSight { role: view.row.role(), epoch: view.row.epoch, state, trouble });
         }
