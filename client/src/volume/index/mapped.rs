@@ -19,6 +19,8 @@ use crate::volume::error::VolumeError;
 
 /// Pages fetched at once.
 const FETCHES: usize = 32;
+/// A large read fetches about this much at once, so that it takes little more memory than its result.
+const BATCH_BYTES: u64 = 8 << 20;
 /// Attempts of a read whose data keeps being moved by compaction.
 const ATTEMPTS: usize = 8;
 
@@ -78,13 +80,23 @@ impl Mapped {
         if reads.is_empty() {
             return Ok(Buffer::zeros(len as usize));
         }
-        let found = self.read_planned(&reads).await?;
         let mut out = Buffer::zeroed(len as usize);
-        for (piece, bytes) in found {
-            let out = &mut out[(piece.start - start) as usize..][..bytes.len()];
-            out.copy_from_slice(&bytes);
-            if let Some(cipher) = &self.cipher {
-                decrypt(cipher, piece.start, out)?;
+        let mut batch_len = 0;
+        let ends_batch = |read: &ChunkRead| {
+            batch_len += read.len;
+            let is_full = batch_len >= BATCH_BYTES;
+            if is_full {
+                batch_len = 0;
+            }
+            is_full
+        };
+        for batch in reads.split_inclusive(ends_batch) {
+            for (piece, bytes) in self.read_planned(batch).await? {
+                let out = &mut out[(piece.start - start) as usize..][..bytes.len()];
+                out.copy_from_slice(&bytes);
+                if let Some(cipher) = &self.cipher {
+                    decrypt(cipher, piece.start, out)?;
+                }
             }
         }
         Ok(out.freeze())
