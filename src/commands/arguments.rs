@@ -64,6 +64,8 @@ enum Form {
     AdminApi,
     S3Url,
     Days,
+    /// The server checks the range of these days, and scripts know the exit code of its refusal.
+    DaysForServer,
     Region,
 }
 
@@ -77,6 +79,7 @@ impl Form {
             ("admin_addr" | "s3_addr" | "nbd_addr" | "nbd" | "metrics_addr", _) => Form::AddressOrSocket,
             ("internal_addr" | "nvme_public_addr" | "site_public_addr" | "contact" | "peers", _) => Form::PublicAddress,
             (_, "HOST:PORT") => Form::Address,
+            ("keep_days", _) => Form::DaysForServer,
             (_, "DAYS") => Form::Days,
             ("region", _) => Form::Region,
             _ => return None,
@@ -93,6 +96,7 @@ impl Form {
             Form::AdminApi => Form::AddressOrSocket.admits(value) || is_url_of_host(value),
             Form::S3Url => is_authority(value.trim_end_matches('/')) || is_url_of_host(value),
             // JSON has no other numbers, so they would reach a server as no value at all.
+            Form::DaysForServer => value.parse().is_ok_and(f64::is_finite),
             Form::Days => value.parse::<f64>().is_ok_and(|days| days.is_finite() && days >= 0.0),
             Form::Region => value.bytes().all(|byte| byte.is_ascii_graphic() && !b",/".contains(&byte)),
         }
@@ -104,7 +108,7 @@ impl Form {
             Form::AddressOrSocket => "HOST:PORT or unix:PATH",
             Form::PublicAddress => "a HOST:PORT that other machines can reach",
             Form::AdminApi | Form::S3Url => "HOST:PORT, http://HOST:PORT or https://HOST:PORT, without a path",
-            Form::Days => "a number of days",
+            Form::Days | Form::DaysForServer => "a number of days",
             Form::Region => "a region, such as us-east-1",
         }
     }

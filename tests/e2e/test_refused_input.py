@@ -90,6 +90,9 @@ def test_every_flag_and_variable_refuses_a_blank_value_and_one_of_another_form(o
             continue
         seen.add((flag, description))
         for value in ["", " ", *WRONG.get(kind, [])]:
+            if (flag, value) == ("--keep-days", "-1"):
+                # The server refuses this one, as in the releases; see test_volume_trash.py.
+                continue
             done = completed(offline, [*command, f"{flag}={value}"])
             assert done.returncode == USAGE and flag in done.stderr.splitlines()[0], done
         if variable := re.search(r"\[env: (\w+)", description):
