@@ -39,6 +39,7 @@ ELSEWHERE = {
     "docs/start/migration.md": "tests/e2e/test_migrate.py",
     "docs/start/minio.md": "tests/e2e/test_minio_differences.py",
     "docs/operate/monitoring.md": "tests/e2e/test_monitoring.py",
+    "docs/operate/mounts.md": "tests/faults/test_mount_outages.py",
     "docs/reference/performance.md": "benches/compare.py",
     "docs/runbooks/entry-fails.md": "tests/e2e/test_failing_entry.py",
     "docs/use/nvme.md": "tests/e2e/test_nvme_guest.py",
