@@ -206,6 +206,19 @@ def test_a_standby_that_went_back_catches_up_by_itself(pair):
     assert_in_sync(west, east, names)
 
 
+def test_a_verification_is_refused_while_a_forgotten_switchover_leaves_no_primary(pair):
+    east, west, *names = pair
+    with undone(west):
+        west.bixi("site", "switchover")
+        east.catch_up("accounts", *names)
+    west.server.start()
+    for site in (east, west):
+        done = site.server.command("site", "verify", text=True)
+        assert done.returncode == CONFLICT and "is not its primary" in done.stdout + done.stderr, done
+    east.bixi("site", "failover", "--yes")
+    assert_in_sync(west, east, names)
+
+
 def test_a_primary_whose_metadata_was_recovered_waits_for_the_operator(pair, tmp_path):
     east, west, *names = pair
     bucket = names[0]

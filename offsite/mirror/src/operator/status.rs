@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 use proto::site::change::{SiteChange, Verify};
 use proto::site::query::{AskReports, DatasetView, Progress, WorkerState};
 use proto::site::questions;
-use proto::site::rows::{Coverage, DatasetRow, MirrorSnapshotRow, SiteRow};
+use proto::site::rows::{Coverage, DatasetRow, MirrorSnapshotRow, Role, SiteRow};
 use types::ids::DatasetId;
 
 use super::outcome::RoleOutcome;
@@ -96,6 +96,9 @@ pub async fn verify(
             // Any other copy of a deleted dataset is about to be retired.
             peer if peer.is_none_or(|peer| peer.is_deleted) && !view.row.diverged.is_empty() => {
                 Some("the primary has deleted it")
+            }
+            Some(peer) if matches!(peer.role(), Role::Standby | Role::Fenced) || peer.epoch < view.row.epoch => {
+                Some("the other site is not its primary; see bixi site status")
             }
             _ => None,
         };

@@ -240,7 +240,13 @@ impl<'a> Observer<'a> {
     }
 
     async fn verify(&self) -> Fallible<()> {
-        status::verify(self.site, &[], false, false).await?;
+        for outcome in status::verify(self.site, &[], false, false).await? {
+            // The operator gives every other dataset a primary again after a rollback.
+            let may_lack_primary = outcome.name == "accounts" && self.pair.was_rolled_back.get();
+            if let Some(obstacle) = outcome.obstacle.filter(|_| !may_lack_primary) {
+                return Err(format!("{} is not verified: {obstacle}", outcome.name).into());
+            }
+        }
         for _ in 0..ATTEMPTS {
             self.pause().await;
             let site = status::state(self.site).await?;
