@@ -120,13 +120,15 @@ def scene(tmp_path):
 def test_a_pause_of_the_server_costs_nothing(scene, seconds):
     scene.prepare("held = open('held', 'w'); fcntl.flock(held, fcntl.LOCK_EX)")
     with concurrent.futures.ThreadPoolExecutor() as pool, stopped(scene.tree.server.process):
-        scene.begin(WRITE_RESULTS)
+        # These bytes must be stored before their commit, so the PUT comes first when the server goes on.
+        scene.begin(f"write('large', 'x' * 4_000_000); {WRITE_RESULTS}")
         put = pool.submit(scene.s3.put_object, Bucket=scene.tree.name, Key="top/put", Body=b"put")
         time.sleep(seconds)
     put.result()
     assert scene.result() == 0
     scene.do("held.write('still mine'); held.flush(); os.fsync(held)")
     assert files(scene.other / "top/own") == RESULTS
+    assert (scene.other / "top/large").read_bytes() == b"x" * 4_000_000
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["same leader", "new leader"])
