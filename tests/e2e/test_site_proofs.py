@@ -204,7 +204,8 @@ def test_a_tenant_cannot_grow_the_history_beyond_a_multiple_of_its_quota(pair, w
     assert west.bixi("site", "set", "--history-factor", "0")["history_factor"] == 0
     west.catch_up(name)
     west.bixi("site", "switchover")
-    found = Caller.read(west, name, MIB) if is_volume else read(west, name, "key")[:MIB]
+    keys = [f"key{start or ''}" for start in range(0, MIB, 8192 if "small" in way else MIB)]
+    found = Caller.read(west, name, MIB) if is_volume else b"".join(read(west, name, key) for key in keys)[:MIB]
     assert found == harness.noise(str(number), MIB)
 
 

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.long
 
 MIB = 1 << 20
 CONFLICT = 4
+LEFT_OUT = 7
 BODY, FORGOTTEN, LATER = (harness.noise(name, MIB // 8) for name in ("body", "forgotten", "later"))
 
 
@@ -214,7 +215,7 @@ def test_a_verification_is_refused_while_a_forgotten_switchover_leaves_no_primar
     west.server.start()
     for site in (east, west):
         done = site.server.command("site", "verify", text=True)
-        assert done.returncode == CONFLICT and "is not its primary" in done.stdout + done.stderr, done
+        assert done.returncode == LEFT_OUT and done.stdout.count("is not its primary") == 4, done
     east.bixi("site", "failover", "--yes")
     assert_in_sync(west, east, names)
 
