@@ -39,8 +39,12 @@ def copied_kib(server) -> float:
     return int.from_bytes((server.folder / "copies").read_bytes(), sys.byteorder) / 1024
 
 
+@pytest.mark.alone
 def test_a_put_of_4_kib_stays_within_its_limit_of_copies(server):
-    """The number of PUTs is fixed, and they arrive in groups, so that the count does not depend on the machine's speed."""
+    """The number of PUTs is fixed, and they arrive in groups, so that the count does not depend on the machine's speed.
+
+    It runs alone, because the count rises on a machine that is overloaded.
+    """
     server.client().create_bucket(Bucket="bucket")
     raw, body = Raw(server.access), noise("body", 4096)
     connections = [http.client.HTTPConnection(server.s3) for _ in range(AT_ONCE)]
