@@ -243,7 +243,9 @@ impl<'a> Observer<'a> {
         for outcome in status::verify(self.site, &[], false, false).await? {
             // The operator gives every other dataset a primary again after a rollback.
             let may_lack_primary = outcome.name == "accounts" && self.pair.was_rolled_back.get();
-            if let Some(obstacle) = outcome.obstacle.filter(|_| !may_lack_primary) {
+            // The other site's observer may have made such a clone only a moment ago.
+            let may_be_new = outcome.name.contains("-diverged-");
+            if let Some(obstacle) = outcome.obstacle.filter(|_| !may_lack_primary && !may_be_new) {
                 return Err(format!("{} is not verified: {obstacle}", outcome.name).into());
             }
         }
