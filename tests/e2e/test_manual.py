@@ -530,6 +530,8 @@ def test_runbooks(lab, pages):
     a.run(*backups.all(ID=backup["id"]))
 
     pages["mixed-versions"].leave("bixi cluster upgrade")  # test_rolling_upgrade.py
+    a.run("bixi bucket create home --kind tree", pages["changes-saved"]("bixi fs mounts", BUCKET="home"))
+    pages["changes-saved"].leave("bixi fs acknowledge")  # test_mount_outages.py
     rest = {
         name: page for name, page in pages.items() if name not in ("disk-dead", "disk-slow", "data-unreadable", "machine-down")
     }
