@@ -72,16 +72,27 @@ impl Faults {
         }
         self.cluster.fault("flushes of a metaserver fail", &format!("flushes of {} fail", node.name()));
         self.simulation().disk_fault(&node.name(), DIR, DiskFault::FlushFails);
-        self.later(self.cluster.draw.millis(500, 8000), move |this| {
-            // The start of a period without faults has already cured the disk and restarted the replica, and no further
-            // fault is allowed in it.
-            if this.calm.get() {
-                return;
+        let lasts = self.cluster.draw.millis(500, 8000);
+        let this = Rc::clone(self);
+        self.spawn(async move {
+            this.wait(lasts).await;
+            // The start of a period without faults has already cured the disk, and no further fault is allowed in it.
+            if this.calm.get() || !this.on.get() {
+                return this.restart_if_poisoned(index).await;
             }
             this.cluster.crash(node);
             this.simulation().disk_fault(&node.name(), DIR, DiskFault::Healthy);
             this.back_later(node, this.cluster.draw.millis(1, 2000));
         });
+    }
+
+    /// A replica may notice a failed flush only after its disk is cured. Its process must still be restarted.
+    async fn restart_if_poisoned(&self, index: usize) {
+        self.wait(Duration::from_secs(5)).await;
+        let why = self.cluster.metas()[index].as_ref().and_then(|meta| meta.replica().stopped());
+        if why.is_some_and(|why| why.contains("since a flush failed")) {
+            self.cluster.boot(Node::Meta(index));
+        }
     }
 
     /// Unlike a failed flush, a failed write leaves the disk usable, so the process starts its replica again by itself.
