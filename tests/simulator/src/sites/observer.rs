@@ -176,9 +176,10 @@ impl<'a> Observer<'a> {
             if view.row.role_change.is_some() {
                 return Err("it changes its role".into());
             }
-            let lacks_bytes = !view.row.unreadable.is_empty() && view.row.role() == Role::Standby;
+            let lacks_bytes =
+                (view.row.newest == 0 || !view.row.unreadable.is_empty()) && view.row.role() == Role::Standby;
             let state = match (view.row.role(), view.row.kind()) {
-                // Such a copy cannot be read and is not well. The operator must still see its role, to end a switchover.
+                // Such a copy cannot be read and is not well. The operator must still see its role, to fail over.
                 (Role::Standby, _) if lacks_bytes => SlotState::new(),
                 (Role::Standby, _) => self.read_copy(view).await?,
                 (Role::Primary, DatasetKind::Volume) => {

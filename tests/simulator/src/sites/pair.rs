@@ -118,7 +118,8 @@ impl Pair {
         let own = self.views[side].borrow();
         let other = self.views[1 - side].borrow();
         let is_orphan = |(own, other): (&DatasetSight, &DatasetSight)| {
-            let rank = |sight: &DatasetSight, side| (sight.epoch, sight.role == Role::Standby, side);
+            let rank =
+                |sight: &DatasetSight, side| (sight.epoch, sight.role == Role::Standby, !sight.state.is_empty(), side);
             own.role != Role::Primary && other.role != Role::Primary && rank(own, side) > rank(other, 1 - side)
         };
         let both = self.names().zip(own.iter().zip(other.iter()));
