@@ -6,6 +6,7 @@
 //! - dropping a future neither stops nor undoes what the device has begun.
 
 pub(crate) mod abilities;
+pub mod activity;
 pub(crate) mod durability;
 pub(crate) mod handover;
 pub(crate) mod parts;
@@ -28,6 +29,8 @@ use bytes::Bytes;
 use real::{RealDisk, RealFile};
 use reserve::Reserve;
 
+use crate::clock::Clock;
+use self::activity::{Activity, Operation};
 use self::simulated::{SimDisk, SimFile};
 use crate::buffer::{BLOCK, Buffer};
 
@@ -39,6 +42,7 @@ pub(crate) const LOCK_NAME: &str = "lock";
 pub struct Disk {
     pub(crate) kind: DiskKind,
     reserve: Arc<Reserve>,
+    activity: Activity,
 }
 
 #[derive(Clone)]
@@ -51,6 +55,8 @@ pub(crate) enum DiskKind {
 #[derive(Clone)]
 pub struct File {
     pub(crate) kind: FileKind,
+    activity: Activity,
+    clock: Clock,
 }
 
 #[derive(Clone)]
@@ -156,7 +162,12 @@ macro_rules! inside {
 
 impl Disk {
     pub(crate) fn new(kind: DiskKind) -> Disk {
-        Disk { kind, reserve: Arc::default() }
+        Disk { kind, reserve: Arc::default(), activity: Activity::default() }
+    }
+
+    /// The meter of the reads, writes and flushes of its files.
+    pub fn activity(&self) -> &Activity {
+        &self.activity
     }
 
     pub fn path(&self) -> &Path {
@@ -184,7 +195,12 @@ impl Disk {
     }
 
     async fn open_once(&self, name: &str, mode: Open) -> Result<File, DiskError> {
-        inside!(DiskKind, self, disk => disk.open(name, mode).await)
+        let kind = inside!(DiskKind, self, disk => disk.open(name, mode).await)?;
+        let clock = match &self.kind {
+            DiskKind::Real(_) => Clock::real(),
+            DiskKind::Simulated(disk) => Clock::simulated(Rc::clone(&disk.process)),
+        };
+        Ok(File { kind, activity: self.activity.clone(), clock })
     }
 
     /// Names of the files, sorted; without `lock` and names that start with a dot.
@@ -270,7 +286,10 @@ impl File {
     /// If `offset` or `len` is no multiple of [`BLOCK`].
     pub async fn read_at(&self, offset: u64, len: usize) -> Result<Buffer, DiskError> {
         assert!(offset.is_multiple_of(BLOCK as u64) && len.is_multiple_of(BLOCK), "read of {len} at {offset}");
-        inside!(FileKind, self, file => file.read_at(offset, len).await)
+        let in_flight = self.activity.begin(&self.clock, Operation::Read);
+        let result = inside!(FileKind, self, file => file.read_at(offset, len).await);
+        in_flight.complete(len);
+        result
     }
 
     /// Writes `parts` consecutively in one device write. Parts that start and end at multiples of [`BLOCK`] in memory
@@ -282,12 +301,18 @@ impl File {
     pub async fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> Result<(), DiskError> {
         let total = parts::total_len(&parts);
         assert!(offset.is_multiple_of(BLOCK as u64) && total.is_multiple_of(BLOCK), "write of {total} at {offset}");
-        inside!(FileKind, self, file => file.write_at(offset, parts).await)
+        let in_flight = self.activity.begin(&self.clock, Operation::Write);
+        let result = inside!(FileKind, self, file => file.write_at(offset, parts).await);
+        in_flight.complete(total);
+        result
     }
 
     /// Makes durable what was written before this call (fdatasync). After a failure the disk is poisoned.
     pub async fn flush(&self) -> Result<(), DiskError> {
-        inside!(FileKind, self, file => file.flush().await)
+        let in_flight = self.activity.begin(&self.clock, Operation::Flush);
+        let result = inside!(FileKind, self, file => file.flush().await);
+        in_flight.complete(0);
+        result
     }
 
     /// [`File::write_at`] that is durable when it returns (RWF_DSYNC): one trip to the device instead of two.
@@ -298,7 +323,10 @@ impl File {
     pub async fn write_durable_at(&self, offset: u64, parts: Vec<Bytes>) -> Result<(), DiskError> {
         let total = parts::total_len(&parts);
         assert!(offset.is_multiple_of(BLOCK as u64) && total.is_multiple_of(BLOCK), "write of {total} at {offset}");
-        inside!(FileKind, self, file => file.write_durable_at(offset, parts).await)
+        let in_flight = self.activity.begin(&self.clock, Operation::Flush);
+        let result = inside!(FileKind, self, file => file.write_durable_at(offset, parts).await);
+        in_flight.complete(total);
+        result
     }
 
     /// Whether the length is zero.

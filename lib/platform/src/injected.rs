@@ -213,6 +213,22 @@ mistakes! {
     RemoteNameOfBlob = "remote-name-of-blob",
     /// The inventory of a remote deletes what a pending attempt has sent.
     InventoryIgnoresAttempts = "inventory-ignores-attempts",
+    /// A volume's chunk is sealed at the shortest length, although only one machine's disk says so.
+    OneDiskShortensSeal = "one-disk-shortens-seal",
+    /// An append that waits for one machine alone is acknowledged without it.
+    AckWithoutStraggler = "ack-without-straggler",
+    /// A seal counts a sick disk as lost.
+    SickDiskCountsAsLost = "sick-disk-counts-as-lost",
+    /// A store says "never written" of placements from before its start too.
+    OldPlacementNeverWritten = "old-placement-never-written",
+    /// A shard that was never written answers a fence without being fenced.
+    NeverWrittenNotFenced = "never-written-not-fenced",
+    /// A seal without a shard to spare drops the other shards.
+    ShortSealDropsOthers = "short-seal-drops-others",
+    /// A seal without a shard to spare keeps the other shards as good ones.
+    ShortSealTrustsOthers = "short-seal-trusts-others",
+    /// A repair commits its new shards without reading them back.
+    RepairNotReadBack = "repair-not-read-back",
 }
 
 /// The mistakes that are switched on.

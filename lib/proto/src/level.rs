@@ -33,10 +33,11 @@
 //! | 25 | all counters in rows saturate in both directions, and the cluster's row records each of them |
 //! | 26 | a site that has gone back in time is noticed; a standby passes over unreadable objects and limits a tenant's history; lifecycle rules spare unsent versions and copy shared bytes; backups are rehearsed; remotes get another address, a proxy, or are given up |
 //! | 27 | delegations are rows; a queue is applied up to its first conflict, and the rest goes to `lost+found`; mounts are evicted; an object names the upload that made it; a tree has folder markers; a standby counts the rows in its history |
+//! | 28 | a seal without a shard to spare keeps the other shards as bad ones; a disk can be slow by design; repair's share of the disks' time is a setting |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 27;
+pub const CURRENT: u64 = 28;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -148,5 +149,11 @@ pub const COMPLETED_UPLOADS: u64 = 27;
 pub const FOLDER_MARKERS: u64 = 27;
 /// From this level on the rows that a standby keeps as history count against their account's share.
 pub const HISTORY_ROWS_COUNTED: u64 = 27;
+/// From this level on a seal that leaves no shard to spare keeps the other shards in the row, marked as bad.
+pub const SEALS_KEEP_SHARDS: u64 = 28;
+/// From this level on an operator can say that a disk is slow by design. Programs of this level answer echoes and probes.
+pub const SICK_PARTS: u64 = 28;
+/// From this level on repair's share of the disks' time is a setting.
+pub const REPAIR_SHARE: u64 = 28;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -29,7 +29,7 @@ use crate::disk::parts;
 use crate::disk::plain;
 use crate::disk::poison::Poison;
 use crate::disk::uring::{Memory, Ring};
-use crate::disk::{Disk, DiskError, DiskKind, File, FileKind, LOCK_NAME, Open, Space, check_name};
+use crate::disk::{Disk, DiskError, DiskKind, FileKind, LOCK_NAME, Open, Space, check_name};
 use crate::shared::Shared;
 
 /// Threads of a disk without a ring: its queue depth.
@@ -176,7 +176,7 @@ impl RealDisk {
         Ok(())
     }
 
-    pub(crate) async fn open(self: &Rc<RealDisk>, name: &str, mode: Open) -> Result<File, DiskError> {
+    pub(crate) async fn open(self: &Rc<RealDisk>, name: &str, mode: Open) -> Result<FileKind, DiskError> {
         check_name(name);
         let path = self.path.join(name);
         if mode != Open::Existing {
@@ -188,7 +188,7 @@ impl RealDisk {
         let file = self.blocking_pool.run(move || open_file(&target, &directory, mode, abilities)).await;
         let file = self.settle(&path, file)?;
         let file = RealFile { disk: self.clone(), path, target: RingFile::new(file, &self.outstanding) };
-        Ok(File { kind: FileKind::Real(Rc::new(file)) })
+        Ok(FileKind::Real(Rc::new(file)))
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<String>, DiskError> {

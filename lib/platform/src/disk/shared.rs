@@ -3,17 +3,19 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::activity::Activity;
 use super::poison::Poison;
 use super::real::SharedRealDisk;
 use super::reserve::Reserve;
 use super::{Disk, DiskKind};
 use crate::{Machine, Platform};
 
-/// A disk on its way to another reactor. The handle that it becomes there shares the reserve and the mark of a failed
-/// flush with the original.
+/// A disk on its way to another reactor. The handle that it becomes there shares the reserve, the meter and the mark of
+/// a failed flush with the original.
 pub struct SharedDisk {
     kind: SharedKind,
     reserve: Arc<Reserve>,
+    activity: Activity,
 }
 
 enum SharedKind {
@@ -31,7 +33,7 @@ impl SharedDisk {
             }
             (SharedKind::Simulated(..), Machine::Real { .. }) => unreachable!("a simulated disk stays in its process"),
         };
-        Disk { kind, reserve: self.reserve }
+        Disk { kind, reserve: self.reserve, activity: self.activity }
     }
 }
 
@@ -42,6 +44,6 @@ impl Disk {
             DiskKind::Real(disk) => SharedKind::Real(disk.share()),
             DiskKind::Simulated(disk) => SharedKind::Simulated(disk.path.clone(), disk.poison.clone()),
         };
-        SharedDisk { kind, reserve: self.reserve.clone() }
+        SharedDisk { kind, reserve: self.reserve.clone(), activity: self.activity.clone() }
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::buffer::{BLOCK, Buffer};
 use crate::disk::poison::Poison;
-use crate::disk::{DiskError, DiskKind, File, FileKind, Open, Space, check_name, parts};
+use crate::disk::{DiskError, DiskKind, FileKind, Open, Space, check_name, parts};
 use crate::world::Process;
 use crate::world::device::{Device, FileState};
 use crate::world::hard_disk::Position;
@@ -29,7 +29,7 @@ const HICCUP_FACTOR: u64 = 50;
 
 pub(crate) struct SimDisk {
     pub(crate) path: PathBuf,
-    process: Rc<Process>,
+    pub(super) process: Rc<Process>,
     device: Rc<Device>,
     pub(crate) poison: Arc<Poison>,
     locked: Cell<bool>,
@@ -82,7 +82,7 @@ impl SimDisk {
         Ok(())
     }
 
-    pub(crate) async fn open(self: &Rc<SimDisk>, name: &str, mode: Open) -> Result<File, DiskError> {
+    pub(crate) async fn open(self: &Rc<SimDisk>, name: &str, mode: Open) -> Result<FileKind, DiskError> {
         check_name(name);
         self.process.check_alive().await;
         let path = self.path.join(name);
@@ -100,7 +100,7 @@ impl SimDisk {
             }
         };
         let file = SimFile { disk: self.clone(), path, name_digest: digest(name.as_bytes()), state };
-        Ok(File { kind: FileKind::Simulated(Rc::new(file)) })
+        Ok(FileKind::Simulated(Rc::new(file)))
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<String>, DiskError> {
