@@ -29,10 +29,10 @@ use bytes::Bytes;
 use real::{RealDisk, RealFile};
 use reserve::Reserve;
 
-use crate::clock::Clock;
 use self::activity::{Activity, Operation};
 use self::simulated::{SimDisk, SimFile};
 use crate::buffer::{BLOCK, Buffer};
+use crate::clock::Clock;
 
 /// The file that [`Disk::try_lock`] locks; never listed.
 pub(crate) const LOCK_NAME: &str = "lock";

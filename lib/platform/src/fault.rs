@@ -1,5 +1,7 @@
 //! Faults that a simulation can be told to inject into a disk.
 
+use std::time::Duration;
+
 /// One fault of a simulated disk. Lasting ones hold until [`DiskFault::Healthy`] or a wipe, also over crashes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -18,6 +20,16 @@ pub enum DiskFault {
     FileSizeMax(u64),
     /// Every operation takes this many times as long from now on.
     SlowBy(u32),
+    /// Every operation takes this much longer from now on, and they wait for each other in one queue.
+    SlowInTurn(Duration),
+    /// Every operation takes this much longer from now on, however many run at once.
+    SlowInParallel(Duration),
+    /// No operation completes from now on. Those that wait complete when the fault ends.
+    Hangs,
+    /// Like [`DiskFault::Hangs`], for reads only.
+    ReadsHang,
+    /// Like [`DiskFault::Hangs`], for flushes and changes of names only.
+    FlushesHang,
     /// Flips one bit of what the device holds, once. `bit` is 0..8. Nothing if the file or the offset is absent.
     RotBit {
         file: String,

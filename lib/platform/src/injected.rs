@@ -227,8 +227,14 @@ mistakes! {
     ShortSealDropsOthers = "short-seal-drops-others",
     /// A seal without a shard to spare keeps the other shards as good ones.
     ShortSealTrustsOthers = "short-seal-trusts-others",
+    /// The leader leaves the open chunks as they are when a machine returns.
+    ReturnSealsNothing = "return-seals-nothing",
+    /// The next owner of a volume does not seal the open chunks of its journal.
+    HandOverWithoutSeal = "hand-over-without-seal",
     /// A repair commits its new shards without reading them back.
     RepairNotReadBack = "repair-not-read-back",
+    /// The next owner of a volume that was handed over does not replay its journal.
+    HandOverWithoutReplay = "hand-over-without-replay",
 }
 
 /// The mistakes that are switched on.

@@ -28,7 +28,7 @@ pub use crate::world::device::DiskImage;
 use crate::world::executor::PollOutcome;
 use crate::world::hard_disk::Arm;
 pub use crate::world::hard_disk::HardDisk;
-use crate::world::network::nanoseconds;
+use crate::world::network::{Line, nanoseconds};
 pub use crate::world::options::SimOptions;
 use crate::world::{DRIVER, Process, World};
 
@@ -222,6 +222,28 @@ impl Simulation {
     pub fn heal_all(&self) {
         self.event("heals", DRIVER, 0);
         self.world.network.heal();
+    }
+
+    /// Gives the link between `a` and `b` a rate in each direction, until [`Simulation::lift_limits`].
+    pub fn limit_link(&self, a: &str, b: &str, bytes_per_s: u64) {
+        let a = self.world.host(a);
+        let b = self.world.host(b);
+        self.event("has a slow link to", a, u64::from(b));
+        self.world.network.limit(Line::Between { from: a, to: b }, bytes_per_s);
+        self.world.network.limit(Line::Between { from: b, to: a }, bytes_per_s);
+    }
+
+    /// Gives all connections of `name` together a rate in each direction, until [`Simulation::lift_limits`].
+    pub fn limit_machine(&self, name: &str, bytes_per_s: u64) {
+        let host = self.world.host(name);
+        self.event("has a slow network", host, bytes_per_s);
+        self.world.network.limit(Line::OutOf(host), bytes_per_s);
+        self.world.network.limit(Line::Into(host), bytes_per_s);
+    }
+
+    /// Ends the rates of all links and machines.
+    pub fn lift_limits(&self) {
+        self.world.network.lift_limits(&self.world);
     }
 
     /// Turns the random faults of [`SimOptions`] on (as at the start) or off. Partitions and

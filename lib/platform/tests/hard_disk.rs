@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, join3};
 use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{File, Open};
@@ -98,4 +98,30 @@ fn a_crash_empties_the_queue_and_keeps_the_timing() {
     simulation.run(flood, Duration::from_millis(100)).expect_err("the reads take four seconds");
     let taken = seconds(&simulation, HARD, async |file| drop(file.read_at(0, BLOCK).await.unwrap()));
     assert!((0.003..0.011).contains(&taken), "{taken}");
+}
+
+#[test]
+fn queue_hardly_raises_the_measures_and_is_not_taken_for_a_hang() {
+    let simulation = simulation();
+    let node = simulation.node(NODE);
+    let story = async move {
+        let disk = node.open_disk(Path::new(HARD)).unwrap();
+        let file = disk.open("data", Open::CreateOrExisting).await.unwrap();
+        let flush_behind_the_reads = async {
+            node.clock().sleep(Duration::from_millis(10)).await;
+            file.flush().await.unwrap();
+        };
+        let stall_after_three_seconds = async {
+            node.clock().sleep(Duration::from_secs(3)).await;
+            disk.activity().stalled_for(node.clock().now())
+        };
+        let ((), (), stall) = join3(read_600_blocks_at_once(&file), flush_behind_the_reads, stall_after_three_seconds).await;
+        (stall, disk.activity().take_period())
+    };
+    let (stall, period) = simulation.run(story, HOUR).unwrap();
+    assert!(stall < Duration::from_millis(20), "{stall:?}");
+    assert!(period.flushes.quickest > Some(Duration::from_secs(3)), "{period:?}");
+    assert!((6..8).contains(&period.reads.time_per_operation().unwrap().as_millis()), "{period:?}");
+    // The last operation of a queue that drains has ever fewer others to share its wait with.
+    assert!(period.flushes.time_per_operation() < Some(Duration::from_millis(60)), "{period:?}");
 }

@@ -62,7 +62,9 @@ struct Queues {
 #[derive(Default)]
 struct Queue {
     in_flight: u32,
-    /// When an operation last completed, or when the queue was last empty.
+    /// When an operation of this kind last completed, or when the queue was last empty.
+    waiting_since: Instant,
+    /// The same, or when the device last completed another operation that was ahead in its queue.
     progressed: Instant,
     period: Usage,
 }
@@ -83,7 +85,8 @@ impl Activity {
         queues.share
     }
 
-    /// For how long reads, writes or flushes have been pending without one of their kind being completed.
+    /// For how long reads, writes or flushes have been pending without one of their kind being completed. The time
+    /// in which the device has worked off older operations does not count.
     pub fn stalled_for(&self, now: Instant) -> Duration {
         let queues = self.0.lock();
         let pending = queues.by_operation.iter().filter(|queue| queue.in_flight > 0);
@@ -124,6 +127,7 @@ impl Queues {
         self.charge(now);
         let queue = &mut self.by_operation[operation as usize];
         if queue.in_flight == 0 {
+            queue.waiting_since = now;
             queue.progressed = now;
         }
         queue.in_flight += 1;
@@ -157,10 +161,13 @@ impl Drop for InFlight<'_> {
         queue.in_flight -= 1;
         let Some(bytes) = self.completed_bytes else { return };
         let latency = now.saturating_since(self.began);
-        queue.progressed = now;
+        queue.waiting_since = now;
         queue.period.busy += busy;
         queue.period.completed += 1;
         queue.period.bytes += bytes;
         queue.period.quickest = Some(queue.period.quickest.map_or(latency, |quickest| quickest.min(latency)));
+        for queue in queues.by_operation.iter_mut().filter(|queue| self.began <= queue.waiting_since) {
+            queue.progressed = now;
+        }
     }
 }

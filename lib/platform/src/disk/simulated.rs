@@ -20,6 +20,7 @@ use crate::world::Process;
 use crate::world::device::{Device, FileState};
 use crate::world::hard_disk::Position;
 use crate::world::network::nanoseconds;
+use crate::world::sickness::Work;
 use crate::world::trace::digest;
 
 /// Upper bound on the time of one operation, like a kernel's command timeout (SCSI: 30 s).
@@ -41,14 +42,6 @@ pub(crate) struct SimFile {
     /// Names the file in a [`Position`].
     name_digest: u64,
     state: Rc<RefCell<FileState>>,
-}
-
-/// What a latency is drawn for.
-#[derive(Clone, Copy)]
-enum Work {
-    Read,
-    Write,
-    Flush,
 }
 
 /// The host's disk of that path.
@@ -227,16 +220,17 @@ impl SimDisk {
         DiskError::Io { op, path: path.to_owned(), source: io::Error::from_raw_os_error(libc::EIO) }
     }
 
-    /// Draws how long `work` on `len` bytes takes from now, including the wait in a hard disk's queue.
+    /// Draws how long `work` on `len` bytes takes from now, including the wait in the disk's queue.
     fn latency(&self, work: Work, len: usize, start: Option<Position>) -> u64 {
         let world = &self.process.world;
-        match self.device.arm.borrow_mut().as_mut() {
+        let healthy = match self.device.arm.borrow_mut().as_mut() {
             Some(arm) => {
                 let service_ns = self.slowed(arm.transfer(start, len as u64, &world.disk_random));
                 arm.enqueue(world.now(), service_ns)
             }
             None => self.slowed(self.flash_latency(work, len)),
-        }
+        };
+        healthy + self.device.sickness.enqueue(world.now())
     }
 
     fn flash_latency(&self, work: Work, len: usize) -> u64 {
@@ -262,7 +256,14 @@ impl SimDisk {
     }
 
     async fn finish(&self, work: Work, len: usize) {
-        self.process.sleep_ns(self.latency(work, len, None)).await;
+        self.complete_at(work, self.process.world.now() + self.latency(work, len, None)).await;
+    }
+
+    /// Waits until the virtual time is `ends_at`, and then for as long as the disk hangs.
+    async fn complete_at(&self, work: Work, ends_at: u64) {
+        self.process.sleep_until(ends_at).await;
+        self.device.sickness.outlast_hang(work).await;
+        self.process.check_alive().await;
     }
 
     fn event(&self, what: &'static str, name: &str, number: u64) {
@@ -274,7 +275,8 @@ impl SimDisk {
 impl SimFile {
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> Result<Buffer, DiskError> {
         self.disk.process.check_alive().await;
-        self.disk.process.sleep_ns(self.disk.latency(Work::Read, len, Some(self.position(offset)))).await;
+        let ends_at = self.disk.process.world.now() + self.disk.latency(Work::Read, len, Some(self.position(offset)));
+        self.disk.complete_at(Work::Read, ends_at).await;
         self.disk.check_read(&self.path)?;
         Ok(self.state.borrow().read(offset, len))
     }
@@ -291,14 +293,14 @@ impl SimFile {
         let ends_at = world.now() + disk.latency(Work::Write, total, Some(self.position(offset)));
         let end = offset + total as u64;
         if let Err(failure) = self.check_write_at(end) {
-            disk.process.sleep_until(ends_at).await;
+            disk.complete_at(Work::Write, ends_at).await;
             return Err(failure);
         }
         let drawn = world.faulty(disk.process.host) && world.disk_random.chance(world.options.lose_write);
         let lost = std::mem::take(&mut disk.device.faults.borrow_mut().lose_next_write) || drawn;
         self.event(if lost { "loses a write" } else { "writes" }, offset, total as u64);
         self.state.borrow_mut().write(offset, &parts::align(parts), ends_at, lost);
-        disk.process.sleep_until(ends_at).await;
+        disk.complete_at(Work::Write, ends_at).await;
         Ok(())
     }
 
@@ -370,7 +372,7 @@ impl SimFile {
         let ends_at = disk.process.world.now() + disk.latency(Work::Write, 0, None);
         self.event("resizes", len, 0);
         self.state.borrow_mut().set_len(len, ends_at);
-        disk.process.sleep_until(ends_at).await;
+        disk.complete_at(Work::Write, ends_at).await;
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
 
 use crate::net::{NetError, Stream, StreamKind};
-use crate::world::network::{Accepting, SimStream, WINDOW, between, delay};
+use crate::world::network::{Accepting, SimStream, Unit, WINDOW, between, delay};
 use crate::world::{HostId, Process};
 
 /// How long a connect waits in a partition, nanoseconds: at least and at most.
@@ -134,7 +134,7 @@ impl SimStream {
         let pipe = &mut connection.pipes[1 - self.side];
         let mut got = false;
         while out.remaining() > 0
-            && let Some(unit) = pipe.units.front_mut().filter(|unit| unit.at <= now)
+            && let Some(unit) = pipe.units.front_mut().filter(|unit| unit.arrives_at() <= now)
         {
             let rest = &unit.bytes[unit.read..];
             let count = rest.len().min(out.remaining());
@@ -156,7 +156,7 @@ impl SimStream {
         if reset_at.is_some_and(|at| at <= now) {
             return Poll::Ready(Err(io::Error::from(io::ErrorKind::ConnectionReset)));
         }
-        let next = pipe.units.front().map(|unit| unit.at).or(pipe.end_at);
+        let next = pipe.units.front().map(Unit::arrives_at).or(pipe.end_at);
         if pipe.units.is_empty() && pipe.end_at.is_some_and(|at| at <= now) {
             return Poll::Ready(Ok(()));
         }

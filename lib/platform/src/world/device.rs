@@ -12,6 +12,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::hard_disk::Arm;
+use super::sickness::{Sickness, Work};
 use crate::buffer::{BLOCK, Buffer};
 use crate::fault::DiskFault;
 use crate::random::Generator;
@@ -23,6 +24,7 @@ const BLOCK_U64: u64 = BLOCK as u64;
 pub(crate) struct Device {
     pub(crate) files: RefCell<BTreeMap<String, Rc<RefCell<FileState>>>>,
     pub(crate) faults: RefCell<Faults>,
+    pub(crate) sickness: Sickness,
     /// The head and queue of a simulated hard disk. Other devices have none, and serve any number of operations at
     /// once.
     pub(crate) arm: RefCell<Option<Arm>>,
@@ -87,6 +89,7 @@ impl Device {
         Device {
             files: RefCell::default(),
             faults: RefCell::default(),
+            sickness: Sickness::default(),
             arm: RefCell::default(),
             capacity,
             locked: Cell::new(false),
@@ -134,7 +137,7 @@ impl Device {
 
     pub(crate) fn wipe(&self) {
         self.files.borrow_mut().clear();
-        *self.faults.borrow_mut() = Faults::default();
+        self.apply_fault(DiskFault::Healthy);
     }
 
     pub(crate) fn image(&self) -> DiskImage {
@@ -173,7 +176,15 @@ impl Device {
             DiskFault::FileSizeMax(bytes) => faults.file_size_max = Some(bytes),
             DiskFault::SlowBy(factor) => faults.slow_by = factor,
             DiskFault::LoseNextWrite => faults.lose_next_write = true,
-            DiskFault::Healthy => *faults = Faults::default(),
+            DiskFault::SlowInTurn(time) => self.sickness.in_turn_ns.set(time.as_nanos() as u64),
+            DiskFault::SlowInParallel(time) => self.sickness.in_parallel_ns.set(time.as_nanos() as u64),
+            DiskFault::Hangs => self.sickness.hanging.set(&[Work::Read, Work::Write, Work::Flush]),
+            DiskFault::ReadsHang => self.sickness.hanging.set(&[Work::Read]),
+            DiskFault::FlushesHang => self.sickness.hanging.set(&[Work::Flush]),
+            DiskFault::Healthy => {
+                *faults = Faults::default();
+                self.sickness.cure();
+            }
             DiskFault::RotBit { file, offset, bit } => {
                 if let Some(file) = self.files.borrow().get(&file) {
                     file.borrow_mut().flip_bit(offset, bit);
@@ -190,6 +201,7 @@ impl Device {
     /// Called when the writing process dies at `now`. Its writes in flight count as completed, so the next flush covers
     /// them.
     pub(crate) fn writer_died(&self, now: u64) {
+        self.sickness.clear_queue();
         if let Some(arm) = self.arm.borrow_mut().as_mut() {
             arm.clear();
         }

@@ -3,12 +3,14 @@
 //! A host has a name, disks and partitions; a process is one incarnation of it and owns tasks, streams and
 //! locks. Invariant: a dead process is never polled again and what it still holds does nothing.
 
+pub(crate) mod bottleneck;
 pub(crate) mod coverage;
 pub(crate) mod device;
 pub(crate) mod executor;
 pub(crate) mod hard_disk;
 pub(crate) mod network;
 pub(crate) mod options;
+pub(crate) mod sickness;
 pub(crate) mod stalls;
 pub(crate) mod timers;
 pub(crate) mod trace;

@@ -3,6 +3,7 @@
 //! A connection is two pipes of units. A unit is what one write call gave; it arrives after a drawn delay and
 //! never before the unit ahead of it. When faults are on, a unit may be lost, repeated or damaged, or cut the
 //! connection. A partition drops units silently; a connection that lost one so is reset some seconds later.
+//! A unit also waits until it has passed each `bottleneck` on its way.
 //!
 //! ```text
 //!   side 0: write -> pipes[0] -> read: side 1
@@ -15,6 +16,7 @@ use std::rc::{Rc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
+use super::bottleneck::{Bottleneck, Passage};
 use super::timers::TimerKey;
 use super::trace::digest;
 use super::{DRIVER, HostId, Process, World};
@@ -43,7 +45,17 @@ struct NetworkState {
     sweep_at: usize,
     /// The partitioned pairs of hosts. Data sent from the first host of a pair to the second is dropped.
     cut: BTreeSet<(HostId, HostId)>,
+    bottlenecks: BTreeMap<Line, Bottleneck>,
     next_port: u16,
+    connection_count: u64,
+}
+
+/// One direction of a part of the network that can have a rate.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Line {
+    OutOf(HostId),
+    Into(HostId),
+    Between { from: HostId, to: HostId },
 }
 
 /// A listener's queue.
@@ -75,6 +87,7 @@ impl Drop for SimStream {
 }
 
 pub(crate) struct Connection {
+    number: u64,
     pub(crate) processes: [Rc<Process>; 2],
     pub(crate) pipes: [Pipe; 2],
     /// From when on each side sees a reset.
@@ -99,9 +112,18 @@ pub(crate) struct Pipe {
 }
 
 pub(crate) struct Unit {
-    pub(crate) at: u64,
+    /// When it arrives if no bottleneck holds it up.
+    at: u64,
+    passages: Vec<Passage>,
     pub(crate) bytes: Vec<u8>,
     pub(crate) read: usize,
+}
+
+impl Unit {
+    /// Units that are sent later can postpone this time.
+    pub(crate) fn arrives_at(&self) -> u64 {
+        self.passages.iter().fold(self.at, |at, passage| at.max(passage.get()))
+    }
 }
 
 /// A task that waits for something to arrive, and the timer that will wake it.
@@ -188,6 +210,36 @@ impl Network {
         self.state.borrow_mut().cut.clear();
     }
 
+    pub(crate) fn limit(&self, line: Line, bytes_per_s: u64) {
+        self.state.borrow_mut().bottlenecks.insert(line, Bottleneck::new(bytes_per_s));
+    }
+
+    /// Removes all bottlenecks. The units that wait for them go on at once.
+    pub(crate) fn lift_limits(&self, world: &World) {
+        let mut state = self.state.borrow_mut();
+        if std::mem::take(&mut state.bottlenecks).is_empty() {
+            return;
+        }
+        for connection in state.connections.iter().filter_map(Weak::upgrade) {
+            for pipe in &mut connection.borrow_mut().pipes {
+                pipe.units.iter_mut().for_each(|unit| unit.passages.clear());
+                if let Some(first) = pipe.units.front() {
+                    pipe.reader.wake_at(world, first.at);
+                }
+            }
+        }
+    }
+
+    /// Queues a unit of `len` bytes at each bottleneck between two hosts.
+    fn enqueue(&self, now: u64, connection: u64, from: HostId, to: HostId, len: usize) -> Vec<Passage> {
+        let bottlenecks = &mut self.state.borrow_mut().bottlenecks;
+        if bottlenecks.is_empty() || from == to {
+            return Vec::new();
+        }
+        let lines = [Line::OutOf(from), Line::Between { from, to }, Line::Into(to)];
+        lines.iter().filter_map(|line| Some(bottlenecks.get_mut(line)?.enqueue(now, connection, len))).collect()
+    }
+
     pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
         let state = self.state.borrow();
         !state.cut.is_empty() && state.cut.contains(&(from, to))
@@ -195,13 +247,15 @@ impl Network {
 
     /// A new connection; side 0 is `from`'s.
     pub(crate) fn connection(&self, from: &Rc<Process>, to: &Rc<Process>) -> Rc<RefCell<Connection>> {
+        let mut state = self.state.borrow_mut();
+        state.connection_count += 1;
         let connection = Connection {
+            number: state.connection_count,
             processes: [from.clone(), to.clone()],
             pipes: [Pipe::default(), Pipe::default()],
             reset_at: [None; 2],
         };
         let connection = Rc::new(RefCell::new(connection));
-        let mut state = self.state.borrow_mut();
         if state.connections.len() > state.sweep_at {
             state.connections.retain(|connection| connection.strong_count() > 0);
             state.sweep_at = state.connections.len() * 2 + 64;
@@ -305,7 +359,8 @@ impl Connection {
         let at = (world.now() + delay(world, from, to, bytes.len())).max(pipe.last_at);
         pipe.last_at = at;
         pipe.unread += bytes.len();
-        pipe.units.push_back(Unit { at, bytes, read: 0 });
+        let passages = world.network.enqueue(world.now(), self.number, from, to, bytes.len());
+        pipe.units.push_back(Unit { at, passages, bytes, read: 0 });
         pipe.reader.wake_at(world, at);
     }
 
