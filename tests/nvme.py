@@ -1,13 +1,15 @@
 """An NVMe/TCP host that sends what a test says, right or wrong. It shares no code with the server."""
 
 import base64
+import contextlib
 import dataclasses
 import hmac
 import itertools
 import socket
 import struct
+import threading
 
-from harness import PATIENCE, free_port
+from harness import PATIENCE, free_port, wait_for
 from machines import Machine
 
 COMMAND, RESPONSE, DATA_FROM_HOST, DATA_TO_HOST, READY = 4, 5, 6, 7, 9
@@ -198,3 +200,60 @@ class Controller:
 
     def write(self, start: int, data: bytes) -> None:
         self.io.call(WRITE, 1, blocks(start, len(data)), data)
+
+
+class Multipath:
+    """A host that keeps a path to each address, and repeats a command on the next optimized one, as Linux does.
+
+    It connects to the first address first, so that node gets a volume that has no owner.
+    """
+
+    RECONNECT_DELAY_S = 0.5
+
+    def __init__(self, addresses: list, nqn: str, **options):
+        self.paths, self.optimized, self.closed = {}, {}, threading.Event()
+        for address in addresses:
+            threading.Thread(target=self.keep_path, args=(address, nqn, options), daemon=True).start()
+            wait_for(f"there is a path to {address}", lambda address=address: address in self.paths)
+
+    def keep_path(self, address: str, nqn: str, options: dict) -> None:
+        while not self.closed.is_set():
+            with contextlib.suppress(OSError, NvmeError), contextlib.closing(Controller(address, nqn, **options)) as path:
+                self.paths[address] = path
+                path.admin.socket.settimeout(None)
+                while not path.is_optimized():
+                    path.next_notice()
+                self.optimized[address] = path
+                path.admin.is_closed()
+            self.optimized.pop(address, None)
+            self.paths.pop(address, None)
+            self.closed.wait(self.RECONNECT_DELAY_S)
+
+    def close(self) -> None:
+        self.closed.set()
+        for path in list(self.paths.values()):
+            self.give_up(path)
+
+    def give_up(self, path: Controller) -> None:
+        for queue in (path.io, path.admin):
+            with contextlib.suppress(OSError):
+                queue.socket.shutdown(socket.SHUT_RDWR)
+
+    def carry_out(self, command):
+        while True:
+            found = wait_for("a path is optimized", lambda: self.closed.is_set() or list(self.optimized.items()), pause=0.01)
+            assert not self.closed.is_set(), "the host has disconnected"
+            address, path = found[-1]
+            try:
+                return command(path)
+            except (OSError, NvmeError) as error:
+                if isinstance(error, NvmeError) and error.status >> 8 != INACCESSIBLE >> 8:
+                    raise
+                self.optimized.pop(address, None)
+                self.give_up(path)
+
+    def read(self, start: int, length: int) -> bytes:
+        return self.carry_out(lambda path: path.read(start, length))
+
+    def write(self, start: int, data: bytes) -> None:
+        self.carry_out(lambda path: path.write(start, data))

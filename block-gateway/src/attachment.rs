@@ -91,11 +91,20 @@ pub(crate) struct Attachment {
     context: Rc<GatewayContext>,
     name: String,
     volume: Rc<RefCell<Volume>>,
-    again: Rc<tokio::sync::Mutex<()>>,
+    /// Locked while the volume is attached again.
+    again: Rc<tokio::sync::Mutex<Reattach>>,
     snapshot_cache: SnapshotCache,
     /// Counters from before the last reattach.
     past: Rc<Cell<Counts>>,
     pub succession: Succession,
+}
+
+#[derive(Default)]
+enum Reattach {
+    #[default]
+    WhenFenced,
+    /// The volume was left to another node.
+    Never,
 }
 
 impl Attachment {
@@ -161,6 +170,14 @@ impl Attachment {
         self.run(async |volume: &Volume| volume.flush()).await
     }
 
+    /// Ends the ownership at once and for good. Requests that still run fail, and do not take the volume back.
+    pub(crate) async fn give_up(&self) {
+        *self.again.lock().await = Reattach::Never;
+        if let Err(error) = self.volume().step_down().await {
+            tracing::warn!(volume = self.name, %error, "volume is not handed over; its next client attaches it again");
+        }
+    }
+
     /// Writes on behalf of a client that `export` has admitted. `export` is 0 for a client that came without an export.
     pub(crate) async fn write_for(&self, export: u64, start: u64, data: Bytes) -> Result<(), VolumeError> {
         self.run_for(export, async move |volume: &Volume| volume.write(start, data.clone()).await).await
@@ -206,7 +223,10 @@ impl Attachment {
         let again = Rc::clone(&self.again);
         let past = Rc::clone(&self.past);
         let task = self.context.volumes.meta.platform().tasks().spawn(async move {
-            let _one = again.lock().await;
+            let reattach = again.lock().await;
+            if matches!(*reattach, Reattach::Never) {
+                return Err(VolumeError::Fenced(why));
+            }
             if ours.borrow().epoch() != epoch {
                 return Ok(());
             }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
-use client::volume::SnapshotId;
+use client::volume::{SnapshotId, VolumeError};
 
 use crate::attachment::{Attachment, SnapshotDevice};
 use crate::device::Device;
@@ -86,6 +86,12 @@ impl VolumeLease {
     pub(crate) fn leave(&self) -> DrainGuard {
         self.draining.count.set(self.draining.count.get() + 1);
         DrainGuard(Rc::clone(&self.draining))
+    }
+
+    /// Detaches the volume once the writes of its disconnected clients have finished.
+    pub(crate) async fn detach(&self) -> Result<(), VolumeError> {
+        self.settled().await;
+        self.attachment.volume().detach().await
     }
 
     /// Waits for unfinished writes of disconnected clients, so they cannot overwrite a new client's data.

@@ -38,6 +38,8 @@ pub(crate) struct Link {
     answered: Cell<u64>,
     /// How often it was checked since its last keep-alive.
     pub silent_checks: Cell<u32>,
+    /// Its last keep-alive came from a slow machine.
+    is_slow: Cell<bool>,
     /// Held by the changes that are running; [`Link::running_change`] starts one.
     changes: RefCell<Weak<RunningChanges>>,
     /// Present while its client has disconnected with changes in flight.
@@ -57,6 +59,11 @@ impl Link {
         let running = self.changes.borrow().upgrade().unwrap_or_default();
         *self.changes.borrow_mut() = Rc::downgrade(&running);
         running
+    }
+
+    /// Whether its node could take the volume, and is fit for it.
+    pub(crate) fn may_take(&self) -> bool {
+        self.silent_checks.get() <= 1 && self.draining.borrow().is_none() && !self.is_slow.get()
     }
 
     fn end(&self) {
@@ -94,6 +101,7 @@ impl Links {
             // answer to a roll call.
             answered: Cell::new(0),
             silent_checks: Cell::new(0),
+            is_slow: Cell::new(false),
             changes: RefCell::default(),
             draining: RefCell::default(),
         });
@@ -118,6 +126,7 @@ impl Links {
     /// Notes a keep-alive, and returns when there is news for its node or the hold is over.
     pub(crate) async fn keep_alive(&self, link: &Rc<Link>, heard: KeepAlive) {
         link.silent_checks.set(0);
+        link.is_slow.set(heard.is_slow);
         link.answered.set(link.answered.get().max(heard.roll_call));
         link.draining.replace(heard.is_draining.then(|| link.held.leave()));
         self.news.notify_waiters();
@@ -176,16 +185,5 @@ impl Links {
 
     pub(crate) fn of(&self, held: &Rc<VolumeLease>) -> Vec<Rc<Link>> {
         self.open.borrow().values().filter(|link| Rc::ptr_eq(&link.held, held)).cloned().collect()
-    }
-
-    /// Whether all clients of the link's volume are of the link's node, and that node could take the volume.
-    pub(crate) fn is_alone(&self, link: &Link) -> bool {
-        let links = self.of(&link.held);
-        let may_take = |other: &Rc<Link>| {
-            other.node == link.node && other.silent_checks.get() <= 1 && other.draining.borrow().is_none()
-        };
-        Rc::strong_count(&link.held) == links.len()
-            && links.iter().all(may_take)
-            && link.held.attachment.volume().ended().is_none()
     }
 }

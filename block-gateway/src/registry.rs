@@ -205,23 +205,24 @@ impl Registry {
         held
     }
 
-    /// Detaches a volume so that another node can take it, provided that `close_links` returns true. `close_links` runs
+    /// Detaches a volume so that another node can take it, provided that `close_clients` returns true. `close_clients` runs
     /// while no client can be added.
-    pub(crate) async fn hand_over(&self, held: &Rc<VolumeLease>, close_links: impl FnOnce() -> bool) {
+    pub(crate) async fn hand_over(&self, held: &Rc<VolumeLease>, close_clients: impl FnOnce() -> bool) {
         let Some(slot) = self.0.slots.borrow().get(&held.name).cloned() else { return };
         let clock = self.meta().platform().clock();
         {
             let mut attached = slot.attached.lock().await;
             let is_current = attached.as_ref().is_some_and(|attachment| Rc::ptr_eq(attachment, &held.attachment));
-            if !is_current || !close_links() {
+            if !is_current || !close_clients() {
                 return;
             }
             let leases = slot.leases.take();
-            held.settled().await;
-            let volume = held.attachment.volume();
-            if let Err(error) = volume.detach().await {
+            if self.meta().is_machine_slow() {
+                // Running writes and a checkpoint would take long here. The next owner's seals decide which writes count.
+                held.attachment.give_up().await;
+            } else if let Err(error) = held.detach().await {
                 tracing::warn!(volume = held.name, %error, "volume is not handed over");
-                // The volume stays attached, and its links resume on this node.
+                // The volume stays attached, and its clients resume on this node.
                 slot.leases.replace(leases);
                 return;
             }

@@ -158,7 +158,7 @@ def test_guest_over_nbd_sees_nothing_of_a_server_that_is_killed(tmp_path):
 
 @pytest.mark.long
 def test_guest_migrates_live_to_another_node_and_outlives_the_first(tmp_path):
-    with cluster_of(tmp_path, "abcd") as (a, b, c, _):
+    with cluster_of(tmp_path, "abc") as (a, b, c):
         a.wait_whole()
         for name in SYSTEMS:
             a.run("volume", "create", name, "--size", "512M")

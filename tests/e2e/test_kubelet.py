@@ -116,7 +116,7 @@ def pod_on_claims(name: str, script: str) -> dict:
 def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_path):
     manifests = [one for file in sorted(MANIFESTS.rglob("*.yaml")) for one in yaml.safe_load_all(file.read_text())]
     with contextlib.ExitStack() as stack:
-        nodes = stack.enter_context(joined([NvmeMachine(tmp_path, name) for name in "abcd"]))
+        nodes = stack.enter_context(joined([NvmeMachine(tmp_path, name) for name in "abc"]))
         anna = Caller(nodes[0], new_account(nodes[0]))
         api = stack.enter_context(ControlPlane(tmp_path / "kubernetes"))
         api.start()

@@ -13,7 +13,7 @@ from harness import noise, stays, wait_for
 from identities import new_account
 from machines import CONFLICT, FAILED, MIB, NOT_FOUND, FileSystem, Machine, joined, needs_loop_devices
 from nbd import Nbd, NbdError
-from nvme import DATASET, FLUSH, READ, WRITE, WRITE_ZEROES, Controller, NvmeError, NvmeMachine, Queue, blocks
+from nvme import DATASET, FLUSH, READ, WRITE, WRITE_ZEROES, Controller, Multipath, NvmeError, NvmeMachine, Queue, blocks
 from tenants import Caller
 
 SIZE = 8 * MIB
@@ -380,6 +380,56 @@ def test_a_node_that_stops_hands_its_volumes_over(nodes):
     old.write(0, b"kept".ljust(512))
     d.restart()
     assert old.io.is_closed() and new.next_notice() == 0x0C and new.read(0, 512)[:4] == b"kept"
+
+
+def offered(owner: Caller, made: dict) -> list:
+    return [port["address"] for port in owner.bixi("export", "show", made["id"], "--secret")["nvme"]["ports"]]
+
+
+def wait_for_paths(owner: Caller, count: int) -> None:
+    wait_for("the paths are reported", lambda: sum(len(one["connections"]) for one in owner.bixi("export", "list")["exports"]) == count)
+
+
+@pytest.mark.long
+def test_a_host_gets_the_paths_of_one_that_connected_while_a_node_was_down(nodes):
+    anna = tenant_of(nodes[0])
+    made = export(anna)
+    down = next(node for node in nodes[::-1] if node.nvme in offered(anna, made))
+    down.kill()
+    wait_for("it is not offered", lambda: down.nvme not in offered(anna, made))
+    with contextlib.closing(Multipath(first := offered(anna, made), made["nqn"])):
+        down.start()
+        with contextlib.closing(Controller(down.nvme, export(other := tenant_of(nodes[0]))["nqn"])):
+            wait_for_paths(other, 1)
+        wait_for_paths(anna, 3)
+        assert offered(anna, export(anna)) == first
+
+
+@pytest.mark.long
+def test_a_shared_volume_goes_to_the_node_that_both_hosts_reach_when_its_owner_dies(nodes):
+    a, b, c, d = nodes
+    anna = tenant_of(a)
+    with (
+        contextlib.closing(Multipath([d.nvme, a.nvme, c.nvme], export(anna)["nqn"])) as first,
+        contextlib.closing(Multipath([d.nvme, b.nvme, c.nvme], export(anna)["nqn"])) as second,
+    ):
+        first.write(0, b"first".ljust(512))
+        wait_for_paths(anna, 6)
+        d.kill()
+        assert second.read(0, 512)[:5] == first.read(0, 512)[:5] == b"first"
+        assert anna.bixi("volume", "status", "db")["attached_by"] == "c"
+        wait_for("both hosts are named", lambda: a.command("safe-to-remove", "node", "c", text=True).stdout.count(f"{anna.name}/db") == 2)
+    d.start()
+
+
+@pytest.mark.long
+def test_a_shared_volume_moves_for_a_host_that_has_no_path_to_its_owner(nodes):
+    a, b, c, _ = nodes
+    nqn = export(tenant_of(a))["nqn"]
+    with contextlib.closing(Multipath([a.nvme, b.nvme, c.nvme], nqn)) as first:
+        first.write(0, b"first".ljust(512))
+        with contextlib.closing(Multipath([c.nvme], nqn, host="nqn.other")) as second:
+            assert second.read(0, 512)[:5] == first.read(0, 512)[:5] == b"first"
 
 
 def test_connect_says_what_is_lacking_and_leaves_no_export(tmp_path):

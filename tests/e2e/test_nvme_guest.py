@@ -12,7 +12,7 @@ from harness import free_port, wait_for
 from identities import new_account
 from machines import CONFLICT, DRY_RUN, joined
 from nbd import Nbd
-from nvme import NvmeMachine
+from nvme import Controller, NvmeMachine
 from tenants import Caller
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, needs_host, pytest.mark.timeout(1200)]
@@ -43,7 +43,7 @@ def go_on(guest: Host) -> float:
 
 
 def test_file_systems_on_three_paths_see_no_error_while_their_owner_is_killed_stopped_and_restarted(tmp_path):
-    with joined([NvmeMachine(tmp_path, name) for name in "abcd"]) as nodes, Host(tmp_path / "guest") as guest:
+    with joined([NvmeMachine(tmp_path, name) for name in "abc"]) as nodes, Host(tmp_path / "guest") as guest:
         anna, devices = tenant_in(guest, nodes[0]), {}
         for name in SYSTEMS:
             anna.bixi("volume", "create", name, "--size", "512M")
@@ -130,6 +130,24 @@ def test_connect_and_disconnect_as_people_use_them(tmp_path):
         assert "in use" in guest.run("bixi volume disconnect db", CONFLICT)
         assert guest.run("cat /mnt/file; umount /mnt; bixi volume disconnect db; ls /sys/class/nvme") == "kept\ndisconnected db"
         assert anna.bixi("export", "list")["exports"] == []
+
+
+def test_connect_brings_a_host_to_the_nodes_of_the_other_hosts_of_its_volume(tmp_path):
+    with joined([NvmeMachine(tmp_path, name) for name in "abcd"]) as nodes, Host(tmp_path / "guest") as guest:
+        anna = tenant_in(guest, nodes[0])
+        anna.bixi("volume", "create", "db", "--size", "8M")
+
+        def paths() -> set:
+            return {path.replace("10.0.2.2", "127.0.0.1") for path in connect(guest, "db", "--shared")["paths"]}
+
+        first, owner = paths(), anna.bixi("volume", "status", "db")["attached_by"]
+        left_out = next(node for node in nodes if node.nvme in first and node.name != owner)
+        wanted = {node.nvme for node in nodes if node is not left_out}
+        nqn = anna.bixi("export", "create", "--volume", "db", "--from", "127.0.0.1")["nvme"]["nqn"]
+        others = [Controller(address, nqn, host=host) for address in wanted for host in ("nqn.second", "nqn.third")]
+        wait_for("it has their paths", lambda: paths() == wanted, pause=1)
+        guest.run("echo shared | dd of=$(bixi volume connect db --shared) conv=fsync")
+        assert [path.read(0, 512)[:6] for path in others if path.is_optimized()] == [b"shared"] * 2
 
 
 def test_connect_names_an_owner_without_the_port(tmp_path):

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use admin_api::exports::RevealExport;
-use cli::nvme_host::paths::{self, PATHS};
+use cli::nvme_host::paths;
 use cli::nvme_host::sysfs::{self, Subsystem};
 use platform::worker::{Next, Problem, StepResult, Worker};
 
@@ -15,9 +15,9 @@ use super::under_way::UnderWay;
 use crate::protocol::status::Status;
 
 const PERIOD: Duration = Duration::from_secs(15);
-/// A volume with too few paths is checked for more only once in this many rounds, because the cluster may simply have
-/// fewer nodes than the wanted number of paths.
-const ROUNDS_FOR_MORE: u64 = 40;
+/// Paths that work are compared with those that the cluster offers only once in this many rounds. They differ if a node was
+/// down when one of the volume's hosts connected.
+const ROUNDS_FOR_ALL: u64 = 40;
 
 pub struct PathRepair {
     cluster: Cluster,
@@ -32,7 +32,7 @@ impl PathRepair {
 
     fn needs_repair(&self, subsystem: &Subsystem) -> bool {
         let is_broken = !subsystem.is_served() || subsystem.controllers.iter().any(|controller| !controller.is_live);
-        is_broken || subsystem.controllers.len() < PATHS && self.rounds.is_multiple_of(ROUNDS_FOR_MORE)
+        is_broken || self.rounds.is_multiple_of(ROUNDS_FOR_ALL)
     }
 
     async fn repair(&self, subsystem: &Subsystem) -> Result<(), Status> {

@@ -30,7 +30,8 @@ impl LinkMonitor {
 
     async fn keep_alive(&mut self) {
         let Linked { caller, address } = &*self.linked;
-        let alive = KeepAlive { roll_call: self.roll_call, is_draining: self.route.is_draining() };
+        let is_slow = caller.registry.meta().is_machine_slow();
+        let alive = KeepAlive { roll_call: self.roll_call, is_draining: self.route.is_draining(), is_slow };
         let call = caller.call(address, Operation::KeepAlive(alive), Bytes::new(), KEEP_ALIVE_TIMEOUT);
         match self.route.while_using(&self.linked, call).await {
             Some(Ok((answer, _))) => {

@@ -1,4 +1,5 @@
-//! At the owner: expels a link whose node is silent, and hands the volume over to a node that is its only user.
+//! At the owner: expels a link whose node is silent, and hands the volume over to a node that is its only user. A slow
+//! owner also hands it over to one of several.
 
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -12,19 +13,28 @@ use crate::registry::Registry;
 /// its own it does not take a forwarding node for silent.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const SILENT_CHECKS_MAX: u32 = 10;
-/// A volume is handed over after so many checks at which all its clients were those of one other node.
+/// A volume is handed over after so many checks at which it was better off at another node.
 const CHECKS_BEFORE_HAND_OVER: u32 = 3;
 
 pub(super) struct LinkWatch {
     registry: Registry,
     link: Weak<Link>,
-    checks_alone: u32,
+    checks_to_leave: u32,
 }
 
 impl LinkWatch {
     pub(super) fn start(registry: &Registry, link: &Rc<Link>) {
-        let watch = LinkWatch { registry: registry.clone(), link: Rc::downgrade(link), checks_alone: 0 };
+        let watch = LinkWatch { registry: registry.clone(), link: Rc::downgrade(link), checks_to_leave: 0 };
         registry.meta().platform().spawn_worker(watch);
+    }
+
+    /// Whether all clients of the link's volume are of nodes that could take it: of one, unless this machine is slow.
+    fn should_leave(&self, link: &Link) -> bool {
+        let links = self.registry.links().of(&link.held);
+        let is_slow = self.registry.meta().is_machine_slow();
+        Rc::strong_count(&link.held) == links.len()
+            && links.iter().all(|other| other.may_take() && (is_slow || other.node == link.node))
+            && link.held.attachment.volume().ended().is_none()
     }
 }
 
@@ -50,15 +60,15 @@ impl Worker for LinkWatch {
             links.expel(&link);
             return Ok(Next::Done);
         }
-        self.checks_alone = if links.is_alone(&link) { self.checks_alone + 1 } else { 0 };
-        if self.checks_alone > CHECKS_BEFORE_HAND_OVER {
+        self.checks_to_leave = if self.should_leave(&link) { self.checks_to_leave + 1 } else { 0 };
+        if self.checks_to_leave > CHECKS_BEFORE_HAND_OVER {
             let close_links = || {
-                let is_alone = links.is_open(&link) && links.is_alone(&link);
-                if is_alone {
-                    tracing::info!(volume = name, node = link.node, "volume is handed over to its only user");
+                let should_leave = links.is_open(&link) && self.should_leave(&link);
+                if should_leave {
+                    tracing::info!(volume = name, node = link.node, "volume is handed over to a node of its clients");
                     links.of(&link.held).iter().for_each(|link| links.close(link));
                 }
-                is_alone
+                should_leave
             };
             registry.hand_over(&link.held, close_links).await;
         }

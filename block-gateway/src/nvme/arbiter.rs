@@ -1,23 +1,24 @@
 //! Decides which of a node's controllers for one volume are optimized.
 //!
 //! While one of them waits, the node tries to attach the volume, without force. It detaches it after the last one is drained, so that a
-//! host that has lost only this node gets another.
+//! host that has lost only this node gets another. It also leaves the volume to the nodes that `preference` puts before it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::volume::{AttachOptions, Ownership, VolumeError, named};
+use client::volume::{AttachOptions, NO_REVISION, Ownership, VolumeError, named};
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
-use proto::export::VolumeTarget;
+use proto::export::{NodePaths, VolumeTarget, host_number};
 use proto::volume::{AskWatch, VolumeRow};
 use tokio::sync::Notify;
 
 use super::command::Connect;
 use super::controller::{Controller, Subsystem};
+use super::preference::Preference;
 use crate::exported::open_snapshot;
 use crate::lease::{Lease, VolumeLease};
 use crate::registry::Registry;
@@ -29,8 +30,6 @@ const PERIOD: Duration = Duration::from_millis(500);
 const REATTACH_PATIENCE: Duration = Duration::from_secs(2);
 /// A node whose commands hang for this long checks that it is not cut off from the cluster.
 const STALL: Duration = Duration::from_secs(3);
-/// A revision that no volume row has, so a watch for changes since it returns at once.
-const NO_REVISION: u64 = u64::MAX;
 
 /// The controllers of one reactor. Cheap to clone.
 #[derive(Clone)]
@@ -92,8 +91,14 @@ impl Arbiters {
             let controllers = Rc::<Controllers>::default();
             let arbiters = self.clone();
             let name = key.0.clone();
-            let arbiter =
-                Arbiter { arbiters, name, target, controllers: Rc::clone(&controllers), revision: NO_REVISION };
+            let arbiter = Arbiter {
+                arbiters,
+                name,
+                target,
+                controllers: Rc::clone(&controllers),
+                revision: NO_REVISION,
+                preference: Preference::default(),
+            };
             platform.spawn_worker(arbiter).detach();
             controllers
         });
@@ -110,14 +115,15 @@ struct Arbiter {
     name: String,
     target: VolumeTarget,
     controllers: Rc<Controllers>,
-    /// The revision of the last volume row that showed another owner.
+    /// The revision of the last volume row by which the volume was left to another node.
     revision: u64,
+    preference: Preference,
 }
 
 /// What came of trying to get the volume.
 enum Attempt {
     Got(Lease),
-    OwnedElsewhere,
+    LeftToOthers,
     /// The controllers have changed meanwhile.
     Interrupted,
 }
@@ -163,6 +169,52 @@ impl Arbiter {
         }
     }
 
+    fn own_paths(&self) -> NodePaths {
+        let open = self.controllers().into_iter().filter(|one| !one.is_closed());
+        let hosts = BTreeSet::from_iter(open.map(|one| host_number(one.subsystem.export.id, &one.connect.host)));
+        let is_slow = self.registry().meta().is_machine_slow();
+        NodePaths { node: self.registry().owner().to_owned(), hosts: Vec::from_iter(hosts), is_slow }
+    }
+
+    fn may_take(&mut self, row: &VolumeRow) -> bool {
+        if row.is_held_back || row.is_in_use() && !row.has_silent_owner {
+            self.preference.note_owned();
+            return !row.is_held_back && row.owner == self.registry().owner();
+        }
+        let own = self.own_paths();
+        let now = self.registry().meta().platform().clock().now();
+        self.preference.may_take(&own, &row.paths, &row.owner, now)
+    }
+
+    /// Hands the volume over if all its clients can go on at a better node. An NBD client of this node cannot.
+    async fn leave_to_better_node(&mut self) {
+        let Some(held) = self.controllers().iter().find_map(|one| one.lease()?.volume().cloned()) else { return };
+        let registry = self.registry().clone();
+        let own = self.own_paths();
+        let paths = held.attachment.volume().paths();
+        let successors = self.preference.successors(&own, &paths, registry.meta().platform().clock().now());
+        if successors.is_empty() {
+            return;
+        }
+        let close_clients = || {
+            let mut optimized = self.controllers();
+            optimized.retain(|one| {
+                one.lease().is_some_and(|lease| lease.volume().is_some_and(|its| Rc::ptr_eq(its, &held)))
+            });
+            let links = registry.links().of(&held);
+            // Each client holds one reference, and so does this function.
+            let may_leave = Rc::strong_count(&held) == optimized.len() + links.len() + 1
+                && links.iter().all(|link| link.may_take() && successors.contains(&link.node.as_str()));
+            if may_leave {
+                tracing::info!(volume = self.name, ?successors, own.is_slow, "volume is handed over to a better node");
+                optimized.iter().for_each(|one| one.close("its volume is handed over"));
+                links.iter().for_each(|link| registry.links().close(link));
+            }
+            may_leave
+        };
+        registry.hand_over(&held, close_clients).await;
+    }
+
     fn set_size(&self, size: u64) {
         self.controllers().iter().for_each(|controller| controller.set_size(size));
     }
@@ -185,9 +237,9 @@ impl Arbiter {
         };
         let row = rows.into_iter().find(|row| row.id == self.target.volume).ok_or_else(VolumeError::no_export)?;
         self.set_size(row.size);
-        if row.is_held_back || row.is_in_use() && !row.has_silent_owner && row.owner != registry.owner() {
+        if !self.may_take(&row) {
             self.revision = row.revision;
-            return Ok(Attempt::OwnedElsewhere);
+            return Ok(Attempt::LeftToOthers);
         }
         self.admit(self.attach(&row, export).await?, export).await
     }
@@ -218,9 +270,10 @@ impl Arbiter {
             Ok(Attempt::Got(lease)) if self.is_next(next) => {
                 tracing::info!(volume = self.name, controller = next.id, "an NVMe controller is optimized");
                 next.optimize(lease.clone());
+                self.preference.note_owned();
             }
             Ok(Attempt::Got(_)) => {}
-            Ok(Attempt::OwnedElsewhere) => self.controllers().iter().for_each(|one| one.judged.begin()),
+            Ok(Attempt::LeftToOthers) => self.controllers().iter().for_each(|one| one.judged.begin()),
             // Closing makes the host reconnect, which finds the volume again if it was only renamed.
             Err(VolumeError::NotFound(why)) => next.close(why),
             Err(_) => {}
@@ -253,6 +306,7 @@ impl Worker for Arbiter {
             return Ok(Next::Done);
         }
         self.check_optimized().await;
+        self.leave_to_better_node().await;
         let mut result = Ok(Next::Now);
         match self.controllers().into_iter().find(|controller| self.is_next(controller)) {
             Some(next) => {

@@ -54,8 +54,8 @@ pub(super) struct Controller {
     /// Signalled once the node has tried to attach the volume for this controller.
     pub judged: Stop,
     size: Cell<u64>,
-    /// Present from when it is optimized until it is drained.
-    lease: RefCell<Option<Lease>>,
+    /// Present from when it is optimized until it is drained. Its commands share it, so it counts as one client of the volume.
+    lease: RefCell<Option<Rc<Lease>>>,
     closed: Stop,
     /// The I/O queues that are connected or have commands running.
     queues: RefCell<BTreeSet<u16>>,
@@ -171,13 +171,13 @@ impl Controller {
     }
 
     /// `None` unless it is optimized.
-    pub(super) fn lease(&self) -> Option<Lease> {
+    pub(super) fn lease(&self) -> Option<Rc<Lease>> {
         self.lease.borrow().clone().filter(|_| !self.is_closed())
     }
 
     pub(super) fn optimize(&self, lease: Lease) {
         self.set_size(lease.device().size());
-        self.lease.replace(Some(lease));
+        self.lease.replace(Some(Rc::new(lease)));
         self.report_state();
         self.events.raise(Notice::PathChanged);
     }

@@ -24,6 +24,7 @@ mod identify;
 pub mod initiator;
 pub mod names;
 pub mod pdu;
+mod preference;
 mod queue;
 pub mod server;
 mod session;

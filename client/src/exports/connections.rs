@@ -108,7 +108,8 @@ impl Worker for Reporter {
         self.state.open.borrow_mut().retain(|connection| connection.strong_count() > 0);
         let connections = self.open().iter().map(|connection| connection.report.borrow().clone()).collect();
         let nvme_port = self.state.nvme_port.borrow().clone();
-        let report = ask::ExportConnections(ReportConnections { reporter: self.id, connections, nvme_port });
+        let is_slow = self.state.meta.is_machine_slow();
+        let report = ask::ExportConnections(ReportConnections { reporter: self.id, connections, nvme_port, is_slow });
         let answer = self.state.meta.query(report).await;
         let deleted = answer.as_deref().unwrap_or_default();
         self.open().iter().filter(|one| deleted.contains(&one.export)).for_each(|one| one.deleted.begin());

@@ -11,6 +11,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::disk::journal::{Entry, EntryKind};
+use proto::export::NodePaths;
 use types::ids::VolumeId;
 
 use super::cipher::Cipher;
@@ -63,6 +64,8 @@ pub(crate) struct VolumeState {
     pub checkpointer: Checkpointer,
     /// The row's revision as it was seen last.
     pub revision: Cell<u64>,
+    /// The paths of its NVMe hosts, and when the leader's answer with them arrived.
+    pub paths: RefCell<(Instant, Vec<NodePaths>)>,
     /// The snapshot request that was served last.
     pub last_request: Cell<u64>,
     /// The group snapshot request, if any, for which the acknowledgement of completed records is being held back.
@@ -139,6 +142,7 @@ impl Volume {
             queue: WriteQueue::new(found.sequence, found.order, found.since, now),
             checkpointer,
             revision: Cell::new(0),
+            paths: RefCell::new((now, Vec::new())),
             last_request: Cell::new(0),
             hold: Cell::new(None),
             export_gate: ExportGate::new(row),

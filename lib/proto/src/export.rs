@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use prost::{Enumeration, Message, Oneof};
+use types::checksum::crc32;
 use types::network::Network;
 
 use crate::query::AskAll;
@@ -208,6 +209,23 @@ pub struct NvmePath {
     pub is_optimized: bool,
 }
 
+/// The NVMe hosts that have a path to one volume at one node.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NodePaths {
+    #[prost(string, tag = "1")]
+    pub node: String,
+    /// Each host once, by its [`host_number`], in ascending order.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub hosts: Vec<u64>,
+    #[prost(bool, tag = "3")]
+    pub is_slow: bool,
+}
+
+/// Tells the hosts of a volume apart. The NQN alone does not: the CSI driver uses one for all machines.
+pub fn host_number(export: u64, nqn: &str) -> u64 {
+    export ^ u64::from(crc32(nqn.as_bytes()))
+}
+
 /// Where a node serves NVMe/TCP.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NvmePort {
@@ -229,6 +247,9 @@ pub struct ReportConnections {
     pub connections: Vec<ExportConnection>,
     #[prost(message, optional, tag = "3")]
     pub nvme_port: Option<NvmePort>,
+    /// The leader calls the reporter's machine slow.
+    #[prost(bool, tag = "4")]
+    pub is_slow: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

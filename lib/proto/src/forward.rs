@@ -78,6 +78,9 @@ pub struct KeepAlive {
     /// The client has disconnected, but some of its writes are still in flight.
     #[prost(bool, tag = "2")]
     pub is_draining: bool,
+    /// The leader calls the forwarding node's machine slow, so the volume is not handed over to it.
+    #[prost(bool, tag = "3")]
+    pub is_slow: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

@@ -1,4 +1,4 @@
-//! Connects the kernel to the nodes of an export, and replaces paths to nodes that are gone.
+//! Connects the kernel to the nodes of an export, and replaces paths to other nodes, so that all hosts of a volume have the same.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -84,7 +84,7 @@ pub async fn probe(platform: &Platform, nvme: &NvmeAccess, access: &Access) -> R
     Ok(reached)
 }
 
-/// Adds the paths that are lacking, and removes dead ones that they replace. Without `host_nqn` the kernel names the host.
+/// Adds the paths that are lacking, and removes those that they replace. Without `host_nqn` the kernel names the host.
 pub async fn connect(
     platform: &Platform,
     export: &ExportAccess,
@@ -106,18 +106,23 @@ fn complete_paths(
     let controllers = || sysfs::of_export(export).map(|subsystem| subsystem.controllers).unwrap_or_default();
     let mut last_failure = None;
     for address in addresses {
-        let present = controllers();
-        let is_enough =
-            present.iter().filter(|one| one.is_live).count() >= PATHS && present.iter().any(|one| one.is_optimized);
-        if !is_enough && present.iter().all(|one| one.address != Some(*address)) {
+        if controllers().iter().all(|one| one.address != Some(*address)) {
             let added = add_path(*address, nvme, host_nqn);
             last_failure = added.inspect_err(|failure| tracing::warn!("{}", failure.message)).err().or(last_failure);
         }
     }
     let present = controllers();
-    let is_gone = |one: &&Controller| !one.is_live && one.address.is_none_or(|address| !addresses.contains(&address));
-    present.iter().filter(is_gone).take(present.len().saturating_sub(PATHS)).try_for_each(Controller::delete)?;
+    replaced(&present, addresses).into_iter().try_for_each(Controller::delete)?;
     last_failure.filter(|_| present.is_empty()).map_or(Ok(()), Err)
+}
+
+/// The paths beyond [`PATHS`] to nodes that are not offered. The optimized path stays, and only a live one replaces a live one.
+fn replaced<'a>(present: &'a [Controller], offered: &[SocketAddr]) -> Vec<&'a Controller> {
+    let is_spare =
+        |one: &&Controller| !one.is_optimized && one.address.is_none_or(|address| !offered.contains(&address));
+    let (live, dead): (Vec<_>, Vec<_>) = present.iter().filter(is_spare).partition(|one| one.is_live);
+    let live_surplus = present.iter().filter(|one| one.is_live).count().saturating_sub(PATHS);
+    dead.into_iter().chain(live.into_iter().take(live_surplus)).take(present.len().saturating_sub(PATHS)).collect()
 }
 
 fn add_path(address: SocketAddr, nvme: &NvmeAccess, host_nqn: Option<&str>) -> Result<(), Failure> {
@@ -157,4 +162,29 @@ pub async fn device(platform: &Platform, export: &str) -> Result<PathBuf, Failur
         "none of this machine's paths has got the volume in {} s; bixi volume status shows who has it",
         DEVICE_PATIENCE.as_secs()
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Controller, PathBuf, SocketAddr, replaced};
+
+    /// A letter for each path: optimized, inaccessible or dead. The first three are offered.
+    fn replaced_of(states: &str) -> Vec<u16> {
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let present = Vec::from_iter((0..).zip(states.chars()).map(|(port, state)| Controller {
+            directory: PathBuf::new(),
+            address: Some(address(port)),
+            host_nqn: String::new(),
+            is_live: state != 'd',
+            is_optimized: state == 'o',
+        }));
+        replaced(&present, &[0, 1, 2].map(address)).iter().filter_map(|one| Some(one.address?.port())).collect()
+    }
+
+    #[test]
+    fn a_path_that_is_not_offered_goes_unless_the_host_needs_it() {
+        assert_eq!(replaced_of("oiiid"), [4, 3]);
+        assert_eq!(replaced_of("oidid"), [4]);
+        assert!(replaced_of("iiio").is_empty() && replaced_of("odd").is_empty());
+    }
 }

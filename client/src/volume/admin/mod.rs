@@ -10,8 +10,9 @@ use proto::operations::Body;
 use proto::query::AskBucket;
 use proto::rows::RedundancyRow;
 use proto::volume::{
-    AskSnapshots, AskVolumeChunks, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, Encryption, FlattenVolume,
-    Provisioning, Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow, WantSnapshot,
+    AskSnapshots, AskVolumeChunks, AskWatch, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, Encryption,
+    FlattenVolume, Provisioning, Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow,
+    WantSnapshot,
 };
 use proto::{ask, level};
 use types::ids::{Partition, VolumeId};
@@ -70,6 +71,16 @@ pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
 pub async fn named(meta: &MetaClient, name: &str) -> Result<VolumeRow, VolumeError> {
     let volumes = meta.query(ask::Volume(AskBucket { name: name.into() })).await.map_err(meta_error)?;
     volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(name))
+}
+
+/// A revision that no volume row has, so a watch for changes since it returns at once.
+pub const NO_REVISION: u64 = u64::MAX;
+
+/// Like [`named`], with the paths of the volume's NVMe hosts.
+#[boxed(?Send)]
+pub async fn named_with_paths(meta: &MetaClient, name: &str) -> Result<VolumeRow, VolumeError> {
+    let watch = ask::WatchVolume(AskWatch { name: name.into(), revision: NO_REVISION, progress: None });
+    meta.query(watch).await.map_err(meta_error)?.pop().ok_or_else(|| VolumeError::no_volume(name))
 }
 
 /// Permanently deletes a detached volume; its space is reclaimed in the background.

@@ -185,8 +185,11 @@ async fn recover(
     // Skip the chunks that the volume has dropped, which only snapshots still need.
     all.retain(|chunk| !chunk.row.is_dropped());
     orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
-    let later: Vec<u64> =
+    let mut later: Vec<u64> =
         all.iter().filter(|chunk| chunk.row.order >= row.from_order).map(|chunk| chunk.chunk).collect();
+    if !before.has_owner() && !before.clean && meta.platform().injected(InjectedBug::HandOverWithoutReplay) {
+        later.clear();
+    }
     let sealed = seal_all(meta, &later).await?;
     let sealed_at = clock.now();
     let ends: BTreeMap<u64, SealedChunk> =
@@ -323,7 +326,8 @@ async fn seal_all(meta: &MetaClient, wanted: &[u64]) -> Result<Vec<ChunkEntry>, 
 }
 
 async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, VolumeError> {
-    if entry.row.state() != ChunkState::Open && entry.row.released {
+    let is_closed = entry.row.state() != ChunkState::Open && entry.row.released;
+    if is_closed || meta.platform().injected(InjectedBug::HandOverWithoutSeal) {
         return Ok(entry);
     }
     let clock = meta.platform().clock();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
+use proto::export::NodePaths;
 use proto::leader_time::LeaderTime;
 use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, VolumeRow};
@@ -18,6 +19,8 @@ use crate::volume::error::VolumeError;
 
 /// Pause after a failed query.
 const PERIOD: Duration = Duration::from_secs(1);
+/// For how long the paths in an answer are believed. The leader answers more than once a second.
+const PATHS_KEPT: Duration = Duration::from_secs(2);
 
 /// Runs until this process loses the volume or drops its last handle.
 pub(crate) struct RowWatcher {
@@ -54,7 +57,8 @@ impl Worker for RowWatcher {
         let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision, progress })).await;
         let Some(volume) = self.volume.upgrade().map(Volume) else { return Ok(Next::Done) };
         match seen.map(|volumes| volumes.into_iter().next()).map_err(meta_error) {
-            Ok(Some(row)) => {
+            Ok(Some(mut row)) => {
+                volume.0.paths.replace((clock.now(), std::mem::take(&mut row.paths)));
                 self.answered = row.answered.map(|time| (clock.now(), time));
                 volume.apply_row(&row).await;
                 if volume.ended().is_none()
@@ -77,6 +81,12 @@ impl Worker for RowWatcher {
 }
 
 impl Volume {
+    /// The paths of its NVMe hosts. Empty while no leader answers.
+    pub fn paths(&self) -> Vec<NodePaths> {
+        let (heard, paths) = &*self.0.paths.borrow();
+        if self.0.platform.clock().now() < *heard + PATHS_KEPT { paths.clone() } else { Vec::new() }
+    }
+
     async fn apply_row(&self, row: &VolumeRow) {
         if row.id() != self.0.id || row.epoch != self.0.epoch || !row.has_owner() {
             return self.end(format!("volume {} belongs to {} now", row.name, row.owner));

@@ -2,6 +2,7 @@
 
 use prost::{Enumeration, Message};
 
+use crate::export::NodePaths;
 use crate::leader_time::LeaderTime;
 use crate::rows::{ExtentRow, RedundancyRow};
 use crate::snapshot_request::SnapshotRequest;
@@ -139,6 +140,9 @@ pub struct VolumeRow {
     /// Only in answers to the watch of an owner at a site, never stored.
     #[prost(message, optional, tag = "43")]
     pub answered: Option<LeaderTime>,
+    /// The paths of its NVMe hosts at the nodes that run. Only in answers to a watch, never stored.
+    #[prost(message, repeated, tag = "44")]
+    pub paths: Vec<NodePaths>,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.

@@ -9,9 +9,10 @@ use proto::export::{
     AskExports, ExportRow, ExportTotals, ListedExport, NvmePort, PAGE, ReportConnections, Selection, Target,
 };
 use proto::keys::{self, ExportIndex, table};
-use proto::volume::SnapshotRow;
+use proto::volume::{SnapshotRow, VolumeRow};
 use tree::rows::TreeError;
 
+use super::host_paths::HostPaths;
 use crate::apply::txn::Txn;
 use crate::apply::{bucket_lookup, trees};
 use crate::server::context::Context;
@@ -26,6 +27,7 @@ const FIRST_REPORTS: Duration = Duration::from_secs(2);
 pub(super) struct ExportQueries {
     /// By reporter, with the time of arrival.
     reports: RefCell<BTreeMap<u64, (Instant, ReportConnections)>>,
+    paths: RefCell<HostPaths>,
 }
 
 impl ExportQueries {
@@ -44,19 +46,31 @@ impl ExportQueries {
     /// Returns the exports in the report that are deleted.
     pub(super) async fn receive(&self, context: &Context, report: ReportConnections) -> Result<Vec<u64>, StoreFault> {
         let exports = Vec::from_iter(report.connections.iter().map(|connection| connection.export));
-        self.forget_silent(context);
-        self.reports.borrow_mut().insert(report.reporter, (context.platform.clock().now(), report));
-        let deleted = move |state: &dyn FrozenState| {
+        let read = move |state: &dyn FrozenState| {
             let txn = Txn::new(state);
             let mut deleted = Vec::new();
+            let mut volumes = BTreeMap::new();
             for id in &exports {
-                if txn.get::<ExportRow>(&keys::export(*id))?.is_none_or(|row| row.is_closing) {
-                    deleted.push(*id);
+                match txn.get::<ExportRow>(&keys::export(*id))?.filter(|row| !row.is_closing).map(|row| row.volume()) {
+                    None => deleted.push(*id),
+                    Some(Some(target)) if target.snapshot == 0 => _ = volumes.insert(*id, target.volume()),
+                    Some(_) => {}
                 }
             }
-            Ok(deleted)
+            Ok::<_, StoreFault>((deleted, volumes))
         };
-        context.replica.store().look_up(&context.platform, deleted).await
+        let (deleted, volumes) = context.replica.store().look_up(&context.platform, read).await?;
+        self.forget_silent(context);
+        let now = context.platform.clock().now();
+        self.paths.borrow_mut().note(&report, &volumes, now);
+        self.reports.borrow_mut().insert(report.reporter, (now, report));
+        Ok(deleted)
+    }
+
+    /// Adds the paths of their NVMe hosts to the rows of volumes.
+    pub(super) fn with_paths(&self, context: &Context, rows: Vec<VolumeRow>) -> Vec<VolumeRow> {
+        let now = context.platform.clock().now();
+        rows.into_iter().map(|row| VolumeRow { paths: self.paths.borrow().of(row.id(), now), ..row }).collect()
     }
 
     pub(super) async fn count(&self, context: &Context) -> Result<ExportTotals, StoreFault> {
@@ -100,7 +114,13 @@ impl ExportQueries {
 
     fn forget_silent(&self, context: &Context) {
         let now = context.platform.clock().now();
-        self.reports.borrow_mut().retain(|_, (heard, _)| now.saturating_since(*heard) < REPORT_KEPT);
+        self.reports.borrow_mut().retain(|reporter, (heard, _)| {
+            let is_kept = now.saturating_since(*heard) < REPORT_KEPT;
+            if !is_kept {
+                self.paths.borrow_mut().forget(*reporter);
+            }
+            is_kept
+        });
     }
 }
 

@@ -227,7 +227,10 @@ impl Queries {
             Ask::Volume(ask) => {
                 ask::Volume::view(volumes::view(txn, Vec::from_iter(txn.get(&keys::volume(&ask.name))?))?)
             }
-            Ask::WatchVolume(ask) => ask::WatchVolume::view(Box::pin(self.volume_watch.wait(context, &ask)).await?),
+            Ask::WatchVolume(ask) => {
+                let rows = Box::pin(self.volume_watch.wait(context, &ask)).await?;
+                ask::WatchVolume::view(self.exports.with_paths(context, rows))
+            }
             Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume(), ask.after)?),
             Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume(), ask.after)?),
             Ask::Exports(ask) => ask::Exports::view(Box::pin(self.exports.list(context, ask)).await?),
