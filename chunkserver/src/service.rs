@@ -115,6 +115,20 @@ impl ChunkService {
         }
     }
 
+    /// See [`Store::set_placement_mark`].
+    pub fn set_placement_mark(&self, id: StoreId, mark: PlacementId) {
+        if let Ok(store) = self.find(id) {
+            store.send(move |store| store.set_placement_mark(mark));
+        }
+    }
+
+    /// Has a store write, flush and read one block in the background.
+    pub fn start_probe(&self, id: StoreId) {
+        if let Ok(store) = self.find(id) {
+            store.send(|store| store.start_probe());
+        }
+    }
+
     /// Stops serving a store, and stops its writes and workers.
     pub fn retire(&self, id: StoreId) {
         let served = {
@@ -158,6 +172,10 @@ impl ChunkService {
         let this = self.clone();
         let platform = platform.clone();
         Rc::new(move |call| {
+            if matches!(call.body, Request::Echo(_)) {
+                let reply = Reply { answer: Answer::Data(Done::default()), payload: call.payload };
+                return Box::pin(std::future::ready(reply));
+            }
             if !is_for_store(&call.body) {
                 return other(call);
             }
@@ -211,6 +229,7 @@ fn is_for_store(request: &Request) -> bool {
             | Request::Delete(_)
             | Request::ListShards(_)
             | Request::Inventory(_)
+            | Request::Probe(_)
     )
 }
 
@@ -284,6 +303,10 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             Reply::of(Answer::ShardList(ShardList { shards, more }))
         }
         Request::Inventory(ask) => Reply::of(Answer::InventoryPage(store.inventory(ask))),
+        Request::Probe(_) => {
+            Box::pin(store.probe()).await.map_err(Rc::new)?;
+            Reply::of(Answer::Done(Done::default()))
+        }
         _ => return Err(StoreError::BadRequest("not a request to a chunkserver")),
     })
 }

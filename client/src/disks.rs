@@ -28,6 +28,8 @@ struct DiskMapState {
     meta: MetaClient,
     places: RefCell<BTreeMap<u64, DiskAddress>>,
     failed: RefCell<BTreeMap<u64, Instant>>,
+    /// When an append last waited for a disk's machine alone.
+    straggled: RefCell<BTreeMap<u64, Instant>>,
     speeds: RefCell<Speeds>,
     demoted: Cell<u64>,
     fetched: Cell<Instant>,
@@ -46,6 +48,7 @@ impl DiskMap {
             meta,
             places: RefCell::new(BTreeMap::new()),
             failed: RefCell::new(BTreeMap::new()),
+            straggled: RefCell::default(),
             speeds: RefCell::default(),
             demoted: Cell::new(0),
             fetched: Cell::new(Instant(0)),
@@ -124,10 +127,30 @@ impl DiskMap {
         self.is_suspect(disk) && self.0.failed.borrow().get(&disk).is_some_and(|at| *at > moment)
     }
 
-    /// Records the latency of an append to this disk.
+    /// Whether two disks are known to be on one machine.
+    pub(crate) fn share_machine(&self, one: u64, other: u64) -> bool {
+        let places = self.0.places.borrow();
+        places.get(&one).zip(places.get(&other)).is_some_and(|(one, other)| one.address == other.address)
+    }
+
+    /// An append has waited for this disk's machine alone. The disk counts as slow until the leader has had time to judge it.
+    pub(crate) fn mark_straggler(&self, disk: u64) {
+        self.0.straggled.borrow_mut().insert(disk, self.0.meta.platform().clock().now());
+    }
+
+    fn is_straggler(&self, disk: u64) -> bool {
+        self.0.straggled.borrow().get(&disk).is_some_and(|at| self.0.meta.platform().clock().now() < *at + AVOID)
+    }
+
+    /// Records the latency of an append, which is all that is known of the speed of an older node's disks.
     pub fn note_append(&self, disk: u64, took: Duration) {
+        if self.0.meta.sick_parts().is_some_and(|parts| parts.unmeasured_disks.is_empty()) {
+            return;
+        }
         let now = self.0.meta.platform().clock().now();
-        if let Some(slow) = self.0.speeds.borrow_mut().note(disk, took, now) {
+        if let Some(slow) = self.0.speeds.borrow_mut().note(disk, took, now)
+            && !self.0.meta.is_disk_judged(disk)
+        {
             self.0.demoted.set(self.0.demoted.get() + 1);
             tracing::warn!(
                 disk,
@@ -139,20 +162,26 @@ impl DiskMap {
         }
     }
 
-    /// Whether this disk is avoided for being much slower than the others.
+    /// Whether this disk is avoided because it, its machine or the link to it is slow or silent.
     pub fn is_slow(&self, disk: u64) -> bool {
-        self.0.speeds.borrow().is_slow(disk, self.0.meta.platform().clock().now())
+        let meta = &self.0.meta;
+        meta.is_disk_sick(disk)
+            || self.is_straggler(disk)
+            || !meta.is_disk_judged(disk) && self.0.speeds.borrow().is_slow(disk, meta.platform().clock().now())
     }
 
     /// How often a disk was found to be slow since the start.
     pub fn demoted(&self) -> u64 {
-        self.0.demoted.get()
+        self.0.demoted.get() + self.0.meta.slowed_count()
     }
 
     /// The disks that new chunks should avoid.
     pub fn avoid(&self) -> Avoid {
         let now = self.0.meta.platform().clock().now();
         let failed = self.0.failed.borrow().keys().copied().filter(|disk| self.is_suspect(*disk)).collect();
-        Avoid { failed, slow: self.0.speeds.borrow().slow(now).collect() }
+        let slow = self.0.speeds.borrow().slow(now).filter(|disk| !self.0.meta.is_disk_judged(*disk)).collect();
+        let mut sick = self.0.meta.sick_parts().map(|parts| parts.slow_disks.clone()).unwrap_or_default();
+        sick.extend(self.0.straggled.borrow().keys().filter(|disk| self.is_straggler(**disk)));
+        Avoid { failed, slow, sick, ..Avoid::default() }
     }
 }

@@ -1,5 +1,7 @@
 //! Metaserver client: finds the leader, keeps a session, makes commands exactly-once.
 
+mod heartbeat;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,8 +19,7 @@ use proto::meta::{ChunkEntry, RegisterSession};
 use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::{Outcome, Registered};
 use proto::plans::{
-    CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
-    WriteAdvice,
+    CheckDisk, DiskChecked, GrantRequest, Job, LeaseJobRequest, SealRequest, StripeFallback, WriteAdvice,
 };
 use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
@@ -26,7 +27,7 @@ use proto::service::{Answer, Failure, Request, class, code};
 use proto::tree::lease::Leases;
 use proto::volume::AskVolumeKey;
 use rpc::call::{CallError, Reply};
-use rpc::peers::Peers;
+use rpc::peers::{Peers, split_address};
 use thiserror::Error;
 use types::ids::{Partition, RequestId, StoreId, VolumeId};
 use types::redundancy::ChunkPolicy;
@@ -72,6 +73,7 @@ struct MetaClientState {
     /// Checksum of the certificate authorities that the cluster trusts, and when it was received.
     trust: Cell<(u64, Instant)>,
     advice: Cell<WriteAdvice>,
+    verdicts: RefCell<heartbeat::HeardVerdicts>,
     /// The cluster's redundancy, as reported in the reply to the last heartbeat.
     redundancy: Cell<Option<RedundancyRow>>,
     redundancy_changed: tokio::sync::Notify,
@@ -124,6 +126,7 @@ impl MetaClient {
             session: Cell::new(0),
             trust: Cell::new((0, now)),
             advice: Cell::default(),
+            verdicts: RefCell::default(),
             redundancy: Cell::default(),
             redundancy_changed: tokio::sync::Notify::new(),
             registering: Cell::new(false),
@@ -224,8 +227,9 @@ impl MetaClient {
             match called {
                 Ok(reply) => return Ok((reply, tried)),
                 Err(CallError::Refused(failure)) if failure.class == class::ELSEWHERE => {
+                    // Only the first hint is followed, because an outdated one would lead in a circle.
+                    self.pass_over(&address, (failure.code == code::NOT_LEADER && tried == 0).then_some(failure.hint));
                     last = MetaError::Unavailable(failure.text);
-                    self.0.at.set(self.0.at.get() + 1);
                 }
                 Err(CallError::Refused(failure)) if failure.code == code::DELEGATED => {
                     last = MetaError::Failed(failure)
@@ -236,7 +240,7 @@ impl MetaClient {
                 Err(CallError::Refused(failure)) => return Err(MetaError::Failed(failure)),
                 Err(error) => {
                     last = MetaError::Unavailable(error.to_string());
-                    self.0.at.set(self.0.at.get() + 1);
+                    self.pass_over(&address, None);
                 }
             }
             tried += 1;
@@ -246,6 +250,17 @@ impl MetaClient {
             }
         }
         Err(last)
+    }
+
+    /// Turns from a replica that has failed a call to the one with the Raft id `leader`, or else to the next. It does nothing
+    /// if another call has done so, or a late timeout would lead away from the leader that the other call has found.
+    fn pass_over(&self, failed: &str, leader: Option<u64>) {
+        let addresses = self.0.addresses.borrow();
+        if addresses[self.0.at.get() % addresses.len()] == failed {
+            let leader = leader.filter(|leader| *leader != 0);
+            let named = addresses.iter().position(|address| Some(split_address(address).1) == leader);
+            self.0.at.set(named.unwrap_or(self.0.at.get() + 1));
+        }
     }
 
     /// Registers this process start; needed before commands. Idempotent.
@@ -430,9 +445,11 @@ impl MetaClient {
                 partition: u32::from(partition.0),
                 avoid: avoid.failed.clone(),
                 slow: avoid.slow.clone(),
+                sick: avoid.sick.clone(),
+                stripe_fallback: avoid.stripe_fallback.into(),
                 reserve,
             };
-            match self.ask(self.0.peers.new_request(), &Request::Grant(ask)).await {
+            match self.ask(self.0.peers.new_request(), &Request::Grant(Box::new(ask))).await {
                 Ok(reply) => return Ok(self.checked_outcome(&ticket, reply)?.chunks),
                 // The request was resent to a slow leader, which planned it differently the second time. The first plan
                 // stands, and its chunks are released when the session ends. Retry as a new command.
@@ -452,59 +469,6 @@ impl MetaClient {
         let ask = Request::SealChunk(SealRequest { chunk, session: self.session(), release });
         match self.ask_for(self.0.peers.new_request(), &ask, SEAL_PATIENCE).await?.answer {
             Answer::Chunks(list) => list.chunks.into_iter().next().ok_or_else(unexpected_answer),
-            _ => Err(unexpected_answer()),
-        }
-    }
-
-    /// Checksum of the certificate authorities that the cluster trusts (see `MutualTls::trust`; 0 if not reported yet),
-    /// and when a heartbeat was last answered.
-    pub fn trust(&self) -> (u64, Instant) {
-        self.0.trust.get()
-    }
-
-    /// What the answer to the last heartbeat advised.
-    pub fn advice(&self) -> WriteAdvice {
-        self.0.advice.get()
-    }
-
-    /// Sets the write advice by hand, for a client that does not send heartbeats yet.
-    pub fn set_advice(&self, advice: WriteAdvice) {
-        self.0.advice.set(advice);
-    }
-
-    /// Reports that this process and its disks are alive, and forgets the session if it has ended. The reply lists the
-    /// disks that were removed from the pool.
-    pub async fn heartbeat(&self, disks: Vec<DiskReport>) -> Result<HeartbeatAck, MetaError> {
-        self.heartbeat_with_starting(disks, Vec::new()).await
-    }
-
-    /// Returns when a heartbeat's answer names another redundancy than the one before.
-    pub(crate) async fn redundancy_changed(&self) {
-        self.0.redundancy_changed.notified().await;
-    }
-
-    /// [`MetaClient::heartbeat`] that also names the disks whose stores are still being opened.
-    #[boxed(?Send)]
-    pub async fn heartbeat_with_starting(
-        &self,
-        disks: Vec<DiskReport>,
-        starting_disks: Vec<u64>,
-    ) -> Result<HeartbeatAck, MetaError> {
-        let session = self.session();
-        let sessions = if session == 0 { Vec::new() } else { vec![session] };
-        let beat = Request::Heartbeat(Heartbeat { sessions, disks, starting_disks });
-        match self.ask(self.0.peers.new_request(), &beat).await?.answer {
-            Answer::HeartbeatAck(ack) => {
-                self.0.trust.set((ack.trust, self.platform().clock().now()));
-                self.0.advice.set(ack.advice);
-                if self.0.redundancy.replace(ack.redundancy) != ack.redundancy {
-                    self.0.redundancy_changed.notify_waiters();
-                }
-                if ack.ended.contains(&session) && self.0.session.get() == session {
-                    self.0.session.set(0);
-                }
-                Ok(ack)
-            }
             _ => Err(unexpected_answer()),
         }
     }
@@ -589,6 +553,10 @@ fn query_of(ask: Ask) -> Query {
 pub struct Avoid {
     /// Disks to which a call failed a moment ago.
     pub failed: Vec<u64>,
-    /// Disks that are much slower than the others.
+    /// Disks of older nodes that this process finds much slower than the others.
     pub slow: Vec<u64>,
+    /// Disks that the leader calls slow for this process, or for which an append has just waited alone.
+    pub sick: Vec<u64>,
+    /// What is granted instead of stripes that would need such disks, or silent ones.
+    pub stripe_fallback: StripeFallback,
 }

@@ -1,4 +1,5 @@
-//! Which disks are much slower than the others, from how long appends to them take. No IO, no clock.
+//! Which disks are much slower than the others, from how long appends to them take. No IO, no clock. This only
+//! counts where the leader gives no verdict, because it or the disk's node is an older program.
 //!
 //! A write waits for all its shards, so one slow disk slows every write that touches it (Dean and Barroso,
 //! "The Tail at Scale", 2013). Shards of one append are equally long, so disks can be compared without

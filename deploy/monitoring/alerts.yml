@@ -75,6 +75,51 @@ groups:
           summary: A disk is slow.
           runbook: docs/runbooks/disk-slow.md
 
+      - alert: BixiDiskHanging
+        expr: max without (instance, level) (bixi_finding{code="disk_hanging"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A disk hangs.
+          runbook: docs/runbooks/disk-hanging.md
+
+      - alert: BixiMachineSlow
+        expr: max without (instance, level) (bixi_finding{code="machine_slow"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A machine is slow.
+          runbook: docs/runbooks/machine-slow.md
+
+      - alert: BixiLinkSlow
+        expr: max without (instance, level) (bixi_finding{code="link_slow"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A link between machines is slow.
+          runbook: docs/runbooks/link-slow.md
+
+      - alert: BixiLinkCut
+        expr: max without (instance, level) (bixi_finding{code="link_cut"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Two machines cannot reach each other.
+          runbook: docs/runbooks/link-cut.md
+
+      - alert: BixiClassSlow
+        expr: max without (instance, level) (bixi_finding{code="class_slow"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Too many disks or machines are slow to be avoided.
+          runbook: docs/runbooks/class-slow.md
+
       - alert: BixiReplicaLagging
         expr: max without (instance, level) (bixi_finding{code="replica_lagging"}) > 0
         for: 2m

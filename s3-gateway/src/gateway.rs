@@ -52,7 +52,7 @@ pub struct Gateway {
     pub stop: Stop,
     /// The process has started and is not stopping.
     pub is_ready: Shared<bool>,
-    /// No leader of the metadata has answered it for a while.
+    /// No leader of the metadata has answered it for a while, or most links of its machine are sick.
     pub is_cut_off: Shared<bool>,
     pub host_id: String,
     request_prefix: u64,

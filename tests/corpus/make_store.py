@@ -649,6 +649,19 @@ def check_outages(running):
     assert nfs.status(client.lookup, client.mount("/outage"), "lost+found") == "ACCES"
 
 
+# Since this level a disk can be slow by design, and repair's share of the disks' time is a setting.
+SICK_PARTS = 28
+
+
+def fill_sick_parts(running):
+    tell(running, "disk", "accept-slow", "2")
+    tell(running, "cluster", "set-repair-share", "45")
+
+
+def check_sick_parts(running):
+    assert [one["disk"] for one in running.status()["disks"] if one["slow_by_design"]] == [2]
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -683,6 +696,8 @@ if __name__ == "__main__":
             fill_copy_rights(running)
         if running.status()["upgrade"]["level"] >= DURABLE_DELEGATIONS:
             fill_outages(running, root / "frozen")
+        if running.status()["upgrade"]["level"] >= SICK_PARTS:
+            fill_sick_parts(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -60,5 +60,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_copy_rights(server)
             if level >= make_store.DURABLE_DELEGATIONS:
                 make_store.check_outages(server)
+            if level >= make_store.SICK_PARTS:
+                make_store.check_sick_parts(server)
         finally:
             assert server.stop() == 0

@@ -408,6 +408,17 @@ def test_readme(lab, page):
     a.run("bixi server data", *page.all(), "cp README.md mnt/", "cmp README.md mnt/README.md", "umount mnt")
 
 
+@pytest.mark.long
+@follows("docs/operate/sick-parts.md")
+def test_sick_parts(lab, page):
+    a = lab.machine()
+    a.run("bixi server /disk1 /disk2 /disk3", "export BIXI_CREDENTIALS=/disk1/credentials")
+    status, accept, undo = page.all()
+    for command, accepted in ((status, []), (accept, [2]), (undo, [])):
+        a.run(command)
+        assert [one["disk"] for one in a.json("bixi disk list")["disks"] if one["slow_by_design"]] == accepted
+
+
 @follows("docs/operate/server.md")
 def test_running_a_server(lab, page):
     a, b = lab.machine(), lab.machine()

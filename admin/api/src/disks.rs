@@ -28,6 +28,10 @@ pub struct Disk {
     pub device_class: Option<String>,
     /// It is kept for a replica of the metadata, and takes no shards.
     pub metadata_only: bool,
+    /// It or its machine is much slower than the others, so clients avoid it.
+    pub slow: bool,
+    /// An operator has accepted that it is slower than the others.
+    pub slow_by_design: bool,
     /// Shards placed on it.
     pub shards: u64,
     /// Bytes of those shards.
@@ -233,6 +237,9 @@ pub struct ConfigureDisks {
     pub device_class: Option<String>,
     /// Keep them for the metadata alone; their shards move to other disks.
     pub metadata_only: Option<bool>,
+    /// They are slower than the others by design, and are neither reported nor avoided for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_by_design: Option<bool>,
     /// Change nothing.
     pub dry_run: bool,
 }

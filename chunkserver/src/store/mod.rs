@@ -15,6 +15,7 @@ mod inventory;
 mod maintain;
 mod payload;
 mod prewrite;
+mod probe;
 mod read;
 mod record_lists;
 mod recovery;
@@ -185,6 +186,9 @@ pub(crate) struct OpenStore {
     writing_from_reserve: Cell<u64>,
     recent_writes: prewrite::RecentWrites,
     failed: Cell<bool>,
+    probe: probe::ProbeState,
+    /// Placements above this one were granted after the store was opened; `None` until the leader has said which it is.
+    placement_mark: Cell<Option<PlacementId>>,
     rot_found: Cell<u64>,
     reads: Meter,
     appends: Meter,
@@ -230,6 +234,12 @@ impl Store {
     pub fn has_foreground_load(&self) -> bool {
         let now = self.0.platform.clock().now();
         self.0.last_foreground_request.get().is_some_and(|came| now.saturating_since(came) < FOREGROUND_WINDOW)
+    }
+
+    /// Takes the leader's placement counter, which must have been read behind a read barrier that began after this store
+    /// was opened. The first one stays.
+    pub fn set_placement_mark(&self, mark: PlacementId) {
+        self.0.placement_mark.set(self.0.placement_mark.get().or(Some(mark)));
     }
 
     /// Damaged reads found since the start.

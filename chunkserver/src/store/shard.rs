@@ -389,6 +389,7 @@ pub(super) fn state_of(shard: &Shard) -> ShardState {
         cut: shard.cut,
         sealed: shard.sealed,
         from_disk: shard.from_disk,
+        is_never_written: false,
     }
 }
 

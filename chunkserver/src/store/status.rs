@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use platform::disk::Space;
+use platform::disk::activity::Activity;
 use platform::meter::Meter;
 use proto::chunk::ScrubState;
-use types::ids::StoreId;
+use types::ids::{PlacementId, StoreId};
 
 use super::Store;
 
@@ -35,6 +36,11 @@ pub struct StoreStatus {
     pub reads: Meter,
     /// See [`Store::appends`].
     pub appends: Meter,
+    /// Its last few probes have failed.
+    pub fails_probes: bool,
+    pub activity: Activity,
+    /// See [`Store::set_placement_mark`].
+    pub placement_mark: Option<PlacementId>,
     taken: Instant,
 }
 
@@ -58,6 +64,9 @@ impl Store {
             scrub: self.scrub_state(),
             reads: self.reads().clone(),
             appends: self.appends().clone(),
+            fails_probes: self.fails_probes(),
+            activity: self.disk().activity().clone(),
+            placement_mark: self.0.placement_mark.get(),
             taken: self.platform().clock().now(),
         }
     }

@@ -354,6 +354,9 @@ impl Store {
                 return Err(StoreError::NoShard);
             }
             if state.shards.view(target.placement).is_none() {
+                if self.0.platform.injected(InjectedBug::NeverWrittenNotFenced) && self.has_seen_all_of(target) {
+                    return Ok(ShardState { cut: true, is_never_written: true, ..ShardState::default() });
+                }
                 let mut fresh = Shard::new(target.chunk, target.placement, target.index, Epoch(0));
                 fresh.cut = true;
                 fresh.from_disk = self.0.may_have_forgotten();
@@ -374,7 +377,14 @@ impl Store {
         if !repeated && !self.0.platform.injected(InjectedBug::AckAfterFence) {
             self.control_record(target, epoch, RecordKind::Fence, request).await?;
         }
-        self.state_of(target)
+        let state = self.state_of(target)?;
+        Ok(ShardState { is_never_written: state.len == 0 && self.has_seen_all_of(target), ..state })
+    }
+
+    /// Whether the shard was granted after this store was opened, so that the store cannot have forgotten an append to it.
+    fn has_seen_all_of(&self, target: ShardKey) -> bool {
+        self.0.placement_mark.get().is_some_and(|mark| target.placement > mark)
+            || self.0.platform.injected(InjectedBug::OldPlacementNeverWritten)
     }
 
     /// Fixes the length, which was decided in Raft, and drops the bytes beyond it.

@@ -262,7 +262,7 @@ impl ChunkReader {
             let by = (turn % order.len() as u64) as usize;
             order.rotate_left(by);
         }
-        order.sort_by_key(|shard| (shard.bad, self.0.shards.disks().is_suspect(shard.disk)));
+        order.sort_by_key(|shard| (shard.bad, self.disks().is_suspect(shard.disk), self.disks().is_slow(shard.disk)));
         order
     }
 
@@ -325,9 +325,12 @@ impl ChunkReader {
         let end = offset + len;
         let runs = column_runs(data, cell, offset, end);
         let mut out = Buffer::zeroed(len as usize);
+        let answers = |shard: &ShardRow| !self.disks().is_suspect(shard.disk);
+        let is_well = |shard: &ShardRow| answers(shard) && !self.disks().is_slow(shard.disk);
+        let can_decode_around = row.shards.iter().filter(|shard| is_well(shard) && !shard.bad).count() >= data;
         let here = |index: usize| {
             let shard = row.shards.iter().find(|shard| shard.index as usize == index);
-            shard.copied().filter(|shard| !self.0.shards.disks().is_suspect(shard.disk))
+            shard.copied().filter(|shard| if can_decode_around { is_well(shard) } else { answers(shard) })
         };
         let mut asked = runs.clone();
         if runs.len() == data {
@@ -377,7 +380,7 @@ impl ChunkReader {
     }
 
     /// Computes a part of one column from any `data` other shards. Runs in `known` are not read again; for a range as
-    /// wide as a stripe, that leaves one shard to read.
+    /// wide as a stripe, that leaves one shard to read. While one is slow, a further shard is asked.
     ///
     /// # Errors
     /// Too few of them answer.
@@ -401,35 +404,33 @@ impl ChunkReader {
             index != column && present.iter().all(|(known, _)| *known != index)
         };
         let others: Vec<ShardRow> = row.shards.iter().copied().filter(is_open).collect();
-        let mut order = self.order(chunk, start, &others).into_iter();
+        // The wanted shard itself is asked last. It may be merely slow.
+        let own = row.shards.iter().copied().find(|shard| shard.index as usize == column);
+        let mut order = self.order(chunk, start, &others).into_iter().chain(own).peekable();
         let mut running = FuturesUnordered::new();
         let mut last = "too few shards".to_owned();
         let ask = |shard: ShardRow| async move { (shard, self.timed(chunk, shard, start, end - start).await) };
-        loop {
-            while present.len() + running.len() < needed {
-                match order.next() {
-                    Some(shard) => running.push(ask(shard)),
-                    None => {
-                        // No other shard is left to ask. Try the wanted shard itself, which may be merely slow.
-                        if let Some(own) = row.shards.iter().find(|shard| shard.index as usize == column) {
-                            return self.timed(chunk, *own, start, end - start).await.map_err(|_| last);
-                        }
-                        return Err(last);
-                    }
+        while present.len() < needed {
+            running.extend(order.by_ref().take(needed.saturating_sub(present.len() + running.len())).map(ask));
+            let answer = match order.peek() {
+                Some(_) => self.platform().clock().timeout(self.hedge_after(), running.next()).await,
+                None => Ok(running.next().await),
+            };
+            match answer {
+                Ok(Some((shard, Ok(bytes)))) if shard.index as usize == column => return Ok(bytes),
+                Ok(Some((shard, Ok(bytes)))) => present.push((shard.index as usize, bytes)),
+                Ok(Some((_, Err(why)))) => last = why,
+                Ok(None) => return Err(last),
+                Err(_) => {
+                    self.0.hedged.set(self.0.hedged.get() + 1);
+                    running.extend(order.next().map(ask));
                 }
             }
-            match running.next().await {
-                Some((shard, Ok(bytes))) => present.push((shard.index as usize, bytes)),
-                Some((_, Err(why))) => last = why,
-                None => {}
-            }
-            if present.len() == needed {
-                let mut out = Buffer::zeroed((end - start) as usize);
-                let sources: Vec<(usize, &[u8])> = present.iter().map(|(index, bytes)| (*index, &bytes[..])).collect();
-                let coder = self.0.writer.parity().coder(shape.0, shape.1);
-                coder.reconstruct(&sources, &mut [(column, &mut out[..])]).map_err(|error| error.to_string())?;
-                return Ok(out.freeze());
-            }
         }
+        let mut out = Buffer::zeroed((end - start) as usize);
+        let sources: Vec<(usize, &[u8])> = present.iter().map(|(index, bytes)| (*index, &bytes[..])).collect();
+        let coder = self.0.writer.parity().coder(shape.0, shape.1);
+        coder.reconstruct(&sources, &mut [(column, &mut out[..])]).map_err(|error| error.to_string())?;
+        Ok(out.freeze())
     }
 }

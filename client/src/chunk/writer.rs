@@ -9,6 +9,9 @@
 //! A chunk stays pinned while extents in it may still be committed; when the last pin goes the
 //! metaserver is told that this session will not name it again.
 
+mod grants;
+mod shard_appends;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
@@ -16,20 +19,17 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use futures_util::future::join_all;
 use platform::clock::Instant;
-use platform::injected::InjectedBug;
 use proto::meta::ChunkEntry;
 use proto::rows::ShardRow;
 use proto::service::code;
-use rpc::call::CallError;
-use rpc::request::carried;
 use thiserror::Error;
 use tokio::sync::Notify;
 use types::extent::Extent;
 use types::ids::{ChunkId, Partition};
 use types::redundancy::{ChunkPolicy, Redundancy};
 
+use self::shard_appends::AppendFailure;
 use super::parity::Parity;
 use super::release::ReleaseQueue;
 use super::shards::Shards;
@@ -48,14 +48,6 @@ const BACKOFF_MIN: Duration = Duration::from_millis(4);
 const AHEAD: Duration = Duration::from_secs(45);
 /// The most chunks kept ahead.
 const AHEAD_MAX: usize = 80;
-/// The most chunks in one grant.
-const GRANT_MAX: usize = 16;
-/// How long to wait for chunks on faster disks while chunks on slow disks are available.
-const FASTER_CHUNKS_WAIT: Duration = Duration::from_millis(500);
-/// How long chunks on slow disks are used when no others came, before asking again.
-const USE_SLOW_FOR: Duration = Duration::from_secs(5);
-/// Pause after a failed grant before chunks are requested ahead of need again.
-const GRANT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Why bytes could not be stored.
 #[derive(Debug, Error, Clone)]
@@ -81,24 +73,6 @@ impl From<MetaError> for WriteError {
     }
 }
 
-struct AppendFailure {
-    why: String,
-    /// Another process sealed the chunk, so there is no reason to expect the next chunk to fail.
-    is_sealed: bool,
-}
-
-impl AppendFailure {
-    fn by(error: &CallError) -> AppendFailure {
-        let is_sealed =
-            matches!(error, CallError::Refused(failure) if matches!(failure.code, code::FENCED | code::SEALED));
-        AppendFailure { why: error.to_string(), is_sealed }
-    }
-
-    fn with_another() -> AppendFailure {
-        AppendFailure { why: "an earlier append failed".into(), is_sealed: false }
-    }
-}
-
 /// A chunk granted to this process.
 struct OpenChunk {
     chunk: u64,
@@ -108,8 +82,10 @@ struct OpenChunk {
     cell: usize,
     capacity: u64,
     shards: Vec<ShardRow>,
-    /// Disks that were known to be slow when it was granted.
-    slow: Vec<u64>,
+    /// That of `chunk_policy`, or copies if the leader could not place stripes on healthy parts.
+    redundancy: Redundancy,
+    /// Its disks that have been slow since before it was granted. The leader had no others.
+    tolerated: RefCell<Vec<u64>>,
     /// Until then the chunk is used even if one of its disks has turned slow, because no other chunk was available.
     use_slow_until: Cell<Instant>,
     /// When the chunk was granted. Disk failures before that time were already known when its disks were chosen.
@@ -185,6 +161,8 @@ struct WriterState {
     releases: ReleaseQueue,
     /// Chunks that were granted, for as long as anything is or may be appended to them.
     open: RefCell<BTreeMap<u64, Weak<OpenChunk>>>,
+    /// Until then no append leaves its chunk because one machine straggles.
+    stays_until: Cell<Instant>,
 }
 
 /// The writer of a process. Cheap to clone.
@@ -228,6 +206,7 @@ impl ChunkWriter {
             pools: RefCell::new(BTreeMap::new()),
             parity: Parity::default(),
             open: RefCell::default(),
+            stays_until: Cell::default(),
         }))
     }
 
@@ -356,19 +335,20 @@ impl ChunkWriter {
         data: Bytes,
         reserve: bool,
     ) -> Result<(Extent, Pin), WriteError> {
-        let policy = chunk_policy.policy;
+        assert!(data.len() / chunk_policy.policy.needed() <= APPEND_MAX, "more than an append takes");
         let clock = self.platform().clock().clone();
         let deadline = clock.now() + PATIENCE;
         let pool = self.pool(partition, chunk_policy);
-        let mut columns: Option<(usize, Vec<Bytes>)> = None;
+        let mut columns: Option<((Redundancy, usize), Vec<Bytes>)> = None;
         let mut given_up = 0u32;
         loop {
             let open = match reserve {
                 true => self.chunk_with_reserve(&pool, data.len() as u64).await?,
                 false => self.chunk_with_room(&pool, data.len() as u64).await?,
             };
-            if columns.as_ref().is_none_or(|(cell, _)| *cell != open.cell) {
-                columns = Some((open.cell, self.columns(policy, open.cell, &data)));
+            let policy = open.redundancy;
+            if columns.as_ref().is_none_or(|(layout, _)| *layout != (policy, open.cell)) {
+                columns = Some(((policy, open.cell), self.0.parity.columns(self.platform(), policy, open.cell, &data)));
             }
             let Some((_, payloads)) = &columns else { continue };
             let offset = open.used.get();
@@ -413,42 +393,6 @@ impl ChunkWriter {
         &self.0.parity
     }
 
-    async fn append_all(
-        &self,
-        open: &Rc<OpenChunk>,
-        offset: u64,
-        payloads: &[Bytes],
-        reserve: bool,
-    ) -> Result<(), AppendFailure> {
-        let broke = open.broke.notified();
-        if open.broken.get() {
-            return Err(AppendFailure::with_another());
-        }
-        let request = self.0.meta.peers().new_request();
-        let calls = open.shards.iter().map(|shard| {
-            let payload = payloads[shard.index as usize].clone();
-            self.0.shards.append(open.chunk, *shard, open.epoch, offset, payload, reserve, request)
-        });
-        let all = join_all(calls);
-        tokio::select! {
-            biased;
-            acks = all => match self.first_error(acks) {
-                None => Ok(()),
-                Some(error) => Err(AppendFailure::by(&error)),
-            },
-            () = broke => Err(AppendFailure::with_another()),
-        }
-    }
-
-    /// Every shard must have acknowledged.
-    fn first_error<T, E>(&self, acks: Vec<Result<T, E>>) -> Option<E> {
-        let all = acks.len();
-        let mut errors = acks.into_iter().filter_map(Result::err);
-        let first = errors.next();
-        let one_alone = errors.next().is_none() && all > 2;
-        first.filter(|_| !(one_alone && self.platform().injected(InjectedBug::AckWithoutOne)))
-    }
-
     fn give_up(&self, pool: &ChunkPool, open: &Rc<OpenChunk>) {
         pool.current.borrow_mut().take_if(|current| Rc::ptr_eq(current, open));
         if !open.broken.replace(true) {
@@ -478,215 +422,5 @@ impl ChunkWriter {
             })
         });
         Rc::clone(pool)
-    }
-
-    /// Like [`ChunkWriter::chunk_with_room`], but falls back to reserved space when the disks are nearly full.
-    async fn chunk_with_reserve(&self, pool: &Rc<ChunkPool>, len: u64) -> Result<Rc<OpenChunk>, WriteError> {
-        match self.chunk_with_room(pool, len).await {
-            Err(WriteError::NoSpace(_)) => {
-                pool.reserve.set(true);
-                self.chunk_with_room(pool, len).await
-            }
-            other => other,
-        }
-    }
-
-    /// A chunk of the pool with room for `len` more logical bytes.
-    async fn chunk_with_room(&self, pool: &Rc<ChunkPool>, len: u64) -> Result<Rc<OpenChunk>, WriteError> {
-        // Registered chunks that still work but whose disks have turned slow: the fallback if no metaserver grants
-        // others.
-        let mut slow_ones = VecDeque::new();
-        loop {
-            let session = self.0.meta.session();
-            let now = self.platform().clock().now();
-            let usable = |open: &Rc<OpenChunk>| {
-                let suspect = open.used.get() == 0
-                    && open.shards.iter().any(|shard| self.0.shards.disks().failed_since(shard.disk, open.granted));
-                // A slow chunk is not abandoned: appends in flight finish, new ones go to another chunk.
-                let slowed = open
-                    .shards
-                    .iter()
-                    .any(|shard| self.0.shards.disks().is_slow(shard.disk) && !open.slow.contains(&shard.disk));
-                let works =
-                    !open.broken.get() && open.session == session && open.used.get() + len <= open.capacity && !suspect;
-                (works, works && (!slowed || now < open.use_slow_until.get()))
-            };
-            {
-                let mut current = pool.current.borrow_mut();
-                if let Some(open) = current.as_ref().filter(|open| usable(open).1) {
-                    let open = Rc::clone(open);
-                    drop(current);
-                    if self.is_short(pool, &open) {
-                        self.grant_ahead(pool);
-                    }
-                    return Ok(open);
-                }
-                let mut ahead = pool.ahead.borrow_mut();
-                let before = current.take();
-                slow_ones.extend(before.filter(|open| self.0.registration.is_some() && usable(open).0));
-                while let Some(next) = ahead.pop_front() {
-                    if len > next.capacity {
-                        let text = format!("{len} bytes are more than a chunk of {} takes", next.capacity);
-                        return Err(WriteError::Unavailable(text));
-                    }
-                    let (works, is_quick) = usable(&next);
-                    if is_quick {
-                        pool.begin(self.platform().clock().now(), next.capacity);
-                        *current = Some(Rc::clone(&next));
-                        break;
-                    }
-                    if works && self.0.registration.is_some() {
-                        slow_ones.push_back(next);
-                    }
-                }
-                if current.is_some() {
-                    continue;
-                }
-            }
-            let grants = pool.grants.get();
-            let granted = pool.granted.notified();
-            self.grant_ahead(pool);
-            if slow_ones.is_empty() {
-                granted.await;
-            } else if self.platform().clock().timeout(FASTER_CHUNKS_WAIT, granted).await.is_err() {
-                self.use_slow_chunks(pool, std::mem::take(&mut slow_ones));
-                continue;
-            }
-            let failure = pool.failure.borrow().clone().filter(|(number, _)| *number > grants);
-            match failure {
-                Some((_, error)) if slow_ones.is_empty() => return Err(error.into()),
-                Some(_) => self.use_slow_chunks(pool, std::mem::take(&mut slow_ones)),
-                None => {}
-            }
-        }
-    }
-
-    /// Puts chunks on slow disks back into use, unless others have arrived meanwhile: journal replay relies on chunks
-    /// being filled in the order in which they were granted.
-    fn use_slow_chunks(&self, pool: &ChunkPool, slow_ones: VecDeque<Rc<OpenChunk>>) {
-        if pool.current.borrow().is_some() || !pool.ahead.borrow().is_empty() {
-            return;
-        }
-        let until = self.platform().clock().now() + USE_SLOW_FOR;
-        slow_ones.iter().for_each(|open| open.use_slow_until.set(until));
-        pool.ahead.borrow_mut().extend(slow_ones);
-        // Other appends may be waiting for a chunk too.
-        pool.granted.notify_waiters();
-    }
-
-    /// How many registered chunks to keep ahead. One is enough for stripes, which only background work writes.
-    fn wanted(pool: &ChunkPool) -> usize {
-        match pool.chunk_policy.policy {
-            Redundancy::Copies(_) => pool.ahead_target.get(),
-            Redundancy::Erasure { .. } => 1,
-        }
-    }
-
-    /// Whether fewer chunks are granted in advance than the target.
-    fn is_short(&self, pool: &ChunkPool, open: &OpenChunk) -> bool {
-        let now = self.platform().clock().now();
-        let ahead = pool.ahead.borrow().len();
-        let backs_off = pool.backoff_until.get().is_some_and(|until| now < until);
-        match self.0.registration {
-            None => ahead == 0 && open.used.get() > open.capacity / 2,
-            // Refill in batches, not one by one.
-            Some(_) => !backs_off && ahead < Self::wanted(pool).saturating_sub(Self::wanted(pool) / 4),
-        }
-    }
-
-    /// Asks for the next chunks unless a grant is in flight. Runs as a task of its own, so that a caller that gives up
-    /// leaves no grant behind.
-    fn grant_ahead(&self, pool: &Rc<ChunkPool>) {
-        if pool.granting.get() {
-            return;
-        }
-        pool.granting.set(true);
-        let for_free_space = pool.reserve.take();
-        let count = match self.0.registration {
-            Some(_) if !for_free_space => {
-                Self::wanted(pool).saturating_sub(pool.ahead.borrow().len()).clamp(1, GRANT_MAX)
-            }
-            _ => 1,
-        };
-        let this = self.clone();
-        let pool = Rc::clone(pool);
-        let reserve = for_free_space || self.0.reserve;
-        self.platform().tasks().spawn(carried(async move {
-            let session = this.0.meta.register().await;
-            let avoid = this.0.shards.disks().avoid();
-            let slow = avoid.slow.clone();
-            let granted = match session {
-                Ok(_) => this.0.meta.grant(pool.partition, pool.chunk_policy, count, reserve, avoid).await,
-                Err(error) => Err(error),
-            };
-            let granted = match (&this.0.registration, granted) {
-                (Some((registration, _)), Ok(chunks)) => match registration(chunks.clone()).await {
-                    Ok(()) => Ok(chunks),
-                    Err(error) => {
-                        for entry in chunks {
-                            this.0.releases.push(entry.chunk, entry.row.session, true);
-                        }
-                        Err(error)
-                    }
-                },
-                (_, granted) => granted,
-            };
-            // A registered chunk must count as open at once: no await between registration and this line.
-            let granted = granted.map(|chunks| {
-                chunks.into_iter().map(|entry| this.open(entry, pool.chunk_policy, &slow)).collect::<Vec<_>>()
-            });
-            if let Ok(chunks) = &granted {
-                this.look_up(chunks).await;
-            }
-            pool.grants.set(pool.grants.get() + 1);
-            match granted {
-                Ok(chunks) => pool.ahead.borrow_mut().extend(chunks),
-                Err(error) => {
-                    pool.backoff_until.set(Some(this.platform().clock().now() + GRANT_BACKOFF));
-                    *pool.failure.borrow_mut() = Some((pool.grants.get(), error));
-                }
-            }
-            pool.granting.set(false);
-            pool.granted.notify_waiters();
-        }));
-    }
-
-    /// Resolves the addresses of these chunks' disks now. A disk may be newer than the map, and the metaserver may be
-    /// unreachable by the time the chunk is written.
-    async fn look_up(&self, chunks: &[Rc<OpenChunk>]) {
-        for shard in chunks.iter().flat_map(|open| &open.shards) {
-            if let Err(error) = self.0.shards.disks().place(shard.disk).await {
-                tracing::debug!(%error, disk = shard.disk, "where a disk is will be asked when it is written to");
-                return;
-            }
-        }
-    }
-
-    /// `slow` lists the disks known to be slow at the grant; the chunk may be on them for lack of others.
-    fn open(&self, entry: ChunkEntry, chunk_policy: ChunkPolicy, slow: &[u64]) -> Rc<OpenChunk> {
-        let open = Rc::new(OpenChunk {
-            chunk: entry.chunk,
-            chunk_policy,
-            epoch: entry.row.epoch,
-            session: entry.row.session,
-            cell: entry.row.cell_size.max(1) as usize,
-            capacity: entry
-                .row
-                .capacity
-                .min(self.0.registration.as_ref().map_or(u64::MAX, |(_, chunk_max)| *chunk_max)),
-            slow: slow.to_vec(),
-            shards: entry.row.shards,
-            granted: self.platform().clock().now(),
-            use_slow_until: Cell::new(Instant(0)),
-            used: Cell::new(0),
-            broken: Cell::new(false),
-            broke: Notify::new(),
-            releases: self.0.releases.clone(),
-        });
-        let mut all = self.0.open.borrow_mut();
-        all.retain(|_, chunk| chunk.strong_count() > 0);
-        all.insert(open.chunk, Rc::downgrade(&open));
-        drop(all);
-        open
     }
 }

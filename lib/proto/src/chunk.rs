@@ -94,6 +94,10 @@ pub struct ShardState {
     /// The length comes from recovery and no append has confirmed it since: it lacks any writes that the disk lost.
     #[prost(bool, tag = "5")]
     pub from_disk: bool,
+    /// In the answer to a fence: the shard is empty, and its store has run since before it was granted. So no append to
+    /// it was ever acknowledged, whatever `cut` and `from_disk` say.
+    #[prost(bool, tag = "6")]
+    pub is_never_written: bool,
 }
 
 /// Asks which shards the store holds.

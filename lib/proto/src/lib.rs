@@ -54,6 +54,7 @@ pub mod snapshot_request;
 pub mod trash;
 pub mod tree;
 mod typed_ids;
+pub mod verdict;
 pub mod version;
 pub mod volume;
 pub mod volume_index;

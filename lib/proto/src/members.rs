@@ -24,6 +24,8 @@ pub struct ConfigureDisks {
     pub device: Option<i32>,
     #[prost(bool, optional, tag = "3")]
     pub is_metadata_only: Option<bool>,
+    #[prost(bool, optional, tag = "4")]
+    pub is_slow_by_design: Option<bool>,
 }
 
 /// Sets how many replicas of the metadata there are to be: 3 or 5. Absent: by the number of nodes.

@@ -113,12 +113,18 @@ pub struct SealChunk {
     /// Shard bytes.
     #[prost(uint64, tag = "3")]
     pub len: u64,
-    /// Placements that stay; the others are dropped and deleted.
+    /// Placements that stay as good ones. Those that no field names are dropped and deleted.
     #[prost(uint64, repeated, tag = "4")]
     pub keep: Vec<u64>,
     /// The writer has also given the chunk back (no later commit will name it).
     #[prost(bool, tag = "5")]
     pub release: bool,
+    /// Placements that stay as bad ones until repair replaces them, because they are shorter than the chunk.
+    #[prost(uint64, repeated, tag = "6")]
+    pub keep_short: Vec<u64>,
+    /// Placements that stay as absent ones, because they have not answered.
+    #[prost(uint64, repeated, tag = "7")]
+    pub keep_absent: Vec<u64>,
 }
 
 /// Opens a move: new placements for the given shard indexes on the given disks.

@@ -68,7 +68,9 @@ operations! {
         DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS, NoDataset;
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS, NoDataset;
         PurgeSessions(meta::PurgeSessions) = 125 => level::SESSIONS_PURGED, LEADER, ALWAYS, NoDataset;
-        ConfigureDisks(members::ConfigureDisks) = 120 => level::DEVICE_CLASSES, GATEWAY, ALWAYS, NoDataset;
+        ConfigureDisks(members::ConfigureDisks) = 120 as body
+            => if body.is_slow_by_design.is_some() { level::SICK_PARTS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
+            NoDataset;
         SetVoters(members::SetVoters) = 121 => level::SPREAD_VOTERS, GATEWAY, ALWAYS, NoDataset;
         GiveUpDisk(members::NamedDisk) = 127 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;
         TakeBackDisk(members::NamedDisk) = 128 => level::RETURNING_DISKS, LEADER, ALWAYS, NoDataset;

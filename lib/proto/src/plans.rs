@@ -1,10 +1,11 @@
 //! Requests between leader, nodes and replicas: heartbeats, grants, jobs, inventory checks and state hash checks.
 
-use prost::Message;
+use prost::{Enumeration, Message};
 
 use crate::chunk::ShardName;
 use crate::meta::{ChunkEntry, FinishMove};
 use crate::rows::{ExtentRow, RedundancyRow};
+use crate::verdict::{EchoTarget, Measures, SickParts};
 
 /// The heartbeat of a process's disks and sessions.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -17,6 +18,12 @@ pub struct Heartbeat {
     /// lost. They are not in `disks`, where an older leader would take them for working ones.
     #[prost(uint64, repeated, tag = "3")]
     pub starting_disks: Vec<u64>,
+    /// The sender's name. For a node it is the one in its disks' rows.
+    #[prost(string, tag = "4")]
+    pub node: String,
+    /// Absent from processes without disks, and from older nodes.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub measures: Option<Box<Measures>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -60,6 +67,15 @@ pub struct HeartbeatAck {
     /// The cluster's redundancy. Older leaders omit it.
     #[prost(message, optional, tag = "7")]
     pub redundancy: Option<crate::rows::RedundancyRow>,
+    /// Absent from older leaders, and from one that is too new to have heard all nodes.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub sick_parts: Option<Box<SickParts>>,
+    /// The placement counter, read behind a read barrier, if a store of the heartbeat lacks its mark.
+    #[prost(uint64, optional, tag = "9")]
+    pub placement_mark: Option<u64>,
+    /// The nodes to which the sender measures its links next.
+    #[prost(message, repeated, tag = "10")]
+    pub echo_targets: Vec<EchoTarget>,
 }
 
 /// What writers should know about the cluster. They may learn it late, so nothing relies on it.
@@ -107,6 +123,22 @@ pub struct GrantRequest {
     /// They are for small appends that a client waits for.
     #[prost(bool, tag = "12")]
     pub prefers_ssd: bool,
+    /// Disks that are sick for this writer. They are treated as silent ones, unless the grant would then fail.
+    #[prost(uint64, repeated, tag = "13")]
+    pub sick: Vec<u64>,
+    #[prost(enumeration = "StripeFallback", tag = "14")]
+    pub stripe_fallback: i32,
+}
+
+/// What a writer wants if its stripes cannot be placed on healthy parts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum StripeFallback {
+    /// Stripes wherever they fit. Older writers can take nothing else.
+    Stripes = 0,
+    /// Chunks of copies, which are striped later.
+    Copies = 1,
+    /// A refusal, because it lays its bytes out differently in copies.
+    Refusal = 2,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

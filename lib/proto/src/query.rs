@@ -235,6 +235,12 @@ pub struct DiskEntry {
     /// nevertheless.
     #[prost(bool, tag = "12")]
     pub is_overdue: bool,
+    /// Its node sends measures, so the leader judges its speed.
+    #[prost(bool, tag = "13")]
+    pub is_measured: bool,
+    /// The leader calls it, or its machine, slow.
+    #[prost(bool, tag = "14")]
+    pub is_slow: bool,
 }
 
 impl DiskEntry {

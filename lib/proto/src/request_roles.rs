@@ -27,7 +27,8 @@ impl Request {
             Request::CheckDisk(_) | Request::AddDisk(_) => Roles::GATEWAY,
             // Gateways keep their sessions alive with it.
             Request::Heartbeat(_) => READERS_AND_WRITERS.and(Roles::BACKUP),
-            Request::LeaseJob(_) => Roles::CHUNK,
+            Request::LeaseJob(_) | Request::Echo(_) => Roles::CHUNK,
+            Request::Probe(_) => Roles::META,
             Request::Raft(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
             Request::SnapshotPage(_) => Roles::META,
             Request::SnapshotRows(_) => Roles::META.and(Roles::BACKUP),
@@ -56,6 +57,8 @@ impl Request {
             | Request::Delete(_)
             | Request::ListShards(_)
             | Request::Inventory(_)
+            | Request::Echo(_)
+            | Request::Probe(_)
             | Request::AddDisk(_) => Roles::CHUNK,
             Request::Propose(_)
             | Request::Query(_)

@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, backup, chunk, forward, members, operations, plans, root_key, site, volume};
+use crate::{ask, backup, chunk, forward, members, operations, plans, root_key, site, verdict, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -28,6 +28,12 @@ pub enum Request {
     /// To a chunkserver's process: take one more directory into the pool.
     #[prost(message, tag = "8")]
     AddDisk(chunk::AddDisk),
+    /// To a chunkserver's process: measure the link.
+    #[prost(message, tag = "18")]
+    Echo(verdict::Echo),
+    /// To a chunkserver: show that the disk works.
+    #[prost(message, tag = "19")]
+    Probe(verdict::Probe),
     /// To the metaserver's leader: a command for the log.
     #[prost(message, tag = "20")]
     Propose(Box<operations::Command>),
@@ -36,10 +42,10 @@ pub enum Request {
     Query(Box<operations::Query>),
     /// To the leader: a heartbeat of disks and sessions.
     #[prost(message, tag = "22")]
-    Heartbeat(plans::Heartbeat),
+    Heartbeat(Box<plans::Heartbeat>),
     /// To the leader: plan and grant chunks.
     #[prost(message, tag = "23")]
-    Grant(plans::GrantRequest),
+    Grant(Box<plans::GrantRequest>),
     /// To the leader: fence and seal a chunk.
     #[prost(message, tag = "24")]
     SealChunk(plans::SealRequest),
@@ -108,6 +114,8 @@ impl Request {
             Request::ListShards(_) => "list-shards",
             Request::Inventory(_) => "census",
             Request::AddDisk(_) => "add-disk",
+            Request::Echo(_) => "echo",
+            Request::Probe(_) => "probe",
             Request::Propose(_) => "propose",
             Request::Query(_) => "query",
             Request::Heartbeat(_) => "heartbeat",
@@ -162,7 +170,7 @@ pub enum Answer {
     #[prost(message, tag = "21")]
     View(Box<ask::View>),
     #[prost(message, tag = "22")]
-    HeartbeatAck(plans::HeartbeatAck),
+    HeartbeatAck(Box<plans::HeartbeatAck>),
     #[prost(message, tag = "23")]
     Chunks(plans::ChunkList),
     #[prost(message, tag = "24")]
@@ -284,7 +292,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44"
+        tags = "1,2,3,4,5,6,7,8,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].

@@ -129,6 +129,13 @@ impl Peers {
         }))
     }
 
+    /// A caller with the same credentials and with connections of its own, whose calls do not queue behind those of this one.
+    #[must_use]
+    pub fn with_own_connections(&self) -> Peers {
+        let PeersState { platform, tls, incarnation, .. } = &*self.0;
+        Peers::in_incarnation(platform.clone(), self.cluster(), self.secret(), tls.clone(), incarnation.clone())
+    }
+
     /// The platform this process runs on.
     pub fn platform(&self) -> &Platform {
         &self.0.platform
@@ -258,6 +265,17 @@ impl Peers {
             Answer::Failed(failure) => Err(CallError::Refused(failure)),
             _ => Ok(reply),
         }
+    }
+
+    /// Closes the idle connections to all other addresses.
+    pub fn keep_connections(&self, is_kept: impl Fn(&str) -> bool) {
+        self.0.links.borrow_mut().retain(|address, link| match link {
+            Link::Open(connection, _) if !is_kept(address) && Rc::strong_count(connection) == 1 => {
+                connection.close();
+                false
+            }
+            _ => true,
+        });
     }
 
     fn close_if_silent(&self, address: &str, since: Instant) {

@@ -41,6 +41,11 @@ fn in_use(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
     Ok(row.is_some_and(|row| row.state() == DiskState::In))
 }
 
+fn holds_shards(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
+    let row = txn.get::<DiskRow>(&keys::disk(DiskId(disk)))?;
+    Ok(row.is_some_and(|row| row.holds_shards()))
+}
+
 /// Whether a new shard may go there.
 fn takes_shards(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(disk)))?;
@@ -156,6 +161,15 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
     row.sealed_len = body.len;
     row.released |= body.release;
     row.shards = kept;
+    for shard in std::mem::take(&mut dropped) {
+        let is_absent = body.keep_absent.contains(&shard.placement);
+        if (is_absent || body.keep_short.contains(&shard.placement)) && holds_shards(txn, shard.disk)? {
+            row.shards.push(ShardRow { bad: true, is_absent: is_absent && !shard.bad, ..shard });
+        } else {
+            dropped.push(shard);
+        }
+    }
+    row.shards.sort_by_key(|shard| shard.index);
     for shard in dropped {
         forget_shard(txn, chunk, &row.shards, shard)?;
     }
@@ -164,7 +178,7 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
 
 /// Queues the deletion of a shard that left the layout, also on a disk that may return.
 fn forget_shard(txn: &mut Txn<'_>, chunk: ChunkId, remaining: &[ShardRow], shard: ShardRow) -> Result<(), Stop> {
-    if txn.get::<DiskRow>(&keys::disk(DiskId(shard.disk)))?.is_some_and(|disk| disk.holds_shards()) {
+    if holds_shards(txn, shard.disk)? {
         let row = DeleteRow { disk: shard.disk, chunk: chunk.0 };
         txn.put(keys::delete(DiskId(shard.disk), PlacementId(shard.placement)), &row);
     }

@@ -140,6 +140,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, body: &ConfigureDisks) -> Applied {
     change_each(txn, &body.disks, |row| {
         row.chosen_device = body.device.unwrap_or(row.chosen_device);
         row.is_metadata_only = body.is_metadata_only.unwrap_or(row.is_metadata_only);
+        row.is_slow_by_design = body.is_slow_by_design.unwrap_or(row.is_slow_by_design);
     })
 }
 

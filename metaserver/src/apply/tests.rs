@@ -176,7 +176,9 @@ fn chunk_is_condemned_only_when_released_sealed_and_unreferenced() {
     let chunk = world.chunk();
     assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal(), None);
     let keep: Vec<u64> = world.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-    let seal = |len, release| Body::SealChunk(SealChunk { chunk, epoch: 1, len, keep: keep.clone(), release });
+    let seal = |len, release| {
+        Body::SealChunk(SealChunk { chunk, epoch: 1, len, keep: keep.clone(), release, ..SealChunk::default() })
+    };
     assert_eq!(world.bare(seal(50, false)).refusal(), Some(Refusal::Chunk), "below a committed extent");
     assert_eq!(world.bare(seal(100, false)).refusal(), None);
     let delete = DeleteObject {
@@ -237,7 +239,7 @@ impl World {
         let chunk = self.chunk();
         assert_eq!(self.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal(), None);
         let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-        let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: true };
+        let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: true, ..SealChunk::default() };
         assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
         chunk
     }
@@ -314,7 +316,14 @@ fn unknown_shard_is_deleted_only_if_no_chunk_names_it_and_its_numbers_were_given
     let gone = world.chunk();
     let placement = world.row(gone).expect("chunk").shards[0].placement;
     let keep = world.row(gone).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-    world.bare(Body::SealChunk(SealChunk { chunk: gone, epoch: 1, len: 0, keep, release: true }));
+    world.bare(Body::SealChunk(SealChunk {
+        chunk: gone,
+        epoch: 1,
+        len: 0,
+        keep,
+        release: true,
+        ..SealChunk::default()
+    }));
     let deletes = world.deletes();
     let disk_deletes = Deleted { disk: shard.disk, placements: vec![placement] };
     world.bare(Body::Deleted(disk_deletes));
@@ -334,7 +343,14 @@ fn extents_are_moved_by_compare_and_set_and_the_empty_chunk_goes() {
         assert_eq!(world.command(1, Body::PutObject(put(bucket, key, body))).refusal(), None);
     }
     let keep = world.row(old).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-    world.bare(Body::SealChunk(SealChunk { chunk: old, epoch: 1, len: 300, keep, release: true }));
+    world.bare(Body::SealChunk(SealChunk {
+        chunk: old,
+        epoch: 1,
+        len: 300,
+        keep,
+        release: true,
+        ..SealChunk::default()
+    }));
     let delete = |key: &str| {
         Body::DeleteObject(DeleteObject {
             bucket: bucket.0,
@@ -397,7 +413,8 @@ fn one_move_is_pending_at_most_and_its_commit_asks_whether_it_still_is() {
     let chunk = world.chunk();
     assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal(), None);
     let first = world.row(chunk).expect("chunk").shards[0];
-    let seal = SealChunk { chunk, epoch: 1, len: 100, keep: vec![first.placement], release: false };
+    let seal =
+        SealChunk { chunk, epoch: 1, len: 100, keep: vec![first.placement], release: false, ..SealChunk::default() };
     assert_eq!(world.bare(Body::SealChunk(seal)).refusal(), None);
     let start = || {
         let shards = vec![ShardRow { index: 1, disk: 3, ..ShardRow::default() }];

@@ -31,6 +31,7 @@ const STUCK: Duration = Duration::from_secs(1);
 impl Replica {
     pub(super) async fn tick(self) {
         let tick = self.0.config.tick;
+        let mut held_ticks = 0;
         loop {
             // Random tick lengths keep replicas from starting elections at the same time.
             let micros = tick.as_micros() as u64;
@@ -45,7 +46,10 @@ impl Replica {
                     self.step_down(&mut core);
                 } else if core.recovery.is_some() {
                     self.tick_recovery(&mut core);
+                } else if self.holds_campaign_back(&mut core, held_ticks) {
+                    held_ticks += 1;
                 } else {
+                    held_ticks = 0;
                     core.raw.tick();
                 }
                 self.promote(&mut core);
@@ -57,6 +61,19 @@ impl Replica {
             }
             self.0.work.notify_one();
         }
+    }
+
+    /// Keeps a sick follower at the end of its election timeout for two more. Raft's timer is not slowed instead, because a
+    /// follower refuses to vote until that has run out.
+    fn holds_campaign_back(&self, core: &mut Core, held_ticks: usize) -> bool {
+        let raft = &mut core.raw.raft;
+        let timeout = raft.randomized_election_timeout();
+        let is_due = raft.state == StateRole::Follower && raft.election_elapsed + 1 >= timeout;
+        let holds = self.0.is_sick.get() && is_due && held_ticks < 2 * timeout;
+        if holds {
+            raft.election_elapsed = timeout;
+        }
+        holds
     }
 
     /// Whether a log write hangs.

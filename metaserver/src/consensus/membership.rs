@@ -94,6 +94,18 @@ impl Replica {
         false
     }
 
+    /// Asks a voter to take over. Raft refuses proposals until it has, and gives up after an election timeout.
+    pub fn transfer_leadership(&self, raft_id: u64) {
+        self.0.core.borrow_mut().raw.transfer_leader(raft_id);
+        self.0.work.notify_one();
+    }
+
+    /// Says whether this replica's disk, machine or one of its links is sick. It then campaigns later than the others, and
+    /// votes as before.
+    pub fn set_sick(&self, is_sick: bool) {
+        self.0.is_sick.set(is_sick);
+    }
+
     /// Whether this replica is a member, according to its own configuration.
     fn belongs(&self) -> bool {
         let core = self.0.core.borrow();

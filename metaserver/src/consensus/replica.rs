@@ -243,6 +243,8 @@ pub(super) struct ReplicaShared {
     pub(super) became_leader: Notify,
     /// The start replayed many entries: flush soon, so that the next start need not.
     pub(super) flush_soon: Cell<bool>,
+    /// See [`Replica::set_sick`].
+    pub(super) is_sick: Cell<bool>,
     /// The current vote state; `kept` is the one last written to its file.
     pub(super) vote_state: Cell<VoteState>,
     pub(super) kept: Cell<Option<VoteState>>,

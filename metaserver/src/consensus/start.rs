@@ -167,6 +167,7 @@ impl Replica {
             leader_known_since: Cell::new(platform.clock().now()),
             became_leader: Notify::new(),
             flush_soon: Cell::new(backlog > REPLAY_MAX),
+            is_sick: Cell::new(false),
             vote_state: Cell::new(vote_state),
             kept: Cell::new(kept),
             installed: Cell::new(0),

@@ -12,6 +12,7 @@ use proto::service::{class, code};
 
 use super::context::Context;
 use super::error::MetaServerError;
+use super::placement::around_sick::Detour;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::placement::new_chunks::{DiskView, Requirements};
@@ -57,6 +58,18 @@ impl Allocator {
         *self.pool.borrow_mut() =
             pool.by_copyset.is_some().then(|| CachedPool { pool: Rc::clone(&pool), changes, made: now });
         Ok(pool)
+    }
+
+    /// See [`DiskView::around_sick`]. The disks that are slow for every writer are added to `sick`.
+    pub(crate) fn around_sick(
+        &self,
+        wanted: &Requirements<'_>,
+        mut sick: Vec<u64>,
+        accepts_copies: bool,
+    ) -> Result<Detour, MetaServerError> {
+        sick.extend(self.context.verdicts().slow_disks());
+        let table = self.context.disk_table()?;
+        Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &sick, accepts_copies))
     }
 
     /// Disks for `count` new chunks.

@@ -1,6 +1,6 @@
 //! What every part of the service needs: the replica and its state, the platform, the network, and disk liveness.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,6 +31,7 @@ use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::times::ServerTimes;
 use super::tree_leases::TreeLeases;
+use super::verdicts::Verdicts;
 use crate::apply::txn::{Row, Txn};
 use crate::consensus::replica::{Replica, ReplicaError};
 use crate::store::StoreFault;
@@ -72,6 +73,7 @@ pub(crate) struct Context {
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
+    verdicts: RefCell<Verdicts>,
 }
 
 impl Context {
@@ -99,6 +101,7 @@ impl Context {
             is_state_large: Cell::new(false),
             disk_table,
             cluster_clock: RefCell::default(),
+            verdicts: RefCell::default(),
         }
     }
 
@@ -337,6 +340,19 @@ impl Context {
         self.liveness.borrow()
     }
 
+    /// The verdicts of this term.
+    pub(crate) fn verdicts(&self) -> RefMut<'_, Verdicts> {
+        let mut verdicts = self.verdicts.borrow_mut();
+        verdicts.begin(self.replica.term());
+        verdicts
+    }
+
+    /// Whether a disk is known to be slow, on a slow machine, or silent.
+    pub(crate) fn is_sick(&self, disk: u64) -> bool {
+        let now = self.platform.clock().now();
+        self.verdicts().is_slow(disk) || self.liveness_of_term().is_silent(disk, now, self.times.disk_silent)
+    }
+
     /// Whether a disk sends heartbeats and has not failed.
     pub(crate) fn is_healthy(&self, disk: u64, now: Instant) -> bool {
         let liveness = self.liveness.borrow();
@@ -367,6 +383,7 @@ impl Context {
         let patience = self.patience()?;
         let now = self.platform.clock().now();
         let liveness = self.liveness.borrow();
+        let verdicts = self.verdicts();
         let entry = |(disk, row): (&u64, &DiskRow)| {
             let heard = liveness.disk(*disk, now, self.times.disk_silent);
             DiskEntry {
@@ -383,6 +400,8 @@ impl Context {
                     Some(heard) => heard.failed,
                     None => patience.has_ended(row, liveness.disk_silence(*disk, now).unwrap_or_default()),
                 },
+                is_measured: verdicts.is_measured(*disk, now),
+                is_slow: verdicts.is_slow(*disk),
                 ..DiskEntry::default()
             }
         };

@@ -3,8 +3,9 @@
 //! ```text
 //! MetaServer                 the facade: starts everything, passes calls on
 //! requests/  maintenance/    one file per kind of request; one file per background worker
-//! parts                      state that both use: allocator, scan/, scheduler/, seal, inventory, backups
+//! parts                      state that both use: allocator, scan/, scheduler/, seal/, inventory, backups
 //! context                    the replica, the clock, the network, disk liveness
+//! verdicts/                  which disks, machines and links are sick (pure)
 //! placement/  tree_leases/   which disks get which shards (pure); what mounts cache, and its recall
 //! ```
 //!
@@ -30,6 +31,7 @@ pub mod seal;
 pub mod times;
 mod transition_queue;
 mod tree_leases;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -150,7 +150,7 @@ impl World {
                     level: 0,
                     filesystem: 0,
                 };
-                let beat = Heartbeat { sessions: vec![1], disks: vec![report(1), report(2)], starting_disks: vec![] };
+                let beat = Heartbeat { sessions: vec![1], disks: vec![report(1), report(2)], ..Heartbeat::default() };
                 heartbeat::receive(alive.context(), beat).await.expect("heartbeat");
                 clock.sleep(Duration::from_secs(1)).await;
             }

@@ -25,6 +25,8 @@ pub struct ServerTimes {
     pub lifecycle_day: Duration,
     /// Chunks that a scan reads between two pauses. A cluster with no more than these is counted anew for each request.
     pub scan_page_rows: usize,
+    /// The size of the echoes by which nodes measure their links, at most 64 KiB.
+    pub echo_bytes: u32,
 }
 
 impl Default for ServerTimes {
@@ -40,6 +42,7 @@ impl Default for ServerTimes {
             upload_life: Duration::from_secs(7 * 24 * 3600),
             lifecycle_day: Duration::from_secs(24 * 3600),
             scan_page_rows: 4096,
+            echo_bytes: 64 << 10,
         }
     }
 }

@@ -10,12 +10,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::service::not_served;
-use client::meta::MetaClient;
+use client::meta::{MetaClient, MetaError};
 use platform::Platform;
 use platform::disk::Disk;
 use proto::chunk::{AddDisk, DiskAdded};
 use proto::disk::identity::Identity;
-use proto::plans::DiskReport;
+use proto::plans::HeartbeatAck;
 use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{Handler, Reply};
 use types::ids::StoreId;
@@ -30,6 +30,7 @@ use crate::directories::naming::Naming;
 use crate::directories::state_dir::StateDir;
 use crate::directories::{checked_json, incarnation, replica_files};
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
+use crate::stores::vitals::Vitals;
 use crate::stores::{Stores, wait_until_open};
 
 const CLOSE_POLL: Duration = Duration::from_millis(200);
@@ -52,6 +53,7 @@ pub struct DirectoryContext {
 
 struct SharedDirectories {
     parts: DirectoryContext,
+    vitals: Vitals,
     own: Identity,
     members: Members,
     bases: Vec<Disk>,
@@ -78,7 +80,18 @@ impl Directories {
         let added = RefCell::new(added);
         let changing = tokio::sync::Mutex::new(());
         let moving = Cell::new(false);
-        Ok(Directories(Rc::new(SharedDirectories { parts, own, members, bases, added, data_dirs, changing, moving })))
+        let vitals = Vitals::new(parts.meta.clone(), parts.stores.service().clone());
+        Ok(Directories(Rc::new(SharedDirectories {
+            parts,
+            vitals,
+            own,
+            members,
+            bases,
+            added,
+            data_dirs,
+            changing,
+            moving,
+        })))
     }
 
     /// Records directories from the list whose stores are already running.
@@ -179,7 +192,7 @@ impl Directories {
             Some(disk) => {
                 wait_until_open(&self.0.parts.platform, self.0.parts.stores.service()).await;
                 // Report the disk now, so that a drain that follows immediately can count on it.
-                if let Err(error) = self.0.parts.meta.heartbeat(self.reports().await).await {
+                if let Err(error) = self.heartbeat().await {
                     tracing::debug!(%error, "the new disk is reported with the next heartbeat");
                 }
                 self.fill_replicas().await;
@@ -195,17 +208,17 @@ impl Directories {
         }
     }
 
-    /// What the disks report to the leader now.
-    pub async fn reports(&self) -> Vec<DiskReport> {
-        let parts = &self.0.parts;
-        parts.registered_disks.probe(&parts.platform);
-        parts.registered_disks.reports(&parts.platform, parts.stores.service()).await
-    }
-
-    /// The disks that are reported as starting now.
-    pub fn starting(&self) -> Vec<u64> {
-        let parts = &self.0.parts;
-        parts.registered_disks.starting(&parts.platform, parts.stores.service())
+    /// Reports the disks to the leader, and tells the replicas here whether they are on a sick part.
+    pub async fn heartbeat(&self) -> Result<HeartbeatAck, MetaError> {
+        let DirectoryContext { registered_disks, replicas, meta, .. } = &self.0.parts;
+        let ack = self.0.vitals.heartbeat(&registered_disks.reported(), proto::level::CURRENT).await?;
+        let sick_parts = meta.sick_parts().unwrap_or_default();
+        let is_sick = |disk| sick_parts.own.verdicts.iter().any(|verdict| verdict.affects(meta.name(), disk));
+        for server in replicas.iter().flat_map(Replicas::servers) {
+            let replica = server.replica();
+            replica.set_sick(registered_disks.beside_replica(replica.address()).is_some_and(is_sick));
+        }
+        Ok(ack)
     }
 
     /// Durably records a raised feature level in every directory, so that older programs refuse the directory. Only

@@ -42,12 +42,10 @@ impl Worker for Heartbeat {
         if let Err(error) = self.disks.register(&self.meta).await {
             tracing::warn!(%error, "a disk is not registered");
         }
-        let starting = self.directories.as_ref().map(Directories::starting).unwrap_or_default();
-        let reports = match &self.directories {
-            Some(directories) => directories.reports().await,
-            None => Vec::new(),
+        let reply = match &self.directories {
+            Some(directories) => directories.heartbeat().await,
+            None => self.meta.heartbeat(Vec::new()).await,
         };
-        let reply = self.meta.heartbeat_with_starting(reports, starting).await;
         self.is_acknowledged = reply.is_ok();
         match (reply, &self.directories) {
             (Ok(ack), Some(directories)) => {

@@ -251,7 +251,7 @@ impl Storage {
             founding::check_name_unique(meta, own).await?;
         }
         registered_disks.register(meta).await.map_err(|error| NodeError::new(error.to_string()))?;
-        meta.heartbeat(directories.reports().await).await.map_err(|error| NodeError::new(error.to_string()))?;
+        directories.heartbeat().await.map_err(|error| NodeError::new(error.to_string()))?;
         let is_refused = registered_disks.is_refused();
         directories.spawn_replica_check();
         meta.platform().spawn_worker(Heartbeat::with_disks(
@@ -265,7 +265,7 @@ impl Storage {
             None => self.replicas.servers().len(),
         };
         if wait_until_open(meta.platform(), &self.service).await
-            && let Err(error) = meta.heartbeat(directories.reports().await).await
+            && let Err(error) = directories.heartbeat().await
         {
             tracing::debug!(%error, "the disks that have just opened are reported with the next heartbeat");
         }

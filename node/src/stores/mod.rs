@@ -1,7 +1,8 @@
 //! Opens the stores of a process, each on a reactor.
 
-mod probe;
+mod echoes;
 pub mod registration;
+pub mod vitals;
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -5,17 +5,15 @@ use std::rc::Rc;
 
 use chunkserver::service::ChunkService;
 use client::meta::{MetaClient, MetaError};
-use platform::Platform;
 use platform::disk::Disk;
 use proto::ask;
 use proto::operations::Body;
 use proto::outcome::Registered;
-use proto::plans::DiskReport;
 use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
-use super::probe::Probe;
+use super::vitals::ReportedDisk;
 use crate::directories::identity::detect_device;
 
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
@@ -29,7 +27,6 @@ pub struct LocalDisk {
     refused: bool,
     /// Its row has changed and must be registered again.
     stale: bool,
-    probe: Rc<Probe>,
 }
 
 pub struct DiskLocation<'a> {
@@ -57,15 +54,7 @@ impl RegisteredDisks {
             detected_device: detect_device(dir).into(),
             ..DiskRow::default()
         };
-        self.0.borrow_mut().push(LocalDisk {
-            store,
-            dir: dir.clone(),
-            disk: 0,
-            row,
-            refused: false,
-            stale: false,
-            probe: Rc::default(),
-        });
+        self.0.borrow_mut().push(LocalDisk { store, dir: dir.clone(), disk: 0, row, refused: false, stale: false });
     }
 
     /// Whether a store is among them.
@@ -155,37 +144,19 @@ impl RegisteredDisks {
         Ok(())
     }
 
-    /// Starts the probes that are due.
-    pub fn probe(&self, platform: &Platform) {
-        let members = self.0.borrow();
-        members
-            .iter()
-            .filter(|member| !member.refused)
-            .for_each(|member| member.probe.start_if_due(platform, &member.dir));
+    /// The stores whose disks have a number.
+    pub fn reported(&self) -> Vec<ReportedDisk> {
+        let reported = |member: &LocalDisk| ReportedDisk {
+            store: member.store,
+            disk: member.disk,
+            filesystem: member.dir.filesystem(),
+        };
+        self.0.borrow().iter().filter(|member| member.disk != 0).map(reported).collect()
     }
 
-    /// What the disks report now. Those whose reactor hangs are left out.
-    pub async fn reports(&self, platform: &Platform, service: &ChunkService) -> Vec<DiskReport> {
-        let statuses = service.statuses(platform).await;
-        let members = self.0.borrow();
-        let current = statuses.iter().filter(|status| status.is_current(platform.clock().now()));
-        let reports = current.filter_map(|status| {
-            let member = members.iter().find(|member| member.store == status.id && member.disk != 0)?;
-            Some(DiskReport {
-                disk: member.disk,
-                total_bytes: status.space.total,
-                available_bytes: status.space.available,
-                failed: status.is_failed || member.probe.has_failed(),
-                level: proto::level::CURRENT,
-                filesystem: member.dir.filesystem(),
-            })
-        });
-        reports.collect()
-    }
-
-    /// The disks whose stores are being opened and make progress.
-    pub fn starting(&self, platform: &Platform, service: &ChunkService) -> Vec<u64> {
-        service.starting(platform.clock().now()).into_iter().filter_map(|store| self.disk_of(store)).collect()
+    /// The disk whose directory holds the replica at `address`.
+    pub fn beside_replica(&self, address: &str) -> Option<u64> {
+        self.0.borrow().iter().find(|member| member.row.replica == address).map(|member| member.disk)
     }
 
     /// The directories whose stores have not failed.

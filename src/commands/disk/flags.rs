@@ -76,6 +76,17 @@ pub enum DiskCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Accept that disks are slower than the others by design, so that they are neither reported nor avoided
+    AcceptSlow {
+        /// Their numbers
+        #[arg(required = true, value_name = "DISK")]
+        disks: Vec<u64>,
+        /// Compare them with the others again
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Take a new directory into the pool of a running node, now and at every start
     Add {
         /// The directory, on the node's machine

@@ -30,7 +30,17 @@ pub async fn run(platform: Platform, command: DiskCommand) -> Result<(), Failure
     match command {
         DiskCommand::List(args) => list(&platform, args).await,
         DiskCommand::Set { disks, device_class, metadata_only, change } => {
-            let request = ConfigureDisks { disks, device_class, metadata_only, dry_run: change.dry_run };
+            let request =
+                ConfigureDisks { disks, device_class, metadata_only, slow_by_design: None, dry_run: change.dry_run };
+            configure(&platform, &request, &change).await
+        }
+        DiskCommand::AcceptSlow { disks, undo, change } => {
+            let request = ConfigureDisks {
+                disks,
+                slow_by_design: Some(!undo),
+                dry_run: change.dry_run,
+                ..ConfigureDisks::default()
+            };
             configure(&platform, &request, &change).await
         }
         DiskCommand::Add { dir, node, change } => add(&platform, &dir, &node, &change).await,
@@ -96,7 +106,9 @@ pub fn as_table(disks: &[Disk]) -> String {
             format_size(row.available_bytes),
             row.path.clone(),
             row.device_class.as_deref().unwrap_or("-").to_owned()
-                + if row.metadata_only { ", metadata only" } else { "" },
+                + if row.metadata_only { ", metadata only" } else { "" }
+                + if row.slow { ", slow" } else { "" }
+                + if row.slow_by_design { ", slow by design" } else { "" },
         ]
     };
     let rows: Vec<Vec<String>> = disks.iter().map(row).collect();
@@ -108,8 +120,10 @@ async fn configure(platform: &Platform, request: &ConfigureDisks, change: &Chang
     let class = request.device_class.as_ref().map(|class| format!("device class {class}"));
     let purpose =
         request.metadata_only.map(|only| if only { "for the metadata alone" } else { "for shards too" }.to_owned());
+    let speed =
+        request.slow_by_design.map(|slow| if slow { "slow by design" } else { "compared with the others" }.to_owned());
     let disks: Vec<String> = done.disks.iter().map(u64::to_string).collect();
-    let what: Vec<String> = class.into_iter().chain(purpose).collect();
+    let what: Vec<String> = class.into_iter().chain(purpose).chain(speed).collect();
     print_change(change, &format!("disk {}: {}", disks.join(", "), what.join(", ")), &done)
 }
 

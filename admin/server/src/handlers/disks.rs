@@ -92,26 +92,51 @@ impl Handle<DrainDisks> for AdminCall {
 
 impl Handle<ConfigureDisks> for AdminCall {
     async fn handle(&self, request: ConfigureDisks) -> ApiResult<ConfiguredDisks> {
-        let ConfigureDisks { disks, device_class, metadata_only, dry_run } = request;
-        if disks.is_empty() || device_class.is_none() && metadata_only.is_none() {
-            return Err(ApiError::invalid("name disks, and a device class or whether they are for the metadata alone"));
+        let ConfigureDisks { disks, device_class, metadata_only, slow_by_design, dry_run } = request;
+        if disks.is_empty() || device_class.is_none() && metadata_only.is_none() && slow_by_design.is_none() {
+            return Err(ApiError::invalid(
+                "name disks, and a device class or whether they are for the metadata alone or slow by design",
+            ));
         }
         let device = device_class.map(|name| device_class_named(&name, "auto")).transpose()?;
         self.objects().needs_level(level::DEVICE_CLASSES, "device classes").await.map_err(object_error)?;
+        if slow_by_design.is_some() {
+            self.objects()
+                .needs_level(level::SICK_PARTS, "disks that are slow by design")
+                .await
+                .map_err(object_error)?;
+        }
         let known = self.meta().query(ask::Disks).await.map_err(meta_error)?;
-        let is_in_use =
-            |disk: &&u64| known.iter().any(|entry| entry.disk == **disk && entry.row.state() == DiskState::In);
-        if let Some(disk) = disks.iter().find(|disk| !is_in_use(disk)) {
-            return Err(ApiError::not_found(format!("there is no disk {disk} in use; see bixi disk list")));
+        let in_use =
+            Vec::from_iter(known.iter().filter(|entry| entry.row.state() == DiskState::In).map(|entry| entry.disk));
+        if let Some(disk) = disks.iter().find(|disk| !in_use.contains(disk)) {
+            let valid = as_ranges(&in_use);
+            return Err(ApiError::not_found(format!(
+                "there is no disk {disk} in use; those in use are {valid}; see bixi disk list"
+            )));
         }
         if !dry_run {
             let disks = disks.clone();
             let device = device.map(i32::from);
-            let body = Body::ConfigureDisks(members::ConfigureDisks { disks, device, is_metadata_only: metadata_only });
+            let body = Body::ConfigureDisks(members::ConfigureDisks {
+                disks,
+                device,
+                is_metadata_only: metadata_only,
+                is_slow_by_design: slow_by_design,
+            });
             self.meta().command(Partition(0), body).await.map_err(meta_error)?;
         }
         Ok(ConfiguredDisks { disks })
     }
+}
+
+/// Writes sorted numbers briefly, as in `1 to 6, 9`.
+fn as_ranges(numbers: &[u64]) -> String {
+    let ranges = numbers.chunk_by(|one, next| one + 1 == *next).flat_map(|run| match run {
+        [first, _, _, .., last] => vec![format!("{first} to {last}")],
+        _ => run.iter().map(u64::to_string).collect(),
+    });
+    Vec::from_iter(ranges).join(", ")
 }
 
 /// Parses a device class. The parameter `none` is the word that stands for no class.

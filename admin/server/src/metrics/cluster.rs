@@ -8,6 +8,7 @@ use proto::export::ExportTotals;
 use proto::query::DiskEntry;
 use proto::site::query::Progress;
 use proto::site::rows::Role;
+use proto::verdict::{NO_ANSWER_US, Sickness, Verdict};
 
 use super::text::{Labels, Page};
 use crate::monitor::findings;
@@ -22,6 +23,7 @@ pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
         write_raft(page, survey);
         write_machines(page, survey);
         write_disks(page, survey);
+        write_verdicts(page, survey);
         write_site(page, survey);
         write_remotes(page, survey);
     }
@@ -209,6 +211,22 @@ fn write_disks(page: &mut Page, survey: &Survey) {
     let up = survey.disks.iter().map(|entry| (labels(entry), u8::from(entry.is_working())));
     page.family("bixi_disk_up", "1 if the disk works.", up);
     let each = |value: fn(&DiskEntry) -> u64| survey.working().map(move |entry| (labels(entry), value(entry)));
+    page.family("bixi_disk_slow", "1 if the disk or its machine is slow.", each(|entry| entry.is_slow.into()));
     page.family("bixi_disk_size_bytes", "The size of a disk's file system.", each(|entry| entry.total_bytes));
     page.family("bixi_disk_available_bytes", "Bytes that a disk can still take.", each(|entry| entry.available_bytes));
+}
+
+fn write_verdicts(page: &mut Page, survey: &Survey) {
+    let slow = survey.health.verdicts.iter().filter(|verdict| {
+        matches!(verdict.sickness(), Sickness::SlowDisk | Sickness::SlowMachine | Sickness::SlowLink)
+            && verdict.measure_us != NO_ANSWER_US
+    });
+    let labels = |verdict: &Verdict| {
+        let node = |at: usize| verdict.nodes.get(at).cloned().unwrap_or_default();
+        let disk = verdict.disks.first().map(u64::to_string).unwrap_or_default();
+        Labels::of("machine", node(0)).and("peer", node(1)).and("disk", disk)
+    };
+    let each = |value_us: fn(&Verdict) -> u64| slow.clone().map(move |one| (labels(one), value_us(one) as f64 / 1e6));
+    page.family("bixi_slow_part_seconds", "What a slow disk, machine or link takes.", each(|one| one.measure_us));
+    page.family("bixi_slow_part_peers_seconds", "What the median of its peers takes.", each(|one| one.peers_us));
 }

@@ -1,23 +1,24 @@
 //! What needs attention. Each code has three sentences, `finding.CODE.{title,cause,remedy}`, an alert rule in
 //! deploy/monitoring and a page in docs/runbooks.
 
+mod sick_parts;
+
 use std::collections::BTreeSet;
 
 use admin_api::overview::{Finding, Level};
 use i18n::{Sentence, sentence};
 use proto::backup::BackupProgress;
 use proto::query::DiskEntry;
-use proto::query::health::{ServerReport, StoreReport};
+use proto::query::health::ServerReport;
 use proto::rows::DiskState;
 
 use super::capacity::{self, CapacityHistory};
 use super::inventory::Inventory;
-use super::speed::median;
 use super::survey::Survey;
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 30] = [
+pub const CODES: [&str; 35] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -26,7 +27,12 @@ pub const CODES: [&str; 30] = [
     "machine_down",
     "disk_dead",
     "disk_filling",
+    "disk_hanging",
     "disk_slow",
+    "machine_slow",
+    "link_slow",
+    "link_cut",
+    "class_slow",
     "replica_lagging",
     "backup_behind",
     "no_metadata_backup",
@@ -50,11 +56,6 @@ pub const CODES: [&str; 30] = [
     "mixed_versions",
 ];
 
-/// A disk is slow if it takes this long, and this many times as long as the median disk.
-const SLOW_US: u64 = 50_000;
-const SLOW_FACTOR: u64 = 5;
-/// A disk that takes this long is slow without comparison.
-const VERY_SLOW_US: u64 = 1_000_000;
 const LAG_MAX_MS: u64 = 5000;
 /// A metadata backup that is this far behind is reported. The margin is needed because a new leader may overestimate a
 /// backup's age by a minute.
@@ -86,7 +87,7 @@ impl Evidence<'_> {
         all.extend(self.machines_down());
         all.extend(self.survey.disks.iter().filter_map(|entry| self.dead_disk(entry)));
         all.extend(self.survey.filesystems().values().filter_map(|disks| self.filling_disk(disks[0])));
-        all.extend(self.slow_disks());
+        all.extend(self.sick_parts());
         all.extend(self.replicas_without_room());
         all.extend(self.lagging_replicas());
         all.extend(self.backup_behind());
@@ -158,7 +159,11 @@ impl Evidence<'_> {
     }
 
     fn dead_disk(&self, entry: &DiskEntry) -> Option<Finding> {
-        let (since, why) = self.inventory.disk(entry.disk).death.filter(|_| self.survey.machines[&entry.row.node])?;
+        let (since, why) = self
+            .inventory
+            .disk(entry.disk)
+            .death
+            .filter(|_| self.survey.machines[&entry.row.node] && !self.survey.is_hanging(entry))?;
         let disk = self.inventory.name(entry);
         let cause = sentence!("finding.disk_dead.cause", disk = disk, number = entry.disk, since = since, why = why);
         if entry.row.state() == DiskState::In {
@@ -173,35 +178,6 @@ impl Evidence<'_> {
         let disk = self.inventory.name(entry);
         let cause = sentence!("finding.disk_filling.cause", disk = disk, free = entry.available_bytes, at = at);
         Some(of_disk("disk_filling", entry, cause))
-    }
-
-    fn slow_disks(&self) -> Vec<Finding> {
-        let filesystems = self.survey.filesystems();
-        let mut found = Vec::new();
-        let latencies: [fn(&StoreReport) -> u64; 2] = [|store| store.typical_write_us, |store| store.typical_read_us];
-        for latency in latencies {
-            let measured = filesystems.values().filter_map(|disks| {
-                let took_us = disks.iter().filter_map(|entry| self.survey.store(entry)).map(latency).max()?;
-                (took_us > 0).then_some((disks[0], took_us))
-            });
-            let usual_us = median(measured.clone().map(|(_, took_us)| took_us).collect()).unwrap_or(0);
-            found.extend(measured.filter_map(|(entry, took_us)| self.slow_disk(entry, took_us, usual_us)));
-        }
-        found
-    }
-
-    fn slow_disk(&self, entry: &DiskEntry, took_us: u64, usual_us: u64) -> Option<Finding> {
-        let code = match took_us {
-            SLOW_US.. if took_us / SLOW_FACTOR >= usual_us => "finding.disk_slow.cause",
-            VERY_SLOW_US.. => "finding.disk_slow.cause_alone",
-            _ => return None,
-        };
-        let disk = self.inventory.name(entry);
-        Some(of_disk(
-            "disk_slow",
-            entry,
-            sentence!(code, disk = disk, number = entry.disk, took = took_us, others = usual_us),
-        ))
     }
 
     /// Reports replicas that lack disk space. They also count as lagging, but this finding comes first because it names

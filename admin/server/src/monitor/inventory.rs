@@ -109,6 +109,7 @@ fn cause_of_death(survey: &Survey, entry: &DiskEntry) -> Option<&'static str> {
     match entry {
         _ if entry.is_working() || entry.is_starting => None,
         DiskEntry { failed: true, .. } => Some("died.failed"),
+        _ if survey.is_hanging(entry) => Some("died.hangs"),
         DiskEntry { alive: true, .. } => Some("died.given_up"),
         _ if survey.machines[&entry.row.node] => Some("died.missing"),
         _ => Some("died.machine"),

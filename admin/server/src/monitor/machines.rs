@@ -41,7 +41,10 @@ impl MachineFacts<'_> {
                 false if survey.is_off_for_maintenance(name) => Level::Care,
                 false => Level::Trouble,
             },
-            may_stop: is_current && !overview.safety.must_run.contains(name) && !safety::stops_writes(survey, name),
+            may_stop: is_current
+                && !overview.safety.must_run.contains(name)
+                && !safety::stops_writes(survey, name)
+                && !safety::leaves_sick_majority(survey, name),
             maintenance_until_ms: survey.maintenance_until_ms(name),
             if_it_fails: match is_current {
                 true => safety::if_it_fails(survey, &overview.safety, name),
@@ -95,6 +98,8 @@ pub fn describe_disk(entry: &DiskEntry, view: &StatusView, now_ms: u64) -> Disk 
         maintenance_until_ms: entry.maintenance_left_ms.map(|left_ms| now_ms + left_ms),
         device_class: entry.row.device().name().map(str::to_owned),
         metadata_only: entry.row.is_metadata_only,
+        slow: entry.is_slow,
+        slow_by_design: entry.row.is_slow_by_design,
         shards,
         shard_bytes,
         total_bytes: entry.total_bytes,

@@ -1,4 +1,5 @@
-//! Takes a process's readiness away while it reaches no leader of the metadata, without which it serves nothing.
+//! Takes a process's readiness away while it reaches no leader of the metadata, without which it serves nothing, and
+//! while the leader calls its machine slow.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,12 +25,18 @@ impl Worker for ReadinessWatch {
     }
 
     fn state(&self) -> String {
-        if self.gateway.is_cut_off.get() { "no answer from the leader" } else { "the leader answers" }.to_owned()
+        let state = match self.gateway.is_cut_off.get() {
+            true if self.meta.is_machine_slow() => "the leader calls this machine slow",
+            true => "no answer from the leader",
+            false => "the leader answers",
+        };
+        state.to_owned()
     }
 
     async fn step(&mut self) -> StepResult {
         let (_, answered) = self.meta.trust();
-        self.gateway.is_cut_off.set(self.meta.platform().clock().now().saturating_since(answered) > SILENCE_MAX);
+        let silence = self.meta.platform().clock().now().saturating_since(answered);
+        self.gateway.is_cut_off.set(silence > SILENCE_MAX || self.meta.is_machine_slow());
         Ok(Next::After(PERIOD))
     }
 }

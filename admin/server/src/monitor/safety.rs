@@ -5,10 +5,11 @@ use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
 use proto::query::health::Exposure;
 use proto::rows::{DiskState, SPACE_MIN};
+use proto::verdict::Sickness;
 use types::redundancy::losses_survived;
 
 use super::capacity;
-use super::survey::Survey;
+use super::survey::{Survey, Voter};
 use super::survival::folded;
 
 /// The rebuild delay of older leaders, which do not report theirs.
@@ -19,11 +20,20 @@ pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
     let data = exposure(survey);
     let majority = survey.voters.len() / 2 + 1;
     let voters = || survey.answering_voters();
-    let is_needed = |machine: &&String| {
-        data.needed_nodes.contains(machine) || voters().filter(|voter| voter.machine != **machine).count() < majority
+    // A majority needs a leader that reaches it, which the two ends of a cut link cannot give each other.
+    let is_cut = |one: &Voter, other: &Voter| {
+        let mut cut = survey.health.verdicts.iter().filter(|verdict| verdict.sickness() == Sickness::CutLink);
+        one.machine != other.machine
+            && cut.any(|link| link.nodes.contains(&one.machine) && link.nodes.contains(&other.machine))
     };
+    let has_leader_without = |machine: &String| {
+        let left = || voters().filter(|voter| voter.machine != *machine);
+        left().any(|leader| left().filter(|voter| !is_cut(leader, voter)).count() >= majority)
+    };
+    let is_needed = |machine: &&String| data.needed_nodes.contains(machine) || !has_leader_without(machine);
     let of_disks = data.filesystems.min(losses_survived(voters().map(|voter| voter.place).collect(), majority));
     let of_machines = data.nodes.min(losses_survived(voters().map(|voter| &voter.machine).collect(), majority));
+    let of_machines = if voters().all(|voter| has_leader_without(&voter.machine)) { of_machines } else { 0 };
     let (survives_disks, survives_machines) = if survey.status.lost > 0 { (0, 0) } else { (of_disks, of_machines) };
     Safety {
         survives_disks,
@@ -54,7 +64,8 @@ fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
     }
     let answering = survey.answering_voters().count();
     let voters = survey.voters.len();
-    if survey.status.degraded == 0 && answering == voters {
+    let has_cut_link = survey.health.verdicts.iter().any(|verdict| verdict.sickness() == Sickness::CutLink);
+    if survey.status.degraded == 0 && answering == voters && (!has_cut_link || safety.must_run.is_empty()) {
         return at_rest(survey, safety);
     }
     let waiting = waiting(survey).filter(|_| survey.status.degraded > 0);
@@ -83,6 +94,16 @@ pub(super) fn stops_writes(survey: &Survey, machine: &str) -> bool {
     has_own && survey.policies().any(|policy| others * policy.parity().max(1) < policy.shards())
 }
 
+/// Whether the metadata's majority would depend on a sick part without this machine.
+pub(super) fn leaves_sick_majority(survey: &Survey, machine: &str) -> bool {
+    let is_sick = |voter: &Voter| {
+        let disk = voter.disk.unwrap_or_default();
+        survey.health.verdicts.iter().any(|verdict| verdict.discounts(&voter.machine, disk, |node| node == machine))
+    };
+    let healthy = survey.answering_voters().filter(|voter| voter.machine != machine && !is_sick(voter)).count();
+    survey.voters.iter().any(|voter| voter.machine == machine) && healthy <= survey.voters.len() / 2
+}
+
 /// What happens if a machine stops now.
 pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) -> Verdict {
     let (level, code) = match safety.must_run.contains(machine) {
@@ -90,6 +111,7 @@ pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) ->
         _ if safety.machines == 1 => (Level::Trouble, "what_if.only"),
         true if exposure(survey).needed_nodes.contains(machine) => (Level::Trouble, "what_if.data"),
         true => (Level::Trouble, "what_if.metadata"),
+        false if leaves_sick_majority(survey, machine) => (Level::Care, "what_if.sick"),
         false if stops_writes(survey, machine) => (Level::Care, "what_if.read_only"),
         false => (Level::Whole, "what_if.fine"),
     };

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::ask::ClusterView;
+use proto::level;
 use proto::query::health::{HealthView, ReplicaProgress, ServerReport, StoreReport};
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::SaturatedCounter;
+use proto::verdict::Sickness;
 use rpc::peers::split_address;
 use types::redundancy::Redundancy;
 
@@ -22,6 +24,7 @@ pub struct Survey {
     /// The machines that have a disk or a voter, and whether each answers.
     pub machines: BTreeMap<String, bool>,
     pub saturated_counter: Option<Box<SaturatedCounter>>,
+    feature_level: u64,
     policy: Option<Redundancy>,
     /// The redundancies of the storage classes that have one of their own.
     class_policies: Vec<Redundancy>,
@@ -54,6 +57,7 @@ impl Survey {
                 .filter_map(|class| class.redundancy.policy())
                 .collect(),
             saturated_counter: view.cluster.as_ref().and_then(|cluster| cluster.saturated_counter.clone()),
+            feature_level: view.cluster.as_ref().map_or(0, |cluster| cluster.feature_level),
             policy: view.cluster.and_then(|cluster| cluster.redundancy.policy()),
             stores: stores.map(|store| (store.store, store.clone())).collect(),
             health,
@@ -62,7 +66,9 @@ impl Survey {
         survey.voters = (0..).zip(survey.replicas()).map(|(index, one)| survey.voter(index, one, &known_at)).collect();
         let of_disks = survey.disks.iter().map(|entry| (&entry.row.node, entry.alive));
         let of_voters = survey.voters.iter().map(|voter| (&voter.machine, voter.progress.is_answering));
-        for (machine, answers) in of_disks.chain(of_voters) {
+        // The leader gives verdicts only on machines that it hears, or that answer other machines.
+        let of_verdicts = survey.health.verdicts.iter().flat_map(|verdict| &verdict.nodes).map(|node| (node, true));
+        for (machine, answers) in of_disks.chain(of_voters).chain(of_verdicts) {
             *survey.machines.entry(machine.clone()).or_default() |= answers;
         }
         survey
@@ -93,9 +99,15 @@ impl Survey {
         self.policy.unwrap_or(Redundancy::Copies(1))
     }
 
-    /// Every redundancy that a write may ask for.
+    /// Every redundancy that a write may need. Unless a node is too old for that, copies stand in for stripes.
     pub fn policies(&self) -> impl Iterator<Item = Redundancy> {
-        std::iter::once(self.policy()).chain(self.class_policies.iter().copied())
+        let asked = std::iter::once(self.policy()).chain(self.class_policies.iter().copied());
+        asked.map(|policy| if self.feature_level >= level::SICK_PARTS { policy.small().policy } else { policy })
+    }
+
+    pub fn is_hanging(&self, entry: &DiskEntry) -> bool {
+        let mut hanging = self.health.verdicts.iter().filter(|verdict| verdict.sickness() == Sickness::HangingDisk);
+        hanging.any(|verdict| verdict.disks.contains(&entry.disk))
     }
 
     pub fn working(&self) -> impl Iterator<Item = &DiskEntry> {

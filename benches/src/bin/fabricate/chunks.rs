@@ -91,7 +91,14 @@ impl Writer {
         batch.apply_in_session(session, number + 1, put)?;
         for ChunkEntry { chunk, row } in granted {
             let keep = row.shards.iter().map(|shard| shard.placement).collect();
-            let seal = SealChunk { chunk, epoch: row.epoch, len: self.placed.len_bytes, keep, release: true };
+            let seal = SealChunk {
+                chunk,
+                epoch: row.epoch,
+                len: self.placed.len_bytes,
+                keep,
+                release: true,
+                ..SealChunk::default()
+            };
             batch.apply(Body::SealChunk(seal))?;
             for ShardRow { disk, placement, index, .. } in row.shards {
                 self.placed.by_disk.entry(disk).or_default().push(ShardName { placement, chunk, index });

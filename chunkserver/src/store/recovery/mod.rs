@@ -82,6 +82,8 @@ impl Store {
             writing_from_reserve: Cell::new(0),
             recent_writes: Default::default(),
             failed: Cell::new(false),
+            probe: Default::default(),
+            placement_mark: Cell::new(None),
             reads: Default::default(),
             appends: Default::default(),
             rot_found: Cell::new(0),

@@ -80,7 +80,14 @@ impl SealedShard {
     }
 
     pub fn state(&self) -> ShardState {
-        ShardState { len: self.len, epoch: self.epoch.0, cut: self.cut, sealed: true, from_disk: self.from_disk }
+        ShardState {
+            len: self.len,
+            epoch: self.epoch.0,
+            cut: self.cut,
+            sealed: true,
+            from_disk: self.from_disk,
+            is_never_written: false,
+        }
     }
 
     pub fn slots(&self) -> &SlotList {

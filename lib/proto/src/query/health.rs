@@ -157,6 +157,9 @@ pub struct HealthView {
     /// The first few trees in which a mount has saved changes that no operator has acknowledged.
     #[prost(string, repeated, tag = "23")]
     pub trees_with_saved_changes: Vec<String>,
+    /// The sick disks, machines and links.
+    #[prost(message, repeated, tag = "24")]
+    pub verdicts: Vec<crate::verdict::Verdict>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

@@ -81,6 +81,9 @@ pub struct DiskRow {
     /// Until this reading of the cluster clock its silence is no reason to give it up.
     #[prost(uint64, optional, tag = "14")]
     pub maintenance_until_clock_ms: Option<u64>,
+    /// An operator has accepted that it is slower than the others, so it is not compared with them.
+    #[prost(bool, tag = "15")]
+    pub is_slow_by_design: bool,
 }
 
 impl DiskRow {

@@ -64,7 +64,14 @@ fn open_chunk_and_pending_move_keep_a_disk_and_what_holds_no_bytes_does_not() {
     world.drain(&[1], true);
     assert_eq!(world.remove(1, false), Some(Refusal::Disk), "bytes may be there that nobody has committed yet");
     let keep = world.row(open).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-    world.bare(Body::SealChunk(SealChunk { chunk: open, epoch: 1, len: 0, keep, release: false }));
+    world.bare(Body::SealChunk(SealChunk {
+        chunk: open,
+        epoch: 1,
+        len: 0,
+        keep,
+        release: false,
+        ..SealChunk::default()
+    }));
     assert_eq!(world.move_shard(sealed, 1, 3), None);
     world.drain(&[1], false);
     let back = vec![ShardRow { index: 0, disk: 1, ..ShardRow::default() }];

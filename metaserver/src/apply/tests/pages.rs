@@ -36,7 +36,7 @@ impl World {
             let chunk = self.chunk();
             self.command(1, Body::PutObject(put(BucketId(bucket.0), &number.to_string(), extents(chunk, 0, 100))));
             let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-            let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: false };
+            let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: false, ..SealChunk::default() };
             assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
             sealed.push(chunk);
         }

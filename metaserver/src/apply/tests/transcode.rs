@@ -16,7 +16,14 @@ impl World {
         let object = Body::PutObject(put(BucketId(bucket.0), "key", extents(chunk, 5000, 5000)));
         assert_eq!(self.command(1, object).refusal(), None);
         let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-        self.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 10_000, keep, release: false }));
+        self.bare(Body::SealChunk(SealChunk {
+            chunk,
+            epoch: 1,
+            len: 10_000,
+            keep,
+            release: false,
+            ..SealChunk::default()
+        }));
         (chunk, bucket.0)
     }
 
@@ -27,7 +34,7 @@ impl World {
     }
 
     fn release(&mut self, chunk: u64) {
-        let seal = SealChunk { chunk, epoch: 1, len: 10_000, keep: Vec::new(), release: true };
+        let seal = SealChunk { chunk, epoch: 1, len: 10_000, keep: Vec::new(), release: true, ..SealChunk::default() };
         assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
     }
 }

@@ -232,7 +232,7 @@ fn purge_goes_page_by_page_and_gives_all_references_back_and_none_of_others() {
     assert_eq!((count(keys::table::BLOB), count(keys::table::REFERENCE), count(keys::table::TRASH)), (2, 1, 0));
     assert_eq!(world.live_bytes(chunk), Some(10));
     let keep: Vec<u64> = world.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
-    world.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 8010, keep, release: true }));
+    world.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 8010, keep, release: true, ..SealChunk::default() }));
     world.trash("bucket");
     world.purge(other);
     assert!(!world.page(other, 9).read::<PageDone>().has_more);

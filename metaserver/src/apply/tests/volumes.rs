@@ -58,7 +58,7 @@ impl World {
     fn sealed(&mut self, chunk: u64) {
         let row = self.row(chunk).expect("chunk");
         let keep = row.shards.iter().map(|shard| shard.placement).collect();
-        let body = SealChunk { chunk, epoch: row.epoch, len: 100, keep, release: true };
+        let body = SealChunk { chunk, epoch: row.epoch, len: 100, keep, release: true, ..SealChunk::default() };
         assert_eq!(self.bare(Body::SealChunk(body)).refusal(), None);
     }
 }

@@ -1,6 +1,9 @@
 //! Seals open chunks that their writer should no longer fill, because only sealed chunks can be moved: the session has
 //! ended, a disk or shard is lost or draining, or shards are co-located without need.
 //!
+//! When a machine returns, the chunks from before its start that name it, or that are co-located because it was away, are sealed at
+//! once. After that every store remembers the lengths of its open shards, and no single fault makes a seal wait.
+//!
 //! A few seals run at once, in tasks of their own. A chunk that cannot be sealed yet backs off exponentially.
 
 use std::cell::RefCell;
@@ -9,7 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::rows::ChunkRow;
+use platform::injected::InjectedBug;
+use proto::rows::{ChunkRow, ShardRow};
 use proto::service::Failure;
 
 use super::periodic::{Periodic, RunsOn};
@@ -70,8 +74,23 @@ impl OrphanedChunks {
 
     /// The open chunks that should be sealed, sorted.
     async fn find(&self, context: &Context) -> Result<Vec<u64>, MetaServerError> {
-        let pool = Rc::unwrap_or_clone(self.allocator.pool()?);
-        let search = Search { usable: usable_disks(context)?, pool, due: Vec::new(), colocated: Vec::new() };
+        let mut pool = Rc::unwrap_or_clone(self.allocator.pool()?);
+        let disks = context.disks()?;
+        // A writer would not be granted sick disks in exchange.
+        pool.candidates.retain(|at| disks.get(&at.disk).is_some_and(|row| !context.verdicts().affects(at.disk, row)));
+        let mut marks = context.liveness.borrow().placement_marks();
+        marks.retain(|_, mark| *mark != u64::MAX && !context.platform.injected(InjectedBug::ReturnSealsNothing));
+        let last_mark = marks.values().copied().max().unwrap_or(0);
+        let working = context.disk_states()?.working;
+        let search = Search {
+            usable: usable_disks(context)?,
+            working,
+            marks,
+            last_mark,
+            pool,
+            due: Vec::new(),
+            colocated: Vec::new(),
+        };
         let Search { mut due, mut colocated, .. } =
             Walk::new(context, ChunkSet::open(), search).finish(context, Priority::Background).await?;
         colocated.sort_unstable();
@@ -94,6 +113,10 @@ fn usable_disks(context: &Context) -> Result<BTreeSet<u64>, MetaServerError> {
 
 struct Search {
     usable: BTreeSet<u64>,
+    working: BTreeSet<u64>,
+    /// The last placement from before the start of each store, and the highest of these.
+    marks: BTreeMap<u64, u64>,
+    last_mark: u64,
     pool: Pool,
     due: Vec<u64>,
     colocated: Vec<u64>,
@@ -103,7 +126,17 @@ impl Visitor for Search {
     fn visit(&mut self, chunk: u64, row: &ChunkRow) {
         if row.released || row.shards.iter().any(|shard| shard.bad || !self.usable.contains(&shard.disk)) {
             self.due.push(chunk);
-        } else if self.pool.could_spread(row) {
+            return;
+        }
+        let is_colocated = self.pool.could_spread(row);
+        let predates_start = |shard: &ShardRow| {
+            self.marks.get(&shard.disk).is_some_and(|mark| shard.placement <= *mark)
+                || is_colocated && shard.placement <= self.last_mark
+        };
+        // While other stores are still starting, a seal would drop their shards without need.
+        if row.shards.iter().any(predates_start) && row.shards.iter().all(|shard| self.working.contains(&shard.disk)) {
+            self.due.push(chunk);
+        } else if is_colocated {
             self.colocated.push(chunk);
         }
     }

@@ -1,11 +1,12 @@
 //! The latest heartbeat of each disk and session, as received by this leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::plans::DiskReport;
 use proto::rows::DiskRow;
+use proto::verdict::DiskMeasure;
 
 /// After a longer gap between calls of `begin`, the leader itself was suspended and cannot judge silence.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(10);
@@ -23,6 +24,10 @@ pub(crate) struct Liveness {
     seen: BTreeMap<u64, Instant>,
     /// When a disk's store was last said to be starting.
     starting: BTreeMap<u64, Instant>,
+    /// The disks whose last heartbeat has said that they hang.
+    hanging: BTreeSet<u64>,
+    /// The placement mark of each store that sends measures, and since when it is known. `u64::MAX` until the store has one.
+    marks: BTreeMap<u64, (Instant, u64)>,
     sessions: BTreeMap<u64, Instant>,
     /// The term, and since when this replica has led in it.
     pub leading: Option<(u64, Instant)>,
@@ -45,12 +50,43 @@ impl Liveness {
     /// The last report of a disk if it is not older than `silent`.
     pub fn disk(&self, disk: u64, now: Instant, silent: Duration) -> Option<&DiskReport> {
         let (at, report) = self.disks.get(&disk)?;
-        (now.saturating_since(*at) <= silent).then_some(report)
+        (now.saturating_since(*at) <= silent && !self.hanging.contains(&disk)).then_some(report)
     }
 
     /// The last reports of all disks that reported within `silent`.
     pub fn live_disks(&self, now: Instant, silent: Duration) -> impl Iterator<Item = &DiskReport> {
-        self.disks.values().filter(move |(at, _)| now.saturating_since(*at) <= silent).map(|(_, report)| report)
+        let recent = self.disks.values().filter(move |(at, _)| now.saturating_since(*at) <= silent);
+        recent.map(|(_, report)| report).filter(|report| !self.hanging.contains(&report.disk))
+    }
+
+    /// Whether a disk hangs, or has had more than `silent` to report to this leader and has not.
+    pub fn is_silent(&self, disk: u64, now: Instant, silent: Duration) -> bool {
+        self.is_hanging(disk) || self.disk_silence(disk, now).is_some_and(|silence| silence > silent)
+    }
+
+    pub fn is_hanging(&self, disk: u64) -> bool {
+        self.hanging.contains(&disk)
+    }
+
+    /// The last placement that may be older than the start of each store. Stores of older programs are left out.
+    pub fn placement_marks(&self) -> BTreeMap<u64, u64> {
+        self.marks.iter().map(|(disk, (_, mark))| (*disk, *mark)).collect()
+    }
+
+    /// When this leader last learnt of a store's start.
+    pub fn last_start(&self) -> Option<Instant> {
+        self.marks.values().map(|(since, _)| *since).max()
+    }
+
+    /// Records which disks hang, and their placement marks.
+    pub fn record_measures(&mut self, measures: &[DiskMeasure], now: Instant) {
+        for measure in measures {
+            self.hanging.extend(measure.is_hanging.then_some(measure.disk));
+            let mark = measure.placement_mark.unwrap_or(u64::MAX);
+            if self.marks.get(&measure.disk).is_none_or(|(_, known)| *known != mark) {
+                self.marks.insert(measure.disk, (now, mark));
+            }
+        }
     }
 
     /// How long a disk has been silent.
@@ -94,6 +130,7 @@ impl Liveness {
             if known.get(&report.disk).is_some_and(|row| row.removed) {
                 removed.push(report.disk);
             }
+            self.hanging.remove(&report.disk);
             self.disks.insert(report.disk, (now, report));
         }
         removed

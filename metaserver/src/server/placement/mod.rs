@@ -4,6 +4,7 @@
 //! grants and `planner` for existing chunks.
 
 pub(crate) mod absence;
+pub(crate) mod around_sick;
 mod candidates;
 pub mod copysets;
 pub(crate) mod devices;

@@ -238,6 +238,12 @@ impl Pool {
             topology::plan_on_devices(|disk| self.is_at_home(row, disk), then, &self.candidates)
         };
         let disks = near.or_else(at_home).or_else(|| topology::plan(then, &self.candidates))?;
+        // Copies stay copies while a machine is away, if their stripes would depend on each of the other machines.
+        let domains = disks.iter().filter_map(|disk| self.domains.get(disk)).map(String::as_str);
+        let is_any_silent = || self.domains.keys().any(|disk| !self.space.contains_key(disk));
+        if wanted.is_none() && !self.levels.admits(then, domains) && is_any_silent() {
+            return None;
+        }
         let target = |(index, disk)| ShardRow { index: index as u32, disk, ..ShardRow::default() };
         Some((then, disks.into_iter().enumerate().map(target).collect(), bytes))
     }

@@ -195,6 +195,13 @@ impl DomainLevels {
         self.counts.iter().enumerate().filter(enough).map(|(level, _)| level).collect()
     }
 
+    /// Whether a chunk with shards in these domains survives the loss of any group on the levels that allow that.
+    pub(crate) fn admits<'a>(&self, policy: Redundancy, domains: impl Iterator<Item = &'a str> + Clone) -> bool {
+        let beside =
+            |own: &str, level| domains.clone().filter(|other| group(other, level) == group(own, level)).count();
+        self.bounded(policy).into_iter().all(|level| domains.clone().all(|own| beside(own, level) <= most(policy)))
+    }
+
     /// The capacity left for a chunk with `used` shards per domain. Each group should hold at most an equal share,
     /// which may be below the safety limit, so that old chunks spread to groups that were added later.
     pub fn free_capacity<'a>(&self, policy: Redundancy, used: &'a BTreeMap<String, usize>) -> FreeCapacity<'a> {

@@ -4,7 +4,7 @@ use proto::level;
 use proto::meta::GrantChunks;
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
-use proto::plans::GrantRequest;
+use proto::plans::{GrantRequest, StripeFallback};
 use proto::refusal::Refusal;
 use proto::rows::SPACE_MIN;
 use proto::service::{class, code};
@@ -30,15 +30,23 @@ pub(super) async fn grant(
     let home = HomeClass::of(&cluster.classes, ask.class);
     let prefers_ssd = ask.prefers_ssd;
     let wanted = Requirements { policy, avoid: &ask.avoid, slow: &ask.slow, space_min, home, prefers_ssd };
+    let can_transcode = cluster.feature_level >= level::TRANSCODE;
+    let fallback = ask.stripe_fallback();
+    let detour = allocator.around_sick(&wanted, ask.sick, fallback != StripeFallback::Stripes && can_transcode)?;
+    if detour.policy != policy && fallback == StripeFallback::Refusal {
+        return Err(MetaServerError::new(class::GIVE_UP, code::OTHER, format!("too few healthy disks for {policy}")));
+    }
+    let wanted = Requirements { policy: detour.policy, avoid: &detour.avoid, ..wanted };
+    let target_redundancy = if detour.policy == policy { ask.target_redundancy } else { Some(ask.redundancy) };
     let count = ask.count.clamp(1, 16) as usize;
     let body = GrantChunks {
         session: ask.session,
-        redundancy: ask.redundancy,
+        redundancy: detour.policy.into(),
         cell_size: cluster.cell_size,
         capacity: cluster.chunk_capacity,
         class: ask.class,
         chunks: allocator.place_chunks(&wanted, count)?,
-        target_redundancy: ask.target_redundancy.filter(|_| cluster.feature_level >= level::TRANSCODE),
+        target_redundancy: target_redundancy.filter(|_| can_transcode),
     };
     let command = Command {
         session: ask.session,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::ask::ClusterView;
+use proto::level;
 use proto::query::DiskEntry;
 use proto::query::health::{
     AskHealth, HealthView, KeyUse, ProcessReport, ReplicaProgress, RequestCounts, ServerReport,
@@ -16,6 +17,7 @@ use proto::rows::DiskState;
 use types::latency::{Histogram, LastMinute};
 use types::redundancy::Redundancy;
 
+use super::removal_checks::answering_voters;
 use super::status;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -103,6 +105,7 @@ impl HealthReports {
             is_settling: disks.iter().any(|entry| is_awaited(context, entry, now)),
             lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
+            verdicts: context.verdicts().all().to_vec(),
             site: None,
             remotes: Vec::new(),
             trees_with_saved_changes: context.trees_with_saved_changes.borrow().clone(),
@@ -134,7 +137,7 @@ impl HealthReports {
     fn replicas(&self, context: &Context, now: Instant) -> Vec<ReplicaProgress> {
         let replica = &context.replica;
         let members = replica.members();
-        let answering = replica.answering();
+        let answering = answering_voters(context);
         let progress = |id: u64| {
             let matched = replica.matched(id);
             let oldest_missing = self.marks.iter().find(|(_, index)| *index > matched);
@@ -160,7 +163,7 @@ fn is_awaited(context: &Context, entry: &DiskEntry, now: Instant) -> bool {
     let mut liveness = context.liveness.borrow_mut();
     liveness.see_disk(entry.disk, now);
     let is_new = liveness.disk_silence(entry.disk, now).is_none_or(|silence| silence < context.times.disk_silent);
-    !entry.alive && entry.row.state() == DiskState::In && is_new
+    !entry.alive && !liveness.is_hanging(entry.disk) && entry.row.state() == DiskState::In && is_new
 }
 
 /// Why a grant would fail now, if it would.
@@ -168,6 +171,7 @@ fn shortage(context: &Context, policy: Redundancy, now: Instant) -> Result<Optio
     let table = context.disk_table()?;
     let liveness = context.liveness.borrow();
     let view = DiskView { table: &table, liveness: &liveness, now, silent: context.times.disk_silent };
-    let wanted = Requirements::plain(policy);
+    let accepts_copies = context.level() >= level::SICK_PARTS;
+    let wanted = Requirements::plain(view.around_sick(&Requirements::plain(policy), &[], accepts_copies).policy);
     Ok(view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || context.platform.random().next_u64()).err())
 }

@@ -1,7 +1,9 @@
 //! Heartbeats of disks and sessions.
 
+use proto::keys::{self, Counter};
 use proto::plans::{Heartbeat, HeartbeatAck, WriteAdvice};
-use types::ids::SessionId;
+use proto::rows::CounterRow;
+use types::ids::{Partition, SessionId};
 
 use crate::apply::sessions::{self, SessionState};
 use crate::apply::txn::Txn;
@@ -9,14 +11,22 @@ use crate::consensus::replica::ReplicaError;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
-/// Records a heartbeat. The answer names the sender's ended sessions and removed disks.
+/// Records a heartbeat. The answer names the sender's ended sessions, its removed disks, and the sick parts.
 pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<HeartbeatAck, MetaServerError> {
     if !context.replica.is_leader() {
         return Err(ReplicaError::NotLeader(context.replica.leader()).into());
     }
+    let lacks_mark =
+        beat.measures.iter().flat_map(|measures| &measures.disks).any(|disk| disk.placement_mark.is_none());
+    // The counter is read before the disks count as alive, so that all chunks which they get from now on lie above it.
+    let placement_mark = if lacks_mark { Some(placement_counter(context).await?) } else { None };
     let now = context.platform.clock().now();
     let term = context.replica.term();
-    let disks = context.disks()?;
+    let table = context.disk_table()?;
+    let mut verdicts = context.verdicts();
+    verdicts.record(&beat, &table, now);
+    let sick_parts = verdicts.for_node(&beat.node, &table, now).map(Box::new);
+    let echo_targets = beat.measures.as_ref().map(|_| verdicts.next_echo_targets(&beat.node, context.times.echo_bytes));
     let mut ended = Vec::new();
     let removed = {
         let mut liveness = context.liveness.borrow_mut();
@@ -30,10 +40,29 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
             }
         }
         beat.starting_disks.iter().for_each(|disk| liveness.record_starting(*disk, now));
-        liveness.record_disks(beat.disks, &disks, now)
+        beat.measures.iter().for_each(|measures| liveness.record_measures(&measures.disks, now));
+        liveness.record_disks(beat.disks, &table.rows, now)
     };
-    let has_mixed_devices = context.disk_table()?.devices.is_some();
+    let has_mixed_devices = table.devices.is_some();
     let advice = WriteAdvice { has_mixed_devices, is_state_large: context.is_state_large.get() };
     let redundancy = context.cluster().ok().map(|cluster| cluster.redundancy);
-    Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust(), advice, redundancy })
+    Ok(HeartbeatAck {
+        ended,
+        term,
+        removed,
+        level: context.level(),
+        trust: context.peers.trust(),
+        advice,
+        redundancy,
+        sick_parts,
+        placement_mark,
+        echo_targets: echo_targets.unwrap_or_default(),
+    })
+}
+
+/// The last placement that was granted before this call.
+async fn placement_counter(context: &Context) -> Result<u64, MetaServerError> {
+    context.replica.read_barrier().await?;
+    let key = keys::counter(Partition(0), Counter::Placement);
+    Ok(Txn::new(context.replica.store()).get::<CounterRow>(&key)?.map_or(0, |row| row.last))
 }

@@ -13,6 +13,7 @@ use proto::service::{class, code};
 use rpc::peers::split_address;
 use tokio::sync::{Mutex, MutexGuard};
 
+use super::removal_checks::flushing_replicas;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
@@ -98,6 +99,7 @@ impl Membership {
     /// A replica may leave only if the remaining ones have a quorum, at least to admit a replacement.
     async fn can_leave(&self, raft_id: u64) -> Result<(), MetaServerError> {
         let replicas = self.context.ask_replicas().await;
+        let flushing = flushing_replicas(&self.context, &replicas).await?;
         // Asking took time, so confirm leadership and state again.
         self.context.replica.read_barrier().await?;
         let mut voters = self.context.replica.voters();
@@ -108,8 +110,10 @@ impl Membership {
         }
         let members = self.context.replica.members();
         let needed = voters.len() / 2 + 1;
+        let is_recovering =
+            |id: &u64| replicas.get(id).and_then(Option::as_ref).is_some_and(|state| state.is_recovering);
         let silent: Vec<u64> =
-            voters.iter().filter(|id| replicas.get(id).is_none_or(Option::is_none)).copied().collect();
+            voters.iter().filter(|id| !flushing.contains(id) && !is_recovering(id)).copied().collect();
         if voters.len() - silent.len() < needed {
             let places = silent.iter().map(|id| members.get(id).map_or("an unknown address", String::as_str));
             let places: Vec<&str> = places.collect();

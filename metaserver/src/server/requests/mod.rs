@@ -11,6 +11,7 @@ mod exports;
 mod grants;
 mod health;
 pub(super) mod heartbeat;
+mod host_paths;
 mod kms;
 mod listing;
 mod lookups;
@@ -20,6 +21,7 @@ pub(super) mod preconditions;
 mod queries;
 mod remotes;
 pub(super) mod removal;
+mod removal_checks;
 mod removal_count;
 mod removal_impact;
 mod replication;
@@ -111,10 +113,10 @@ impl Requests {
         let Parts { context, allocator, scheduler, sealer, inventory, backups, .. } = &*self.parts;
         let reply = match request {
             Request::Heartbeat(beat) => {
-                heartbeat::receive(context, beat).await.map(|ack| Reply::of(Answer::HeartbeatAck(ack)))
+                heartbeat::receive(context, *beat).await.map(|ack| Reply::of(Answer::HeartbeatAck(Box::new(ack))))
             }
             Request::Grant(ask) => {
-                grants::grant(context, allocator, ask).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
+                grants::grant(context, allocator, *ask).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
             }
             Request::SealChunk(ask) => {
                 let sealed = sealer.seal_chunk(ask.chunk, ask.release).await;

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
 use proto::chunk::Inventory;
-use proto::keys;
 use proto::members::{AskSafety, RemoveDisk, Safety};
-use proto::plans::MetaState;
 use proto::rows::{DiskRow, DiskState, SPACE_MIN};
 use proto::service::{class, code};
+use proto::{keys, level};
 use types::ids::DiskId;
 use types::redundancy::Redundancy;
 
 use super::membership::BEING_REPLACED;
 use super::preconditions::require_heartbeats;
+use super::removal_checks::{count_waiting_seals, flushing_replicas, replicas_on, silent_among};
 use super::removal_count::RemovalCount;
 use super::removal_impact::{RemovalImpact, UnverifiedChunk, Votes, judge};
 use crate::apply::txn::Txn;
@@ -27,12 +27,14 @@ use crate::server::placement::new_chunks::DiskView;
 use crate::server::placement::topology::{self, Candidate};
 use crate::store::FrozenState;
 
-/// How long disks may take to answer a probe or to report their shards of open chunks.
+/// How long disks may take to report their shards of open chunks.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Open chunks that disks are asked for at once.
 const ASKED_AT_ONCE: usize = 16;
-/// Disks that are asked at once whether they answer.
-const DISKS_AT_ONCE: usize = 64;
+/// The most sick parts that a refusal names.
+const NAMED_MAX: usize = 8;
+/// The leader has sealed the open chunks of a machine this long after its return, unless something is wrong.
+const RETURN_PATIENCE: Duration = Duration::from_secs(8);
 /// The removal of a disk with more shards than this is refused without a proposal, since apply would have to read all
 /// their chunks.
 const COUNTED_BY_APPLY_MAX: usize = 2000;
@@ -45,6 +47,8 @@ pub(crate) async fn safety(
     ask: AskSafety,
 ) -> Result<Safety, MetaServerError> {
     let replicas = context.ask_replicas().await;
+    require_heartbeats(context)?;
+    let flushing = flushing_replicas(context, &replicas).await?;
     // Asking took time, so confirm leadership and state again.
     context.replica.read_barrier().await?;
     require_heartbeats(context)?;
@@ -74,21 +78,80 @@ pub(crate) async fn safety(
     }
     let beside = |address: &str| leaving.iter().any(|disk| disks.get(disk).is_some_and(|row| row.replica == address));
     votes.leaving.extend(members.iter().filter(|(_, address)| beside(address)).map(|(id, _)| *id));
-    let takes_part = |state: &Option<MetaState>| state.as_ref().is_some_and(|state| !state.is_recovering);
-    votes.answering = replicas.iter().filter(|(_, state)| takes_part(state)).map(|(id, _)| *id).collect();
-    let mut impact = count.impact_of(&leaving, &BTreeSet::new()).await?;
-    let silent = silent_among(context, inventory, &disks, &impact.relied).await;
-    if !silent.is_empty() {
+    let (mut silent, mut not_counted) = sick_among_remaining(context, &disks, &leaving);
+    votes.answering = &flushing - &replicas_on(context, |disk| silent.contains(&disk));
+    let mut impact = count.impact_of(&leaving, &silent).await?;
+    let unanswered = silent_among(context, &disks, &impact.relied).await;
+    if !unanswered.is_empty() {
+        not_counted.extend(unanswered.iter().map(|disk| format!("disk {disk} has not flushed a write")));
+        silent.extend(unanswered);
         impact = count.impact_of(&leaving, &silent).await?;
     }
     verify_open_chunks(context, inventory, &disks, &mut impact).await;
     let mut safety = judge(&impact, &votes);
-    if let Some(policy) = blocked_policy(context, &(&leaving | &silent))? {
-        let why = format!("writes would be refused: too few disks with room would be left for {policy}");
-        safety.reason = if safety.safe { why } else { format!("{}; {why}", safety.reason) };
-        safety.safe = false;
+    let away = &leaving | &silent;
+    if let Some(policy) = blocked_policy(context, &away)? {
+        refuse(&mut safety, &format!("writes would be refused: too few disks with room would be left for {policy}"));
+    }
+    if safety.safe {
+        refuse_if_seals_would_wait(context, &mut safety, leaving, &away).await?;
+    }
+    if !safety.safe && !not_counted.is_empty() {
+        not_counted.truncate(NAMED_MAX);
+        refuse(
+            &mut safety,
+            &format!("sick parts do not count as remaining ({}): see bixi status", not_counted.join(", ")),
+        );
     }
     Ok(safety)
+}
+
+fn refuse(safety: &mut Safety, why: &str) {
+    safety.reason = if safety.safe { why.to_owned() } else { format!("{}; {why}", safety.reason) };
+    safety.safe = false;
+}
+
+/// The disks that stay but cannot be counted on, and the verdicts that say so.
+fn sick_among_remaining(
+    context: &Context,
+    disks: &BTreeMap<u64, DiskRow>,
+    leaving: &BTreeSet<u64>,
+) -> (BTreeSet<u64>, Vec<String>) {
+    let staying = || disks.iter().filter(|(disk, row)| row.state() == DiskState::In && !leaving.contains(disk));
+    let running: BTreeSet<&str> = staying().map(|(_, row)| row.node.as_str()).collect();
+    let mut sick = BTreeSet::new();
+    let mut reasons = Vec::new();
+    for verdict in context.verdicts().all() {
+        let discounted =
+            staying().filter(|(disk, row)| verdict.discounts(&row.node, **disk, |node| !running.contains(node)));
+        let discounted: Vec<u64> = discounted.map(|(disk, _)| *disk).collect();
+        reasons.extend((!discounted.is_empty()).then(|| verdict.to_string()));
+        sick.extend(discounted);
+    }
+    (sick, reasons)
+}
+
+/// Just after a machine has returned, the leader is still sealing such chunks, and the caller is made to wait for that.
+async fn refuse_if_seals_would_wait(
+    context: &Context,
+    safety: &mut Safety,
+    leaving: BTreeSet<u64>,
+    away: &BTreeSet<u64>,
+) -> Result<(), MetaServerError> {
+    let waiting = count_waiting_seals(context, leaving, &context.disk_states()?.working - away).await?;
+    if waiting == 0 {
+        return Ok(());
+    }
+    let why = format!(
+        "{waiting} open chunks are from before the last start of a machine, and volumes could stall until they are sealed: \
+         ask again in a minute"
+    );
+    let now = context.platform.clock().now();
+    if context.liveness.borrow().last_start().is_some_and(|started| now < started + RETURN_PATIENCE) {
+        return Err(MetaServerError::new(class::RETRY, code::OTHER, why));
+    }
+    refuse(safety, &why);
+    Ok(())
 }
 
 /// A redundancy in use for which new chunks can be placed now, but not without these disks.
@@ -102,25 +165,13 @@ fn blocked_policy(context: &Context, without: &BTreeSet<u64>) -> Result<Option<R
     let before = view.candidates(&[], SPACE_MIN, &BTreeMap::new(), &mut || 0);
     let after: Vec<Candidate> = before.iter().filter(|candidate| !without.contains(&candidate.disk)).cloned().collect();
     let rows = std::iter::once(cluster.redundancy).chain(cluster.classes.iter().map(|class| class.redundancy));
-    let is_blocked =
-        |policy: &Redundancy| topology::plan(*policy, &before).is_some() && topology::plan(*policy, &after).is_none();
+    // Where stripes cannot be placed, writers write copies.
+    let fits = |policy: Redundancy, disks: &[Candidate]| {
+        topology::plan(policy, disks).is_some()
+            || cluster.feature_level >= level::SICK_PARTS && topology::plan(policy.small().policy, disks).is_some()
+    };
+    let is_blocked = |policy: &Redundancy| fits(*policy, &before) && !fits(*policy, &after);
     Ok(rows.filter_map(|row| row.policy()).find(is_blocked))
-}
-
-/// Probes disks and returns those that do not answer. Heartbeats do not yet show a disk that has just died.
-async fn silent_among(
-    context: &Context,
-    inventory: &InventoryChecker,
-    disks: &BTreeMap<u64, DiskRow>,
-    asked: &BTreeSet<u64>,
-) -> BTreeSet<u64> {
-    let clock = context.platform.clock();
-    let asked = stream::iter(asked.iter().copied()).map(|disk| async move {
-        let ask = inventory.list_shards(disks, disk, Inventory { after: u64::MAX - 1, upto: u64::MAX });
-        (disk, matches!(clock.timeout(ASK_TIMEOUT, ask).await, Ok(Ok(_))))
-    });
-    let answers: Vec<(u64, bool)> = asked.buffer_unordered(DISKS_AT_ONCE).collect().await;
-    answers.into_iter().filter(|(_, answers)| !answers).map(|(disk, _)| disk).collect()
 }
 
 /// Asks the leaving disks for their shards of unverified open chunks; an empty shard loses nothing. A disk that does
@@ -208,6 +259,7 @@ async fn refuse_if_far_from_drained(context: &Context, disk: u64) -> Result<(), 
 
 async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
     let replicas = context.ask_replicas().await;
+    let answering = flushing_replicas(context, &replicas).await?;
     // Asking took time, so confirm leadership and state again.
     context.replica.read_barrier().await?;
     let disks = context.disks()?;
@@ -228,8 +280,6 @@ async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), M
     }
     // Replicas of disks that were removed a moment ago stop as well.
     let before = beside(&|other| other.removed);
-    let takes_part = |state: &Option<MetaState>| state.as_ref().is_some_and(|state| !state.is_recovering);
-    let answering = replicas.iter().filter(|(_, state)| takes_part(state)).map(|(id, _)| *id).collect();
     let votes = Votes { voters, answering, leaving: own.union(&before).copied().collect() };
     if votes.left() >= votes.majority() {
         return Ok(());

@@ -46,7 +46,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         term: replica.term(),
         applied: replica.applied(),
         voters: replica.voters(),
-        answering: replica.answering(),
+        answering: super::removal_checks::answering_voters(context),
         leader_name: context.name.clone(),
         is_used: counts.live_bytes > 0 || is_used(context)?,
         is_full: is_full.get(),

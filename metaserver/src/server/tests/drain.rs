@@ -54,12 +54,9 @@ impl World {
                     level: 0,
                     filesystem: 0,
                 };
-                heartbeat::receive(
-                    alive.context(),
-                    Heartbeat { sessions: vec![], disks: vec![report], starting_disks: vec![] },
-                )
-                .await
-                .expect("heartbeat");
+                heartbeat::receive(alive.context(), Heartbeat { disks: vec![report], ..Heartbeat::default() })
+                    .await
+                    .expect("heartbeat");
                 clock.sleep(std::time::Duration::from_secs(1)).await;
             }
         });
@@ -336,12 +333,9 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         assert_eq!(safety(vec![9]).await.expect("answer").unknown, "disk 9");
         assert_eq!(world.asked(7, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));
         let report = DiskReport { disk: 1, total_bytes: 1, available_bytes: 1, failed: false, level: 0, filesystem: 0 };
-        let ack = heartbeat::receive(
-            world.server.context(),
-            Heartbeat { sessions: vec![], disks: vec![report], starting_disks: vec![] },
-        )
-        .await
-        .expect("heartbeat");
+        let ack = heartbeat::receive(world.server.context(), Heartbeat { disks: vec![report], ..Heartbeat::default() })
+            .await
+            .expect("heartbeat");
         assert_eq!(ack.removed, [1], "its process gives it up");
         assert!(world.row().shards.iter().all(|shard| shard.disk != 1 && !shard.bad));
     });

@@ -30,7 +30,7 @@ fn level_is_raised_only_when_every_node_knows_it() {
             level: level::CURRENT,
             filesystem: 0,
         };
-        let beat = Heartbeat { sessions: vec![], disks: vec![report(1), report(2)], starting_disks: vec![] };
+        let beat = Heartbeat { disks: vec![report(1), report(2)], ..Heartbeat::default() };
         assert_eq!(heartbeat::receive(world.server.context(), beat).await.expect("heartbeat").level, level::FIRST);
         for (sequence, next) in (7..).zip(level::FIRST + 1..=level::CURRENT) {
             assert_eq!(world.asked(sequence, raise(next)).await, Ok(None), "one after the other");

@@ -1,0 +1,159 @@
+//! Verdicts from made-up heartbeats. Node `n3` has the one disk 3.
+
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::plans::{DiskReport, Heartbeat};
+use proto::rows::{DeviceClass, DiskRow};
+use proto::verdict::{DiskMeasure, EchoResult, EchoTarget, Measures, SickParts, Sickness};
+
+use super::{DiskTable, Liveness, Verdicts};
+
+const QUICK: u64 = 300;
+const SLOW: u64 = 30_000;
+
+struct Cluster {
+    verdicts: Verdicts,
+    table: DiskTable,
+    now: Instant,
+    told: Vec<Option<SickParts>>,
+    /// The time of each disk; `None` if its node is down.
+    disk_us: fn(u64) -> Option<u64>,
+    link_us: fn(u64, u64) -> Option<u64>,
+    filesystem: u64,
+}
+
+impl Cluster {
+    fn new(count: u64) -> Cluster {
+        Cluster::with_rows(count, |_, _| {})
+    }
+
+    fn with_rows(count: u64, change: fn(u64, &mut DiskRow)) -> Cluster {
+        let row = |disk: u64| {
+            let mut row = DiskRow { node: format!("n{disk}"), address: disk.to_string(), ..DiskRow::default() };
+            change(disk, &mut row);
+            (disk, row)
+        };
+        let mut cluster = Cluster {
+            verdicts: Verdicts::default(),
+            table: DiskTable::new((0..count).map(row).collect()),
+            now: Instant(0),
+            told: vec![None; count as usize],
+            disk_us: |_| Some(QUICK),
+            link_us: |_, _| Some(QUICK),
+            filesystem: 0,
+        };
+        assert_eq!(cluster.after(5), []);
+        cluster
+    }
+
+    /// The verdicts after so many seconds, each with its nodes.
+    fn after(&mut self, seconds: u64) -> Vec<(Sickness, String)> {
+        for _ in 0..seconds {
+            self.now = self.now + Duration::from_secs(1);
+            (0..self.told.len() as u64).for_each(|disk| self.beat(disk));
+            self.verdicts.round(&self.table, &Liveness::default(), Duration::from_secs(3), self.now);
+        }
+        self.verdicts.all().iter().map(|verdict| (verdict.sickness(), verdict.nodes.join(" "))).collect()
+    }
+
+    fn beat(&mut self, disk: u64) {
+        let Some(time) = (self.disk_us)(disk) else { return };
+        let node = format!("n{disk}");
+        let echo = |target: EchoTarget| {
+            let peer = target.address.parse().expect("addresses are numbers here");
+            EchoResult { node: target.node, round_trip_us: (self.disk_us)(peer).and((self.link_us)(disk, peer)) }
+        };
+        let told = &mut self.told[disk as usize];
+        let measures = Measures {
+            disks: vec![DiskMeasure { disk, read_us: Some(QUICK), flush_us: Some(time), ..DiskMeasure::default() }],
+            echoes: self.verdicts.next_echo_targets(&node, 0).into_iter().map(echo).collect(),
+            verdicts: told.as_ref().map(|told| told.own.clone()),
+        };
+        let disks = vec![DiskReport { disk, filesystem: self.filesystem, ..DiskReport::default() }];
+        let beat = Heartbeat { node, disks, measures: Some(Box::new(measures)), ..Heartbeat::default() };
+        self.verdicts.record(&beat, &self.table, self.now);
+        *told = self.verdicts.for_node(&beat.node, &self.table, self.now).or(told.take());
+    }
+
+    fn avoided_by(&self, node: usize) -> Vec<u64> {
+        self.told[node].clone().unwrap_or_default().slow_disks
+    }
+}
+
+const SECOND_IS_SLOW: fn(u64) -> Option<u64> = |disk| Some(if disk == 1 { SLOW } else { QUICK });
+
+#[test]
+fn slow_disk_is_named_after_three_seconds_and_each_relapse_doubles_its_probation() {
+    let mut cluster = Cluster::new(3);
+    for probation in [30, 60, 120] {
+        cluster.disk_us = SECOND_IS_SLOW;
+        assert_eq!(cluster.after(2), []);
+        assert_eq!(cluster.after(1), [(Sickness::SlowDisk, "n1".into())]);
+        cluster.disk_us = |_| Some(QUICK);
+        assert_eq!(cluster.after(probation).len(), 1);
+        assert_eq!(cluster.avoided_by(0), [1]);
+        assert_eq!(cluster.after(1), []);
+    }
+}
+
+#[test]
+fn disk_is_only_slow_beside_quicker_peers_of_its_class() {
+    let accepted = Cluster::with_rows(3, |disk, row| row.is_slow_by_design = disk == 1);
+    let hard_disk = Cluster::with_rows(4, |disk, row| {
+        row.set_detected_device(if disk == 1 { DeviceClass::Hdd } else { DeviceClass::Ssd });
+    });
+    let one_device = Cluster { filesystem: 7, ..Cluster::new(3) };
+    for cluster in [accepted, hard_disk, one_device] {
+        assert_eq!(Cluster { disk_us: SECOND_IS_SLOW, ..cluster }.after(10), []);
+    }
+    assert_eq!(Cluster { disk_us: |_| Some(SLOW), ..Cluster::new(3) }.after(10), []);
+    let mut many = Cluster { disk_us: |disk| Some(if disk < 3 { SLOW } else { QUICK }), ..Cluster::new(8) };
+    assert_eq!(many.after(10), [(Sickness::ManySlowDisks, String::new())]);
+    assert!(many.avoided_by(5).is_empty());
+}
+
+#[test]
+fn node_that_calls_all_others_slow_is_the_slow_one() {
+    for count in [3, 4, 7, 40] {
+        let link_us = |from, _| Some(if from == 1 { SLOW } else { QUICK });
+        let mut cluster = Cluster { link_us, ..Cluster::new(count) };
+        assert_eq!(cluster.after(8), [(Sickness::SlowMachine, "n1".into())], "{count} machines");
+        cluster.link_us = |_, _| Some(QUICK);
+        assert_eq!(cluster.after(45), [], "{count} machines");
+    }
+}
+
+#[test]
+fn cut_link_concerns_its_ends_and_a_dead_machine_cuts_none() {
+    let mut cluster = Cluster { disk_us: |disk| (disk != 1).then_some(QUICK), ..Cluster::new(3) };
+    assert!((0..20).all(|_| cluster.after(1).is_empty()));
+    cluster.disk_us = |_| Some(QUICK);
+    assert!((0..5).all(|_| cluster.after(1).is_empty()));
+    cluster.link_us = |from, to| (from + to != 3).then_some(QUICK);
+    assert_eq!(cluster.after(4), [(Sickness::CutLink, "n1 n2".into())]);
+    assert_eq!([0, 1, 2].map(|node| cluster.avoided_by(node)), [vec![], vec![2], vec![1]]);
+}
+
+#[test]
+fn links_between_zones_are_compared_with_each_other() {
+    let mut cluster = Cluster::with_rows(7, |disk, row| row.domain = format!("z{}/n{disk}/d", disk / 6));
+    cluster.link_us = |from, to| Some(if from / 6 == to / 6 { QUICK } else { SLOW });
+    assert_eq!(cluster.after(20), []);
+}
+
+#[test]
+fn new_leader_continues_the_verdicts_and_the_pause_between_transfers() {
+    let mut cluster = Cluster { disk_us: SECOND_IS_SLOW, ..Cluster::new(3) };
+    cluster.after(4);
+    assert!(cluster.verdicts.announce_transfer(cluster.now));
+    cluster.after(1);
+    cluster.verdicts.begin(1);
+    for _ in 0..59 {
+        assert_eq!(cluster.after(1), [(Sickness::SlowDisk, "n1".into())]);
+        assert_eq!(cluster.avoided_by(0), [1]);
+        assert!(!cluster.verdicts.announce_transfer(cluster.now));
+    }
+    cluster.after(5);
+    assert!(cluster.verdicts.announce_transfer(cluster.now));
+}

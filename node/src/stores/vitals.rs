@@ -1,0 +1,116 @@
+//! The heartbeat of a process that has stores: their space, their measures and those of its links. The leader judges them.
+
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use chunkserver::service::ChunkService;
+use chunkserver::store::status::StoreStatus;
+use client::meta::{MetaClient, MetaError};
+use platform::clock::Instant;
+use platform::disk::activity::Period;
+use proto::plans::{DiskReport, Heartbeat, HeartbeatAck};
+use proto::verdict::{DiskMeasure, Measures};
+use types::ids::{PlacementId, StoreId};
+
+use super::echoes::Echoes;
+
+/// A disk that completes no pending read, write or flush for this long hangs.
+const HANGS_AFTER: Duration = Duration::from_secs(2);
+/// Heartbeats are a second apart. After a longer gap than this the process may have been paused, which says nothing about
+/// its disks and links.
+const GAP_MAX: Duration = Duration::from_secs(2);
+/// A disk that has completed more reads and more writes than this since the last heartbeat needs no probe.
+const PROBED_UP_TO: u64 = 2;
+
+/// A store that the metaserver has registered.
+#[derive(Clone, Copy)]
+pub struct ReportedDisk {
+    pub store: StoreId,
+    pub disk: u64,
+    /// See `DiskReport::filesystem`.
+    pub filesystem: u64,
+}
+
+pub struct Vitals {
+    meta: MetaClient,
+    service: ChunkService,
+    /// A server that runs alone never has any.
+    echoes: OnceCell<Rc<Echoes>>,
+    last_began: Cell<Option<Instant>>,
+    last_ended: Cell<Option<Instant>>,
+}
+
+impl Vitals {
+    pub fn new(meta: MetaClient, service: ChunkService) -> Vitals {
+        Vitals { meta, service, echoes: OnceCell::new(), last_began: Cell::new(None), last_ended: Cell::new(None) }
+    }
+
+    /// Sends one heartbeat for a program that knows the feature level `level`, and starts the next probes and echoes. A disk
+    /// that hangs, or whose reactor does, is left out, so that any leader takes it for silent.
+    #[boxed(?Send)]
+    pub async fn heartbeat(&self, disks: &[ReportedDisk], level: u64) -> Result<HeartbeatAck, MetaError> {
+        let clock = self.meta.platform().clock();
+        let statuses = self.service.statuses(self.meta.platform()).await;
+        let now = clock.now();
+        let is_recent = |moment: Option<Instant>| moment.is_some_and(|moment| now < moment + GAP_MAX);
+        let is_period_valid = is_recent(self.last_began.replace(Some(now)));
+        let is_awake = is_recent(self.last_ended.get());
+        let starting = self.service.starting(now);
+        let mut beat = Heartbeat::default();
+        let mut measures = Measures::default();
+        let mut unmarked = Vec::new();
+        for disk in disks {
+            beat.starting_disks.extend(starting.contains(&disk.store).then_some(disk.disk));
+            let Some(status) = statuses.iter().find(|status| status.id == disk.store) else { continue };
+            let period = status.activity.take_period();
+            if period.reads.completed.min(period.flushes.completed) <= PROBED_UP_TO && status.is_current(now) {
+                self.service.start_probe(disk.store);
+            }
+            let is_stalled = status.activity.stalled_for(now) >= HANGS_AFTER;
+            let measure = measure_of(disk, status, if is_period_valid { period } else { Period::default() });
+            measures.disks.push(DiskMeasure { is_hanging: is_stalled && is_awake, ..measure });
+            beat.disks.extend((status.is_current(now) && !is_stalled).then(|| report_of(disk, status, level)));
+            unmarked.extend(status.placement_mark.is_none().then_some(disk.store));
+        }
+        let echoes = self.echoes.get().map(|echoes| echoes.take_results());
+        measures.echoes = echoes.filter(|_| is_period_valid).unwrap_or_default();
+        measures.verdicts = self.meta.sick_parts().map(|parts| parts.own.clone());
+        let answer = self.meta.send_heartbeat(Heartbeat { measures: Some(Box::new(measures)), ..beat }).await;
+        self.last_ended.set(Some(clock.now()));
+        let mut ack = answer?;
+        // Only these stores were open before the leader read its counter.
+        if let Some(mark) = ack.placement_mark {
+            unmarked.into_iter().for_each(|store| self.service.set_placement_mark(store, PlacementId(mark)));
+        }
+        if !ack.echo_targets.is_empty() {
+            let echoes = self.echoes.get_or_init(|| Rc::new(Echoes::new(self.meta.peers())));
+            echoes.start(std::mem::take(&mut ack.echo_targets));
+        }
+        Ok(ack)
+    }
+}
+
+fn report_of(disk: &ReportedDisk, status: &StoreStatus, level: u64) -> DiskReport {
+    DiskReport {
+        disk: disk.disk,
+        total_bytes: status.space.total,
+        available_bytes: status.space.available,
+        failed: status.is_failed || status.fails_probes,
+        level,
+        filesystem: disk.filesystem,
+    }
+}
+
+fn measure_of(disk: &ReportedDisk, status: &StoreStatus, period: Period) -> DiskMeasure {
+    let micros = |time: Duration| time.as_micros() as u64;
+    DiskMeasure {
+        disk: disk.disk,
+        read_us: period.reads.time_per_operation().map(micros),
+        flush_us: period.flushes.time_per_operation().map(micros),
+        quickest_flush_us: period.flushes.quickest.map(micros),
+        placement_mark: status.placement_mark.map(|mark| mark.0),
+        ..DiskMeasure::default()
+    }
+}
