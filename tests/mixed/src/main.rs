@@ -5,8 +5,9 @@ use std::rc::Rc;
 
 use metaserver_before::store::StateStore;
 use platform::sim::Simulation;
-use simulator::shape::{Node, Shape};
+use simulator::layout::Node;
 use simulator::previous::{Previous, REVISION, Revision, Rows};
+use simulator::shape::Shape;
 use simulator_before::cluster as before;
 use simulator_before::shape::Node as NodeBefore;
 

@@ -18,6 +18,8 @@ pub enum Checker {
     Bytes,
     /// An acknowledged append can be read for as long as its session lives (`journal`).
     Appends,
+    /// A seal that one copy can decide does not wait, and counts no short shard as good (`seals`).
+    Seals,
     /// Volumes, snapshots and clones return only permitted values (`volumes`).
     Volumes,
     /// Mounts and snapshots of a tree show what a plain tree does (`files`).
@@ -59,10 +61,11 @@ pub enum Checker {
 }
 
 impl Checker {
-    pub const ALL: [Checker; 22] = [
+    pub const ALL: [Checker; 23] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
+        Checker::Seals,
         Checker::Volumes,
         Checker::Files,
         Checker::Versions,

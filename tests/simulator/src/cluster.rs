@@ -21,14 +21,15 @@ use proto::level;
 use proto::rows::{ClusterRow, RedundancyRow};
 use types::ids::ClusterId;
 
-use crate::checkers::{Checker, Violation};
+use crate::checkers::{Checker, Report, Violation};
 use crate::draw::Draw;
 use crate::history::files::Files;
 use crate::history::objects::History;
 use crate::history::versions::VersionHistory;
 use crate::history::volumes::Volumes;
+use crate::layout::{METAS, Node};
 use crate::previous::{Previous, REVISION};
-use crate::shape::{CHUNKS, METAS, Node, Shape};
+use crate::shape::Shape;
 
 pub const CLUSTER: ClusterId = ClusterId(0xb1c1);
 /// The shared secret with which its processes authenticate.
@@ -144,6 +145,7 @@ impl Cluster {
     /// A cluster none of whose processes has started.
     pub fn new(shape: Shape, simulation: Simulation, start_process: StartProcess) -> Cluster {
         let clients = shape.work.clients;
+        let chunkservers = shape.layout.chunkservers();
         Cluster {
             previous: REVISION.get().map(|revision| (revision.program)(&shape, &simulation)),
             simulation,
@@ -170,7 +172,7 @@ impl Cluster {
             excused: RefCell::default(),
             alive: RefCell::new(Alive {
                 metas: vec![None; METAS],
-                stores: vec![None; CHUNKS],
+                stores: vec![None; chunkservers],
                 objects: vec![None; clients],
             }),
             violations: RefCell::default(),
@@ -180,7 +182,7 @@ impl Cluster {
 
     pub fn nodes(&self) -> Vec<Node> {
         let metas = (0..METAS).map(Node::Meta);
-        let chunks = (0..CHUNKS).map(Node::Chunk);
+        let chunks = (0..self.shape.layout.chunkservers()).map(Node::Chunk);
         metas.chain(chunks).chain((0..self.shape.work.clients).map(Node::Client)).collect()
     }
 
@@ -436,6 +438,23 @@ impl Cluster {
     /// The event log of the run.
     pub fn story(&self) -> Vec<String> {
         self.story.borrow().clone()
+    }
+
+    /// The result of the run so far, without coverage marks.
+    pub fn report(&self, seed: u64, summary: String) -> Report {
+        Report {
+            seed,
+            summary,
+            violations: self.violations(),
+            virtual_seconds: self.seconds(),
+            operations: self.counts.operations.get(),
+            faults: self.counts.faults.get(),
+            undecided: 0,
+            trace_hash: self.simulation.trace_hash(),
+            trace: self.simulation.trace(),
+            story: self.story(),
+            reached: BTreeMap::new(),
+        }
     }
 
     /// Records that disks are full for this long.

@@ -8,10 +8,12 @@
 mod drains;
 mod full;
 mod leaders;
+mod machines;
 pub mod metadata;
 mod operators;
 mod outages;
 mod rot;
+mod sick_parts;
 mod silent_loss;
 mod traps;
 mod volumes;
@@ -32,8 +34,8 @@ use proto::rows::ChunkState;
 use self::metadata::Copied;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
+use crate::layout::{METAS, Node};
 use crate::nodes::chunk;
-use crate::shape::{CHUNKS, METAS, Node};
 use crate::workloads::layers::Layers;
 use crate::{inspect, moves};
 
@@ -84,7 +86,7 @@ impl Faults {
             damaged: Cell::new(None),
             copies: RefCell::new((0..METAS).map(|_| None).collect()),
         });
-        faults.every(rates.crash_chunk, |this| this.crash(Node::Chunk(this.below(CHUNKS))));
+        faults.every(rates.crash_chunk, |this| this.crash(Node::Chunk(this.below(this.chunkservers()))));
         faults.every(rates.crash_meta, |this| this.crash(Node::Meta(this.below(METAS))));
         faults.every(rates.crash_client, |this| this.crash(Node::Client(this.below(this.cluster.shape.work.clients))));
         faults.every(rates.kill, Faults::kill);
@@ -110,6 +112,8 @@ impl Faults {
         faults.every_by(|this| &this.apart, rates.upgrade, Faults::upgrade);
         faults.every_by(|this| &this.apart, rates.checkpoint_trap, Faults::checkpoint_trap);
         faults.start_metadata();
+        faults.start_sick_parts();
+        faults.one_by_one(|this| &this.apart, rates.crash_machines, async |this| this.crash_machines_in_turn().await);
         faults.one_after_the_other(rates.rot_open, async |this| this.rot_open().await);
         faults.one_after_the_other(rates.lose_disk, async |this| this.lose_disk().await);
         faults.one_after_the_other(rates.lose_zone, async |this| this.lose_zone().await);
@@ -128,6 +132,10 @@ impl Faults {
 
     fn simulation(&self) -> &Simulation {
         &self.cluster.simulation
+    }
+
+    fn chunkservers(&self) -> usize {
+        self.cluster.shape.layout.chunkservers()
     }
 
     fn below(&self, n: usize) -> usize {
@@ -265,7 +273,7 @@ impl Faults {
         let (node, index, dir) = if matches!(what, TransientFault::Slow) && self.cluster.draw.chance(0.3) {
             (Node::Meta(self.below(METAS)), None, crate::nodes::meta::DIR)
         } else {
-            let index = self.below(CHUNKS);
+            let index = self.below(self.chunkservers());
             (Node::Chunk(index), Some(index), chunk::DIR)
         };
         let fault = match what {
@@ -338,7 +346,7 @@ impl Faults {
                 if unnoticed {
                     clients.iter().for_each(|name| this.simulation().pause(name));
                 }
-                for node in (0..CHUNKS).map(Node::Chunk) {
+                for node in (0..this.chunkservers()).map(Node::Chunk) {
                     this.cluster.crash(node);
                     this.back_later(node, this.cluster.draw.millis(1, 50));
                 }
@@ -354,7 +362,7 @@ impl Faults {
 
     /// Stalls an executor that has rebuilt a shard, so that it commits only after its move was leased to another.
     fn stall(self: &Rc<Faults>) {
-        let name = Node::Chunk(self.below(CHUNKS)).name();
+        let name = Node::Chunk(self.below(self.chunkservers())).name();
         let this = self.clone();
         self.spawn(async move {
             let patience = std::pin::pin!(this.wait(Duration::from_secs(10)));
@@ -407,13 +415,14 @@ impl Faults {
     fn quiet(&self) {
         self.simulation().set_faults(false);
         self.simulation().heal_all();
+        self.simulation().lift_limits();
         for node in self.cluster.nodes() {
             self.simulation().resume(&node.name());
             if !self.cluster.is_up(node) {
                 self.cluster.boot(node);
             }
         }
-        for index in 0..CHUNKS {
+        for index in 0..self.chunkservers() {
             self.cure(Node::Chunk(index), Some(index), chunk::DIR);
         }
         for index in 0..METAS {
@@ -431,7 +440,7 @@ impl Faults {
         }
         self.quiet();
         self.wait(CALM).await;
-        let index = self.below(CHUNKS);
+        let index = self.below(self.chunkservers());
         if self.on.get() && self.can_spare(&[index]) {
             self.lost.set(self.lost.get() + 1);
             let node = Node::Chunk(index);

@@ -10,7 +10,6 @@ use proto::operations::Body;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::nodes::client::layers;
-use crate::shape::CHUNKS;
 use crate::workloads::layers::Layers;
 use crate::workloads::objects::bucket_name;
 
@@ -26,7 +25,7 @@ pub async fn found(cluster: &Rc<Cluster>) -> Option<Layers> {
     platform.spawn_worker(Heartbeat::without_disks(layers.meta.clone()));
     for _ in 0..100 {
         let disks = layers.meta.query(ask::Disks).await.unwrap_or_default();
-        if disks.iter().filter(|disk| disk.alive).count() == CHUNKS {
+        if disks.iter().filter(|disk| disk.alive).count() == cluster.shape.layout.chunkservers() {
             return match layers.objects.create_bucket(&bucket_name(), "owner").await {
                 Ok(_) => Some(layers),
                 Err(error) => {

@@ -1,7 +1,7 @@
 //! Whole clusters of the real code under virtual time, drawn from a seed.
 //!
 //! ```text
-//! seed -> Shape (policy, sizes, fault rates) -> Cluster (3 meta, 6 chunk, clients; all real code)
+//! seed -> Shape (policy, sizes, fault rates) -> Cluster (3 meta, 3 or 6 chunk, clients; all real code)
 //!         safety phase:   workload + faults                    -> History
 //!         liveness phase: faults stop, everything must be well -> checks
 //! ```
@@ -24,6 +24,7 @@ pub mod founding;
 pub mod history;
 pub mod hosts;
 pub mod inspect;
+pub mod layout;
 pub mod membership;
 pub mod models;
 pub mod moves;
@@ -33,9 +34,11 @@ pub mod previous;
 pub mod program;
 pub mod remotes;
 pub mod scale;
+pub mod seals;
 pub mod seed;
 pub mod settle;
 pub mod shape;
+pub mod sickness;
 pub mod sites;
 pub mod situations;
 mod slots;

@@ -7,7 +7,8 @@ use std::sync::OnceLock;
 
 use platform::sim::Simulation;
 
-use crate::shape::{Node, Shape};
+use crate::layout::Node;
+use crate::shape::Shape;
 
 /// Rows of a metaserver's state.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;

@@ -14,8 +14,6 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use platform::injected::InjectedBug;
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::FormatTime;
 
 use crate::checkers::Report;
 use crate::mutants::{self, Search, Share};
@@ -166,17 +164,6 @@ impl Args {
     }
 }
 
-struct VirtualTime;
-
-impl FormatTime for VirtualTime {
-    fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
-        match crate::clock::seconds() {
-            Some(seconds) => write!(writer, "{seconds:12.6}"),
-            None => write!(writer, "{:>12}", "-"),
-        }
-    }
-}
-
 /// Lines of a failed seed's event log that are shown.
 const STORY_LINES: usize = 40;
 /// A run of at least this many seeds must reach every situation.
@@ -278,13 +265,7 @@ fn model(name: &str, args: &Args) -> i32 {
 
 /// Runs one seed with logging.
 fn replay(seed: u64, args: &Args) -> i32 {
-    tracing_subscriber::fmt()
-        .with_timer(VirtualTime)
-        .with_ansi(false)
-        .with_target(false)
-        .with_writer(std::io::stdout)
-        .with_env_filter(tracing_subscriber::EnvFilter::new(&args.log))
-        .init();
+    crate::clock::start_log(tracing_subscriber::EnvFilter::new(&args.log));
     let started = Instant::now();
     let report = seed::run(seed, &args.options(args.events));
     for line in &report.trace {

@@ -13,7 +13,10 @@ use crate::faults::Faults;
 use crate::founding::found;
 use crate::history::linear::{self, Verdict};
 use crate::hosts::Story;
-use crate::shape::{CHUNKS, METAS, Node, Shape};
+use crate::layout::{METAS, Node};
+use crate::previous::REVISION;
+use crate::seals::SealStory;
+use crate::shape::Shape;
 use crate::workloads::{files, versions, volumes};
 use crate::{moves, settle, situations};
 
@@ -90,6 +93,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if let Some(story) = options.profile.and_then(Story::of_bug).or(options.hosts.then(|| Story::of_seed(seed))) {
         return crate::hosts::run(seed, story, &options.injected, options.trace_events);
     }
+    if let Some(story) = options.profile.and_then(SealStory::of_bug) {
+        return crate::seals::run(seed, story, &options.injected, options.trace_events);
+    }
     if options.remotes || options.profile.is_some_and(crate::remotes::expose) {
         return crate::remotes::run(seed, options.trace_events, options.injected.clone());
     }
@@ -100,6 +106,13 @@ pub fn run(seed: u64, options: &Options) -> Report {
         return crate::membership::run(seed, options.trace_events, options.injected.clone(), options.has_recovery());
     }
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
+    if options.profile.is_none() {
+        shape.draw_sick_parts();
+        // The chunkservers of the other revision each register a machine of their own.
+        if REVISION.get().is_none() {
+            shape.draw_layout();
+        }
+    }
     if options.files {
         shape.have_files();
     }
@@ -126,19 +139,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         cluster.violated(Checker::Replicas, "a leader trimmed the log behind a snapshot, so another one had to follow");
     }
     let undecided = if cluster.violations().is_empty() { judge(&cluster) } else { 0 };
-    let report = Report {
-        seed,
-        summary: cluster.shape.summary(),
-        violations: cluster.violations(),
-        virtual_seconds: simulation.now().0 as f64 / 1e9,
-        operations: cluster.counts.operations.get(),
-        faults: cluster.counts.faults.get(),
-        undecided,
-        trace_hash: simulation.trace_hash(),
-        trace: simulation.trace(),
-        story: cluster.story(),
-        reached,
-    };
+    let report = Report { undecided, reached, ..cluster.report(seed, cluster.shape.summary()) };
     crate::clock::hide();
     cluster.close();
     report
@@ -178,7 +179,7 @@ fn reached(cluster: &Cluster) -> BTreeMap<&'static str, u64> {
 async fn story(cluster: Rc<Cluster>) {
     let clock = cluster.simulation.platform().clock().clone();
     cluster.simulation.set_faults(false);
-    for node in (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)) {
+    for node in (0..METAS).map(Node::Meta).chain((0..cluster.shape.layout.chunkservers()).map(Node::Chunk)) {
         cluster.boot(node);
     }
     let Some(layers) = found(&cluster).await else { return };

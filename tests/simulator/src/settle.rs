@@ -22,7 +22,7 @@ use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::history::objects::Ask;
 use crate::inspect;
-use crate::shape::METAS;
+use crate::layout::METAS;
 use crate::workloads::layers::Layers;
 use crate::workloads::objects::{Actor, bucket_name};
 use crate::workloads::{files, versions, volumes};

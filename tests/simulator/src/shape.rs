@@ -12,34 +12,9 @@ use types::redundancy::Redundancy;
 
 use crate::damage::{DAMAGES, Damage};
 use crate::draw::Draw;
+use crate::layout::{CHUNKS, Layout, METAS, Node, ZONES};
+use crate::sickness::{RATED_ECHO_BYTES, TINY_ECHO_BYTES};
 use crate::volume_work::VolumeWork;
-
-pub const METAS: usize = 3;
-/// Chunkservers, each with one disk.
-pub const CHUNKS: usize = 6;
-/// Zones of a cluster that has any; a metaserver is in each.
-pub const ZONES: usize = METAS;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Node {
-    Meta(usize),
-    Chunk(usize),
-    Client(usize),
-}
-
-impl Node {
-    pub fn name(self) -> String {
-        match self {
-            Node::Meta(index) => format!("m{}", index + 1),
-            Node::Chunk(index) => format!("k{}", index + 1),
-            Node::Client(index) => format!("c{}", index + 1),
-        }
-    }
-
-    pub fn address(self) -> String {
-        format!("{}:7000", self.name())
-    }
-}
 
 /// Mean times between faults of each kind; `None` = this seed has none of them.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +36,16 @@ pub struct Rates {
     pub pause: Option<Duration>,
     /// A disk becomes slow for a while.
     pub slow_disk: Option<Duration>,
+    /// Each operation of a disk takes many milliseconds, often for long enough to get a verdict.
+    pub sick_disk: Option<Duration>,
+    /// The reads, the flushes or all operations of a disk hang for a while.
+    pub hanging_disk: Option<Duration>,
+    /// A machine, or the link between two, has a low rate for a while.
+    pub slow_link: Option<Duration>,
+    /// Two machines do not reach each other, but both reach all others.
+    pub cut_link: Option<Duration>,
+    /// A whole machine loses its power, and another one soon after its return.
+    pub crash_machines: Option<Duration>,
     /// Reads of a chunk disk fail for a while.
     pub read_fails: Option<Duration>,
     /// Writes of a chunk disk fail for a while.
@@ -150,6 +135,7 @@ pub struct Work {
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub seed: u64,
+    pub layout: Layout,
     pub policy: Redundancy,
     pub chunk_capacity: u64,
     /// The feature level that the cluster is founded at.
@@ -289,6 +275,7 @@ fn times(draw: &Draw) -> ServerTimes {
         upload_life: Duration::from_secs(7 * 24 * 3600),
         lifecycle_day: Duration::from_secs(2),
         scan_page_rows: *draw.pick(&[3, 20, 4096]),
+        echo_bytes: TINY_ECHO_BYTES,
     }
 }
 
@@ -299,7 +286,7 @@ impl Shape {
             Node::Chunk(index) if self.rates.lose_zone.is_some() => {
                 format!("zone-{}/{}", index % ZONES, node.name())
             }
-            _ => node.name(),
+            _ => self.layout.machine(node),
         }
     }
 
@@ -317,6 +304,7 @@ impl Shape {
         let meta = Draw::new(seed ^ 0x6d65_7461);
         let mut shape = Shape {
             seed,
+            layout: Layout::Apart,
             policy,
             chunk_capacity: draw.between(1, 4) << 20,
             cell_size: *draw.pick(&[4 << 10, 16 << 10, 64 << 10]),
@@ -424,6 +412,32 @@ impl Shape {
         }
     }
 
+    /// Adds slow and hanging disks, and slow and cut links, each to some of the seeds.
+    pub(crate) fn draw_sick_parts(&mut self) {
+        let draw = Draw::new(self.seed ^ 0x7369_636b);
+        self.rates.sick_disk = rate(&draw, 0.3, 8, 30);
+        self.rates.hanging_disk = rate(&draw, 0.3, 8, 30);
+        self.rates.slow_link = rate(&draw, 0.25, 8, 30);
+        self.rates.cut_link = rate(&draw, 0.3, 8, 30);
+        if self.rates.slow_link.is_some() {
+            self.times.echo_bytes = RATED_ECHO_BYTES;
+        }
+    }
+
+    /// Puts some of the clusters without zones on three machines.
+    pub(crate) fn draw_layout(&mut self) {
+        let draw = Draw::new(self.seed ^ 0x7468_7265);
+        if self.rates.lose_zone.is_some() || !draw.chance(0.4) {
+            return;
+        }
+        let stripes = Redundancy::Erasure { data: 4, parity: 2 };
+        let (disks_each, policy) = *draw.pick(&[(1, Redundancy::Copies(3)), (2, Redundancy::Copies(3)), (2, stripes)]);
+        self.layout = Layout::ThreeMachines { disks_each };
+        self.policy = policy;
+        self.rates.crash_machines = rate(&draw, 0.7, 4, 20);
+        self.older.retain(|node| !matches!(node, Node::Chunk(index) if *index >= self.layout.chunkservers()));
+    }
+
     pub fn have_reactors(&mut self) {
         if self.reactors == 1 {
             self.reactors = Draw::new(self.seed ^ 0x6d61_6e79).between(2, 3) as usize;
@@ -485,7 +499,7 @@ impl Shape {
             work.journals,
             times.session_silent,
         );
-        line.push_str(&format!(", {} reactors", self.reactors));
+        line.push_str(&format!(", {} reactors, {:?}", self.reactors, self.layout));
         let network = [
             ("slow", machine.net_slow),
             ("loss", machine.loss),

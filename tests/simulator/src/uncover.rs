@@ -47,6 +47,16 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             (work.journals, work.journal) = (2, busy);
             shape.policy = Redundancy::Copies(3);
         }
+        InjectedBug::AckWithoutStraggler => {
+            // The straggler never gets the append, and answers the seal with the length from before it.
+            *rates = Rates { cut_link: often(1), hanging_disk: often(10), seal: often(1), ..Rates::default() };
+            (work.journals, work.journal) = (2, Duration::from_millis(400));
+            shape.policy = Redundancy::Copies(3);
+        }
+        InjectedBug::HandOverWithoutSeal => {
+            shape.rates = Rates { sick_disk: often(10), ..Rates::default() };
+            volumes(shape, |work| work.force = 1.0);
+        }
         InjectedBug::ParityWrong => {
             (work.journals, work.journal) = (2, busy);
             shape.policy = Redundancy::Erasure { data: 2, parity: 1 };

@@ -10,14 +10,14 @@ use types::ids::Partition;
 
 use super::Faults;
 use crate::inspect;
-use crate::shape::{CHUNKS, Node};
+use crate::layout::Node;
 
 impl Faults {
     /// Drains a disk unless one is being drained already. Some disks are returned to service after a while, and others
     /// stay drained.
     pub(super) fn drain(self: &Rc<Faults>) {
         let Some(leader) = self.cluster.leader() else { return };
-        let index = self.below(CHUNKS);
+        let index = self.below(self.chunkservers());
         let Some(Some(store)) = self.cluster.stores().get(index).cloned() else { return };
         let disks = inspect::disks(&leader);
         if disks.values().any(|row| row.draining && row.state() == DiskState::In) {

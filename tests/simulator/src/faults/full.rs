@@ -6,8 +6,8 @@ use std::rc::Rc;
 use platform::fault::DiskFault;
 
 use super::Faults;
+use crate::layout::{METAS, Node};
 use crate::nodes::{chunk, meta};
-use crate::shape::{CHUNKS, METAS, Node};
 
 /// Space left to a metaserver: so little that it refuses commands that grow its state, but enough for the others.
 const META_LEFT: u64 = 20 << 20;
@@ -19,9 +19,9 @@ impl Faults {
         let (nodes, dir, left) = if draw.chance(0.25) {
             (vec![Node::Meta(draw.below(METAS as u64) as usize)], meta::DIR, META_LEFT)
         } else {
-            let count = *draw.pick(&[1, 1, 2, CHUNKS]);
-            let first = draw.below(CHUNKS as u64) as usize;
-            let nodes = (first..first + count).map(|index| Node::Chunk(index % CHUNKS)).collect();
+            let count = *draw.pick(&[1, 1, 2, self.chunkservers()]);
+            let first = draw.below(self.chunkservers() as u64) as usize;
+            let nodes = (first..first + count).map(|index| Node::Chunk(index % self.chunkservers())).collect();
             // The free space that is left makes the disk full at once, or within the store's reserve, or after a few
             // more slots.
             (nodes, chunk::DIR, *draw.pick(&[0, 0, 200 << 10, 2 << 20]))

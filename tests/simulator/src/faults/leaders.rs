@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Faults;
-use crate::shape::{METAS, Node};
+use crate::layout::{METAS, Node};
 
 impl Faults {
     /// The leader cannot reach the other metaservers, while all other links work.

@@ -14,8 +14,8 @@ use proto::disk::vote_state::VoteState;
 
 use super::Faults;
 use crate::damage::Damage;
+use crate::layout::{METAS, Node};
 use crate::nodes::meta::{DIR, VOTE_STATE};
-use crate::shape::{METAS, Node};
 
 /// Coverage marks at which a power cut is most dangerous.
 pub const PLACES: [&str; 13] = [

@@ -15,7 +15,7 @@ use types::redundancy::Redundancy;
 use super::Faults;
 use crate::checkers::Checker;
 use crate::inspect;
-use crate::shape::{CHUNKS, METAS, Node};
+use crate::layout::{METAS, Node};
 
 impl Faults {
     /// Upgrades one node that runs the previous version.
@@ -36,7 +36,7 @@ impl Faults {
 
     /// Rolls one upgraded node back.
     fn go_back(self: &Rc<Faults>, older: &[Node]) {
-        let nodes = (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk));
+        let nodes = (0..METAS).map(Node::Meta).chain((0..self.chunkservers()).map(Node::Chunk));
         let present: Vec<Node> = nodes.filter(|node| !older.contains(node)).collect();
         if present.is_empty() {
             return;

@@ -8,7 +8,7 @@ use futures_util::future::select;
 
 use super::Faults;
 use crate::history::write_back::RECORD_QUEUED;
-use crate::shape::{METAS, Node};
+use crate::layout::{METAS, Node};
 
 /// The outage begins when the mount has queued a record, or after this long.
 const QUEUE_PATIENCE: Duration = Duration::from_secs(15);

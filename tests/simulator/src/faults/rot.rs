@@ -11,9 +11,9 @@ use types::ids::{ChunkId, Partition, PlacementId};
 
 use super::{CALM, Faults};
 use crate::inspect;
+use crate::layout::Node;
 use crate::moves;
 use crate::nodes::chunk;
-use crate::shape::{CHUNKS, Node};
 
 struct OpenRecord {
     chunk: u64,
@@ -26,7 +26,7 @@ impl Faults {
     /// Damages the disk of one chunkserver, if every chunk can spare it: bits flip, or writes are misdirected or lost.
     /// What is damaged stays so until the scrub has found it.
     pub async fn rot(&self) -> bool {
-        let index = self.below(CHUNKS);
+        let index = self.below(self.chunkservers());
         let name = Node::Chunk(index).name();
         let files = self.simulation().disk_files(&name, chunk::DIR);
         let Some((_, len)) = files.into_iter().find(|(file, len)| file == "data" && *len > 0) else { return false };
@@ -93,7 +93,7 @@ impl Faults {
         }
         self.quiet();
         self.wait(CALM).await;
-        let index = self.below(CHUNKS);
+        let index = self.below(self.chunkservers());
         if self.on.get()
             && self.can_spare(&[index])
             // An append that was aborted halfway may be stored on this disk only.

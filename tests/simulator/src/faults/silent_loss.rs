@@ -14,8 +14,8 @@ use proto::disk::record::{BLOCK, record_len};
 use types::ids::PlacementId;
 
 use super::{CALM, Faults};
+use crate::layout::Node;
 use crate::nodes::chunk;
-use crate::shape::{CHUNKS, Node};
 use crate::{inspect, moves};
 
 /// An offset beyond every file. It reads as zeros, like a block whose write was lost.
@@ -103,7 +103,7 @@ impl Faults {
         if !self.on.get() {
             return;
         }
-        let index = self.apart.below(CHUNKS as u64) as usize;
+        let index = self.apart.below(self.chunkservers() as u64) as usize;
         let node = Node::Chunk(index);
         // The disk may be replaced meanwhile, and then the safety checks below would not apply to the old one.
         let there = || self.cluster.stores().get(index).and_then(|store| store.as_ref().map(Store::id));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::{Faults, metadata};
-use crate::shape::{CHUNKS, METAS, Node};
+use crate::layout::{METAS, Node};
 
 const PATIENCE: Duration = Duration::from_secs(8);
 
@@ -30,7 +30,7 @@ impl Faults {
     /// Arranges a power cut during a checkpoint. The trap is set on every chunkserver, because a store seldom writes a
     /// new base.
     pub(super) fn checkpoint_trap(self: &Rc<Faults>) {
-        for index in 0..CHUNKS {
+        for index in 0..self.chunkservers() {
             let place = *self.apart.pick(&CHECKPOINT_PLACES);
             self.cut_power_at(Node::Chunk(index), place, "power cut in a checkpoint");
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::Faults;
-use crate::shape::{CHUNKS, METAS, Node};
+use crate::layout::{METAS, Node};
 
 const PLACES: [&str; 5] = [
     "volume index is half stored",
@@ -38,7 +38,7 @@ impl Faults {
     pub(super) fn split_mount(self: &Rc<Faults>) {
         let name = Node::Client(self.below(self.cluster.shape.work.clients)).name();
         self.cluster.fault("mount is cut off from the chunkservers", &format!("{name} cut off from the chunkservers"));
-        for chunk in (0..CHUNKS).map(Node::Chunk) {
+        for chunk in (0..self.chunkservers()).map(Node::Chunk) {
             self.simulation().partition(&name, &chunk.name(), true);
         }
         self.later(self.cluster.draw.millis(2000, 25_000), |this| this.simulation().heal_all());

@@ -12,8 +12,8 @@ use client::object::api::WriteConditions;
 use super::{CALM, Faults};
 use crate::checkers::Checker;
 use crate::history::objects::Ask;
+use crate::layout::{Node, ZONES};
 use crate::nodes::chunk;
-use crate::shape::{CHUNKS, Node, ZONES};
 use crate::workloads::objects::{Actor, bucket_name};
 
 /// The deadline for reading an existing object.
@@ -33,7 +33,7 @@ impl Faults {
         self.quiet();
         self.wait(CALM).await;
         let zone = self.below(ZONES);
-        let chunks: Vec<usize> = (0..CHUNKS).filter(|index| index % ZONES == zone).collect();
+        let chunks: Vec<usize> = (0..self.chunkservers()).filter(|index| index % ZONES == zone).collect();
         if self.on.get() && self.damaged.get().is_none() && self.can_spare(&chunks) {
             self.lose(zone, &chunks).await;
         }

@@ -5,7 +5,6 @@ pub mod multipath;
 pub mod nbd_guest;
 pub mod site;
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,7 +29,9 @@ impl Story {
     /// Returns the scenario that exposes an injected bug, if either of the two does.
     pub fn of_bug(bug: InjectedBug) -> Option<Story> {
         match bug {
-            InjectedBug::ControllerOutlivesOwnership | InjectedBug::FormerControllerIgnored => Some(Story::Multipath),
+            InjectedBug::ControllerOutlivesOwnership
+            | InjectedBug::FormerControllerIgnored
+            | InjectedBug::HandOverWithoutReplay => Some(Story::Multipath),
             InjectedBug::ExportWritesNotAwaited | InjectedBug::ExportEndsWithEpoch => Some(Story::Fencing),
             _ => None,
         }
@@ -65,19 +66,7 @@ pub fn run(seed: u64, story: Story, injected: &[InjectedBug], trace_events: usiz
     if let Err(error) = simulation.run(telling, LIMIT) {
         cluster.violated(Checker::Machine, error.to_string());
     }
-    let report = Report {
-        seed,
-        summary: format!("{story:?}"),
-        violations: cluster.violations(),
-        virtual_seconds: simulation.now().0 as f64 / 1e9,
-        operations: cluster.counts.operations.get(),
-        faults: cluster.counts.faults.get(),
-        undecided: 0,
-        trace_hash: simulation.trace_hash(),
-        trace: simulation.trace(),
-        story: cluster.story(),
-        reached: BTreeMap::new(),
-    };
+    let report = cluster.report(seed, format!("{story:?}"));
     crate::clock::hide();
     cluster.close();
     report

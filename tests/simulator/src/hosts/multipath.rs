@@ -32,6 +32,10 @@ pub async fn tell(site: Rc<Site>) {
         move_away_and_back(&site, &host).await;
     }
     for _ in 0..FAULTS {
+        if site.draw.chance(0.4) {
+            let owner = site.owner().await;
+            site.set_slow(&Vec::from_iter(NODES.into_iter().filter(|name| *name == owner || site.draw.chance(0.2))));
+        }
         site.sleep(site.draw.millis(0, 8000)).await;
         site.suffer_aimed_fault().await;
     }
@@ -116,12 +120,17 @@ struct Path {
 
 impl Host {
     pub async fn connect(site: &Rc<Site>) -> Rc<Host> {
+        Host::connect_to(site, &NODES).await
+    }
+
+    /// A host that has paths to these nodes only.
+    pub async fn connect_to(site: &Rc<Site>, nodes: &[&str]) -> Rc<Host> {
         let nqn = names::nqn(&site.export().await.1);
         let keep_alive = Duration::from_secs(*site.draw.pick(&[0, 5, 30]));
         let timeout = site.draw.millis(1500, 4000);
         let (paths, loses_next_write) = Default::default();
         let host = Rc::new(Host { site: Rc::clone(site), paths, keep_alive, timeout, loses_next_write });
-        for index in 0..NODES.len() {
+        for index in (0..NODES.len()).filter(|index| nodes.contains(&NODES[*index])) {
             site.driver.tasks().spawn(Rc::clone(&host).keep_path(index, nqn.clone()));
         }
         host

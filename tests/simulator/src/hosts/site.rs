@@ -1,7 +1,7 @@
 //! Three nodes that serve one volume by NBD and NVMe/TCP, and their faults. The storage below them meets none.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,24 +12,26 @@ use block_gateway::{nbd, nvme};
 use client::exports::ExportClient;
 use client::meta::MetaClient;
 use client::volume;
-use node::membership::heartbeat::Heartbeat;
 use platform::Platform;
 use platform::stop::Stop;
 use proto::export::{CreateExport, ExportRow, Target, VolumeTarget};
 use proto::operations::Body;
 use proto::rows::DiskRow;
+use proto::verdict::{SickParts, Sickness, Verdict};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
 use super::nbd_guest::Guest;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
+use crate::layout::{CHUNKS, METAS, Node};
 use crate::nodes::client::layers;
-use crate::shape::{CHUNKS, METAS, Node};
 
 pub const NODES: [&str; 3] = ["a", "b", "c"];
 pub const VOLUME: &str = "vm";
 pub const NVME_PORT: u16 = 4420;
+/// 10 Mbit/s.
+const SLOW_BYTES_PER_S: u64 = 1_250_000;
 
 pub struct Site {
     pub cluster: Rc<Cluster>,
@@ -38,12 +40,33 @@ pub struct Site {
     pub meta: MetaClient,
     pub draw: Draw,
     stops: RefCell<BTreeMap<&'static str, Stop>>,
+    slow_nodes: Rc<RefCell<BTreeSet<String>>>,
 }
 
 /// The volumes of one more process.
 pub fn registry(cluster: &Cluster, platform: &Platform, name: &str) -> Registry {
+    registry_with_verdict(cluster, platform, name, || false)
+}
+
+/// These nodes store nothing and send no echoes, so `is_slow` stands in for the leader's verdict after each heartbeat.
+fn registry_with_verdict(
+    cluster: &Cluster,
+    platform: &Platform,
+    name: &str,
+    is_slow: impl Fn() -> bool + 'static,
+) -> Registry {
     let own = layers(cluster, platform, name, &cluster.row(), 0);
-    platform.spawn_worker(Heartbeat::without_disks(own.meta.clone()));
+    let meta = own.meta.clone();
+    platform.tasks().spawn(async move {
+        loop {
+            if meta.heartbeat(Vec::new()).await.is_ok() && is_slow() {
+                let mut parts = SickParts::default();
+                parts.own.verdicts.push(Verdict { sickness: Sickness::SlowMachine.into(), ..Verdict::default() });
+                meta.set_sick_parts(Some(parts.into()));
+            }
+            meta.platform().clock().sleep(Duration::from_secs(1)).await;
+        }
+    });
     Registry::new(own.meta, own.shards, own.reader, name)
 }
 
@@ -56,7 +79,14 @@ impl Site {
             .await
             .expect("a volume");
         let driver = meta.platform().clone();
-        let site = Rc::new(Site { cluster, driver, meta, draw: Draw::new(seed), stops: RefCell::default() });
+        let site = Rc::new(Site {
+            cluster,
+            driver,
+            meta,
+            draw: Draw::new(seed),
+            stops: RefCell::default(),
+            slow_nodes: Rc::default(),
+        });
         for (store, name) in (1..).zip(NODES) {
             // Nodes find each other by their disks.
             let node = name.to_owned();
@@ -75,8 +105,10 @@ impl Site {
         self.stops.borrow_mut().insert(name, stop.clone());
         let cluster = self.cluster.clone();
         let tasks = platform.tasks().clone();
+        let slow_nodes = Rc::clone(&self.slow_nodes);
+        let is_slow = move || slow_nodes.borrow().contains(name);
         tasks.clone().spawn(async move {
-            let registries = Registries::new(registry(&cluster, &platform, name), Vec::new());
+            let registries = Registries::new(registry_with_verdict(&cluster, &platform, name, is_slow), Vec::new());
             platform.spawn_worker(ExportFencing::new(&registries));
             let listen = async |port: u16| platform.net().listen(&format!("{name}:{port}")).await.expect("a free port");
             let config = node::port::internal(registries.meta().peers(), 16 << 20);
@@ -108,6 +140,14 @@ impl Site {
         self.sleep(Duration::from_millis(10)).await;
         let _ = self.driver.clock().timeout(Duration::from_secs(25), stop.finished()).await;
         self.cluster.simulation.kill(name);
+    }
+
+    /// Makes these nodes slow and the others healthy.
+    pub fn set_slow(&self, names: &[&str]) {
+        self.cluster.fault("fault of a gateway", &format!("the slow nodes are {names:?}"));
+        self.cluster.simulation.lift_limits();
+        names.iter().for_each(|name| self.cluster.simulation.limit_machine(name, SLOW_BYTES_PER_S));
+        self.slow_nodes.replace(names.iter().map(ToString::to_string).collect());
     }
 
     /// Injects one fault into a random node, and waits until the fault is over.

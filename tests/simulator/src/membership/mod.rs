@@ -2,25 +2,27 @@
 //! and restart.
 //!
 //! Machines lose power at any moment, also in the middle of `cluster init` and `cluster join`, and are cut off from
-//! each other. One may be drained. In the end there must be one cluster, with its voters on different nodes that stay
+//! each other. Their disks and links turn sick. One may be drained. In the end there must be one cluster, with its voters on different nodes that stay
 //! and spread over the zones, and every node must read every acknowledged object. `recovery` has a story of its own.
 
 mod disaster;
-pub(crate) mod machine;
+pub mod machine;
 mod recovery;
 pub mod scripts;
-pub(crate) mod site;
+pub mod site;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::fault::DiskFault;
 use platform::injected::InjectedBug;
 use platform::sim::{SimOptions, Simulation};
 
 use self::disaster::Disaster;
 use self::site::{Machine, Site};
 use crate::checkers::{Checker, Report};
+use crate::sickness::{hanging_disk, slow_bytes_per_s, slow_disk};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);
@@ -76,7 +78,16 @@ async fn inject_faults(site: &Site, duration: Duration) {
     site.log("the faults stop");
     site.has_faults.set(false);
     site.simulation.set_faults(false);
+    heal(site);
+}
+
+/// Ends all partitions and all sicknesses of disks and links.
+fn heal(site: &Site) {
     site.simulation.heal_all();
+    site.simulation.lift_limits();
+    for machine in &site.machines {
+        machine.dirs.iter().for_each(|dir| site.simulation.disk_fault(&machine.name, dir, DiskFault::Healthy));
+    }
 }
 
 /// Waits until the cluster is as it must be in the end. Returns whether it got there.
@@ -128,7 +139,7 @@ async fn keep_running(site: Rc<Site>, machine: Rc<Machine>) {
 fn inject_fault(site: &Site) {
     let one = site.draw.pick(&site.machines);
     let other = site.draw.pick(&site.machines);
-    match site.draw.below(10) {
+    match site.draw.below(15) {
         0 => site.machines.iter().for_each(|machine| site.cut_power(machine)),
         1..=3 => site.cut_power(one),
         4..=5 => {
@@ -139,7 +150,21 @@ fn inject_fault(site: &Site) {
             site.fault(format!("{} is cut off from {}", one.name, other.name));
             site.simulation.partition(&one.name, &other.name, site.draw.chance(0.7));
         }
-        _ => site.simulation.heal_all(),
+        8..=9 => {
+            let dir = site.draw.pick(&one.dirs);
+            let fault = if site.draw.chance(0.5) { slow_disk(&site.draw) } else { hanging_disk(&site.draw) };
+            site.fault(format!("{} of {}: {fault:?}", dir.display(), one.name));
+            site.simulation.disk_fault(&one.name, dir, fault);
+        }
+        10 => {
+            site.fault(format!("the network of {} is slow", one.name));
+            site.simulation.limit_machine(&one.name, slow_bytes_per_s(&site.draw));
+        }
+        11 if one.name != other.name => {
+            site.fault(format!("the link between {} and {} is slow", one.name, other.name));
+            site.simulation.limit_link(&one.name, &other.name, slow_bytes_per_s(&site.draw));
+        }
+        _ => heal(site),
     }
 }
 

@@ -14,6 +14,7 @@ use super::{PATIENCE, POLL, play, read_all, settle, start_machines};
 use crate::checkers::{Checker, Report};
 use crate::inspect;
 use crate::nodes::meta::VOTE_STATE;
+use crate::sickness::TINY_ECHO_BYTES;
 
 /// A seed that yields a site of nine machines.
 const SEED: u64 = 3;
@@ -114,7 +115,7 @@ fn run(times: ServerTimes, script: impl AsyncFnOnce(&Site) + 'static) -> Report 
     Rc::get_mut(&mut site.machines[0]).expect("it is new").dirs = ["/a", "/b", "/c"].map(Into::into).into();
     let site = Rc::new(site);
     site.has_faults.set(false);
-    site.machines.iter().for_each(|machine| machine.times.set(times));
+    site.machines.iter().for_each(|machine| machine.times.set(ServerTimes { echo_bytes: TINY_ECHO_BYTES, ..times }));
     let inside = site.clone();
     play(&site, SEED, async move {
         start_machines(&inside);

@@ -20,6 +20,7 @@ use types::ids::ClusterId;
 use super::disaster::Disaster;
 use crate::checkers::{Checker, Report, Violation};
 use crate::draw::Draw;
+use crate::sickness::RATED_ECHO_BYTES;
 use crate::slots::LIFECYCLE_DAY;
 
 const STATE_POINTER: &str = "state-current";
@@ -132,6 +133,7 @@ impl Site {
             reactors: draw.between(1, 2) as usize,
             is_founder: index == 0,
             is_drained: drained == Some(index),
+            times: Cell::new(ServerTimes { echo_bytes: RATED_ECHO_BYTES, ..ServerTimes::default() }),
             ..Machine::default()
         });
         let machines = machines.collect();

@@ -2,9 +2,11 @@
 //! events within small bounds. Each module holds the rule as it is and the plausible alternatives to it
 //! that lose data, so that the search is seen to find what it looks for.
 //!
-//! Where the code has the decision as a plain function (`seal::decide`, `Redundancy::seal_is_safe`) the
+//! Where the code has the decision as a plain function (`seal::length::decide`, `Redundancy::seal_is_safe`) the
 //! model calls that one. Too large to be searched are [`index`], [`tree`] and [`versions`], which are run from seeds.
 
+#[cfg(test)]
+mod every_seal;
 #[cfg(test)]
 mod exactly_once;
 pub mod index;

@@ -1,7 +1,8 @@
 //! A seal in steps, with sealers that die anywhere: what may happen to shards between the fence and the
 //! commit? The decision is the code's own.
 
-use metaserver::server::seal::{FenceReply, decide, outvote_short_shards};
+use metaserver::server::seal::length::{Confirmed, FenceReply, Source, decide};
+use proto::chunk::ShardState;
 use types::redundancy::Redundancy;
 
 use super::{SearchResult, search};
@@ -127,7 +128,7 @@ fn seal(state: &SealState, policy: Redundancy, rule: Rule, next: &mut Vec<(Strin
             sealer.answers.sort_unstable();
             next.push((format!("fence {shard}"), after));
         }
-        let mut answers: Vec<FenceReply> = sealer
+        let answers: Vec<FenceReply> = sealer
             .answers
             .iter()
             .map(|(shard, len)| {
@@ -140,16 +141,15 @@ fn seal(state: &SealState, policy: Redundancy, rule: Rule, next: &mut Vec<(Strin
                     Rule::AllRestart | Rule::AllRestartInVolume => (false, true),
                     Rule::ReplaceFirst | Rule::CutIsSecret | Rule::ForgettingIsSecret => (false, false),
                 };
-                FenceReply { placement: *shard as u64, len: *len, cut, from_disk }
+                let source = Source::of(&ShardState { len: *len, cut, from_disk, ..ShardState::default() });
+                FenceReply { placement: *shard as u64, len: *len, source, domain: *shard as u64 }
             })
             .collect();
         if rule.disk_forgets() && answers.len() < state.layout.len() {
             return;
         }
-        if rule == Rule::AllRestartInVolume {
-            outvote_short_shards(policy, &mut answers);
-        }
-        if let Some(decision) = decide(policy, &answers, state.layout.len() - answers.len()) {
+        let confirmed = if rule == Rule::AllRestartInVolume { Confirmed::ByAppend } else { Confirmed::ByCommit };
+        if let Some(decision) = decide(policy, confirmed, &answers, state.layout.len() - answers.len()) {
             let mut after = state.clone();
             let keep = decision.keep.iter().map(|placement| *placement as usize).collect();
             after.sealer.as_mut().expect("there is one").decided = Some((decision.len, keep));

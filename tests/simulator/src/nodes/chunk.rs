@@ -12,11 +12,11 @@ use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
 use client::meta::{MetaClient, MetaError};
 use node::membership::heartbeat::Heartbeat;
+use node::stores::vitals::{ReportedDisk, Vitals};
 use platform::Platform;
 use platform::disk::DiskError;
 use proto::operations::Body;
 use proto::outcome::Registered;
-use proto::plans::DiskReport;
 use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
@@ -24,7 +24,7 @@ use types::ids::StoreId;
 use super::process;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
-use crate::shape::Node;
+use crate::layout::{Layout, Node};
 
 pub const DIR: &str = "/chunks";
 
@@ -53,7 +53,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let listener = platform.net().listen(&node.address()).await.expect("the node's last process has freed its port");
     let config = node::port::internal(&peers, process::CALL_BYTES);
     platform.tasks().spawn(rpc::server::serve(platform.clone(), listener, config, handler.clone())).detach();
-    let meta = process::meta_client(&peers, &node.name());
+    let meta = process::meta_client(&peers, &cluster.shape.layout.machine(node));
     let Some(disk) = register(&cluster, &meta, node, store.id()).await else {
         // Declared lost: an operator replaces the disk, and the node joins again.
         return replace(&cluster, index);
@@ -64,24 +64,17 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     } else {
         peers.register_local(&node.address(), handler);
         let peers = peers.share().on(last);
-        let meta = process::meta_client(&peers, &node.name());
+        let meta = process::meta_client(&peers, &cluster.shape.layout.machine(node));
         background::start(&meta, Shards::new(peers.clone(), DiskMap::new(meta.clone())));
         last.spawn_worker(Heartbeat::without_disks(meta));
         if index == 0 {
             last.tasks().spawn(super::client::work_in_server(cluster.clone(), peers, node)).detach();
         }
     }
+    let vitals = Vitals::new(meta, service);
+    let disks = [ReportedDisk { store: store.id(), disk, filesystem: 0 }];
     loop {
-        let statuses = service.statuses(&platform).await;
-        let reports = statuses.iter().filter(|status| status.is_current(clock.now())).map(|status| DiskReport {
-            disk,
-            total_bytes: status.space.total,
-            available_bytes: status.space.available,
-            failed: status.is_failed,
-            level: cluster.level_of(node),
-            filesystem: 0,
-        });
-        match meta.heartbeat(reports.collect()).await {
+        match vitals.heartbeat(&disks, cluster.level_of(node)).await {
             Ok(ack) if ack.level > cluster.level_of(node) => return super::exchange_program(&cluster, node),
             Ok(ack) => store.raise_level(ack.level),
             Err(error) => tracing::debug!(node = node.name(), %error, "heartbeat failed"),
@@ -126,10 +119,14 @@ async fn open(cluster: &Cluster, platform: &Platform, home: &Platform) -> Result
 async fn register(cluster: &Cluster, meta: &MetaClient, node: Node, store: StoreId) -> Option<u64> {
     let row = DiskRow {
         store: store.0,
-        node: node.name(),
+        node: cluster.shape.layout.machine(node),
         domain: cluster.shape.domain(node),
         address: node.address(),
-        path: DIR.to_owned(),
+        path: match cluster.shape.layout {
+            Layout::Apart => DIR.to_owned(),
+            // At one path, the disks of a machine would be taken for each other's replacements.
+            Layout::ThreeMachines { .. } => format!("{DIR}/{}", node.name()),
+        },
         ..DiskRow::default()
     };
     loop {

@@ -19,7 +19,7 @@ use rpc::peers::Peers;
 
 use super::process;
 use crate::cluster::Cluster;
-use crate::shape::Node;
+use crate::layout::Node;
 use crate::workloads::journal::Journal;
 use crate::workloads::layers::Layers;
 use crate::workloads::trash::Trasher;

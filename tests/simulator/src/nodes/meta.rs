@@ -24,7 +24,7 @@ use types::ids::StoreId;
 use super::process::{self, CALL_BYTES};
 use crate::checkers::Checker;
 use crate::cluster::{CLUSTER, Cluster, SECRET};
-use crate::shape::{METAS, Node};
+use crate::layout::{METAS, Node};
 
 pub const DIR: &str = "/meta";
 /// The file that holds the replica's identity and vote.

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use platform::Platform;
 
 use crate::cluster::Cluster;
-use crate::shape::Node;
+use crate::layout::Node;
 
 /// Spawns the main task of a node's process.
 pub fn start(cluster: Rc<Cluster>, platform: Platform, node: Node) {

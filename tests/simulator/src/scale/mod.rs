@@ -47,7 +47,7 @@ pub fn heartbeats(map: &Map) -> Vec<Vec<u8>> {
     };
     (1..=map.count())
         .map(|disk| {
-            proto::encode(&Heartbeat { sessions: vec![disk], disks: vec![report(disk)], starting_disks: vec![] })
+            proto::encode(&Heartbeat { sessions: vec![disk], disks: vec![report(disk)], ..Heartbeat::default() })
         })
         .collect()
 }

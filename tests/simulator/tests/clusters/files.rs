@@ -14,7 +14,8 @@ use proto::tree::change::{Action, Caller, Create, Dentry, Rename, SetQuota};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Quota;
 use simulator::cluster::Cluster;
-use simulator::shape::{CHUNKS, METAS, Node, Shape};
+use simulator::layout::{CHUNKS, METAS, Node};
+use simulator::shape::Shape;
 use tree::inode::ROOT;
 use types::names::BucketName;
 

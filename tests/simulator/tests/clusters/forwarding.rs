@@ -237,7 +237,7 @@ async fn roam(site: Rc<Site>, block: u64, is_over: Rc<Cell<bool>>) -> Result<u64
     Ok(written)
 }
 
-async fn write_for(site: &Site, guest: &mut Guest, seconds: u64) {
+pub async fn write_for(site: &Site, guest: &mut Guest, seconds: u64) {
     for count in 0..seconds * 20 {
         guest.write(1, count).await.expect("a write");
         assert_eq!(guest.read(1).await.expect("a read"), count);
@@ -245,7 +245,7 @@ async fn write_for(site: &Site, guest: &mut Guest, seconds: u64) {
     }
 }
 
-fn with_nodes(seed: u64, story: impl AsyncFnOnce(Rc<Site>) + 'static) {
+pub fn with_nodes(seed: u64, story: impl AsyncFnOnce(Rc<Site>) + 'static) {
     let mut shape = Shape::draw(0, &[], None, 0);
     (shape.level, shape.older) = (proto::level::CURRENT, Vec::new());
     crate::story::run(seed, shape, Duration::from_secs(900), async move |cluster| {

@@ -11,7 +11,8 @@ use client::object::Objects;
 use client::object::api::{CompletePart, ObjectInfo, WriteConditions};
 use client::object::metadata::ObjectMeta;
 use client::object::versions::Deletion;
-use simulator::shape::{CHUNKS, METAS, Node, Shape};
+use simulator::layout::{CHUNKS, METAS, Node};
+use simulator::shape::Shape;
 use simulator::workloads::objects::bucket_name;
 use types::names::ObjectKey;
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use simulator::cluster::Cluster;
-use simulator::shape::{METAS, Node, Shape};
+use simulator::layout::{METAS, Node};
+use simulator::shape::Shape;
 
 /// Virtual time after which a run is given up.
 const LIMIT: Duration = Duration::from_secs(60);

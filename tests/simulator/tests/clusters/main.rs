@@ -5,11 +5,14 @@
 mod alone;
 mod files;
 mod forwarding;
+mod hand_over;
 mod large_objects;
 mod leader;
 mod metadata;
 mod nodes;
 mod repairs;
+mod seals;
 mod seeds;
+mod sick;
 mod story;
 mod volumes;

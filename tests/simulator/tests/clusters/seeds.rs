@@ -72,6 +72,7 @@ fn hosts_read_what_they_wrote_and_deleted_exports_are_fenced() {
 fn injected_bugs_of_nvme_controllers_are_found() {
     is_found(InjectedBug::ControllerOutlivesOwnership, 40);
     is_found(InjectedBug::FormerControllerIgnored, 20);
+    is_found(InjectedBug::HandOverWithoutReplay, 10);
 }
 
 #[test]
@@ -189,6 +190,12 @@ fn injected_bug_is_found_ack_before_flush() {
 #[test]
 fn injected_bug_is_found_seal_without_fence() {
     is_found(InjectedBug::SealWithoutFence, 20);
+}
+
+#[test]
+fn injected_bugs_around_sick_parts_are_found() {
+    is_found(InjectedBug::AckWithoutStraggler, 10);
+    is_found(InjectedBug::HandOverWithoutSeal, 10);
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::volume::{self, AttachOptions, MaintenanceConfig, Snapshot, Volume, VolumeContext};
 use node::membership::heartbeat::Heartbeat;
+use simulator::layout::{CHUNKS, METAS, Node};
 use simulator::nodes::client::layers;
-use simulator::shape::{CHUNKS, METAS, Node, Shape};
+use simulator::shape::Shape;
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 

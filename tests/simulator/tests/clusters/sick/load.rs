@@ -1,0 +1,141 @@
+//! Clients inside a node, which time their requests. A request that fails or reads wrong bytes fails the test.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::object::api::WriteConditions;
+use client::object::metadata::ObjectMeta;
+use client::volume::{self, Volume};
+use platform::tasks::TaskHandle;
+use simulator::content::content;
+use simulator::workloads::objects::bucket_name;
+use types::ids::Partition;
+use types::names::ObjectKey;
+
+use super::rig::Rig;
+use super::server::Server;
+
+const BLOCK: usize = 4096;
+const LARGE: usize = 1 << 20;
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Reads ask for what was written when the load began, which is before the fault.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Request {
+    SmallPut,
+    LargePut,
+    LargeGet,
+    VolumeWrite,
+    VolumeRead,
+}
+
+pub(super) const SMALL_REQUESTS: &[Request] = &[Request::SmallPut, Request::VolumeWrite, Request::VolumeRead];
+pub(super) const ALL_REQUESTS: &[Request] =
+    &[Request::SmallPut, Request::LargePut, Request::LargeGet, Request::VolumeWrite, Request::VolumeRead];
+
+pub(super) type Latencies = BTreeMap<Request, Vec<Duration>>;
+
+pub(super) struct Load {
+    client: Rc<Client>,
+    task: TaskHandle<()>,
+}
+
+impl Load {
+    /// Sends the requests in turn, about three times a second. The load ends with its machine.
+    pub(super) async fn start(rig: &Rig, machine: usize, requests: &'static [Request]) -> Load {
+        let client = Rc::new(rig.on(machine, Client::prepare).await);
+        let task = rig.server(machine).platform().tasks().spawn(client.clone().run(requests));
+        Load { client, task }
+    }
+
+    pub(super) fn forget_latencies(&self) {
+        self.client.latencies.take();
+    }
+
+    /// Waits for the requests that are under way, and returns all latencies, sorted.
+    pub(super) async fn finish(self) -> Latencies {
+        self.client.is_stopping.set(true);
+        self.task.await.expect("the process lives");
+        let mut latencies = self.client.latencies.take();
+        latencies.values_mut().for_each(|times| times.sort());
+        latencies
+    }
+
+    /// Like [`Load::finish`], and returns the longest latency.
+    pub(super) async fn longest_wait(self) -> Duration {
+        self.finish().await.into_values().flatten().max().expect("requests were sent")
+    }
+}
+
+pub(super) async fn put(server: &Server, key: &str, bytes: Bytes) {
+    let objects = &server.stack.objects;
+    let bucket = match objects.bucket(&bucket_name()).await {
+        Ok(bucket) => bucket,
+        Err(_) => objects.create_bucket(&bucket_name(), "owner").await.expect("a bucket"),
+    };
+    let mut writer = objects.writer(&bucket);
+    writer.write(bytes).await.expect("the body of a PUT");
+    let key = ObjectKey::new(key).expect("a key");
+    objects.put(&bucket, &key, writer, ObjectMeta::default(), &WriteConditions::default()).await.expect("a PUT");
+}
+
+pub(super) async fn get(server: &Server, key: &str) -> Vec<u8> {
+    let objects = &server.stack.objects;
+    let bucket = objects.bucket(&bucket_name()).await.expect("the bucket");
+    let info = objects.head(&bucket, &ObjectKey::new(key).expect("a key")).await.expect("the object");
+    let mut reader = objects.open(&info, 0..info.size);
+    let mut found = Vec::new();
+    while let Some(piece) = reader.next().await.expect("the body of a GET") {
+        found.extend_from_slice(&piece);
+    }
+    found
+}
+
+struct Client {
+    server: Rc<Server>,
+    volume: Volume,
+    bytes: Bytes,
+    latencies: RefCell<Latencies>,
+    is_stopping: Cell<bool>,
+}
+
+impl Client {
+    async fn prepare(server: Rc<Server>) -> Client {
+        let name = format!("load-{}", server.platform().random().next_u64());
+        let policy = server.stack.objects.blobs().config().policy;
+        volume::create(&server.stack.meta, &name, 1 << 20, policy, Partition(0), None, None).await.expect("a volume");
+        let volume = Volume::attach(&server.volume_context(), &name, false, None).await.expect("it is free");
+        let bytes = content(1, LARGE);
+        volume.write(0, bytes.slice(..BLOCK)).await.expect("a write");
+        put(&server, &name, bytes.clone()).await;
+        Client { server, volume, bytes, latencies: RefCell::default(), is_stopping: Cell::new(false) }
+    }
+
+    async fn run(self: Rc<Client>, requests: &[Request]) {
+        let clock = self.server.platform().clock();
+        while !self.is_stopping.get() {
+            for request in requests {
+                let began = clock.now();
+                self.send(*request).await;
+                let took = clock.now().saturating_since(began);
+                tracing::debug!(node = self.server.stack.meta.name(), ?request, ?took, "a request is answered");
+                self.latencies.borrow_mut().entry(*request).or_default().push(took);
+            }
+            clock.sleep(PAUSE).await;
+        }
+    }
+
+    async fn send(&self, request: Request) {
+        let block = self.bytes.slice(..BLOCK);
+        match request {
+            Request::SmallPut => put(&self.server, "small", self.bytes.slice(..4 * BLOCK)).await,
+            Request::LargePut => put(&self.server, "large", self.bytes.clone()).await,
+            Request::LargeGet => assert!(get(&self.server, self.volume.name()).await == self.bytes),
+            Request::VolumeWrite => self.volume.write(BLOCK as u64, block).await.expect("a write"),
+            Request::VolumeRead => assert!(self.volume.read(0, BLOCK as u64).await.expect("a read") == block),
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! Whole nodes with a sick disk, machine or link, and clusters of three machines. All times are virtual.
+
+mod guest;
+mod load;
+mod rig;
+mod server;
+
+mod hanging_disks;
+mod latency;
+mod leaders;
+mod three_machines;
+mod verdicts;

@@ -1,0 +1,149 @@
+//! Three machines are as good as four when one fails soon after another has returned.
+
+use std::time::Duration;
+
+use client::volume::{self, Volume};
+use simulator::content::content;
+use simulator::inspect;
+use types::ids::Partition;
+
+use super::guest::Guest;
+use super::load::{Load, Request, get, put};
+use super::rig::{COPIES, Rig, SECOND, STRIPES, Setup, THREE, THREE_STRIPED};
+
+#[derive(Clone, Copy, Debug)]
+enum Failure {
+    Stop,
+    Crash,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Victim {
+    Owner,
+    /// The machine that has neither returned nor owns the volume.
+    Bystander,
+}
+
+#[test]
+fn copies_outlast_a_stop_soon_after_a_return() {
+    is_as_good_as_four(THREE, Failure::Stop);
+}
+
+#[test]
+fn copies_outlast_a_crash_soon_after_a_return() {
+    is_as_good_as_four(THREE, Failure::Crash);
+}
+
+#[test]
+fn stripes_outlast_a_stop_soon_after_a_return() {
+    is_as_good_as_four(THREE_STRIPED, Failure::Stop);
+}
+
+#[test]
+fn stripes_outlast_a_crash_soon_after_a_return() {
+    is_as_good_as_four(THREE_STRIPED, Failure::Crash);
+}
+
+#[test]
+fn guest_hardly_waits_while_all_machines_are_stopped_in_turn() {
+    for setup in [THREE, THREE_STRIPED] {
+        setup.run(async |rig| {
+            let guest = Guest::start(&rig, 0).await;
+            for machine in [0, 1, 2, 0, 1, 2] {
+                rig.within(30 * SECOND, "the stop is approved", async || rig.safety(machine).await.safe).await;
+                rig.stop(machine).await;
+                rig.sleep(5 * SECOND).await;
+                rig.start(machine).await;
+            }
+            let wait = guest.take_longest_wait().await;
+            assert!(wait < 2 * SECOND, "{wait:?}");
+        });
+    }
+}
+
+#[test]
+fn large_object_is_written_as_copies_while_a_machine_is_away_and_striped_later() {
+    THREE_STRIPED.run(async |rig| {
+        let policies = async || {
+            let used = inspect::chunks(&rig.metadata().await).into_values().filter(|row| row.live_bytes > 0);
+            used.filter_map(|row| row.redundancy.policy()).collect::<Vec<_>>()
+        };
+        rig.crash(2);
+        rig.on(0, async |server| put(&server, "key", content(7, 3 << 20)).await).await;
+        assert_eq!(policies().await, [COPIES]);
+        rig.start(2).await;
+        rig.within(300 * SECOND, "it is striped", async || policies().await == [STRIPES]).await;
+        rig.crash(0);
+        assert!(rig.on(1, async |server| get(&server, "key").await).await == content(7, 3 << 20));
+    });
+}
+
+#[test]
+fn volume_keeps_ten_writes_when_its_copies_answer_ten_five_and_nothing() {
+    THREE.run(async |rig| {
+        let [leader, owner, forgetful] = rig.voters().await;
+        let context = rig.server(owner).volume_context();
+        volume::create(&context.meta, "vm", 1 << 20, COPIES, Partition(0), None, None).await.expect("a volume");
+        let volume = Volume::attach(&context, "vm", false, None).await.expect("it is free");
+        let write = async |blocks| {
+            for block in blocks {
+                volume.write(block * 4096, content(block, 4096)).await.expect("a write");
+            }
+        };
+        let dir = &rig.site.machines[forgetful].dirs[0];
+        write(0..5).await;
+        let image = rig.simulation().disk_image(rig.name(forgetful), dir);
+        write(5..10).await;
+        rig.crash(owner);
+        rig.crash(forgetful);
+        let is_of_store = |file: &str| ["data", "checkpoint", "journal"].iter().any(|name| file.starts_with(name));
+        rig.simulation().restore_files(rig.name(forgetful), dir, &image, is_of_store);
+        rig.start(forgetful).await;
+
+        let next = Volume::attach(&rig.server(leader).volume_context(), "vm", true, None).await.expect("a take-over");
+        for block in 0..10 {
+            assert!(next.read(block * 4096, 4096).await.expect("a read") == content(block, 4096), "block {block}");
+        }
+    });
+}
+
+fn is_as_good_as_four(setup: Setup, failure: Failure) {
+    let mut misses = Vec::new();
+    for (seed, after_ms) in (0..).zip([0, 300, 1000, 4000, 9000, 15_000]) {
+        for victim in [Victim::Owner, Victim::Bystander] {
+            let after = Duration::from_millis(after_ms);
+            let [three, four] = [3, 4].map(|machines| wait(Setup { seed, machines, ..setup }, failure, victim, after));
+            let line =
+                format!("{failure:?} of the {victim:?} after {after:?}: {three:?}, and {four:?} on four machines");
+            println!("{line}");
+            misses.extend((three > four + SECOND).then_some(line));
+        }
+    }
+    assert!(misses.is_empty(), "{misses:#?}");
+}
+
+/// The guest's longest wait when the victim fails this long after a follower has returned.
+fn wait(setup: Setup, failure: Failure, victim: Victim, after: Duration) -> Duration {
+    setup.run(async move |rig| {
+        let [leader, follower, returning] = rig.voters().await;
+        let [failing, staying] = if setup.seed.is_multiple_of(2) { [follower, leader] } else { [leader, follower] };
+        let guest = Guest::start(&rig, if let Victim::Owner = victim { failing } else { staying }).await;
+        let load = Load::start(&rig, staying, &[Request::SmallPut, Request::LargePut]).await;
+        fail(&rig, returning, failure).await;
+        rig.sleep(4 * SECOND).await;
+        guest.take_longest_wait().await;
+        rig.start(returning).await;
+        rig.sleep(after).await;
+        fail(&rig, failing, failure).await;
+        rig.sleep(4 * SECOND).await;
+        load.finish().await;
+        guest.take_longest_wait().await
+    })
+}
+
+async fn fail(rig: &Rig, machine: usize, failure: Failure) {
+    match failure {
+        Failure::Stop => rig.stop(machine).await,
+        Failure::Crash => rig.crash(machine),
+    }
+}
