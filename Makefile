@@ -22,6 +22,7 @@
 #   make compare  S3 and files beside the peers on PATH, the last release and fio, in turns; with ARGS, S3 alone and no release
 #   make compare-files  everyday programs on a mount, beside MooseFS and the local disk
 #   make compare-volumes  volumes beside Ceph RBD if it is installed, the last release and fio
+#   make compare-sick  latencies with a sick disk, machine or link, beside MinIO (as root); ARGS="--rows slow-disk --seconds 20"
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash
@@ -103,7 +104,7 @@ deb: PACKAGES += dpkg-dev
 test e2e: PACKAGES += $(TEST_PACKAGES)
 clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sites compare-backups
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sick compare-sites compare-backups
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -445,6 +446,10 @@ compare-files: setup build venv
 compare-volumes: setup build venv
 	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))
 	"$(VENV)/bin/python" benches/volumes.py --program "$(BIN)" "$${beside[@]}" $(or $(ARGS),--write)
+
+compare-sick: setup build faultdev venv
+	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults BIXI_TEST_PROGRAM="$(BIN)" \
+	  "$(VENV)/bin/python" benches/compare_sick.py $(or $(ARGS),--write)
 
 compare-sites: setup build venv
 	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/sites.py --program "$(BIN)" $(ARGS)

@@ -75,9 +75,10 @@ class Mounted:
 class Devices:
     """Several such disks, served by one process, so that what was written has one order."""
 
-    def __init__(self, folder: pathlib.Path, count: int = 3, mib: int = 256, kind: str = "ext4"):
+    def __init__(self, folder: pathlib.Path, count: int = 3, mib: int = 256, kind: str = "ext4", records: bool = True):
         self.folder = folder / "faultdev"
         self.count, self.mib, self.kind = count, mib, kind
+        self.records = records
         self.fuse = self.folder / "fuse"
         self.stream = self.folder / "stream"
         self.mounts = [self.folder / f"mount{index}" for index in range(count)]
@@ -93,7 +94,8 @@ class Devices:
         try:
             wait_for("the disks are there", self.is_up)
             # From the first byte on, so that the stream says all of what is on the disks.
-            self.command("record on")
+            if self.records:
+                self.command("record on")
             for index, mount in enumerate(self.mounts):
                 make_file_system(self.kind, self.fuse / f"disk{index}")
                 # Past the page cache: a write comes to the disk when it is made.

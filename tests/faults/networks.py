@@ -31,7 +31,7 @@ def lacking() -> str:
     """Why such networks cannot be had here; empty if they can."""
     if os.geteuid() != 0:
         return "needs root for network namespaces"
-    for tool in ("ip", "nft"):
+    for tool in ("ip", "nft", "tc"):
         if shutil.which(tool, path="/usr/sbin:/sbin:" + os.environ["PATH"]) is None:
             return f"needs {tool}"
     name = f"bxp{os.getpid()}"
@@ -43,6 +43,11 @@ def lacking() -> str:
     return "" if tried.returncode == 0 else "nftables do not work here"
 
 
+def token_bucket(mbit: int) -> tuple:
+    """The words of `tc` for a link of this rate, with a queue of 50 ms."""
+    return "root", "tbf", "rate", f"{mbit}mbit", "burst", "4kb", "latency", "50ms"
+
+
 class Namespaces:
     """One network namespace for each name, on a bridge that the test's own namespace is on too."""
 
@@ -51,6 +56,7 @@ class Namespaces:
         # An otherwise unused part of 10/8, chosen by pid because several tests may run at once.
         self.net = f"10.{64 + os.getpid() // 250 % 128}.{os.getpid() % 250}"
         self.names, self.address = list(names), {}
+        self.undo_limits = []
 
     def build_networks(self) -> None:
         run("ip", "link", "add", self.bridge, "type", "bridge")
@@ -101,7 +107,30 @@ class Namespaces:
         for name in self.names:
             self.rules(name, f"i ip saddr {self.others(name)} numgen random mod 100 < {percent} drop")
 
+    def cut_link(self, name: str, other: str) -> None:
+        self.rules(name, f"i ip saddr {self.address[other]} drop", f"o ip daddr {self.address[other]} drop")
+
+    def limit_machine(self, name: str, mbit: int) -> None:
+        """Everything to and from it, also of clients, shares this rate in each direction."""
+        number = self.names.index(name) + 1
+        for where, device in (((), f"{self.bridge}h{number}"), (("-n", self.space(name)), f"{self.bridge}n{number}")):
+            run("tc", *where, "qdisc", "add", "dev", device, *token_bucket(mbit))
+            self.undo_limits.append(("tc", *where, "qdisc", "del", "dev", device, "root"))
+
+    def limit_link(self, name: str, other: str, mbit: int) -> None:
+        """Routes what the two send each other over a cable of their own, which has this rate."""
+        cable = f"slow{len(self.undo_limits)}"
+        run("ip", "-n", self.space(name), "link", "add", cable, "type", "veth", "peer", cable, "netns", self.space(other))
+        self.undo_limits.append(("ip", "-n", self.space(name), "link", "del", cable))
+        for end in (name, other):
+            run("ip", "-n", self.space(end), "link", "set", cable, "up")
+            run("tc", "-n", self.space(end), "qdisc", "add", "dev", cable, *token_bucket(mbit))
+        for end, far in ((name, other), (other, name)):
+            run("ip", "-n", self.space(end), "route", "add", self.address[far], "dev", cable, "src", self.address[end])
+
     def heal(self) -> None:
+        while self.undo_limits:
+            run(*self.undo_limits.pop())
         for name in self.names:
             self.rules(name)
 

@@ -1,0 +1,199 @@
+"""Measures what clients notice of a sick disk, machine or link, in Bixi and in the MinIO on PATH. Needs root.
+
+Each row gets three new machines. Under one steady load they are healthy, then sick, and then the sick machine is dead.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import math
+import pathlib
+import shutil
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+
+from sick_stores import Bixi, Minio, SickStore
+from tables import number, publish
+
+from hardware import Hardware, lacking
+from steady_load import MIB, Gets, Request, SteadyLoad
+
+SLOW_DISK_MS, SLOW_LINK_MBIT = 30, 10
+# After each request. With the last, the five clients of Bixi make at most 17 requests a second.
+PAUSE_S, LARGE_PAUSE_S, HARD_DISK_PAUSE_S = 0.03, 0.15, 0.3
+WARM_UP_S = 1
+# Longer than it takes to notice a dead machine.
+AWAY_S = 6
+HEAD = ["fault", "request", "healthy", "sick", "dead", "sick ÷ healthy", "sick ÷ dead", "longest", "failed"]
+
+
+def stop_in_turn(store: SickStore, _: str) -> None:
+    for name in (store.follower, store.leader, store.entry):
+        store.wait_until_safe_to_stop(name)
+        store.stop(name)
+        time.sleep(AWAY_S / 2)
+        store.start(name)
+
+
+def kill_after_a_return(store: SickStore, victim: str) -> None:
+    store.stop(store.leader)
+    time.sleep(AWAY_S)
+    store.start(store.leader)
+    time.sleep(2)
+    store.kill(victim)
+
+
+def slow_down_disk(store: SickStore, victim: str) -> None:
+    store.hardware.devices.delay(store.first_disk(victim), SLOW_DISK_MS)
+
+
+@dataclasses.dataclass(frozen=True)
+class Row:
+    fault: Callable[[SickStore, str], None]
+    # A fault that lasts is measured once the store has had time to notice it, and any other from its beginning.
+    lasts: bool = True
+    hits_leader: bool = False
+    hits_owner: bool = False
+    repairs: bool = False
+
+
+ROWS = {
+    "hanging-disk": Row(lambda store, victim: store.hardware.devices.freeze(store.first_disk(victim))),
+    "slow-disk": Row(slow_down_disk),
+    "slow-machine": Row(lambda store, victim: store.hardware.net.limit_machine(victim, SLOW_LINK_MBIT), hits_owner=True),
+    "slow-leader": Row(slow_down_disk, hits_leader=True),
+    "cut-link": Row(lambda store, victim: store.hardware.net.cut_link(victim, store.entry)),
+    "stops-in-turn": Row(stop_in_turn, lasts=False),
+    "owner-dies": Row(kill_after_a_return, lasts=False, hits_owner=True),
+    "lost-disk": Row(lambda store, victim: store.lose_disk(victim), repairs=True),
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class Period:
+    began: float
+    ended: float
+
+    def select(self, requests: list[Request]) -> list[Request]:
+        """Those that were running at any time in it."""
+        return [one for one in requests if one.began < self.ended and (one.ended or math.inf) > self.began]
+
+    def times_ms(self, requests: list[Request]) -> list[float]:
+        """Ascending, without failed requests. One that still runs counts with the time that it has waited."""
+        return sorted(((one.ended or time.monotonic()) - one.began) * 1000 for one in self.select(requests) if not one.error)
+
+    def percentiles(self, requests: list[Request]) -> list[float]:
+        times = self.times_ms(requests)
+        return [statistics.median(times), times[math.ceil(len(times) * 0.99) - 1]] if times else []
+
+
+def watch(seconds: float) -> Period:
+    began = time.monotonic()
+    time.sleep(seconds)
+    return Period(began, time.monotonic())
+
+
+def watch_repair(store: SickStore, seconds: float) -> tuple[Period, float]:
+    """Until the repair ends or the time is up. Also returns its rate in MiB/s."""
+    began = time.monotonic()
+    whole = store.bytes_to_repair()
+    while (left := store.bytes_to_repair()) and time.monotonic() < began + seconds:
+        time.sleep(0.5)
+    ended = time.monotonic()
+    return Period(began, ended), (whole - left) / MIB / (ended - began)
+
+
+def cells(requests: list[Request], healthy: Period, sick: Period, dead: Period, since_fault: Period) -> list[str]:
+    before, during, after = (period.percentiles(requests) for period in (healthy, sick, dead))
+    ratios = [[own / other for own, other in zip(during, base, strict=False)] for base in (before, after)]
+    figures = [before, during, after, *ratios, since_fault.times_ms(requests)[-1:]]
+    errors = [one.error for one in requests if one.error]
+    if errors:
+        print(f"the first failure: {errors[0]}", file=sys.stderr)
+    return [*(" / ".join(map(number, values)) or "none" for values in figures), str(len(errors))]
+
+
+def load_seconds(options: argparse.Namespace) -> float:
+    return float(WARM_UP_S + 3 * options.seconds + options.settle_seconds + AWAY_S)
+
+
+def measure(store: SickStore, name: str, options: argparse.Namespace) -> list[list[str]]:
+    row = ROWS[name]
+    victim = store.leader if row.hits_leader else store.follower
+    read_mib = options.fill_mib if row.repairs else math.ceil(load_seconds(options) / PAUSE_S * Gets.SIZE / MIB)
+    clients = store.clients(victim if row.hits_owner else store.entry, read_mib)
+    if row.repairs:
+        for device in range(store.hardware.devices.count):
+            store.hardware.devices.make_hard_disk(device)
+
+    def pause_s(client: str) -> float:
+        return HARD_DISK_PAUSE_S if row.repairs else LARGE_PAUSE_S if client == "PUT 1M" else PAUSE_S
+
+    with SteadyLoad(clients, pause_s) as load:
+        time.sleep(WARM_UP_S)
+        healthy = watch(options.seconds)
+        row.fault(store, victim)
+        if row.repairs:
+            sick, rate = watch_repair(store, 3 * options.seconds)
+            name += f", repair at {number(rate)} MiB/s"
+        elif row.lasts:
+            time.sleep(options.settle_seconds)
+            sick = watch(options.seconds)
+        else:
+            sick = Period(healthy.ended, watch(options.seconds).ended)
+        store.kill(victim)
+        time.sleep(min(AWAY_S, options.settle_seconds))
+        periods = (healthy, sick, watch(options.seconds), Period(healthy.ended, sick.ended))
+        return [
+            ["" if index else name, client, *cells(requests, *periods)] for index, (client, requests) in enumerate(load.requests.items())
+        ]
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="default: all")
+    parser.add_argument("--stores", nargs="+", choices=("Bixi", "MinIO"), help="default: Bixi, and MinIO if it is on PATH")
+    parser.add_argument("--seconds", type=float, default=6, help="for how long each state is measured (default: 6)")
+    parser.add_argument("--settle-seconds", type=float, default=15, help="from a fault to its measurement (default: 15)")
+    parser.add_argument("--fill-mib", type=int, default=512, help="what is stored before a disk is lost (default: 512)")
+    parser.add_argument("--dir", help="where the images of the disks lie (default: the temporary directory)")
+    parser.add_argument("--write", action="store_true", help="replace the tables in the manual")
+    options = parser.parse_args()
+    if not (0 < options.seconds <= 120 and 0 <= options.settle_seconds <= 120 and options.fill_mib >= 16):
+        parser.error("--seconds and --settle-seconds lie between 0 and 120, and --fill-mib is at least 16")
+    if options.write and options.rows != list(ROWS):
+        parser.error("--write needs all rows")
+    if not shutil.which("minio"):
+        if "MinIO" in (options.stores or ()):
+            parser.error("minio is not on PATH; `make clients` installs it")
+        print("minio is not on PATH and is left out; `make clients` installs it", file=sys.stderr)
+        options.stores = ["Bixi"]
+    return options
+
+
+def main() -> None:
+    options = parse()
+    if reason := lacking():
+        sys.exit(f"this benchmark cannot run here: {reason}")
+    tables: dict[str, list[list[str]]] = {title: [] for title in options.stores or ("Bixi", "MinIO")}
+    # Two machines must hold three copies of all that the load writes.
+    disk_mib = int(1024 + options.fill_mib + 10 * load_seconds(options))
+    for name in options.rows:
+        for title, table in tables.items():
+            if ROWS[name].hits_leader and title == "MinIO":
+                continue
+            print(f"{title}: {name}", file=sys.stderr)
+            with contextlib.redirect_stdout(sys.stderr), contextlib.ExitStack() as stack:
+                folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).resolve()
+                hardware = stack.enter_context(Hardware(folder, mib=disk_mib))
+                table += measure((Bixi if title == "Bixi" else Minio)(hardware, stack), name, options)
+    print("Times are milliseconds. A pair is the median and the 99th percentile.\n")
+    for title, table in tables.items():
+        publish(f"make compare-sick, {title}", [f"{title}: {HEAD[0]}", *HEAD[1:]], table, options.write)
+
+
+if __name__ == "__main__":
+    main()
