@@ -91,6 +91,8 @@ class Node:
         self.s3, self.admin, self.internal = setup.address(), setup.address(), setup.address()
         self.process: subprocess.Popen[bytes] | None = None
         self.wrapper: list[str] = []
+        # Fabricated shards hold no bytes, so a scrub would report all of them as damaged.
+        self.scrub_days = 0
         self.started_mib = 0.0
         """Its resident memory when the cluster began to serve."""
 
@@ -99,8 +101,7 @@ class Node:
         return [*self.dirs, "--internal-addr", self.internal, "--name", self.name]
 
     def launch(self) -> None:
-        # Fabricated shards hold no bytes, so a scrub would report all of them as damaged.
-        flags = ["--s3-addr", self.s3, "--admin-addr", self.admin, "--scrub-days", "0"]
+        flags = ["--s3-addr", self.s3, "--admin-addr", self.admin, "--scrub-days", str(self.scrub_days)]
         with self.log.open("ab") as log:
             argv = [*self.wrapper, str(self.program), "server", *map(str, self.dirs), *flags]
             self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
@@ -119,11 +120,11 @@ class Node:
         exchange(self.admin, "GET", "/health/ready", {}, b"")
         return True
 
-    def request(self, address: str, method: str, path: str, body: bytes = b"") -> bytes:
+    def request(self, address: str, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None) -> bytes:
         """A signed request to its S3 or admin address. It is not repeated."""
         lines = self.credentials.read_text().splitlines()
         keys = dict(line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))
-        request = AWSRequest(method, f"http://{address}{path}", data=body)
+        request = AWSRequest(method, f"http://{address}{path}", data=body, headers=headers)
         S3SigV4Auth(Credentials(keys["access_key"], keys["secret_key"]), "s3", "us-east-1").add_auth(request)
         return exchange(address, method, path, dict(request.headers), body)
 

@@ -9,7 +9,8 @@ from typing import TypeVar
 import full_disks
 import hard_disk
 import many_objects
-from cluster import NODES, RunFailed, Setup
+import repair
+from cluster import MIB, NODES, RunFailed, Setup
 from probes import Latency
 
 Column = TypeVar("Column")
@@ -82,6 +83,22 @@ def of_many_objects(figures: many_objects.Figures) -> str:
     }
     heads = [f"{one.objects:,} objects" for one in (tenth, full)]
     return table(heads, [tenth, full], rates) + "\n" + table([f"a follower, with {full.objects:,} objects"], [catch_up], follower)
+
+
+def of_repair(figures: repair.Figures) -> str:
+    def clients(seen: repair.Clients) -> str:
+        return f"{seen.per_second:,.0f}; {seen.median_ms:,.0f} ms; {seen.p99_ms:,.0f} ms"
+
+    rows: dict[str, Callable[[repair.Figures], str]] = {
+        "bytes rebuilt; time": lambda one: f"{one.rebuilt_bytes / MIB:,.0f} MiB; {one.seconds:,.1f} s",
+        "rate": lambda one: f"{one.bytes_per_second / MIB:,.1f} MiB/s",
+        "rate that `durability` had predicted": lambda one: f"{one.predicted_bytes_per_second / MIB:,.1f} MiB/s",
+        "clients before: requests a second; median; 99th percentile": lambda one: clients(one.before),
+        "the same during the rebuild": lambda one: clients(one.during),
+        "failed requests": lambda one: f"{one.before.failed + one.during.failed}",
+        "time for a reference disk, at this rate for each remaining disk": lambda one: f"{one.reference_hours:,.0f} hours",
+    }
+    return table(["beside clients, at the default share"], [figures], rows)
 
 
 def write(page: pathlib.Path, name: str, text: str) -> None:

@@ -13,16 +13,17 @@ import sys
 
 import full_disks
 import many_objects
+import repair
 import report
 from cluster import RequestFailed, RunFailed, Setup, port_range, progress
 
-FULL_DISKS, MANY_OBJECTS = "full-disks", "many-objects"
+FULL_DISKS, MANY_OBJECTS, REPAIR = "full-disks", "many-objects", "repair"
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--program", required=True, type=pathlib.Path, help="the build of bixi; `fabricate` lies beside it")
-    parser.add_argument("--only", choices=[FULL_DISKS, MANY_OBJECTS], help="one of the two measurements")
+    parser.add_argument("--only", choices=[FULL_DISKS, MANY_OBJECTS, REPAIR], help="one of the measurements")
     parser.add_argument("--disks", type=int, default=8, help="of each node, 2 at least")
     parser.add_argument("--chunks", type=int, default=2_560_000, help="of the full cluster")
     parser.add_argument("--metadata-only", action="store_true", help="leave the stores of the full cluster empty")
@@ -30,6 +31,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--objects", type=int, default=10_000_000, help="beside the chunks; and alone, against a tenth")
     parser.add_argument("--memory-mib", type=int, default=512, help="of each node with these objects, as root; 0: no limit")
     parser.add_argument("--faultdev", type=pathlib.Path, help="the build of tests/faultdev: as root, measure a hard disk too")
+    parser.add_argument("--repair-mib", type=int, default=8192, help="of real objects on the hard disks, 16384 at most")
     parser.add_argument("--rate-seconds", type=int, default=30, help="for each rate of PUTs or GETs")
     parser.add_argument("--absent-seconds", type=float, default=60, help="that a follower is stopped for")
     parser.add_argument("--in", dest="parent", type=pathlib.Path, metavar="DIR", help="where the clusters keep their data")
@@ -42,6 +44,8 @@ def arguments() -> argparse.Namespace:
     if os.geteuid() != 0:
         progress("without root there is no hard disk and no limit of memory")
         args.faultdev, args.memory_mib = None, 0
+    if args.only == REPAIR and not args.faultdev:
+        parser.error("repair is measured on modelled hard disks, which need root and --faultdev")
     return args
 
 
@@ -50,24 +54,29 @@ def main() -> None:
     setup = Setup(args.program.resolve(), args.parent, args.disks, iter(args.ports))
     figures: dict[str, object] = {}
 
-    def publish(name: str, table: str) -> None:
-        text = report.caption(setup, args.revision) + table
+    def publish(name: str, table: str, measured: Setup = setup) -> None:
+        text = report.caption(measured, args.revision) + table
         print(text, flush=True)
         if args.report:
             report.write(args.report, name, text)
         if args.json:
             args.json.write_text(json.dumps(figures, indent=2))
 
-    if args.only != MANY_OBJECTS:
+    if args.only in (None, FULL_DISKS):
         flags = ["--metadata-only"] if args.metadata_only else []
         empty = full_disks.measure(setup, 0, 0, args.seconds, flags, args.faultdev)
         full = full_disks.measure(setup, args.chunks, args.objects, args.seconds, flags, args.faultdev)
         figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
         publish(FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
-    if args.only != FULL_DISKS:
+    if args.only in (None, MANY_OBJECTS):
         objects = many_objects.measure(setup, args.objects, args.memory_mib, args.rate_seconds, args.absent_seconds)
         figures["objects"] = dataclasses.asdict(objects)
         publish(MANY_OBJECTS, report.of_many_objects(objects))
+    if args.only in (None, REPAIR) and args.faultdev:
+        small = dataclasses.replace(setup, disks_per_node=repair.HARD_DISKS_PER_NODE)
+        rebuild = repair.measure(small, args.repair_mib, args.rate_seconds, args.faultdev)
+        figures["repair"] = dataclasses.asdict(rebuild)
+        publish(REPAIR, report.of_repair(rebuild), small)
 
 
 if __name__ == "__main__":

@@ -226,6 +226,7 @@ fn is_for_store(request: &Request) -> bool {
             | Request::Fence(_)
             | Request::Seal(_)
             | Request::Read(_)
+            | Request::Admit(_)
             | Request::Delete(_)
             | Request::ListShards(_)
             | Request::Inventory(_)
@@ -258,6 +259,9 @@ fn target(name: ShardName) -> Result<ShardKey, StoreError> {
 
 async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
     let request = call.request;
+    let count = |is_background| {
+        if is_background { store.count_background_request(request) } else { store.count_client_request() }
+    };
     Ok(match call.body {
         Request::Append(append) => {
             let target = target(append.shard)?;
@@ -265,16 +269,15 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             let offset = append.offset;
             let payload = call.payload;
             let deadline = call.deadline;
-            if !append.background {
-                store.note_foreground_request();
-            }
+            let len = payload.len();
+            let counted = count(append.background);
             let _timer = store.appends().start(store.platform().clock());
             let appended = if append.reserve {
                 Box::pin(store.append_from_reserve(target, epoch, offset, payload, request, deadline)).await
             } else {
                 Box::pin(store.append(target, epoch, offset, payload, request, deadline)).await
             };
-            Reply::of(Answer::Shard(appended?))
+            Reply::of(Answer::Shard(appended.inspect(|_| counted.succeed(len))?))
         }
         Request::Fence(fence) => {
             let fenced = store.fence(target(fence.shard)?, Epoch(fence.epoch), request);
@@ -285,13 +288,13 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             Reply::of(Answer::Shard(Box::pin(sealed).await?))
         }
         Request::Read(read) => {
-            if !read.background {
-                store.note_foreground_request();
-            }
+            let counted = count(read.background);
             let _timer = store.reads().start(store.platform().clock());
             let payload = store.read(target(read.shard)?, read.offset, read.len as usize).await?;
-            Reply { answer: Answer::Data(Done { busy: read.background && store.has_foreground_load() }), payload }
+            counted.succeed(payload.len());
+            Reply { answer: Answer::Data(Done { busy: read.background && store.has_clients() }), payload }
         }
+        Request::Admit(ask) => Reply::of(Answer::Admit(Box::pin(store.admit(request, ask)).await)),
         Request::Delete(delete) => {
             let placements: Vec<PlacementId> = delete.placements.into_iter().map(PlacementId).collect();
             Box::pin(store.delete(&placements)).await?;

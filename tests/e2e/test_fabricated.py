@@ -162,13 +162,14 @@ def test_make_scale_writes_its_tables_and_nothing_else(tmp_path):
     sizes = ["--disks=2", "--chunks=3200", "--seconds=5", "--objects=2000", "--rate-seconds=1", "--absent-seconds=1"]
     places = [f"--in={tmp_path}", f"--ports={MY_DEV_PORTS}", f"--report={page}", f"--json={figures}"]
     programs = [f"--program={program()}", f"--faultdev={target_dir()}/faultdev/release/faultdev"]
-    subprocess.run([sys.executable, SCALE / "run.py", *programs, *sizes, *places], check=True)
+    subprocess.run([sys.executable, SCALE / "run.py", *programs, *sizes, "--repair-mib=512", *places], check=True)
     measured = json.loads(figures.read_text())
     assert [measured[name]["failed_requests"] for name in ("empty", "full")] == [0, 0]
     assert measured["full"]["shards_lost"] == 2400 and measured["objects"]["full"]["gets_per_second"] > 0
     if os.geteuid() == 0:
         store = measured["full"]["on_hard_disk"]
         assert store["shards"] > 2000 and 0 < store["start_seeks"] < 1000, "a start reads no block of each shard"
+        assert measured["repair"]["rebuilt_bytes"] > 0 and measured["repair"]["during"]["failed"] == 0
     written = page.read_text()
     assert "| 3,200 chunks |" in written and "| 200 objects | 2,000 objects |" in written
     assert written.split("<!--")[0] == original.split("<!--")[0] and written.split("-->")[-1] == original.split("-->")[-1]

@@ -519,6 +519,8 @@ def test_maintenance(lab, page):
     b.wait_ready()
     a.run(end, *page.under("The rebuild delay"))
     assert a.json("bixi status")["rebuild_delay_seconds"] == 1800
+    a.run(*page.under("The speed of repair"))
+    assert a.json("bixi status")["repair_share_percent"] == 50
     a.wait_whole()
     a.run(*page.under("Replacing a disk"))
     assert a.disks()["b", "/disk5"]["state"] == "in"

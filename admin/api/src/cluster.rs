@@ -31,6 +31,8 @@ pub struct Plan {
     pub moves: Vec<PlannedMove>,
     /// The chunks are being counted, so more moves may be found.
     pub counting: bool,
+    /// Why chunks wait, including those for which no move can be planned yet.
+    pub waits: Vec<PlanWait>,
 }
 
 /// The moves for one reason.
@@ -63,6 +65,8 @@ pub struct PlannedMove {
     pub to: Vec<u64>,
     /// It has started.
     pub under_way: bool,
+    /// What holds it up; null if nothing does.
+    pub waits_for: Option<WaitReason>,
 }
 
 /// Why shards move.
@@ -88,6 +92,48 @@ pub enum MoveReason {
 }
 
 display_as_serialized!(MoveReason);
+
+/// The chunks that wait for one reason.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PlanWait {
+    /// The reason.
+    pub waits_for: WaitReason,
+    /// Their number.
+    pub chunks: u64,
+}
+
+/// What a move waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WaitReason {
+    /// Other moves come first on its disks.
+    Turn,
+    /// No disk can take its new shards.
+    Room,
+    /// Its last attempt has failed, and the next follows after a pause.
+    Retry,
+    /// A new leader has not heard from all disks yet.
+    Heartbeats,
+    /// A former leader has leased it, and no executor has reported it yet.
+    FormerLeader,
+    /// Its executor reports no progress.
+    Executor,
+    /// It runs, within the share of the disks' time that clients leave it.
+    Clients,
+    /// The chunk is still open.
+    Seal,
+    /// Too few of the chunk's shards can be read.
+    Shards,
+    /// A shard is on a silent disk, which may still return.
+    RebuildDelay,
+    /// A value that this version does not know.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+display_as_serialized!(WaitReason);
 
 /// Asks whether these disks and nodes can all be removed now.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -206,6 +252,25 @@ pub struct SetRebuildDelay {
 pub struct RebuildDelay {
     /// Its length.
     pub seconds: u64,
+}
+
+/// Sets how much of a disk's time repair gets while the disk serves clients.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetRepairShare {
+    /// From 5 to 90.
+    pub percent: u32,
+    /// Change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The repair share.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RepairShare {
+    /// The percentage of a disk's time.
+    pub percent: u32,
 }
 
 /// Creates a token with which a machine can join.

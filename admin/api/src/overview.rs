@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::body::{display_as_serialized, request_without_body};
 use crate::exports::NbdEndpoint;
+use crate::jobs::JobProgress;
 
 request_without_body! {
     /// Requests the overview. It is answered without a quorum too.
@@ -131,6 +132,8 @@ pub struct Work {
     pub bytes_left: u64,
     /// From 0 to 1.
     pub share_done: f64,
+    /// Its bytes, and its rate over the last minute. Older servers omit it.
+    pub progress: Option<JobProgress>,
     /// The expected end, rounded up to 5 minutes.
     pub until_ms: Option<u64>,
 }

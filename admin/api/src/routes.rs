@@ -284,6 +284,8 @@ routes! {
     Root POST "/v1/nodes/maintenance" cluster::SetMaintenance => 200 cluster::Maintenance;
     /// Set how long a silent disk is waited for.
     Root POST "/v1/cluster/rebuild-delay" cluster::SetRebuildDelay => 200 cluster::RebuildDelay;
+    /// Set how much of a disk's time repair gets beside clients.
+    Root POST "/v1/cluster/repair-share" cluster::SetRepairShare => 200 cluster::RepairShare;
     /// Create a join token.
     Root POST "/v1/cluster/token" cluster::CreateToken => 200 cluster::JoinToken;
     /// Change the redundancy of new data.

@@ -36,6 +36,10 @@ pub struct Status {
     pub redundancy: String,
     /// How long a silent disk is waited for before its data is rebuilt. Older servers omit it.
     pub rebuild_delay_seconds: Option<u64>,
+    /// The percentage of a disk's time that repair gets beside clients. Older servers omit it.
+    pub repair_share_percent: Option<u32>,
+    /// How fast a lost disk would be rebuilt; null while nothing has been measured.
+    pub rebuild_rate: Option<RebuildRate>,
     /// Whether an upgrade can be finalized.
     pub upgrade: FeatureLevels,
     /// The Raft group of the metadata.
@@ -135,6 +139,16 @@ pub struct RepairProgress {
     pub bytes_per_second: u64,
     /// Time left at that speed, if known.
     pub eta_seconds: Option<u64>,
+}
+
+/// How fast a lost disk would be rebuilt.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RebuildRate {
+    /// Bytes of new shards a second, in the whole cluster.
+    pub bytes_per_second: u64,
+    /// The last rebuild had this rate. Otherwise it follows from the disks' measured speed and the repair share.
+    pub of_last_rebuild: bool,
 }
 
 /// Outstanding drains.

@@ -13,6 +13,7 @@ const DAMAGED_MAX: usize = 500;
 
 impl Store {
     pub fn inventory(&self, ask: Inventory) -> InventoryPage {
+        self.learn_share(ask.repair_share);
         self.inventory_page(ask, PAGE_MAX)
     }
 
@@ -29,7 +30,7 @@ impl Store {
         }
         let damaged = state.damaged.iter().filter_map(|placement| state.shards.view(*placement));
         let damaged = damaged.take(DAMAGED_MAX).map(|shard| shard.key.name()).collect();
-        InventoryPage { shards, upto, damaged, scrub: self.0.scrub.get() }
+        InventoryPage { shards, upto, damaged, scrub: self.0.scrub.get(), piece_bytes_per_s: self.piece_bytes_per_s() }
     }
 
     pub fn scrub_state(&self) -> ScrubState {
@@ -72,7 +73,7 @@ mod tests {
                 let mut after = 0;
                 let mut listed = Vec::new();
                 while after < 50 {
-                    let page = store.inventory_page(Inventory { after, upto: 50 }, max);
+                    let page = store.inventory_page(Inventory { after, upto: 50, ..Inventory::default() }, max);
                     assert!(page.upto > after, "no progress with pages of {max}");
                     listed.extend(page.shards.iter().map(|shard| shard.name.placement));
                     after = page.upto;
@@ -90,7 +91,7 @@ mod tests {
             let store = open(&platform).await;
             append(&platform, &store, 1, 1, 0, &pattern(1, 90_000)).await.expect("append");
             append(&platform, &store, 2, 1, 0, &pattern(2, 90_000)).await.expect("append");
-            let nothing = Inventory { after: 0, upto: 0 };
+            let nothing = Inventory { after: 0, upto: 0, ..Inventory::default() };
             assert!(store.inventory(nothing).damaged.is_empty());
             sim.rot((1 << 20) + 4096 + 7);
             assert!(matches!(store.read(target(2), 0, 90_000).await, Err(StoreError::Rot { offset: 0 })));

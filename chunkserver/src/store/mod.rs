@@ -3,6 +3,7 @@
 //! Its files are the `data_files` and those of its `checkpoint`. A crash at any moment leaves records that were flushed,
 //! and perhaps torn ones after them, which `recovery` cuts.
 
+mod admission;
 mod allocate;
 mod checkpoint;
 pub mod config;
@@ -30,10 +31,8 @@ mod write;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 use platform::Platform;
-use platform::clock::Instant;
 use platform::disk::{Disk, DiskError, Space};
 use platform::meter::Meter;
 use proto::chunk::ScrubState;
@@ -109,8 +108,6 @@ const RESERVE_SLOTS: u64 = 8;
 const SLOTS_FOR_A_RECORD: u64 = 2;
 /// An append from the reserve of at most this many bytes is a trim or an index, not moved data.
 const RELEASE_LEN_MAX: usize = 64 << 10;
-/// A store counts as under foreground load for this long after a client's request.
-const FOREGROUND_WINDOW: Duration = Duration::from_millis(300);
 
 /// What a slot is wanted for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -192,8 +189,7 @@ pub(crate) struct OpenStore {
     rot_found: Cell<u64>,
     reads: Meter,
     appends: Meter,
-    /// When the last client request arrived, as opposed to one of background work.
-    last_foreground_request: Cell<Option<Instant>>,
+    admission: admission::Admission,
     tables: TableCache,
     checkpoints: Checkpoints,
     scrub: Cell<ScrubState>,
@@ -223,17 +219,6 @@ impl Store {
     /// Stops all writes and background workers, after the disk was removed from the cluster.
     pub fn retire(&self) {
         self.0.failed.set(true);
-    }
-
-    /// Records that a client request has arrived.
-    pub fn note_foreground_request(&self) {
-        self.0.last_foreground_request.set(Some(self.0.platform.clock().now()));
-    }
-
-    /// Whether client requests arrived recently, so that background work should slow down.
-    pub fn has_foreground_load(&self) -> bool {
-        let now = self.0.platform.clock().now();
-        self.0.last_foreground_request.get().is_some_and(|came| now.saturating_since(came) < FOREGROUND_WINDOW)
     }
 
     /// Takes the leader's placement counter, which must have been read behind a read barrier that began after this store

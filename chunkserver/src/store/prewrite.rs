@@ -68,6 +68,8 @@ impl Worker for SlotPrewriter {
         let sequence = self.store.0.state.borrow().slots.next_sequence();
         if let Some(last_sequence) = self.last_sequence.replace(sequence)
             && !self.store.0.recent_writes.take_stream()
+            // A rebuild is a stream with pauses. Its bytes would be written twice, and outside its share.
+            && !self.store.is_repairing()
             && let Err(error) = self.store.write_ahead(last_sequence).await
         {
             self.store.note_failure(&error, "writing slots ahead failed");

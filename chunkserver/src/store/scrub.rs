@@ -2,15 +2,17 @@
 //! redundancy to repair it from.
 //!
 //! It uses the ordinary verified read, which records any damage. Reads are spread evenly over the cycle, and the scrub
-//! resumes at its saved position after a restart.
+//! resumes at its saved position after a restart. Each step is admitted as routine background work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use platform::clock::Instant;
 use platform::worker::{Next, StepResult, Worker};
+use proto::background::{Admit, PIECE_BYTES, Rank};
 use proto::chunk::{ScrubState, ShardState};
-use types::ids::PlacementId;
+use types::ids::{PlacementId, RequestId};
 
 use super::read::READ_MAX;
 use super::shard::ShardKey;
@@ -19,7 +21,7 @@ use super::{Store, StoreError};
 
 /// Bytes read at once, at least. A full hard disk is read in larger steps, since each costs a seek.
 const STEP_MIN: u64 = 256 << 10;
-const STEPS_PER_SECOND: u64 = 16;
+const STEPS_PER_SECOND: u64 = 4;
 /// The most bytes a second, however short the cycle is.
 const RATE_MAX: u64 = 64 << 20;
 /// How often the position is saved in a checkpoint.
@@ -46,7 +48,8 @@ impl Store {
         let store = self.clone();
         let open = BTreeMap::new();
         let counted = Some(PlacementId(0));
-        let scrub = Scrub { store, cycle, rate_updated: now, position_saved: now, open, counted };
+        let scrub =
+            Scrub { store, cycle, rate_updated: now, position_saved: now, open, counted, measured: PlacementId(0) };
         scrub.update_rate(0);
         self.0.platform.spawn_worker(scrub);
     }
@@ -63,6 +66,8 @@ struct Scrub {
     /// After a restart, the scrub first counts the bytes of the shards that it had read before the restart. This is the
     /// last shard counted so far.
     counted: Option<PlacementId>,
+    /// The last shard that was read to measure the disk's speed.
+    measured: PlacementId,
 }
 
 impl Worker for Scrub {
@@ -188,8 +193,8 @@ impl Scrub {
         while at < len && !self.store.is_failed() {
             let step = step_bytes(self.store.0.scrub.get().rate_bytes).min(len - at);
             let began = self.store.0.platform.clock().now();
-            match self.store.read_all(target, at, step as usize).await {
-                Ok(_) => {}
+            match self.read_piece(target, at, step).await {
+                Ok(()) => {}
                 // A damaged shard is repaired as a whole, so the rest of it need not be read.
                 Err(StoreError::NoShard | StoreError::Beyond { .. } | StoreError::Rot { .. } | StoreError::Disk(_)) => {
                     self.count(len - at);
@@ -208,6 +213,40 @@ impl Scrub {
         }
     }
 
+    async fn read_piece(&self, target: ShardKey, offset: u64, len: u64) -> Result<(), StoreError> {
+        let store = &self.store;
+        let request = RequestId(0);
+        let mut ask = Admit { rank: Rank::Routine.into(), bytes: len, ..Admit::default() };
+        loop {
+            let answer = store.admit(request, ask).await;
+            if answer.is_admitted {
+                break;
+            }
+            ask.waited_ms += answer.held_ms;
+        }
+        let read = async |at: u64| {
+            let counted = store.count_background_request(request);
+            let read = store.read_all(target, offset + at, READ_MAX.min((len - at) as usize)).await;
+            read.map(|bytes| counted.succeed(bytes.len()))
+        };
+        try_join_all((0..len).step_by(READ_MAX).map(read)).await.map(drop)
+    }
+
+    /// Reads a whole piece if the disk's speed is not known yet. The steps of a store that holds little are too small to
+    /// measure it.
+    async fn measure_speed(&mut self) {
+        if self.store.piece_bytes_per_s().is_some() {
+            return;
+        }
+        let is_large = |shard: &ShardView| shard.state.len >= PIECE_BYTES;
+        let large = self.store.0.state.borrow().shards.after(self.measured).take(COUNTED_AT_ONCE).find(is_large);
+        if let Some(ShardView { key, .. }) = large {
+            self.measured = key.placement;
+            // The read has recorded any damage, and the next call takes another shard.
+            let _ = self.read_piece(key, 0, PIECE_BYTES).await;
+        }
+    }
+
     /// Waits for as long as `bytes` take at the target rate, less the time of `reading` them. The rate may rise
     /// meanwhile: a store that was empty a moment ago must not be read at an empty store's speed.
     async fn throttle(&mut self, bytes: u64, reading: Duration) {
@@ -223,6 +262,7 @@ impl Scrub {
             self.store.0.platform.clock().sleep(slice).await;
             owed = owed.saturating_sub(bytes_in(slice, rate).max(1));
             self.update_rate_if_due();
+            self.measure_speed().await;
         }
     }
 
@@ -234,7 +274,7 @@ impl Scrub {
 }
 
 fn step_bytes(rate_bytes: u64) -> u64 {
-    (rate_bytes / STEPS_PER_SECOND).next_power_of_two().clamp(STEP_MIN, READ_MAX as u64)
+    (rate_bytes / STEPS_PER_SECOND).next_power_of_two().clamp(STEP_MIN, PIECE_BYTES)
 }
 
 fn bytes_in(time: Duration, rate_bytes: u64) -> u64 {
@@ -257,7 +297,7 @@ mod tests {
     use super::rate;
     use crate::store::tests::{append, open, pattern, simulated};
 
-    const NOTHING: Inventory = Inventory { after: 0, upto: 0 };
+    const NOTHING: Inventory = Inventory { after: 0, upto: 0, repair_share: None };
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
@@ -377,6 +417,6 @@ mod tests {
         assert_eq!(rate(1 << 50, Duration::from_secs(1)), super::RATE_MAX);
         assert_eq!(rate(0, HOUR), 4096);
         let of_full_disk = rate(16_000_000_000_000, HOUR * 24 * 14);
-        assert_eq!(of_full_disk / super::step_bytes(of_full_disk), 14, "reads a second");
+        assert_eq!(of_full_disk / super::step_bytes(of_full_disk), 3, "seeks a second");
     }
 }

@@ -4,34 +4,37 @@
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
+use proto::ask;
 use proto::meta::{ChunkEntry, ExtentMove, MoveExtents};
 use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::plans::LiveExtent;
+use proto::query::AskChunks;
 use proto::rows::{ChunkRow, ExtentRow};
 use types::ids::ChunkId;
 use types::redundancy::{ChunkPolicy, Redundancy};
 
-use super::throttle::Throttle;
-use crate::chunk::reader::{ChunkReader, READ_MAX};
+use super::pieces::Pieces;
+use super::sources::Sources;
 use crate::chunk::writer::{APPEND_MAX, ChunkWriter, Pin};
 use crate::meta::MetaClient;
 
 /// Moves live bytes. It has chunks of its own, which may use reserved space.
-pub(super) struct Compactor {
+pub(super) struct Compactor<'a> {
     pub meta: MetaClient,
-    pub reader: ChunkReader,
     pub writer: ChunkWriter,
-    pub throttle: Throttle,
+    pub pieces: &'a Pieces,
 }
 
 /// Bytes waiting to be appended. Each part is (index of the move, offset in the blob, length).
 struct Batch {
     bytes: Buffer,
     parts: Vec<(usize, u64, u64)>,
+    /// The chunk that took the last append.
+    last_target: Option<ChunkEntry>,
 }
 
-impl Compactor {
+impl Compactor<'_> {
     /// Moves `live` out of the chunk; returns how many extents were moved.
     pub(super) async fn compact(&self, entry: &ChunkEntry, live: &[LiveExtent]) -> Result<u64, String> {
         let chunk = ChunkId(entry.chunk);
@@ -42,22 +45,23 @@ impl Compactor {
             chunk_policy = ChunkPolicy { class: entry.row.class, ..policy.small() };
             unit = APPEND_MAX;
         }
+        let sources = Sources::new(self.pieces, self.writer.parity(), &entry.row)?;
         let mut moves: Vec<ExtentMove> = Vec::new();
         let mut pins = Vec::new();
-        let mut batch = Batch { bytes: Buffer::with_capacity(unit), parts: Vec::new() };
+        let mut batch = Batch { bytes: Buffer::with_capacity(unit), parts: Vec::new(), last_target: None };
         for one in live {
             moves.push(ExtentMove { blob: one.blob, old: one.extent, new: Vec::new() });
             let mut at = 0;
             while at < one.extent.len {
-                let began = self.meta.platform().clock().now();
                 let len = (one.extent.len - at).min((unit - batch.bytes.len()) as u64);
-                self.read_into(&mut batch.bytes, chunk, one.extent.offset + at, len).await?;
+                let filled = batch.bytes.len();
+                batch.bytes.resize(filled + len as usize);
+                sources.read_logical(one.extent.offset + at, &mut batch.bytes[filled..]).await?;
                 batch.parts.push((moves.len() - 1, one.extent.logical + at, len));
                 at += len;
                 if batch.bytes.len() == unit {
                     pins.push(self.append(chunk, chunk_policy, &mut batch, &mut moves).await?);
                 }
-                self.throttle.end_step(began).await;
             }
         }
         if !batch.bytes.is_empty() {
@@ -85,17 +89,6 @@ impl Compactor {
         Ok((chunk_policy, (most / stripe).max(1) * stripe, stripe as u64))
     }
 
-    async fn read_into(&self, out: &mut Buffer, chunk: ChunkId, offset: u64, len: u64) -> Result<(), String> {
-        let mut at = 0;
-        while at < len {
-            let step = (len - at).min(READ_MAX);
-            let bytes = self.reader.read_once(chunk, offset + at, step).await.map_err(|error| error.to_string())?;
-            out.extend_from_slice(&bytes);
-            at += step;
-        }
-        Ok(())
-    }
-
     async fn append(
         &self,
         chunk: ChunkId,
@@ -111,7 +104,19 @@ impl Compactor {
             add(&mut moves[index].new, ExtentRow { logical, chunk: extent.chunk.0, offset, len });
             offset += len;
         }
+        self.wait_for_disks_of(extent.chunk, &mut batch.last_target).await;
         Ok(pin)
+    }
+
+    /// The writer chooses the disks of an append, so the job waits for their admission afterwards.
+    async fn wait_for_disks_of(&self, target: ChunkId, known: &mut Option<ChunkEntry>) {
+        if known.as_ref().is_none_or(|entry| entry.chunk != target.0) {
+            // Without an answer, the next append waits for both.
+            let entries = self.meta.query(ask::Chunks(AskChunks { chunks: vec![target.0] })).await;
+            *known = entries.unwrap_or_default().pop();
+        }
+        let disks: Vec<u64> = known.iter().flat_map(|entry| &entry.row.shards).map(|shard| shard.disk).collect();
+        self.pieces.wait_for_disks(&disks).await;
     }
 }
 

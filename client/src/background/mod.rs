@@ -1,30 +1,35 @@
 //! The background executor: runs the jobs that the metaserver plans and leases.
 //!
-//! It runs beside every chunkserver, with as many jobs at once as the leader gives it. A repair (`rebuild`) reads what is left, rebuilds the missing shards on their new placements,
-//! seals them there, reads them back and reports; the move is committed in Raft or it never happened, and a crash in
-//! the middle leaves placements that the metaserver deletes. A transcode (`transcode`) does the same with all shards of
-//! a chunk. A compaction (`compact`) moves the live bytes out of a mostly dead chunk. Bytes flow as fast as the disks
-//! allow, but yield to client traffic (`throttle`).
+//! It runs beside every chunkserver, with as many jobs at once as the leader gives it. A repair (`rebuild`) reads what is
+//! left (`sources`), writes the missing shards to their new placements, seals them, reads them back (`targets`) and
+//! reports. The move is committed in Raft or it never happened, and a crash in the middle leaves placements that the
+//! metaserver deletes. A transcode (`transcode`) does the same with all shards of a chunk. A compaction (`compact`) moves
+//! the live bytes out of a mostly dead chunk. Bytes flow as fast as the stores admit them (`pieces`) and the network
+//! carries them (`window`).
 
 mod compact;
+mod pieces;
 mod rebuild;
-mod throttle;
+mod sources;
+mod targets;
 mod transcode;
+mod window;
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use platform::worker::{Next, Problem, StepResult, Worker};
+use proto::background::{Rank, job_memory};
 use proto::meta::{ChunkEntry, FinishMove};
-use proto::plans::{LeaseJobRequest, LiveExtent, RunningJob};
+use proto::plans::{Job, LeaseJobRequest, LiveExtent, RunningJob};
+use proto::rows::{ChunkRow, MoveRow};
 use tokio::sync::Notify;
 use types::ids::ChunkId;
 
 use self::compact::Compactor;
-use self::throttle::Throttle;
-use self::transcode::Transcoder;
-use crate::chunk::reader::ChunkReader;
+use self::pieces::{Pacing, Pieces};
+use crate::chunk::parity::Parity;
 use crate::chunk::shards::Shards;
 use crate::chunk::writer::ChunkWriter;
 use crate::meta::MetaClient;
@@ -32,17 +37,25 @@ use crate::redundancy;
 
 /// Pause between two requests to the leader while no job ends, and after one has failed.
 const IDLE: Duration = Duration::from_secs(1);
+/// A leader that runs no parallel jobs renews no leases either, so its jobs yield to clients for this long only.
+const UNRENEWED_YIELDS_FOR: Duration = Duration::from_secs(35);
+/// The most memory that an executor takes for its jobs.
+pub const MEMORY_BYTES_MAX: u64 = 1 << 30;
 
-/// Starts the executor as a worker of this process.
+/// Starts the executor as a worker of a process whose memory is not limited.
 pub fn start(meta: &MetaClient, shards: Shards) {
+    start_within(meta, shards, MEMORY_BYTES_MAX);
+}
+
+/// Starts an executor whose jobs together hold at most `memory_bytes`. A job that needs more runs alone.
+pub fn start_within(meta: &MetaClient, shards: Shards, memory_bytes: u64) {
     let shards = shards.in_background();
     let writer = ChunkWriter::from_reserve(meta.clone(), shards.clone());
-    let reader = ChunkReader::new(meta.clone(), shards.clone(), writer.clone(), 0);
     follow_policy(meta, writer.clone());
     let executor = Executor {
         meta: meta.clone(),
-        shards,
-        reader,
+        pacing: Rc::new(Pacing::new(meta.peers().clone(), shards)),
+        memory_bytes,
         writer,
         jobs: Vec::new(),
         one_ended: Rc::default(),
@@ -57,8 +70,8 @@ pub fn start(meta: &MetaClient, shards: Shards) {
 /// starts the jobs that the leader hands out.
 struct Executor {
     meta: MetaClient,
-    shards: Shards,
-    reader: ChunkReader,
+    pacing: Rc<Pacing>,
+    memory_bytes: u64,
     writer: ChunkWriter,
     /// The jobs that are not reported yet, the oldest first.
     jobs: Vec<Rc<StartedJob>>,
@@ -71,10 +84,10 @@ struct Executor {
 }
 
 struct StartedJob {
-    chunk: u64,
+    pieces: Pieces,
     /// None for a compaction.
     move_id: Option<u64>,
-    steps: Rc<Cell<u64>>,
+    memory_bytes: u64,
     outcome: Cell<Option<JobOutcome>>,
 }
 
@@ -107,11 +120,10 @@ impl Worker for Executor {
         let mut first =
             leased.map_err(|error| Problem::new("no job could be leased", error, IDLE).without_backoff())?;
         self.is_parallel = first.is_parallel;
+        self.pacing.repair_share.set(first.repair_share);
         let more = std::mem::take(&mut first.more);
         for job in std::iter::once(*first).chain(more) {
-            if let Some(entry) = job.chunk {
-                self.start_job(entry, job.live);
-            }
+            self.start_job(job);
         }
         Ok(if self.jobs.is_empty() { Next::After(IDLE) } else { Next::Now })
     }
@@ -143,7 +155,7 @@ impl Executor {
             let job = self.jobs.remove(index);
             match outcome {
                 JobOutcome::Move(finish) => request.done = Some(finish),
-                JobOutcome::Compacted { extents: 1.. } => request.compacted = job.chunk,
+                JobOutcome::Compacted { extents: 1.. } => request.compacted = job.pieces.chunk.0,
                 // A compaction that failed or moved nothing is not reported, because the same job would be leased again
                 // at once.
                 JobOutcome::Compacted { .. } | JobOutcome::CompactionFailed => {}
@@ -156,31 +168,51 @@ impl Executor {
                 self.meta.platform().clock().sleep(IDLE).await;
             }
         }
-        let progress =
-            |job: &Rc<StartedJob>| RunningJob { chunk: job.chunk, move_id: job.move_id, steps: job.steps.get() };
+        let progress = |job: &Rc<StartedJob>| RunningJob {
+            chunk: job.pieces.chunk.0,
+            move_id: job.move_id,
+            steps: job.pieces.steps.get(),
+            yields_to_clients: job.pieces.yields_to_clients.get(),
+        };
+        let held_bytes = self.jobs.iter().map(|job| job.memory_bytes).sum();
         LeaseJobRequest {
             running: self.jobs.iter().map(progress).collect(),
-            serves_clients: self.shards.is_busy(),
+            serves_clients: self.pacing.has_paused.take(),
+            free_memory_bytes: Some(self.memory_bytes.saturating_sub(held_bytes)),
             ..request
         }
     }
 
-    fn start_job(&mut self, entry: ChunkEntry, live: Vec<LiveExtent>) {
-        let move_id = entry.row.pending_move.as_ref().map(|pending| pending.id);
-        let job = Rc::new(StartedJob { chunk: entry.chunk, move_id, steps: Rc::default(), outcome: Cell::default() });
+    fn start_job(&mut self, leased: Job) {
+        let stated_rank = leased.rank.map(|_| leased.rank());
+        let Job { chunk: Some(entry), live, .. } = leased else { return };
+        let pending = entry.row.pending_move.as_ref();
+        let target_redundancy = pending.and_then(|pending| pending.target_redundancy);
+        // An older leader does not say why shards move, so any of its moves may be a repair or a drain.
+        let may_repair = pending.is_some() && target_redundancy.is_none();
+        let pieces = Pieces {
+            pacing: Rc::clone(&self.pacing),
+            chunk: ChunkId(entry.chunk),
+            rank: stated_rank.unwrap_or(if may_repair { Rank::Repair } else { Rank::Routine }),
+            hurries_from: (!self.is_parallel).then(|| self.meta.platform().clock().now() + UNRENEWED_YIELDS_FOR),
+            steps: Cell::default(),
+            yields_to_clients: Cell::default(),
+        };
+        let job = Rc::new(StartedJob {
+            pieces,
+            move_id: pending.map(|pending| pending.id),
+            memory_bytes: job_memory(&entry.row, pending.map_or(0, |pending| pending.shards.len()), target_redundancy),
+            outcome: Cell::default(),
+        });
         self.jobs.push(Rc::clone(&job));
-        let clock = self.meta.platform().clock().clone();
-        let throttle = Throttle { clock, shards: self.shards.clone(), steps: Rc::clone(&job.steps) };
         let meta = self.meta.clone();
-        let reader = self.reader.clone();
         let writer = self.writer.clone();
         let one_ended = Rc::clone(&self.one_ended);
         self.meta.platform().tasks().spawn(async move {
-            let outcome = match move_id {
-                Some(_) => {
-                    JobOutcome::Move(rebuild::execute_move(&Transcoder { meta, throttle, reader, writer }, entry).await)
-                }
-                None => compact(&Compactor { meta, reader, writer, throttle }, &entry, &live).await,
+            let pieces = &job.pieces;
+            let outcome = match &entry.row.pending_move {
+                Some(pending) => execute_move(pieces, writer.parity(), &entry.row, pending).await,
+                None => compact(&Compactor { meta, writer, pieces }, &entry, &live).await,
             };
             job.outcome.set(Some(outcome));
             one_ended.notify_one();
@@ -188,7 +220,19 @@ impl Executor {
     }
 }
 
-async fn compact(compactor: &Compactor, entry: &ChunkEntry, live: &[LiveExtent]) -> JobOutcome {
+async fn execute_move(pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending: &MoveRow) -> JobOutcome {
+    let chunk = pieces.chunk;
+    let built = if pending.target_redundancy.is_some() {
+        let built = transcode::transcode(pieces, parity, row, pending).await;
+        built.inspect_err(|why| tracing::warn!(%chunk, %why, "chunk could not be transcoded"))
+    } else {
+        let built = rebuild::rebuild(pieces, parity, row, pending).await;
+        built.inspect_err(|why| tracing::warn!(%chunk, %why, "shard could not be rebuilt"))
+    };
+    JobOutcome::Move(FinishMove { chunk: chunk.0, id: pending.id, commit: built.is_ok() })
+}
+
+async fn compact(compactor: &Compactor<'_>, entry: &ChunkEntry, live: &[LiveExtent]) -> JobOutcome {
     match compactor.compact(entry, live).await {
         Ok(moved) => {
             tracing::info!(chunk = %ChunkId(entry.chunk), moved, "live bytes of a chunk were moved");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use platform::clock::Instant;
+use proto::background::{Admit, AdmitAnswer};
 use proto::chunk::{Append, Read, Seal, ShardName, ShardState};
 use proto::rows::ShardRow;
 use proto::service::{Answer, Failure, Request, class, code};
@@ -82,6 +83,8 @@ impl Shards {
             self.disks.refresh_in_background();
         }
         match &called {
+            // An admission does not touch the disk, and so says nothing about it.
+            Ok(reply) if matches!(reply.answer, Answer::Admit(_)) => {}
             Ok(_) => self.disks.mark_healthy(disk),
             Err(CallError::Refused(failure)) if failure.code != code::DISK && failure.code != code::FULL => {}
             Err(_) => self.disks.mark_failed(disk),
@@ -139,6 +142,22 @@ impl Shards {
                 Ok(reply.payload)
             }
             _ => Err(CallError::Confused { address: format!("disk {}", shard.disk) }),
+        }
+    }
+
+    /// Asks a store for the turn of a piece of background work. Returns `None` if it is too old to know the request.
+    pub(crate) async fn admit(
+        &self,
+        disk: u64,
+        ask: Admit,
+        request: RequestId,
+    ) -> Result<Option<AdmitAnswer>, CallError> {
+        match self.call(disk, request, Request::Admit(ask), Bytes::new(), READ_TIMEOUT).await.map(|reply| reply.answer)
+        {
+            Ok(Answer::Admit(answer)) => Ok(Some(answer)),
+            Ok(_) => Err(CallError::Confused { address: format!("disk {disk}") }),
+            Err(error) if error.is_code(code::BAD_REQUEST) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

@@ -127,6 +127,9 @@ pub struct Inventory {
     /// The last chunk to list, inclusive. Nothing is listed if it is not above `after`.
     #[prost(uint64, tag = "2")]
     pub upto: u64,
+    /// The cluster's repair share, from which the store derives that of its scrub.
+    #[prost(uint32, optional, tag = "40")]
+    pub repair_share: Option<u32>,
 }
 
 /// A shard as a store holds it.
@@ -153,6 +156,9 @@ pub struct InventoryPage {
     pub damaged: Vec<ShardName>,
     #[prost(message, required, tag = "4")]
     pub scrub: ScrubState,
+    /// The bytes of whole pieces that the disk transfers in a second of its time, once that is measured.
+    #[prost(uint64, optional, tag = "40")]
+    pub piece_bytes_per_s: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

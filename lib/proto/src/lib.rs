@@ -5,6 +5,7 @@
 
 pub mod account;
 pub mod ask;
+pub mod background;
 pub mod backup;
 pub mod blob_name;
 pub mod bucket;

@@ -2,6 +2,7 @@
 
 use prost::Message;
 
+use crate::background::{Wait, WaitTotal};
 use crate::rows::{DeviceClass, RedundancyRow};
 
 /// Starts or cancels the drain of disks.
@@ -221,6 +222,9 @@ pub struct PlanView {
     /// There may be more work, which has not been found yet.
     #[prost(bool, tag = "5")]
     pub is_counting: bool,
+    /// Why chunks wait. This includes those for which no move can be planned yet.
+    #[prost(message, repeated, tag = "6")]
+    pub waits: Vec<WaitTotal>,
 }
 
 /// Values of [`PlannedMove::why`] and [`PlanTotal::why`].
@@ -259,6 +263,9 @@ pub struct PlannedMove {
     /// It has begun.
     #[prost(bool, tag = "6")]
     pub under_way: bool,
+    /// Absent if nothing holds it up, and from older leaders.
+    #[prost(enumeration = "Wait", optional, tag = "7")]
+    pub wait: Option<i32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

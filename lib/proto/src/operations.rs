@@ -19,7 +19,7 @@ use crate::tree::change::{self, Action, Change};
 use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
-use crate::{account, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
+use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{export, remote, root_key, sealing, site, snapshot_request, trash, version, volume};
 
 operations! {
@@ -64,6 +64,7 @@ operations! {
         DrainDisks(members::DrainDisks) = 23 => FIRST, MEMBERS, ALWAYS, NoDataset;
         RemoveDisk(members::RemoveDisk) = 24 => FIRST, MEMBERS, ALWAYS, NoDataset;
         SetRedundancy(members::SetRedundancy) = 25 => level::TRANSCODE, MEMBERS, ALWAYS, NoDataset;
+        SetRepairShare(background::SetRepairShare) = 155 => level::REPAIR_SHARE, GATEWAY, ALWAYS, NoDataset;
         RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS, NoDataset;
         DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS, NoDataset;
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS, NoDataset;

@@ -2,6 +2,7 @@
 
 use prost::{Enumeration, Message};
 
+use crate::background::Rank;
 use crate::chunk::ShardName;
 use crate::meta::{ChunkEntry, FinishMove};
 use crate::rows::{ExtentRow, RedundancyRow};
@@ -177,9 +178,12 @@ pub struct LeaseJobRequest {
     /// executor.
     #[prost(message, repeated, tag = "5")]
     pub running: Vec<RunningJob>,
-    /// The disks that the executor's jobs use have recently served client requests.
+    /// The executor pauses for clients on the disks of its jobs, because it or their stores do not know admission.
     #[prost(bool, tag = "6")]
     pub serves_clients: bool,
+    /// What is left of its memory for jobs. Only executors that ask the stores for admission state it.
+    #[prost(uint64, optional, tag = "7")]
+    pub free_memory_bytes: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -189,9 +193,12 @@ pub struct RunningJob {
     /// None for a compaction.
     #[prost(uint64, optional, tag = "2")]
     pub move_id: Option<u64>,
-    /// Rises as the job goes on, which renews its lease.
+    /// Rises while the job goes on or waits for admission, which renews its lease.
     #[prost(uint64, tag = "3")]
     pub steps: u64,
+    /// The store that it asked last serves clients, and so limits it to its share.
+    #[prost(bool, tag = "4")]
+    pub yields_to_clients: bool,
 }
 
 /// A background job for an executor. If the chunk's row has a pending move, the executor builds the move's shards from
@@ -212,6 +219,12 @@ pub struct Job {
     /// as soon as the executor asks for another.
     #[prost(bool, tag = "4")]
     pub is_parallel: bool,
+    /// Older leaders do not state it.
+    #[prost(enumeration = "Rank", optional, tag = "5")]
+    pub rank: Option<i32>,
+    /// The cluster's repair share, if it is set. It applies to running jobs too.
+    #[prost(uint32, optional, tag = "6")]
+    pub repair_share: Option<u32>,
 }
 
 /// An extent and its blob.

@@ -334,6 +334,9 @@ pub struct StatusView {
     /// How long a silent disk is waited for. Older leaders do not say.
     #[prost(uint64, optional, tag = "30")]
     pub rebuild_delay_s: Option<u64>,
+    /// Absent while nothing has been measured, and from older leaders.
+    #[prost(message, optional, tag = "40")]
+    pub rebuild_rate: Option<crate::background::RebuildRate>,
 }
 
 impl AskObjects {

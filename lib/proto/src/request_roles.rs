@@ -27,7 +27,7 @@ impl Request {
             Request::CheckDisk(_) | Request::AddDisk(_) => Roles::GATEWAY,
             // Gateways keep their sessions alive with it.
             Request::Heartbeat(_) => READERS_AND_WRITERS.and(Roles::BACKUP),
-            Request::LeaseJob(_) | Request::Echo(_) => Roles::CHUNK,
+            Request::LeaseJob(_) | Request::Admit(_) | Request::Echo(_) => Roles::CHUNK,
             Request::Probe(_) => Roles::META,
             Request::Raft(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
             Request::SnapshotPage(_) => Roles::META,
@@ -54,6 +54,7 @@ impl Request {
             | Request::Fence(_)
             | Request::Seal(_)
             | Request::Read(_)
+            | Request::Admit(_)
             | Request::Delete(_)
             | Request::ListShards(_)
             | Request::Inventory(_)

@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, backup, chunk, forward, members, operations, plans, root_key, site, verdict, volume};
+use crate::{ask, background, backup, chunk, forward, members, operations, plans, root_key, site, verdict, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -19,6 +19,8 @@ pub enum Request {
     Seal(chunk::Seal),
     #[prost(message, tag = "4")]
     Read(chunk::Read),
+    #[prost(message, tag = "15")]
+    Admit(background::Admit),
     #[prost(message, tag = "5")]
     Delete(chunk::Delete),
     #[prost(message, tag = "6")]
@@ -110,6 +112,7 @@ impl Request {
             Request::Fence(_) => "fence",
             Request::Seal(_) => "seal",
             Request::Read(_) => "read",
+            Request::Admit(_) => "admit",
             Request::Delete(_) => "delete",
             Request::ListShards(_) => "list-shards",
             Request::Inventory(_) => "census",
@@ -159,6 +162,8 @@ pub enum Answer {
     Data(Done),
     #[prost(message, tag = "4")]
     Done(Done),
+    #[prost(message, tag = "15")]
+    Admit(background::AdmitAnswer),
     #[prost(message, tag = "5")]
     ShardList(chunk::ShardList),
     #[prost(message, tag = "6")]
@@ -292,7 +297,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44"
+        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
@@ -303,7 +308,7 @@ pub struct RequestMessage {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,15,20,21,22,23,24,25,26,27,28,29,40,41,42,43,44")]
     pub body: Option<Answer>,
     /// The incarnation in which the answering process has started.
     #[prost(uint64, tag = "100")]

@@ -1,5 +1,6 @@
 //! The cluster itself: its first command, its settings and its disks.
 
+use proto::background::SetRepairShare;
 use proto::class::SetClass;
 use proto::keys::{self, Counter};
 use proto::level;
@@ -151,6 +152,11 @@ pub(super) fn set_maintenance(txn: &mut Txn<'_>, env: &Env, body: &SetMaintenanc
 
 pub(super) fn set_rebuild_delay(txn: &mut Txn<'_>, cluster: ClusterRow, body: &SetRebuildDelay) -> Applied {
     txn.put(keys::cluster(), &ClusterRow { rebuild_delay_s: Some(body.seconds), ..cluster });
+    Ok(())
+}
+
+pub(super) fn set_repair_share(txn: &mut Txn<'_>, cluster: ClusterRow, body: &SetRepairShare) -> Applied {
+    txn.put(keys::cluster(), &ClusterRow { repair_share: Some(body.percent), ..cluster });
     Ok(())
 }
 

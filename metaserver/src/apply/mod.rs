@@ -252,6 +252,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::GiveUpDisk(body) => disks::give_up(txn, body)?.into(),
         Body::TakeBackDisk(body) => disks::take_back(txn, body)?.into(),
         Body::SetMaintenance(body) => disks::set_maintenance(txn, env, body)?.into(),
+        Body::SetRepairShare(body) => disks::set_repair_share(txn, cluster, body)?.into(),
         Body::SetRebuildDelay(body) => disks::set_rebuild_delay(txn, cluster, body)?.into(),
         Body::UseRootKey(body) => root_key::begin_to_use(txn, cluster, body)?.into(),
         Body::RewrapKeys(body) => root_key::rewrap(txn, cluster, body)?.into(),

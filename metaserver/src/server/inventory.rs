@@ -37,6 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Findings {
     pub scrub: ScrubState,
+    pub piece_bytes_per_s: Option<u64>,
     /// Shards on the disk that no chunk references.
     pub unknown_shards: u64,
 }
@@ -105,7 +106,7 @@ impl InventoryChecker {
     ) -> Result<CheckedPage, MetaServerError> {
         self.context.replica.read_barrier().await?;
         let (chunks, upto) = self.chunks_on(disk, after).await?;
-        let page = self.list_shards(disks, disk, Inventory { after, upto }).await?;
+        let page = self.list_shards(disks, disk, Inventory { after, upto, ..Inventory::default() }).await?;
         let found = compare(disk, &chunks, &page.shards, page.upto);
         let mut differences = self.damaged(disk, &page)?;
         if !found.is_empty() {
@@ -186,6 +187,7 @@ impl InventoryChecker {
             return Err(MetaServerError::new(class::GIVE_UP, code::OTHER, format!("no disk {}", DiskId(disk))));
         };
         let id = self.context.peers.new_request();
+        let ask = Inventory { repair_share: self.context.cluster()?.repair_share, ..ask };
         let called = self.context.peers.call(&address, store, id, Request::Inventory(ask), Bytes::new(), TIMEOUT).await;
         let page = match called.map(|reply| reply.answer) {
             Ok(Answer::InventoryPage(page)) => page,
@@ -197,6 +199,7 @@ impl InventoryChecker {
         };
         if let Some(findings) = self.findings.borrow_mut().get_mut(&disk) {
             findings.scrub = page.scrub;
+            findings.piece_bytes_per_s = page.piece_bytes_per_s;
         }
         Ok(page)
     }

@@ -33,11 +33,11 @@ impl Parts {
         let context = Rc::new(context);
         let allocator = Rc::new(Allocator::new(&context));
         let backlog = Rc::default();
+        let inventory = Rc::new(InventoryChecker::new(&context));
         let scan = Rc::new(ChunkScan::new(&context, &allocator, &backlog));
         let repairs = Rc::new(Repairs::new(&context));
-        let scheduler = Rc::new(Scheduler::new(&context, &allocator, &scan, &backlog, &repairs));
+        let scheduler = Rc::new(Scheduler::new(&context, &allocator, &scan, &backlog, &repairs, &inventory));
         let sealer = Rc::new(Sealer::new(&context, &repairs, &backlog));
-        let inventory = Rc::new(InventoryChecker::new(&context));
         Parts {
             backups: Rc::new(Backups::new(&context)),
             context,

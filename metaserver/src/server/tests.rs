@@ -257,6 +257,7 @@ fn answer(fakes: &Fakes, store: StoreId, request: Request) -> Reply {
         Request::Inventory(ask) => {
             let inside = |held: &&HeldShard| held.name.chunk > ask.after && held.name.chunk <= ask.upto;
             Reply::of(Answer::InventoryPage(InventoryPage {
+                piece_bytes_per_s: None,
                 shards: fake.held.iter().filter(inside).copied().collect(),
                 upto: ask.upto,
                 damaged: fake.damaged.clone(),

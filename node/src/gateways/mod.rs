@@ -63,7 +63,7 @@ impl ChunkLayer {
 
     /// Runs the background executor beside a chunkserver.
     pub fn spawn_executor(&self, meta: &MetaClient) {
-        background::start(meta, self.shards.clone());
+        background::start_within(meta, self.shards.clone(), memory::shares().jobs);
     }
 }
 

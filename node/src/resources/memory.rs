@@ -13,6 +13,8 @@ pub struct Shares {
     pub connections: usize,
     /// Bytes of payloads that calls of other processes may hold.
     pub calls: usize,
+    /// Bytes that repairs and other background jobs may hold.
+    pub jobs: u64,
     /// Bytes of checksum tables that each store keeps.
     pub tables: usize,
     /// Bytes of a memtable of each metadata replica.
@@ -34,6 +36,7 @@ pub fn shares() -> Shares {
         bodies: (limit / 4).clamp(16 * MIB, 2048 * MIB),
         connections: usize::try_from((limit / 8 / CONNECTION).max(64)).unwrap_or(usize::MAX),
         calls: (limit / 8).clamp(16 * MIB, 256 * MIB) as usize,
+        jobs: (limit / 16).min(client::background::MEMORY_BYTES_MAX),
         tables: (limit / 128).clamp(MIB, 16 * MIB) as usize,
         memtable: (limit / 128).min(48 * MIB),
         state_cache: usize::try_from((limit / 8).clamp(16 * MIB, 4096 * MIB)).unwrap_or(usize::MAX),

@@ -19,6 +19,7 @@ use cli::output::screen::Screen;
 use cli::output::{print_json, print_line};
 use i18n::{Sentence, sentence};
 use platform::Platform;
+use proto::background::RepairShare;
 use serde::Serialize;
 use types::redundancy::Redundancy;
 
@@ -31,9 +32,9 @@ pub struct DurabilityArgs {
     /// Annual rate of permanent node failures
     #[arg(long, default_value_t = 0.5, value_name = "PERCENT", value_parser = parse_percent)]
     pub node_failures_percent: f64,
-    /// What one node rebuilds in a second
-    #[arg(long, default_value_t = 64.0, value_name = "MIB", value_parser = parse_above_zero)]
-    pub repair_mib_per_s: f64,
+    /// What each remaining disk or node rebuilds in a second, instead of the measured rate
+    #[arg(long, value_name = "MIB", value_parser = parse_above_zero)]
+    pub repair_mib_per_s: Option<f64>,
     /// From a failure to the beginning of the repair
     #[arg(long, default_value_t = 10.0, value_name = "MINUTES", value_parser = parse_above_zero)]
     pub notice_minutes: f64,
@@ -63,6 +64,8 @@ fn parse_above_zero(text: &str) -> Result<f64, String> {
 const YEAR_S: f64 = 365.25 * 86_400.0;
 /// Seconds for a new metadata replica to catch up.
 const REPLICA_S: f64 = 60.0;
+/// The bytes of pieces that a hard disk transfers in a second. It stands in until the disks have been measured.
+const HARD_DISK_BYTES_PER_S: f64 = 150e6;
 
 pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure> {
     let status = Admin::new(&platform, &args.access)?.call(&GetStatus).await?;
@@ -119,11 +122,47 @@ struct Estimate {
     used: bool,
     chunks: u64,
     shard_bytes: u64,
+    /// The rate at which a disk is rebuilt, and how that is known.
+    rebuild_bytes_per_second: u64,
+    rebuild_rate_from: RateSource,
+    repair_share_percent: u32,
     disks: Risk,
     nodes: Risk,
     metadata: Risk,
     chance_of_loss_per_year: f64,
     nines: Option<f64>,
+}
+
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "snake_case")]
+enum RateSource {
+    Flag,
+    LastRebuild,
+    DiskSpeed,
+    Assumption,
+}
+
+/// The bytes a second at which one of `count` equal parts is rebuilt, in a cluster of so many `disks`.
+fn rebuild_rate(
+    status: &Status,
+    args: &DurabilityArgs,
+    policy: Redundancy,
+    count: u64,
+    disks: u64,
+) -> (f64, RateSource) {
+    let others = |count: u64| count.saturating_sub(1).max(1) as f64;
+    if let Some(mib_per_s) = args.repair_mib_per_s {
+        return (mib_per_s * 1_048_576.0 * others(count), RateSource::Flag);
+    }
+    // All surviving disks share the rebuild.
+    let surviving = (disks as f64 * others(count) / count.max(1) as f64).max(1.0);
+    let Some(rate) = status.rebuild_rate.filter(|rate| rate.bytes_per_second > 0) else {
+        let rate = RepairShare::stated(status.repair_share_percent)
+            .rebuild_rate((HARD_DISK_BYTES_PER_S * surviving) as u64, policy);
+        return (rate as f64, RateSource::Assumption);
+    };
+    let source = if rate.of_last_rebuild { RateSource::LastRebuild } else { RateSource::DiskSpeed };
+    (rate.bytes_per_second as f64 * surviving / others(disks), source)
 }
 
 /// The risk from one kind of failure.
@@ -166,8 +205,7 @@ fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failur
     let least = counts.survives_losses.unwrap_or(parity);
     let part = |count: u64, percent: f64| {
         let (width, survives) = folded(shards, parity.min(least), count);
-        // All surviving parts share the rebuild.
-        let speed = args.repair_mib_per_s * 1_048_576.0 * count.saturating_sub(1).max(1) as f64;
+        let (speed, _) = rebuild_rate(status, args, policy, count, domains.disks);
         let rebuild_s = args.notice_minutes * 60.0 + bytes as f64 / count.max(1) as f64 / speed;
         FailureModel { count, width, survives, chunks, yearly: percent / 100.0, rebuild_s }
     };
@@ -190,12 +228,16 @@ fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failur
     };
     let losses = yearly_losses(&disk) + yearly_losses(&node) + yearly_losses(&metadata);
     let chance = -f64::exp_m1(-losses);
+    let (speed, rebuild_rate_from) = rebuild_rate(status, args, policy, domains.disks, domains.disks);
     Ok(Estimate {
         schema: 1,
         redundancy: status.redundancy.clone(),
         used: is_used,
         chunks,
         shard_bytes: bytes,
+        rebuild_bytes_per_second: speed.round() as u64,
+        rebuild_rate_from,
+        repair_share_percent: RepairShare::stated(status.repair_share_percent).percent(),
         disks: risk(&disk),
         nodes: risk(&node),
         metadata: risk(&metadata),
@@ -237,8 +279,21 @@ fn lines(answer: &Estimate) -> Vec<Sentence> {
     if answer.chunks > 0 {
         lines.extend([part("cli.risk_disks", &answer.disks), part("cli.risk_machines", &answer.nodes)]);
     }
-    lines.extend([part("cli.risk_metadata", &answer.metadata), sentence!(advice)]);
+    lines.push(part("cli.risk_metadata", &answer.metadata));
+    lines.extend((answer.chunks > 0).then(|| rate_line(answer)));
+    lines.push(sentence!(advice));
     lines
+}
+
+fn rate_line(answer: &Estimate) -> Sentence {
+    let rate = answer.rebuild_bytes_per_second;
+    let share = answer.repair_share_percent;
+    match answer.rebuild_rate_from {
+        RateSource::Flag => sentence!("cli.rebuild_rate_given", rate = rate),
+        RateSource::LastRebuild => sentence!("cli.rebuild_rate_last", rate = rate),
+        RateSource::DiskSpeed => sentence!("cli.rebuild_rate_measured", rate = rate, share = share),
+        RateSource::Assumption => sentence!("cli.rebuild_rate_assumed", rate = rate, share = share),
+    }
 }
 
 /// A probability as "1 in N", with two significant digits.
@@ -327,6 +382,24 @@ mod tests {
         assert!(one.nines > Some(0.0) && three.nines > one.nines);
         let empty = of(&status(1, false));
         assert!(empty.nines.is_none() && lines(&empty).last().is_some_and(|line| line.code == "cli.durability_empty"));
+    }
+
+    #[test]
+    fn rebuilds_take_as_long_as_the_cluster_has_measured_and_the_answer_says_how() {
+        let with = |rate: Value| {
+            of(&json!({
+                "redundancy": "ec:4+2", "chunks": {"healthy": 9}, "rebuild_rate": rate,
+                "disks": [{"state": "in", "shard_bytes": 8_400_000}], "spread": {"disks": 8, "nodes": 4},
+            }))
+        };
+        let last = with(json!({"bytes_per_second": 1050, "of_last_rebuild": true}));
+        assert_eq!((last.rebuild_rate_from, last.rebuild_bytes_per_second), (RateSource::LastRebuild, 1050));
+        assert_eq!(
+            [last.disks.rebuild_seconds, last.nodes.rebuild_seconds].map(|time| time as u64 - 600),
+            [1000, 2333]
+        );
+        assert_eq!(rate_line(&with(json!({"bytes_per_second": 1050}))).code, "cli.rebuild_rate_measured");
+        assert_eq!(rate_line(&with(Value::Null)).code, "cli.rebuild_rate_assumed");
     }
 
     #[test]

@@ -77,8 +77,22 @@ pub enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Set how much of a disk's time repair gets while the disk serves clients; 30 at first
+    SetRepairShare {
+        /// From 5 to 90
+        #[arg(value_name = "PERCENT", value_parser = parse_repair_share, allow_negative_numbers = true)]
+        percent: u32,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Rotate certificates, or the authority that signs them, without a restart
     RotateCertificates(RotateArgs),
+}
+
+fn parse_repair_share(text: &str) -> Result<u32, String> {
+    let valid = proto::background::RepairShare::PERCENTS;
+    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok().filter(|percent| valid.contains(percent));
+    percent.ok_or_else(|| format!("a whole number from {} to {} is wanted", valid.start(), valid.end()))
 }
 
 /// A node's name, address and failure domain.

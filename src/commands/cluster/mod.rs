@@ -1,4 +1,4 @@
-//! `bixi cluster init|token|join|remove|set-redundancy|set-rebuild-delay|finalize`.
+//! `bixi cluster init|token|join|remove|set-redundancy|set-rebuild-delay|set-repair-share|finalize`.
 
 pub mod durability;
 pub mod flags;
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use admin_api::body::to_json;
 use admin_api::cluster::{
-    CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRebuildDelay, SetRedundancy,
+    CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRebuildDelay, SetRedundancy, SetRepairShare,
 };
 use admin_api::disks::DiskCondition;
 use admin_api::status::{FeatureLevels, GetStatus};
@@ -47,6 +47,7 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
+        ClusterCommand::SetRepairShare { percent, change } => set_repair_share(&platform, percent, &change).await,
         ClusterCommand::SetRebuildDelay { seconds, change } => set_rebuild_delay(&platform, seconds, &change).await,
         ClusterCommand::Upgrade(args) => self::upgrade::run(&platform, &args).await,
         ClusterCommand::Finalize { change } => finalize(&platform, &change).await,
@@ -133,6 +134,22 @@ async fn set_rebuild_delay(platform: &Platform, seconds: u64, change: &ChangeArg
         return Ok(());
     }
     end_dry_run(change.output, &format!("would be set: a rebuild delay of {seconds} s"))
+}
+
+async fn set_repair_share(platform: &Platform, percent: u32, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let done = admin.call(&SetRepairShare { percent, dry_run: change.dry_run }).await?;
+    if !change.dry_run {
+        return print_result(
+            change.output,
+            &done.json,
+            &format!("repair gets {percent}% of a disk's time beside clients"),
+        );
+    }
+    if admin.call(&GetStatus).await?.repair_share_percent == Some(percent) {
+        return Ok(());
+    }
+    end_dry_run(change.output, &format!("would be set: a repair share of {percent}%"))
 }
 
 async fn exchange_authority(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{Output, ReadArgs};
 use cli::output::screen::Screen;
-use cli::output::{print_bytes, print_json, table};
+use cli::output::{print_bytes, print_json, table, waits};
 use i18n::sentence;
 use platform::Platform;
 use types::size::format_size;
@@ -23,6 +23,10 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
 
 fn as_text(screen: &Screen, plan: &Plan) -> String {
     let count = plan.moves_total;
+    let reasons: String = waits::reasons(plan).iter().map(|reason| screen.say(reason) + "\n").collect();
+    if count == 0 && !reasons.is_empty() {
+        return reasons;
+    }
     if count == 0 {
         return screen.say(&sentence!(if plan.counting { "cli.plan_counting" } else { "cli.plan_empty" })) + "\n";
     }
@@ -30,10 +34,8 @@ fn as_text(screen: &Screen, plan: &Plan) -> String {
     let eta = plan.eta_seconds;
     let speed = plan.bytes_per_second;
     let mut summary = vec![sentence!("cli.plan", count = count, bytes = bytes, eta = eta, speed = speed)];
-    let blocked: u64 = plan.totals.iter().map(|total| total.blocked).sum();
-    summary.extend((blocked > 0).then(|| sentence!("cli.plan_blocked", count = blocked)));
     summary.extend(plan.counting.then(|| sentence!("cli.plan_counting")));
-    let mut out = screen.say_all(&summary) + "\n\n";
+    let mut out = screen.say_all(&summary) + "\n" + &reasons + "\n";
     let total = |row: &PlanTotal| {
         let blocked = row.blocked.to_string();
         vec![row.why.to_string(), row.moves.to_string(), format_size(row.bytes), blocked]
@@ -47,8 +49,9 @@ fn as_text(screen: &Screen, plan: &Plan) -> String {
     };
     let one = |row: &PlannedMove| {
         let state = if row.under_way { "under way" } else { "waits" };
+        let reason = row.waits_for.map(|reason| format!(" ({reason})").replace('_', " ")).unwrap_or_default();
         let size = format_size(row.bytes);
-        vec![row.why.to_string(), row.chunk.clone(), size, disks(&row.from), disks(&row.to), state.to_owned()]
+        vec![row.why.to_string(), row.chunk.clone(), size, disks(&row.from), disks(&row.to), state.to_owned() + &reason]
     };
     let moves: Vec<Vec<String>> = plan.moves.iter().take(SHOWN).map(one).collect();
     let more = count - moves.len() as u64;
@@ -65,6 +68,14 @@ mod tests {
 
     fn as_text(json: &Value) -> String {
         super::as_text(&super::Screen::default(), &serde_json::from_value(json.clone()).expect("a plan"))
+    }
+
+    #[test]
+    fn plan_says_why_chunks_wait_even_if_none_can_move() {
+        let text = as_text(&json!({"waits": [{"waits_for": "rebuild_delay", "chunks": 2}]}));
+        assert!(text.starts_with("2 chunks have a shard on a silent disk"), "{text}");
+        let text = as_text(&json!({"moves_total": 1, "moves": [{"under_way": true, "waits_for": "former_leader"}]}));
+        assert!(text.ends_with("under way (former leader)\n"), "{text}");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `bixi disk list|set|add|drain|undrain|replace|remove`.
 
+mod drain_warning;
 pub mod flags;
 pub mod node;
 pub mod safety;
@@ -7,14 +8,16 @@ pub mod safety;
 use std::path::Path;
 use std::time::Duration;
 
-use admin_api::cluster::CheckRemoval;
+use admin_api::cluster::{CheckRemoval, GetPlan};
 use admin_api::disks::{AddDisk, ConfigureDisks, Disk, DiskCondition, DrainDisks, DrainedDisks, RemoveDisk};
 use admin_api::status::{GetStatus, Status};
 use cli::clients::admin::{Admin, Reply};
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, Output, ReadArgs};
 use cli::output::screen::Screen;
-use cli::output::{end_dry_run, print_bytes, print_change, print_json, print_line, print_result, print_would, table};
+use cli::output::{
+    end_dry_run, print_bytes, print_change, print_json, print_line, print_result, print_would, table, waits,
+};
 use i18n::{Sentence, sentence};
 use platform::Platform;
 use serde_json::json;
@@ -145,6 +148,9 @@ async fn add(platform: &Platform, dir: &Path, node: &str, change: &ChangeArgs) -
 
 async fn set_draining(platform: &Platform, disks: &[u64], draining: bool, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
+    if draining {
+        drain_warning::print(platform, &admin, |row| disks.contains(&row.disk)).await?;
+    }
     if change.dry_run {
         let mut left = false;
         for disk in disks {
@@ -202,8 +208,14 @@ pub async fn wait_drained(platform: &Platform, disks: &[u64], change: &ChangeArg
         }
         let now = clock.now();
         if last_printed.is_none_or(|at| now.saturating_since(at) >= LINE_EVERY) {
-            last_printed = Some(now);
             eprintln!("{shards} shards with {} are left", format_size(bytes));
+            // A drain that ends before its second line needs no explanation, and one goes on without a plan.
+            if last_printed.replace(now).is_some()
+                && let Ok(plan) = admin.call(&GetPlan).await
+            {
+                let screen = Screen::of_user(platform);
+                waits::reasons(&plan).iter().for_each(|reason| eprintln!("  {}", screen.say(reason)));
+            }
         }
         clock.sleep(POLL_PERIOD).await;
     }

@@ -21,7 +21,7 @@ use serde_json::json;
 use types::size::format_size;
 
 use super::flags::NodeCommand;
-use super::{POLL_PERIOD, all, print_draining, summary, wait_drained};
+use super::{POLL_PERIOD, all, drain_warning, print_draining, summary, wait_drained};
 
 /// How long to wait for a metadata replica to move. It is enough to copy a state of 50 GB at 30 MB/s.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(1800);
@@ -182,6 +182,9 @@ async fn set_draining(
     change: &ChangeArgs,
 ) -> Result<Vec<u64>, Failure> {
     let admin = Admin::new(platform, &change.access)?;
+    if draining {
+        drain_warning::print(platform, &admin, |row| row.node == name).await?;
+    }
     if change.dry_run {
         let nodes = nodes(&all(&admin).await?);
         let Some(node) = nodes.iter().find(|node| node.node == name) else {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use admin_api::overview::{GetOverview, Overview, Rate, Verdict};
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
+use cli::output::progress::bar;
 use cli::output::screen::{Screen, labelled};
 use i18n::{Sentence, sentence};
 
@@ -17,10 +18,12 @@ pub async fn fetch(admin: &Admin) -> Result<Option<Overview>, Failure> {
     }
 }
 
-/// At most two lines for each answer, then the findings. Those that exceed `lines_max` share the last line.
+/// At most two lines for each answer and a bar for a rebuild or drain, then the findings. Those that exceed `lines_max`
+/// share the last line.
 pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String {
     let work: Vec<Sentence> = overview.work.iter().map(|work| work.sentence.clone()).collect();
     let mut out = answer(screen, "cli.safe", &overview.safe, &work);
+    out.extend(overview.work.iter().filter_map(|work| Some(labelled("", &bar(work.progress.as_ref()?)))));
     out += &answer(screen, "cli.fast", &overview.fast, &rates(overview));
     out += &answer(screen, "cli.full", &overview.full, &[]);
     out.extend(overview.site.as_ref().map(|site| answer(screen, "cli.site", site, &[])));
@@ -63,6 +66,14 @@ mod tests {
     use admin_api::overview::Finding;
 
     use super::*;
+
+    #[test]
+    fn a_rebuild_has_a_bar_with_its_rate_and_the_time_left() {
+        let progress = serde_json::json!({"done_bytes": 100, "total_bytes": 400, "bytes_per_second": 10});
+        let overview = serde_json::from_value(serde_json::json!({"work": [{"progress": progress}]})).expect("valid");
+        let text = as_text(&Screen::default(), &overview, 10);
+        assert!(text.contains("[#####...............]") && text.contains("/s, 30 s left"), "{text}");
+    }
 
     #[test]
     fn findings_beyond_the_last_line_are_counted_and_named() {

@@ -10,6 +10,7 @@ mod full;
 mod leaders;
 mod machines;
 pub mod metadata;
+mod new_shards;
 mod operators;
 mod outages;
 mod rot;
@@ -118,6 +119,7 @@ impl Faults {
         faults.one_after_the_other(rates.lose_disk, async |this| this.lose_disk().await);
         faults.one_after_the_other(rates.lose_zone, async |this| this.lose_zone().await);
         faults.one_by_one(|this| &this.apart, rates.old_disk, async |this| this.old_disk().await);
+        faults.one_by_one(|this| &this.apart, rates.rot.map(|mean| mean * 4), async |this| this.rot_new_shard().await);
         faults
     }
 

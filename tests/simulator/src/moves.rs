@@ -45,6 +45,6 @@ fn is_there(cluster: &Cluster, leader: &MetaServer, chunk: u64, row: &ChunkRow, 
     let Some(store) = stores.iter().flatten().find(|store| store.id().0 == disk.store && !store.is_failed()) else {
         return true;
     };
-    let held = store.inventory(Inventory { after: chunk - 1, upto: chunk });
+    let held = store.inventory(Inventory { after: chunk - 1, upto: chunk, ..Inventory::default() });
     held.shards.iter().any(|held| held.name.placement == shard.placement && held.len >= row.sealed_len)
 }

@@ -139,6 +139,10 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             shape.machine.disk_flush.1 = Duration::from_millis(30);
             shape.machine.disk_write.1 = Duration::from_millis(2);
         }
+        InjectedBug::RepairNotReadBack => {
+            *rates =
+                Rates { rot: often(1), drain: often(4), write_fails: often(4), seal: often(1), ..Rates::default() };
+        }
         InjectedBug::StraysKept => {
             // A disk comes back as it was before some of its shards went elsewhere.
             *rates = Rates { old_disk: often(2), drain: often(4), seal: often(1), ..Rates::default() };

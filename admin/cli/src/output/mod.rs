@@ -6,6 +6,7 @@
 pub mod log;
 pub mod progress;
 pub mod screen;
+pub mod waits;
 
 use std::io::{ErrorKind, IsTerminal, Write};
 

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use admin_api::cluster::{
     CheckRemoval, ClusterRedundancy, CreateToken, Finalize, Finalized, GetPlan, JoinToken, MoveReason, Plan, PlanTotal,
-    PlannedMove, QuorumImpact, RemovalImpact, RemoveNode, RemovedNode, RotateAuthority, RotatedAuthority,
-    SetRedundancy,
+    PlanWait, PlannedMove, QuorumImpact, RemovalImpact, RemoveNode, RemovedNode, RotateAuthority, RotatedAuthority,
+    SetRedundancy, WaitReason,
 };
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::Disposition;
 use admin_api::routes::Handle;
 use client::meta::{MetaClient, MetaError};
 use node::membership::discovery::ask_group;
+use proto::background::Wait;
 use proto::members::{AskSafety, RaiseLevel, RemoveDisk, why};
 use proto::operations::Body;
 use proto::plans::LogEnd;
@@ -43,6 +44,7 @@ impl Handle<GetPlan> for AdminCall {
             from: planned.sources,
             to: planned.targets,
             under_way: planned.under_way,
+            waits_for: planned.wait.map(wait_reason_of),
         });
         let totals = plan.totals.iter().map(|total| PlanTotal {
             why: reason_of(total.why),
@@ -50,6 +52,8 @@ impl Handle<GetPlan> for AdminCall {
             bytes: total.bytes,
             blocked: total.blocked,
         });
+        let waits =
+            plan.waits.iter().map(|total| PlanWait { waits_for: wait_reason_of(total.wait), chunks: total.chunks });
         Ok(Plan {
             schema: 1,
             moves_total: plan.totals.iter().map(|total| total.moves).sum(),
@@ -59,6 +63,7 @@ impl Handle<GetPlan> for AdminCall {
             totals: totals.collect(),
             moves: moves.collect(),
             counting: plan.is_counting,
+            waits: waits.collect(),
         })
     }
 }
@@ -241,5 +246,21 @@ fn reason_of(kind: u32) -> MoveReason {
         why::COMPACT => MoveReason::Compact,
         why::TRANSCODE => MoveReason::Transcode,
         _ => MoveReason::Other,
+    }
+}
+
+fn wait_reason_of(wait: i32) -> WaitReason {
+    match Wait::try_from(wait) {
+        Ok(Wait::Turn) => WaitReason::Turn,
+        Ok(Wait::Room) => WaitReason::Room,
+        Ok(Wait::Retry) => WaitReason::Retry,
+        Ok(Wait::Heartbeats) => WaitReason::Heartbeats,
+        Ok(Wait::FormerLeader) => WaitReason::FormerLeader,
+        Ok(Wait::Executor) => WaitReason::Executor,
+        Ok(Wait::Clients) => WaitReason::Clients,
+        Ok(Wait::Seal) => WaitReason::Seal,
+        Ok(Wait::Shards) => WaitReason::Shards,
+        Ok(Wait::RebuildDelay) => WaitReason::RebuildDelay,
+        Err(_) => WaitReason::Other,
     }
 }

@@ -1,13 +1,13 @@
-//! Handlers that say how long silent disks are waited for: a node's maintenance, and the cluster's rebuild delay.
+//! Handlers that say when and how fast disks are rebuilt: a node's maintenance, the rebuild delay and the repair share.
 
 use std::ops::RangeInclusive;
 
-use admin_api::cluster::{Maintenance, RebuildDelay, SetMaintenance, SetRebuildDelay};
+use admin_api::cluster::{Maintenance, RebuildDelay, RepairShare, SetMaintenance, SetRebuildDelay, SetRepairShare};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use proto::operations::Body;
 use proto::rows::DiskState;
-use proto::{ask, level, members};
+use proto::{ask, background, level, members};
 use types::ids::Partition;
 
 use super::AdminCall;
@@ -56,5 +56,21 @@ impl Handle<SetRebuildDelay> for AdminCall {
             self.meta().command(Partition(0), body).await.map_err(meta_error)?;
         }
         Ok(RebuildDelay { seconds })
+    }
+}
+
+impl Handle<SetRepairShare> for AdminCall {
+    async fn handle(&self, SetRepairShare { percent, dry_run }: SetRepairShare) -> ApiResult<RepairShare> {
+        let valid = background::RepairShare::PERCENTS;
+        if !valid.contains(&percent) {
+            let text = format!("the repair share is from {} to {} percent, not {percent}", valid.start(), valid.end());
+            return Err(ApiError::invalid(text));
+        }
+        self.require_level(level::REPAIR_SHARE).await?;
+        if !dry_run {
+            let body = Body::SetRepairShare(background::SetRepairShare { percent });
+            self.meta().command(Partition(0), body).await.map_err(meta_error)?;
+        }
+        Ok(RepairShare { percent })
     }
 }

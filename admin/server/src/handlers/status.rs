@@ -5,12 +5,13 @@ use admin_api::error::ApiResult;
 use admin_api::metadata::MetadataBackup;
 use admin_api::routes::Handle;
 use admin_api::status::{
-    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus,
+    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus, RebuildRate,
     RepairProgress, Status,
 };
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;
 use proto::ask;
+use proto::background::RepairShare;
 use proto::backup::BackupProgress;
 use proto::query::StatusView;
 
@@ -47,6 +48,11 @@ impl Handle<GetStatus> for AdminCall {
             s3_certificate_sha256: s3.tls.as_ref().and_then(ServerTls::fingerprint).map(|hash| hex_encode(&hash)),
             redundancy: policy.unwrap_or_else(|| self.objects().blobs().config().policy).to_string(),
             rebuild_delay_seconds: view.rebuild_delay_s,
+            repair_share_percent: Some(RepairShare::stated(cluster.repair_share).percent()),
+            rebuild_rate: view.rebuild_rate.map(|rate| RebuildRate {
+                bytes_per_second: rate.bytes_per_s,
+                of_last_rebuild: rate.is_of_last_rebuild,
+            }),
             upgrade: FeatureLevels { level: cluster.feature_level, known: proto::level::CURRENT },
             meta: metadata_status(&view, cluster.incarnation),
             chunks: Some(ChunkCounts {

@@ -1,6 +1,7 @@
 //! The progress of rebuilds and drains. The leader reports the remaining work, and the completed share is computed from
 //! the highest amount that it has reported.
 
+use admin_api::jobs::JobProgress;
 use admin_api::overview::Work;
 use i18n::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,8 @@ use super::units::MINUTE_MS;
 pub(super) struct Progress {
     /// Chunks that lack a shard.
     rebuild: Backlog,
+    /// The bytes that their repair writes.
+    rebuild_bytes: Backlog,
     /// Bytes on draining disks.
     drain: Backlog,
 }
@@ -33,6 +36,7 @@ impl Progress {
         let loads = survey.status.loads.iter().filter(|load| draining.contains(&load.disk));
         let is_drained = self.drain.update(loads.map(|load| load.bytes).sum()) && !draining.is_empty();
         let is_rebuilt = self.rebuild.update(survey.status.degraded + survey.status.lost);
+        self.rebuild_bytes.update(survey.status.repair_bytes);
         let drained = is_drained.then(|| sentence!("event.drained", disks = draining));
         // While a disk is missing, rebuilt shards may share a machine and the metadata may lack a replica.
         let is_reduced = survey.answering_voters().count() < survey.voters.len()
@@ -47,11 +51,13 @@ impl Progress {
 
     pub(super) fn rebuild(&self, now_ms: u64, survey: &Survey) -> Option<Work> {
         let status = &survey.status;
-        let share_done = self.share_rebuilt();
+        let share_done =
+            if self.rebuild_bytes.peak > 0 { self.rebuild_bytes.share_done() } else { self.share_rebuilt() };
         (status.repair_chunks > 0 && status.degraded > 0).then(|| Work {
             sentence: sentence!("work.rebuild", share = share_done, left = status.repair_bytes),
             bytes_left: status.repair_bytes,
             share_done,
+            progress: Some(self.rebuild_bytes.progress(status.repair_bytes_per_s)),
             until_ms: (status.repair_bytes_per_s > 0).then(|| end_ms(now_ms, status.repair_eta_s)),
         })
     }
@@ -64,6 +70,7 @@ impl Progress {
             sentence: sentence!("work.drain", disks = draining(survey), share = share_done, left = bytes_left),
             bytes_left,
             share_done,
+            progress: Some(self.drain.progress(status.drain_bytes_per_s)),
             until_ms: (status.drain_bytes_per_s > 0).then(|| end_ms(now_ms, status.drain_eta_s)),
         })
     }
@@ -74,6 +81,16 @@ impl Backlog {
     fn update(&mut self, left: u64) -> bool {
         self.peak = if left == 0 { 0 } else { self.peak.max(left) };
         std::mem::replace(&mut self.left, left) > 0 && left == 0
+    }
+
+    /// The progress of a backlog of bytes. The leader reports a rate of 0 until it has measured one.
+    fn progress(&self, bytes_per_s: u64) -> JobProgress {
+        JobProgress {
+            done_bytes: self.peak.saturating_sub(self.left),
+            total_bytes: (self.peak > 0).then_some(self.peak),
+            bytes_per_second: (bytes_per_s > 0).then_some(bytes_per_s),
+            problem: None,
+        }
     }
 
     fn share_done(&self) -> f64 {

@@ -192,6 +192,16 @@ fn a_dead_disk_keeps_its_serial_number_and_its_rebuild_has_an_end() {
 }
 
 #[test]
+fn a_rebuild_has_its_bytes_and_its_rate_for_a_bar() {
+    let mut cluster = Cluster::of_three();
+    cluster.status = StatusView { degraded: 8, repair_chunks: 8, repair_bytes: 800, ..cluster.status };
+    cluster.after(0);
+    cluster.status = StatusView { repair_bytes: 600, repair_bytes_per_s: 50, ..cluster.status };
+    let progress = cluster.after(4000).work.remove(0).progress.expect("a bar");
+    assert_eq!((progress.done_bytes, progress.total_bytes, progress.bytes_per_second), (200, Some(800), Some(50)));
+}
+
+#[test]
 fn a_rebuild_does_not_claim_full_redundancy_while_a_machine_is_down() {
     for (is_up, code) in [(true, "event.rebuilt"), (false, "event.rebuilt_on_fewer")] {
         let mut cluster = Cluster::of_three();

@@ -87,7 +87,7 @@ impl Store {
             reads: Default::default(),
             appends: Default::default(),
             rot_found: Cell::new(0),
-            last_foreground_request: Cell::new(None),
+            admission: Default::default(),
             tables: Default::default(),
             checkpoints: Default::default(),
             scrub: Cell::default(),

@@ -256,7 +256,7 @@ fn rotten_record_of_a_tail_is_reported_at_the_start() {
         sim.rot(4096 + 4 * 4096 + 9);
         sim.crash();
         let store = open(&sim.node()).await;
-        let damaged = store.inventory(Inventory { after: 0, upto: 0 }).damaged;
+        let damaged = store.inventory(Inventory { after: 0, upto: 0, ..Inventory::default() }).damaged;
         assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [1]);
         let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
         assert_eq!((state.len, state.cut), (27_000, false));

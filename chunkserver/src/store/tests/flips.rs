@@ -105,7 +105,7 @@ async fn look(platform: &Platform, feature_level: u64, acked: &Acked, what: &str
         }
         readable.push(read.is_ok());
     }
-    let page = store.inventory(Inventory { after: 0, upto: u64::MAX });
+    let page = store.inventory(Inventory { after: 0, upto: u64::MAX, ..Inventory::default() });
     let inventory = page.shards.iter().map(|shard| (shard.name.placement, shard.len)).collect();
     let damaged = store.damaged_count();
     for placement in [OLD, SEALED, FENCED] {

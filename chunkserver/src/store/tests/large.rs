@@ -46,7 +46,7 @@ fn checkpoint_writes_and_start_reads_do_not_grow_with_the_shards() {
         let store = Store::open_with_progress(platform, disk, StoreId(77), config, &count).await.expect("store");
         assert!(reads.get() < 20, "{} reads", reads.get());
         assert_eq!(store.shard_count(), 10_000);
-        let page = store.inventory(Inventory { after: 100, upto: u64::MAX });
+        let page = store.inventory(Inventory { after: 100, upto: u64::MAX, ..Inventory::default() });
         assert_eq!((page.shards.len(), page.upto), (4000, 4100));
     });
 }

@@ -116,6 +116,9 @@ pub struct ClusterRow {
     /// The last counter that would have left its range. Since feature level 24.
     #[prost(message, optional, boxed, tag = "17")]
     pub saturated_counter: Option<Box<SaturatedCounter>>,
+    /// Repair's percentage of a disk's time, if an operator has set it. Since feature level 28.
+    #[prost(uint32, optional, tag = "40")]
+    pub repair_share: Option<u32>,
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

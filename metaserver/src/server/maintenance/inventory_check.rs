@@ -93,7 +93,8 @@ impl InventoryCheck {
         let CheckedPage { checked, returned } = if compared {
             self.checker.check_page(disk, disks, after).await?
         } else {
-            let page = self.checker.list_shards(disks, disk, Inventory { after: 0, upto: 0 }).await?;
+            let page =
+                self.checker.list_shards(disks, disk, Inventory { after: 0, upto: 0, ..Inventory::default() }).await?;
             let checked = DiskChecked { differences: self.checker.damaged(disk, &page)?, upto: after, expected: 0 };
             CheckedPage { checked, returned: Vec::new() }
         };

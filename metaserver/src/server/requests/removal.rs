@@ -185,7 +185,8 @@ async fn verify_open_chunks(
     let clock = context.platform.clock();
     let deadline = clock.now() + ASK_TIMEOUT;
     let holds = |chunk: u64, dead: u64, disk: u64| async move {
-        let ask = inventory.list_shards(disks, disk, Inventory { after: chunk - 1, upto: chunk });
+        let ask =
+            inventory.list_shards(disks, disk, Inventory { after: chunk - 1, upto: chunk, ..Inventory::default() });
         match clock.timeout(deadline.saturating_since(clock.now()), ask).await {
             Ok(Ok(page)) => page.shards.iter().any(|held| held.len > dead),
             _ => true,

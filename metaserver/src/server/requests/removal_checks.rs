@@ -75,7 +75,9 @@ async fn flushes(context: &Context, disks: &BTreeMap<u64, DiskRow>, disk: u64) -
     match call(Request::Probe(Probe {})).await {
         // An older node knows no probes, and can only show that it runs.
         Err(CallError::Refused(failure)) if failure.code == code::BAD_REQUEST => {
-            call(Request::Inventory(Inventory { after: u64::MAX - 1, upto: u64::MAX })).await.is_ok()
+            call(Request::Inventory(Inventory { after: u64::MAX - 1, upto: u64::MAX, ..Inventory::default() }))
+                .await
+                .is_ok()
         }
         answer => answer.is_ok(),
     }

@@ -40,6 +40,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         repair_bytes: repairs.bytes_left,
         repair_bytes_per_s: repairs.bytes_per_s,
         repair_eta_s: repairs.eta_s,
+        rebuild_rate: scheduler.rebuild_rate()?,
         drain_bytes_per_s,
         drain_eta_s: left.checked_div(drain_bytes_per_s).unwrap_or(0),
         leader: replica.leader(),

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::background::Wait;
 use proto::members::{PlanTotal, why};
-use proto::rows::ChunkRow;
+use proto::rows::{ChunkRow, ChunkState};
 
+use crate::apply::disks::is_needed;
 use crate::server::placement::planner::{ChunkJob, Pool, why_pending};
 use crate::server::placement::repair_queue::RepairQueue;
 
@@ -36,6 +38,8 @@ struct FoundJob {
 pub(crate) struct WorkSummary {
     first: BTreeSet<FoundJob>,
     rest: BTreeMap<u32, PlanTotal>,
+    /// The chunks whose repair or drain cannot be planned yet.
+    unplanned: BTreeMap<Wait, u64>,
 }
 
 impl WorkSummary {
@@ -47,6 +51,15 @@ impl WorkSummary {
     /// The totals of all other jobs, by reason.
     pub(crate) fn rest(&self) -> BTreeMap<u32, PlanTotal> {
         self.rest.clone()
+    }
+
+    /// How many chunks wait for what, apart from those of the first jobs.
+    pub(crate) fn unlisted_waits(&self) -> BTreeMap<Wait, u64> {
+        let mut waits = self.unplanned.clone();
+        waits.insert(Wait::Room, self.rest.values().map(|total| total.blocked).sum());
+        waits.insert(Wait::Turn, self.rest.values().map(|total| total.moves - total.blocked).sum());
+        waits.retain(|_, chunks| *chunks > 0);
+        waits
     }
 
     /// Adds a chunk's pending move, or plans its job and returns that.
@@ -79,11 +92,14 @@ impl WorkSummary {
         }
     }
 
+    /// Adds a chunk's pending move, or counts what keeps it from having one.
     fn add_pending(&mut self, chunk: u64, row: &ChunkRow, pool: &Pool) {
         if row.pending_move.is_some() {
             let why = why_pending(row, &pool.draining);
             let bytes = pending_bytes(row);
             self.insert(FoundJob { rank: None, within_rank: 0, chunk, why, bytes, is_blocked: false });
+        } else if let Some(wait) = wait_before_planning(row, pool) {
+            *self.unplanned.entry(wait).or_default() += 1;
         }
     }
 
@@ -108,6 +124,28 @@ impl FoundJob {
         let rank = PRIORITY.iter().position(|other| *other == reason);
         FoundJob { rank, within_rank, chunk, why: reason, bytes, is_blocked: false }
     }
+}
+
+/// Why a chunk that lacks a shard, or has to leave a disk, has no such job.
+fn wait_before_planning(row: &ChunkRow, pool: &Pool) -> Option<Wait> {
+    let is_open = row.state() == ChunkState::Open;
+    let has_bytes = if is_open { row.committed_len > 0 } else { row.sealed_len > 0 };
+    let leaves = row.shards.iter().any(|shard| pool.draining.contains(&shard.disk) && is_needed(row, shard.disk));
+    let sound = row.shards.iter().filter(|shard| !shard.bad && pool.space.contains_key(&shard.disk)).count();
+    let lacks = has_bytes && sound < row.redundancy.policy()?.shards();
+    if !leaves && !lacks || pool.urgent_need(row).is_some() {
+        None
+    } else if is_open {
+        Some(Wait::Seal)
+    } else {
+        Some(if lacks_sources(row, pool) { Wait::Shards } else { Wait::RebuildDelay })
+    }
+}
+
+/// Whether fewer of a chunk's shards are on live disks than a read needs.
+pub(crate) fn lacks_sources(row: &ChunkRow, pool: &Pool) -> bool {
+    let reachable = row.shards.iter().filter(|shard| pool.space.contains_key(&shard.disk)).count();
+    row.redundancy.policy().is_some_and(|policy| reachable < policy.needed())
 }
 
 pub(crate) fn add_to_totals(totals: &mut BTreeMap<u32, PlanTotal>, why: u32, bytes: u64, is_blocked: bool) {

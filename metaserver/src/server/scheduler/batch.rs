@@ -5,16 +5,20 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::clock::Instant;
+use proto::background::{Rank, job_memory};
 use proto::members::why;
 use proto::rows::{ChunkRow, ShardRow};
 use types::redundancy::Redundancy;
 
-use super::leases::{Lease, LeaseKey, Leases};
+use super::leases::{ADMITTED_JOBS_PER_DISK, JOBS_PER_DISK, Lease, LeaseKey, Leases};
 use super::plan::MaintenancePlan;
 use crate::server::placement::planner::{ChunkJob, Pool};
+use crate::server::placement::repair_queue::RepairQueue;
 
 /// A move that is larger than 1/n of a disk changes that disk's fill noticeably.
 const NOTICEABLE_SHARE: u64 = 1000;
+/// From this fill of a disk on, in thousandths, compacting its chunks is as urgent as repair.
+const FULL_FILL: u64 = 900;
 
 /// What became of a chunk that was offered.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,11 +36,11 @@ pub(super) struct Batch<'a> {
     pub now: Instant,
     /// The disks of the executor's node.
     pub beside: &'a [u64],
-    executor: &'a str,
+    /// Its slots and its memory shrink with each job that is taken.
+    executor: Executor<'a>,
     pool: Rc<Pool>,
     plan: &'a MaintenancePlan,
     leases: &'a RefCell<Leases>,
-    slots: usize,
     jobs: Vec<ChosenJob<'a>>,
     /// Disks that jobs of the current source wait for, and those of more urgent sources. Without this reservation, jobs
     /// that need few disks would take each one that becomes free.
@@ -47,6 +51,7 @@ pub(super) struct Batch<'a> {
 /// A job that counts against its disks until it is dropped. Its move, once it has an id, gets a lease of its own.
 pub(super) struct ChosenJob<'a> {
     pub job: ChunkJob,
+    pub rank: Rank,
     pub lease: Lease,
     leases: &'a RefCell<Leases>,
 }
@@ -58,11 +63,30 @@ impl Drop for ChosenJob<'_> {
 }
 
 /// The node that asks.
+#[derive(Clone, Copy)]
 pub(super) struct Executor<'a> {
     pub name: &'a str,
     pub disks: &'a [u64],
     /// How many more jobs it can run.
     pub slots: usize,
+    /// It runs no job, and so takes one of any size.
+    pub is_idle: bool,
+    /// `None` for an older executor, which asks no store for admission.
+    pub free_memory_bytes: Option<u64>,
+}
+
+impl Executor<'_> {
+    fn jobs_per_disk(&self, rank: Rank) -> usize {
+        if self.free_memory_bytes.is_some() && rank > Rank::Routine { ADMITTED_JOBS_PER_DISK } else { JOBS_PER_DISK }
+    }
+
+    /// Takes a slot and memory for a job. If the memory is too little, no smaller job may overtake this one.
+    fn take(&mut self, memory_bytes: u64) -> bool {
+        let fits = std::mem::take(&mut self.is_idle) || self.free_memory_bytes.is_none_or(|free| free >= memory_bytes);
+        self.slots = if fits { self.slots - 1 } else { 0 };
+        self.free_memory_bytes = self.free_memory_bytes.map(|free| free.saturating_sub(memory_bytes));
+        fits
+    }
 }
 
 impl<'a> Batch<'a> {
@@ -79,16 +103,15 @@ impl<'a> Batch<'a> {
         let mut batch = Batch {
             now,
             beside,
-            executor: executor.name,
+            executor: *executor,
             pool: pool.near(beside),
             plan,
             leases,
-            slots: executor.slots,
             jobs: Vec::new(),
             awaited: BTreeSet::new(),
             reserved: BTreeSet::new(),
         };
-        batch.prefer_idle_disks(&[]);
+        batch.prefer_idle_disks(&[], Rank::Repair);
         batch
     }
 
@@ -97,12 +120,17 @@ impl<'a> Batch<'a> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.jobs.len() >= self.slots
+        self.executor.slots == 0
     }
 
     /// Switches to the next, less urgent source of jobs.
     pub(super) fn next_source(&mut self) {
         self.reserved.append(&mut self.awaited);
+    }
+
+    /// Switches to the sources of routine jobs, for which fewer disks have room.
+    pub(super) fn begin_routine(&mut self) {
+        self.prefer_idle_disks(&[], Rank::Routine);
     }
 
     pub(super) fn into_jobs(self) -> Vec<ChosenJob<'a>> {
@@ -138,22 +166,27 @@ impl<'a> Batch<'a> {
             return Offered::Blocked;
         }
         let disks = disks_of(row, &job.targets, job.target_redundancy.is_some());
-        if !disks.iter().all(|disk| self.has_room(*disk)) {
+        let rank = rank_of(&job, row, &self.pool);
+        if !disks.iter().all(|disk| self.has_room(*disk, rank)) {
             self.awaited.extend(disks);
             return Offered::Waits;
         }
         if !preferred(&job) || reason == why::BALANCE && !self.note_fill_change(&job) {
             return Offered::Waits;
         }
-        let lease = Lease::new(reason, Some(self.executor), disks, self.now);
+        if !self.executor.take(job_memory(row, job.targets.len(), job.target_redundancy)) {
+            return Offered::Waits;
+        }
+        let lease = Lease::new(reason, Some(self.executor.name), disks, self.now);
         self.leases.borrow_mut().insert(LeaseKey::Starting { chunk }, lease.clone());
-        self.prefer_idle_disks(&job.targets);
-        self.jobs.push(ChosenJob { job, lease, leases: self.leases });
+        self.prefer_idle_disks(&job.targets, rank);
+        self.jobs.push(ChosenJob { job, rank, lease, leases: self.leases });
         Offered::Taken
     }
 
-    fn has_room(&self, disk: u64) -> bool {
-        !self.reserved.contains(&disk) && self.leases.borrow().has_room(disk, self.now)
+    fn has_room(&self, disk: u64, rank: Rank) -> bool {
+        !self.reserved.contains(&disk)
+            && self.leases.borrow().has_room(disk, self.executor.jobs_per_disk(rank), self.now)
     }
 
     /// Returns whether the fill of the job's disks is known. If moves were chosen faster than heartbeats show their effect,
@@ -171,14 +204,26 @@ impl<'a> Batch<'a> {
     }
 
     /// Among targets that are equally safe, those with room for a job come first.
-    fn prefer_idle_disks(&mut self, chosen: &[ShardRow]) {
+    fn prefer_idle_disks(&mut self, chosen: &[ShardRow], rank: Rank) {
         if self.pool.by_copyset.is_some() {
             return;
         }
         let pool = Rc::make_mut(&mut self.pool);
         let leases = self.leases.borrow();
         chosen.iter().for_each(|shard| pool.note_chosen(shard.disk));
-        pool.avoid(|disk| !leases.has_room(disk, self.now));
+        pool.avoid(|disk| !leases.has_room(disk, self.executor.jobs_per_disk(rank), self.now));
+    }
+}
+
+fn rank_of(job: &ChunkJob, row: &ChunkRow, pool: &Pool) -> Rank {
+    let is_full = |disk| pool.fill.get(disk).is_some_and(|fill| *fill >= FULL_FILL);
+    match job.why {
+        why::REPAIR if RepairQueue::urgency(row, |disk| pool.space.contains_key(&disk)) <= 0 => Rank::Urgent,
+        why::REPAIR | why::DRAIN => Rank::Repair,
+        why::COMPACT if pool.candidates.is_empty() || job.sources.iter().any(is_full) => Rank::Repair,
+        // A chunk may leave a draining disk by a transcode.
+        _ if job.sources.iter().any(|disk| pool.draining.contains(disk)) => Rank::Repair,
+        _ => Rank::Routine,
     }
 }
 

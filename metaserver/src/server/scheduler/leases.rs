@@ -4,13 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::background::Wait;
 use proto::members::why;
 use proto::plans::RunningJob;
 
-/// How many jobs may use one disk as source or target at the same time, if it is otherwise idle. The next constant is
-/// the limit while it serves clients.
-const JOBS_PER_DISK: usize = 2;
+/// How many jobs may use one disk as source or target at the same time.
+pub(super) const JOBS_PER_DISK: usize = 2;
+/// The limit for repairs and drains that stores admit. A job has a piece waiting at each of its disks for only a part of
+/// its time, so it takes this many to keep two waiting.
+pub(super) const ADMITTED_JOBS_PER_DISK: usize = 8;
+/// The limit while an executor pauses for a disk's clients.
 const JOBS_PER_BUSY_DISK: usize = 1;
+/// Executors report their jobs every second. A former leader's move that none reports for this long has no executor.
+const UNCLAIMED_LIFE: Duration = Duration::from_secs(5);
 /// How long a disk counts as serving clients after an executor has said so.
 const BUSY_FOR: Duration = Duration::from_secs(3);
 /// A job without progress for this long keeps its lease, but no longer keeps other jobs from its disks.
@@ -50,11 +56,20 @@ pub(super) struct Lease {
     /// The progress that was last reported, and when it last grew.
     steps: u64,
     renewed: Instant,
+    yields_to_clients: bool,
 }
 
 impl Lease {
     pub(super) fn new(why: u32, executor: Option<&str>, disks: BTreeSet<u64>, now: Instant) -> Lease {
-        Lease { why, began: now, executor: executor.map(str::to_owned), disks, steps: 0, renewed: now }
+        Lease {
+            why,
+            began: now,
+            executor: executor.map(str::to_owned),
+            disks,
+            steps: 0,
+            renewed: now,
+            yields_to_clients: false,
+        }
     }
 }
 
@@ -108,6 +123,16 @@ impl Leases {
     pub(super) fn renew(&mut self, job: &RunningJob, now: Instant) {
         if let Some(lease) = self.all.get_mut(&job.into()).filter(|lease| job.steps > lease.steps) {
             (lease.steps, lease.renewed) = (job.steps, now);
+            lease.yields_to_clients = job.yields_to_clients;
+        }
+    }
+
+    /// What holds up a job that is under way.
+    pub(super) fn wait_of(&self, key: LeaseKey, now: Instant) -> Option<Wait> {
+        match self.all.get(&key).filter(|lease| lease.executor.is_some()) {
+            None => Some(Wait::FormerLeader),
+            Some(lease) if now >= lease.renewed + STALLED_AFTER => Some(Wait::Executor),
+            Some(lease) => lease.yields_to_clients.then_some(Wait::Clients),
         }
     }
 
@@ -116,9 +141,12 @@ impl Leases {
         self.started(|lease| lease.executor.as_deref() == Some(executor))
     }
 
-    /// The jobs without progress for `life`, and those of `dead` executors.
+    /// The jobs without progress for `life`, those of `dead` executors, and those that no executor has claimed.
     pub(super) fn expired(&self, dead: &BTreeSet<String>, life: Duration, now: Instant) -> Vec<LeaseKey> {
-        let is_dead = |lease: &Lease| lease.executor.as_ref().is_some_and(|executor| dead.contains(executor));
+        let is_dead = |lease: &Lease| match &lease.executor {
+            Some(executor) => dead.contains(executor),
+            None => now > lease.began + UNCLAIMED_LIFE,
+        };
         self.started(|lease| now.saturating_since(lease.renewed) > life || is_dead(lease))
     }
 
@@ -135,11 +163,11 @@ impl Leases {
     }
 
     /// Whether a disk may take part in one more job.
-    pub(super) fn has_room(&self, disk: u64, now: Instant) -> bool {
+    pub(super) fn has_room(&self, disk: u64, jobs_max: usize, now: Instant) -> bool {
         let Some(work) = self.disks.get(&disk) else { return true };
         let is_active = |key: &&LeaseKey| self.all.get(key).is_some_and(|lease| now < lease.renewed + STALLED_AFTER);
         let is_busy = work.busy_until.is_some_and(|until| now < until);
-        work.jobs.iter().filter(is_active).count() < if is_busy { JOBS_PER_BUSY_DISK } else { JOBS_PER_DISK }
+        work.jobs.iter().filter(is_active).count() < if is_busy { JOBS_PER_BUSY_DISK } else { jobs_max }
     }
 
     /// A move changes how full this disk is by a noticeable share.

@@ -8,6 +8,7 @@ mod batch;
 mod drains;
 mod leases;
 mod plan;
+mod rebuild_rate;
 pub(crate) mod repairs;
 mod routine;
 
@@ -16,21 +17,26 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::clock::Instant;
+use proto::background::{RebuildRate, RepairShare, Wait};
 use proto::members::{PlanView, why};
 use proto::meta::{FinishMove, StartMove};
 use proto::operations::Body;
 use proto::outcome::MoveStarted;
 use proto::plans::{Job, LeaseJobRequest};
+use proto::rows::ChunkRow;
 
 use self::batch::{Batch, ChosenJob, Executor};
 use self::drains::Drains;
 use self::leases::{Lease, LeaseKey, Leases};
 use self::plan::MaintenancePlan;
+use self::rebuild_rate::{Rebuild, Rebuilds};
 use self::repairs::Repairs;
 use self::routine::RoutineJobs;
 use super::allocator::Allocator;
 use super::context::Context;
 use super::error::MetaServerError;
+use super::inventory::InventoryChecker;
+use super::placement::copysets::SCATTER_WIDTH;
 use super::placement::planner::why_pending;
 use super::placement::repair_queue::Progress;
 use super::scan::ChunkScan;
@@ -38,6 +44,8 @@ use super::scan::backlog::Backlog;
 
 /// The most jobs that one executor runs.
 const EXECUTOR_JOBS_MAX: usize = 256;
+/// The most jobs for each of its own disks, if stores admit them. An older executor runs one.
+const EXECUTOR_JOBS_PER_DISK: usize = 3;
 
 pub(crate) struct Scheduler {
     context: Rc<Context>,
@@ -48,6 +56,8 @@ pub(crate) struct Scheduler {
     routine: RoutineJobs,
     plan: MaintenancePlan,
     leases: RefCell<Leases>,
+    inventory: Rc<InventoryChecker>,
+    rebuilds: RefCell<Rebuilds>,
 }
 
 impl Scheduler {
@@ -57,6 +67,7 @@ impl Scheduler {
         scan: &Rc<ChunkScan>,
         backlog: &Rc<Backlog>,
         repairs: &Rc<Repairs>,
+        inventory: &Rc<InventoryChecker>,
     ) -> Scheduler {
         Scheduler {
             context: Rc::clone(context),
@@ -67,6 +78,8 @@ impl Scheduler {
             routine: RoutineJobs::new(context, backlog, repairs),
             plan: MaintenancePlan::default(),
             leases: RefCell::default(),
+            inventory: Rc::clone(inventory),
+            rebuilds: RefCell::default(),
         }
     }
 
@@ -78,14 +91,22 @@ impl Scheduler {
         // A node without disks in use, such as one that was removed and started again, gets no jobs. It would only fail
         // them and delay work that others can do.
         let disks = table.nodes.get(&ask.executor).map_or(&[][..], Vec::as_slice);
-        let most = if ask.is_parallel { disks.len().min(EXECUTOR_JOBS_MAX) } else { disks.len().min(1) };
-        let executor = Executor { name: &ask.executor, disks, slots: most.saturating_sub(ask.running.len()) };
+        let per_disk = if ask.free_memory_bytes.is_some() { EXECUTOR_JOBS_PER_DISK } else { 1 };
+        let most = (disks.len() * per_disk).min(if ask.is_parallel { EXECUTOR_JOBS_MAX } else { 1 });
+        let executor = Executor {
+            name: &ask.executor,
+            disks,
+            slots: most.saturating_sub(ask.running.len()),
+            is_idle: ask.running.is_empty(),
+            free_memory_bytes: ask.free_memory_bytes,
+        };
         let chosen = self.choose(&executor).await?;
         let started =
             futures_util::future::join_all(chosen.into_iter().map(|job| self.start(job, &ask.executor))).await;
         let mut jobs = started.into_iter().collect::<Result<Vec<Option<Job>>, _>>()?.into_iter().flatten();
         let first = jobs.next().unwrap_or_default();
-        Ok(Job { more: jobs.collect(), is_parallel: true, ..first })
+        let repair_share = self.context.cluster().ok().and_then(|cluster| cluster.repair_share);
+        Ok(Job { more: jobs.collect(), is_parallel: true, repair_share, ..first })
     }
 
     async fn take_report(&self, ask: &LeaseJobRequest) -> Result<(), MetaServerError> {
@@ -142,6 +163,7 @@ impl Scheduler {
         self.repairs.offer(&mut batch).await?;
         batch.next_source();
         self.drains.offer(&mut batch)?;
+        batch.begin_routine();
         self.routine.offer(&mut batch)?;
         Ok(batch.into_jobs())
     }
@@ -150,12 +172,13 @@ impl Scheduler {
     async fn start(&self, chosen: ChosenJob<'_>, executor: &str) -> Result<Option<Job>, MetaServerError> {
         let planned = &chosen.job;
         let chunk = chosen.job.chunk;
+        let rank = Some(chosen.rank.into());
         let pinned = self.plan.pin(planned.clone());
         if planned.why == why::COMPACT {
             let job = self.routine.begin_compaction(chunk, chosen.lease.began)?;
             self.leases.borrow_mut().insert(LeaseKey::Compaction { chunk }, chosen.lease.clone());
             tracing::info!(chunk, executor, "compaction leased");
-            return Ok(job);
+            return Ok(job.map(|job| Job { rank, ..job }));
         }
         self.allocator.note_chosen(planned.targets.iter().map(|shard| shard.disk));
         let start = StartMove { chunk, shards: planned.targets.clone(), target_redundancy: planned.target_redundancy };
@@ -168,7 +191,7 @@ impl Scheduler {
         tracing::info!(chunk, why = planned.why, executor, "move leased");
         let MoveStarted { id, chunks } = outcome.read();
         self.leases.borrow_mut().insert(LeaseKey::Move { chunk, id }, chosen.lease.clone());
-        Ok(Some(Job { chunk: chunks.into_iter().next(), ..Job::default() }))
+        Ok(Some(Job { chunk: chunks.into_iter().next(), rank, ..Job::default() }))
     }
 
     async fn finish(&self, done: FinishMove) -> Result<(), MetaServerError> {
@@ -187,7 +210,12 @@ impl Scheduler {
         }
         match lease {
             Some(Lease { why: why::DRAIN, began, .. }) => self.drains.finished(bytes, began, now),
-            Some(Lease { why: why::REPAIR, began, .. }) => self.repairs.finished(done.chunk, bytes, began, now),
+            Some(Lease { why: why::REPAIR, began, .. }) => {
+                self.repairs.finished(done.chunk, bytes, began, now);
+                let share = RepairShare::stated(self.context.cluster()?.repair_share);
+                let disks = self.allocator.pool()?.space.len() as u64;
+                self.rebuilds.borrow_mut().note(Rebuild { share, began, ended: now, repairs: 1, bytes }, disks);
+            }
             _ => {}
         }
         self.repairs.clear_backoff(done.chunk);
@@ -197,7 +225,38 @@ impl Scheduler {
     /// Answers `bixi plan`.
     pub(crate) async fn plan(&self) -> Result<PlanView, MetaServerError> {
         let work = self.scan.work().await?;
-        self.plan.publish(&self.context, self.allocator.pool_now()?, &work).await
+        let now = self.context.platform.clock().now();
+        let awaits_heartbeats = self.allocator.awaits_heartbeats()?;
+        let wait_of = |chunk, row: &ChunkRow| match &row.pending_move {
+            _ if self.leases.borrow().contains(LeaseKey::Starting { chunk }) => Some(Wait::Turn),
+            Some(pending) => self.leases.borrow().wait_of(LeaseKey::Move { chunk, id: pending.id }, now),
+            None if awaits_heartbeats => Some(Wait::Heartbeats),
+            None if self.repairs.is_backing_off(chunk, now) => Some(Wait::Retry),
+            None => Some(Wait::Turn),
+        };
+        let repairs = self.repairs.progress(self.leases.borrow().repairs() as u64);
+        let bytes_per_s = match repairs.bytes_per_s + self.drains.bytes_per_s(now) {
+            0 => self.rebuild_rate()?.map(|rate| rate.bytes_per_s),
+            current => Some(current),
+        };
+        self.plan.publish(&self.context, self.allocator.pool_now()?, &work, bytes_per_s, wait_of).await
+    }
+
+    /// How fast a disk would be rebuilt, if anything has been measured.
+    pub(crate) fn rebuild_rate(&self) -> Result<Option<RebuildRate>, MetaServerError> {
+        let Ok(cluster) = self.context.cluster() else { return Ok(None) };
+        let share = RepairShare::stated(cluster.repair_share);
+        if let Some(rate) = self.rebuilds.borrow().last_rate(share) {
+            return Ok(Some(rate));
+        }
+        let table = self.context.disk_table()?;
+        let mut disks = self.context.disk_states()?.working;
+        disks.retain(|disk| table.rows.get(disk).is_some_and(|row| !row.gives_up_shards()));
+        let speeds = disks.iter().filter_map(|disk| self.inventory.findings(*disk).piece_bytes_per_s).collect();
+        // Only the nodes that share chunks with the lost disk take part.
+        let sharing = disks.len() * SCATTER_WIDTH / table.nodes.len().max(SCATTER_WIDTH);
+        let others = sharing.saturating_sub(1).max(1) as u64;
+        Ok(cluster.redundancy.policy().and_then(|policy| rebuild_rate::by_speed(speeds, others, policy, share)))
     }
 
     pub(crate) async fn repair_progress(&self) -> Result<Progress, MetaServerError> {

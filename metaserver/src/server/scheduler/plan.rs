@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::background::{Wait, WaitTotal};
 use proto::members::{PlanView, PlannedMove};
 use proto::rows::ChunkRow;
 
@@ -13,12 +14,12 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::{ChunkJob, Pool, why_pending};
 use crate::server::scan::FoundWork;
-use crate::server::scan::work::{add_to_totals, pending_bytes};
+use crate::server::scan::work::{add_to_totals, lacks_sources, pending_bytes};
 
 /// Jobs that are planned before other tasks get their turn.
 const PLANNED_AT_ONCE: usize = 32;
-/// For the estimate: the bytes of new shards that one job writes a second under client load, including reading them back
-/// (`client/src/background`), and the disks that it keeps from other jobs.
+/// For the estimate while no speed has been measured: the bytes of new shards that one job writes a second, and the disks
+/// that it keeps from other jobs.
 const JOB_BYTES_PER_S: u64 = 64 << 20;
 const DISKS_PER_JOB: usize = 5;
 
@@ -58,15 +59,19 @@ impl MaintenancePlan {
         pinned
     }
 
-    /// Plans the first jobs that the scan has found, as their chunks are now, and publishes them.
+    /// Plans the first jobs that the scan has found, as their chunks are now, and publishes them. `wait_of` says what holds up
+    /// a job for which there are sources and targets.
     pub(super) async fn publish(
         &self,
         context: &Context,
         mut pool: Pool,
         work: &FoundWork,
+        measured_bytes_per_s: Option<u64>,
+        wait_of: impl Fn(u64, &ChunkRow) -> Option<Wait>,
     ) -> Result<PlanView, MetaServerError> {
         let mut moves = Vec::new();
         let mut totals = work.summary.rest();
+        let mut waits = work.summary.unlisted_waits();
         let mut listed = BTreeSet::new();
         for (index, chunk) in work.summary.first_chunks().enumerate() {
             if (index + 1).is_multiple_of(PLANNED_AT_ONCE) {
@@ -85,10 +90,17 @@ impl MaintenancePlan {
             };
             add_to_totals(&mut totals, one.why, one.bytes, is_blocked);
             listed.insert(chunk);
-            moves.push(one);
+            let wait = match wait_of(chunk, &row) {
+                Some(Wait::Turn | Wait::Retry) if lacks_sources(&row, &pool) => Some(Wait::Shards),
+                Some(Wait::Turn | Wait::Retry) if is_blocked => Some(Wait::Room),
+                other => other,
+            };
+            wait.into_iter().for_each(|wait| *waits.entry(wait).or_default() += 1);
+            moves.push(PlannedMove { wait: wait.map(i32::from), ..one });
         }
         self.published.borrow_mut().retain(|chunk, _| listed.contains(chunk));
-        let bytes_per_s = pool.space.len().div_ceil(DISKS_PER_JOB) as u64 * JOB_BYTES_PER_S;
+        let bytes_per_s =
+            measured_bytes_per_s.unwrap_or(pool.space.len().div_ceil(DISKS_PER_JOB) as u64 * JOB_BYTES_PER_S);
         let bytes: u64 = totals.values().map(|total| total.bytes).sum();
         let eta_s = if totals.is_empty() { 0 } else { bytes.checked_div(bytes_per_s).unwrap_or(0).max(1) };
         Ok(PlanView {
@@ -97,6 +109,7 @@ impl MaintenancePlan {
             eta_s,
             bytes_per_s,
             is_counting: work.is_counting,
+            waits: waits.into_iter().map(|(wait, chunks)| WaitTotal { wait: wait.into(), chunks }).collect(),
         })
     }
 }
@@ -109,6 +122,7 @@ fn planned(job: &ChunkJob) -> PlannedMove {
         sources: job.sources.clone(),
         targets: job.targets.iter().map(|shard| shard.disk).collect(),
         under_way: false,
+        wait: None,
     }
 }
 
@@ -123,5 +137,6 @@ fn under_way(chunk: u64, row: &ChunkRow, pool: &Pool) -> PlannedMove {
         sources: row.shards.iter().filter(|shard| moved(shard.index)).map(|shard| shard.disk).collect(),
         targets: pending.clone().map(|shard| shard.disk).collect(),
         under_way: true,
+        wait: None,
     }
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::background::{Rank, job_memory};
 use proto::chunk::{HeldShard, ShardName};
 use proto::meta::{ChunkEntry, FinishMove};
 use proto::plans::{Job, LeaseJobRequest, RunningJob};
@@ -45,7 +46,12 @@ fn entries(mut first: Job) -> Vec<ChunkEntry> {
 }
 
 fn running(entry: &ChunkEntry, steps: u64) -> RunningJob {
-    RunningJob { chunk: entry.chunk, move_id: entry.row.pending_move.as_ref().map(|pending| pending.id), steps }
+    RunningJob {
+        chunk: entry.chunk,
+        move_id: entry.row.pending_move.as_ref().map(|pending| pending.id),
+        steps,
+        yields_to_clients: false,
+    }
 }
 
 /// Puts the new shards on their disks. Otherwise the inventory check would have them repaired, which goes before all else.
@@ -152,7 +158,7 @@ fn lease_lasts_while_its_job_makes_progress_and_a_busy_disk_gets_one_job() {
                 running,
                 done,
                 serves_clients,
-                compacted: 0,
+                ..LeaseJobRequest::default()
             };
             entries(world.server.parts.scheduler.lease_job(ask).await.expect("lease"))
         };
@@ -169,5 +175,30 @@ fn lease_lasts_while_its_job_makes_progress_and_a_busy_disk_gets_one_job() {
         assert!(is_pending(), "it outlasts the 120 s of a lease");
         world.wait(125).await;
         assert!(!is_pending());
+    });
+}
+
+#[test]
+fn executor_gets_as_many_jobs_as_its_memory_holds_and_one_at_least() {
+    story(|world| async move {
+        world.add_disks(3..7, 0).await;
+        // Each chunk has no shard to spare, and each repair has to read disk 3.
+        world.add_chunks(20, |_, _| vec![3]);
+        let ask = async |jobs: &[ChunkEntry], free_bytes| {
+            let ask = LeaseJobRequest {
+                executor: node_of(3),
+                is_parallel: true,
+                running: jobs.iter().map(|job| running(job, 0)).collect(),
+                free_memory_bytes: Some(free_bytes),
+                ..LeaseJobRequest::default()
+            };
+            world.server.parts.scheduler.lease_job(ask).await.expect("lease")
+        };
+        let first = ask(&[], 1).await;
+        assert_eq!((first.rank(), first.more.len()), (Rank::Urgent, 0));
+        let jobs = entries(first);
+        let each = job_memory(&jobs[0].row, 1, None);
+        assert_eq!(entries(ask(&jobs, each - 1).await).len(), 0);
+        assert_eq!(entries(ask(&jobs, 3 * each).await).len(), 3);
     });
 }

@@ -10,6 +10,7 @@ mod large_objects;
 mod leader;
 mod metadata;
 mod nodes;
+mod repair_share;
 mod repairs;
 mod seals;
 mod seeds;

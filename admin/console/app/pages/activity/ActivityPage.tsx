@@ -1,6 +1,7 @@
 import { useSignal } from "@preact/signals";
 import { Loaded } from "../../components/Failure";
 import { Heading, Section } from "../../components/Heading";
+import { JobBar } from "../../components/JobBar";
 import { Pager } from "../../components/Pager";
 import { Mark } from "../../components/Text";
 import { may, overview } from "../../state/connection";
@@ -44,7 +45,7 @@ function WorkUnderWay() {
             {t("activity.under_way")}
           </h2>
           <p class="verdict">{say(task.sentence)}</p>
-          <progress value={task.share_done} aria-label={t("activity.under_way")} />
+          {task.progress && <JobBar {...task.progress} />}
           {task.until_ms && <p>{t("activity.until", task)}</p>}
         </section>
       ))}

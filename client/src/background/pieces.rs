@@ -1,0 +1,182 @@
+//! Sends the requests of a job in pieces, each when its store admits it.
+//!
+//! A store of an older version admits nothing, and only says whether it serves clients. While it does, it gets one
+//! request at a time, with a pause after each.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use platform::Platform;
+use platform::clock::Instant;
+use proto::background::{Admit, Rank};
+use proto::rows::ShardRow;
+use rpc::call::CallError;
+use rpc::peers::Peers;
+use tokio::sync::Mutex;
+use types::ids::{ChunkId, RequestId};
+
+use super::window::Window;
+use crate::chunk::shards::Shards;
+
+/// For an older store with clients, pause three times as long as the request took (25 % duty cycle).
+const PAUSE: u32 = 3;
+/// The longest pause, so that a request that was slow for another reason does not stall the job.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// What all jobs of an executor share.
+pub(super) struct Pacing {
+    pub peers: Peers,
+    pub shards: Shards,
+    /// As the leader last stated it.
+    pub repair_share: Cell<Option<u32>>,
+    /// A job has paused for an older store since the last report to the leader.
+    pub has_paused: Cell<bool>,
+    window: Window,
+    older_stores: RefCell<BTreeMap<u64, Rc<Mutex<()>>>>,
+}
+
+impl Pacing {
+    pub(super) fn new(peers: Peers, shards: Shards) -> Pacing {
+        Pacing {
+            peers,
+            shards,
+            repair_share: Cell::default(),
+            has_paused: Cell::default(),
+            window: Window::default(),
+            older_stores: RefCell::default(),
+        }
+    }
+}
+
+/// The requests of one job.
+pub(super) struct Pieces {
+    pub pacing: Rc<Pacing>,
+    pub chunk: ChunkId,
+    pub rank: Rank,
+    /// From then on the job waits for no turn, because its leader is too old to renew its lease.
+    pub hurries_from: Option<Instant>,
+    /// See [`proto::plans::RunningJob`] for this field and the next.
+    pub steps: Cell<u64>,
+    pub yields_to_clients: Cell<bool>,
+}
+
+/// What became of the wait for a turn.
+#[derive(PartialEq, Eq)]
+enum Turn {
+    Admitted,
+    OlderStore,
+}
+
+/// The answer to each request of a piece. The outer error means that the store could not be asked for its turn.
+pub(super) type Answers<T> = Result<Vec<Result<T, CallError>>, CallError>;
+
+impl Pieces {
+    pub(super) fn platform(&self) -> &Platform {
+        self.pacing.peers.platform()
+    }
+
+    /// Reads ranges of a shard as one piece.
+    pub(super) async fn read(&self, shard: ShardRow, ranges: &[Range<u64>]) -> Answers<Bytes> {
+        let request = self.pacing.peers.new_request();
+        let len = |range: &Range<u64>| range.end - range.start;
+        let read =
+            |range: &Range<u64>| self.pacing.shards.read(self.chunk.0, shard, range.start, len(range) as u32, request);
+        self.send(shard.disk, request, ranges.iter().map(len).sum(), ranges.iter().map(read)).await
+    }
+
+    /// Appends `parts` to a shard as one piece, beginning at `offset`.
+    pub(super) async fn append(
+        &self,
+        shard: ShardRow,
+        epoch: u64,
+        offset: u64,
+        parts: Vec<Bytes>,
+    ) -> Result<(), CallError> {
+        let request = self.pacing.peers.new_request();
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        let mut next = offset;
+        let appends = parts.into_iter().map(|part| {
+            let at = next;
+            next += part.len() as u64;
+            self.pacing.shards.append(self.chunk.0, shard, epoch, at, part, false, request)
+        });
+        self.send(shard.disk, request, bytes, appends).await?.into_iter().try_for_each(|answer| answer.map(drop))
+    }
+
+    /// Waits until these disks would admit a piece. It follows appends whose disks were not known before.
+    pub(super) async fn wait_for_disks(&self, disks: &[u64]) {
+        // A disk that cannot be asked fails the next append, and the writer then takes another chunk.
+        join_all(disks.iter().map(|disk| self.wait_for_turn(*disk, self.pacing.peers.new_request(), 0))).await;
+    }
+
+    async fn send<T>(
+        &self,
+        disk: u64,
+        request: RequestId,
+        bytes: u64,
+        calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>>>,
+    ) -> Answers<T> {
+        let Pacing { shards, window, .. } = &*self.pacing;
+        let pauses = self.wait_for_turn(disk, request, bytes).await? == Turn::OlderStore && shards.is_busy();
+        if !pauses && !shards.disks().is_slow(disk) {
+            let _permit = window.enter().await;
+            return Ok(join_all(calls).await);
+        }
+        // On a slow disk or link, the last of several requests at once would time out.
+        let mut answers = Vec::new();
+        for call in calls {
+            let answer = if pauses { self.with_pause(disk, call).await } else { call.await };
+            self.steps.update(|steps| steps + 1);
+            match answer {
+                Err(error @ CallError::TimedOut { .. }) => return Err(error),
+                answer => answers.push(answer),
+            }
+        }
+        Ok(answers)
+    }
+
+    async fn wait_for_turn(&self, disk: u64, request: RequestId, bytes: u64) -> Result<Turn, CallError> {
+        let clock = self.platform().clock();
+        let began = clock.now();
+        while self.hurries_from.is_none_or(|from| clock.now() < from) {
+            let asked = clock.now();
+            let waited_ms = asked.saturating_since(began).as_millis() as u64;
+            let ask = Admit { rank: self.rank.into(), repair_share: self.pacing.repair_share.get(), bytes, waited_ms };
+            let answer = self.pacing.shards.admit(disk, ask, request).await?;
+            self.steps.update(|steps| steps + 1);
+            if !self.pacing.shards.disks().is_slow(disk) {
+                let held = Duration::from_millis(answer.map_or(0, |answer| answer.held_ms));
+                self.pacing.window.note_delay(clock.now().saturating_since(asked + held));
+            }
+            let Some(answer) = answer else { return Ok(Turn::OlderStore) };
+            self.yields_to_clients.set(answer.has_clients);
+            if answer.is_admitted {
+                break;
+            }
+        }
+        Ok(Turn::Admitted)
+    }
+
+    async fn with_pause<T>(&self, disk: u64, call: impl Future<Output = T>) -> T {
+        let store = Rc::clone(self.pacing.older_stores.borrow_mut().entry(disk).or_default());
+        let _alone = store.lock().await;
+        self.pacing.has_paused.set(true);
+        self.yields_to_clients.set(true);
+        let clock = self.platform().clock();
+        let began = clock.now();
+        let answer = call.await;
+        clock.sleep((clock.now().saturating_since(began) * PAUSE).min(PAUSE_MAX)).await;
+        answer
+    }
+}
+
+/// Cuts a range into consecutive ones of `step` bytes and a rest.
+pub(super) fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
+    let end = range.end;
+    range.step_by(step as usize).map(move |start| start..end.min(start + step))
+}

@@ -1,0 +1,96 @@
+//! Writes the new shards of a move, seals them and reads them back.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::future::{try_join, try_join_all};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use platform::injected::InjectedBug;
+use proto::rows::ShardRow;
+use types::checksum::crc64;
+
+use super::pieces::{Pieces, split};
+
+/// The pieces of one shard that wait to be read back at the same time.
+const READ_BACK_DEPTH: usize = 2;
+
+pub(super) struct Targets<'a> {
+    pub pieces: &'a Pieces,
+    pub shards: &'a [ShardRow],
+    pub epoch: u64,
+    /// The length of each shard.
+    pub len: u64,
+}
+
+/// The parts of a piece that was written, and their checksums.
+struct Written {
+    shard: ShardRow,
+    ranges: Vec<Range<u64>>,
+    sums: Vec<u64>,
+}
+
+impl Targets<'_> {
+    /// Builds the shards. `produce` returns the parts of one piece of each, while the piece before is written.
+    pub(super) async fn build(
+        &self,
+        piece_len: u64,
+        produce: impl AsyncFn(Range<u64>) -> Result<Vec<Vec<Bytes>>, String>,
+    ) -> Result<(), String> {
+        if self.len == 0 {
+            // An empty shard is created by its fence; a seal needs it to exist.
+            return Err("chunk is empty".into());
+        }
+        let mut written = Vec::new();
+        let mut ready = Vec::new();
+        let mut ready_offset = 0;
+        for piece in split(0..self.len, piece_len) {
+            let (done, next) = try_join(self.append(ready_offset, ready), produce(piece.clone())).await?;
+            written.extend(done);
+            ready = next;
+            ready_offset = piece.start;
+        }
+        written.extend(self.append(ready_offset, ready).await?);
+        self.pieces.platform().cover("new shards are written");
+        try_join_all(self.shards.iter().map(|shard| self.seal(*shard))).await?;
+        if self.pieces.platform().injected(InjectedBug::RepairNotReadBack) {
+            return Ok(());
+        }
+        // The old shards are deleted when the move commits, so first verify the new ones by reading them from the devices.
+        let reads = stream::iter(written).map(|piece| self.read_back(piece));
+        reads.buffer_unordered(READ_BACK_DEPTH * self.shards.len().max(1)).try_collect().await
+    }
+
+    async fn append(&self, offset: u64, pieces: Vec<Vec<Bytes>>) -> Result<Vec<Written>, String> {
+        let append = async |(shard, parts): (ShardRow, Vec<Bytes>)| {
+            let mut written = Written { shard, ranges: Vec::new(), sums: Vec::new() };
+            for part in &parts {
+                let start = written.ranges.last().map_or(offset, |last| last.end);
+                written.ranges.push(start..start + part.len() as u64);
+                written.sums.push(crc64(part));
+            }
+            let appended = self.pieces.append(shard, self.epoch, offset, parts).await;
+            appended.map(|()| written).map_err(|error| format!("writing to disk {}: {error}", shard.disk))
+        };
+        try_join_all(self.shards.iter().copied().zip(pieces).map(append)).await
+    }
+
+    async fn seal(&self, shard: ShardRow) -> Result<(), String> {
+        let Pieces { pacing, chunk, .. } = self.pieces;
+        match pacing.shards.seal(chunk.0, shard, self.epoch, self.len, pacing.peers.new_request()).await {
+            Ok(state) if state.sealed && state.len == self.len => Ok(()),
+            Ok(_) => Err("target sealed at another length".into()),
+            Err(error) => Err(format!("sealing on disk {}: {error}", shard.disk)),
+        }
+    }
+
+    async fn read_back(&self, Written { shard, ranges, sums }: Written) -> Result<(), String> {
+        let failed = |error| format!("reading back from disk {}: {error}", shard.disk);
+        let answers = self.pieces.read(shard, &ranges).await.map_err(failed)?;
+        for ((answer, sum), range) in answers.into_iter().zip(sums).zip(ranges) {
+            if crc64(&answer.map_err(failed)?) != sum {
+                return Err(format!("shard {} reads back other bytes at {}", shard.index, range.start));
+            }
+        }
+        Ok(())
+    }
+}
