@@ -385,7 +385,7 @@ impl ChunkReader {
     /// # Errors
     /// Too few of them answer.
     #[boxed(?Send)]
-    pub async fn rebuild(
+    async fn rebuild(
         &self,
         chunk: ChunkId,
         row: &ChunkRow,

@@ -382,13 +382,6 @@ impl ChunkWriter {
         }
     }
 
-    /// Splits `data` into the bytes of each shard, including parity, in order of shard index. `data` must be whole
-    /// stripes of a policy with parity.
-    pub(crate) fn columns(&self, policy: Redundancy, cell: usize, data: &Bytes) -> Vec<Bytes> {
-        assert!(data.len() / policy.needed() <= APPEND_MAX, "more than an append takes");
-        self.0.parity.columns(self.platform(), policy, cell, data)
-    }
-
     pub fn parity(&self) -> &Parity {
         &self.0.parity
     }

@@ -4,7 +4,6 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use chunkserver::service::ChunkService;
 use chunkserver::store::status::StoreStatus;
 use client::meta::{MetaClient, MetaError};
@@ -49,7 +48,6 @@ impl Vitals {
 
     /// Sends one heartbeat for a program that knows the feature level `level`, and starts the next probes and echoes. A disk
     /// that hangs, or whose reactor does, is left out, so that any leader takes it for silent.
-    #[boxed(?Send)]
     pub async fn heartbeat(&self, disks: &[ReportedDisk], level: u64) -> Result<HeartbeatAck, MetaError> {
         let clock = self.meta.platform().clock();
         let statuses = self.service.statuses(self.meta.platform()).await;
