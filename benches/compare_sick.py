@@ -23,7 +23,7 @@ from steady_load import MIB, Gets, Request, SteadyLoad
 
 SLOW_DISK_MS, SLOW_LINK_MBIT = 30, 10
 # After each request. With the last, the five clients of Bixi make at most 17 requests a second.
-PAUSE_S, LARGE_PAUSE_S, HARD_DISK_PAUSE_S = 0.03, 0.15, 0.3
+PAUSE_S, LARGE_PAUSE_S, HARD_DISK_PAUSE_S = 0.05, 0.25, 0.3
 WARM_UP_S = 1
 # Longer than it takes to notice a dead machine.
 AWAY_S = 6
@@ -82,8 +82,8 @@ class Period:
         return [one for one in requests if one.began < self.ended and (one.ended or math.inf) > self.began]
 
     def times_ms(self, requests: list[Request]) -> list[float]:
-        """Ascending, without failed requests. One that still runs counts with the time that it has waited."""
-        return sorted(((one.ended or time.monotonic()) - one.began) * 1000 for one in self.select(requests) if not one.error)
+        """Ascending, without failed requests. One that outlasts the period counts with its wait until the end."""
+        return sorted((min(one.ended or math.inf, self.ended) - one.began) * 1000 for one in self.select(requests) if not one.error)
 
     def percentiles(self, requests: list[Request]) -> list[float]:
         times = self.times_ms(requests)
@@ -138,7 +138,7 @@ def measure(store: SickStore, name: str, options: argparse.Namespace) -> list[li
         row.fault(store, victim)
         if row.repairs:
             sick, rate = watch_repair(store, 3 * options.seconds)
-            name += f", repair at {number(rate)} MiB/s"
+            name += f", repair at {number(rate)} MiB/s" if rate else ", no repair seen"
         elif row.lasts:
             time.sleep(options.settle_seconds)
             sick = watch(options.seconds)

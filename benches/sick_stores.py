@@ -40,7 +40,7 @@ class SickStore(abc.ABC):
 
     @abc.abstractmethod
     def lose_disk(self, name: str) -> None:
-        """The machine's last disk loses its data. Returns when the repair has begun."""
+        """A disk of the machine loses its data. Returns when the repair has begun."""
 
     @abc.abstractmethod
     def bytes_to_repair(self) -> int: ...
@@ -83,10 +83,11 @@ class Bixi(SickStore):
 
     def lose_disk(self, name: str) -> None:
         node = self.nodes[name]
+        fullest = max(node.devices, key=lambda device: node.disk(node.directory(device))["shard_bytes"])
         for operation in ("read", "write", "flush"):
-            self.hardware.devices.fail(node.devices[-1], operation)
+            self.hardware.devices.fail(fullest, operation)
         wait_for("the disk is given up", lambda: "lost" in self.nodes[self.entry].states(name), pause=0.3)
-        wait_for("the repair has begun", self.bytes_to_repair, pause=0.3)
+        self.nodes[self.entry].api.until("status", lambda status: not status["chunks"]["counting"])
 
     def bytes_to_repair(self) -> int:
         return int(self.nodes[self.entry].api("status")["repair"]["bytes_left"])
@@ -105,8 +106,7 @@ class Minio(SickStore):
         for name in self.addresses:
             self.launch(name)
             stack.callback(self.kill, name)
-        for name in self.addresses:
-            self.wait_until_safe_to_stop(name)
+        self.wait_until_safe_to_stop(self.entry)
 
     def launch(self, name: str) -> None:
         folder = self.hardware.folder
@@ -127,7 +127,9 @@ class Minio(SickStore):
         self.wait_for_health(name, "cluster")
 
     def wait_until_safe_to_stop(self, name: str) -> None:
-        self.wait_for_health(name, "cluster?maintenance=true")
+        """Each server finds the drives of one that has returned in its own time, so all are asked."""
+        for asked in self.addresses:
+            self.wait_for_health(asked, "cluster?maintenance=true")
 
     def wait_for_health(self, name: str, check: str) -> None:
         wait_for(f"{name} passes {check}", lambda: get(self.addresses[name], f"/minio/health/{check}")[0] == 200, pause=0.2)

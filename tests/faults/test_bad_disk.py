@@ -5,6 +5,7 @@ Rows 3, 4, 5 and 13 of the fault table in docs/internals/semantics.md. Real file
 (devices.py).
 """
 
+import pathlib
 import time
 
 import pytest
@@ -137,7 +138,6 @@ def test_a_slow_disk_is_left_out_of_new_chunks(stack):
         began = time.monotonic()
         wait_for("the disk is found to be slow", lambda: found_slow() > before)
         found = time.monotonic() - began
-        # It is tried again after 15 seconds, and these puts take less.
         without = Times(put, PUTS)
     ratio = without.p99() / healthy.p99()
     print(f"{redundancy_of(server)}: {PUTS} puts before: {healthy}; found after {found:.1f} s; then: {without}, p99 {ratio:.1f} times as long")
@@ -156,8 +156,7 @@ def redundancy_of(server: Server) -> str:
 
 @pytest.mark.long
 def test_a_volume_goes_on_beside_a_slow_disk(tmp_path):
-    """One disk of six takes 50 ms longer for everything. Prints how long writes take before and after; that they pass
-    the disk by is not asserted: where no other chunk is granted soon a volume keeps using the one it has."""
+    """One disk of six takes 50 ms longer for everything. Prints how long writes take before and after it is found."""
     nbd, block, blocks = f"127.0.0.1:{free_port()}", 4096, 4096
     with Devices(tmp_path, 6, 1024) as devices:
         server = Server(tmp_path / "server", [mount / "data" for mount in devices.mounts], ("--nbd-addr", nbd))
@@ -172,18 +171,17 @@ def test_a_volume_goes_on_beside_a_slow_disk(tmp_path):
                 written[at] = version.to_bytes(8, "little") * (block // 8)
                 client.write(at * block, written[at])
 
-            def is_found() -> bool:
-                return server.metrics()["bixi_disks_found_slow_total"] > 0
+            def fullest() -> str:
+                row = max(server.status()["disks"], key=lambda row: row["shard_bytes"])
+                return row["path"] if row["shard_bytes"] else ""
+
+            def slow_paths() -> list:
+                return [row["path"] for row in server.status()["disks"] if row["slow"]]
 
             healthy = Times(write, 500)
-            # Until it is one that the volume is written to now.
-            for slow in reversed(range(6)):
-                devices.delay(slow, 50)
-                first = Times(write, 50)
-                if is_found():
-                    break
-                devices.delay(slow, 0)
-            assert is_found(), f"no disk of six was found to be slow: {first}"
+            devices.delay(slow := server.dirs.index(pathlib.Path(wait_for("a disk holds the journal", fullest))), 50)
+            first = Times(write, 50)
+            wait_for("the disk is found to be slow", lambda: slow_paths() == [str(server.dirs[slow])], pause=0.3)
             then = Times(write, 200)
             print(f"4 KiB writes before: {healthy}; the first 50: {first}; then: {then}, p99 {then.p99() / healthy.p99():.1f} times as long")
             assert max(first.ms[-1], then.ms[-1]) < 10_000

@@ -73,7 +73,8 @@ def test_a_failed_disk_that_works_again_is_taken_back_at_the_next_start(stack):
 def test_a_disk_that_hangs_is_not_declared_failed(stack):
     devices, server, objects = stack
     devices.freeze(0)
-    stays("it has not failed", lambda: server.disk(server.dirs[1])["state"] in ("in", "silent"), PAST_THREE_TRIES_S, pause=2)
+    wait_for("it is silent", lambda: server.disk(server.dirs[1])["state"] == "silent", pause=0.5)
+    stays("it has not failed", lambda: server.disk(server.dirs[1])["state"] == "silent", PAST_THREE_TRIES_S, pause=2)
     devices.thaw(0)
     server.wait_disks(None, "in")
     objects.put("second").check()

@@ -108,6 +108,8 @@ def test_a_slow_disk_of_a_follower_is_named_keeps_its_data_and_recovers(hardware
     with loaded(hardware, nodes, entry) as load:
         hardware.devices.delay(device, SLOW_MS)
         assert_same_words(entry, entry.api.finding("disk_slow", disk=disk))
+        metrics = entry.metrics()
+        assert metrics["bixi_disk_slow"] == 1 and metrics["bixi_slow_part_seconds"] > metrics["bixi_slow_part_peers_seconds"]
         load.goes_on()
         entry.run("safe-to-remove", "node", leader.name, code=FAILED)
         stays("it is in, and its machine is ready", lambda: (entry.states(), victim.readiness()) == ({"in"}, (200, 200)), 1.5 * DELAY_S)
@@ -227,7 +229,7 @@ def test_a_disk_that_is_accepted_as_slow_is_named_only_when_it_hangs_or_after_un
     for wrong in ((), ("seven",), ("-1",), ("1.5",), ("",), (str(1 << 64),), ("--undo",)):
         entry.run("disk", "accept-slow", *wrong, code=USAGE)
     for flags in ((), ("--undo",)):
-        assert "99" in entry.run("disk", "accept-slow", 99, *flags, code=NOT_FOUND)
+        assert "1 to 6" in entry.run("disk", "accept-slow", 99, *flags, code=NOT_FOUND)
     with loaded(hardware, nodes, entry):
         hardware.devices.delay(device, SLOW_MS)
         entry.api.finding("disk_slow", disk=disk)
