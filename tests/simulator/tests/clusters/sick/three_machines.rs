@@ -72,7 +72,11 @@ fn large_object_is_written_as_copies_while_a_machine_is_away_and_striped_later()
         rig.on(0, async |server| put(&server, "key", content(7, 3 << 20)).await).await;
         assert_eq!(policies().await, [COPIES]);
         rig.start(2).await;
-        rig.within(300 * SECOND, "it is striped", async || policies().await == [STRIPES]).await;
+        rig.sleep(5 * SECOND).await;
+        // A chunk is striped when its writer has released it, which that does at its next write.
+        rig.on(0, async |server| put(&server, "next", content(8, 1 << 20)).await).await;
+        rig.within(60 * SECOND, "it is striped", async || !policies().await.contains(&COPIES)).await;
+        assert!(policies().await.contains(&STRIPES));
         rig.crash(0);
         assert!(rig.on(1, async |server| get(&server, "key").await).await == content(7, 3 << 20));
     });
