@@ -46,10 +46,9 @@ def test_three_machines_warn_of_a_drain_and_explain_a_rebuild_that_waits(tmp_pat
         Objects(a).put("kept")
         done = a.command("node", "drain", "c", "--dry-run", text=True)
         assert done.returncode == DRY_RUN and "leaves 2 machines in use" in done.stderr, done
-        [disk] = a.disks("c")
+        # The end of its session seals the chunks. Open ones would be repaired without the delay.
+        a.restart()
+        a.wait_whole()
         c.kill()
-        a.wait_disks("c", "silent")
-        wait_for("plan names the wait", lambda: a.ask("plan")["waits"])
-        a.run("disk", "remove", str(disk["disk"]), "--lost", "--yes")
-        wait_for("plan says that there is no room", lambda: "No disk has room" in a.run("plan"))
-        assert {move["waits_for"] for move in a.ask("plan")["moves"]} == {"room"}
+        wait_for("plan names the wait", lambda: "rebuild_delay" in [wait["waits_for"] for wait in a.ask("plan")["waits"]])
+        assert "until the rebuild delay" in a.run("plan")

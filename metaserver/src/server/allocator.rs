@@ -43,7 +43,8 @@ impl Allocator {
             .map(|heard| (heard.disk, (heard.total_bytes.saturating_sub(heard.available_bytes), heard.total_bytes)));
         let table = self.context.disk_table()?;
         let cluster = self.context.cluster()?;
-        let pool = Pool::new(&table.rows, self.candidates(&[])?, space.collect()).with_domains(table.domains);
+        let mut pool = Pool::new(&table.rows, self.candidates(&[])?, space.collect()).with_domains(table.domains);
+        pool.avoid_slow(self.context.verdicts().slow_disks());
         Ok(pool.in_cluster(cluster, table.devices))
     }
 

@@ -52,7 +52,13 @@ export interface Overview {
   full: Answer;
   site?: Answer;
   findings: Finding[];
-  work: { sentence: Sentence; bytes_left: number; share_done: number; progress: JobProgress | null; until_ms: number | null }[];
+  work: {
+    sentence: Sentence;
+    bytes_left: number;
+    share_done: number;
+    progress: JobProgress | null;
+    until_ms: number | null;
+  }[];
   safety: { disks: number; machines: number };
   rates: Record<Service, Rate>;
   room: {

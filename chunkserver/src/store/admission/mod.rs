@@ -97,7 +97,7 @@ impl Store {
         self.turns().has_clients()
     }
 
-    /// Whether it has admitted a piece of a repair or a drain within the last second.
+    /// Whether it has admitted a piece of a repair or a drain within the last seconds.
     pub(super) fn is_repairing(&self) -> bool {
         self.turns().is_repairing()
     }

@@ -13,6 +13,8 @@ use types::ids::RequestId;
 
 /// A disk serves clients for this long after their last request.
 const CLIENTS_FOR: Duration = Duration::from_secs(1);
+/// A disk takes part in a rebuild for this long after its last piece of one.
+const REPAIRS_FOR: Duration = Duration::from_secs(5);
 /// Two pieces keep a disk without clients busy. More would only delay the first client that comes.
 const IDLE_TURNS: usize = 2;
 /// About what a piece takes on a hard disk. A turn keeps others out for this time divided by its share. So a piece that
@@ -138,7 +140,7 @@ impl Turns {
             self.turns.push(Turn { piece, until, done_bytes: 0, cost: Duration::ZERO });
         }
         if piece.rank > Rank::Routine {
-            self.repairs_until = now + CLIENTS_FOR;
+            self.repairs_until = now + REPAIRS_FOR;
         }
         self.last_rank = piece.rank;
         self.leave(ticket);

@@ -125,6 +125,12 @@ impl Pool {
         self.candidates.iter_mut().filter(|at| is_avoided(at.disk)).for_each(|at| at.weight |= topology::AVOIDED);
     }
 
+    /// Puts slow disks even behind those that are avoided. They still take a shard that is safer there than anywhere else.
+    pub(crate) fn avoid_slow(&mut self, slow: &BTreeSet<u64>) {
+        let behind_avoided = topology::AVOIDED + topology::AVOIDED / 2;
+        self.candidates.iter_mut().filter(|at| slow.contains(&at.disk)).for_each(|at| at.weight |= behind_avoided);
+    }
+
     /// Whether a chunk needs a repair or a drain, and of how many shards.
     pub(crate) fn urgent_need(&self, row: &ChunkRow) -> Option<(u32, usize)> {
         let policy = row.redundancy.policy().filter(|_| is_movable(row))?;

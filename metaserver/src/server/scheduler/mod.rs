@@ -91,6 +91,10 @@ impl Scheduler {
         // A node without disks in use, such as one that was removed and started again, gets no jobs. It would only fail
         // them and delay work that others can do.
         let disks = table.nodes.get(&ask.executor).map_or(&[][..], Vec::as_slice);
+        // Nor does a slow machine, because all bytes of a job pass through its executor.
+        let is_slow = |disk: &u64| self.context.verdicts().is_slow(*disk);
+        let has_quicker = || table.nodes.values().flatten().any(|disk| !is_slow(disk));
+        let disks = if disks.iter().all(is_slow) && has_quicker() { &[] } else { disks };
         let per_disk = if ask.free_memory_bytes.is_some() { EXECUTOR_JOBS_PER_DISK } else { 1 };
         let most = (disks.len() * per_disk).min(if ask.is_parallel { EXECUTOR_JOBS_MAX } else { 1 });
         let executor = Executor {

@@ -169,8 +169,9 @@ fn share_follows_the_setting_and_doubles_for_chunks_without_a_shard_to_spare() {
         site.command(Body::SetRepairShare(SetRepairShare { percent: 15 })).await;
         for (missing, wanted) in [(1, 12.0..=18.0), (2, 25.0..=35.0)] {
             mark_bad(&site, missing).await;
-            let share = observe_repair(&site).await.share_since(&before);
-            assert!(wanted.contains(&share), "{missing} missing: {share}");
+            let during = observe_repair(&site).await;
+            let share = during.share_since(&before);
+            assert!(wanted.contains(&share), "{missing} missing: {share}\n{before:.2?}\n{during:.2?}");
         }
     });
 }
@@ -184,7 +185,8 @@ fn waiting_for_admission_fails_no_job_and_plan_names_the_reason() {
         assert_eq!(waits(&site).await, [Wait::RebuildDelay].into());
         // A piece now takes so long that the turn of the next comes later than any request may take.
         for drive in site.drives.borrow().values() {
-            site.cluster.simulation.disk_fault(&drive.machine, drive.store.disk().path(), DiskFault::SlowBy(6));
+            let slow = HardDisk { bytes_per_s: 25_000_000, ..HardDisk::default() };
+            site.cluster.simulation.make_hard_disk(&drive.machine, drive.store.disk().path(), slow);
         }
         site.give_up(1).await;
         let mut moves = std::collections::BTreeMap::new();
