@@ -43,6 +43,14 @@ impl Layout {
         }
     }
 
+    /// The number of machines with chunkservers. So many of the first chunkservers are all on different ones.
+    pub fn storing_machines(self) -> usize {
+        match self {
+            Layout::Apart => CHUNKS,
+            Layout::ThreeMachines { .. } => METAS,
+        }
+    }
+
     /// The name of the machine on which the process runs.
     pub fn machine(self, node: Node) -> String {
         let (Node::Meta(index) | Node::Chunk(index) | Node::Client(index)) = node;

@@ -59,13 +59,19 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         return replace(&cluster, index);
     };
     cluster.serves_store(index, store.clone());
+    let start_executor = |meta: &MetaClient| {
+        // The leader knows an executor by the name of its machine.
+        if index < cluster.shape.layout.storing_machines() {
+            background::start(meta, Shards::new(meta.peers().clone(), DiskMap::new(meta.clone())));
+        }
+    };
     if reactors.len() == 1 {
-        background::start(&meta, Shards::new(peers, DiskMap::new(meta.clone())));
+        start_executor(&meta);
     } else {
         peers.register_local(&node.address(), handler);
         let peers = peers.share().on(last);
         let meta = process::meta_client(&peers, &cluster.shape.layout.machine(node));
-        background::start(&meta, Shards::new(peers.clone(), DiskMap::new(meta.clone())));
+        start_executor(&meta);
         last.spawn_worker(Heartbeat::without_disks(meta));
         if index == 0 {
             last.tasks().spawn(super::client::work_in_server(cluster.clone(), peers, node)).detach();

@@ -35,6 +35,10 @@ impl Copies {
         let policy = Redundancy::Copies(*cluster.draw.pick(&[2, 3]));
         let grant = layers.meta.grant(Partition(0), policy.into(), 1, false, Default::default()).await;
         let granted = grant.expect("a chunk").remove(0);
+        // Like a writer, it looks the disks up now, so that its appends need no leader.
+        for shard in &granted.row.shards {
+            layers.shards.disks().place(shard.disk).await.expect("a leader");
+        }
         let holders = Holder::all_of(cluster, &granted.row);
         Copies { cluster: cluster.clone(), layers: layers.clone(), granted, holders, acknowledged: Cell::new(0) }
     }
