@@ -77,7 +77,9 @@ def test_a_node_may_stop_exactly_if_writes_go_on_without_it(tmp_path, names, dir
 
 
 def test_a_node_that_writes_need_may_not_stop(tmp_path):
-    with cluster_of(tmp_path, "abc", redundancy="ec:2+1") as (a, _, _), Machine(tmp_path, "d") as d:
+    with cluster_of(tmp_path, "abc", redundancy="copies:2") as (a, _, _), Machine(tmp_path, "d") as d:
+        [own] = [one["disk"] for one in a.status()["disks"] if one["node"] == "a"]
+        a.run("disk", "set", str(own), "--metadata-only")
         Objects(a).put("first")
         a.wait_whole(losses=1)
         wait_for("all say no", lambda: may_stop(a, "c") == {False}, pause=0.3)

@@ -1,7 +1,5 @@
 """Three machines with `ec:4+2` take large writes while one is away: as copies, which become stripes after its return."""
 
-import os
-
 import pytest
 
 from buckets import Bucket
@@ -10,7 +8,7 @@ from machines import MIB, cluster_of
 from mounts import Tree
 from remotes import REMOTE, Store, running_source
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.long
 SIZE = 6 * MIB + 12_345
 CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
@@ -26,9 +24,9 @@ def wait_until_striped(node, user_bytes: int) -> None:
 
     def is_striped() -> bool:
         stored = [row["shard_bytes"] for row in node.disks()]
-        return sum(stored) < 2 * user_bytes and min(stored) > user_bytes / 5
+        return sum(stored) < 1.8 * user_bytes and min(stored) > user_bytes / 5
 
-    wait_for("the copies have become stripes", is_striped, patience=300, pause=1)
+    wait_for("the copies have become stripes", is_striped, pause=1)
     node.wait_whole(losses=2)
 
 
@@ -47,10 +45,8 @@ def test_large_writes_go_on_while_a_machine_is_away_and_are_striped_later(nodes)
         bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/parts")
         bucket.delete_object(Key="key")
         a.write_volume("db", noise("volume", MIB))
-        with open(place / "file", "wb") as file:
-            file.write(noise("file", SIZE))
-            file.flush()
-            os.fsync(file.fileno())
+        # A chunk with less than 16 MiB is not worth striping, and the mount has chunks of its own.
+        (place / "file").write_bytes(noise("file", 3 * SIZE))
 
         def check(node) -> None:
             """Through a node that has cached none of it."""
@@ -59,12 +55,16 @@ def test_large_writes_go_on_while_a_machine_is_away_and_are_striped_later(nodes)
                 assert bucket.read("key", VersionId=version, **more) == noise(name, SIZE), name
             assert bucket.read("parts") == bucket.read("copy") == noise("one", SIZE) + noise("two", SIZE)
             assert bucket.read("parts", Range=f"bytes={SIZE - 3}-{SIZE + 2}") == noise("one", SIZE)[-3:] + noise("two", 3)
-            assert (tree.mount().path / "file").read_bytes() == noise("file", SIZE)
+            assert (tree.mount().path / "file").read_bytes() == noise("file", 3 * SIZE)
             assert node.read_volume("db", MIB) == noise("volume", MIB)
 
         check(b)
         c.start()
-        wait_until_striped(a, 8 * SIZE + MIB)
+        wait_for("c is back", lambda: a.command("safe-to-remove", "node", "b").returncode == 0, pause=0.5)
+        # A writer releases its last chunk of copies with its next write.
+        bucket.put("after", noise("after", 2 * MIB))
+        (place / "after").write_bytes(noise("after", 2 * MIB))
+        wait_until_striped(a, 10 * SIZE + 5 * MIB)
         a.run("fsck")
         a.run("safe-to-remove", "node", "b")
         b.kill()

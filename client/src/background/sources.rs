@@ -90,7 +90,7 @@ impl<'a> Sources<'a> {
     /// Asks the sources in their order, until each range has enough answers or no source is left.
     async fn gather(&self, wanted: &[u32], ranges: impl Iterator<Item = Range<u64>>) -> Vec<Gathered> {
         let mut all: Vec<Gathered> = ranges.map(|range| Gathered { range, ..Gathered::default() }).collect();
-        let mut left = self.in_order(wanted);
+        let mut left = self.in_order(wanted, all.first().map_or(0, |first| first.range.start / PIECE_BYTES));
         // If the best sources are the wanted shards themselves, as in a drain, they are copied.
         let own = left.iter().take_while(|shard| wanted.contains(&shard.index)).count();
         let mut count = if own == wanted.len() { own.min(self.policy.needed()) } else { self.policy.needed() };
@@ -108,11 +108,14 @@ impl<'a> Sources<'a> {
         all
     }
 
-    /// The sources, the best first. Among equals the order is the row's, which the leader expects when it leases jobs.
-    fn in_order(&self, wanted: &[u32]) -> Vec<ShardRow> {
+    /// The sources, the best first. Equal ones take turns from piece to piece, so that each disk gives its share.
+    fn in_order(&self, wanted: &[u32], piece_index: u64) -> Vec<ShardRow> {
         let disks = self.pieces.pacing.shards.disks();
         let failed = self.failed.borrow();
         let mut order = self.row.shards.clone();
+        order.sort_by_key(|shard| shard.bad);
+        let good = order.partition_point(|shard| !shard.bad);
+        order[..good].rotate_left(self.pieces.chunk.0.wrapping_add(piece_index) as usize % good.max(1));
         order.sort_by_cached_key(|ShardRow { disk, bad, index, .. }| {
             let needs_decoding = self.policy.needed() > 1 && !wanted.contains(index);
             (failed.contains(disk), *bad, disks.is_suspect(*disk), disks.is_slow(*disk), needs_decoding)

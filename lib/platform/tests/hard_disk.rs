@@ -115,7 +115,8 @@ fn queue_hardly_raises_the_measures_and_is_not_taken_for_a_hang() {
             node.clock().sleep(Duration::from_secs(3)).await;
             disk.activity().stalled_for(node.clock().now())
         };
-        let ((), (), stall) = join3(read_600_blocks_at_once(&file), flush_behind_the_reads, stall_after_three_seconds).await;
+        let ((), (), stall) =
+            join3(read_600_blocks_at_once(&file), flush_behind_the_reads, stall_after_three_seconds).await;
         (stall, disk.activity().take_period())
     };
     let (stall, period) = simulation.run(story, HOUR).unwrap();

@@ -227,7 +227,7 @@ fn rank_of(job: &ChunkJob, row: &ChunkRow, pool: &Pool) -> Rank {
     }
 }
 
-/// The disks that a job writes, and those that its executor is expected to read.
+/// The disks that a job writes, and as many of its sources as it reads at a time.
 pub(super) fn disks_of(row: &ChunkRow, targets: &[ShardRow], is_transcode: bool) -> BTreeSet<u64> {
     let sound = || row.shards.iter().filter(|shard| !shard.bad);
     let policy = row.redundancy.policy();

@@ -221,6 +221,9 @@ impl LinkJudge {
     /// Gives verdicts on the links that no slow or dead machine explains, and has their ends echo each other again.
     fn convict_links(&mut self, now: Instant) {
         for (ends, link) in self.links.iter_mut().filter(|(_, link)| link.track.is_suspect()) {
+            if ends.iter().any(|end| self.machines[end].track.is_sick()) {
+                link.track.acquit();
+            }
             if ends.iter().any(|end| self.machines[end].track.is_suspect() || !self.machines[end].is_alive(now)) {
                 continue;
             }

@@ -127,6 +127,11 @@ impl Track {
         }
     }
 
+    /// Forgets the verdict and its history, because another part has turned out to be the cause.
+    pub(super) fn acquit(&mut self) {
+        *self = Track { measured: self.measured, ..Track::default() };
+    }
+
     pub(super) fn is_sick(&self) -> bool {
         self.is_sick
     }
