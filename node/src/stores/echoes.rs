@@ -18,17 +18,26 @@ const TRIES: usize = 3;
 const QUICK: Duration = Duration::from_millis(5);
 /// All echoes to one node end within this time, so that the next heartbeat has their result.
 const PATIENCE: Duration = Duration::from_millis(900);
+/// In a large cluster the connections would otherwise add up to one for each node.
+const CONNECTIONS_MAX: usize = 32;
 static PAYLOAD: [u8; 64 << 10] = [0; 64 << 10];
 
 pub(super) struct Echoes {
     peers: Peers,
+    /// The addresses whose connections are kept for the next turn.
+    connected: RefCell<BTreeSet<String>>,
     running: RefCell<BTreeSet<String>>,
     results: RefCell<BTreeMap<String, EchoResult>>,
 }
 
 impl Echoes {
     pub(super) fn new(peers: &Peers) -> Echoes {
-        Echoes { peers: peers.with_own_connections(), running: RefCell::default(), results: RefCell::default() }
+        Echoes {
+            peers: peers.with_own_connections(),
+            connected: RefCell::default(),
+            running: RefCell::default(),
+            results: RefCell::default(),
+        }
     }
 
     /// The results since the last call.
@@ -38,8 +47,12 @@ impl Echoes {
 
     /// Measures each link in a task of its own, so that a cut one delays no other.
     pub(super) fn start(self: &Rc<Self>, targets: Vec<EchoTarget>) {
-        // In a large cluster the connections would add up to one for each node.
-        self.peers.keep_connections(|address| targets.iter().any(|target| target.address == address));
+        let mut connected = self.connected.borrow_mut();
+        if connected.len() > CONNECTIONS_MAX {
+            connected.clear();
+        }
+        connected.extend(targets.iter().map(|target| target.address.clone()));
+        self.peers.keep_connections(|address| connected.contains(address));
         for target in targets.into_iter().filter(|target| self.running.borrow_mut().insert(target.node.clone())) {
             let this = Rc::clone(self);
             self.peers.platform().tasks().spawn(async move {

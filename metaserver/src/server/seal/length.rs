@@ -91,8 +91,16 @@ pub fn decide(policy: Redundancy, confirmed: Confirmed, answers: &[FenceReply], 
             let with_spare = whole.get(needed).copied().unwrap_or(0).min(in_memory.unwrap_or(u64::MAX));
             Some(at(bound.max(with_spare), true))
         }
-        (None, _) => (shortest_whole.is_some() || unanswered == 0).then(|| at(readable, false)),
+        (None, _) => {
+            // A volume would otherwise never be served again because of a chunk that was granted ahead.
+            let is_undamaged = shortest_whole.is_some() || confirmed == Confirmed::ByAppend && seems_unwritten(answers);
+            (is_undamaged || unanswered == 0).then(|| at(readable, false))
+        }
     }
+}
+
+fn seems_unwritten(answers: &[FenceReply]) -> bool {
+    answers.iter().all(|answer| answer.source == Source::Unknown)
 }
 
 fn longest_first(answers: &[FenceReply], counts: impl Fn(Source) -> bool) -> Vec<u64> {
@@ -103,7 +111,7 @@ fn longest_first(answers: &[FenceReply], counts: impl Fn(Source) -> bool) -> Vec
 
 /// The shortest length that two domains do not exceed, of which one has seen no damage.
 fn witnessed(confirmed: Confirmed, answers: &[FenceReply]) -> Option<u64> {
-    let is_unwritten = answers.iter().all(|answer| answer.source == Source::Unknown);
+    let is_unwritten = seems_unwritten(answers);
     let are_apart = |one: &FenceReply, other: &FenceReply| match confirmed {
         Confirmed::ByCommit if is_unwritten => one.placement != other.placement,
         _ => one.domain != other.domain,
@@ -198,10 +206,11 @@ mod tests {
             assert_eq!(seal(STRIPES, confirmed, &[(0, Unknown); 4]), Some(proven(0, &[1, 2, 3, 4])));
             assert_eq!(seal(STRIPES, confirmed, &[(0, Unknown); 3]), None);
             assert_eq!(seal(COPIES, confirmed, &[(0, Memory)]), Some(proven(0, &[1])));
-            // A single "unknown" could come from a store that has lost the shard's first record.
-            assert_eq!(seal(COPIES, confirmed, &[(0, Unknown)]), None);
             assert_eq!(seal(COPIES, confirmed, &[(0, Unknown), (0, Cut)]), None);
             assert_eq!(seal(COPIES, confirmed, &[(0, Unknown), (9, Cut)]), None);
         }
+        // A single "unknown" could come from a store that has lost the shard's first record.
+        assert_eq!(seal(COPIES, ByCommit, &[(0, Unknown)]), None);
+        assert_eq!(seal(COPIES, ByAppend, &[(0, Unknown)]), Some(believed(0, &[1])));
     }
 }
