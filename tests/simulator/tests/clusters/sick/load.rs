@@ -9,6 +9,7 @@ use bytes::Bytes;
 use client::object::api::WriteConditions;
 use client::object::metadata::ObjectMeta;
 use client::volume::{self, Volume};
+use futures_util::future::join_all;
 use platform::tasks::TaskHandle;
 use simulator::content::content;
 use simulator::workloads::objects::bucket_name;
@@ -20,6 +21,9 @@ use super::server::Server;
 
 const BLOCK: usize = 4096;
 const LARGE: usize = 1 << 20;
+/// Each MiB of a chunk prefers another copy. A read of the volume asks for three, so that it meets the sick copy, and so
+/// that its time does not depend on which one is local.
+const READ_OFFSETS: [u64; 3] = [0, 1 << 20, 2 << 20];
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Reads ask for what was written when the load began, which is before the fault.
@@ -106,10 +110,12 @@ impl Client {
     async fn prepare(server: Rc<Server>) -> Client {
         let name = format!("load-{}", server.platform().random().next_u64());
         let policy = server.stack.objects.blobs().config().policy;
-        volume::create(&server.stack.meta, &name, 1 << 20, policy, Partition(0), None, None).await.expect("a volume");
+        volume::create(&server.stack.meta, &name, 4 << 20, policy, Partition(0), None, None).await.expect("a volume");
         let volume = Volume::attach(&server.volume_context(), &name, false, None).await.expect("it is free");
         let bytes = content(1, LARGE);
-        volume.write(0, bytes.slice(..BLOCK)).await.expect("a write");
+        for offset in READ_OFFSETS {
+            volume.write(offset, bytes.clone()).await.expect("a write");
+        }
         put(&server, &name, bytes.clone()).await;
         Client { server, volume, bytes, latencies: RefCell::default(), is_stopping: Cell::new(false) }
     }
@@ -135,7 +141,11 @@ impl Client {
             Request::LargePut => put(&self.server, "large", self.bytes.clone()).await,
             Request::LargeGet => assert!(get(&self.server, self.volume.name()).await == self.bytes),
             Request::VolumeWrite => self.volume.write(BLOCK as u64, block).await.expect("a write"),
-            Request::VolumeRead => assert!(self.volume.read(0, BLOCK as u64).await.expect("a read") == block),
+            Request::VolumeRead => {
+                for read in join_all(READ_OFFSETS.map(|offset| self.volume.read(offset, BLOCK as u64))).await {
+                    assert!(read.expect("a read") == block);
+                }
+            }
         }
     }
 }

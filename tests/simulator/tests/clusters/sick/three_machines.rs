@@ -11,6 +11,9 @@ use super::guest::Guest;
 use super::load::{Load, Request, get, put};
 use super::rig::{COPIES, Rig, SECOND, STRIPES, Setup, THREE, THREE_STRIPED};
 
+/// A chunk with this many bytes is worth striping.
+const STRIPED_LEN: usize = 20 << 20;
+
 #[derive(Clone, Copy, Debug)]
 enum Failure {
     Stop,
@@ -69,7 +72,7 @@ fn large_object_is_written_as_copies_while_a_machine_is_away_and_striped_later()
             used.filter_map(|row| row.redundancy.policy()).collect::<Vec<_>>()
         };
         rig.crash(2);
-        rig.on(0, async |server| put(&server, "key", content(7, 3 << 20)).await).await;
+        rig.on(0, async |server| put(&server, "key", content(7, STRIPED_LEN)).await).await;
         assert_eq!(policies().await, [COPIES]);
         rig.start(2).await;
         rig.sleep(5 * SECOND).await;
@@ -78,7 +81,7 @@ fn large_object_is_written_as_copies_while_a_machine_is_away_and_striped_later()
         rig.within(60 * SECOND, "it is striped", async || !policies().await.contains(&COPIES)).await;
         assert!(policies().await.contains(&STRIPES));
         rig.crash(0);
-        assert!(rig.on(1, async |server| get(&server, "key").await).await == content(7, 3 << 20));
+        assert!(rig.on(1, async |server| get(&server, "key").await).await == content(7, STRIPED_LEN));
     });
 }
 
