@@ -13,6 +13,7 @@ pub const PLACES: &[&str] = &[
     "bucket is restored",
     "chunk is transcoded",
     "chunks are read in several pages",
+    "disk that was given up is taken back",
     "joined replica votes",
     "log ended in a torn write",
     "log has lost its end",
