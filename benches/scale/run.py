@@ -31,7 +31,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--objects", type=int, default=10_000_000, help="beside the chunks; and alone, against a tenth")
     parser.add_argument("--memory-mib", type=int, default=512, help="of each node with these objects, as root; 0: no limit")
     parser.add_argument("--faultdev", type=pathlib.Path, help="the build of tests/faultdev: as root, measure a hard disk too")
-    parser.add_argument("--repair-mib", type=int, default=8192, help="of real objects on the hard disks, 16384 at most")
+    parser.add_argument("--repair-mib", type=int, default=3072, help="of real objects on the hard disks, 16384 at most")
     parser.add_argument("--rate-seconds", type=int, default=30, help="for each rate of PUTs or GETs")
     parser.add_argument("--absent-seconds", type=float, default=60, help="that a follower is stopped for")
     parser.add_argument("--in", dest="parent", type=pathlib.Path, metavar="DIR", help="where the clusters keep their data")

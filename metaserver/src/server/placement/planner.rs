@@ -179,7 +179,9 @@ impl Pool {
             return self.compact(policy, chunk, row);
         }
         let spread = |candidates: &[Candidate]| moves::plan_spread(row, &self.domains, &self.levels, candidates);
-        if let Some(targets) = self.preferring_home(row, spread) {
+        // A disk that has just been lost leaves its domain free. A move there would only delay the chunk's repair.
+        let awaits_repair = || row.shards.iter().any(|shard| !self.domains.contains_key(&shard.disk));
+        if let Some(targets) = self.preferring_home(row, spread).filter(|_| !awaits_repair()) {
             return Some(moved(why::SPREAD, targets));
         }
         let away = row.shards.iter().filter(|shard| !self.is_at_home(row, shard.disk)).count();

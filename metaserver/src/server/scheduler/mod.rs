@@ -29,7 +29,7 @@ use self::batch::{Batch, ChosenJob, Executor};
 use self::drains::Drains;
 use self::leases::{Lease, LeaseKey, Leases};
 use self::plan::MaintenancePlan;
-use self::rebuild_rate::{Rebuild, Rebuilds};
+use self::rebuild_rate::{Participants, Rebuild, Rebuilds};
 use self::repairs::Repairs;
 use self::routine::RoutineJobs;
 use super::allocator::Allocator;
@@ -91,10 +91,11 @@ impl Scheduler {
         // A node without disks in use, such as one that was removed and started again, gets no jobs. It would only fail
         // them and delay work that others can do.
         let disks = table.nodes.get(&ask.executor).map_or(&[][..], Vec::as_slice);
-        // Nor does a slow machine, because all bytes of a job pass through its executor.
-        let is_slow = |disk: &u64| self.context.verdicts().is_slow(*disk);
-        let has_quicker = || table.nodes.values().flatten().any(|disk| !is_slow(disk));
-        let disks = if disks.iter().all(is_slow) && has_quicker() { &[] } else { disks };
+        // Nor does a slow machine or one at a sick link, because all bytes of a job pass through its executor.
+        let now = self.context.platform.clock().now();
+        let is_sick = |disk: &u64| table.rows.get(disk).is_some_and(|row| self.context.verdicts().affects(*disk, row));
+        let is_fit = |disk: &u64| !is_sick(disk) && self.context.is_healthy(*disk, now);
+        let disks = if disks.iter().all(is_sick) && table.nodes.values().flatten().any(is_fit) { &[] } else { disks };
         let per_disk = if ask.free_memory_bytes.is_some() { EXECUTOR_JOBS_PER_DISK } else { 1 };
         let most = (disks.len() * per_disk).min(if ask.is_parallel { EXECUTOR_JOBS_MAX } else { 1 });
         let executor = Executor {
@@ -259,8 +260,9 @@ impl Scheduler {
         let speeds = disks.iter().filter_map(|disk| self.inventory.findings(*disk).piece_bytes_per_s).collect();
         // Only the nodes that share chunks with the lost disk take part.
         let sharing = disks.len() * SCATTER_WIDTH / table.nodes.len().max(SCATTER_WIDTH);
-        let others = sharing.saturating_sub(1).max(1) as u64;
-        Ok(cluster.redundancy.policy().and_then(|policy| rebuild_rate::by_speed(speeds, others, policy, share)))
+        let participants =
+            Participants { disks: sharing as u64, machines: table.nodes.len().min(SCATTER_WIDTH) as u64 };
+        Ok(cluster.redundancy.policy().and_then(|policy| rebuild_rate::by_speed(speeds, participants, policy, share)))
     }
 
     pub(crate) async fn repair_progress(&self) -> Result<Progress, MetaServerError> {

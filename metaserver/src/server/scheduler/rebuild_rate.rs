@@ -11,6 +11,8 @@ const GAP: Duration = Duration::from_secs(5);
 /// Repairs count as a rebuild once they have written one shard and this many bytes for each disk. Fewer leave most
 /// disks idle, and say nothing about the cluster's rate.
 const BYTES_PER_DISK_MIN: u64 = 4 * PIECE_BYTES;
+/// The part of their share that disks use on average, as seen on simulated hard disks. Jobs wait for the busiest.
+const SHARE_USED: f64 = 0.75;
 
 /// The rebuilds that this leader has seen. In memory only.
 #[derive(Default)]
@@ -52,24 +54,54 @@ impl Rebuilds {
     }
 }
 
-/// The rate of so many `disks` beside clients, if each has the lower median of the measured `speeds`.
+/// The disks that share a rebuild, including the lost one, and their machines.
+#[derive(Clone, Copy)]
+pub(super) struct Participants {
+    pub disks: u64,
+    pub machines: u64,
+}
+
+impl Participants {
+    /// How many times the average number of new shards each other disk of the lost one's machine takes. With few machines,
+    /// many new shards have to go there, because it now has the fewest of their chunk.
+    fn target_skew(self, policy: Redundancy) -> f64 {
+        let shards = policy.shards() as u64;
+        let machines = self.machines.max(1);
+        let neighbours = (self.disks / machines).saturating_sub(1);
+        if neighbours == 0 {
+            return 1.0;
+        }
+        let forced = (machines - shards % machines) * (shards / machines);
+        ((forced * (self.disks - 1)) as f64 / (shards * neighbours) as f64).max(1.0)
+    }
+}
+
+/// The rate beside clients, if each disk has the lower median of the measured `speeds`. The busiest disks set it.
 pub(super) fn by_speed(
     mut speeds: Vec<u64>,
-    disks: u64,
+    participants: Participants,
     policy: Redundancy,
     share: RepairShare,
 ) -> Option<RebuildRate> {
     speeds.sort_unstable();
     let speed = speeds.get(speeds.len().checked_sub(1)? / 2)?;
-    Some(RebuildRate {
-        bytes_per_s: share.rebuild_rate(speed.saturating_mul(disks), policy),
-        is_of_last_rebuild: false,
-    })
+    let together = speed.saturating_mul(participants.disks.saturating_sub(1).max(1));
+    let if_even = share.rebuild_rate(together, policy) as f64;
+    // The part of the share that reading the sources takes. The rest is spent at the targets.
+    let for_sources = if_even * policy.needed() as f64 / (together as f64 * f64::from(share.percent()) / 100.0);
+    let bytes_per_s = SHARE_USED * if_even / (for_sources + (1.0 - for_sources) * participants.target_skew(policy));
+    Some(RebuildRate { bytes_per_s: bytes_per_s as u64, is_of_last_rebuild: false })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Instant, Rebuild, Rebuilds, RepairShare};
+    use super::{Duration, Instant, Participants, Rebuild, Rebuilds, Redundancy, RepairShare};
+
+    #[test]
+    fn on_three_machines_all_new_shards_go_to_the_machine_of_the_lost_disk() {
+        let skew = |(disks, machines)| Participants { disks, machines }.target_skew(Redundancy::Copies(3));
+        assert_eq!([(9, 3), (3, 3), (12, 4), (6, 1)].map(skew), [4.0, 1.0, 1.0, 1.0]);
+    }
 
     #[test]
     fn a_single_repair_is_no_rebuild_and_a_new_share_outdates_the_last_one() {

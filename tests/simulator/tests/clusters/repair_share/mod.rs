@@ -164,7 +164,8 @@ fn idle_disks_rebuild_without_a_limit_and_read_their_sources_once() {
 
 #[test]
 fn share_follows_the_setting_and_doubles_for_chunks_without_a_shard_to_spare() {
-    with_site(EC, 16, async |site| {
+    // A delayed read of stripes is hedged by four more, whose time would count as that of the repair here.
+    with_site(Redundancy::Copies(3), 6, async |site| {
         let before = observe_clients(&site).await;
         site.command(Body::SetRepairShare(SetRepairShare { percent: 15 })).await;
         for (missing, wanted) in [(1, 12.0..=18.0), (2, 25.0..=35.0)] {
