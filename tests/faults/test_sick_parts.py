@@ -50,6 +50,16 @@ def verdicts(node) -> set:
     return {(code, machine) for code, machine in node.findings() if code in VERDICTS}
 
 
+def assert_named(node, code: str, **fields) -> None:
+    """After one quick measure a finding has another remedy for a moment, which `status` may never show."""
+
+    def with_its_remedy():
+        finding = node.api.finding(code, **fields)
+        return finding["remedy"]["code"].startswith(f"finding.{code}.remedy") and finding
+
+    assert_same_words(node, wait_for(f"{code} has its remedy", with_its_remedy, pause=0.2))
+
+
 def number_of(node, device: int) -> int:
     return node.disk(node.directory(device))["disk"]
 
@@ -67,7 +77,7 @@ def test_a_hanging_disk_is_named_and_only_its_own_machine_may_stop(hardware, nod
         hardware.devices.freeze(device)
         # Before any verdict: the command has each remaining disk flush a write.
         entry.run("safe-to-remove", "node", leader.name, code=FAILED)
-        assert_same_words(entry, entry.api.finding("disk_hanging", disk=disk))
+        assert_named(entry, "disk_hanging", disk=disk)
         wait_for("it is silent", lambda: entry.disk(victim.directory(device))["state"] == "silent")
         load.goes_on()
         entry.run("safe-to-remove", "node", leader.name, code=FAILED)
@@ -107,9 +117,10 @@ def test_a_slow_disk_of_a_follower_is_named_keeps_its_data_and_recovers(hardware
     entry.run("cluster", "set-rebuild-delay", f"{DELAY_S}s")
     with loaded(hardware, nodes, entry) as load:
         hardware.devices.delay(device, SLOW_MS)
-        assert_same_words(entry, entry.api.finding("disk_slow", disk=disk))
+        assert_named(entry, "disk_slow", disk=disk)
         metrics = entry.metrics()
-        assert metrics["bixi_disk_slow"] == 1 and metrics["bixi_slow_part_seconds"] > metrics["bixi_slow_part_peers_seconds"]
+        assert f'bixi_disk_slow{{machine="{victim.name}",disk="{disk}"}} 1' in entry.api.metrics()
+        assert metrics["bixi_slow_part_seconds"] > metrics["bixi_slow_part_peers_seconds"]
         load.goes_on()
         entry.run("safe-to-remove", "node", leader.name, code=FAILED)
         stays("it is in, and its machine is ready", lambda: (entry.states(), victim.readiness()) == ({"in"}, (200, 200)), 1.5 * DELAY_S)
@@ -137,7 +148,7 @@ def test_a_slow_machine_is_not_ready_and_hands_over_the_volumes_that_have_anothe
     with loaded(hardware, nodes, victim), contextlib.closing(Multipath([victim.nvme], nqn, source=source)) as bound:
         assert owner_of(entry, "db") == victim.name
         hardware.net.limit_machine(victim.name, SLOW_MBIT)
-        assert_same_words(entry, entry.api.finding("machine_slow", machine=victim.name))
+        assert_named(entry, "machine_slow", machine=victim.name)
         wait_for("it is not ready", lambda: victim.readiness() == (503, 503))
         wait_for("it neither leads nor owns", lambda: not {entry.leader(), owner_of(entry, "db")} & {victim.name, None, ""}, pause=0.3)
         owners = (owner_of(entry, "db"), victim.name)
@@ -171,8 +182,7 @@ def test_a_sick_link_is_named_and_neither_of_its_ends_leads(hardware, nodes, cod
         else:
             hardware.net.limit_link(entry.name, far.name, SLOW_MBIT)
         wait_for("the third machine leads", lambda: third.leader() == third.name, pause=0.3)
-        assert_same_words(third, finding := third.api.finding(code))
-        assert finding["machine"] in (entry.name, far.name)
+        assert_named(third, code, machine=min(entry.name, far.name))
         load.goes_on()
         wait_for("all are ready", lambda: all(node.readiness() == (200, 200) for node in nodes))
         third.run("safe-to-remove", "node", third.name, code=FAILED)
@@ -201,6 +211,21 @@ def test_a_volume_is_served_when_its_owner_dies_just_after_another_machine_has_r
         owner.kill()
 
 
+def test_no_chunk_lies_on_one_machine_alone_while_the_second_is_away_and_the_third_is_slow(hardware, nodes):
+    away, slow, owner = nodes
+    with loaded(hardware, nodes, owner) as load:
+        for device in slow.devices:
+            hardware.devices.delay(device, SLOW_MS)
+        wait_for("both disks are slow", lambda: all(row["slow"] for row in owner.disks(slow.name)), pause=0.3)
+        away.kill()
+        load.goes_on()
+        owner.wait_disks(away.name, "silent")
+        load.goes_on()
+        hardware.heal()
+        away.start()
+        owner.kill()
+
+
 def test_disks_that_are_all_slow_get_no_verdict_and_half_of_them_one_finding(hardware, nodes):
     entry = nodes[1]
     with loaded(hardware, nodes, entry):
@@ -209,7 +234,7 @@ def test_disks_that_are_all_slow_get_no_verdict_and_half_of_them_one_finding(har
         stays("no part is called sick", lambda: not verdicts(entry), PAST_VERDICT_S)
         for node in nodes:
             hardware.devices.heal(node.devices[1])
-        assert_same_words(entry, entry.api.finding("class_slow"))
+        assert_named(entry, "class_slow")
         hardware.heal()
 
 

@@ -30,6 +30,7 @@ def wait_until_striped(node, user_bytes: int) -> None:
     node.wait_whole(losses=2)
 
 
+@pytest.mark.alone
 def test_large_writes_go_on_while_a_machine_is_away_and_are_striped_later(nodes):
     a, b, c = nodes
     bucket = Bucket(a.client(), "Enabled")
@@ -62,9 +63,10 @@ def test_large_writes_go_on_while_a_machine_is_away_and_are_striped_later(nodes)
         c.start()
         wait_for("c is back", lambda: a.command("safe-to-remove", "node", "b").returncode == 0, pause=0.5)
         # A writer releases its last chunk of copies with its next write.
+        bucket.s3 = a.client()
         bucket.put("after", noise("after", 2 * MIB))
         (place / "after").write_bytes(noise("after", 2 * MIB))
-        wait_until_striped(a, 10 * SIZE + 5 * MIB)
+        wait_until_striped(a, 12 * SIZE + 5 * MIB)
         a.run("fsck")
         a.run("safe-to-remove", "node", "b")
         b.kill()

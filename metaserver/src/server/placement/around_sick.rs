@@ -17,7 +17,8 @@ pub(crate) struct Detour {
 
 impl DiskView<'_> {
     /// The first way to place a chunk that works: without the `sick` disks, or else with them, or else also with the disks
-    /// that have just failed. In each of these, copies may stand in for stripes.
+    /// that have just failed. In each of these, copies may stand in for stripes. No chunk depends on one machine, rack or
+    /// zone only to stay off sick disks.
     pub(crate) fn around_sick(&self, wanted: &Requirements<'_>, sick: &[u64], accepts_copies: bool) -> Detour {
         let policy = wanted.policy;
         let unwell = [wanted.avoid, sick].concat();
@@ -28,16 +29,22 @@ impl DiskView<'_> {
         let copies = policy.small().policy;
         let may_copy = accepts_copies && copies != policy && self.awaited_disks(wanted.avoid).is_empty();
         let healthy_levels = may_copy.then(|| self.levels_if_all_were_well(wanted)).flatten();
+        let with_sick = self.candidates(wanted.avoid, wanted.space_min, &BTreeMap::new(), &mut || 0);
         for avoid in [&unwell[..], wanted.avoid, &[]] {
             let candidates = self.candidates(avoid, wanted.space_min, &BTreeMap::new(), &mut || 0);
             let domain_of = |disk: &u64| self.table.rows.get(disk).map(|row| row.domain.as_str());
             let is_spread = |disks: Vec<u64>| {
                 healthy_levels.as_ref().is_none_or(|levels| levels.admits(policy, disks.iter().filter_map(domain_of)))
             };
-            if topology::plan(policy, &candidates).is_some_and(is_spread) {
+            let leaves_out_sick = candidates.len() < with_sick.len();
+            let plan = |policy: Redundancy| {
+                topology::plan(policy, &candidates)
+                    .filter(|disks| !leaves_out_sick || is_as_safe(policy, disks, &with_sick))
+            };
+            if plan(policy).is_some_and(is_spread) {
                 return Detour { policy, avoid: avoid.to_vec() };
             }
-            if healthy_levels.is_some() && topology::plan(copies, &candidates).is_some() {
+            if healthy_levels.is_some() && plan(copies).is_some() {
                 return Detour { policy: copies, avoid: avoid.to_vec() };
             }
         }
@@ -57,5 +64,29 @@ impl DiskView<'_> {
             rows.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }).collect();
         topology::plan(wanted.policy, &all)?;
         Some(DomainLevels::of(all.iter().map(|candidate| candidate.domain.as_str())))
+    }
+}
+
+/// Whether a chunk on `disks` survives the loss of any machine, rack or zone, if one placed among `all` would.
+fn is_as_safe(policy: Redundancy, disks: &[u64], all: &[Candidate]) -> bool {
+    let levels = DomainLevels::of(all.iter().map(|candidate| candidate.domain.as_str()));
+    let survives = |disks: &[u64]| {
+        let chosen = disks.iter().filter_map(|disk| all.iter().find(|candidate| candidate.disk == *disk));
+        levels.admits(policy, chosen.map(|candidate| candidate.domain.as_str()))
+    };
+    survives(disks) || topology::plan(policy, all).is_none_or(|best| !survives(&best))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Candidate, Redundancy, is_as_safe};
+
+    #[test]
+    fn all_copies_go_to_one_machine_only_if_there_is_no_other() {
+        let candidate = |disk: u64| Candidate { disk, domain: format!("{}/{disk}", disk / 2), weight: 0, draw: 0 };
+        let all = Vec::from_iter((0..6).map(candidate));
+        assert!(is_as_safe(Redundancy::Copies(3), &[0, 1, 2], &all));
+        assert!(!is_as_safe(Redundancy::Copies(3), &[0, 1, 0], &all[..4]));
+        assert!(is_as_safe(Redundancy::Copies(3), &[0, 1, 0], &all[..2]));
     }
 }
