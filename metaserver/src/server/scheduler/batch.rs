@@ -46,6 +46,8 @@ pub(super) struct Batch<'a> {
     /// that need few disks would take each one that becomes free.
     awaited: BTreeSet<u64>,
     reserved: BTreeSet<u64>,
+    /// The disks that are slow, or on a slow machine.
+    slow_disks: BTreeSet<u64>,
 }
 
 /// A job that counts against its disks until it is dropped. Its move, once it has an id, gets a lease of its own.
@@ -95,6 +97,7 @@ impl<'a> Batch<'a> {
         pool: &Rc<Pool>,
         plan: &'a MaintenancePlan,
         leases: &'a RefCell<Leases>,
+        slow_disks: BTreeSet<u64>,
         now: Instant,
     ) -> Batch<'a> {
         // The preference for the executor's own disks is skipped in a large cluster, where it would copy the list of
@@ -107,6 +110,7 @@ impl<'a> Batch<'a> {
             pool: pool.near(beside),
             plan,
             leases,
+            slow_disks,
             jobs: Vec::new(),
             awaited: BTreeSet::new(),
             reserved: BTreeSet::new(),
@@ -171,6 +175,9 @@ impl<'a> Batch<'a> {
             self.awaited.extend(disks);
             return Offered::Waits;
         }
+        if job.targets.iter().any(|shard| self.is_slow_and_taken(shard.disk)) {
+            return Offered::Waits;
+        }
         if !preferred(&job) || reason == why::BALANCE && !self.note_fill_change(&job) {
             return Offered::Waits;
         }
@@ -187,6 +194,11 @@ impl<'a> Batch<'a> {
     fn has_room(&self, disk: u64, rank: Rank) -> bool {
         !self.reserved.contains(&disk)
             && self.leases.borrow().has_room(disk, self.executor.jobs_per_disk(rank), self.now)
+    }
+
+    /// A slow disk is filled by one job at a time. The appends of several would share its rate, and all of them would time out.
+    fn is_slow_and_taken(&self, disk: u64) -> bool {
+        self.slow_disks.contains(&disk) && !self.leases.borrow().has_room(disk, 1, self.now)
     }
 
     /// Returns whether the fill of the job's disks is known. If moves were chosen faster than heartbeats show their effect,

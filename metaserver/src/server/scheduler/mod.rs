@@ -164,7 +164,8 @@ impl Scheduler {
         self.scan.keep_going().await?;
         self.repairs.refresh().await?;
         let now = self.context.platform.clock().now();
-        let mut batch = Batch::new(executor, &self.allocator.pool()?, &self.plan, &self.leases, now);
+        let slow_disks = self.context.verdicts().slow_disks().clone();
+        let mut batch = Batch::new(executor, &self.allocator.pool()?, &self.plan, &self.leases, slow_disks, now);
         self.repairs.offer(&mut batch).await?;
         batch.next_source();
         self.drains.offer(&mut batch)?;

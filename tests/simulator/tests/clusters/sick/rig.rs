@@ -5,11 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::overview::{Finding, Overview};
+use chunkserver::store::config::StoreConfig;
 use metaserver::server::MetaServer;
 use metaserver::server::times::ServerTimes;
 use node::membership::founding::{self, NodeOptions};
 use node::membership::supervisor::ReplicaSettings;
 use node::startup::local_node::NodeConfig;
+use node::stores::StoreSettings;
 use platform::fault::DiskFault;
 use platform::sim::{SimOptions, Simulation};
 use proto::ask;
@@ -122,7 +124,12 @@ impl Rig {
         let platform = self.simulation().node(self.name(machine));
         let own = &self.site.machines[machine];
         let replicas = ReplicaSettings::new(own.clone(), own.times.get());
-        let config = NodeConfig { redundancy: Some(self.setup.policy), replicas, ..machine::config(own) };
+        // Slots have their real size, because the compaction of a large append does not fit into small ones.
+        let stores = StoreSettings {
+            config: StoreConfig { prewritten_slots: 2, reserve_bytes: 1 << 20, ..StoreConfig::default() },
+            scrub: None,
+        };
+        let config = NodeConfig { redundancy: Some(self.setup.policy), replicas, stores, ..machine::config(own) };
         let server = platform.tasks().spawn(Server::start(platform.clone(), config)).await.expect("it starts");
         self.servers.borrow_mut()[machine] = Some(Rc::new(server));
         self.site.log(&format!("{} serves", self.name(machine)));

@@ -9,7 +9,7 @@ use types::ids::Partition;
 
 use super::guest::Guest;
 use super::load::{Load, Request, get, put};
-use super::rig::{COPIES, Rig, SECOND, STRIPES, Setup, THREE, THREE_STRIPED};
+use super::rig::{COPIES, Rig, SECOND, SLOW_BYTES_PER_S, SLOW_IN_TURN, STRIPES, Setup, THREE, THREE_STRIPED};
 
 /// A chunk with this many bytes is worth striping.
 const STRIPED_LEN: usize = 20 << 20;
@@ -82,6 +82,42 @@ fn large_object_is_written_as_copies_while_a_machine_is_away_and_striped_later()
         assert!(policies().await.contains(&STRIPES));
         rig.crash(0);
         assert!(rig.on(1, async |server| get(&server, "key").await).await == content(7, STRIPED_LEN));
+    });
+}
+
+#[test]
+fn copies_stay_on_two_machines_while_one_is_away_and_another_is_slow() {
+    Setup { disks_each: 2, ..THREE }.run(async |rig| {
+        let [healthy, slow, away] = rig.voters().await;
+        (0..2).for_each(|dir| rig.disk_fault(slow, dir, SLOW_IN_TURN));
+        rig.sleep(10 * SECOND).await;
+        assert_eq!(rig.codes().await, ["disk_slow", "disk_slow"]);
+        rig.crash(away);
+        rig.sleep(4 * SECOND).await;
+        rig.on(healthy, async |server| put(&server, "key", content(7, 64 << 10)).await).await;
+        rig.crash(healthy);
+        rig.start(away).await;
+        assert!(rig.on(away, async |server| get(&server, "key").await).await == content(7, 64 << 10));
+    });
+}
+
+#[test]
+fn copies_are_spread_to_a_slow_machine_in_the_background() {
+    THREE.with_rates().run(async |rig| {
+        let [leader, slow, _] = rig.voters().await;
+        let disk = rig.disk(slow, 0).await;
+        let used = async || inspect::chunks(&rig.metadata().await).into_iter().filter(|(_, row)| row.live_bytes > 0);
+        rig.simulation().limit_machine(rig.name(slow), SLOW_BYTES_PER_S);
+        rig.sleep(10 * SECOND).await;
+        for key in ["a", "b", "c", "d"] {
+            rig.on(leader, async move |server| put(&server, key, content(7, 3 << 20)).await).await;
+            for (chunk, _) in used().await {
+                rig.server(leader).stack.meta.seal(chunk, false).await.expect("a seal");
+            }
+        }
+        let is_spread = async || used().await.all(|(_, row)| row.shards.iter().any(|shard| shard.disk == disk));
+        assert!(!is_spread().await);
+        rig.within(120 * SECOND, "every chunk has a copy there", is_spread).await;
     });
 }
 
