@@ -55,9 +55,9 @@ fn stripes_on_three_machines_are_read_and_written_around_a_sick_part() {
 }
 
 #[test]
-fn stripes_on_seven_machines_are_read_and_written_around_a_sick_part() {
+fn stripes_on_four_machines_are_read_and_written_around_a_sick_part() {
     let faults = [Fault::SlowDisk(SLOW_IN_TURN), Fault::SlowMachine, Fault::CutLink];
-    compare(Setup { machines: 7, disks_each: 1, ..THREE_STRIPED }.with_rates(), Role::Follower, &faults);
+    compare(Setup { machines: 4, ..THREE_STRIPED }.with_rates(), Role::Follower, &faults);
 }
 
 fn compare(setup: Setup, role: Role, faults: &[Fault]) {

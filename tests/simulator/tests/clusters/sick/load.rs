@@ -21,8 +21,8 @@ use super::server::Server;
 
 const BLOCK: usize = 4096;
 const LARGE: usize = 1 << 20;
-/// Each MiB of a chunk prefers another copy. A read of the volume asks for three, so that it meets the sick copy, and so
-/// that its time does not depend on which one is local.
+/// Each MiB of a chunk prefers another copy. A read asks for three, so that it meets the sick copy, and so that
+/// its time does not depend on which one is local.
 const READ_OFFSETS: [u64; 3] = [0, 1 << 20, 2 << 20];
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -116,7 +116,7 @@ impl Client {
         for offset in READ_OFFSETS {
             volume.write(offset, bytes.clone()).await.expect("a write");
         }
-        put(&server, &name, bytes.clone()).await;
+        put(&server, &name, bytes.repeat(READ_OFFSETS.len()).into()).await;
         Client { server, volume, bytes, latencies: RefCell::default(), is_stopping: Cell::new(false) }
     }
 
@@ -139,7 +139,10 @@ impl Client {
         match request {
             Request::SmallPut => put(&self.server, "small", self.bytes.slice(..4 * BLOCK)).await,
             Request::LargePut => put(&self.server, "large", self.bytes.clone()).await,
-            Request::LargeGet => assert!(get(&self.server, self.volume.name()).await == self.bytes),
+            Request::LargeGet => {
+                let found = get(&self.server, self.volume.name()).await;
+                assert!(found.chunks(LARGE).eq(READ_OFFSETS.map(|_| &self.bytes[..])));
+            }
             Request::VolumeWrite => self.volume.write(BLOCK as u64, block).await.expect("a write"),
             Request::VolumeRead => {
                 for read in join_all(READ_OFFSETS.map(|offset| self.volume.read(offset, BLOCK as u64))).await {

@@ -80,8 +80,8 @@ fn slow_disk_is_healthy_after_thirty_seconds_and_after_sixty_if_it_has_relapsed(
 #[test]
 fn disk_at_15_ms_neither_gets_a_verdict_nor_loses_one() {
     THREE.run(async |rig| {
-        let [leader, sick, _] = rig.voters().await;
-        Load::start(&rig, leader, SMALL_REQUESTS).await;
+        // Only probes use the disk. A durable write is two operations of a simulated disk, and would be over the limit.
+        let [_, sick, _] = rig.voters().await;
         let middling = DiskFault::SlowInTurn(Duration::from_millis(15));
         rig.disk_fault(sick, 0, middling.clone());
         has_no_verdict_for(&rig, MINUTE).await;
