@@ -98,6 +98,21 @@ fn slow_disk_is_named_after_three_seconds_and_each_relapse_doubles_its_probation
 }
 
 #[test]
+fn single_outliers_do_not_prolong_a_verdict_but_pairs_do() {
+    for (outliers, verdicts) in [(1, 0), (2, 1)] {
+        let mut cluster = Cluster { disk_us: SECOND_IS_SLOW, ..Cluster::new(3) };
+        assert_eq!(cluster.after(3).len(), 1);
+        for _ in 0..4 {
+            cluster.disk_us = |_| Some(QUICK);
+            cluster.after(9);
+            cluster.disk_us = SECOND_IS_SLOW;
+            cluster.after(outliers);
+        }
+        assert_eq!(cluster.after(0).len(), verdicts);
+    }
+}
+
+#[test]
 fn disk_is_only_slow_beside_quicker_peers_of_its_class() {
     let accepted = Cluster::with_rows(3, |disk, row| row.is_slow_by_design = disk == 1);
     let hard_disk = Cluster::with_rows(4, |disk, row| {

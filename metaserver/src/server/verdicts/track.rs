@@ -74,6 +74,8 @@ pub(super) fn is_minority(slow_count: usize, count: usize) -> bool {
 pub(super) struct Track {
     /// One bit for each of the last measures, set if it was slow. The newest is the lowest.
     recent: u8,
+    /// The same for the measures that were not quick.
+    recent_not_quick: u8,
     measured: Instant,
     last_slow: Comparison,
     is_sick: bool,
@@ -90,6 +92,7 @@ impl Track {
             measured: now,
             last_slow: Comparison { grade: Grade::Slow, measure_us: verdict.measure_us, peers_us: verdict.peers_us },
             is_sick: true,
+            recent_not_quick: if verdict.healthy_in_s.is_some() { 0 } else { LAST_FIVE },
             quick_since: verdict.healthy_in_s.map(|left| now - probation.saturating_sub(Duration::from_secs(left))),
             probation,
             ..Track::default()
@@ -106,7 +109,13 @@ impl Track {
         if comparison.grade == Grade::Slow {
             self.last_slow = comparison;
         }
-        self.quick_since = (comparison.grade == Grade::Quick).then(|| self.quick_since.unwrap_or(now));
+        self.recent_not_quick = (self.recent_not_quick << 1 | u8::from(comparison.grade != Grade::Quick)) & LAST_FIVE;
+        if comparison.grade != Grade::Quick {
+            // A measure may be that of a single probe. Healthy parts have outliers too, so one alone does not end the run.
+            self.quick_since.take_if(|_| self.recent_not_quick.count_ones() > 1);
+            return;
+        }
+        self.quick_since.get_or_insert(now);
         if self.is_sick && self.quick_since.is_some_and(|since| now >= since + self.probation) {
             self.is_sick = false;
             self.recovered = Some(now);
@@ -149,7 +158,8 @@ impl Track {
 
     /// The figures of a verdict. The caller names the part.
     pub(super) fn figures(&self, now: Instant) -> Verdict {
-        let quick_since = self.quick_since.filter(|_| self.is_sick);
+        let quick_since =
+            self.quick_since.filter(|_| self.is_sick && self.recent_not_quick.count_ones() < SLOW_MEASURES_MIN);
         Verdict {
             measure_us: self.last_slow.measure_us,
             peers_us: self.last_slow.peers_us,
