@@ -660,6 +660,7 @@ def fill_sick_parts(running):
 
 def check_sick_parts(running):
     assert [one["disk"] for one in running.status()["disks"] if one["slow_by_design"]] == [2]
+    assert running.status()["repair_share_percent"] == 45
 
 
 if __name__ == "__main__":

@@ -225,6 +225,7 @@ def test_sqlite_on_two_mounts_loses_no_row(tree):
 
 # The calls must fit into what is left of the lease when the server stops.
 @pytest.mark.alone
+@pytest.mark.long
 def test_no_client_overtakes_the_changes_that_a_mount_has_queued(tmp_path):
     """The server dies with changes queued, and comes back while the mount is stopped."""
     with NfsServer(tmp_path) as server, Tree(server) as tree:

@@ -123,7 +123,7 @@ pub fn verdict(status: &Status) -> String {
             format!("whole: all {sum} chunks have their full redundancy, but losing one machine loses data")
         }
         _ if co_located > 0 => {
-            format!("safe, but {co_located} of {sum} chunks have co-located shards for lack of disks")
+            format!("safe, but {co_located} of {sum} chunks have co-located shards for lack of healthy disks")
         }
         _ => format!("safe: all {sum} chunks have their full redundancy"),
     }
