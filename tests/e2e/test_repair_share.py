@@ -46,9 +46,11 @@ def test_three_machines_warn_of_a_drain_and_explain_a_rebuild_that_waits(tmp_pat
         Objects(a).put("kept")
         done = a.command("node", "drain", "c", "--dry-run", text=True)
         assert done.returncode == DRY_RUN and "leaves 2 machines in use" in done.stderr, done
-        # The end of its session seals the chunks. Open ones would be repaired without the delay.
-        a.restart()
-        a.wait_whole()
+        # Open chunks are sealed and repaired without the delay. Their copies then return to c.
+        c.kill()
+        wait_for("c holds nothing", lambda: a.disks("c")[0]["shard_bytes"] == 0 and a.status()["chunks"]["crowded"])
+        c.start()
+        wait_for("the copies are spread", lambda: (chunks := a.status()["chunks"])["crowded"] + chunks["degraded"] == 0)
         c.kill()
         wait_for("plan names the wait", lambda: "rebuild_delay" in [wait["waits_for"] for wait in a.ask("plan")["waits"]])
         assert "until the rebuild delay" in a.run("plan")
