@@ -27,6 +27,8 @@ PAUSE_S, LARGE_PAUSE_S, HARD_DISK_PAUSE_S = 0.05, 0.25, 0.3
 WARM_UP_S = 1
 # Longer than it takes to notice a dead machine.
 AWAY_S = 6
+# Bixi counts a chunk only when all of it is repaired, so a rate needs the whole repair.
+REPAIR_PATIENCE_S = 90
 HEAD = ["fault", "request", "healthy", "sick", "dead", "sick ÷ healthy", "sick ÷ dead", "longest", "failed"]
 
 
@@ -96,11 +98,11 @@ def watch(seconds: float) -> Period:
     return Period(began, time.monotonic())
 
 
-def watch_repair(store: SickStore, seconds: float) -> tuple[Period, float]:
+def watch_repair(store: SickStore) -> tuple[Period, float]:
     """Until the repair ends or the time is up. Also returns its rate in MiB/s."""
     began = time.monotonic()
     whole = store.bytes_to_repair()
-    while (left := store.bytes_to_repair()) and time.monotonic() < began + seconds:
+    while (left := store.bytes_to_repair()) and time.monotonic() < began + REPAIR_PATIENCE_S:
         time.sleep(0.5)
     ended = time.monotonic()
     return Period(began, ended), (whole - left) / MIB / (ended - began)
@@ -109,7 +111,8 @@ def watch_repair(store: SickStore, seconds: float) -> tuple[Period, float]:
 def cells(requests: list[Request], healthy: Period, sick: Period, dead: Period, since_fault: Period) -> list[str]:
     before, during, after = (period.percentiles(requests) for period in (healthy, sick, dead))
     ratios = [[own / other for own, other in zip(during, base, strict=False)] for base in (before, after)]
-    figures = [before, during, after, *ratios, since_fault.times_ms(requests)[-1:]]
+    longest = Period(since_fault.began, dead.ended).times_ms(since_fault.select(requests))[-1:]
+    figures = [before, during, after, *ratios, longest]
     errors = [one.error for one in requests if one.error]
     if errors:
         print(f"the first failure: {errors[0]}", file=sys.stderr)
@@ -137,7 +140,7 @@ def measure(store: SickStore, name: str, options: argparse.Namespace) -> list[li
         healthy = watch(options.seconds)
         row.fault(store, victim)
         if row.repairs:
-            sick, rate = watch_repair(store, 3 * options.seconds)
+            sick, rate = watch_repair(store)
             name += f", repair at {number(rate)} MiB/s" if rate else ", no repair seen"
         elif row.lasts:
             time.sleep(options.settle_seconds)
