@@ -113,7 +113,7 @@ const INTRODUCTION: &str = "\
 Bugs that the simulator injects on purpose, to show that its checkers find them. Written by `make sim-mutants`;
 each switch belongs to the simulated machine (`platform::injected`) and is off on a real one.
 
-- **Aimed seeds** have the faults that uncover the bug (`tests/simulator/src/uncover.rs`). The column says how many it took to find
+- **Aimed seeds** have the faults that uncover the bug (`tests/simulator/src/uncover.rs`, `seals`). The column says how many it took to find
   the bug. The seed that finds it must pass without it.
 - **Ordinary seeds** have the workload that runs the bug's code, and the faults of any other seed. The column says how many of them
   found the bug, which shows how soon `make sim` would find a mistake of that kind that is not known yet.

@@ -61,13 +61,6 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             (work.journals, work.journal) = (2, busy);
             shape.policy = Redundancy::Erasure { data: 2, parity: 1 };
         }
-        InjectedBug::ShardCutAtRot => {
-            rates.rot_open = often(2);
-            rates.crash_client = None;
-            // Journals append so few records that those in the rotten chunk are still remembered by the final check.
-            (work.journals, work.journal) = (2, Duration::from_millis(400));
-            shape.checkpoint_records = 20_000;
-        }
         InjectedBug::FirstFileFlushed => {
             // Only appends that overlap on a disk share a flush. Without rot, stores have several data files.
             *rates = Rates { power_cut: often(4), crash_chunk: often(2), ..Rates::default() };

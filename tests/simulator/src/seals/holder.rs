@@ -58,12 +58,12 @@ impl Holder {
         (0..METAS).for_each(|index| self.cluster.simulation.partition(&self.name(), &Node::Meta(index).name(), true));
     }
 
-    /// Flips a bit in one of the shard's records.
+    /// Flips a bit in the header of the shard's last record.
     pub(super) fn rot(&self) {
         self.note("record of an open chunk rots");
         let store = self.cluster.stores().swap_remove(self.index).expect("it runs");
-        let (position, len) = *self.cluster.draw.pick(&store.records(PlacementId(self.shard.placement)));
-        let rot = DiskFault::RotBit { file: "data".into(), offset: position + u64::from(len), bit: 0 };
+        let (position, _) = store.records(PlacementId(self.shard.placement)).pop().expect("a record");
+        let rot = DiskFault::RotBit { file: "data".into(), offset: position, bit: 0 };
         self.cluster.simulation.disk_fault(&self.name(), DIR, rot);
     }
 

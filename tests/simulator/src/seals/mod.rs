@@ -36,6 +36,8 @@ pub enum SealStory {
     NeverWritten,
     /// One of its records has rotted.
     Rotten,
+    /// It finds a rotten record at its start, and the other copies find another one at theirs.
+    RottenAtStart,
     /// It has an append that the others never got.
     Ahead,
     /// Its machine has returned a few seconds before.
@@ -50,6 +52,7 @@ impl SealStory {
             InjectedBug::SickDiskCountsAsLost | InjectedBug::OldPlacementNeverWritten => Some(SealStory::Forgotten),
             InjectedBug::NeverWrittenNotFenced => Some(SealStory::NeverWritten),
             InjectedBug::ShortSealDropsOthers => Some(SealStory::Rotten),
+            InjectedBug::ShardCutAtRot => Some(SealStory::RottenAtStart),
             InjectedBug::ShortSealTrustsOthers => Some(SealStory::Ahead),
             InjectedBug::ReturnSealsNothing => Some(SealStory::Returned),
             _ => None,
@@ -92,6 +95,7 @@ async fn tell(cluster: Rc<Cluster>, story: SealStory) {
         SealStory::Forgotten => stories::forgotten(&copies).await,
         SealStory::NeverWritten => stories::never_written(&copies).await,
         SealStory::Rotten => stories::rotten(&copies).await,
+        SealStory::RottenAtStart => stories::rotten_at_start(&copies).await,
         SealStory::Ahead => stories::ahead(&copies).await,
         SealStory::Returned => stories::returned(&copies).await,
     }

@@ -64,6 +64,17 @@ pub(super) async fn rotten(copies: &Copies) {
     copies.sleep(copies.cluster.draw.millis(0, 10_000)).await;
 }
 
+pub(super) async fn rotten_at_start(copies: &Copies) {
+    copies.append_some().await;
+    copies.witness().rot();
+    copies.append_some().await;
+    copies.others().for_each(Holder::rot);
+    // Later records show that the rotten ones were acknowledged.
+    copies.append_some().await;
+    copies.witness().crash();
+    copies.others().for_each(Holder::crash);
+}
+
 pub(super) async fn ahead(copies: &Copies) {
     copies.append_some().await;
     copies.append_to(copies.witness()).await;

@@ -31,6 +31,11 @@ fn absent_copies_make_up_for_a_witness_that_has_rotted() {
 }
 
 #[test]
+fn rot_that_is_found_at_a_start_does_not_shorten_the_chunk() {
+    holds(SealStory::RottenAtStart, &[InjectedBug::ShardCutAtRot]);
+}
+
+#[test]
 fn absent_copies_do_not_count_as_good() {
     holds(SealStory::Ahead, &[InjectedBug::ShortSealTrustsOthers]);
 }
