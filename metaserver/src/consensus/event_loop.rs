@@ -27,6 +27,8 @@ use crate::store::StoreFault;
 
 /// A log write that takes this long makes its replica step down.
 const STUCK: Duration = Duration::from_secs(1);
+/// The same on a disk that completes other operations meanwhile. Under an overload of all disks, every leader would step down.
+const STUCK_IN_QUEUE: Duration = Duration::from_secs(3);
 
 impl Replica {
     pub(super) async fn tick(self) {
@@ -79,7 +81,9 @@ impl Replica {
     /// Whether a log write hangs.
     fn is_stuck(&self) -> bool {
         let now = self.0.platform.clock().now();
-        self.0.writing.get().is_some_and(|since| now.saturating_since(since) >= STUCK)
+        let stalled = self.0.disk.activity().stalled_for(now);
+        let limit = if stalled.is_zero() || stalled >= STUCK { STUCK } else { STUCK_IN_QUEUE };
+        self.0.writing.get().is_some_and(|since| now.saturating_since(since) >= limit)
     }
 
     /// A replica that cannot write its log cannot apply, so it must not lead where others could: it steps down, and
