@@ -12,7 +12,8 @@ use client::volume::{AttachOptions, NO_REVISION, Ownership, VolumeError, named};
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
-use proto::export::{NodePaths, VolumeTarget, host_number};
+use proto::export::{VolumeTarget, host_number};
+use proto::node_paths::NodePaths;
 use proto::volume::{AskWatch, VolumeRow};
 use tokio::sync::Notify;
 

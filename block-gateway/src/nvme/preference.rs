@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::export::NodePaths;
+use proto::node_paths::NodePaths;
 
 /// How long a volume without an owner is left to a better node.
 const TAKE_PATIENCE: Duration = Duration::from_secs(3);

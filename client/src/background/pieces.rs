@@ -67,7 +67,7 @@ pub(super) struct Pieces {
 
 /// What became of the wait for a turn.
 #[derive(PartialEq, Eq)]
-enum Turn {
+enum Admission {
     Admitted,
     OlderStore,
 }
@@ -122,7 +122,7 @@ impl Pieces {
         calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>>>,
     ) -> Answers<T> {
         let Pacing { shards, window, .. } = &*self.pacing;
-        let pauses = self.wait_for_turn(disk, request, bytes).await? == Turn::OlderStore && shards.is_busy();
+        let pauses = self.wait_for_turn(disk, request, bytes).await? == Admission::OlderStore && shards.is_busy();
         if !pauses && !shards.disks().is_slow(disk) {
             let _permit = window.enter().await;
             return Ok(join_all(calls).await);
@@ -140,7 +140,7 @@ impl Pieces {
         Ok(answers)
     }
 
-    async fn wait_for_turn(&self, disk: u64, request: RequestId, bytes: u64) -> Result<Turn, CallError> {
+    async fn wait_for_turn(&self, disk: u64, request: RequestId, bytes: u64) -> Result<Admission, CallError> {
         let clock = self.platform().clock();
         let began = clock.now();
         while self.hurries_from.is_none_or(|from| clock.now() < from) {
@@ -153,13 +153,13 @@ impl Pieces {
                 let held = Duration::from_millis(answer.map_or(0, |answer| answer.held_ms));
                 self.pacing.window.note_delay(clock.now().saturating_since(asked + held));
             }
-            let Some(answer) = answer else { return Ok(Turn::OlderStore) };
+            let Some(answer) = answer else { return Ok(Admission::OlderStore) };
             self.yields_to_clients.set(answer.has_clients);
             if answer.is_admitted {
                 break;
             }
         }
-        Ok(Turn::Admitted)
+        Ok(Admission::Admitted)
     }
 
     async fn with_pause<T>(&self, disk: u64, call: impl Future<Output = T>) -> T {

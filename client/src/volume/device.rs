@@ -11,7 +11,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::disk::journal::{Entry, EntryKind};
-use proto::export::NodePaths;
+use proto::node_paths::NodePaths;
 use types::ids::VolumeId;
 
 use super::cipher::Cipher;

@@ -28,7 +28,7 @@ pub use crate::world::device::DiskImage;
 use crate::world::executor::PollOutcome;
 use crate::world::hard_disk::Arm;
 pub use crate::world::hard_disk::HardDisk;
-use crate::world::network::{Line, nanoseconds};
+use crate::world::network::{NetworkSegment, nanoseconds};
 pub use crate::world::options::SimOptions;
 use crate::world::{DRIVER, Process, World};
 
@@ -229,16 +229,16 @@ impl Simulation {
         let a = self.world.host(a);
         let b = self.world.host(b);
         self.event("has a slow link to", a, u64::from(b));
-        self.world.network.limit(Line::Between { from: a, to: b }, bytes_per_s);
-        self.world.network.limit(Line::Between { from: b, to: a }, bytes_per_s);
+        self.world.network.limit(NetworkSegment::Between { from: a, to: b }, bytes_per_s);
+        self.world.network.limit(NetworkSegment::Between { from: b, to: a }, bytes_per_s);
     }
 
     /// Gives all connections of `name` together a rate in each direction, until [`Simulation::lift_limits`].
     pub fn limit_machine(&self, name: &str, bytes_per_s: u64) {
         let host = self.world.host(name);
         self.event("has a slow network", host, bytes_per_s);
-        self.world.network.limit(Line::OutOf(host), bytes_per_s);
-        self.world.network.limit(Line::Into(host), bytes_per_s);
+        self.world.network.limit(NetworkSegment::OutOf(host), bytes_per_s);
+        self.world.network.limit(NetworkSegment::Into(host), bytes_per_s);
     }
 
     /// Ends the rates of all links and machines.

@@ -209,18 +209,6 @@ pub struct NvmePath {
     pub is_optimized: bool,
 }
 
-/// The NVMe hosts that have a path to one volume at one node.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct NodePaths {
-    #[prost(string, tag = "1")]
-    pub node: String,
-    /// Each host once, by its [`host_number`], in ascending order.
-    #[prost(fixed64, repeated, tag = "2")]
-    pub hosts: Vec<u64>,
-    #[prost(bool, tag = "3")]
-    pub is_slow: bool,
-}
-
 /// Tells the hosts of a volume apart. The NQN alone does not: the CSI driver uses one for all machines.
 pub fn host_number(export: u64, nqn: &str) -> u64 {
     export ^ u64::from(crc32(nqn.as_bytes()))

@@ -35,6 +35,7 @@ pub mod lock;
 pub mod members;
 pub mod meta;
 pub mod migration;
+pub mod node_paths;
 pub mod operations;
 pub mod outcome;
 pub mod plans;

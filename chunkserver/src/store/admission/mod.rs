@@ -1,9 +1,9 @@
 //! Admits background work by the disk's measured busy time, as Ceph's mClock does: only the store sees all requests.
 //!
 //! An executor, or the scrub, asks for the turn of a piece and then sends its requests. Requests themselves never wait
-//! here, so a wait holds no payload and runs into no timeout. `turns` decides.
+//! here, so a wait holds no payload and runs into no timeout. `schedule` decides.
 
-mod turns;
+mod schedule;
 
 use std::cell::{RefCell, RefMut};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use proto::background::{Admit, AdmitAnswer, RepairShare};
 use tokio::sync::Notify;
 use types::ids::RequestId;
 
-use self::turns::{Begun, Piece, Ticket, Turns};
+use self::schedule::{BackgroundPiece, Begun, Schedule, Ticket};
 use super::Store;
 
 /// The longest time for which a call is held before its caller has to ask again.
@@ -22,7 +22,7 @@ const HANGS_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Admission {
-    turns: RefCell<Turns>,
+    schedule: RefCell<Schedule>,
     /// Woken when a background request ends or a piece leaves the queue.
     changed: Notify,
 }
@@ -43,8 +43,8 @@ impl CountedRequest<'_> {
 
 impl Drop for CountedRequest<'_> {
     fn drop(&mut self) {
-        let Some(begun) = self.background else { return self.store.turns().end_client() };
-        self.store.turns().end_background(begun, self.bytes);
+        let Some(begun) = self.background else { return self.store.schedule().end_client() };
+        self.store.schedule().end_background(begun, self.bytes);
         self.store.0.admission.changed.notify_waiters();
     }
 }
@@ -56,7 +56,7 @@ struct Queued<'a> {
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        self.store.turns().leave(self.ticket);
+        self.store.schedule().leave(self.ticket);
         self.store.0.admission.changed.notify_waiters();
     }
 }
@@ -67,11 +67,12 @@ impl Store {
         let clock = self.0.platform.clock();
         let began = clock.now();
         self.learn_share(ask.repair_share);
-        let piece = Piece { request, rank: ask.rank(), bytes: ask.bytes };
-        let queued = Queued { store: self, ticket: self.turns().enqueue(piece, Duration::from_millis(ask.waited_ms)) };
+        let piece = BackgroundPiece { request, rank: ask.rank(), bytes: ask.bytes };
+        let queued =
+            Queued { store: self, ticket: self.schedule().enqueue(piece, Duration::from_millis(ask.waited_ms)) };
         let is_admitted = loop {
             let changed = self.0.admission.changed.notified();
-            let Err(pause) = self.turns().try_admit(queued.ticket) else { break true };
+            let Err(pause) = self.schedule().try_admit(queued.ticket) else { break true };
             let left = (began + HELD_MAX).saturating_since(clock.now());
             if left.is_zero() {
                 break self.0.disk.activity().stalled_for(clock.now()) >= HANGS_AFTER;
@@ -84,39 +85,39 @@ impl Store {
     }
 
     pub(crate) fn count_client_request(&self) -> CountedRequest<'_> {
-        self.turns().begin_client();
+        self.schedule().begin_client();
         CountedRequest { store: self, background: None, bytes: None }
     }
 
     pub(crate) fn count_background_request(&self, request: RequestId) -> CountedRequest<'_> {
-        CountedRequest { store: self, background: Some(self.turns().begin_background(request)), bytes: None }
+        CountedRequest { store: self, background: Some(self.schedule().begin_background(request)), bytes: None }
     }
 
     /// Whether it has served a client within the last second.
     pub(crate) fn has_clients(&self) -> bool {
-        self.turns().has_clients()
+        self.schedule().has_clients()
     }
 
     /// Whether it has admitted a piece of a repair or a drain within the last seconds.
     pub(super) fn is_repairing(&self) -> bool {
-        self.turns().is_repairing()
+        self.schedule().is_repairing()
     }
 
     /// See [`proto::chunk::InventoryPage::piece_bytes_per_s`].
     pub(super) fn piece_bytes_per_s(&self) -> Option<u64> {
-        self.turns().piece_bytes_per_s()
+        self.schedule().piece_bytes_per_s()
     }
 
     pub(super) fn learn_share(&self, percent: Option<u32>) {
         if percent.is_some() {
-            self.turns().share = RepairShare::stated(percent);
+            self.schedule().share = RepairShare::stated(percent);
         }
     }
 
-    fn turns(&self) -> RefMut<'_, Turns> {
+    fn schedule(&self) -> RefMut<'_, Schedule> {
         let now = self.0.platform.clock().now();
-        let mut turns = self.0.admission.turns.borrow_mut();
-        turns.advance(now, self.0.disk.activity().busy(now));
-        turns
+        let mut schedule = self.0.admission.schedule.borrow_mut();
+        schedule.advance(now, self.0.disk.activity().busy(now));
+        schedule
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
-use proto::export::NodePaths;
 use proto::leader_time::LeaderTime;
+use proto::node_paths::NodePaths;
 use proto::snapshot_request::OwnerProgress;
 use proto::volume::{AskWatch, VolumeRow};
 

@@ -45,14 +45,14 @@ struct NetworkState {
     sweep_at: usize,
     /// The partitioned pairs of hosts. Data sent from the first host of a pair to the second is dropped.
     cut: BTreeSet<(HostId, HostId)>,
-    bottlenecks: BTreeMap<Line, Bottleneck>,
+    bottlenecks: BTreeMap<NetworkSegment, Bottleneck>,
     next_port: u16,
     connection_count: u64,
 }
 
 /// One direction of a part of the network that can have a rate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Line {
+pub(crate) enum NetworkSegment {
     OutOf(HostId),
     Into(HostId),
     Between { from: HostId, to: HostId },
@@ -210,8 +210,8 @@ impl Network {
         self.state.borrow_mut().cut.clear();
     }
 
-    pub(crate) fn limit(&self, line: Line, bytes_per_s: u64) {
-        self.state.borrow_mut().bottlenecks.insert(line, Bottleneck::new(bytes_per_s));
+    pub(crate) fn limit(&self, segment: NetworkSegment, bytes_per_s: u64) {
+        self.state.borrow_mut().bottlenecks.insert(segment, Bottleneck::new(bytes_per_s));
     }
 
     /// Removes all bottlenecks. The units that wait for them go on at once.
@@ -236,8 +236,11 @@ impl Network {
         if bottlenecks.is_empty() || from == to {
             return Vec::new();
         }
-        let lines = [Line::OutOf(from), Line::Between { from, to }, Line::Into(to)];
-        lines.iter().filter_map(|line| Some(bottlenecks.get_mut(line)?.enqueue(now, connection, len))).collect()
+        let segments = [NetworkSegment::OutOf(from), NetworkSegment::Between { from, to }, NetworkSegment::Into(to)];
+        segments
+            .iter()
+            .filter_map(|segment| Some(bottlenecks.get_mut(segment)?.enqueue(now, connection, len)))
+            .collect()
     }
 
     pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {

@@ -2,8 +2,8 @@
 
 use prost::{Enumeration, Message};
 
-use crate::export::NodePaths;
 use crate::leader_time::LeaderTime;
+use crate::node_paths::NodePaths;
 use crate::rows::{ExtentRow, RedundancyRow};
 use crate::snapshot_request::SnapshotRequest;
 

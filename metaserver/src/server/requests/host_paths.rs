@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::export::{NodePaths, ReportConnections, host_number};
+use proto::export::{ReportConnections, host_number};
+use proto::node_paths::NodePaths;
 use types::ids::VolumeId;
 
 /// Shorter than the silence after which a volume is taken over, so that no node waits for one that died with the owner.

@@ -21,12 +21,12 @@ const ECHO_AGE: Duration = Duration::from_secs(2);
 
 type NodeName = Rc<str>;
 /// Sorted.
-type Ends = [NodeName; 2];
+type NodePair = [NodeName; 2];
 
 #[derive(Default)]
 pub(super) struct LinkJudge {
     machines: BTreeMap<NodeName, Machine>,
-    links: BTreeMap<Ends, JudgedLink>,
+    links: BTreeMap<NodePair, JudgedLink>,
 }
 
 #[derive(Default)]
@@ -185,7 +185,7 @@ impl LinkJudge {
 
     /// Compares each link with the others within or between zones, and gives each machine the grade of most of its links.
     fn observe(&mut self, now: Instant) {
-        let crosses_zones = |[one, other]: &Ends| self.machines[one].zone != self.machines[other].zone;
+        let crosses_zones = |[one, other]: &NodePair| self.machines[one].zone != self.machines[other].zone;
         let classes = [false, true].map(|crosses| {
             let class = self.links.iter().filter(|(ends, _)| crosses_zones(ends) == crosses);
             ClassMeasures::new(
@@ -238,7 +238,7 @@ impl LinkJudge {
         }
     }
 
-    fn ends(&self, one: &str, other: &str) -> Option<Ends> {
+    fn ends(&self, one: &str, other: &str) -> Option<NodePair> {
         let name = |node: &str| self.machines.get_key_value(node).map(|(name, _)| Rc::clone(name));
         Some([name(one.min(other))?, name(one.max(other))?]).filter(|_| one != other)
     }

@@ -36,15 +36,15 @@ pub(super) struct Ticket {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Piece {
+pub(super) struct BackgroundPiece {
     pub request: RequestId,
     pub rank: Rank,
     pub bytes: u64,
 }
 
 /// A piece that is admitted and has not ended.
-struct Turn {
-    piece: Piece,
+struct AdmittedPiece {
+    piece: BackgroundPiece,
     until: Instant,
     done_bytes: u64,
     cost: Duration,
@@ -58,7 +58,7 @@ pub(super) struct Begun {
 }
 
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct Schedule {
     pub share: RepairShare,
     now: Instant,
     busy: Duration,
@@ -68,16 +68,16 @@ pub(super) struct Turns {
     background_requests: u32,
     clients_until: Instant,
     debt_ns: i64,
-    waiting: BTreeMap<Ticket, Piece>,
+    waiting: BTreeMap<Ticket, BackgroundPiece>,
     tickets: u64,
-    turns: Vec<Turn>,
+    admitted_pieces: Vec<AdmittedPiece>,
     last_rank: Rank,
     repairs_until: Instant,
     measured_bytes: u64,
     measured_cost: Duration,
 }
 
-impl Turns {
+impl Schedule {
     /// Accounts for the time since the last call. `busy` is the disk's total. All other methods act at this moment.
     pub(super) fn advance(&mut self, now: Instant, busy: Duration) {
         let busy = busy.saturating_sub(std::mem::replace(&mut self.busy, busy));
@@ -105,7 +105,7 @@ impl Turns {
 
     /// Queues a piece that has `waited` already. A lower rank lets others pass, but only for a while: a job that never
     /// ended would keep its chunk from being repaired.
-    pub(super) fn enqueue(&mut self, piece: Piece, waited: Duration) -> Ticket {
+    pub(super) fn enqueue(&mut self, piece: BackgroundPiece, waited: Duration) -> Ticket {
         let yields_ms = match piece.rank {
             Rank::Urgent => 0,
             Rank::Repair => 500,
@@ -127,8 +127,8 @@ impl Turns {
         let now = self.now;
         let first = self.waiting.first_key_value().filter(|(first, _)| **first == ticket);
         let Some((_, &piece)) = first else { return Err(Duration::MAX) };
-        self.turns.retain(|turn| now < turn.until + CLIENTS_FOR);
-        let ends = || self.turns.iter().map(|turn| turn.until).filter(|until| now < *until);
+        self.admitted_pieces.retain(|turn| now < turn.until + CLIENTS_FOR);
+        let ends = || self.admitted_pieces.iter().map(|turn| turn.until).filter(|until| now < *until);
         if ends().count() >= if self.has_clients() { 1 } else { IDLE_TURNS } {
             return Err(ends().min().unwrap_or(now).saturating_since(now));
         }
@@ -137,7 +137,7 @@ impl Turns {
         }
         if piece.bytes > 0 {
             let until = now + PIECE_TIME * 1000 / self.thousandths();
-            self.turns.push(Turn { piece, until, done_bytes: 0, cost: Duration::ZERO });
+            self.admitted_pieces.push(AdmittedPiece { piece, until, done_bytes: 0, cost: Duration::ZERO });
         }
         if piece.rank > Rank::Routine {
             self.repairs_until = now + REPAIRS_FOR;
@@ -165,18 +165,20 @@ impl Turns {
     /// Ends a request that has transferred `bytes`. One that has failed, and so has none, ends its turn.
     pub(super) fn end_background(&mut self, begun: Begun, bytes: Option<u64>) {
         self.background_requests -= 1;
-        let Some(index) = self.turns.iter().position(|turn| turn.piece.request == begun.request) else { return };
-        let turn = &mut self.turns[index];
+        let Some(index) = self.admitted_pieces.iter().position(|turn| turn.piece.request == begun.request) else {
+            return;
+        };
+        let turn = &mut self.admitted_pieces[index];
         turn.done_bytes += bytes.unwrap_or(0);
         turn.cost += self.cost_of_one - begun.cost_before;
         if bytes.is_none() || turn.done_bytes >= turn.piece.bytes {
-            let turn = self.turns.remove(index);
+            let turn = self.admitted_pieces.remove(index);
             self.measure(&turn);
         }
     }
 
     /// Only whole pieces count, because a smaller one mostly measures the seek.
-    fn measure(&mut self, turn: &Turn) {
+    fn measure(&mut self, turn: &AdmittedPiece) {
         if turn.done_bytes == PIECE_BYTES {
             self.measured_bytes += PIECE_BYTES;
             self.measured_cost += turn.cost;
@@ -196,40 +198,40 @@ impl Turns {
 mod tests {
     use std::collections::VecDeque;
 
-    use super::{Begun, Duration, Instant, PIECE_BYTES, Piece, Rank, RepairShare, RequestId, Turns};
+    use super::{BackgroundPiece, Begun, Duration, Instant, PIECE_BYTES, Rank, RepairShare, RequestId, Schedule};
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn piece(rank: Rank) -> Piece {
-        Piece { request: RequestId(rank as u64), rank, bytes: PIECE_BYTES }
+    fn piece(rank: Rank) -> BackgroundPiece {
+        BackgroundPiece { request: RequestId(rank as u64), rank, bytes: PIECE_BYTES }
     }
 
     /// The percentage of 20 s that each rank gets, if a piece takes 20 ms and a client comes every `client_ms`.
     fn percents<const N: usize>(share: u32, ranks: [Rank; N], client_ms: u64) -> [u32; N] {
-        let mut turns = Turns { share: RepairShare::stated(Some(share)), ..Turns::default() };
-        let mut tickets = ranks.map(|rank| turns.enqueue(piece(rank), Duration::ZERO));
+        let mut schedule = Schedule { share: RepairShare::stated(Some(share)), ..Schedule::default() };
+        let mut tickets = ranks.map(|rank| schedule.enqueue(piece(rank), Duration::ZERO));
         let mut device: VecDeque<Begun> = VecDeque::new();
         let mut busy_ms = 0;
         let mut admitted = [0; N];
         for ms in 1..=20_000 {
             busy_ms += u32::from(!device.is_empty());
-            turns.advance(Instant(ms * 1_000_000), MS * busy_ms);
+            schedule.advance(Instant(ms * 1_000_000), MS * busy_ms);
             if let Some(begun) = device.pop_front_if(|_| busy_ms % 20 == 0) {
-                turns.end_background(begun, Some(PIECE_BYTES));
+                schedule.end_background(begun, Some(PIECE_BYTES));
             }
             if ms % client_ms == 0 {
-                turns.begin_client();
-                turns.end_client();
+                schedule.begin_client();
+                schedule.end_client();
             }
             for (index, piece) in ranks.map(piece).into_iter().enumerate() {
-                if turns.try_admit(tickets[index]).is_ok() {
-                    device.push_back(turns.begin_background(piece.request));
-                    tickets[index] = turns.enqueue(piece, Duration::ZERO);
+                if schedule.try_admit(tickets[index]).is_ok() {
+                    device.push_back(schedule.begin_background(piece.request));
+                    tickets[index] = schedule.enqueue(piece, Duration::ZERO);
                     admitted[index] += 1;
                 }
             }
         }
-        assert_eq!(turns.piece_bytes_per_s().map(|speed| (speed + PIECE_BYTES / 2) / PIECE_BYTES), Some(50));
+        assert_eq!(schedule.piece_bytes_per_s().map(|speed| (speed + PIECE_BYTES / 2) / PIECE_BYTES), Some(50));
         admitted.map(|pieces| (pieces + 5) / 10)
     }
 
@@ -248,11 +250,11 @@ mod tests {
 
     #[test]
     fn piece_that_never_comes_keeps_the_next_out_for_a_moment_only() {
-        let mut turns = Turns::default();
-        turns.begin_client();
-        let [first, second] = [(); 2].map(|()| turns.enqueue(piece(Rank::Repair), Duration::ZERO));
-        assert_eq!([turns.try_admit(first), turns.try_admit(second)], [Ok(()), Err(100 * MS)]);
-        turns.advance(Instant(0) + 100 * MS, Duration::ZERO);
-        assert_eq!(turns.try_admit(second), Ok(()));
+        let mut schedule = Schedule::default();
+        schedule.begin_client();
+        let [first, second] = [(); 2].map(|()| schedule.enqueue(piece(Rank::Repair), Duration::ZERO));
+        assert_eq!([schedule.try_admit(first), schedule.try_admit(second)], [Ok(()), Err(100 * MS)]);
+        schedule.advance(Instant(0) + 100 * MS, Duration::ZERO);
+        assert_eq!(schedule.try_admit(second), Ok(()));
     }
 }
