@@ -36,6 +36,8 @@ def test_a_disk_that_slows_down_and_then_dies(tmp_path):
         devices.heal(2)
         for operation in ("read", "write", "flush"):
             devices.fail(2, operation)
+        # The remedy changes when the disk is given up, a moment after it has failed.
+        wait_for("it is given up", lambda: admin.finding("disk_dead", write, disk=disk)["remedy"]["code"].endswith("given_up"))
         assert_same_words(server, admin.finding("disk_dead", write, disk=disk))
         admin.until("overview", lambda overview: overview["safe"]["sentence"]["code"] == "safe.no_other_disk")
         dead = next(one for one in admin("machines")["machines"][0]["disks"] if one["disk"] == disk)
