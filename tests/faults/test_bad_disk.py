@@ -6,7 +6,9 @@ Rows 3, 4, 5 and 13 of the fault table in docs/internals/semantics.md. Real file
 """
 
 import pathlib
+import re
 import time
+import urllib.request
 
 import pytest
 
@@ -171,15 +173,17 @@ def test_a_volume_goes_on_beside_a_slow_disk(tmp_path):
                 written[at] = version.to_bytes(8, "little") * (block // 8)
                 client.write(at * block, written[at])
 
-            def fullest() -> str:
-                row = max(server.status()["disks"], key=lambda row: row["shard_bytes"])
-                return row["path"] if row["shard_bytes"] else ""
+            def busiest() -> str:
+                with urllib.request.urlopen(f"http://{server.admin}/metrics", timeout=60) as answer:
+                    page = answer.read().decode()
+                counts = re.findall(r'bixi_disk_request_duration_seconds_count\{path="([^"]+)".*\} (\d+)', page)
+                return max(counts, key=lambda count: int(count[1]))[0]
 
             def slow_paths() -> list:
                 return [row["path"] for row in server.status()["disks"] if row["slow"]]
 
             healthy = Times(write, 500)
-            devices.delay(slow := server.dirs.index(pathlib.Path(wait_for("a disk holds the journal", fullest))), 50)
+            devices.delay(slow := server.dirs.index(pathlib.Path(busiest())), 50)
             first = Times(write, 50)
             wait_for("the disk is found to be slow", lambda: slow_paths() == [str(server.dirs[slow])], pause=0.3)
             then = Times(write, 200)
