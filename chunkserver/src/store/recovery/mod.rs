@@ -69,7 +69,7 @@ impl Store {
         let reader = SlotReader { data: &data, store: id, slot_size: config.slot_size, progress, cut_at_rot };
         let (state, orphans) = recover_table(&platform, &reader, &config, &mut start).await.map_err(Rc::new)?;
         let store = Store(Rc::new(OpenStore {
-            orphans_ms: if orphans.is_empty() { start.orphans_ms } else { platform.clock().unix_ms() },
+            orphans_ms: start.orphans_ms,
             platform,
             disk,
             data,
@@ -135,7 +135,7 @@ impl Store {
     }
 }
 
-/// The shards and slots of a store, and its orphaned slots.
+/// The shards and slots of a store, and the orphaned slots that are free now.
 async fn recover_table(
     platform: &Platform,
     reader: &SlotReader<'_>,
@@ -143,11 +143,13 @@ async fn recover_table(
     start: &mut StartingPoint,
 ) -> Result<(ShardTable, Vec<u64>), DiskError> {
     let count = reader.data.slot_count().await?;
-    let Recovered { mut shards, used, next_sequence, orphans, with_holes } =
+    let Recovered { mut shards, used, next_sequence, mut orphans, with_holes } =
         scan::recover(reader, start, count).await?;
     if !orphans.is_empty() {
         tracing::warn!(store = %reader.store, slots = ?orphans, "slots begin with damaged records of unknown shards");
         shards.all_open_mut().for_each(|shard| (shard.cut, shard.broken) = (true, true));
+        start.orphans_ms = platform.clock().unix_ms();
+        orphans.retain(|slot| !used.contains(*slot));
     }
     if platform.injected(InjectedBug::EpochLostAtRestart) {
         shards.all_open_mut().for_each(|shard| shard.epoch = Epoch(1));

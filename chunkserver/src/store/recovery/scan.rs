@@ -1,5 +1,5 @@
 //! Brings a checkpoint up to date: finds the slots that were taken since by their first records, and has the tail of
-//! each unsealed shard read.
+//! each unsealed shard read. A slot whose first record is damaged is known by a later one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,6 +20,9 @@ use crate::store::slots::set::SlotSet;
 const SHARDS_AT_ONCE: usize = 8;
 /// First records of slots read at once.
 const SLOTS_AT_ONCE: usize = 32;
+/// So many slots with a damaged first record are searched for a later one. The data file of another store has no other slots,
+/// and a start must not read all of it.
+const SEARCHES_MAX: usize = 256;
 /// Shards handled before other tasks get their turn.
 const STEP: usize = 256;
 
@@ -28,21 +31,19 @@ pub(super) struct Recovered {
     /// The slots of these shards.
     pub(super) used: SlotSet,
     pub(super) next_sequence: u64,
-    /// Slots whose first record is too damaged to identify their shard. Any open shard may then have lost its tail, and
-    /// an unknown shard may have been lost entirely.
+    /// Slots whose first record is too damaged to identify its shard. Any open shard may then have lost its tail, and
+    /// an unknown shard may have been lost entirely. Such a slot is among `used` if a later record has named a shard.
     pub(super) orphans: Vec<u64>,
     /// Shards that have lost records below their durable length.
     pub(super) with_holes: Vec<PlacementId>,
 }
 
-/// A slot that was taken after the checkpoint, and what its first record says.
+/// A slot that was taken after the checkpoint, and what its records say.
 struct Adopted {
     slot: u64,
     sequence: u64,
     /// Which slot of its shard.
     index: u32,
-    /// The header is damaged, but still identifies its shard.
-    torn: bool,
 }
 
 /// The slots that one shard has taken after the checkpoint.
@@ -114,10 +115,9 @@ fn next_to_read(
     }
     while let Some((placement, AdoptedSlots { key, epoch, slots })) = adopted.pop_first() {
         let mut shard = Shard::new(key.chunk, placement, key.index, epoch);
-        let torn = slots.iter().any(|slot| slot.torn && slot.index == 0);
         let gap = adopt(&mut shard, slots);
         // Ignore leftover slots of a deleted shard whose first slot was reused.
-        if (!shard.slots.is_empty() || torn) && shards.sealed(placement).is_none() {
+        if !shard.slots.is_empty() && shards.sealed(placement).is_none() {
             return Some((shard, gap));
         }
     }
@@ -133,42 +133,56 @@ async fn first_records(
     let mut found = FirstRecords { adopted: BTreeMap::new(), next_sequence: sequence_min, orphans: Vec::new() };
     let read = |slot| async move { reader.read(reader.data.slot_start(slot), BLOCK).await.map(|block| (slot, block)) };
     let mut blocks = stream::iter(slots.map(read)).buffer_unordered(SLOTS_AT_ONCE);
+    let mut searches = 0;
     while let Some(read) = blocks.next().await {
         let (slot, block) = read?;
         match RecordHeader::decode_name(&block, reader.store) {
-            Ok(header) if header.slot_sequence >= sequence_min => {
-                found.add(slot, &header, RecordHeader::decode(&block, reader.store).is_err());
-            }
+            Ok(header) if header.slot_sequence >= sequence_min => found.add(slot, &header),
             // A slot that was freed begins with a record of the shard that last used it, and a slot that was never used
             // begins with zeros.
             Ok(_) => {}
             Err(_) if block.iter().all(|byte| *byte == 0) => {}
-            Err(_) => found.orphans.push(slot),
+            Err(_) if searches == SEARCHES_MAX => found.orphans.push(slot),
+            Err(_) => {
+                searches += 1;
+                let later = tail::newest_header(reader, slot).await?;
+                found.add_damaged(slot, &block, later.filter(|header| header.slot_sequence >= sequence_min));
+            }
         }
     }
     Ok(found)
 }
 
 impl FirstRecords {
-    fn add(&mut self, slot: u64, header: &RecordHeader, torn: bool) {
+    fn add(&mut self, slot: u64, header: &RecordHeader) {
         self.next_sequence = self.next_sequence.max(header.slot_sequence + 1);
         let key = ShardKey { chunk: header.chunk, placement: header.placement, index: header.shard };
         let of_shard = AdoptedSlots { key, epoch: header.epoch, slots: Vec::new() };
-        let adopted = Adopted { slot, sequence: header.slot_sequence, index: header.slot_index, torn };
+        let adopted = Adopted { slot, sequence: header.slot_sequence, index: header.slot_index };
         self.adopted.entry(header.placement).or_insert(of_shard).slots.push(adopted);
+    }
+
+    /// Gives a slot whose `first` block is damaged to the shard of a `later` record. Unless the two agree, the first record may
+    /// have been the only one of another shard, which had taken the slot since.
+    fn add_damaged(&mut self, slot: u64, first: &[u8], later: Option<RecordHeader>) {
+        if !later.as_ref().is_some_and(|later| RecordHeader::resembles(first, later.placement, later.slot_sequence)) {
+            self.orphans.push(slot);
+        }
+        if let Some(later) = later {
+            self.add(slot, &later);
+        }
     }
 }
 
 /// Adds slots found on the disk to a shard, in order. Of two with the same index the later one counts: the earlier was
-/// abandoned when its first write failed. Returns `true` if the shard is cut at a slot that is missing or whose first
-/// record is damaged.
+/// abandoned when its first write failed. Returns `true` if the shard is cut at a slot that is missing.
 fn adopt(shard: &mut Shard, mut found: Vec<Adopted>) -> bool {
     if shard.sealed {
         return false;
     }
     found.sort_by_key(|adopted| (adopted.index, Reverse(adopted.sequence)));
     let mut last_index = None;
-    for Adopted { slot, sequence, index, torn } in found {
+    for Adopted { slot, sequence, index } in found {
         let index = index as usize;
         if last_index.replace(index) == Some(index) {
             continue;
@@ -176,9 +190,9 @@ fn adopt(shard: &mut Shard, mut found: Vec<Adopted>) -> bool {
         if index < shard.slots.len() && index >= shard.slots_with_durable_records() {
             shard.slots.truncate(index);
         }
-        if index == shard.slots.len() && !torn {
+        if index == shard.slots.len() {
             shard.slots.push((slot, sequence));
-        } else if index >= shard.slots.len() {
+        } else if index > shard.slots.len() {
             tracing::warn!(
                 placement = %shard.placement, slot, index,
                 "a slot of the shard is missing, it is cut there"

@@ -53,8 +53,7 @@ pub async fn records_of(reader: &SlotReader<'_>, sealed: Shard) -> Result<Vec<Re
     let len = sealed.durable_len();
     let mut shard = Shard::new(sealed.chunk, sealed.placement, sealed.index, Epoch(0));
     shard.slots = sealed.slots;
-    let mut tail =
-        Tail { shard: &mut shard, len: 0, mark: 0, found: Vec::new(), bad: false, rot: 0, cut_at_rot: false };
+    let mut tail = Tail::new(&mut shard, false);
     scan(reader, &mut tail).await?;
     // If the scan found the seal, the records are already in `shard.records`. If the seal record is damaged, they are
     // still in `found`. No payload is verified here, because every read verifies its own.
@@ -90,6 +89,18 @@ pub async fn records_from(
     Ok(records)
 }
 
+/// An intact header of the latest use of a slot, which has the highest sequence.
+pub(super) async fn newest_header(reader: &SlotReader<'_>, slot: u64) -> Result<Option<RecordHeader>, DiskError> {
+    let mut window = Window::new(reader, (slot + 1) * reader.slot_size);
+    window.step = WINDOW_BEYOND;
+    let mut newest = None;
+    for position in (reader.data.slot_start(slot)..window.end).step_by(BLOCK) {
+        let header = RecordHeader::decode_name(window.block(position).await?, reader.store).ok();
+        newest = header.into_iter().chain(newest).max_by_key(|header: &RecordHeader| header.slot_sequence);
+    }
+    Ok(newest)
+}
+
 /// Reads the tail of a shard. `gap` means that a slot is missing after its known ones. Returns `false` if the shard was
 /// deleted.
 pub(super) async fn recover(reader: &SlotReader<'_>, shard: &mut Shard, gap: bool) -> Result<bool, DiskError> {
@@ -107,13 +118,16 @@ pub(super) async fn recover(reader: &SlotReader<'_>, shard: &mut Shard, gap: boo
     if shard.sealed {
         return Ok(true);
     }
-    let len = shard.durable_len();
-    let mut tail = Tail { shard, len, mark: len, found: Vec::new(), bad: false, rot: 0, cut_at_rot: reader.cut_at_rot };
-    if scan(reader, &mut tail).await? {
-        return Ok(true);
+    let mut tail = Tail::new(shard, reader.cut_at_rot);
+    let is_sealed = scan(reader, &mut tail).await?;
+    if tail.rot > 0 {
+        tail.shard.has_holes = true;
+        tracing::warn!(placement = %tail.shard.placement, records = tail.rot, "rotten records below the durable mark");
     }
-    tail.bad |= gap;
-    settle(reader, tail).await?;
+    if !is_sealed {
+        tail.bad |= gap;
+        settle(reader, tail).await?;
+    }
     Ok(true)
 }
 
@@ -176,10 +190,6 @@ async fn settle(reader: &SlotReader<'_>, mut tail: Tail<'_>) -> Result<(), DiskE
         tail.shard.cut = !tail.cut_at_rot;
         tail.shard.broken = !tail.cut_at_rot;
     }
-    if tail.rot > 0 {
-        tail.shard.has_holes = true;
-        tracing::warn!(placement = %tail.shard.placement, records = tail.rot, "rotten records below the durable mark");
-    }
     // The next record goes to a fresh slot: nothing that may have been acked is overwritten.
     tail.shard.tail = 0;
     tail.shard.durable_tail = (tail.shard.slots.len() as u32, 0);
@@ -237,6 +247,8 @@ struct Tail<'a> {
     /// Highest durable mark seen in any record.
     mark: u64,
     found: Vec<RecordRef>,
+    /// Intact records that follow a missing one, and were written before that was durable.
+    behind_gap: Vec<RecordRef>,
     /// A record is bad, and no later durable mark covers it.
     bad: bool,
     rot: u64,
@@ -245,57 +257,66 @@ struct Tail<'a> {
 }
 
 impl Tail<'_> {
+    fn new(shard: &mut Shard, cut_at_rot: bool) -> Tail<'_> {
+        let len = shard.durable_len();
+        Tail { shard, len, mark: len, found: Vec::new(), behind_gap: Vec::new(), bad: false, rot: 0, cut_at_rot }
+    }
+
     /// Adds a valid record. Returns `false` if it does not continue the shard, as with leftovers of a failed write.
     fn take(&mut self, header: RecordHeader, position: u64) -> bool {
         let record = RecordRef { offset: header.offset, position, len: header.payload_len };
-        match header.kind {
-            RecordKind::Data => {
-                if header.offset < self.len {
-                    return false;
-                }
-                if header.offset > self.len {
-                    if header.durable_len <= self.len || self.cut_at_rot {
-                        // Written before the missing bytes were durable, so it was never acknowledged.
-                        self.bad = true;
-                        return false;
-                    }
-                    self.rot += 1;
-                }
-                self.bad = false;
-                self.mark = self.mark.max(header.durable_len);
-                self.len = header.offset + u64::from(header.payload_len);
-                self.found.push(record);
-                self.shard.epoch = self.shard.epoch.max(header.epoch);
+        let is_data = header.kind == RecordKind::Data;
+        if header.kind == RecordKind::Tombstone || is_data && header.offset < self.len {
+            return false;
+        }
+        if header.offset > self.len {
+            if header.durable_len <= self.len || self.cut_at_rot {
+                // Written before the missing bytes were durable, so it may never have been acknowledged.
+                self.bad = true;
+                self.behind_gap.extend(is_data.then_some(record));
+                return false;
             }
-            RecordKind::Fence | RecordKind::Seal => {
-                if header.offset > self.len {
-                    if header.durable_len <= self.len || self.cut_at_rot {
-                        self.bad = true;
-                        return false;
-                    }
-                    self.rot += 1;
-                    self.len = header.offset;
-                }
-                // Records beyond a fence's length were cut before the fence was written.
-                self.found.retain(|record| record.offset < header.offset);
-                self.len = header.offset;
-                // A seal is written only after its bytes are durable. A fence may be written while appends are in
-                // flight, and a power cut may keep the fence but tear them.
-                let vouched = if header.kind == RecordKind::Seal { header.offset } else { header.durable_len };
-                self.mark = self.mark.max(vouched);
-                self.bad = false;
-                // A fence makes the shard writable again.
-                self.shard.broken = false;
-                self.shard.epoch = self.shard.epoch.max(header.epoch);
-                self.shard.cut |= header.cut;
-                if header.kind == RecordKind::Seal {
-                    self.shard.records.append(&mut self.found);
-                    self.shard.set_recovered_len(header.offset);
-                    self.shard.seal_at(header.offset);
-                }
-            }
-            RecordKind::Tombstone => return false,
+            self.keep_records_behind_rot(header.offset);
+        }
+        self.behind_gap.clear();
+        self.bad = false;
+        self.shard.epoch = self.shard.epoch.max(header.epoch);
+        if is_data {
+            self.mark = self.mark.max(header.durable_len);
+            self.len = record.end_offset();
+            self.found.push(record);
+        } else {
+            self.take_fence_or_seal(&header);
         }
         true
+    }
+
+    /// The gap has turned out to be rot, so the intact records between it and `end` count.
+    fn keep_records_behind_rot(&mut self, end: u64) {
+        self.rot += 1;
+        for record in &self.behind_gap {
+            if record.offset >= self.len && record.end_offset() <= end {
+                self.len = record.end_offset();
+                self.found.push(*record);
+            }
+        }
+    }
+
+    fn take_fence_or_seal(&mut self, header: &RecordHeader) {
+        // Records beyond a fence's length were cut before the fence was written.
+        self.found.retain(|record| record.offset < header.offset);
+        self.len = header.offset;
+        // A seal is written only after its bytes are durable. A fence may be written while appends are in
+        // flight, and a power cut may keep the fence but tear them.
+        let vouched = if header.kind == RecordKind::Seal { header.offset } else { header.durable_len };
+        self.mark = self.mark.max(vouched);
+        // A fence makes the shard writable again.
+        self.shard.broken = false;
+        self.shard.cut |= header.cut;
+        if header.kind == RecordKind::Seal {
+            self.shard.records.append(&mut self.found);
+            self.shard.set_recovered_len(header.offset);
+            self.shard.seal_at(header.offset);
+        }
     }
 }

@@ -13,12 +13,8 @@ use crate::store::tests::{append, open, pattern, simulated, target};
 
 const SLOT: u64 = 1 << 20;
 
-/// Corrupts byte `at` of slot 1 of a shard with three slots, while no checkpoint includes that slot. Returns the
+/// Corrupts byte `at` of every header in one slot of a shard with three, while no checkpoint includes that slot. Returns the
 /// shard's reply to a fence afterwards, as (length, cut).
-fn fenced_after_rot(at: u64) -> (u64, bool) {
-    fenced_after_rot_in(1, at)
-}
-
 fn fenced_after_rot_in(slot: u64, at: u64) -> (u64, bool) {
     simulated(move |sim| async move {
         let platform = sim.node();
@@ -26,11 +22,12 @@ fn fenced_after_rot_in(slot: u64, at: u64) -> (u64, bool) {
         for step in 0..10 {
             append(&platform, &store, 1, 1, step * 250_000, &pattern(step, 250_000)).await.expect("append");
         }
-        sim.rot((SLOT * slot).max(4096) + at);
+        let records = store.records(target(1).placement);
+        records.iter().filter(|(position, _)| position / SLOT == slot).for_each(|(position, _)| sim.rot(position + at));
         sim.crash();
         let platform = sim.node();
         let store = open(&platform).await;
-        if at < 4096 {
+        if at < 128 {
             let refused = append(&platform, &store, 1, 1, 2_500_000, b"x").await;
             assert!(refused.is_err(), "a shard that was cut takes nothing before its fence");
         }
@@ -41,21 +38,23 @@ fn fenced_after_rot_in(slot: u64, at: u64) -> (u64, bool) {
 
 #[test]
 fn shard_whose_middle_slot_is_missing_is_cut_there() {
-    for at in [9, 60, 128 + 5] {
-        let (len, cut) = fenced_after_rot(at);
-        assert!(cut, "rot at {at} of the slot's first block");
+    for at in [9, 60] {
+        let (len, cut) = fenced_after_rot_in(1, at);
+        assert!(cut, "rot at {at} of the slot's headers");
         assert!(len < SLOT, "rot at {at}: {len} bytes without slot 1");
     }
-    // A corrupt payload below a later record's durable mark does not shorten the shard. The read reports it instead.
-    assert_eq!(fenced_after_rot(4096 + 77), (2_500_000, false));
+    // A corrupt table or payload below a later record's durable mark does not shorten the shard. The read reports it instead.
+    for at in [128 + 5, 4096 + 77] {
+        assert_eq!(fenced_after_rot_in(1, at), (2_500_000, false));
+    }
 }
 
 #[test]
 fn shard_whose_first_or_last_slot_is_orphaned_is_cut() {
     for at in [9, 20, 60] {
-        assert_eq!(fenced_after_rot_in(0, at), (0, true), "rot at {at} of the first slot's first block");
+        assert_eq!(fenced_after_rot_in(0, at), (0, true), "rot at {at} of the first slot's headers");
         let (len, cut) = fenced_after_rot_in(2, at);
-        assert!(cut && len < 2 * SLOT, "rot at {at} of the last slot's first block: {len}, cut: {cut}");
+        assert!(cut && len < 2 * SLOT, "rot at {at} of the last slot's headers: {len}, cut: {cut}");
     }
 }
 

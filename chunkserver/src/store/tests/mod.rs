@@ -1,5 +1,6 @@
 //! Promises of a store, on real and simulated disks.
 
+mod damaged_headers;
 mod flips;
 mod journal;
 mod large;
