@@ -35,7 +35,7 @@ impl Store {
         let store = self.clone();
         self.0.platform.tasks().spawn(async move {
             let ProbeState { is_running, failures, .. } = &store.0.probe;
-            let error = store.probe().await.err();
+            let error = store.probe().await.err().filter(is_of_device);
             failures.set(if error.is_some() { failures.get().saturating_add(1) } else { 0 });
             if let Some(error) = error.filter(|_| failures.get() == FAILURES_MAX) {
                 tracing::error!(%error, "this disk takes no writes, and is reported as failed");
@@ -44,12 +44,8 @@ impl Store {
         });
     }
 
-    /// Fails if the device refuses the write. A lack of space or of descriptors is no fault of the device.
+    /// Succeeds only if the device has flushed a write.
     pub(crate) async fn probe(&self) -> Result<(), DiskError> {
-        self.use_probe_file().await.or_else(|error| if is_of_device(&error) { Err(error) } else { Ok(()) })
-    }
-
-    async fn use_probe_file(&self) -> Result<(), DiskError> {
         let disk = &self.0.disk;
         let open = async || {
             let has_room = disk.space()?.available >= AVAILABLE_MIN;
@@ -64,11 +60,40 @@ impl Store {
     }
 }
 
+/// A lack of space or of descriptors is no fault of the device.
 fn is_of_device(error: &DiskError) -> bool {
     match error {
         DiskError::Io { source, .. } => is_device_error(source),
         // The disk is poisoned, because a flush has failed before: of a probe, or of a replica's log in the same directory.
         DiskError::Poisoned { .. } => true,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use platform::fault::DiskFault;
+
+    use crate::store::tests::{open, simulated};
+
+    #[test]
+    fn disk_without_room_for_a_probe_neither_passes_it_nor_counts_as_failed() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            sim.fault(DiskFault::Full);
+            store.probe().await.expect_err("nothing was flushed");
+            for _ in 0..2 * super::FAILURES_MAX {
+                store.start_probe();
+                platform.clock().sleep(Duration::from_secs(1)).await;
+            }
+            assert!(!store.fails_probes());
+            sim.fault(DiskFault::Healthy);
+            store.probe().await.expect("there is room");
+            sim.fault(DiskFault::Full);
+            store.probe().await.expect("its block is written over");
+        });
     }
 }

@@ -44,7 +44,7 @@ impl MachineFacts<'_> {
             may_stop: is_current
                 && !overview.safety.must_run.contains(name)
                 && !safety::stops_writes(survey, name)
-                && !safety::leaves_sick_majority(survey, name),
+                && !safety::leaves_sick_parts(survey, name),
             maintenance_until_ms: survey.maintenance_until_ms(name),
             if_it_fails: match is_current {
                 true => safety::if_it_fails(survey, &overview.safety, name),

@@ -1,5 +1,7 @@
 //! Is it safe, and what if a machine fails? Both take the worse of data and metadata.
 
+use std::collections::BTreeSet;
+
 use admin_api::overview::{Level, Safety, Verdict, Work};
 use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
@@ -94,8 +96,29 @@ pub(super) fn stops_writes(survey: &Survey, machine: &str) -> bool {
     has_own && survey.policies().any(|policy| others * policy.parity().max(1) < policy.shards())
 }
 
-/// Whether the metadata's majority would depend on a sick part without this machine.
-pub(super) fn leaves_sick_majority(survey: &Survey, machine: &str) -> bool {
+/// Whether the metadata or some data could depend on a sick part without this machine.
+pub(super) fn leaves_sick_parts(survey: &Survey, machine: &str) -> bool {
+    leaves_sick_majority(survey, machine) || may_leave_sick_shards(survey, machine)
+}
+
+/// Unless every chunk survives the loss of so many machines, or of so many file systems, only `bixi safe-to-remove` can tell.
+fn may_leave_sick_shards(survey: &Survey, machine: &str) -> bool {
+    let is_sick = |entry: &DiskEntry| {
+        let mut verdicts = survey.health.verdicts.iter();
+        verdicts.any(|verdict| verdict.discounts(&entry.row.node, entry.disk, |node| node == machine))
+    };
+    let storing = || survey.working().filter(|entry| !entry.row.is_metadata_only);
+    let lost = || storing().filter(|entry| entry.row.node == machine || is_sick(entry));
+    if survey.status.live_bytes == 0 || lost().all(|entry| entry.row.node == machine) {
+        return false;
+    }
+    let survived = exposure(survey);
+    let machines: BTreeSet<&String> = lost().map(|entry| &entry.row.node).collect();
+    let filesystems: BTreeSet<_> = lost().map(DiskEntry::place).collect();
+    machines.len() as u64 > survived.nodes && filesystems.len() as u64 > survived.filesystems
+}
+
+fn leaves_sick_majority(survey: &Survey, machine: &str) -> bool {
     let is_sick = |voter: &Voter| {
         let disk = voter.disk.unwrap_or_default();
         survey.health.verdicts.iter().any(|verdict| verdict.discounts(&voter.machine, disk, |node| node == machine))
@@ -112,6 +135,7 @@ pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) ->
         true if exposure(survey).needed_nodes.contains(machine) => (Level::Trouble, "what_if.data"),
         true => (Level::Trouble, "what_if.metadata"),
         false if leaves_sick_majority(survey, machine) => (Level::Care, "what_if.sick"),
+        false if may_leave_sick_shards(survey, machine) => (Level::Care, "what_if.sick_data"),
         false if stops_writes(survey, machine) => (Level::Care, "what_if.read_only"),
         false => (Level::Whole, "what_if.fine"),
     };

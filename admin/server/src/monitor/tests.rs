@@ -11,6 +11,7 @@ use proto::query::health::{
 };
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::{ClusterRow, DiskRow, SaturatedCounter};
+use proto::verdict::{Sickness, Verdict};
 use types::latency::Histogram;
 use types::redundancy::Redundancy;
 
@@ -189,6 +190,25 @@ fn a_dead_disk_keeps_its_serial_number_and_its_rebuild_has_an_end() {
     (cluster.status.lost, cluster.health.lacks_space) = (1, true);
     let codes = Vec::from_iter(cluster.after(0).findings.into_iter().map(|finding| finding.code));
     assert_eq!(codes, ["data_unreadable", "read_only", "no_room_to_rebuild", "disk_dead"]);
+}
+
+#[test]
+fn no_machine_may_stop_that_could_leave_data_to_a_slow_disk() {
+    let may_stop = |survived_machines, survived_disks| {
+        let mut cluster = Cluster::of_three();
+        let second = DiskRow { store: 4, replica: String::new(), ..cluster.disks[1].row.clone() };
+        cluster.disks.push(DiskEntry { disk: 4, row: second, filesystem: 4, ..cluster.disks[1].clone() });
+        let sickness = Sickness::SlowDisk.into();
+        cluster.health.verdicts =
+            vec![Verdict { sickness, nodes: vec!["birch".into()], disks: vec![4], ..Verdict::default() }];
+        let exposure = Exposure { nodes: survived_machines, filesystems: survived_disks, needed_nodes: Vec::new() };
+        cluster.status.exposure = Some(Box::new(exposure));
+        cluster.after(MINUTE_MS);
+        Vec::from_iter(cluster.assessor.machines(cluster.now_ms).iter().map(|machine| machine.may_stop))
+    };
+    assert_eq!(may_stop(1, 1), [false, true, false]);
+    assert_eq!(may_stop(1, 2), [true; 3]);
+    assert_eq!(may_stop(2, 2), [true; 3]);
 }
 
 #[test]
