@@ -5,7 +5,6 @@
 //! since the leader waits only for the write.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use platform::injected::InjectedBug;
 use proto::keys;
@@ -25,78 +24,7 @@ use crate::apply::apply;
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
 
-/// A log write that takes this long makes its replica step down.
-const STUCK: Duration = Duration::from_secs(1);
-/// The same on a disk that completes other operations meanwhile. Under an overload of all disks, every leader would step down.
-const STUCK_IN_QUEUE: Duration = Duration::from_secs(3);
-
 impl Replica {
-    pub(super) async fn tick(self) {
-        let tick = self.0.config.tick;
-        let mut held_ticks = 0;
-        loop {
-            // Random tick lengths keep replicas from starting elections at the same time.
-            let micros = tick.as_micros() as u64;
-            let drawn = micros * 3 / 4 + self.0.platform.random().below(micros / 2 + 1);
-            self.0.platform.clock().sleep(Duration::from_micros(drawn)).await;
-            if self.stopped().is_some() {
-                return;
-            }
-            {
-                let mut core = self.0.core.borrow_mut();
-                if self.is_stuck() && !leads_alone(&core) {
-                    self.step_down(&mut core);
-                } else if core.recovery.is_some() {
-                    self.tick_recovery(&mut core);
-                } else if self.holds_campaign_back(&mut core, held_ticks) {
-                    held_ticks += 1;
-                } else {
-                    held_ticks = 0;
-                    core.raw.tick();
-                }
-                self.promote(&mut core);
-                // Retry pending reads, in case their messages were lost.
-                let lost: Vec<ReadWaiter> = std::mem::take(&mut core.reads).into_values().flatten().collect();
-                for waiter in lost {
-                    core.inbox.push_back(Input::Read(waiter));
-                }
-            }
-            self.0.work.notify_one();
-        }
-    }
-
-    /// Keeps a sick follower at the end of its election timeout for two more. Raft's timer is not slowed instead, because a
-    /// follower refuses to vote until that has run out.
-    fn holds_campaign_back(&self, core: &mut Core, held_ticks: usize) -> bool {
-        let raft = &mut core.raw.raft;
-        let timeout = raft.randomized_election_timeout();
-        let is_due = raft.state == StateRole::Follower && raft.election_elapsed + 1 >= timeout;
-        let holds = self.0.is_sick.get() && is_due && held_ticks < 2 * timeout;
-        if holds {
-            raft.election_elapsed = timeout;
-        }
-        holds
-    }
-
-    /// Whether a log write hangs.
-    fn is_stuck(&self) -> bool {
-        let now = self.0.platform.clock().now();
-        let stalled = self.0.disk.activity().stalled_for(now);
-        let limit = if stalled.is_zero() || stalled >= STUCK { STUCK } else { STUCK_IN_QUEUE };
-        self.0.writing.get().is_some_and(|since| now.saturating_since(since) >= limit)
-    }
-
-    /// A replica that cannot write its log cannot apply, so it must not lead where others could: it steps down, and
-    /// does not stand for election (it does not tick) until the disk answers.
-    fn step_down(&self, core: &mut Core) {
-        if core.raw.raft.state == StateRole::Follower {
-            return;
-        }
-        tracing::warn!(replica = format!("{:x}", self.0.config.raft_id), "log disk does not answer, stepping down");
-        let term = core.raw.raft.term;
-        core.raw.raft.become_follower(term, raft::INVALID_ID);
-    }
-
     pub(super) async fn drive(self) {
         loop {
             self.0.work.notified().await;
@@ -160,7 +88,10 @@ impl Replica {
                         tracing::debug!(%error, "membership change was not proposed");
                     }
                 }
-                Input::Unreachable(id) => core.raw.report_unreachable(id),
+                Input::Unreachable(id) => {
+                    core.awaited_voters.remove(&id);
+                    core.raw.report_unreachable(id);
+                }
                 Input::SnapshotSent(id, well) => {
                     let status = if well { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
                     core.raw.report_snapshot(id, status);
@@ -180,6 +111,7 @@ impl Replica {
         let led = core.leads();
         if self.admits_message(core, &mut message) {
             core.heard.insert(message.from, self.0.platform.clock().now());
+            core.note_voter(&message);
             // Stale messages are refused by Raft, as they should be.
             let _ = entry_moves::step(&mut core.raw, message);
         }
@@ -249,13 +181,19 @@ impl Replica {
         // without having lost anything, and that its earlier entries are void.
         let has_snapshot = snapshot.get_metadata().index > 0;
         let said = ready.must_sync() && ready.hs().is_some() || has_snapshot;
+        let mut messages = ready.take_persisted_messages();
+        if self.answers_heartbeats_early(core) {
+            for answer in messages.extract_if(.., |message| message.msg_type() == MessageType::MsgHeartbeatResponse) {
+                outgoing.entry(answer.to).or_default().push(answer);
+            }
+        }
         core.queue.push_back(ToPersist {
             number: ready.number(),
             vote: said.then(|| core.vote()),
             has_snapshot,
             cut,
             entries: entries.iter().map(log_entry).collect(),
-            messages: ready.take_persisted_messages(),
+            messages,
             returns: Vec::new(),
         });
         for state in ready.take_read_states() {
@@ -410,10 +348,4 @@ impl Replica {
 
 fn log_entry(entry: &SharedEntry) -> LogEntry<SharedEntry> {
     LogEntry { index: entry.index, term: entry.term, kind: 0, data: entry.clone() }
-}
-
-/// A sole voter never steps down. It would only elect itself again, with log entries that are not yet durable, which
-/// breaks an invariant of raft-rs.
-fn leads_alone(core: &Core) -> bool {
-    core.raw.raft.state == StateRole::Leader && core.raw.raft.prs().is_singleton()
 }

@@ -32,6 +32,7 @@ mod snapshot_transfers;
 mod start;
 mod state_hash;
 mod storage;
+mod timers;
 mod transport;
 
 #[cfg(test)]

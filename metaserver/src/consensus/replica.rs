@@ -1,8 +1,8 @@
-//! One Raft replica: its interface and its state. `start` opens it, `event_loop` and `persist` drive it, and `recovery`
-//! handles a log that may have lost entries.
+//! One Raft replica: its interface and its state. `start` opens it, `event_loop`, `timers` and `persist` drive it, and
+//! `recovery` handles a log that may have lost entries.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -203,6 +203,8 @@ pub(super) struct Core {
     pub(super) hashing: Option<Hashing>,
     /// When each member last sent a message.
     pub(super) heard: BTreeMap<u64, Instant>,
+    /// The voters that have encouraged this replica's campaign, and have yet to answer its request for their votes.
+    pub(super) awaited_voters: BTreeSet<u64>,
 }
 
 impl Core {

@@ -16,7 +16,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
@@ -146,6 +146,7 @@ impl Replica {
             hash_round: 0,
             hashing: None,
             heard: BTreeMap::new(),
+            awaited_voters: BTreeSet::new(),
         };
         let replica = Replica(Rc::new(ReplicaShared {
             start_number: platform.random().next_u64(),

@@ -15,8 +15,6 @@ use types::ids::{PlacementId, StoreId};
 
 use super::echoes::Echoes;
 
-/// A disk that completes no pending read, write or flush for this long hangs.
-const HANGS_AFTER: Duration = Duration::from_secs(2);
 /// Heartbeats are a second apart. After a longer gap than this the process may have been paused, which says nothing about
 /// its disks and links.
 const GAP_MAX: Duration = Duration::from_secs(2);
@@ -66,7 +64,7 @@ impl Vitals {
             if period.reads.completed.min(period.flushes.completed) <= PROBED_UP_TO && status.is_current(now) {
                 self.service.start_probe(disk.store);
             }
-            let is_stalled = status.activity.stalled_for(now) >= HANGS_AFTER;
+            let is_stalled = status.activity.hangs(now);
             let measure = measure_of(disk, status, if is_period_valid { period } else { Period::default() });
             measures.disks.push(DiskMeasure { is_hanging: is_stalled && is_awake, ..measure });
             beat.disks.extend((status.is_current(now) && !is_stalled).then(|| report_of(disk, status, level)));

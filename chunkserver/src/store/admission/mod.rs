@@ -17,8 +17,6 @@ use super::Store;
 
 /// The longest time for which a call is held before its caller has to ask again.
 const HELD_MAX: Duration = Duration::from_millis(500);
-/// A disk that completes nothing for this long hangs. Its pieces are admitted, so that they fail instead of waiting.
-const HANGS_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Admission {
@@ -75,7 +73,8 @@ impl Store {
             let Err(pause) = self.schedule().try_admit(queued.ticket) else { break true };
             let left = (began + HELD_MAX).saturating_since(clock.now());
             if left.is_zero() {
-                break self.0.disk.activity().stalled_for(clock.now()) >= HANGS_AFTER;
+                // The pieces of a disk that hangs are admitted, so that they fail instead of waiting.
+                break self.0.disk.activity().hangs(clock.now());
             }
             // The timeout is no failure: it is the time to try again.
             let _ = clock.timeout(pause.max(Duration::from_micros(100)).min(left), changed).await;

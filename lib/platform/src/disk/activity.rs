@@ -10,6 +10,7 @@ use crate::shared::Shared;
 
 /// Transferring this many bytes counts as one more operation.
 const BYTES_PER_OPERATION: u64 = 512 << 10;
+const HANGS_AFTER: Duration = Duration::from_secs(2);
 
 /// The operations of one kind in some period.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -91,6 +92,11 @@ impl Activity {
         let queues = self.0.lock();
         let pending = queues.by_operation.iter().filter(|queue| queue.in_flight > 0);
         pending.map(|queue| now.saturating_since(queue.progressed)).max().unwrap_or_default()
+    }
+
+    /// Whether the disk has completed no pending read, or no pending write or flush, for two seconds.
+    pub fn hangs(&self, now: Instant) -> bool {
+        self.stalled_for(now) >= HANGS_AFTER
     }
 
     /// Ends the current period and begins the next. A directory has one caller of this.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{DiskImage, SimOptions, Simulation};
+use proto::meta::Deleted;
 use proto::operations::{Body, Command, Query};
 use proto::query::FollowerTerm;
 use proto::rows::{ClusterRow, DiskRow};
@@ -19,7 +20,7 @@ use rpc::peers::Peers;
 use types::ids::{ClusterId, StoreId};
 use types::redundancy::Redundancy;
 
-use crate::consensus::replica::{CatchUpConfig, Replica, ReplicaConfig};
+use crate::consensus::replica::{CatchUpConfig, Replica, ReplicaConfig, ReplicaError};
 use crate::server::MetaServer;
 use crate::server::keyring::Keyring;
 use crate::server::times::ServerTimes;
@@ -193,6 +194,12 @@ impl Group {
     async fn propose(&self, body: Body) {
         let command = Command { body: Some(body), ..Command::default() };
         self.replica(self.roles().await.leader).propose(&command).await.expect("applied");
+    }
+
+    /// Proposes a command that changes nothing.
+    pub(super) async fn try_to_write(&self, raft_id: u64) -> Result<(), ReplicaError> {
+        let command = Command { body: Some(Body::Deleted(Deleted::default())), ..Command::default() };
+        self.replica(raft_id).propose(&command).await.map(drop)
     }
 
     /// Commits `count` commands, each of which adds a row.
