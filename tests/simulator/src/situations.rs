@@ -8,6 +8,7 @@ pub const PLACES: &[&str] = &[
     "vote state written",
     "append leaves a machine that straggles",
     "leader calls a part sick",
+    "election timer waits for a disk",
     "shards of a disk that has returned count again",
     "bucket is purged",
     "bucket is restored",

@@ -24,6 +24,8 @@ const LARGE: usize = 1 << 20;
 /// Each MiB of a chunk prefers another copy. A read asks for three, so that it meets the sick copy, and so that
 /// its time does not depend on which one is local.
 const READ_OFFSETS: [u64; 3] = [0, 1 << 20, 2 << 20];
+/// A volume is read once in each of its largest records, because a compaction may store those in another order.
+const RECORD: usize = 512 << 10;
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Reads ask for what was written when the load began, which is before the fault.
@@ -145,8 +147,10 @@ impl Client {
             }
             Request::VolumeWrite => self.volume.write(BLOCK as u64, block).await.expect("a write"),
             Request::VolumeRead => {
-                for read in join_all(READ_OFFSETS.map(|offset| self.volume.read(offset, BLOCK as u64))).await {
-                    assert!(read.expect("a read") == block);
+                let offsets = (0..READ_OFFSETS.len() * LARGE).step_by(RECORD);
+                let reads = join_all(offsets.clone().map(|offset| self.volume.read(offset as u64, BLOCK as u64))).await;
+                for (offset, read) in offsets.zip(reads) {
+                    assert!(read.expect("a read") == self.bytes[offset % LARGE..][..BLOCK]);
                 }
             }
         }
