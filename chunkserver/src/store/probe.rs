@@ -35,7 +35,7 @@ impl Store {
         let store = self.clone();
         self.0.platform.tasks().spawn(async move {
             let ProbeState { is_running, failures, .. } = &store.0.probe;
-            let error = store.probe().await.err().filter(is_of_device);
+            let error = store.write_and_read().await.err().filter(is_of_device);
             failures.set(if error.is_some() { failures.get().saturating_add(1) } else { 0 });
             if let Some(error) = error.filter(|_| failures.get() == FAILURES_MAX) {
                 tracing::error!(%error, "this disk takes no writes, and is reported as failed");
@@ -44,8 +44,13 @@ impl Store {
         });
     }
 
-    /// Succeeds only if the device has flushed a write.
+    /// Succeeds only if the device has flushed a write and read it back.
     pub(crate) async fn probe(&self) -> Result<(), DiskError> {
+        self.write_and_read().await?
+    }
+
+    /// The inner result is that of the read. Unreadable sectors are the scrub's matter, and do not fail the whole disk.
+    async fn write_and_read(&self) -> Result<Result<(), DiskError>, DiskError> {
         let disk = &self.0.disk;
         let open = async || {
             let has_room = disk.space()?.available >= AVAILABLE_MIN;
@@ -54,9 +59,7 @@ impl Store {
         let file = self.0.probe.file.get_or_try_init(open).await?;
         file.write_at(0, vec![Buffer::zeros(BLOCK)]).await?;
         file.flush().await?;
-        // The read is only timed. Unreadable sectors are the scrub's matter, and do not fail the whole disk.
-        _ = file.read_at(0, BLOCK).await;
-        Ok(())
+        Ok(file.read_at(0, BLOCK).await.map(drop))
     }
 }
 
@@ -79,18 +82,20 @@ mod tests {
     use crate::store::tests::{open, simulated};
 
     #[test]
-    fn disk_without_room_for_a_probe_neither_passes_it_nor_counts_as_failed() {
+    fn disk_that_is_full_or_unreadable_neither_passes_a_probe_nor_counts_as_failed() {
         simulated(|sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;
-            sim.fault(DiskFault::Full);
-            store.probe().await.expect_err("nothing was flushed");
-            for _ in 0..2 * super::FAILURES_MAX {
-                store.start_probe();
-                platform.clock().sleep(Duration::from_secs(1)).await;
+            for fault in [DiskFault::Full, DiskFault::ReadFails] {
+                sim.fault(fault);
+                store.probe().await.expect_err("no block was written and read back");
+                for _ in 0..2 * super::FAILURES_MAX {
+                    store.start_probe();
+                    platform.clock().sleep(Duration::from_secs(1)).await;
+                }
+                assert!(!store.fails_probes());
+                sim.fault(DiskFault::Healthy);
             }
-            assert!(!store.fails_probes());
-            sim.fault(DiskFault::Healthy);
             store.probe().await.expect("there is room");
             sim.fault(DiskFault::Full);
             store.probe().await.expect("its block is written over");

@@ -145,7 +145,8 @@ async fn first_records(
             Err(_) if searches == SEARCHES_MAX => found.orphans.push(slot),
             Err(_) => {
                 searches += 1;
-                let later = tail::newest_header(reader, slot).await?;
+                // A slot that cannot be read to its end must not keep the store from opening.
+                let later = tail::newest_header(reader, slot).await.unwrap_or(None);
                 found.add_damaged(slot, &block, later.filter(|header| header.slot_sequence >= sequence_min));
             }
         }
