@@ -110,8 +110,9 @@ impl Replica {
     pub(super) fn step(&self, core: &mut Core, mut message: Message) {
         let led = core.leads();
         if self.admits_message(core, &mut message) {
-            core.heard.insert(message.from, self.0.platform.clock().now());
-            core.note_voter(&message);
+            let now = self.0.platform.clock().now();
+            core.heard.insert(message.from, now);
+            core.note_voter(&message, now);
             // Stale messages are refused by Raft, as they should be.
             let _ = entry_moves::step(&mut core.raw, message);
         }

@@ -205,6 +205,8 @@ pub(super) struct Core {
     pub(super) heard: BTreeMap<u64, Instant>,
     /// The voters that have encouraged this replica's campaign, and have yet to answer its request for their votes.
     pub(super) awaited_voters: BTreeSet<u64>,
+    /// When a voter last refused this replica its vote.
+    pub(super) vote_refused_at: Option<Instant>,
 }
 
 impl Core {

@@ -147,6 +147,7 @@ impl Replica {
             hashing: None,
             heard: BTreeMap::new(),
             awaited_voters: BTreeSet::new(),
+            vote_refused_at: None,
         };
         let replica = Replica(Rc::new(ReplicaShared {
             start_number: platform.random().next_u64(),

@@ -2,6 +2,7 @@
 
 mod group;
 mod round_trips;
+mod slow_elections;
 mod slow_logs;
 
 use std::cell::Cell;

@@ -7,25 +7,50 @@
 use std::time::Duration;
 
 use platform::clock::Instant;
-use raft::StateRole;
 use raft::prelude::{Message, MessageType};
+use raft::{RaftLog, StateRole};
 
 use super::replica::{Core, Input, ReadWaiter, Replica};
+use super::storage::SharedMem;
 
 /// A replica does not campaign while a write takes this long, and a leader gives way to followers that are quicker.
 const LONG_WRITE: Duration = Duration::from_secs(1);
 /// A write that takes this long hangs, whatever else its disk completes. A candidate waits no longer for a vote.
 const LONGEST_WRITE: Duration = Duration::from_secs(10);
-/// A follower is quicker than its leader if it needs this many times less for a write.
-const QUICKER: u32 = 4;
+/// A follower is quicker than its leader if it needs this many times less for an entry. On equal disks the leader's
+/// write may have waited behind another one, and behind its vote state.
+const QUICKER: u32 = 8;
 
 /// What the ticks of one replica remember.
 #[derive(Default)]
 struct Ticks {
     /// For how many ticks in a row a sick follower has held its campaign back.
     held: usize,
-    /// When a majority was first seen to have entries that the leader is still writing.
-    overtaken_at: Option<Instant>,
+    /// The end of the log at the last tick.
+    last_index: u64,
+    watched: Option<WatchedEntry>,
+}
+
+/// An entry that the leader has proposed and not yet written.
+struct WatchedEntry {
+    index: u64,
+    proposed_at: Instant,
+    /// How long the followers took to commit it by themselves.
+    committed_after: Option<Duration>,
+}
+
+impl Ticks {
+    /// Whether the leader takes far longer to write an entry than a majority of the others did.
+    fn is_outrun(&mut self, log: &RaftLog<SharedMem>, now: Instant) -> bool {
+        self.watched.take_if(|entry| entry.index <= log.persisted);
+        let index = log.last_index();
+        if index > self.last_index.max(log.persisted) {
+            self.watched.get_or_insert(WatchedEntry { index, proposed_at: now, committed_after: None });
+        }
+        let Some(entry) = self.watched.as_mut().filter(|entry| entry.index <= log.committed) else { return false };
+        let age = now.saturating_since(entry.proposed_at);
+        age >= LONG_WRITE.max(*entry.committed_after.get_or_insert(age) * QUICKER)
+    }
 }
 
 impl Replica {
@@ -60,6 +85,8 @@ impl Replica {
             ticks.held = 0;
             core.raw.tick();
         }
+        ticks.last_index = core.raw.raft.raft_log.last_index();
+        ticks.watched.take_if(|_| !leads);
         self.promote(core);
         // Retry pending reads, in case their messages were lost.
         let lost: Vec<ReadWaiter> = std::mem::take(&mut core.reads).into_values().flatten().collect();
@@ -69,21 +96,20 @@ impl Replica {
     /// A leader applies nothing that it has not written, so it must not lead where others could do better. Under an overload of
     /// all disks none could.
     fn must_step_down(&self, core: &Core, ticks: &mut Ticks) -> bool {
-        let now = self.0.platform.clock().now();
-        let Some(began) = self.0.writing.get() else { return false };
-        let log = &core.raw.raft.raft_log;
-        let is_overtaken = log.committed > log.persisted;
-        ticks.overtaken_at = ticks.overtaken_at.filter(|at| *at >= began).or(is_overtaken.then_some(now));
-        let is_outrun = |at: Instant| now >= began + LONG_WRITE.max(at.saturating_since(began) * QUICKER);
+        let is_outrun = ticks.is_outrun(&core.raw.raft.raft_log, self.0.platform.clock().now());
         // A sole voter would only elect itself again, with log entries that are not yet durable, which breaks an invariant of
         // raft-rs.
-        !core.raw.raft.prs().is_singleton() && (self.write_hangs() || ticks.overtaken_at.is_some_and(is_outrun))
+        !core.raw.raft.prs().is_singleton() && (self.write_hangs() || is_outrun)
     }
 
     /// Whether the election timer stands still, for this replica's own write or for a vote that another one is writing.
     fn waits_for_a_disk(&self, core: &mut Core) -> bool {
         let is_candidate = core.raw.raft.state == StateRole::Candidate;
-        if is_candidate && self.0.platform.clock().now() >= self.0.leader_known_since.get() + LONGEST_WRITE {
+        let began = self.0.leader_known_since.get();
+        // After a split vote that went quickly, the quick voters can settle the next election between themselves.
+        let after_refusal = core.vote_refused_at.filter(|at| *at >= began).map(|at| at.saturating_since(began) * 3);
+        let patience = after_refusal.unwrap_or(LONGEST_WRITE).min(LONGEST_WRITE);
+        if is_candidate && self.0.platform.clock().now() >= began + patience {
             core.awaited_voters.clear();
         }
         self.write_age().is_some_and(|age| age >= LONG_WRITE || !self.has_durable_vote(core))
@@ -129,7 +155,7 @@ impl Replica {
 
 impl Core {
     /// Learns from a message whether its sender will be writing a vote for this replica. Raft has yet to see the message.
-    pub(super) fn note_voter(&mut self, message: &Message) {
+    pub(super) fn note_voter(&mut self, message: &Message, now: Instant) {
         if !matches!(self.raw.raft.state, StateRole::PreCandidate | StateRole::Candidate) {
             self.awaited_voters.clear();
         }
@@ -138,7 +164,8 @@ impl Core {
             MessageType::MsgRequestPreVoteResponse if !message.reject => _ = self.awaited_voters.insert(message.from),
             MessageType::MsgTimeoutNow => _ = self.awaited_voters.insert(message.from),
             MessageType::MsgRequestVoteResponse if message.term >= term => {
-                _ = self.awaited_voters.remove(&message.from)
+                self.awaited_voters.remove(&message.from);
+                self.vote_refused_at = message.reject.then_some(now).or(self.vote_refused_at);
             }
             // It is in this term and campaigns itself, so its answer was lost.
             MessageType::MsgRequestPreVote if message.term > term => _ = self.awaited_voters.remove(&message.from),

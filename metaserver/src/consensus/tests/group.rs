@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::clock::Instant;
 use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{DiskImage, SimOptions, Simulation};
@@ -33,6 +34,14 @@ const IDS: [u64; 3] = [1, 2, 3];
 const DIR: &str = "/m";
 
 type Tamper = Box<dyn Fn(&Request, &mut Reply)>;
+type Losses = Box<dyn Fn(u64, u64, &Request) -> Option<Loss>>;
+
+/// The half of a call that the network drops. The caller hears nothing until its deadline.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Loss {
+    Request,
+    Reply,
+}
 
 pub(super) struct Group {
     simulation: Rc<Simulation>,
@@ -41,6 +50,7 @@ pub(super) struct Group {
     running: RefCell<BTreeMap<u64, MetaServer>>,
     disks_registered: Cell<u64>,
     tamper: RefCell<Option<Tamper>>,
+    losses: RefCell<Option<Losses>>,
     /// The requests that are answered as an older program answers what it does not know.
     pub(super) refuses: Cell<fn(&Request) -> bool>,
     pub(super) page_delay_ms: Cell<u64>,
@@ -57,7 +67,12 @@ pub(super) fn address(raft_id: u64) -> String {
 
 /// Runs `story` on a founded group, whose leader keeps `log_bytes_min` for absent members.
 pub(super) fn story(log_bytes_min: u64, story: impl AsyncFnOnce(&Rc<Group>) + 'static) {
-    let simulation = Rc::new(Simulation::new(7, SimOptions::default()));
+    seeded_story(7, log_bytes_min, story);
+}
+
+/// Like [`story`], with the election timeouts that follow from `seed`.
+pub(super) fn seeded_story(seed: u64, log_bytes_min: u64, story: impl AsyncFnOnce(&Rc<Group>) + 'static) {
+    let simulation = Rc::new(Simulation::new(seed, SimOptions::default()));
     simulation.set_faults(false);
     let group = Rc::new(Group {
         simulation: Rc::clone(&simulation),
@@ -66,6 +81,7 @@ pub(super) fn story(log_bytes_min: u64, story: impl AsyncFnOnce(&Rc<Group>) + 's
         running: RefCell::default(),
         disks_registered: Cell::new(0),
         tamper: RefCell::default(),
+        losses: RefCell::default(),
         refuses: Cell::new(|_| false),
         page_delay_ms: Cell::new(0),
     });
@@ -91,7 +107,7 @@ impl Group {
             let group = Rc::clone(self);
             peers.register_local(
                 &address(callee),
-                Rc::new(move |call| Box::pin(Rc::clone(&group).answer(callee, call))),
+                Rc::new(move |call| Box::pin(Rc::clone(&group).carry(raft_id, callee, call))),
             );
         }
         let config = ReplicaConfig {
@@ -122,6 +138,17 @@ impl Group {
         self.running.borrow_mut().insert(raft_id, server.expect("start"));
     }
 
+    async fn carry(self: Rc<Group>, caller: u64, callee: u64, call: Call) -> Reply {
+        let loss = self.losses.borrow().as_ref().and_then(|losses| losses(caller, callee, &call.body));
+        let Some(loss) = loss else { return self.answer(callee, call).await };
+        let deadline = call.deadline;
+        if loss == Loss::Reply {
+            Rc::clone(&self).answer(callee, call).await;
+        }
+        self.simulation.platform().clock().sleep_until(deadline).await;
+        Reply::failed(class::RETRY, code::OTHER, "lost")
+    }
+
     async fn answer(self: Rc<Group>, callee: u64, call: Call) -> Reply {
         let request = call.body.clone();
         if matches!(request, Request::SnapshotRows(_)) {
@@ -144,6 +171,11 @@ impl Group {
     /// Shows `tamper` each reply from now on.
     pub(super) fn tamper(&self, tamper: impl Fn(&Request, &mut Reply) + 'static) {
         self.tamper.replace(Some(Box::new(tamper)));
+    }
+
+    /// Shows `losses` the caller, the callee and the request of each call from now on.
+    pub(super) fn lose(&self, losses: impl Fn(u64, u64, &Request) -> Option<Loss> + 'static) {
+        self.losses.replace(Some(Box::new(losses)));
     }
 
     pub(super) fn crash(&self, raft_id: u64) {
@@ -224,6 +256,10 @@ impl Group {
     /// How often a coverage mark was reached.
     pub(super) fn reached(&self, mark: &str) -> u64 {
         self.simulation.coverage().get(mark).copied().unwrap_or(0)
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.simulation.now()
     }
 
     pub(super) async fn sleep_ms(&self, ms: u64) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use platform::fault::DiskFault;
 
 use super::MUCH_LOG;
@@ -30,7 +31,16 @@ fn leader_stays_while_all_logs_are_slow() {
     for delay_ms in DELAYS_MS {
         story(MUCH_LOG, async move |group| {
             (1..=3).for_each(|raft_id| slow_down(group, raft_id, delay_ms));
-            commits_steadily(group).await;
+            let term = commits_steadily(group).await;
+            // With several writers, the writes of the replicas begin at different times.
+            let writers = (1..=3).map(async |writer| {
+                for _ in 0..10 {
+                    group.sleep_ms(delay_ms * writer * 7 / 10).await;
+                    group.write(1).await;
+                }
+            });
+            join_all(writers).await;
+            assert_eq!(group.replica(1).term(), term);
         });
     }
 }
