@@ -4,10 +4,11 @@
 //! When a machine returns, the chunks from before its start that name it, or that are co-located because it was away, are sealed at
 //! once. After that every store remembers the lengths of its open shards, and no single fault makes a seal wait.
 //!
-//! A few seals run at once, in tasks of their own. A chunk that cannot be sealed yet backs off exponentially.
+//! A few seals run at once, in tasks of their own, and one that succeeds begins the next. A chunk that cannot be sealed yet
+//! backs off exponentially.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -54,10 +55,15 @@ impl Periodic for OrphanedChunks {
             let queue = Rc::clone(&self.queue);
             let clock = context.platform.clock().clone();
             context.platform.tasks().spawn(async move {
-                let sealed = sealer.seal_chunk(chunk, false).await;
-                queue.borrow_mut().ended(chunk, sealed.is_ok(), clock.now());
-                if let Err(error) = sealed {
-                    queue.borrow_mut().last_failure = Some((chunk, error.failure()));
+                let mut next = Some(chunk);
+                while let Some(chunk) = next.take() {
+                    let sealed = sealer.seal_chunk(chunk, false).await;
+                    let mut queue = queue.borrow_mut();
+                    queue.ended(chunk, sealed.is_ok(), clock.now());
+                    match sealed {
+                        Ok(_) => next = queue.begin_one(),
+                        Err(error) => queue.last_failure = Some((chunk, error.failure())),
+                    }
                 }
             });
         }
@@ -155,6 +161,8 @@ enum Attempt {
 struct SealQueue {
     /// The chunk started last; the next round continues after it.
     last: u64,
+    /// The due chunks of the last round that have not been begun.
+    waiting: VecDeque<u64>,
     tried: BTreeMap<u64, Attempt>,
     /// The latest back-off of each chunk.
     pauses: BTreeMap<u64, Duration>,
@@ -175,13 +183,14 @@ impl SealQueue {
         let running = self.tried.values().filter(|tried| matches!(tried, Attempt::Running)).count();
         let behind = due.partition_point(|chunk| *chunk <= self.last);
         let order = due[behind..].iter().chain(&due[..behind]);
-        let free = order.copied().filter(|chunk| !self.tried.contains_key(chunk));
-        let begin: Vec<u64> = free.take(AT_ONCE.saturating_sub(running)).collect();
-        for chunk in &begin {
-            self.tried.insert(*chunk, Attempt::Running);
-            self.last = *chunk;
-        }
-        begin
+        self.waiting = order.copied().filter(|chunk| !self.tried.contains_key(chunk)).collect();
+        (running..AT_ONCE).map_while(|_| self.begin_one()).collect()
+    }
+
+    fn begin_one(&mut self) -> Option<u64> {
+        self.last = self.waiting.pop_front()?;
+        self.tried.insert(self.last, Attempt::Running);
+        Some(self.last)
     }
 
     /// Which of the sorted chunks that are co-located now have been so for too long.
