@@ -147,13 +147,10 @@ impl Verdict {
         }
     }
 
-    /// Whether it keeps this disk from counting as one that remains when other machines stop. A sick link takes one of its
-    /// ends away, unless an end stops anyway.
+    /// Whether it keeps this disk from counting as one that remains when other machines stop. A sick link takes both of its
+    /// ends away, since each must do without the other, unless an end stops anyway.
     pub fn discounts(&self, node: &str, disk: u64, stops: impl Fn(&str) -> bool) -> bool {
-        match &self.nodes[..] {
-            [one, other] if self.is_of_link() => other == node && !stops(one),
-            _ => self.affects(node, disk),
-        }
+        self.affects(node, disk) && !(self.is_of_link() && self.nodes.iter().any(|end| stops(end)))
     }
 
     pub fn is_of_link(&self) -> bool {
