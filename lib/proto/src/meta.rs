@@ -127,6 +127,19 @@ pub struct SealChunk {
     pub keep_absent: Vec<u64>,
 }
 
+/// Lowers the length of a sealed chunk whose end too few shards are left to read.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ShortenChunk {
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// Must equal the chunk's sealed length.
+    #[prost(uint64, tag = "2")]
+    pub sealed_len: u64,
+    /// Shard bytes.
+    #[prost(uint64, tag = "3")]
+    pub len: u64,
+}
+
 /// Opens a move: new placements for the given shard indexes on the given disks.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StartMove {

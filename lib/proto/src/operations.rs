@@ -85,6 +85,7 @@ operations! {
         GrantChunks(meta::GrantChunks) = 15 => FIRST, LEADER, ALWAYS, NoDataset;
         RaiseEpoch(meta::RaiseEpoch) = 16 => FIRST, LEADER, ALWAYS, NoDataset;
         SealChunk(meta::SealChunk) = 17 => FIRST, LEADER, ALWAYS, NoDataset;
+        ShortenChunk(meta::ShortenChunk) = 156 => level::SHORTENED_CHUNKS, LEADER, ALWAYS, NoDataset;
         StartMove(meta::StartMove) = 18 => FIRST, LEADER, ALWAYS, NoDataset;
         FinishMove(meta::FinishMove) = 19 => FIRST, LEADER, ALWAYS, NoDataset;
         Deleted(meta::Deleted) = 20 => FIRST, LEADER, ALWAYS, NoDataset;

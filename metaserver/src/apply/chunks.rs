@@ -5,7 +5,8 @@ use proto::chunk::ShardName;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{
-    ChunkEntry, Deleted, DiskShards, FinishMove, GrantChunks, RaiseEpoch, ReleaseChunks, SealChunk, StartMove,
+    ChunkEntry, Deleted, DiskShards, FinishMove, GrantChunks, RaiseEpoch, ReleaseChunks, SealChunk, ShortenChunk,
+    StartMove,
 };
 use proto::outcome::{EpochRaised, MoveStarted, Outcome};
 use proto::refusal::Refusal;
@@ -174,6 +175,28 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
         forget_shard(txn, chunk, &row.shards, shard)?;
     }
     settle(txn, chunk, row)
+}
+
+/// No committed extent is cut, and one that is committed later must lie within the new length.
+pub(super) fn shorten(txn: &mut Txn<'_>, body: &ShortenChunk) -> Applied<ChunkEntry> {
+    let mut row = chunk_row(txn, body.chunk)?;
+    let Some(policy) = row.redundancy.policy() else { return refuse(Refusal::Malformed, "chunk without a policy") };
+    if !awaits_shortening(&row) || row.sealed_len != body.sealed_len || body.len >= row.sealed_len {
+        return refuse(Refusal::Chunk, "the chunk has changed");
+    }
+    if body.len.saturating_mul(policy.needed() as u64) < row.committed_len {
+        return refuse(Refusal::Chunk, format!("a committed extent ends at {}", row.committed_len));
+    }
+    row.sealed_len = body.len;
+    settle(txn, ChunkId(body.chunk), row)
+}
+
+/// Whether a sealed chunk can only be read with the help of bad shards, which may be shorter, and no job is trying that.
+pub(crate) fn awaits_shortening(row: &ChunkRow) -> bool {
+    let good = row.shards.iter().filter(|shard| !shard.bad).count();
+    let needs_bad =
+        row.redundancy.policy().is_some_and(|policy| (good + 1..=row.shards.len()).contains(&policy.needed()));
+    row.state() == ChunkState::Sealed && row.pending_move.is_none() && needs_bad
 }
 
 /// Queues the deletion of a shard that left the layout, also on a disk that may return.

@@ -243,6 +243,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::GrantChunks(body) => chunks::grant(txn, env, body)?.into(),
         Body::RaiseEpoch(body) => chunks::raise_epoch(txn, body)?,
         Body::SealChunk(body) => chunks::seal(txn, env, body)?.into(),
+        Body::ShortenChunk(body) => chunks::shorten(txn, body)?.into(),
         Body::StartMove(body) => chunks::start_move(txn, body)?.into(),
         Body::FinishMove(body) => chunks::finish_move(txn, body)?.into(),
         Body::Deleted(body) => chunks::deleted(txn, body)?.into(),

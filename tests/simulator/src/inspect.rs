@@ -246,7 +246,7 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
         .collect();
     for (chunk, row) in chunks(meta) {
         let wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
-        let present = row.shards.iter().filter(|shard| alive.contains(&shard.disk)).count();
+        let present = row.shards.iter().filter(|shard| !shard.bad && alive.contains(&shard.disk)).count();
         let has_bytes = row.state() == ChunkState::Open || row.sealed_len > 0;
         if present < wanted && has_bytes {
             out.push(format!("chunk {chunk:x} has {present} of {wanted} shards, state {}", row.state));

@@ -96,6 +96,7 @@ pub const RARE: &[&str] = &[
     "record list is rebuilt",
     "recovering replica rejoins",
     "seal of a volume waits for a second witness",
+    "chunk is shortened",
     "sick leader hands over",
     "store reads every slot",
     "write waits for named slots",

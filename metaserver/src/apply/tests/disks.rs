@@ -2,14 +2,14 @@
 
 use proto::level;
 use proto::members::{DrainDisks, RemoveDisk};
-use proto::meta::{Conditions, DeleteObject, FinishMove, SealChunk, StartMove};
+use proto::meta::{Conditions, DeleteObject, FinishMove, SealChunk, ShortenChunk, StartMove};
 use proto::operations::Body;
 use proto::outcome::{Counted, MoveStarted, Registered};
 use proto::refusal::Refusal;
 use proto::rows::{DiskRow, DiskState, ShardRow};
-use types::ids::DiskId;
+use types::ids::{BucketId, DiskId};
 
-use super::{Txn, World, grant_of, keys};
+use super::{Txn, World, extents, grant_of, keys, put};
 
 impl World {
     fn disk(&self, disk: u64) -> DiskRow {
@@ -154,4 +154,28 @@ fn chunk_that_is_deleted_leaves_its_drained_disk_free() {
     assert_eq!(world.command(1, Body::DeleteObject(delete)).refusal(), None);
     assert!(world.row(chunk).is_none());
     assert_eq!(world.remove(2, false), None);
+}
+
+#[test]
+fn chunk_is_shortened_only_without_a_good_copy_and_never_below_a_commit() {
+    let mut world = World::new();
+    let bucket = BucketId(world.bucket().0);
+    let chunk = world.command(1, Body::GrantChunks(grant_of(world.session, &[1, 2]))).chunks[0].chunk;
+    assert_eq!(world.command(1, Body::PutObject(put(bucket, "early", extents(chunk, 0, 4000)))).refusal(), None);
+    let shards = world.row(chunk).expect("chunk").shards;
+    let keep = vec![shards[0].placement];
+    let keep_absent = vec![shards[1].placement];
+    world.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 9000, keep, keep_absent, ..SealChunk::default() }));
+    let shorten = |world: &World, sealed_len, len| {
+        world.bare(Body::ShortenChunk(ShortenChunk { chunk, sealed_len, len })).refusal()
+    };
+    assert_eq!(shorten(&world, 9000, 6000), Some(Refusal::Chunk), "a good copy has the end");
+    assert_eq!(world.remove(shards[0].disk, true), None);
+    for (sealed_len, len) in [(9000, 3999), (9000, 9000), (8000, 6000)] {
+        assert_eq!(shorten(&world, sealed_len, len), Some(Refusal::Chunk), "from {sealed_len} to {len}");
+    }
+    assert_eq!(shorten(&world, 9000, 6000), None);
+    assert!(world.is_listed_as_missing(chunk));
+    assert_eq!(world.command(1, Body::PutObject(put(bucket, "within", extents(chunk, 4000, 2000)))).refusal(), None);
+    assert!(world.command(1, Body::PutObject(put(bucket, "beyond", extents(chunk, 6000, 1)))).refusal().is_some());
 }

@@ -5,6 +5,7 @@
 
 mod blob_release;
 mod bucket_purge;
+mod chunk_shortening;
 mod clock_store;
 mod clone_filling;
 mod disk_failure;
@@ -31,6 +32,7 @@ use platform::disk::Disk;
 
 use self::blob_release::BlobRelease;
 use self::bucket_purge::BucketPurge;
+use self::chunk_shortening::ChunkShortening;
 use self::clock_store::ClockStore;
 use self::clone_filling::CloneFilling;
 use self::disk_failure::DiskFailure;
@@ -65,6 +67,7 @@ pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
     periodic::spawn(context, SickParts::default());
     periodic::spawn(context, DiskFailure::new(repairs, scan));
     periodic::spawn(context, OrphanedChunks::new(allocator, sealer));
+    periodic::spawn(context, ChunkShortening::new(repairs, sealer));
     periodic::spawn(context, ShardDeletion::new(backups));
     periodic::spawn(context, MoveExpiry::new(allocator, scheduler));
     periodic::spawn(context, InventoryCheck::new(inventory, repairs));

@@ -212,6 +212,7 @@ impl Scheduler {
         let lease = self.leases.borrow_mut().remove(LeaseKey::Move { chunk: done.chunk, id: done.id });
         let outcome = self.context.propose_own(Body::FinishMove(done)).await?;
         if outcome.refusal().is_some() || !done.commit {
+            self.repairs.note_aborted(done.chunk)?;
             return self.repairs.requeue(done.chunk);
         }
         match lease {

@@ -9,6 +9,7 @@ use proto::members::why;
 use proto::rows::ChunkRow;
 
 use super::batch::{Batch, Offered};
+use crate::apply::chunks::awaits_shortening;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::moves;
@@ -24,19 +25,28 @@ const EXAMINED_MAX: usize = 64;
 /// How often one request examines further repairs, after all were found needless or impossible. With fewer
 /// rounds, the back-off of the first would end before the last are reached, and less urgent repairs would never begin.
 const ROUNDS_MAX: usize = 128;
+const TOO_SHORT_MAX: usize = 64;
 
 pub(crate) struct Repairs {
     context: Rc<Context>,
     queue: RefCell<RepairQueue>,
     refresher: Refresher,
     last_refill: Cell<Option<Walked>>,
+    /// Chunks whose repair has just failed, perhaps because their shards are too short.
+    too_short: RefCell<BTreeSet<u64>>,
 }
 
 impl Repairs {
     pub(crate) fn new(context: &Rc<Context>) -> Repairs {
         let context = Rc::clone(context);
         let refresher = Refresher::default();
-        Repairs { context, queue: RefCell::default(), refresher, last_refill: Cell::default() }
+        Repairs {
+            context,
+            queue: RefCell::default(),
+            refresher,
+            last_refill: Cell::default(),
+            too_short: RefCell::default(),
+        }
     }
 
     /// Shards were lost or marked bad: the queue is rebuilt before its next use.
@@ -116,6 +126,19 @@ impl Repairs {
         Ok(())
     }
 
+    /// Remembers a chunk whose move has been aborted, if shortening it might help. One that is left out fails again later.
+    pub(super) fn note_aborted(&self, chunk: u64) -> Result<(), MetaServerError> {
+        let mut too_short = self.too_short.borrow_mut();
+        if too_short.len() < TOO_SHORT_MAX && self.context.chunk(chunk)?.is_some_and(|row| awaits_shortening(&row)) {
+            too_short.insert(chunk);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn take_too_short(&self) -> BTreeSet<u64> {
+        self.too_short.take()
+    }
+
     pub(super) fn progress(&self, under_way: u64) -> Progress {
         self.queue.borrow().progress(under_way, self.context.platform.clock().now())
     }
@@ -132,7 +155,7 @@ impl Repairs {
         self.queue.borrow_mut().finished(chunk, bytes, began, now);
     }
 
-    pub(super) fn clear_backoff(&self, chunk: u64) {
+    pub(crate) fn clear_backoff(&self, chunk: u64) {
         self.queue.borrow_mut().clear_backoff(chunk);
     }
 

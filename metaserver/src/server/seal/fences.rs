@@ -11,16 +11,16 @@ use proto::level;
 use proto::rows::{ChunkRow, DiskRow, DiskState, ShardRow};
 use proto::service::{Answer, Request};
 use types::ids::ChunkId;
-use types::redundancy::Redundancy;
+use types::redundancy::{Redundancy, losses_survived};
 
-use super::length::{Confirmed, Decision, FenceReply, Source, decide};
+use super::length::{Confirmed, Decision, FenceReply, Source, decide, readable_len};
 use crate::server::context::{Context, address_of};
 
 /// One attempt to fence a chunk.
 pub(super) struct Fences<'a> {
     pub context: &'a Context,
     pub chunk: u64,
-    /// With the epoch that was just raised.
+    /// With the epoch of the seal.
     pub row: &'a ChunkRow,
     pub policy: Redundancy,
     pub disks: &'a BTreeMap<u64, DiskRow>,
@@ -64,8 +64,7 @@ impl Fences<'_> {
         {
             return Some(Decision { len: 0, keep: Vec::new(), is_proven: unanswered == 0 });
         }
-        let confirmed = if self.row.of_volume { Confirmed::ByAppend } else { Confirmed::ByCommit };
-        let mut decision = decide(self.policy, confirmed, answers, unanswered)?;
+        let mut decision = decide(self.policy, self.confirmed(), answers, unanswered)?;
         if platform.injected(InjectedBug::SealTakesLongest) {
             decision.len = answers.iter().map(|answer| answer.len).max()?;
         }
@@ -76,7 +75,20 @@ impl Fences<'_> {
         Some(decision)
     }
 
-    pub(super) fn leaves_spare(&self, decision: &Decision) -> bool {
+    /// The length below its seal to which the chunk may be shortened, if every shard that is not lost has answered.
+    pub(super) fn shorter_len(&self, answers: &[FenceReply]) -> Option<u64> {
+        let len = readable_len(self.policy, self.confirmed(), answers)?;
+        (self.unanswered(answers).is_empty() && len < self.row.sealed_len && self.holds_committed(len)).then_some(len)
+    }
+
+    /// Whether the shards that a decision keeps can be read without any one machine. In a chunk that lies on one machine, a
+    /// disk stands for a machine.
+    pub(super) fn leaves_spare_machine(&self, decision: &Decision) -> bool {
+        let kept = self.row.shards.iter().filter(|shard| decision.keep.contains(&shard.placement));
+        losses_survived(kept.map(|shard| self.domain_of(shard)).collect(), self.policy.needed()) > 0
+    }
+
+    fn leaves_spare(&self, decision: &Decision) -> bool {
         decision.keep.len() > self.policy.needed()
     }
 
@@ -87,6 +99,10 @@ impl Fences<'_> {
             return decision.is_proven || !self.row.of_volume;
         }
         decision.is_proven && (decision.len == 0 || self.context.level() >= level::SEALS_KEEP_SHARDS)
+    }
+
+    fn confirmed(&self) -> Confirmed {
+        if self.row.of_volume { Confirmed::ByAppend } else { Confirmed::ByCommit }
     }
 
     fn is_lost(&self, shard: &ShardRow) -> bool {

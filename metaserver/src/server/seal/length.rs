@@ -99,6 +99,14 @@ pub fn decide(policy: Redundancy, confirmed: Confirmed, answers: &[FenceReply], 
     }
 }
 
+/// The length to which a sealed chunk may be shortened, from the answers of all shards that it has left. A volume's
+/// metadata does not say what was acknowledged, so the answers must prove that nothing longer was.
+pub fn readable_len(policy: Redundancy, confirmed: Confirmed, answers: &[FenceReply]) -> Option<u64> {
+    let readable = *longest_first(answers, |_| true).get(policy.needed() - 1)?;
+    let is_proven = || decide(policy, confirmed, answers, 1).is_some_and(|decision| decision.is_proven);
+    (confirmed == Confirmed::ByCommit || is_proven()).then_some(readable)
+}
+
 fn seems_unwritten(answers: &[FenceReply]) -> bool {
     answers.iter().all(|answer| answer.source == Source::Unknown)
 }
@@ -125,7 +133,7 @@ fn witnessed(confirmed: Confirmed, answers: &[FenceReply]) -> Option<u64> {
 mod tests {
     use super::Confirmed::{ByAppend, ByCommit};
     use super::Source::{Cut, Disk, Memory, Unknown};
-    use super::{Confirmed, Decision, FenceReply, Redundancy, Source, decide};
+    use super::{Confirmed, Decision, FenceReply, Redundancy, Source, decide, readable_len};
 
     const COPIES: Redundancy = Redundancy::Copies(3);
     const STRIPES: Redundancy = Redundancy::Erasure { data: 4, parity: 2 };
@@ -177,6 +185,21 @@ mod tests {
             // Two machines agree that the last append was never acknowledged, so no shard is dropped without need.
             assert_eq!(seal(COPIES, confirmed, &[(5, Disk), (5, Disk), (9, Memory)]), Some(proven(5, &[1, 2, 3])));
         }
+    }
+
+    #[test]
+    fn volume_is_shortened_only_on_proof_that_its_end_was_never_acknowledged() {
+        let shortened =
+            |policy, confirmed, answers: &[(u64, Source)]| readable_len(policy, confirmed, &replies(answers));
+        assert_eq!(shortened(COPIES, ByAppend, &[(5, Disk), (7, Disk)]), Some(7));
+        assert_eq!(shortened(COPIES, ByAppend, &[(5, Memory)]), Some(5));
+        for unproven in [&[(5, Disk)][..], &[(5, Cut), (5, Cut)], &[(0, Unknown)], &[]] {
+            assert_eq!(shortened(COPIES, ByAppend, unproven), None, "{unproven:?}");
+        }
+        assert_eq!(shortened(COPIES, ByCommit, &[(5, Cut)]), Some(5));
+        let stripes = [(9, Memory), (9, Memory), (9, Memory), (5, Disk), (5, Disk)];
+        assert_eq!(shortened(STRIPES, ByAppend, &stripes), Some(5));
+        assert_eq!(shortened(STRIPES, ByCommit, &stripes[..3]), None);
     }
 
     #[test]

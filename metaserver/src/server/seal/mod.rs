@@ -18,7 +18,7 @@ use platform::injected::InjectedBug;
 use proto::chunk::{Seal, ShardName};
 use proto::level;
 use proto::members::why;
-use proto::meta::{ChunkEntry, RaiseEpoch, SealChunk};
+use proto::meta::{ChunkEntry, RaiseEpoch, SealChunk, ShortenChunk};
 use proto::operations::Body;
 use proto::refusal::Refusal;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, ShardRow};
@@ -32,6 +32,7 @@ use super::error::MetaServerError;
 use super::placement::moves::missing_indexes;
 use super::scan::backlog::Backlog;
 use super::scheduler::repairs::Repairs;
+use crate::apply::chunks::awaits_shortening;
 
 /// The longest pause before the leader retries a failed seal.
 pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -117,6 +118,23 @@ impl Sealer {
         Err(MetaServerError::new(class::RETRY, code::OTHER, "the chunk's epoch keeps rising"))
     }
 
+    /// A seal on few answers can include an append that the other shards never got. If the shards that have it are lost before the
+    /// repair, this gives that append up, so that the acknowledged ones can be repaired.
+    pub(crate) async fn shorten_if_end_is_lost(&self, chunk: u64) -> Result<(), MetaServerError> {
+        let Some(row) = self.context.chunk(chunk)?.filter(awaits_shortening) else { return Ok(()) };
+        let Some(policy) = row.redundancy.policy() else { return Ok(()) };
+        let disks = self.context.disks()?;
+        let fences = Fences { context: &self.context, chunk, row: &row, policy, disks: &disks };
+        let Some(len) = fences.shorter_len(&fences.gather().await) else { return Ok(()) };
+        let shorten = ShortenChunk { chunk, sealed_len: row.sealed_len, len };
+        if self.context.propose_own(Body::ShortenChunk(shorten)).await?.refusal().is_none() {
+            tracing::warn!(chunk = %ChunkId(chunk), row.sealed_len, len, "an unacknowledged end of a chunk is given up");
+            self.context.platform.cover("chunk is shortened");
+            self.repairs.clear_backoff(chunk);
+        }
+        Ok(())
+    }
+
     /// The command that seals a chunk on these answers. Fails if the seal must wait for more.
     fn command_for(&self, fences: &Fences<'_>, answers: &[FenceReply]) -> Result<SealChunk, MetaServerError> {
         let Fences { chunk, row, .. } = *fences;
@@ -147,7 +165,7 @@ impl Sealer {
                 return Err(refusal("none to spare"));
             }
         }
-        let is_short = !fences.leaves_spare(&decision);
+        let is_short = !fences.leaves_spare_machine(&decision);
         let mut seal =
             SealChunk { chunk, epoch: row.epoch, len: decision.len, keep: decision.keep, ..SealChunk::default() };
         let may_keep =

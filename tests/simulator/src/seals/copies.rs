@@ -5,8 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use proto::members::RemoveDisk;
 use proto::meta::ChunkEntry;
-use proto::rows::ChunkRow;
+use proto::operations::Body;
+use proto::rows::{ChunkRow, ShardRow};
 use types::ids::{ChunkId, Partition};
 use types::redundancy::Redundancy;
 
@@ -14,6 +16,7 @@ use super::holder::Holder;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::content::{content, difference};
+use crate::inspect;
 use crate::workloads::layers::Layers;
 
 const RECORD_LEN: u64 = 6000;
@@ -88,6 +91,24 @@ impl Copies {
             self.cluster.violated(Checker::Seals, "the seal waits for the copies that are away");
         }
         row
+    }
+
+    /// What `bixi disk remove --lost` does.
+    pub(super) async fn give_up_witness(&self) {
+        let remove = RemoveDisk { disk: self.witness().shard.disk, lost: true };
+        self.layers.meta.command(Partition(0), Body::RemoveDisk(remove)).await.expect("it is silent");
+    }
+
+    /// The chunk must soon have all its copies again, without the witness.
+    pub(super) async fn check_repaired(&self) {
+        let is_good = |shard: &&ShardRow| !shard.bad && shard.disk != self.witness().shard.disk;
+        let whole = async || {
+            let row = inspect::chunks(&self.cluster.leader()?).remove(&self.granted.chunk)?;
+            (row.shards.iter().filter(is_good).count() == self.holders.len()).then_some(())
+        };
+        if self.retry(PATIENCE, whole).await.is_none() {
+            self.cluster.violated(Checker::Redundancy, "the chunk is not repaired");
+        }
     }
 
     /// Ends all faults. The chunk must then be sealed behind every acknowledged record, and each must be read.

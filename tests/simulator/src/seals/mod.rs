@@ -40,6 +40,8 @@ pub enum SealStory {
     RottenAtStart,
     /// It has an append that the others never got.
     Ahead,
+    /// The same, and its disk is lost after the seal.
+    AheadAndLost,
     /// Its machine has returned a few seconds before.
     Returned,
 }
@@ -97,6 +99,7 @@ async fn tell(cluster: Rc<Cluster>, story: SealStory) {
         SealStory::Rotten => stories::rotten(&copies).await,
         SealStory::RottenAtStart => stories::rotten_at_start(&copies).await,
         SealStory::Ahead => stories::ahead(&copies).await,
+        SealStory::AheadAndLost => stories::ahead_and_lost(&copies).await,
         SealStory::Returned => stories::returned(&copies).await,
     }
     copies.check_acknowledged().await;

@@ -88,6 +88,18 @@ pub(super) async fn ahead(copies: &Copies) {
     }
 }
 
+pub(super) async fn ahead_and_lost(copies: &Copies) {
+    copies.append_some().await;
+    copies.append_to(copies.witness()).await;
+    copies.others().for_each(Holder::crash);
+    copies.seal_at_once().await;
+    copies.witness().crash();
+    copies.others().for_each(Holder::recover);
+    copies.sleep(copies.cluster.shape.times.disk_silent * 2).await;
+    copies.give_up_witness().await;
+    copies.check_repaired().await;
+}
+
 pub(super) async fn returned(copies: &Copies) {
     let draw = &copies.cluster.draw;
     if draw.chance(0.7) {

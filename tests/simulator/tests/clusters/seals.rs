@@ -41,6 +41,11 @@ fn absent_copies_do_not_count_as_good() {
 }
 
 #[test]
+fn acknowledged_records_are_repaired_when_the_only_copy_of_a_later_one_is_lost() {
+    holds(SealStory::AheadAndLost, &[]);
+}
+
+#[test]
 fn no_seal_waits_once_a_machine_is_back() {
     holds(SealStory::Returned, &[InjectedBug::ReturnSealsNothing]);
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::volume::{self, Volume};
+use proto::rows::ChunkState;
 use simulator::content::content;
 use simulator::inspect;
 use types::ids::Partition;
@@ -98,6 +99,46 @@ fn copies_stay_on_two_machines_while_one_is_away_and_another_is_slow() {
         rig.crash(healthy);
         rig.start(away).await;
         assert!(rig.on(away, async |server| get(&server, "key").await).await == content(7, 64 << 10));
+    });
+}
+
+#[test]
+fn seal_keeps_the_only_copy_on_a_second_machine_while_that_restarts() {
+    Setup { disks_each: 2, ..THREE }.run(async |rig| {
+        let [leader, slow, other] = rig.voters().await;
+        (0..2).for_each(|dir| rig.disk_fault(slow, dir, SLOW_IN_TURN));
+        rig.sleep(10 * SECOND).await;
+        rig.on(leader, async |server| put(&server, "key", content(7, 64 << 10)).await).await;
+        let metadata = rig.metadata().await;
+        let (chunk, row) = inspect::chunks(&metadata).into_iter().find(|(_, row)| row.live_bytes > 0).expect("a chunk");
+        let disks = inspect::disks(&metadata);
+        let on_leader = row.shards.iter().filter(|shard| disks[&shard.disk].node == rig.name(leader)).count();
+        let [doubled, single] = if on_leader == 2 { [leader, other] } else { [other, leader] };
+        rig.crash(single);
+        let sealed = rig.on(doubled, async move |server| server.stack.meta.seal(chunk, false).await).await;
+        assert_eq!(sealed.expect("a seal").row.shards.len(), 3);
+        rig.crash(doubled);
+        rig.start(single).await;
+        assert!(rig.on(single, async |server| get(&server, "key").await).await == content(7, 64 << 10));
+    });
+}
+
+#[test]
+fn seals_after_a_return_do_not_wait_for_each_round_of_the_leader() {
+    THREE.run(async |rig| {
+        let [leader, returning, other] = rig.voters().await;
+        for _ in 0..20 {
+            let meta = rig.server(leader).stack.meta.clone();
+            meta.grant(Partition(0), COPIES.into(), 16, false, Default::default()).await.expect("chunks");
+        }
+        rig.crash(returning);
+        rig.start(returning).await;
+        rig.sleep(5 * SECOND).await;
+        assert_eq!(
+            inspect::chunks(&rig.metadata().await).values().filter(|row| row.state() == ChunkState::Open).count(),
+            0
+        );
+        assert!(rig.safety(other).await.safe);
     });
 }
 
