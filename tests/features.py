@@ -1,0 +1,388 @@
+"""What each feature does in a story, and what it promises at the end. A new feature adds its row to FEATURES.
+
+In a story a bucket is created and configured, two keys are written and overwritten, the bucket is moved,
+and then every feature of the case checks that its promise still holds.
+"""
+
+import datetime
+import json
+
+from backups import Backup, lose_replicas, recovered
+from buckets import refused
+from harness import noise, wait_for
+from identities import Principal, new_account, policy, statement, unique
+from remotes import REMOTE, Store
+from sites import contents
+from tenants import Caller
+
+OPEN, SECRET = "news", "hr/pay"
+# The open object is stored inline, and the secret one is too large for that.
+LARGE_BYTES = 100_000
+OLD = {OPEN: b"the old text", SECRET: noise("old", LARGE_BYTES)}
+NEW = {OPEN: b"the new text", SECRET: noise("new", LARGE_BYTES)}
+
+
+class Story:
+    """The bucket, wherever it is by now."""
+
+    def __init__(self, home, elsewhere, start_site=None):
+        self.start_site = start_site
+        self.tenant = None
+        self.put_parameters = {}
+        self.features = set()
+        self.home, self.elsewhere, self.name = home, elsewhere, unique("story")
+        self.move_to(home)
+        self.first_name, self.kind, self.has_snapshot = self.name, "flat", False
+        # The operations that changed a setting.
+        self.configured = []
+
+    def move_to(self, server) -> None:
+        self.server, self.root = server, self.tenant.at(server) if self.tenant else Principal(server.access)
+
+    def call(self, operation: str, **parameters):
+        return getattr(self.root.s3, operation)(Bucket=self.name, **parameters)
+
+    def set(self, operation: str, **parameters) -> None:
+        self.call(operation, **parameters)
+        self.configured.append(self.root.s3.meta.method_to_api_mapping[operation])
+
+    def bixi(self, *argv):
+        return self.server.command(*argv, check=True)
+
+    def old_states(self, key: str) -> list:
+        """The parameters of each request that reads what the key held before."""
+        versions = self.call("list_object_versions", Prefix=key)["Versions"]
+        found = [{"Key": key, "VersionId": version["VersionId"]} for version in versions if not version["IsLatest"]]
+        return found + [{"Key": f".snap/before/{key}"}] * self.has_snapshot
+
+    def states(self, key: str) -> list:
+        return [{"Key": key}, *self.old_states(key)]
+
+    def anonymous_status(self, state: dict) -> int:
+        query = [("versionId", state["VersionId"])] if "VersionId" in state else []
+        return self.root.raw.send("GET", f"/{self.name}/{state['Key']}", query, sign=False).status
+
+
+class Feature:
+    """What a feature does at each stage of the story."""
+
+    def prepare(self, story: Story) -> None:
+        """Before the bucket exists."""
+
+    def configure(self, story: Story) -> None:
+        """Before the first write."""
+
+    def between_writes(self, story: Story) -> None:
+        """Before the keys are overwritten."""
+
+    def settle(self, story: Story) -> None:
+        """After the last write."""
+
+    def move(self, story: Story) -> None:
+        """After the background work has settled."""
+
+    def check(self, story: Story) -> None:
+        """At the end. By default: both keys have their new text, and each older state the old one."""
+        for key in (OPEN, SECRET):
+            texts = [story.call("get_object", **state)["Body"].read() for state in story.states(key)]
+            assert texts == [NEW[key]] + [OLD[key]] * (len(texts) - 1)
+
+
+class Policy(Feature):
+    def configure(self, story):
+        bucket, strangers = f"arn:aws:s3:::{story.name}", {"StringEquals": {"aws:PrincipalType": "Anonymous"}}
+        public = statement("s3:GetObject*", f"{bucket}/*", Principal="*")
+        story.set(
+            "put_bucket_policy",
+            Policy=policy(public, statement("s3:GetObject*", f"{bucket}/hr/*", "Deny", Principal="*", Condition=strangers)),
+        )
+
+    def check(self, story):
+        for key, status in ((OPEN, 200), (SECRET, 403)):
+            assert {story.anonymous_status(state) for state in story.states(key)} == {status}, key
+
+
+class Versions(Feature):
+    def configure(self, story):
+        story.set("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+
+    def check(self, story):
+        assert len(story.old_states(SECRET)) == 1
+
+
+class Lock(Versions):
+    def configure(self, story):
+        super().configure(story)
+        rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 2}}
+        story.set("put_object_lock_configuration", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule})
+
+    def check(self, story):
+        (old,) = story.old_states(SECRET)
+        tomorrow = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+        assert story.call("get_object_retention", **old)["Retention"]["RetainUntilDate"] > tomorrow
+        refused("AccessDenied", story.call, "delete_object", **old)
+
+
+class Snapshots(Feature):
+    def prepare(self, story):
+        story.kind = "tree"
+
+    def between_writes(self, story):
+        story.bixi("fs", "snapshots", story.name, "--take", "before")
+        story.has_snapshot = True
+
+    def check(self, story):
+        assert [entry["Key"] for entry in story.call("list_objects_v2")["Contents"]] == [SECRET, OPEN]
+
+
+class Encryption(Feature):
+    def configure(self, story):
+        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+        story.set("put_bucket_encryption", ServerSideEncryptionConfiguration=rules)
+
+    def check(self, story):
+        assert {story.call("head_object", **state)["ServerSideEncryption"] for state in story.states(SECRET)} == {"AES256"}
+
+
+class Trash(Feature):
+    def move(self, story):
+        old, story.name = story.name, unique("restored")
+        story.bixi("bucket", "delete", old, "--with-objects", "--yes")
+        story.bixi("bucket", "restore", old, "--as", story.name)
+
+
+class Clone(Feature):
+    def move(self, story):
+        source, story.name = story.name, unique("clone")
+        story.bixi("bucket", "snapshot", f"{source}@whole")
+        story.root.s3.delete_object(Bucket=source, Key=SECRET)
+        story.bixi("bucket", "clone", f"{source}@whole", story.name)
+        story.has_snapshot = False
+
+
+class Migration(Feature):
+    def move(self, story):
+        source = story.root.access
+        # A migration copies into the root account.
+        story.tenant = None
+        story.move_to(story.elsewhere)
+        story.bixi(
+            "migrate",
+            source.endpoint,
+            "--access-key",
+            source.access_key,
+            "--secret-key",
+            source.secret_key,
+            "--bucket",
+            story.name,
+        )
+        # S3 shows a tree as a bucket of its present files.
+        story.has_snapshot = False
+
+
+class Recovery(Feature):
+    def move(self, story):
+        with Backup(story.server, story.server.folder / unique("backup")) as backup:
+            lose_replicas(story.server)
+        recovered(story.server, "--from", backup.directory)
+        story.bixi("meta", "recover", "--finish")
+        story.move_to(story.server)
+
+
+class RemoteBackup(Feature):
+    """The bucket is backed up to a bucket at home, and restored elsewhere."""
+
+    def move(self, story):
+        store = Store(story.home.access, story.home.folder)
+        story.bixi("remote", "add", REMOTE, store.url, *store.with_secret)
+        story.bixi("backup", "set", REMOTE, "--every", "off", "--only", story.name, *store.with_passphrase)
+        story.bixi("backup", "run")
+        story.bixi("backup", "stop", REMOTE)
+        story.bixi("remote", "remove", REMOTE)
+        story.move_to(story.elsewhere)
+        story.bixi("remote", "add", REMOTE, store.url, "--read-only", *store.with_secret)
+        story.bixi("backup", "restore", REMOTE, story.name, *store.with_passphrase)
+        story.bixi("remote", "remove", REMOTE)
+        story.has_snapshot = False
+
+
+class SecondSite(Feature):
+    """The bucket is written at east, and ends at west after a switchover."""
+
+    def __init__(self, east, west):
+        self.east, self.west = east, west
+
+    def prepare(self, story):
+        story.move_to(self.east.server)
+
+    def move(self, story):
+        self.west.catch_up(story.name)
+        self.west.bixi("site", "switchover", story.name)
+        story.server, story.root = self.west.server, story.root.at(self.west.server)
+
+
+class Audit(Feature):
+    def check(self, story):
+        def actions(server, resource: str) -> list:
+            Principal(server.access).s3.create_bucket(Bucket="flush")  # Its answer follows the earlier records.
+            lines = [line for path in sorted((server.folder / "audit").glob("*.jsonl")) for line in path.read_text().splitlines()]
+            return [record["action"] for record in map(json.loads, lines) if record.get("resource") == resource]
+
+        changes = [action for action in actions(story.home, story.first_name) if action.startswith("s3:Put")]
+        assert changes == [f"s3:{name}" for name in story.configured]
+        for state in story.states(SECRET):
+            story.anonymous_status(state)
+            assert actions(story.server, f"{story.name}/{state['Key']}")[-1] == "s3:GetObject"
+        story.bixi("audit", "verify")
+
+
+class Tenants(Feature):
+    def prepare(self, story):
+        story.tenant = new_account(story.server)
+        story.neighbour = new_account(story.elsewhere if "migration" in story.features else story.server)
+        story.move_to(story.server)
+
+    def check(self, story):
+        neighbour = story.neighbour.at(story.server)
+        assert story.name in [row["Name"] for row in story.root.s3.list_buckets()["Buckets"]]
+        assert neighbour.s3.list_buckets()["Buckets"] == []
+        refused("AccessDenied", neighbour.s3.list_objects_v2, Bucket=story.name)
+        if "policy" not in story.features:
+            for state in story.states(SECRET):
+                refused("AccessDenied", neighbour.s3.get_object, Bucket=story.name, **state)
+
+
+class Lifecycle(Feature):
+    def configure(self, story):
+        rule = {"ID": "tmp", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 1}}
+        story.set("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
+
+    def check(self, story):
+        if story.features & {"clone", "drill"}:
+            refused("NoSuchLifecycleConfiguration", story.call, "get_bucket_lifecycle_configuration")
+            return
+        story.call("put_object", Key="tmp/file", Body=NEW[SECRET], **story.put_parameters)
+        wait_for("it has expired", lambda: story.call("list_objects_v2", Prefix="tmp/")["KeyCount"] == 0)
+        super().check(story)
+
+
+class Quota(Feature):
+    LIMIT_BYTES = 5 * LARGE_BYTES
+
+    def configure(self, story):
+        command = ("fs", "quota") if story.kind == "tree" else ("quota", "set", "--bucket")
+        story.bixi(*command, story.name, "--bytes", self.LIMIT_BYTES)
+
+    def check(self, story):
+        # This object exceeds the limit only if the bytes that are there already count.
+        more = {"Key": "more", "Body": bytes(self.LIMIT_BYTES - LARGE_BYTES // 2)}
+        if "migration" in story.features or (story.kind == "flat" and story.features & {"clone", "drill"}):
+            # Such a copy has no quota until it gets its own.
+            story.bixi("quota", "set", "--bucket", story.name, "--bytes", self.LIMIT_BYTES)
+        refused("QuotaExceeded", story.call, "put_object", **more)
+
+
+class Replication(Versions):
+    def configure(self, story):
+        super().configure(story)
+        store = story.replicas = Store(story.elsewhere.access, story.home.folder, create={"ObjectLockEnabledForBucket": True})
+        grant = ("--account", story.tenant.name) if story.tenant else ()
+        story.bixi("remote", "add", "replicas", store.url, *store.with_secret, *grant)
+        rule = {"Status": "Enabled", "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::replicas"}}
+        story.set("put_bucket_replication", ReplicationConfiguration={"Role": "", "Rules": [rule]})
+
+    def settle(self, story):
+        self.wait_for_replica(story, SECRET)
+
+    def check(self, story):
+        if story.features & {"clone", "drill", "migration"}:
+            refused("ReplicationConfigurationNotFoundError", story.call, "get_bucket_replication")
+            return
+        story.call("put_object", Key="later", Body=NEW[SECRET], **story.put_parameters)
+        self.wait_for_replica(story, "later")
+
+    def wait_for_replica(self, story, key: str) -> None:
+        store = story.replicas
+        wait_for("it is sent", lambda: story.call("head_object", Key=key)["ReplicationStatus"] == "COMPLETED")
+        assert contents(store.s3, store.bucket)[f"{store.prefix}/{key}"] == NEW[SECRET]
+
+
+class ColdData(Feature):
+    CLASS = "STANDARD_IA"
+
+    def configure(self, story):
+        store = Store(story.elsewhere.access, story.home.folder)
+        story.bixi("remote", "add", "cold", store.url, *store.with_secret)
+        story.bixi("class", "set", self.CLASS, "--remote", "cold")
+        story.put_parameters["StorageClass"] = self.CLASS
+
+    def settle(self, story):
+        def has_moved():
+            (tier,) = json.loads(story.bixi("class", "list", "--output", "json").stdout)["tiers"]
+            return tier["stored_bytes"] >= LARGE_BYTES * len(story.states(SECRET)) and not tier["to_move_bytes"]
+
+        # Only flat buckets have remote classes, so the files of a tree must merely stay readable.
+        if story.kind == "flat":
+            wait_for("the bytes are in the remote", has_moved, pause=0.2)
+
+    def check(self, story):
+        if story.kind == "flat":
+            assert {story.call("head_object", **state).get("StorageClass") for state in story.states(SECRET)} == {self.CLASS}
+
+
+class Drill(Feature):
+    """The story ends in the clone that a drill makes at a new standby."""
+
+    def move(self, story):
+        standby = story.start_site("standby")
+        token = story.bixi("site", "token", "--name", "primary").stdout.decode()
+        standby.bixi("site", "pair", token, "--name", "standby", "--every", "300ms")
+        standby.catch_up("accounts", story.name)
+        standby.bixi("site", "drill", "start", story.name)
+        story.move_to(standby.server)
+        story.name += ".drill"
+        story.has_snapshot = False
+
+
+FEATURES = {
+    "snapshots": Snapshots(),
+    "policy": Policy(),
+    "versions": Versions(),
+    "lock": Lock(),
+    "encryption": Encryption(),
+    "clone": Clone(),
+    "trash": Trash(),
+    "migration": Migration(),
+    "recovery": Recovery(),
+    "audit": Audit(),
+    "tenants": Tenants(),
+    "lifecycle": Lifecycle(),
+    "quota": Quota(),
+    "replication": Replication(),
+    "cold": ColdData(),
+    "drill": Drill(),
+}
+
+
+def tell(story: Story, names: tuple, *more: Feature) -> None:
+    story.features = set(names)
+    features = [*more, *(FEATURES[name] for name in names)]
+
+    def stage(name: str) -> None:
+        for feature in features:
+            getattr(feature, name)(story)
+
+    def write(texts: dict) -> None:
+        for key in (OPEN, SECRET):
+            story.call("put_object", Key=key, Body=texts[key], **story.put_parameters)
+
+    stage("prepare")
+    Caller(story.server, story.root).bixi("bucket", "create", story.name, "--kind", story.kind)
+    stage("configure")
+    write(OLD)
+    stage("between_writes")
+    write(NEW)
+    stage("settle")
+    stage("move")
+    Feature().check(story)
+    stage("check")
