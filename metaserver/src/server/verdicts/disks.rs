@@ -73,14 +73,15 @@ impl DiskJudge {
     /// The verdicts on single disks whose nodes are heard.
     pub(super) fn verdicts(&self, rows: &BTreeMap<u64, DiskRow>, now: Instant) -> impl Iterator<Item = Verdict> {
         self.0.iter().filter(move |(_, disk)| now <= disk.heard + MEASURE_LIFE).filter_map(move |(number, disk)| {
+            let row = rows.get(number).filter(|row| row.state() == DiskState::In)?;
             let verdict = match disk.measure.is_hanging {
                 true => Verdict { sickness: Sickness::HangingDisk.into(), ..Verdict::default() },
-                false if disk.track.is_sick() => {
+                // A node may repeat to a new leader a verdict from before the disk was accepted.
+                false if disk.track.is_sick() && !row.is_slow_by_design => {
                     Verdict { sickness: Sickness::SlowDisk.into(), ..disk.track.figures(now) }
                 }
                 false => return None,
             };
-            let row = rows.get(number).filter(|row| row.state() == DiskState::In)?;
             Some(Verdict { nodes: vec![row.node.clone()], disks: vec![*number], ..verdict })
         })
     }

@@ -172,3 +172,13 @@ fn new_leader_continues_the_verdicts_and_the_pause_between_transfers() {
     cluster.after(5);
     assert!(cluster.verdicts.announce_transfer(cluster.now));
 }
+
+#[test]
+fn new_leader_repeats_no_verdict_on_a_disk_that_was_accepted_since() {
+    let mut cluster = Cluster { disk_us: SECOND_IS_SLOW, ..Cluster::new(3) };
+    assert_eq!(cluster.after(5).len(), 1);
+    cluster.table = Cluster::with_rows(3, |disk, row| row.is_slow_by_design = disk == 1).table;
+    cluster.verdicts.begin(2);
+    cluster.beat(1);
+    assert!(cluster.verdicts.all().is_empty());
+}
