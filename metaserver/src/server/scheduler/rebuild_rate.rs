@@ -11,8 +11,9 @@ const GAP: Duration = Duration::from_secs(5);
 /// Repairs count as a rebuild once they have written one shard and this many bytes for each disk. Fewer leave most
 /// disks idle, and say nothing about the cluster's rate.
 const BYTES_PER_DISK_MIN: u64 = 4 * PIECE_BYTES;
-/// The part of their share that disks use on average, as seen on simulated hard disks. Jobs wait for the busiest.
-const SHARE_USED: f64 = 0.75;
+/// The part of the calculated rate that simulated hard disks reach. Jobs wait for the busiest disk, and a piece takes longer
+/// beside clients than when its speed was measured.
+const SHARE_USED: f64 = 0.6;
 
 /// The rebuilds that this leader has seen. In memory only.
 #[derive(Default)]
