@@ -91,7 +91,11 @@ async fn propose(site: &Site, body: Body) {
 
 /// Marks the first `count` shards of every chunk as bad, all at once.
 async fn mark_bad(site: &Site, count: usize) {
-    let chunks = site.chunks();
+    mark_bad_in_first(site, usize::MAX, count).await;
+}
+
+async fn mark_bad_in_first(site: &Site, chunk_count: usize, count: usize) {
+    let chunks = Vec::from_iter(site.chunks().into_iter().take(chunk_count));
     let shards = chunks.iter().flat_map(|(chunk, row)| row.shards[..count].iter().map(|shard| (*chunk, shard)));
     let marks = shards.map(|(chunk, &ShardRow { disk, placement, index, .. })| {
         propose(site, Body::MarkBad(DiskShards { disk, shards: vec![ShardName { placement, chunk, index }] }))
@@ -165,11 +169,14 @@ fn idle_disks_rebuild_without_a_limit_and_read_their_sources_once() {
 #[test]
 fn share_follows_the_setting_and_doubles_for_chunks_without_a_shard_to_spare() {
     // A delayed read of stripes is hedged by four more, whose time would count as that of the repair here.
-    with_site(Redundancy::Copies(3), 6, async |site| {
+    with_site(Redundancy::Copies(3), 20, async |site| {
+        // The same holds for reads that move from a replaced shard to another disk, so the clients read other chunks.
+        const REPAIRED: usize = 12;
+        site.unread_chunks.set(REPAIRED as u64);
         let before = observe_clients(&site).await;
         site.command(Body::SetRepairShare(SetRepairShare { percent: 15 })).await;
         for (missing, wanted) in [(1, 12.0..=18.0), (2, 25.0..=35.0)] {
-            mark_bad(&site, missing).await;
+            mark_bad_in_first(&site, REPAIRED, missing).await;
             let during = observe_repair(&site).await;
             let share = during.share_since(&before);
             assert!(wanted.contains(&share), "{missing} missing: {share}\n{before:.2?}\n{during:.2?}");

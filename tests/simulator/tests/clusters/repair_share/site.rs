@@ -56,6 +56,8 @@ pub struct Site {
     pub has_older_stores: Cell<bool>,
     /// The latencies of the clients' requests.
     pub latencies: RefCell<Vec<Duration>>,
+    /// The clients read nothing from so many of the first chunks.
+    pub unread_chunks: Cell<u64>,
     content: Bytes,
     stored: RefCell<Vec<(Extent, Pin)>>,
 }
@@ -85,6 +87,7 @@ pub fn with_site(policy: Redundancy, chunks: u64, story: impl AsyncFnOnce(Rc<Sit
             drives: RefCell::default(),
             has_older_stores: Cell::default(),
             latencies: RefCell::default(),
+            unread_chunks: Cell::default(),
             content: (0..MIB / 4).flat_map(|_| platform.random().next_u64().to_le_bytes()).collect(),
             stored: RefCell::default(),
         });
@@ -191,7 +194,8 @@ impl Site {
             let bytes = self.content.slice(..CLIENT_BYTES as usize);
             self.layers.writer.append(Partition(0), Redundancy::Copies(3), bytes).await.expect("a client writes");
         } else {
-            let index = draw.below(self.stored.borrow().len() as u64) as usize;
+            let first = self.unread_chunks.get() * CHUNK_MIB;
+            let index = (first + draw.below(self.stored.borrow().len() as u64 - first)) as usize;
             self.check(index, draw.below(MIB / CLIENT_BYTES) * CLIENT_BYTES, CLIENT_BYTES).await;
         }
         self.latencies.borrow_mut().push(self.clock.now().saturating_since(began));
