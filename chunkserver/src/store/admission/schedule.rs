@@ -1,8 +1,9 @@
 //! Decides when the next piece of background work may use a disk. No IO.
 //!
-//! The disk's busy time is divided equally among the requests in flight. What falls to background requests is a debt,
-//! which time pays off at the share of the highest rank that waits. Beside clients, a piece is admitted when there is no
-//! debt and the last piece has ended. Without clients there is no debt.
+//! The disk's busy time is divided equally among the requests in flight. But a background request that ends gets the clients'
+//! part since the previous end too: on a disk that serves one request at a time, they have only waited for it. What falls to
+//! background requests is a debt, which time pays off at the share of the highest rank that waits. Beside clients, a piece is
+//! admitted when there is no debt and the last piece has ended. Without clients there is no debt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,6 +65,8 @@ pub(super) struct Schedule {
     busy: Duration,
     /// What a request would have cost if it had always been in flight.
     cost_of_one: Duration,
+    /// What has fallen to clients beside background requests since any request last ended.
+    clients_cost: Duration,
     client_requests: u32,
     background_requests: u32,
     clients_until: Instant,
@@ -84,10 +87,11 @@ impl Schedule {
         let each = busy.checked_div(self.client_requests + self.background_requests).unwrap_or_default();
         let elapsed = now.saturating_since(std::mem::replace(&mut self.now, now));
         self.cost_of_one += each;
-        let used_ns = (each * self.background_requests).as_nanos() as i64;
+        if self.background_requests > 0 {
+            self.clients_cost += each * self.client_requests;
+        }
         let paid_ns = elapsed.as_micros() as i64 * i64::from(self.thousandths());
-        let debt_max_ns = if self.has_clients() { DEBT_MAX_NS } else { 0 };
-        self.debt_ns = (self.debt_ns + used_ns - paid_ns).clamp(-CREDIT_MAX_NS, debt_max_ns);
+        self.add_debt((each * self.background_requests).as_nanos() as i64 - paid_ns);
     }
 
     pub(super) fn has_clients(&self) -> bool {
@@ -153,6 +157,7 @@ impl Schedule {
 
     pub(super) fn end_client(&mut self) {
         self.client_requests -= 1;
+        self.clients_cost = Duration::ZERO;
         self.clients_until = self.now + CLIENTS_FOR;
     }
 
@@ -165,16 +170,23 @@ impl Schedule {
     /// Ends a request that has transferred `bytes`. One that has failed, and so has none, ends its turn.
     pub(super) fn end_background(&mut self, begun: Begun, bytes: Option<u64>) {
         self.background_requests -= 1;
+        let waited_for = std::mem::take(&mut self.clients_cost);
+        self.add_debt(waited_for.as_nanos() as i64);
         let Some(index) = self.admitted_pieces.iter().position(|turn| turn.piece.request == begun.request) else {
             return;
         };
         let turn = &mut self.admitted_pieces[index];
         turn.done_bytes += bytes.unwrap_or(0);
-        turn.cost += self.cost_of_one - begun.cost_before;
+        turn.cost += self.cost_of_one - begun.cost_before + waited_for;
         if bytes.is_none() || turn.done_bytes >= turn.piece.bytes {
             let turn = self.admitted_pieces.remove(index);
             self.measure(&turn);
         }
+    }
+
+    fn add_debt(&mut self, debt_ns: i64) {
+        let debt_max_ns = if self.has_clients() { DEBT_MAX_NS } else { 0 };
+        self.debt_ns = (self.debt_ns + debt_ns).clamp(-CREDIT_MAX_NS, debt_max_ns);
     }
 
     /// Only whole pieces count, because a smaller one mostly measures the seek.
@@ -246,6 +258,22 @@ mod tests {
     #[test]
     fn routine_work_yields_to_repair_within_one_share_but_does_not_starve() {
         assert_eq!(percents(30, [Rank::Routine, Rank::Repair], 10), [1, 29]);
+    }
+
+    #[test]
+    fn clients_that_wait_behind_a_piece_take_none_of_its_cost() {
+        let pause_after_piece = |waiting_clients| {
+            let mut schedule = Schedule::default();
+            schedule.begin_client();
+            schedule.end_client();
+            let begun = schedule.begin_background(RequestId(1));
+            (0..waiting_clients).for_each(|_| schedule.begin_client());
+            schedule.advance(Instant(0) + 30 * MS, 30 * MS);
+            schedule.end_background(begun, Some(PIECE_BYTES));
+            let next = schedule.enqueue(piece(Rank::Repair), Duration::ZERO);
+            schedule.try_admit(next).expect_err("there is a debt")
+        };
+        assert_eq!([1, 4, 9].map(pause_after_piece), [pause_after_piece(0); 3]);
     }
 
     #[test]

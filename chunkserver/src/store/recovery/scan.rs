@@ -2,7 +2,7 @@
 //! each unsealed shard read. A slot whose first record is damaged is known by a later one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use platform::disk::DiskError;
@@ -34,7 +34,7 @@ pub(super) struct Recovered {
     /// Slots whose first record is too damaged to identify its shard. Any open shard may then have lost its tail, and
     /// an unknown shard may have been lost entirely. Such a slot is among `used` if a later record has named a shard.
     pub(super) orphans: Vec<u64>,
-    /// Shards that have lost records below their durable length.
+    /// Shards that have lost records below their durable length, or before their seal.
     pub(super) with_holes: Vec<PlacementId>,
 }
 
@@ -55,10 +55,13 @@ struct AdoptedSlots {
 }
 
 /// What recovery has found in the first record of each slot that it read.
+#[derive(Default)]
 struct FirstRecords {
     adopted: BTreeMap<PlacementId, AdoptedSlots>,
     next_sequence: u64,
     orphans: Vec<u64>,
+    /// Slots whose first record is damaged, and which a later record has given to a shard.
+    damaged: BTreeSet<u64>,
 }
 
 /// Takes the shards out of `start`, and adds the tombstones that it finds to its deletions. The data files have
@@ -68,7 +71,7 @@ pub(super) async fn recover(
     start: &mut StartingPoint,
     slot_count: u64,
 ) -> Result<Recovered, DiskError> {
-    let FirstRecords { mut adopted, next_sequence, orphans } = match &start.source {
+    let FirstRecords { mut adopted, next_sequence, orphans, damaged } = match &start.source {
         Source::Journal { named_slots, .. } => {
             let slots = named_slots.iter().copied().filter(|slot| *slot < slot_count);
             first_records(reader, slots, start.next_slot_sequence).await?
@@ -91,7 +94,9 @@ pub(super) async fn recover(
         let Some(recovered) = recovering.next().await else { break };
         let (alive, shard) = recovered?;
         if alive {
-            with_holes.extend(shard.has_holes.then_some(shard.placement));
+            // In an open shard such a record may be a torn write. Before a seal it has rotted, even if it held no data.
+            let has_rotted = shard.sealed && shard.slots.iter().any(|(slot, _)| damaged.contains(slot));
+            with_holes.extend((shard.has_holes || has_rotted).then_some(shard.placement));
             shards.insert(shard);
         } else {
             shards.delete(shard.placement);
@@ -130,7 +135,7 @@ async fn first_records(
     slots: impl Iterator<Item = u64>,
     sequence_min: u64,
 ) -> Result<FirstRecords, DiskError> {
-    let mut found = FirstRecords { adopted: BTreeMap::new(), next_sequence: sequence_min, orphans: Vec::new() };
+    let mut found = FirstRecords { next_sequence: sequence_min, ..FirstRecords::default() };
     let read = |slot| async move { reader.read(reader.data.slot_start(slot), BLOCK).await.map(|block| (slot, block)) };
     let mut blocks = stream::iter(slots.map(read)).buffer_unordered(SLOTS_AT_ONCE);
     let mut searches = 0;
@@ -171,6 +176,7 @@ impl FirstRecords {
         }
         if let Some(later) = later {
             self.add(slot, &later);
+            self.damaged.insert(slot);
         }
     }
 }
