@@ -276,7 +276,7 @@ def test_space_comes_back(tmp_path):
     client.go("v")
 
     def taken() -> int:
-        return int(tool("du", "-sm", "--exclude=meta", server.folder).split()[0])
+        return int(tool("du", "-sm", "--exclude=meta", "--exclude=.*.tmp", server.folder).split()[0])
 
     def fill():
         for at in range(0, SPACE, 4 * MIB):

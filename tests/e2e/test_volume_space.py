@@ -36,7 +36,7 @@ class Disk:
 
     def taken(self) -> int:
         """MiB."""
-        return int(tool("du", "-sm", "--exclude=meta", "--exclude=reserve", self.server.folder).split()[0])
+        return int(tool("du", "-sm", "--exclude=meta", "--exclude=.*.tmp", "--exclude=reserve", self.server.folder).split()[0])
 
 
 @pytest.fixture
