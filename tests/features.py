@@ -9,8 +9,9 @@ import json
 
 from backups import Backup, lose_replicas, recovered
 from buckets import refused
-from harness import noise, wait_for
+from harness import wait_for
 from identities import Principal, new_account, policy, statement, unique
+from pools import payload
 from remotes import REMOTE, Store
 from sites import contents
 from tenants import Caller
@@ -18,8 +19,8 @@ from tenants import Caller
 OPEN, SECRET = "news", "hr/pay"
 # The open object is stored inline, and the secret one is too large for that.
 LARGE_BYTES = 100_000
-OLD = {OPEN: b"the old text", SECRET: noise("old", LARGE_BYTES)}
-NEW = {OPEN: b"the new text", SECRET: noise("new", LARGE_BYTES)}
+OLD = {OPEN: b"the old text", SECRET: payload("old", LARGE_BYTES, compressible=True)}
+NEW = {OPEN: b"the new text", SECRET: payload("new", LARGE_BYTES, compressible=True)}
 
 
 class Story:
@@ -328,6 +329,17 @@ class ColdData(Feature):
     def check(self, story):
         if story.kind == "flat":
             assert {story.call("head_object", **state).get("StorageClass") for state in story.states(SECRET)} == {self.CLASS}
+
+
+class Compression(Feature):
+    """The first states are compressed, before anything else happens to them."""
+
+    def between_writes(self, story):
+        story.call("put_object", Key="filler", Body=OLD[SECRET] * 2)
+        story.bixi("reclaim")
+        if "encryption" not in story.features:
+            wait_for("they are compressed", lambda: story.server.status().get("space", {}).get("saved_bytes"), pause=0.3)
+        story.call("delete_object", Key="filler")
 
 
 class Drill(Feature):

@@ -26,6 +26,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--only", choices=[FULL_DISKS, MANY_OBJECTS, REPAIR], help="one of the measurements")
     parser.add_argument("--disks", type=int, default=8, help="of each node, 2 at least")
     parser.add_argument("--chunks", type=int, default=2_560_000, help="of the full cluster")
+    parser.add_argument("--compressed", action="store_true", help="its chunks are compressed to a third; give three times as many")
     parser.add_argument("--metadata-only", action="store_true", help="leave the stores of the full cluster empty")
     parser.add_argument("--seconds", type=float, default=600, help="of light load, on the empty and on the full cluster")
     parser.add_argument("--objects", type=int, default=10_000_000, help="beside the chunks; and alone, against a tenth")
@@ -64,10 +65,11 @@ def main() -> None:
 
     if args.only in (None, FULL_DISKS):
         flags = ["--metadata-only"] if args.metadata_only else []
+        flags += ["--compressed"] if args.compressed else []
         empty = full_disks.measure(setup, 0, 0, args.seconds, flags, args.faultdev)
         full = full_disks.measure(setup, args.chunks, args.objects, args.seconds, flags, args.faultdev)
         figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
-        publish(FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
+        publish("compressed-disks" if args.compressed else FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
     if args.only in (None, MANY_OBJECTS):
         objects = many_objects.measure(setup, args.objects, args.memory_mib, args.rate_seconds, args.absent_seconds)
         figures["objects"] = dataclasses.asdict(objects)

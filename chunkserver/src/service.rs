@@ -122,6 +122,13 @@ impl ChunkService {
         }
     }
 
+    /// Has a store give its free slots back to the file system now.
+    pub fn ask_to_reclaim(&self, id: StoreId) {
+        if let Ok(store) = self.find(id) {
+            store.send(|store| store.ask_to_reclaim());
+        }
+    }
+
     /// Has a store write, flush and read one block in the background.
     pub fn start_probe(&self, id: StoreId) {
         if let Ok(store) = self.find(id) {

@@ -4,7 +4,7 @@ mod heartbeat;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -64,6 +64,11 @@ pub enum MetaError {
     Failed(Failure),
 }
 
+/// A writer that gives up open chunks when the leader asks for them.
+pub(crate) trait ReleasesChunks {
+    fn release(&self, chunks: &[u64]);
+}
+
 struct MetaClientState {
     peers: Peers,
     name: String,
@@ -77,6 +82,8 @@ struct MetaClientState {
     /// The cluster's redundancy, as reported in the reply to the last heartbeat.
     redundancy: Cell<Option<RedundancyRow>>,
     redundancy_changed: tokio::sync::Notify,
+    /// The writers whose chunks the leader may ask for.
+    writers: RefCell<Vec<Weak<dyn ReleasesChunks>>>,
     registering: Cell<bool>,
     next_sequence: Cell<u64>,
     outstanding: RefCell<BTreeSet<u64>>,
@@ -129,6 +136,7 @@ impl MetaClient {
             verdicts: RefCell::default(),
             redundancy: Cell::default(),
             redundancy_changed: tokio::sync::Notify::new(),
+            writers: RefCell::default(),
             registering: Cell::new(false),
             next_sequence: Cell::new(1),
             outstanding: RefCell::new(BTreeSet::new()),
@@ -231,6 +239,10 @@ impl MetaClient {
                     self.pass_over(&address, (failure.code == code::NOT_LEADER && tried == 0).then_some(failure.hint));
                     last = MetaError::Unavailable(failure.text);
                 }
+                // A writer decides for itself whether it waits for a grant.
+                Err(CallError::Refused(failure)) if failure.is_room_coming() && !matches!(body, Request::Grant(_)) => {
+                    last = MetaError::Failed(failure)
+                }
                 Err(CallError::Refused(failure)) if failure.code == code::DELEGATED => {
                     last = MetaError::Failed(failure)
                 }
@@ -276,7 +288,11 @@ impl MetaClient {
             }
             let _guard = Registering(Rc::clone(&self.0));
             let nonce = self.platform().random().next_u64() | 1;
-            let body = Body::RegisterSession(RegisterSession { name: self.0.name.clone(), nonce });
+            let body = Body::RegisterSession(RegisterSession {
+                name: self.0.name.clone(),
+                nonce,
+                known_level: proto::level::CURRENT,
+            });
             let command = Command { body: Some(body), ..Command::default() };
             let registered = self.ask(self.0.peers.new_request(), &Request::Propose(Box::new(command))).await;
             let outcome = outcome_of(registered?)?;

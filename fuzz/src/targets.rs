@@ -2,6 +2,8 @@
 
 pub mod coding;
 
+mod compressed;
+
 mod csi_calls;
 
 pub mod images;
@@ -47,6 +49,7 @@ pub fn all() -> Vec<FuzzTarget> {
         target("messages", "every protobuf message stored or sent", messages::messages),
         target("erasure", "random shapes, lengths, kernels and losses", coding::erasure),
         target("checksum", "CRCs in pieces and combined", coding::checksum),
+        target("zstd-frames", "frames and tables of compressed chunks, whole and damaged", compressed::frames),
         target("redundancy", "redundancy as text and the law of sealing", words::redundancy),
         target("size", "sizes as text", words::size),
         target("names", "bucket names, object keys, extents", words::names),

@@ -162,6 +162,8 @@ pub enum Command {
     Task(TaskCommand),
     /// Show what the cluster would move now, and why
     Plan(ReadArgs),
+    /// Free the space of deleted data now, and compress what waits for that
+    Reclaim(cli::flags::ChangeArgs),
     /// Ask whether disks or nodes can be removed at once, now, without losing data or the metadata's majority; exits
     /// with 1 if not
     SafeToRemove(SafeArgs),
@@ -252,6 +254,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Audit(command) => with_platform(|platform| audit::run(platform, command)),
         Command::Job(command) => with_platform(|platform| job::run(platform, command)),
         Command::Task(command) => with_platform(|platform| task::run(platform, command)),
+        Command::Reclaim(args) => with_platform(|platform| cluster::space::reclaim(platform, args)),
         Command::Plan(args) => with_platform(|platform| cluster::plan::run(platform, args)),
         Command::Durability(args) => with_platform(|platform| cluster::durability::run(platform, args)),
         Command::SafeToRemove(args) => with_platform(|platform| disk::safety::run(platform, args)),

@@ -189,3 +189,15 @@ def test_of_a_hundred_machines_only_those_that_need_care_are_drawn(server, tab):
     tab.page.route("**/v1/machines", lambda route: route.fulfill(body=json.dumps({"machines": many})))
     tab.shows("97 others work.")
     expect(tab.page.locator(".machine")).to_have_text(["m0", "m1", "m2"])
+
+
+def test_the_overview_lists_what_the_disks_hold(new_server, open_console):
+    server = new_server()
+    server.start()
+    tab = open_console(server)
+    server.client().create_bucket(Bucket="counted")
+    server.client().put_object(Bucket="counted", Key="noise", Body=harness.noise("counted", 20 << 20))
+    tab.page.get_by_text("What the disks hold").click()
+    expect(tab.page.get_by_role("row").filter(has_text="Live data")).to_contain_text(re.compile(r"20(\.0)?\s*MiB"))
+    expect(tab.page.get_by_role("row").filter(has_text="Its redundancy")).to_contain_text(re.compile(r"40(\.0)?\s*MiB"))
+    tab.check_appearance()

@@ -651,6 +651,8 @@ def check_outages(running):
 
 # Since this level a disk can be slow by design, and repair's share of the disks' time is a setting.
 SICK_PARTS = 28
+# Since this level chunks are compressed.
+COMPRESSION = 30
 
 
 def fill_sick_parts(running):
@@ -661,6 +663,22 @@ def fill_sick_parts(running):
 def check_sick_parts(running):
     assert [one["disk"] for one in running.status()["disks"] if one["slow_by_design"]] == [2]
     assert running.status()["repair_share_percent"] == 45
+
+
+def fill_compressed(running):
+    running.client().create_bucket(Bucket="compressed")
+    running.client().put_object(Bucket="compressed", Key="text", Body=pattern("compressed", 3 << 20))
+    tell(running, "volume", "create", "compressed-volume", "--size", "4m")
+    write(running, "compressed-volume", [(0, "compressed", 2 << 20)])
+    tell(running, "reclaim")
+
+
+def check_compressed(running):
+    assert running.client().get_object(Bucket="compressed", Key="text")["Body"].read() == pattern("compressed", 3 << 20)
+    client = Nbd(running.nbd).go("compressed-volume")
+    assert client.read(0, 2 << 20) == pattern("compressed", 2 << 20)
+    client.disconnect()
+    harness.wait_for("they are counted", lambda: running.status().get("space", {}).get("saved_bytes", 0) > 4 << 20)
 
 
 if __name__ == "__main__":
@@ -699,6 +717,8 @@ if __name__ == "__main__":
             fill_outages(running, root / "frozen")
         if running.status()["upgrade"]["level"] >= SICK_PARTS:
             fill_sick_parts(running)
+        if running.status()["upgrade"]["level"] >= COMPRESSION:
+            fill_compressed(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

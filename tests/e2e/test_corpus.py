@@ -62,5 +62,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_outages(server)
             if level >= make_store.SICK_PARTS:
                 make_store.check_sick_parts(server)
+            if level >= make_store.COMPRESSION:
+                make_store.check_compressed(server)
         finally:
             assert server.stop() == 0

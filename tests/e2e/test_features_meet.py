@@ -8,7 +8,7 @@ import botocore.exceptions
 import pytest
 
 from cases import long_except
-from features import FEATURES, RemoteBackup, SecondSite, Story, tell
+from features import FEATURES, Compression, RemoteBackup, SecondSite, Story, tell
 from identities import serve
 from sites import start_site, two_sites
 
@@ -75,6 +75,12 @@ ISOLATED_CASES = [names for names in cases(list(FEATURES)) if ISOLATED.intersect
 @pytest.mark.parametrize("names", long_except([("trash", "quota")], ISOLATED_CASES), ids="+".join)
 def test_features_keep_their_promises_on_servers_of_their_own(isolated_story, names):
     tell(isolated_story, names)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", FEATURES)
+def test_features_keep_their_promises_on_compressed_data(isolated_story, name):
+    tell(isolated_story, (name,), Compression())
 
 
 @pytest.fixture(scope="module")

@@ -253,6 +253,8 @@ def cluster(call: Recorder, folder: pathlib.Path):
     call("POST /v1/cluster/finalize")
     call.with_dry_run("POST /v1/cluster/rebuild-delay", {"seconds": 3600})
     call.with_dry_run("POST /v1/cluster/repair-share", {"percent": 40})
+    call.with_dry_run("POST /v1/cluster/compression", {"on": True, "after_seconds": 7200})
+    call("POST /v1/reclaim", {"id": 7})
     call.with_dry_run("POST /v1/kms/root-key", {})
     call("POST /v1/disks/configure", {"disks": [1], "device_class": "hdd"})
     call("POST /v1/metadata/voters", {"voters": 3})

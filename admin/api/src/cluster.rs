@@ -85,6 +85,8 @@ pub enum MoveReason {
     Compact,
     /// A chunk changes its redundancy.
     Transcode,
+    /// A chunk is compressed.
+    Compress,
     /// A value that this version does not know.
     #[default]
     #[serde(other)]

@@ -29,6 +29,7 @@ pub mod remotes;
 pub mod replication;
 pub mod rights;
 pub mod sites;
+pub mod space;
 pub mod status;
 pub mod tree_mounts;
 pub mod tree_paths;

@@ -53,6 +53,9 @@ pub struct Overview {
     pub slowest_disk: Option<SlowestDisk>,
     /// The figures behind `full`.
     pub room: Capacity,
+    /// What the disks hold. Only for the root account, and once every node has measured it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub space: Option<crate::space::Space>,
     /// Where clients reach this server.
     pub addresses: Addresses,
 }

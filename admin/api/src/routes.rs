@@ -10,7 +10,7 @@ use crate::{
     audit, backups, classes, history, jobs, machines, metadata, migration, overview, remotes, replication, rights,
     usage,
 };
-use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, status};
+use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, space, status};
 use crate::{exports, tree_mounts, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
@@ -286,6 +286,10 @@ routes! {
     Root POST "/v1/cluster/rebuild-delay" cluster::SetRebuildDelay => 200 cluster::RebuildDelay;
     /// Set how much of a disk's time repair gets beside clients.
     Root POST "/v1/cluster/repair-share" cluster::SetRepairShare => 200 cluster::RepairShare;
+    /// Switch the compression of aged data on or off.
+    Root POST "/v1/cluster/compression" space::SetCompression => 200 space::Compression;
+    /// Free all space that can be freed now, or ask how far that is.
+    Root POST "/v1/reclaim" space::Reclaim => 200 space::Reclaimed;
     /// Create a join token.
     Root POST "/v1/cluster/token" cluster::CreateToken => 200 cluster::JoinToken;
     /// Change the redundancy of new data.

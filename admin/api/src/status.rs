@@ -62,6 +62,12 @@ pub struct Status {
     pub total_bytes: u64,
     /// Free capacity, counted the same way.
     pub available_bytes: u64,
+    /// What the disks hold. Only for the root account, and once every node has measured it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub space: Option<crate::space::Space>,
+    /// The setting of compression. Only for the root account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compression: Option<crate::space::Compression>,
     /// All disks except removed ones.
     pub disks: Vec<Disk>,
 }

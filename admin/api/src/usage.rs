@@ -20,6 +20,9 @@ pub struct UsageReport {
     pub buckets: Vec<BucketUsage>,
     /// By name. The trash is included.
     pub accounts: Vec<AccountUsage>,
+    /// What the disks hold. Only for the root account, and once every node has measured it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub space: Option<crate::space::Space>,
 }
 
 /// What is stored, and its limits.

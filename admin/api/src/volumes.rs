@@ -56,6 +56,9 @@ pub struct Volume {
     pub flattening: bool,
     /// Its cipher.
     pub encryption: Option<String>,
+    /// It was created without compression. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_compression: bool,
     /// Its rate limits.
     pub qos: RateLimits,
     /// Where this process exports it. Only for the root account's volumes, in the responses to create, clone and status.
@@ -233,6 +236,9 @@ pub struct CreateVolume {
     /// For a provisioner: a summary of its request, of at most 1,024 bytes, which the volume keeps. It marks the volume as new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provisioning_request: Option<String>,
+    /// Its data is never compressed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_compression: bool,
 }
 
 /// Resizes a volume.

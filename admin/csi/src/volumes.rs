@@ -83,6 +83,7 @@ impl Order {
                     redundancy: self.parameters.redundancy.clone(),
                     cipher: self.parameters.cipher.clone(),
                     provisioning_request: Some(self.summary()),
+                    no_compression: false,
                 };
                 cluster.call(&create).await.map(drop)
             }

@@ -24,7 +24,7 @@ pub struct StoreConfig {
     /// Bytes of record lists of sealed shards that are kept in memory.
     pub lists_bytes: usize,
     /// Appends are refused when less than this many bytes are left, on the file system and in the directory's reserve
-    /// together.
+    /// together. A large file system keeps more: see [`StoreConfig::reserve_on`].
     pub reserve_bytes: u64,
     /// Bytes of checksum tables kept for small reads of large records.
     pub tables_bytes: usize,
@@ -33,16 +33,25 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
+    /// The bytes that new data leaves of a file system of `total` bytes: a hundredth, by default between 96 MiB and 4 GiB.
+    pub(super) fn reserve_on(&self, total: u64) -> u64 {
+        (total / 100).clamp(self.reserve_bytes, self.reserve_bytes.saturating_mul(128) / 3)
+    }
+
     /// The part of `reserve_bytes` that is allocated to the directory, so that other users of the file system cannot
     /// take it.
     pub(super) fn own_reserve(&self) -> u64 {
         self.reserve_bytes / 3 * 2
     }
 
+    /// The slots that the largest append fills.
+    pub(super) fn append_slots(&self) -> u64 {
+        (PAYLOAD_MAX as u64).div_ceil(self.slot_size.saturating_sub(2 * BLOCK as u64).max(1))
+    }
+
     /// `named_batch_slots`, but enough for the largest append.
     pub(super) fn batch_slots(&self) -> u64 {
-        let payload_of_slot = self.slot_size.saturating_sub(2 * BLOCK as u64).max(1);
-        self.named_batch_slots.max((PAYLOAD_MAX as u64).div_ceil(payload_of_slot))
+        self.named_batch_slots.max(self.append_slots())
     }
 
     /// `own_reserve`, scaled down if the file system of `total` bytes is small.

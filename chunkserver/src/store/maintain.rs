@@ -10,6 +10,7 @@ use platform::worker::{Next, Problem, StepResult, Worker};
 
 use super::checkpoint::rewrite::BaseRewriter;
 use super::prewrite::SlotPrewriter;
+use super::trim::Trimmer;
 use super::{Store, StoreError};
 
 /// A record of the journal is cheap, so it is written this many times as often as a single checkpoint file.
@@ -33,6 +34,8 @@ struct Maintenance {
     free_min: u64,
     /// Slots that stayed free for the whole last window and are still to be punched.
     to_punch: u64,
+    /// The next slot sequence at the start of the current window. It stays the same while no slot is taken.
+    window_sequence: u64,
 }
 
 impl Worker for Maintenance {
@@ -73,10 +76,16 @@ impl Worker for Maintenance {
         }
         self.free_min = self.free_min.min(store.0.state.borrow().slots.free_count());
         if self.rounds.is_multiple_of(IDLE_ROUNDS) {
-            (self.to_punch, self.free_min) = (self.free_min.saturating_sub(store.free_slots_to_keep()), u64::MAX);
+            let sequence = store.0.state.borrow().slots.next_sequence();
+            let is_idle = std::mem::replace(&mut self.window_sequence, sequence) == sequence;
+            self.to_punch = self.free_min.saturating_sub(store.free_slots_to_keep(is_idle));
+            self.free_min = u64::MAX;
         }
-        let some = self.to_punch.min(PUNCHED_MAX as u64);
-        self.to_punch -= some;
+        if store.0.is_reclaim_asked.take() {
+            self.to_punch = store.0.state.borrow().slots.free_count().saturating_sub(store.free_slots_to_keep(true));
+        }
+        let some = self.to_punch.max(store.slots_owed()).min(PUNCHED_MAX as u64);
+        self.to_punch = self.to_punch.saturating_sub(some);
         if some > 0
             && let Err(error) = store.punch(some as usize).await
         {
@@ -91,19 +100,45 @@ impl Store {
     /// Starts the workers for checkpoints, free space and prewritten slots. They end when the store fails or is
     /// retired.
     pub fn start_maintenance(&self) {
-        self.0.platform.spawn_worker(Maintenance { store: self.clone(), rounds: 0, free_min: u64::MAX, to_punch: 0 });
+        self.0.platform.spawn_worker(Trimmer::new(self.clone()));
+        self.0.platform.spawn_worker(Maintenance {
+            store: self.clone(),
+            rounds: 0,
+            free_min: u64::MAX,
+            to_punch: 0,
+            window_sequence: 0,
+        });
         if self.0.disk.gains_from_prewriting() {
             self.0.platform.spawn_worker(SlotPrewriter::new(self.clone()));
         }
         self.0.platform.spawn_worker(BaseRewriter(self.clone()));
     }
 
+    /// Has the free slots given back to the file system without the usual wait.
+    pub(crate) fn ask_to_reclaim(&self) {
+        self.0.is_reclaim_asked.set(true);
+    }
+
+    /// How many free slots must be punched at once. They fill up the reserve after a compaction has used it, or new data
+    /// would take them and leave the next compaction no room.
+    fn slots_owed(&self) -> u64 {
+        let state = self.0.state.borrow();
+        let is_near_reserve = state.space.available < self.reserve_bytes() + self.0.config.reserve_bytes;
+        if state.slots.free_count() == 0 || !is_near_reserve {
+            return 0;
+        }
+        let left = self.0.disk.space().map_or(u64::MAX, |space| space.available + self.0.disk.reserve());
+        let lacking = self.reserve_bytes().saturating_sub(left).div_ceil(self.0.config.slot_size);
+        lacking.max(state.slots.partial_count()).min(state.slots.free_count())
+    }
+
     /// How many free slots are not punched. Fewer if the metadata and the reserve need space on the same file system.
-    fn free_slots_to_keep(&self) -> u64 {
+    fn free_slots_to_keep(&self, is_idle: bool) -> u64 {
         let available = self.0.disk.space().map_or(0, |space| space.available);
         let lacking = (2 * LEFT_TO_OTHERS).min(self.0.config.reserve_bytes).saturating_sub(available);
+        let wanted = self.0.config.prewritten_slots * if is_idle { 4 } else { 5 } / 4;
         // Only fully written slots are worth keeping.
-        let kept = (self.0.config.prewritten_slots * 5 / 4).min(self.0.state.borrow().slots.written_count());
+        let kept = wanted.min(self.0.state.borrow().slots.written_count());
         kept.saturating_sub(lacking.div_ceil(self.0.config.slot_size))
     }
 
@@ -115,7 +150,7 @@ impl Store {
         let Ok(space) = self.0.disk.space() else { return };
         let next_base_bytes = self.next_base_bytes();
         let mut state = self.0.state.borrow_mut();
-        let was_full = state.space.total > 0 && state.space.available <= self.0.config.reserve_bytes;
+        let was_full = state.space.total > 0 && state.space.available <= self.0.config.reserve_on(space.total);
         if !(was_full && self.0.platform.injected(InjectedBug::FullForEver)) {
             let promised = state.slots.promised(self.0.config.slot_size) + next_base_bytes;
             let available = (space.available + self.0.disk.reserve()).saturating_sub(promised);
@@ -150,6 +185,7 @@ impl Store {
                 }
             }
         }
+        self.refresh_space();
         outcome
     }
 }

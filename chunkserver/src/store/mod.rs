@@ -20,16 +20,18 @@ mod probe;
 mod read;
 mod record_lists;
 mod recovery;
+mod room;
 mod scrub;
 pub mod shard;
 mod shards;
 mod slots;
 pub mod status;
 mod tables;
+mod trim;
 mod write;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use platform::Platform;
@@ -45,6 +47,7 @@ use self::config::StoreConfig;
 use self::data_files::DataFiles;
 use self::deleted::Deleted;
 use self::flush::Flusher;
+use self::room::{Purpose, RELEASE_LEN_MAX};
 use self::shard::PendingDeletion;
 use self::shards::Shards;
 use self::shards::list_cache::ListCache;
@@ -102,45 +105,6 @@ pub enum StoreError {
     Disk(#[from] Rc<DiskError>),
 }
 
-/// The number of slots above the configured capacity that compaction may take. Fences and seals may take as many again.
-const RESERVE_SLOTS: u64 = 8;
-/// The most slots that one append spans.
-const SLOTS_FOR_A_RECORD: u64 = 2;
-/// An append from the reserve of at most this many bytes is a trim or an index, not moved data.
-const RELEASE_LEN_MAX: usize = 64 << 10;
-
-/// What a slot is wanted for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// Client data. Never uses the reserve.
-    Data,
-    /// Data that is moved to free more space. May use half of the directory's reserve.
-    Compaction,
-    /// A small record that allows space to be freed, such as a trim or the index of moved data. It may use reserved
-    /// space that compaction may not.
-    Release,
-    /// Fences and seals: without them a full store could never give space back. What is left then serves checkpoints,
-    /// the log and other users of the disk.
-    Control,
-}
-
-impl Purpose {
-    /// Whether the write may use the directory's reserve when the file system is full.
-    fn may_use_reserve(self) -> bool {
-        self != Purpose::Data
-    }
-
-    /// How many bytes of a reserve of `kept` bytes must be left for writes with a more important purpose.
-    fn leaves(self, kept: u64) -> u64 {
-        match self {
-            Purpose::Data => kept,
-            Purpose::Compaction => kept / 2,
-            Purpose::Release => kept * 2 / 5,
-            Purpose::Control => kept / 3,
-        }
-    }
-}
-
 struct ShardTable {
     shards: Shards,
     lists: ListCache,
@@ -158,6 +122,8 @@ struct ShardTable {
     space: Space,
     /// The slot count when `space` was refreshed. Slots added since are not subtracted from it yet.
     slots_at_refresh: u64,
+    /// Shards that were sealed a moment ago, and whose last slot is still to be trimmed.
+    untrimmed: VecDeque<PlacementId>,
 }
 
 /// For this long after recovery has found orphaned slots, an unknown shard may have been stored in them. After that,
@@ -187,6 +153,8 @@ pub(crate) struct OpenStore {
     /// Placements above this one were granted after the store was opened; `None` until the leader has said which it is.
     placement_mark: Cell<Option<PlacementId>>,
     rot_found: Cell<u64>,
+    /// An operator wants the free slots given back to the file system now.
+    is_reclaim_asked: Cell<bool>,
     reads: Meter,
     appends: Meter,
     admission: admission::Admission,
@@ -259,59 +227,9 @@ impl Store {
     pub fn shard(&self, placement: PlacementId) -> Option<proto::chunk::ShardState> {
         self.0.state.borrow().shards.view(placement).map(|shard| shard.state)
     }
-
-    /// Bytes of slots that could be taken without growing the file.
-    pub fn free_bytes(&self) -> u64 {
-        self.0.state.borrow().slots.free_count() * self.0.config.slot_size
-    }
-
-    /// Total and available bytes. Fully written free slots count as available.
-    pub fn space(&self) -> Space {
-        let state = self.0.state.borrow();
-        let free = state.slots.written_count() * self.0.config.slot_size;
-        let cap = self.0.config.capacity_bytes;
-        let grown = state.slots.count().saturating_sub(state.slots_at_refresh) * self.0.config.slot_size;
-        let growth = state.space.available.saturating_sub(self.0.config.reserve_bytes + grown);
-        let growth = growth.min(state.slots.growth_max().saturating_mul(self.0.config.slot_size));
-        let growth = if cap == 0 {
-            growth
-        } else {
-            growth.min(cap.saturating_sub(state.slots.count() * self.0.config.slot_size))
-        };
-        Space { total: if cap == 0 { state.space.total } else { cap }, available: free + growth }
-    }
 }
 
 impl OpenStore {
-    /// How many slots the file may have now for `purpose`.
-    fn slots_max(&self, state: &ShardTable, purpose: Purpose) -> u64 {
-        let (by_space, extra) = match purpose {
-            Purpose::Data => {
-                let room = state.space.available.saturating_sub(self.config.reserve_bytes);
-                (state.slots_at_refresh + room / self.config.slot_size, 0)
-            }
-            Purpose::Compaction | Purpose::Release => (self.slots_by_room(state, purpose), RESERVE_SLOTS),
-            Purpose::Control => (self.slots_by_room(state, purpose), 2 * RESERVE_SLOTS),
-        };
-        if self.config.capacity_bytes == 0 {
-            return by_space;
-        }
-        by_space.min((self.config.capacity_bytes / self.config.slot_size).max(1) + extra)
-    }
-
-    /// The slot limit for writes that must succeed on a full disk: a few more slots, as long as there is room. Such slots
-    /// usually stay almost empty, so neither their full size nor the space promised to data counts.
-    fn slots_by_room(&self, state: &ShardTable, purpose: Purpose) -> u64 {
-        state.slots.count() + if self.has_room(state, purpose) { SLOTS_FOR_A_RECORD } else { 0 }
-    }
-
-    /// Whether the file system and the reserve together have more than a write for `purpose` must leave.
-    fn has_room(&self, state: &ShardTable, purpose: Purpose) -> bool {
-        let available = self.disk.space().map_or(0, |space| space.available);
-        let left = purpose.leaves(self.config.kept_bytes(state.space.total));
-        available + self.disk.reserve() > left + self.writing_from_reserve.get()
-    }
-
     /// If the write at `position` failed because its file would become too large, marks the slots from there on as
     /// unwritable and logs a warning.
     fn note_size_limit(&self, position: u64, error: &DiskError) {

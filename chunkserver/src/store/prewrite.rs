@@ -88,7 +88,7 @@ impl Store {
             let mut state = self.0.state.borrow_mut();
             let max = self.0.slots_max(&state, Purpose::Data);
             // The last available slots are left to appends. On a full disk, so are those that were just freed.
-            let is_full = state.space.available < self.0.config.reserve_bytes + self.0.config.slot_size;
+            let is_full = state.space.available < self.0.config.reserve_on(state.space.total) + self.0.config.slot_size;
             if state.slots.written_count() >= wanted || state.slots.count() >= max || is_full {
                 return Ok(());
             }

@@ -8,6 +8,7 @@ use platform::disk::Space;
 use platform::disk::activity::Activity;
 use platform::meter::Meter;
 use proto::chunk::ScrubState;
+use proto::plans::ReserveRoom;
 use types::ids::{PlacementId, StoreId};
 
 use super::Store;
@@ -31,6 +32,13 @@ pub struct StoreStatus {
     pub damaged_shards: u64,
     /// See [`Store::free_bytes`].
     pub free_bytes: u64,
+    /// The part of `space.available` in free slots.
+    pub free_slot_bytes: u64,
+    /// The bytes that new data leaves free.
+    pub reserve_bytes: u64,
+    pub reserve_room: ReserveRoom,
+    /// The bytes of the shards that are not sealed.
+    pub open_bytes: u64,
     pub scrub: ScrubState,
     /// See [`Store::reads`].
     pub reads: Meter,
@@ -61,6 +69,10 @@ impl Store {
             rot_found: self.rot_found(),
             damaged_shards: self.damaged_count() as u64,
             free_bytes: self.free_bytes(),
+            free_slot_bytes: self.free_slot_bytes(),
+            reserve_bytes: self.reserve_bytes(),
+            reserve_room: self.reserve_room(),
+            open_bytes: self.0.state.borrow().shards.all_open().map(|shard| shard.durable_len()).sum(),
             scrub: self.scrub_state(),
             reads: self.reads().clone(),
             appends: self.appends().clone(),

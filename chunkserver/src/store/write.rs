@@ -428,6 +428,7 @@ impl Store {
         let state = &mut *state;
         if let Some(shard) = state.shards.open(placement) {
             shard.slots.iter().for_each(|(slot, _)| state.slots.filled(*slot));
+            state.untrimmed.push_back(placement);
         }
         state.shards.pack_if_settled(placement);
     }

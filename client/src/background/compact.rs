@@ -1,107 +1,118 @@
-//! Compaction: the live bytes of a mostly dead chunk are appended to another one, then one command points the blobs
+//! Compaction: the live bytes of a chunk with many dead ones are appended to another chunk, then one command points the blobs
 //! there, each by compare-and-set. A crash in the middle leaves dead bytes in the new chunk and nothing else; what a
 //! user deletes meanwhile stays deleted.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
 use proto::ask;
+use proto::background::PIECE_BYTES;
 use proto::meta::{ChunkEntry, ExtentMove, MoveExtents};
 use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::plans::LiveExtent;
 use proto::query::AskChunks;
 use proto::rows::{ChunkRow, ExtentRow};
+use proto::space::compaction_stripes;
 use types::ids::ChunkId;
-use types::redundancy::{ChunkPolicy, Redundancy};
+use types::redundancy::ChunkPolicy;
 
+use super::content::Content;
 use super::pieces::Pieces;
-use super::sources::Sources;
 use crate::chunk::writer::{APPEND_MAX, ChunkWriter, Pin};
 use crate::meta::MetaClient;
+
+/// Live extents that are at most this far apart are read together. A hard disk passes over so many bytes sooner than it seeks.
+const GAP_MAX: u64 = 512 << 10;
 
 /// Moves live bytes. It has chunks of its own, which may use reserved space.
 pub(super) struct Compactor<'a> {
     pub meta: MetaClient,
     pub writer: ChunkWriter,
     pub pieces: &'a Pieces,
+    pub may_pad: bool,
 }
 
-/// Bytes waiting to be appended. Each part is (index of the move, offset in the blob, length).
+/// Bytes waiting to be appended.
 struct Batch {
+    chunk_policy: ChunkPolicy,
+    /// An append is a multiple of so many bytes.
+    stripe: usize,
     bytes: Buffer,
-    parts: Vec<(usize, u64, u64)>,
+    parts: Vec<BatchPart>,
     /// The chunk that took the last append.
     last_target: Option<ChunkEntry>,
+}
+
+struct BatchPart {
+    move_index: usize,
+    /// Its offset in the blob.
+    logical: u64,
+    len: u64,
+}
+
+impl Batch {
+    /// The bytes that one append still takes.
+    fn room(&self) -> usize {
+        (APPEND_MAX * self.chunk_policy.policy.needed() / self.stripe).max(1) * self.stripe - self.bytes.len()
+    }
 }
 
 impl Compactor<'_> {
     /// Moves `live` out of the chunk; returns how many extents were moved.
     pub(super) async fn compact(&self, entry: &ChunkEntry, live: &[LiveExtent]) -> Result<u64, String> {
         let chunk = ChunkId(entry.chunk);
-        let Some(policy) = entry.row.redundancy.policy() else { return Err("chunk without a policy".into()) };
-        let (mut chunk_policy, mut unit, grain) = self.unit(chunk, policy, &entry.row).await?;
-        if live.iter().any(|one| !one.extent.len.is_multiple_of(grain)) {
-            // Extents that are not whole stripes were first written as copies, and go back to a chunk of copies.
-            chunk_policy = ChunkPolicy { class: entry.row.class, ..policy.small() };
-            unit = APPEND_MAX;
-        }
-        let sources = Sources::new(self.pieces, self.writer.parity(), &entry.row)?;
+        let chunk_policy = policy_for(&entry.row, live, self.may_pad).ok_or("chunk without a policy")?;
+        let stripe =
+            self.writer.stripe_len(chunk.partition(), chunk_policy).await.map_err(|error| error.to_string())?;
+        let mut batch =
+            Batch { chunk_policy, stripe, bytes: Buffer::with_capacity(0), parts: Vec::new(), last_target: None };
+        let content = Content::new(self.pieces, self.writer.parity(), &entry.row)?;
+        let mut window = 0..0;
+        let mut read = Bytes::new();
         let mut moves: Vec<ExtentMove> = Vec::new();
         let mut pins = Vec::new();
-        let mut batch = Batch { bytes: Buffer::with_capacity(unit), parts: Vec::new(), last_target: None };
-        for one in live {
+        for (move_index, one) in live.iter().enumerate() {
             moves.push(ExtentMove { blob: one.blob, old: one.extent, new: Vec::new() });
-            let mut at = 0;
-            while at < one.extent.len {
-                let len = (one.extent.len - at).min((unit - batch.bytes.len()) as u64);
-                let filled = batch.bytes.len();
-                batch.bytes.resize(filled + len as usize);
-                sources.read_logical(one.extent.offset + at, &mut batch.bytes[filled..]).await?;
-                batch.parts.push((moves.len() - 1, one.extent.logical + at, len));
-                at += len;
-                if batch.bytes.len() == unit {
-                    pins.push(self.append(chunk, chunk_policy, &mut batch, &mut moves).await?);
+            let ExtentRow { logical, offset, len, .. } = one.extent;
+            let mut at = offset;
+            while at < offset + len {
+                if !window.contains(&at) {
+                    window = window_from(at, &live[move_index..]);
+                    read = content.logical(window.clone()).await?;
+                }
+                let end = window.end.min(offset + len).min(at + batch.room() as u64);
+                batch.bytes.extend_from_slice(&read[(at - window.start) as usize..(end - window.start) as usize]);
+                batch.parts.push(BatchPart { move_index, logical: logical + (at - offset), len: end - at });
+                at = end;
+                if batch.room() == 0 {
+                    pins.push(self.append(chunk, &mut batch, &mut moves).await?);
                 }
             }
         }
         if !batch.bytes.is_empty() {
-            pins.push(self.append(chunk, chunk_policy, &mut batch, &mut moves).await?);
+            pins.push(self.append(chunk, &mut batch, &mut moves).await?);
         }
+        self.pieces.platform().cover("compaction's copies are not committed yet");
         let body = Body::MoveExtents(MoveExtents { chunk: chunk.0, moves });
         let outcome = self.meta.command(chunk.partition(), body).await;
+        self.pieces.platform().cover("compaction is not reported yet");
         // The pins have kept the new chunks from being released until the moves were committed.
         drop(pins);
         Ok(outcome.map_err(|error| error.to_string())?.read::<Counted>().count)
     }
 
-    /// The new chunk's policy, bytes of one append, and what every extent must be a multiple of.
-    async fn unit(
-        &self,
-        chunk: ChunkId,
-        policy: Redundancy,
-        row: &ChunkRow,
-    ) -> Result<(ChunkPolicy, usize, u64), String> {
-        let target_redundancy = row.target_redundancy.and_then(|target| target.policy());
-        let chunk_policy = ChunkPolicy { target_redundancy, class: row.class, ..policy.into() };
-        let stripe =
-            self.writer.stripe_len(chunk.partition(), chunk_policy).await.map_err(|error| error.to_string())?;
-        let most = APPEND_MAX * policy.needed();
-        Ok((chunk_policy, (most / stripe).max(1) * stripe, stripe as u64))
-    }
-
-    async fn append(
-        &self,
-        chunk: ChunkId,
-        chunk_policy: ChunkPolicy,
-        batch: &mut Batch,
-        moves: &mut [ExtentMove],
-    ) -> Result<Pin, String> {
-        let bytes: Bytes = std::mem::replace(&mut batch.bytes, Buffer::with_capacity(0)).freeze();
-        let stored = self.writer.append(chunk.partition(), chunk_policy, bytes).await;
+    /// Appends the batch. Its last stripe is padded with zeros, to which no extent refers.
+    async fn append(&self, chunk: ChunkId, batch: &mut Batch, moves: &mut [ExtentMove]) -> Result<Pin, String> {
+        let mut bytes = std::mem::replace(&mut batch.bytes, Buffer::with_capacity(0));
+        bytes.resize(bytes.len().next_multiple_of(batch.stripe));
+        let stored = self.writer.append(chunk.partition(), batch.chunk_policy, bytes.freeze()).await;
         let (extent, pin) = stored.map_err(|error| error.to_string())?;
+        self.pieces.platform().cover("compaction has copied a part");
         let mut offset = extent.offset;
-        for (index, logical, len) in batch.parts.drain(..) {
-            add(&mut moves[index].new, ExtentRow { logical, chunk: extent.chunk.0, offset, len });
+        for BatchPart { move_index, logical, len } in batch.parts.drain(..) {
+            add(&mut moves[move_index].new, ExtentRow { logical, chunk: extent.chunk.0, offset, len });
             offset += len;
         }
         self.wait_for_disks_of(extent.chunk, &mut batch.last_target).await;
@@ -120,6 +131,30 @@ impl Compactor<'_> {
     }
 }
 
+/// What a job writes: stripes if it has many or only whole ones, and else copies, which are striped later.
+fn policy_for(row: &ChunkRow, live: &[LiveExtent], may_pad: bool) -> Option<ChunkPolicy> {
+    let policy = row.redundancy.policy()?;
+    let len: u64 = live.iter().map(|one| one.extent.len).sum();
+    let chunk_policy = match compaction_stripes(row, len).filter(|_| may_pad) {
+        Some(stripes) => stripes.into(),
+        None if policy.needed() > 1 && len.is_multiple_of(row.cell_size * policy.needed() as u64) => policy.into(),
+        None => row.target_redundancy.and_then(|target| target.policy()).unwrap_or(policy).small(),
+    };
+    Some(ChunkPolicy { class: row.class, ..chunk_policy })
+}
+
+/// The range to read next. It begins at `start` in the first of these extents, and takes in those that follow closely.
+fn window_from(start: u64, live: &[LiveExtent]) -> Range<u64> {
+    let mut end = start;
+    for ExtentRow { offset, len, .. } in live.iter().map(|one| one.extent) {
+        if offset > end + GAP_MAX || offset >= start + PIECE_BYTES {
+            break;
+        }
+        end = end.max(offset + len);
+    }
+    start..end.min(start + PIECE_BYTES)
+}
+
 /// Appends an extent to the list, merging it into the last one if it continues that one.
 fn add(extents: &mut Vec<ExtentRow>, next: ExtentRow) {
     match extents.last_mut() {
@@ -130,9 +165,13 @@ fn add(extents: &mut Vec<ExtentRow>, next: ExtentRow) {
 
 #[cfg(test)]
 mod tests {
-    use proto::rows::ExtentRow;
+    use types::redundancy::Redundancy;
 
-    use super::add;
+    use super::*;
+
+    fn live(offset: u64, len: u64) -> LiveExtent {
+        LiveExtent { blob: 1, extent: ExtentRow { offset, len, ..ExtentRow::default() } }
+    }
 
     #[test]
     fn pieces_that_follow_each_other_become_one_extent() {
@@ -142,5 +181,32 @@ mod tests {
             add(&mut extents, next);
         }
         assert_eq!(extents, [extent(7, 1, 100, 20), extent(27, 2, 120, 5), extent(32, 2, 130, 5)]);
+    }
+
+    #[test]
+    fn job_of_sixteen_stripes_writes_stripes_whatever_its_extents_are() {
+        let stripes = Redundancy::Erasure { data: 4, parity: 2 };
+        let striped = ChunkRow { redundancy: stripes.into(), cell_size: 25, ..ChunkRow::default() };
+        let copies = ChunkRow {
+            redundancy: Redundancy::Copies(3).into(),
+            target_redundancy: Some(stripes.into()),
+            ..striped.clone()
+        };
+        for row in [&striped, &copies] {
+            assert_eq!(policy_for(row, &[live(0, 1599), live(2000, 2)], true), Some(stripes.into()));
+            assert_eq!(policy_for(row, &[live(0, 1601)], false), Some(stripes.small()));
+            assert_eq!(policy_for(row, &[live(0, 1599)], true), Some(stripes.small()));
+        }
+        assert_eq!(
+            policy_for(&striped, &[live(0, 150), live(200, 50)], true),
+            Some(stripes.into()),
+            "it needs no padding"
+        );
+    }
+
+    #[test]
+    fn close_extents_are_read_together_up_to_one_piece() {
+        assert_eq!(window_from(5, &[live(0, 10), live(900, 100), live(1001 + GAP_MAX, 1)]), 5..1000);
+        assert_eq!(window_from(5, &[live(0, 3 * PIECE_BYTES)]), 5..5 + PIECE_BYTES);
     }
 }

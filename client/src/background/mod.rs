@@ -3,11 +3,14 @@
 //! It runs beside every chunkserver, with as many jobs at once as the leader gives it. A repair (`rebuild`) reads what is
 //! left (`sources`), writes the missing shards to their new placements, seals them, reads them back (`targets`) and
 //! reports. The move is committed in Raft or it never happened, and a crash in the middle leaves placements that the
-//! metaserver deletes. A transcode (`transcode`) does the same with all shards of a chunk. A compaction (`compact`) moves
-//! the live bytes out of a mostly dead chunk. Bytes flow as fast as the stores admit them (`pieces`) and the network
+//! metaserver deletes. A transcode (`transcode`) does the same with all shards of a chunk, and so does a compression (`compress`).
+//! A compaction (`compact`) moves the live bytes out of a chunk. These three read it as `content`.
+//! Bytes flow as fast as the stores admit them (`pieces`) and the network
 //! carries them (`window`).
 
 mod compact;
+mod compress;
+mod content;
 mod pieces;
 mod rebuild;
 mod sources;
@@ -19,6 +22,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::background::{Rank, job_memory};
 use proto::meta::{ChunkEntry, FinishMove};
@@ -28,6 +32,7 @@ use tokio::sync::Notify;
 use types::ids::ChunkId;
 
 use self::compact::Compactor;
+use self::compress::CompressError;
 use self::pieces::{Pacing, Pieces};
 use crate::chunk::parity::Parity;
 use crate::chunk::shards::Shards;
@@ -39,6 +44,8 @@ use crate::redundancy;
 const IDLE: Duration = Duration::from_secs(1);
 /// A leader that runs no parallel jobs renews no leases either, so its jobs yield to clients for this long only.
 const UNRENEWED_YIELDS_FOR: Duration = Duration::from_secs(35);
+/// In a pool that is short of room, an executor releases its open chunks when it has had no job for this long.
+const RELEASE_AFTER: Duration = Duration::from_secs(3);
 /// The most memory that an executor takes for its jobs.
 pub const MEMORY_BYTES_MAX: u64 = 1 << 30;
 
@@ -60,6 +67,7 @@ pub fn start_within(meta: &MetaClient, shards: Shards, memory_bytes: u64) {
         jobs: Vec::new(),
         one_ended: Rc::default(),
         is_parallel: false,
+        worked: meta.platform().clock().now(),
         succeeded: 0,
         failed: 0,
     };
@@ -79,6 +87,8 @@ struct Executor {
     /// Whether the leader may be asked for work while jobs are running. A leader of an older version would abort the
     /// running jobs.
     is_parallel: bool,
+    /// When it last had a job.
+    worked: Instant,
     succeeded: u64,
     failed: u64,
 }
@@ -100,7 +110,11 @@ enum JobOutcome {
 
 impl JobOutcome {
     fn is_success(self) -> bool {
-        matches!(self, JobOutcome::Move(FinishMove { commit: true, .. }) | JobOutcome::Compacted { .. })
+        match self {
+            JobOutcome::Move(finish) => finish.commit || finish.is_incompressible,
+            JobOutcome::Compacted { .. } => true,
+            JobOutcome::CompactionFailed => false,
+        }
     }
 }
 
@@ -124,6 +138,13 @@ impl Worker for Executor {
         let more = std::mem::take(&mut first.more);
         for job in std::iter::once(*first).chain(more) {
             self.start_job(job);
+        }
+        let clock = self.meta.platform().clock();
+        if !self.jobs.is_empty() {
+            self.worked = clock.now();
+        } else if self.meta.advice().is_short_of_room && clock.now() >= self.worked + RELEASE_AFTER {
+            // Nothing more fits or is due. Only released chunks are striped and compressed, which makes room again.
+            self.writer.release_chunks(|_| true);
         }
         Ok(if self.jobs.is_empty() { Next::After(IDLE) } else { Next::Now })
     }
@@ -185,7 +206,7 @@ impl Executor {
 
     fn start_job(&mut self, leased: Job) {
         let stated_rank = leased.rank.map(|_| leased.rank());
-        let Job { chunk: Some(entry), live, .. } = leased else { return };
+        let Job { chunk: Some(entry), live, frees_room, may_pad, .. } = leased else { return };
         let pending = entry.row.pending_move.as_ref();
         let target_redundancy = pending.and_then(|pending| pending.target_redundancy);
         // An older leader does not say why shards move, so any of its moves may be a repair or a drain.
@@ -194,6 +215,7 @@ impl Executor {
             pacing: Rc::clone(&self.pacing),
             chunk: ChunkId(entry.chunk),
             rank: stated_rank.unwrap_or(if may_repair { Rank::Repair } else { Rank::Routine }),
+            frees_room,
             hurries_from: (!self.is_parallel).then(|| self.meta.platform().clock().now() + UNRENEWED_YIELDS_FOR),
             steps: Cell::default(),
             yields_to_clients: Cell::default(),
@@ -212,7 +234,7 @@ impl Executor {
             let pieces = &job.pieces;
             let outcome = match &entry.row.pending_move {
                 Some(pending) => execute_move(pieces, writer.parity(), &entry.row, pending).await,
-                None => compact(&Compactor { meta, writer, pieces }, &entry, &live).await,
+                None => compact(&Compactor { meta, writer, pieces, may_pad }, &entry, &live).await,
             };
             job.outcome.set(Some(outcome));
             one_ended.notify_one();
@@ -222,6 +244,17 @@ impl Executor {
 
 async fn execute_move(pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending: &MoveRow) -> JobOutcome {
     let chunk = pieces.chunk;
+    let aborted = FinishMove { chunk: chunk.0, id: pending.id, ..FinishMove::default() };
+    if pending.compresses {
+        return JobOutcome::Move(match compress::compress(pieces, parity, row, pending).await {
+            Ok(frames) => FinishMove { commit: true, frames: Some(frames), ..aborted },
+            Err(CompressError::Incompressible) => FinishMove { is_incompressible: true, ..aborted },
+            Err(CompressError::Failed(why)) => {
+                tracing::warn!(%chunk, %why, "chunk could not be compressed");
+                aborted
+            }
+        });
+    }
     let built = if pending.target_redundancy.is_some() {
         let built = transcode::transcode(pieces, parity, row, pending).await;
         built.inspect_err(|why| tracing::warn!(%chunk, %why, "chunk could not be transcoded"))
@@ -229,7 +262,7 @@ async fn execute_move(pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending:
         let built = rebuild::rebuild(pieces, parity, row, pending).await;
         built.inspect_err(|why| tracing::warn!(%chunk, %why, "shard could not be rebuilt"))
     };
-    JobOutcome::Move(FinishMove { chunk: chunk.0, id: pending.id, commit: built.is_ok() })
+    JobOutcome::Move(FinishMove { commit: built.is_ok(), ..aborted })
 }
 
 async fn compact(compactor: &Compactor<'_>, entry: &ChunkEntry, live: &[LiveExtent]) -> JobOutcome {

@@ -27,6 +27,8 @@ use crate::chunk::shards::Shards;
 const PAUSE: u32 = 3;
 /// The longest pause, so that a request that was slow for another reason does not stall the job.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Beside clients, a routine job pauses this many times as long as it has computed, and so takes a tenth of a core.
+const COMPUTE_PAUSE: u32 = 9;
 
 /// What all jobs of an executor share.
 pub(super) struct Pacing {
@@ -37,6 +39,8 @@ pub(super) struct Pacing {
     /// A job has paused for an older store since the last report to the leader.
     pub has_paused: Cell<bool>,
     window: Window,
+    /// Held while a job compresses or decompresses, so that jobs take one core at most.
+    processor: Mutex<()>,
     older_stores: RefCell<BTreeMap<u64, Rc<Mutex<()>>>>,
 }
 
@@ -48,6 +52,7 @@ impl Pacing {
             repair_share: Cell::default(),
             has_paused: Cell::default(),
             window: Window::default(),
+            processor: Mutex::default(),
             older_stores: RefCell::default(),
         }
     }
@@ -58,6 +63,8 @@ pub(super) struct Pieces {
     pub pacing: Rc<Pacing>,
     pub chunk: ChunkId,
     pub rank: Rank,
+    /// Its appends may use the stores' reserve.
+    pub frees_room: bool,
     /// From then on the job waits for no turn, because its leader is too old to renew its lease.
     pub hurries_from: Option<Instant>,
     /// See [`proto::plans::RunningJob`] for this field and the next.
@@ -103,9 +110,21 @@ impl Pieces {
         let appends = parts.into_iter().map(|part| {
             let at = next;
             next += part.len() as u64;
-            self.pacing.shards.append(self.chunk.0, shard, epoch, at, part, false, request)
+            self.pacing.shards.append(self.chunk.0, shard, epoch, at, part, self.frees_room, request)
         });
         self.send(shard.disk, request, bytes, appends).await?.into_iter().try_for_each(|answer| answer.map(drop))
+    }
+
+    /// Runs a computation away from the reactor.
+    pub(super) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let _turn = self.pacing.processor.lock().await;
+        let clock = self.platform().clock();
+        let began = clock.now();
+        let result = self.platform().blocking_pool().run(work).await;
+        if self.yields_to_clients.get() && self.rank == Rank::Routine {
+            clock.sleep((clock.now().saturating_since(began) * COMPUTE_PAUSE).min(PAUSE_MAX)).await;
+        }
+        result
     }
 
     /// Waits until these disks would admit a piece. It follows appends whose disks were not known before.

@@ -12,8 +12,8 @@ use crate::chunk::parity::Parity;
 pub(super) async fn rebuild(pieces: &Pieces, parity: &Parity, row: &ChunkRow, pending: &MoveRow) -> Result<(), String> {
     let sources = Sources::new(pieces, parity, row)?;
     let wanted: Vec<u32> = pending.shards.iter().map(|shard| shard.index).collect();
-    let targets = Targets { pieces, shards: &pending.shards, epoch: row.epoch, len: row.sealed_len };
-    targets.build(PIECE_BYTES, async |piece| sources.read_shards(&wanted, piece).await).await?;
+    let targets = Targets { pieces, shards: &pending.shards, epoch: row.epoch };
+    targets.build(row.sealed_len, PIECE_BYTES, async |piece| sources.read_shards(&wanted, piece).await).await?;
     pieces.platform().cover("shard is rebuilt");
     Ok(())
 }

@@ -67,8 +67,8 @@ impl<'a> Sources<'a> {
         Ok(shards)
     }
 
-    /// Fills `out` with the chunk's logical bytes from `start` on.
-    pub(super) async fn read_logical(&self, start: u64, out: &mut [u8]) -> Result<(), String> {
+    /// Fills `out` with the chunk's stored bytes from `start` on.
+    pub(super) async fn read_stored(&self, start: u64, out: &mut [u8]) -> Result<(), String> {
         let end = start + out.len() as u64;
         let data = self.policy.needed();
         let cell = if data == 1 { REQUEST_BYTES } else { self.row.cell_size.max(1) };

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::{TryFutureExt, try_join, try_join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use platform::injected::InjectedBug;
 use proto::rows::ShardRow;
@@ -18,8 +18,6 @@ pub(super) struct Targets<'a> {
     pub pieces: &'a Pieces,
     pub shards: &'a [ShardRow],
     pub epoch: u64,
-    /// The length of each shard.
-    pub len: u64,
 }
 
 /// The parts of a piece that was written, and their checksums.
@@ -30,34 +28,48 @@ struct Written {
 }
 
 impl Targets<'_> {
-    /// Builds the shards. `produce` returns the parts of one piece of each, while the piece before is written.
+    /// Builds shards of `len` bytes. `produce` returns the parts of one piece of each.
     pub(super) async fn build(
         &self,
+        len: u64,
         piece_len: u64,
         produce: impl AsyncFn(Range<u64>) -> Result<Vec<Vec<Bytes>>, String>,
     ) -> Result<(), String> {
-        if self.len == 0 {
-            // An empty shard is created by its fence; a seal needs it to exist.
-            return Err("chunk is empty".into());
-        }
+        let mut pieces = split(0..len, piece_len);
+        let next = async || match pieces.next() {
+            Some(piece) => produce(piece).await.map(Some),
+            None => Ok(None),
+        };
+        self.build_from(next).await
+    }
+
+    /// Builds the shards from the pieces that `next` returns, each while the one before is written.
+    pub(super) async fn build_from<E: From<String>>(
+        &self,
+        mut next: impl AsyncFnMut() -> Result<Option<Vec<Vec<Bytes>>>, E>,
+    ) -> Result<(), E> {
         let mut written = Vec::new();
-        let mut ready = Vec::new();
-        let mut ready_offset = 0;
-        for piece in split(0..self.len, piece_len) {
-            let (done, next) = try_join(self.append(ready_offset, ready), produce(piece.clone())).await?;
+        let mut ready = next().await?;
+        let mut len = 0;
+        while let Some(piece) = ready {
+            let piece_len: u64 = piece.first().into_iter().flatten().map(|part| part.len() as u64).sum();
+            let (done, following) = try_join(self.append(len, piece).err_into(), next()).await?;
             written.extend(done);
-            ready = next;
-            ready_offset = piece.start;
+            ready = following;
+            len += piece_len;
         }
-        written.extend(self.append(ready_offset, ready).await?);
+        if len == 0 {
+            // An empty shard is created by its fence; a seal needs it to exist.
+            return Err(String::from("chunk is empty").into());
+        }
         self.pieces.platform().cover("new shards are written");
-        try_join_all(self.shards.iter().map(|shard| self.seal(*shard))).await?;
+        try_join_all(self.shards.iter().map(|shard| self.seal(*shard, len))).await?;
         if self.pieces.platform().injected(InjectedBug::RepairNotReadBack) {
             return Ok(());
         }
         // The old shards are deleted when the move commits, so first verify the new ones by reading them from the devices.
         let reads = stream::iter(written).map(|piece| self.read_back(piece));
-        reads.buffer_unordered(READ_BACK_DEPTH * self.shards.len().max(1)).try_collect().await
+        Ok(reads.buffer_unordered(READ_BACK_DEPTH * self.shards.len().max(1)).try_collect().await?)
     }
 
     async fn append(&self, offset: u64, pieces: Vec<Vec<Bytes>>) -> Result<Vec<Written>, String> {
@@ -74,10 +86,10 @@ impl Targets<'_> {
         try_join_all(self.shards.iter().copied().zip(pieces).map(append)).await
     }
 
-    async fn seal(&self, shard: ShardRow) -> Result<(), String> {
+    async fn seal(&self, shard: ShardRow, len: u64) -> Result<(), String> {
         let Pieces { pacing, chunk, .. } = self.pieces;
-        match pacing.shards.seal(chunk.0, shard, self.epoch, self.len, pacing.peers.new_request()).await {
-            Ok(state) if state.sealed && state.len == self.len => Ok(()),
+        match pacing.shards.seal(chunk.0, shard, self.epoch, len, pacing.peers.new_request()).await {
+            Ok(state) if state.sealed && state.len == len => Ok(()),
             Ok(_) => Err("target sealed at another length".into()),
             Err(error) => Err(format!("sealing on disk {}: {error}", shard.disk)),
         }

@@ -1,8 +1,15 @@
-//! A bounded cache of pieces of chunks. Chunk bytes never change, so nothing is ever invalidated.
+//! Bounded caches of pieces of chunks, and of the tables of compressed ones. A chunk's logical bytes never change, so nothing is
+//! ever invalidated. For the same reason the stored bytes of a compressed chunk must never be put among the pieces.
 
 use bytes::Bytes;
 use lru::LruCache;
 use platform::shared::Shared;
+use proto::rows::Frames;
+
+use super::frames::FrameTable;
+
+/// Enough for the tables of 1 TiB of objects and files, or of 256 GiB of volumes.
+const TABLE_BYTES_MAX: usize = 64 << 20;
 
 type Key = (u64, u64, u64);
 
@@ -17,49 +24,66 @@ struct CacheState {
 
 /// Least recently used pieces go first. All reactors of a process share one. Cheap to clone.
 #[derive(Clone)]
-pub struct Cache(Shared<CacheState>);
+pub struct Cache {
+    pieces: Shared<CacheState>,
+    /// Here the second part of a key is the table's checksum.
+    tables: Shared<CacheState>,
+}
 
 impl Cache {
     pub fn new(bytes_max: usize) -> Cache {
-        Cache(Shared::new(CacheState { pieces: LruCache::unbounded(), bytes: 0, bytes_max, hits: 0, misses: 0 }))
+        let state = |bytes_max| {
+            Shared::new(CacheState { pieces: LruCache::unbounded(), bytes: 0, bytes_max, hits: 0, misses: 0 })
+        };
+        Cache { pieces: state(bytes_max), tables: state(TABLE_BYTES_MAX) }
     }
 
     /// The piece (chunk, offset, len).
     pub fn get(&self, chunk: u64, offset: u64, len: u64) -> Option<Bytes> {
-        let state = &mut *self.0.lock();
-        let key = (chunk, offset, len);
-        let Some(bytes) = state.pieces.get(&key) else {
-            state.misses += 1;
-            return None;
-        };
-        state.hits += 1;
-        Some(bytes.clone())
+        self.pieces.lock().get((chunk, offset, len))
     }
 
     pub fn put(&self, chunk: u64, offset: u64, bytes: Bytes) {
-        let state = &mut *self.0.lock();
-        let key = (chunk, offset, bytes.len() as u64);
-        if bytes.len() * 4 > state.bytes_max || state.pieces.contains(&key) {
-            return;
-        }
-        state.bytes += bytes.len();
-        state.pieces.put(key, bytes);
-        state.shrink_to(state.bytes_max);
+        self.pieces.lock().put((chunk, offset, bytes.len() as u64), bytes);
+    }
+
+    pub(super) fn table(&self, chunk: u64, frames: Frames) -> Option<FrameTable> {
+        let cached = self.tables.lock().get((chunk, frames.table_crc, FrameTable::cached_len(&frames)))?;
+        Some(FrameTable::from_cached(frames, cached))
+    }
+
+    pub(super) fn put_table(&self, chunk: u64, frames: Frames, table: &FrameTable) {
+        self.tables.lock().put((chunk, frames.table_crc, FrameTable::cached_len(&frames)), table.to_cache());
     }
 
     /// Drops pieces until at most `bytes` are held. The cache grows again with use.
     pub fn shrink_to(&self, bytes: usize) {
-        self.0.lock().shrink_to(bytes);
+        self.pieces.lock().shrink_to(bytes);
     }
 
-    /// Hits and misses so far.
+    /// Hits and misses of pieces so far.
     pub fn counts(&self) -> (u64, u64) {
-        let state = self.0.lock();
+        let state = self.pieces.lock();
         (state.hits, state.misses)
     }
 }
 
 impl CacheState {
+    fn get(&mut self, key: Key) -> Option<Bytes> {
+        let found = self.pieces.get(&key).cloned();
+        *(if found.is_some() { &mut self.hits } else { &mut self.misses }) += 1;
+        found
+    }
+
+    fn put(&mut self, key: Key, bytes: Bytes) {
+        if bytes.len() * 4 > self.bytes_max || self.pieces.contains(&key) {
+            return;
+        }
+        self.bytes += bytes.len();
+        self.pieces.put(key, bytes);
+        self.shrink_to(self.bytes_max);
+    }
+
     fn shrink_to(&mut self, bytes: usize) {
         while self.bytes > bytes
             && let Some((_, oldest)) = self.pieces.pop_lru()

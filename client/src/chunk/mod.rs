@@ -1,6 +1,8 @@
 //! The chunk layer: append to a chunk, read from a chunk.
 
 pub mod cache;
+pub(crate) mod compressed;
+pub mod frames;
 pub mod layout;
 mod layouts;
 pub mod packer;

@@ -1,5 +1,5 @@
 //! The chunk reader: reads from any sufficient set of shards, hedges slow reads and reconstructs missing data within
-//! the same request.
+//! the same request. Each attempt goes by one row, which says both where the shards are and whether they hold frames.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::num::NonZeroUsize;
@@ -10,19 +10,22 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use platform::buffer::Buffer;
+use platform::injected::InjectedBug;
 use proto::ask;
 use proto::meta::ChunkEntry;
 use proto::query::{AskBlob, AskChunks};
 use proto::remote_place::RemotePlace;
-use proto::rows::{BlobRow, ChunkRow, ChunkState, ShardRow};
+use proto::rows::{BlobRow, ChunkRow, ChunkState, Frames, ShardRow};
 use thiserror::Error;
 use types::ids::{ChunkId, Partition};
 use types::redundancy::Redundancy;
 
 use super::cache::Cache;
+use super::compressed::{self, ReadStored};
+use super::frames::FrameReader;
 use super::layout::{ColumnRun, column_runs, scatter};
 use super::layouts::Layouts;
 use super::shards::Shards;
@@ -58,9 +61,10 @@ pub enum ReadError {
 /// The logical bytes of a sealed chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SealedChunk {
-    /// The number of logical bytes. Only whole stripes count, because no byte of a stripe that the seal cut short was
-    /// ever acknowledged.
+    /// See [`ChunkRow::logical_len`].
     pub len: u64,
+    /// What is left of them after compression.
+    pub stored_len: u64,
     /// Bytes of a stripe; 1 for copies.
     pub stripe: u64,
 }
@@ -68,14 +72,11 @@ pub struct SealedChunk {
 impl SealedChunk {
     /// Derives it from the chunk's row.
     pub fn of(row: &ChunkRow) -> SealedChunk {
-        match row.redundancy.policy() {
-            Some(Redundancy::Erasure { data, .. }) => {
-                let data = u64::from(data);
-                let cell = row.cell_size.max(1);
-                SealedChunk { len: row.sealed_len / cell * cell * data, stripe: data * cell }
-            }
-            Some(Redundancy::Copies(_)) | None => SealedChunk { len: row.sealed_len, stripe: 1 },
-        }
+        let stripe = match row.redundancy.policy() {
+            Some(Redundancy::Erasure { data, .. }) => u64::from(data) * row.cell_size.max(1),
+            Some(Redundancy::Copies(_)) | None => 1,
+        };
+        SealedChunk { len: row.logical_len(), stored_len: row.stored_len(), stripe }
     }
 }
 
@@ -90,6 +91,7 @@ struct ReaderState {
     shards: Shards,
     writer: ChunkWriter,
     cache: Cache,
+    frame_reader: OnceCell<RefCell<FrameReader>>,
     layouts: RefCell<Layouts>,
     /// Usual latency of a shard read, microseconds (smoothed).
     usual_us: Cell<u64>,
@@ -115,6 +117,7 @@ impl ChunkReader {
             shards,
             writer,
             cache,
+            frame_reader: OnceCell::new(),
             layouts: RefCell::new(Layouts::new(LAYOUTS_MAX)),
             usual_us: Cell::new(1000),
             reconstructed: Cell::new(0),
@@ -201,7 +204,12 @@ impl ChunkReader {
         let mut last = String::new();
         for attempt in 0..ATTEMPTS {
             let row = self.layout(chunk, attempt > 0).await?;
-            match self.read_by(chunk, &row, offset, len).await {
+            let mistakes_frames = attempt > 0 && self.platform().injected(InjectedBug::FramesReadAsData);
+            let read = match row.frames.filter(|_| !mistakes_frames) {
+                Some(frames) => Box::pin(self.read_frames(chunk, &row, frames, offset..offset + len)).await,
+                None => self.read_by(chunk, &row, offset, len).await,
+            };
+            match read {
                 Ok(bytes) => return Ok(bytes),
                 Err(why) => last = why,
             }
@@ -224,6 +232,34 @@ impl ChunkReader {
         Ok(row)
     }
 
+    async fn read_frames(
+        &self,
+        chunk: ChunkId,
+        row: &ChunkRow,
+        frames: Frames,
+        range: Range<u64>,
+    ) -> Result<Bytes, String> {
+        let source = StoredChunk { reader: self, chunk };
+        let table = match self.0.cache.table(chunk.0, frames) {
+            Some(table) => table,
+            None => {
+                let table = compressed::read_table(&source, row, frames).await?;
+                self.0.cache.put_table(chunk.0, frames, &table);
+                table
+            }
+        };
+        let stored = table.stored_range(&range).map_err(|error| error.to_string())?;
+        let expand = async |bytes: Bytes| {
+            if self.platform().injected(InjectedBug::FramesCached) {
+                self.0.cache.put(chunk.0, stored.start, bytes.clone());
+            }
+            table.expand(&mut self.0.frame_reader.get_or_init(RefCell::default).borrow_mut(), &range, &bytes)
+        };
+        self.platform().cover("compressed chunk is read");
+        compressed::read_checked(&source, row, stored.clone(), expand).await
+    }
+
+    /// Reads at most [`READ_MAX`] stored bytes.
     async fn read_by(&self, chunk: ChunkId, row: &ChunkRow, offset: u64, len: u64) -> Result<Bytes, String> {
         match row.redundancy.policy() {
             None => Err("layout without a policy".into()),
@@ -432,5 +468,20 @@ impl ChunkReader {
         let coder = self.0.writer.parity().coder(shape.0, shape.1);
         coder.reconstruct(&sources, &mut [(column, &mut out[..])]).map_err(|error| error.to_string())?;
         Ok(out.freeze())
+    }
+}
+
+/// The stored bytes of one chunk.
+struct StoredChunk<'a> {
+    reader: &'a ChunkReader,
+    chunk: ChunkId,
+}
+
+impl ReadStored for StoredChunk<'_> {
+    /// Frames that do not shrink are longer than their logical bytes, so they may take two reads.
+    async fn read_stored(&self, row: &ChunkRow, range: Range<u64>) -> Result<Bytes, String> {
+        let read = |start: u64| self.reader.read_by(self.chunk, row, start, (range.end - start).min(READ_MAX));
+        let parts = try_join_all(range.clone().step_by(READ_MAX as usize).map(read)).await?;
+        Ok(if let [only] = &parts[..] { only.clone() } else { parts.concat().into() })
     }
 }

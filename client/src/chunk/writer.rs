@@ -33,7 +33,7 @@ use self::shard_appends::AppendFailure;
 use super::parity::Parity;
 use super::release::ReleaseQueue;
 use super::shards::Shards;
-use crate::meta::{MetaClient, MetaError};
+use crate::meta::{MetaClient, MetaError, ReleasesChunks};
 
 /// The most bytes one shard takes in one append.
 pub const APPEND_MAX: usize = 1 << 20;
@@ -165,6 +165,21 @@ struct WriterState {
     stays_until: Cell<Instant>,
 }
 
+impl WriterState {
+    fn release_chunks(&self, is_released: impl Fn(u64) -> bool) {
+        for pool in self.pools.borrow().values() {
+            pool.current.borrow_mut().take_if(|open| is_released(open.chunk));
+            pool.ahead.borrow_mut().retain(|open| !is_released(open.chunk));
+        }
+    }
+}
+
+impl ReleasesChunks for WriterState {
+    fn release(&self, chunks: &[u64]) {
+        self.release_chunks(|chunk| chunks.contains(&chunk));
+    }
+}
+
 /// The writer of a process. Cheap to clone.
 #[derive(Clone)]
 pub struct ChunkWriter(Rc<WriterState>);
@@ -197,7 +212,7 @@ impl ChunkWriter {
         meta: MetaClient,
         shards: Shards,
     ) -> ChunkWriter {
-        ChunkWriter(Rc::new(WriterState {
+        let state = Rc::new(WriterState {
             reserve,
             registration,
             releases: ReleaseQueue::new(meta.clone()),
@@ -207,7 +222,11 @@ impl ChunkWriter {
             parity: Parity::default(),
             open: RefCell::default(),
             stays_until: Cell::default(),
-        }))
+        });
+        if state.registration.is_none() {
+            state.meta.add_writer(Rc::<WriterState>::downgrade(&state));
+        }
+        ChunkWriter(state)
     }
 
     pub fn platform(&self) -> &platform::Platform {
@@ -247,6 +266,11 @@ impl ChunkWriter {
         // A second reference means that an append is about to use the chunk.
         unused.retain(|open| open.used.get() == 0 && Rc::strong_count(open) == 1);
         unused.iter().map(|open| open.chunk).collect()
+    }
+
+    /// Appends nothing more to these chunks. Each is released when its last pin goes.
+    pub fn release_chunks(&self, is_released: impl Fn(u64) -> bool) {
+        self.0.release_chunks(is_released);
     }
 
     /// Releases the open chunks of other policies, so that they are sealed and transcoded after the cluster's
@@ -294,7 +318,7 @@ impl ChunkWriter {
             Redundancy::Copies(_) => Ok(1),
             Redundancy::Erasure { data, .. } => {
                 let pool = self.pool(partition, chunk_policy);
-                let chunk = self.chunk_with_room(&pool, 1).await?;
+                let chunk = self.chunk_for_data(&pool, 1, &mut Duration::default()).await?;
                 Ok(usize::from(data) * chunk.cell)
             }
         }
@@ -341,10 +365,11 @@ impl ChunkWriter {
         let pool = self.pool(partition, chunk_policy);
         let mut columns: Option<((Redundancy, usize), Vec<Bytes>)> = None;
         let mut given_up = 0u32;
+        let mut waited_for_room = Duration::ZERO;
         loop {
             let open = match reserve {
                 true => self.chunk_with_reserve(&pool, data.len() as u64).await?,
-                false => self.chunk_with_room(&pool, data.len() as u64).await?,
+                false => self.chunk_for_data(&pool, data.len() as u64, &mut waited_for_room).await?,
             };
             let policy = open.redundancy;
             if columns.as_ref().is_none_or(|(layout, _)| *layout != (policy, open.cell)) {
@@ -366,7 +391,7 @@ impl ChunkWriter {
             };
             tracing::debug!(chunk = %ChunkId(open.chunk), %why, "chunk given up, going on in another one");
             self.give_up(&pool, &open);
-            if clock.now() >= deadline {
+            if clock.now() >= deadline + waited_for_room {
                 return Err(WriteError::Unavailable(why));
             }
             if is_sealed {

@@ -1,5 +1,6 @@
 //! Heartbeats, and what a process knows from the leader's last answer to one.
 
+use std::rc::Weak;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
@@ -8,7 +9,7 @@ use proto::plans::{DiskReport, Heartbeat, HeartbeatAck, WriteAdvice};
 use proto::service::{Answer, Request};
 use proto::verdict::{SickParts, Sickness};
 
-use super::{MetaClient, MetaError, unexpected_answer};
+use super::{MetaClient, MetaError, ReleasesChunks, unexpected_answer};
 
 /// A new leader has no verdicts in its first answers. One that leaves them out of more answers than this is an older program.
 const ANSWERS_WITHOUT_VERDICTS_MAX: u32 = 5;
@@ -43,6 +44,12 @@ impl MetaClient {
     /// disks that were removed from the pool.
     pub async fn heartbeat(&self, disks: Vec<DiskReport>) -> Result<HeartbeatAck, MetaError> {
         self.send_heartbeat(Heartbeat { disks, ..Heartbeat::default() }).await
+    }
+
+    pub(crate) fn add_writer(&self, writer: Weak<dyn ReleasesChunks>) {
+        let mut writers = self.0.writers.borrow_mut();
+        writers.retain(|writer| writer.strong_count() > 0);
+        writers.push(writer);
     }
 
     /// Returns when a heartbeat's answer names another redundancy than the one before.
@@ -96,7 +103,12 @@ impl MetaClient {
     pub async fn send_heartbeat(&self, beat: Heartbeat) -> Result<HeartbeatAck, MetaError> {
         let session = self.session();
         let sessions = if session == 0 { Vec::new() } else { vec![session] };
-        let beat = Request::Heartbeat(Box::new(Heartbeat { sessions, node: self.0.name.clone(), ..beat }));
+        let beat = Request::Heartbeat(Box::new(Heartbeat {
+            sessions,
+            node: self.0.name.clone(),
+            known_level: proto::level::CURRENT,
+            ..beat
+        }));
         let Answer::HeartbeatAck(mut ack) = self.ask(self.0.peers.new_request(), &beat).await?.answer else {
             return Err(unexpected_answer());
         };
@@ -109,6 +121,10 @@ impl MetaClient {
         }
         if self.0.redundancy.replace(ack.redundancy) != ack.redundancy {
             self.0.redundancy_changed.notify_waiters();
+        }
+        if !ack.chunks_to_release.is_empty() {
+            let writers = Vec::from_iter(self.0.writers.borrow().iter().filter_map(Weak::upgrade));
+            writers.iter().for_each(|writer| writer.release(&ack.chunks_to_release));
         }
         if ack.ended.contains(&session) && self.0.session.get() == session {
             self.0.session.set(0);

@@ -17,6 +17,7 @@ pub mod reserve;
 pub mod shared;
 pub(crate) mod simulated;
 pub(crate) mod uring;
+pub mod usage;
 
 use std::io;
 use std::ops::Range;

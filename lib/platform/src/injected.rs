@@ -235,6 +235,24 @@ mistakes! {
     RepairNotReadBack = "repair-not-read-back",
     /// The next owner of a volume that was handed over does not replay its journal.
     HandOverWithoutReplay = "hand-over-without-replay",
+    /// A compaction is begun although its live bytes do not fit.
+    CompactionWithoutRoom = "compaction-without-room",
+    /// A slot is reused while its unused end is being punched out.
+    SlotReusedWhilePunched = "slot-reused-while-punched",
+    /// A compressor changes a byte, and the read-back compares only the stored bytes.
+    FramesNotVerified = "frames-not-verified",
+    /// A volume's replay takes the length of a compressed chunk from its shards.
+    LengthFromShards = "length-from-shards",
+    /// A read that began with a plain row goes on in the shards of the compressed one.
+    FramesReadAsData = "frames-read-as-data",
+    /// The frames that a read has fetched enter the cache of pieces.
+    FramesCached = "frames-cached",
+    /// A transcode of a compressed chunk copies its logical bytes.
+    TranscodeExpandsFrames = "transcode-expands-frames",
+    /// A compressed chunk's row has its redundancy where older programs look for it.
+    OlderProgramsFindPolicy = "older-programs-find-policy",
+    /// Compression may not use the stores' reserve.
+    CompressionSparesReserve = "compression-spares-reserve",
 }
 
 /// The mistakes that are switched on.

@@ -25,6 +25,7 @@ use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
 use crate::sealing::SealingRow;
 use crate::site::query::SiteView;
 use crate::site::questions::AskSite;
+use crate::space::{AskReclaim, ReclaimView};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
@@ -165,6 +166,7 @@ single_answers! {
     Report(Box<ProcessReport>) -> health: Option<Box<HealthView>>;
     Safety(AskSafety) -> safety: Option<members::Safety>;
     Plan -> plan: Option<PlanView>;
+    Reclaim(AskReclaim) -> reclaim: Option<ReclaimView>;
     Trash -> trash: Vec<TrashEntry>;
     TrashedSettings(AskTrashedSettings) -> settings: Vec<SettingEntry>;
     BucketSnapshots(AskBucketSnapshots) -> bucket_snapshots: Option<Box<SnapshotList>>;
@@ -279,6 +281,8 @@ pub struct View {
     safety: Option<Box<members::Safety>>,
     #[prost(message, optional, boxed, tag = "17")]
     plan: Option<Box<PlanView>>,
+    #[prost(message, optional, boxed, tag = "130")]
+    reclaim: Option<Box<ReclaimView>>,
     #[prost(message, repeated, tag = "20")]
     trash: Vec<TrashEntry>,
     /// There is no bucket of the number that was asked for.

@@ -101,7 +101,7 @@ pub struct AdmitAnswer {
 /// The most bytes that an executor holds for a job that builds `targets` shards of a chunk: the pieces that it reads,
 /// those that it computes from them, and those that it writes meanwhile. A compaction has no targets.
 pub fn job_memory(row: &ChunkRow, targets: usize, target_redundancy: Option<RedundancyRow>) -> u64 {
-    let policies = [Some(row.redundancy), target_redundancy].into_iter().filter_map(|row| row?.policy());
+    let policies = row.redundancy.policy().into_iter().chain(target_redundancy.and_then(|target| target.policy()));
     let read: usize = policies.map(|policy| policy.needed()).sum();
     row.sealed_len.min(PIECE_BYTES) * (read + 2 * targets.max(1)) as u64
 }

@@ -35,10 +35,11 @@
 //! | 27 | delegations are rows; a queue is applied up to its first conflict, and the rest goes to `lost+found`; mounts are evicted; an object names the upload that made it; a tree has folder markers; a standby counts the rows in its history |
 //! | 28 | a seal without a shard to spare keeps the other shards as bad ones; a disk can be slow by design; repair's share of the disks' time is a setting |
 //! | 29 | a chunk whose unacknowledged end has lost its only shards is shortened |
+//! | 30 | aged chunks are compressed; sessions record the level that their program knows |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 29;
+pub const CURRENT: u64 = 30;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -158,5 +159,7 @@ pub const SICK_PARTS: u64 = 28;
 pub const REPAIR_SHARE: u64 = 28;
 /// From this level on a sealed chunk can be shortened to what its remaining shards hold.
 pub const SHORTENED_CHUNKS: u64 = 29;
+/// From this level on chunks can be compressed. Programs of this level read such chunks.
+pub const COMPRESSION: u64 = 30;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -53,6 +53,7 @@ pub mod sealing;
 pub mod service;
 pub mod site;
 pub mod snapshot_request;
+pub mod space;
 pub mod trash;
 pub mod tree;
 mod typed_ids;

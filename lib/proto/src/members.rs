@@ -241,6 +241,8 @@ pub mod why {
     pub const COMPACT: u32 = 5;
     /// A full chunk of copies is turned into stripes.
     pub const TRANSCODE: u32 = 6;
+    /// An aged chunk is compressed.
+    pub const COMPRESS: u32 = 7;
 }
 
 /// Shards of one chunk that will be moved together.

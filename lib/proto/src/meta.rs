@@ -6,7 +6,7 @@ use prost::bytes::Bytes;
 use crate::bucket;
 use crate::chunk::ShardName;
 use crate::encryption::BlobEncryption;
-use crate::rows::{AccessKeyRow, ChunkRow, ExtentRow, MetaRow, RedundancyRow, ShardRow};
+use crate::rows::{AccessKeyRow, ChunkRow, ExtentRow, Frames, MetaRow, RedundancyRow, ShardRow};
 
 /// Opens a session. `nonce` makes a retry find the session it made.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -16,6 +16,9 @@ pub struct RegisterSession {
     /// Unique random number of this process start.
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
+    /// The highest feature level that the program knows; 0 from those below level 30.
+    #[prost(uint64, tag = "3")]
+    pub known_level: u64,
 }
 
 /// Ends a session: its grants may be sealed and reclaimed.
@@ -151,6 +154,9 @@ pub struct StartMove {
     /// Set for a transcode to this redundancy; `shards` then holds every shard of the new layout.
     #[prost(message, optional, tag = "3")]
     pub target_redundancy: Option<RedundancyRow>,
+    /// The transcode compresses the chunk.
+    #[prost(bool, tag = "4")]
+    pub compresses: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -163,6 +169,12 @@ pub struct FinishMove {
     /// Commit, else abort.
     #[prost(bool, tag = "3")]
     pub commit: bool,
+    /// What a compression has stored. Its commit needs this.
+    #[prost(message, optional, tag = "4")]
+    pub frames: Option<Frames>,
+    /// A compression is aborted because it would save too little.
+    #[prost(bool, tag = "5")]
+    pub is_incompressible: bool,
 }
 
 /// Shards that are gone from a disk.

@@ -20,7 +20,7 @@ use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
-use crate::{export, remote, root_key, sealing, site, snapshot_request, trash, version, volume};
+use crate::{export, remote, root_key, sealing, site, snapshot_request, space, trash, version, volume};
 
 operations! {
     /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
@@ -65,6 +65,7 @@ operations! {
         RemoveDisk(members::RemoveDisk) = 24 => FIRST, MEMBERS, ALWAYS, NoDataset;
         SetRedundancy(members::SetRedundancy) = 25 => level::TRANSCODE, MEMBERS, ALWAYS, NoDataset;
         SetRepairShare(background::SetRepairShare) = 155 => level::REPAIR_SHARE, GATEWAY, ALWAYS, NoDataset;
+        SetCompression(space::Compression) = 157 => level::COMPRESSION, GATEWAY, ALWAYS, NoDataset;
         RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS, NoDataset;
         DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS, NoDataset;
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS, NoDataset;
@@ -163,7 +164,8 @@ operations! {
         UseRootKey(root_key::UseRootKey) = 133 => level::ROOT_KEY_ROTATION, GATEWAY, ALWAYS, NoDataset;
         RewrapKeys(root_key::RewrapKeys) = 134 => level::ROOT_KEY_ROTATION, LEADER, ALWAYS, NoDataset;
         // Volumes.
-        CreateVolume(volume::CreateVolume) = 60 as body => level::VOLUMES, MEMBERS, ALWAYS,
+        CreateVolume(volume::CreateVolume) = 60 as body
+            => if body.stays_plain { level::COMPRESSION } else { level::VOLUMES }, MEMBERS, ALWAYS,
             NoDataset.mirroring(Mirrored::Outcome).storing_key(&body.encryption);
         DeleteVolume(volume::DeleteVolume) = 61 as body => FIRST, MEMBERS, ALWAYS,
             VolumeNamed(&body.name).removing(Removal::Dataset);
@@ -268,6 +270,7 @@ operations! {
             => FIRST, if body.server.is_some() { Roles::ALL } else { PROCESSES };
         Safety(members::AskSafety) = 14 => FIRST, MEMBERS;
         Plan(AskAll) = 15 => FIRST, MEMBERS;
+        Reclaim(space::AskReclaim) = 120 => FIRST, GATEWAY;
         Trash(AskAll) = 20 => FIRST, MEMBERS;
         TrashedSettings(trash::AskTrashedSettings) = 58 => level::RESTORED_SETTINGS, MEMBERS;
         TrashedVolumes(AskAll) = 21 => FIRST, MEMBERS;

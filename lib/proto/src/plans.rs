@@ -25,6 +25,9 @@ pub struct Heartbeat {
     /// Absent from processes without disks, and from older nodes.
     #[prost(message, optional, boxed, tag = "5")]
     pub measures: Option<Box<Measures>>,
+    /// See [`crate::meta::RegisterSession::known_level`].
+    #[prost(uint64, tag = "6")]
+    pub known_level: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -44,6 +47,23 @@ pub struct DiskReport {
     /// Which file system its directory is on, 0 = unknown.
     #[prost(uint64, tag = "6")]
     pub filesystem: u64,
+    /// The part of `available_bytes` in free slots, which other directories of the file system cannot use.
+    #[prost(uint64, tag = "7")]
+    pub free_slot_bytes: u64,
+    /// Absent from older nodes.
+    #[prost(message, optional, tag = "8")]
+    pub reserve: Option<ReserveRoom>,
+}
+
+/// What is left of a store's reserve for the jobs that free space.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ReserveRoom {
+    /// Bytes of the file system, which its other directories report too.
+    #[prost(uint64, tag = "1")]
+    pub shared_bytes: u64,
+    /// Bytes that are allocated to this directory.
+    #[prost(uint64, tag = "2")]
+    pub own_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -77,6 +97,12 @@ pub struct HeartbeatAck {
     /// The nodes to which the sender measures its links next.
     #[prost(message, repeated, tag = "10")]
     pub echo_targets: Vec<EchoTarget>,
+    /// Open chunks of the heartbeat's session that its writers should release, so that they can be rewritten.
+    #[prost(uint64, repeated, tag = "11")]
+    pub chunks_to_release: Vec<u64>,
+    /// `bixi reclaim` runs, so stores give their free slots back to the file system at once.
+    #[prost(bool, tag = "12")]
+    pub is_reclaiming: bool,
 }
 
 /// What writers should know about the cluster. They may learn it late, so nothing relies on it.
@@ -88,6 +114,13 @@ pub struct WriteAdvice {
     /// The metadata has outgrown its share of memory or disk, so only the tiniest bodies should be stored in it.
     #[prost(bool, tag = "2")]
     pub is_state_large: bool,
+    /// Less than a tenth of the pool is free, so volumes and compactions should hold as little space as they can.
+    #[prost(bool, tag = "3")]
+    pub is_short_of_room: bool,
+    /// In such a pool, the compressed data that a volume may write out uncompressed at a time, in logical bytes. It is 0 while
+    /// compression cannot run.
+    #[prost(uint64, tag = "4")]
+    pub expansion_bytes: u64,
 }
 
 /// Asks for chunks to write.
@@ -225,6 +258,12 @@ pub struct Job {
     /// The cluster's repair share, if it is set. It applies to running jobs too.
     #[prost(uint32, optional, tag = "6")]
     pub repair_share: Option<u32>,
+    /// The move frees more space than it takes, so its shards may use the stores' reserve.
+    #[prost(bool, tag = "7")]
+    pub frees_room: bool,
+    /// The compaction may pad its last stripe. Below [`crate::level::COMPRESSION`], a seal could cut into that stripe.
+    #[prost(bool, tag = "8")]
+    pub may_pad: bool,
 }
 
 /// An extent and its blob.

@@ -241,6 +241,9 @@ pub struct DiskEntry {
     /// The leader calls it, or its machine, slow.
     #[prost(bool, tag = "14")]
     pub is_slow: bool,
+    /// See [`crate::plans::DiskReport::free_slot_bytes`].
+    #[prost(uint64, tag = "15")]
+    pub free_slot_bytes: u64,
 }
 
 impl DiskEntry {
@@ -337,6 +340,9 @@ pub struct StatusView {
     /// Absent while nothing has been measured, and from older leaders.
     #[prost(message, optional, tag = "40")]
     pub rebuild_rate: Option<crate::background::RebuildRate>,
+    /// Absent from older leaders, and until the first count has ended.
+    #[prost(message, optional, boxed, tag = "41")]
+    pub space: Option<Box<crate::space::SpaceView>>,
 }
 
 impl AskObjects {

@@ -8,7 +8,9 @@ mod disks;
 mod objects;
 
 pub use self::buckets::{BucketKind, BucketOrigin, BucketRow, TrashRow, Versioning};
-pub use self::chunks::{ChunkRow, ChunkState, DeleteRow, ExtentRow, MoveRow, RedundancyRow, ShardRow};
+pub use self::chunks::{
+    ChunkRedundancy, ChunkRow, ChunkState, DeleteRow, ExtentRow, Frames, MoveRow, RedundancyRow, ShardRow,
+};
 pub use self::cluster::{
     AccessKeyRow, ClassRow, ClockRow, ClusterRow, CounterRow, OutcomeRow, SaturatedCounter, SessionRow,
 };

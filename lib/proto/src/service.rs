@@ -279,7 +279,8 @@ pub struct Failure {
     #[prost(string, tag = "3")]
     pub text: String,
     /// A number whose meaning depends on the code: the Raft id of the likely leader; the stored offset or epoch, for a
-    /// wrong offset or a fenced append; or the missing bytes, if there is no room for a snapshot.
+    /// wrong offset or a fenced append; the missing bytes, if there is no room for a snapshot; or 1, if a
+    /// full disk is about to get room.
     #[prost(uint64, tag = "4")]
     pub hint: u64,
 }
@@ -288,6 +289,16 @@ impl Failure {
     /// A refusal of the given class and code.
     pub fn new(class: u32, code: u32, text: impl Into<String>) -> Failure {
         Failure { class, code, text: text.into(), hint: 0 }
+    }
+
+    /// The leader's refusal for lack of space. Older clients give up in either case.
+    pub fn full(text: impl Into<String>, is_room_coming: bool) -> Failure {
+        Failure { hint: is_room_coming.into(), ..Failure::new(class::RETRY, code::FULL, text) }
+    }
+
+    /// Whether it is for lack of space that the cluster is freeing, so that a retry may soon succeed.
+    pub fn is_room_coming(&self) -> bool {
+        (self.class, self.code, self.hint) == (class::RETRY, code::FULL, 1)
     }
 }
 

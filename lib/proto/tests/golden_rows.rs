@@ -68,7 +68,7 @@ fn golden_bytes_of_chunk_rows() {
     assert_golden(SHARD, "080110071804");
     assert_golden(ShardRow { bad: true, ..SHARD }, "0801100718042001");
     let chunk = ChunkRow {
-        redundancy: EC,
+        redundancy: EC.into(),
         cell_size: 65_536,
         capacity: 128 << 20,
         epoch: 3,
@@ -79,12 +79,19 @@ fn golden_bytes_of_chunk_rows() {
         shards: vec![SHARD],
         committed_len: 9000,
         live_bytes: 8000,
-        pending_move: Some(MoveRow { id: 6, shards: vec![SHARD], target_redundancy: None, sealed_len: 0 }),
+        pending_move: Some(MoveRow {
+            id: 6,
+            shards: vec![SHARD],
+            target_redundancy: None,
+            sealed_len: 0,
+            compresses: false,
+        }),
         target_redundancy: None,
         of_volume: false,
         ..ChunkRow::default()
     };
-    let move_row = MoveRow { id: 6, shards: vec![SHARD], target_redundancy: Some(EC), sealed_len: 8192 };
+    let move_row =
+        MoveRow { id: 6, shards: vec![SHARD], target_redundancy: Some(EC), sealed_len: 8192, compresses: false };
     assert_golden(move_row, "080612060801100718041a0410041802208040");
     assert_golden(
         ChunkRow { target_redundancy: Some(EC), ..chunk.clone() },

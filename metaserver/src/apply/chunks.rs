@@ -79,7 +79,7 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
         }
         let chunk = ChunkId::new(env.partition, txn.next(env.partition, Counter::Chunk)?);
         let row = ChunkRow {
-            redundancy: body.redundancy,
+            redundancy: body.redundancy.into(),
             cell_size: body.cell_size,
             capacity: body.capacity,
             epoch: 1,
@@ -101,16 +101,22 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
 }
 
 /// Releases chunks whose sessions have ended.
-pub(super) fn release(txn: &mut Txn<'_>, body: &ReleaseChunks) -> Applied {
+pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &ReleaseChunks) -> Applied {
     for chunk in &body.chunks {
         let Some(mut row) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(*chunk)))? else { continue };
         let session = txn.get::<SessionRow>(&keys::session(ROOT, SessionId(row.session)))?;
         if !row.released && session.is_some_and(|session| session.ended) {
-            row.released = true;
+            mark_released(&mut row, env);
             settle(txn, ChunkId(*chunk), row)?;
         }
     }
     Ok(())
+}
+
+fn mark_released(row: &mut ChunkRow, env: &Env) {
+    if !std::mem::replace(&mut row.released, true) && env.level >= level::COMPRESSION {
+        row.released_clock_s = env.clock_ms / 1000;
+    }
 }
 
 pub(super) fn raise_epoch(txn: &mut Txn<'_>, body: &RaiseEpoch) -> Applied<Outcome> {
@@ -129,7 +135,9 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
     let chunk = ChunkId(body.chunk);
     let mut row = chunk_row(txn, body.chunk)?;
     if row.state() != ChunkState::Open {
-        row.released |= body.release;
+        if body.release {
+            mark_released(&mut row, env);
+        }
         return settle(txn, chunk, row);
     }
     if row.epoch != body.epoch {
@@ -160,7 +168,9 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
     }
     row.set_state(ChunkState::Sealed);
     row.sealed_len = body.len;
-    row.released |= body.release;
+    if body.release {
+        mark_released(&mut row, env);
+    }
     row.shards = kept;
     for shard in std::mem::take(&mut dropped) {
         let is_absent = body.keep_absent.contains(&shard.placement);
@@ -191,12 +201,13 @@ pub(super) fn shorten(txn: &mut Txn<'_>, body: &ShortenChunk) -> Applied<ChunkEn
     settle(txn, ChunkId(body.chunk), row)
 }
 
-/// Whether a sealed chunk can only be read with the help of bad shards, which may be shorter, and no job is trying that.
+/// Whether a sealed chunk can only be read with the help of bad shards, which may be shorter, and no job is trying that. All
+/// bytes of a compressed chunk were acknowledged, and its table is at its end.
 pub(crate) fn awaits_shortening(row: &ChunkRow) -> bool {
     let good = row.shards.iter().filter(|shard| !shard.bad).count();
     let needs_bad =
         row.redundancy.policy().is_some_and(|policy| (good + 1..=row.shards.len()).contains(&policy.needed()));
-    row.state() == ChunkState::Sealed && row.pending_move.is_none() && needs_bad
+    row.state() == ChunkState::Sealed && row.pending_move.is_none() && row.frames.is_none() && needs_bad
 }
 
 /// Queues the deletion of a shard that left the layout, also on a disk that may return.
@@ -276,7 +287,12 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied<MoveSta
         Some(target_redundancy) => Some(check_transcode(&row, target_redundancy, &body.shards)?),
         None => None,
     };
-    let policy = transcode.map(|(target_redundancy, _)| target_redundancy).unwrap_or(row.redundancy).policy();
+    let policy = transcode.map_or(row.redundancy.policy(), |(target_redundancy, _)| target_redundancy.policy());
+    if body.compresses
+        && (transcode.is_none() || policy != row.redundancy.policy() || row.frames.is_some() || row.stays_plain)
+    {
+        return refuse(Refusal::Chunk, "a chunk is compressed once, and keeps its redundancy");
+    }
     let count = policy.map_or(0, |policy| policy.shards());
     let mut shards = Vec::new();
     for shard in &body.shards {
@@ -293,6 +309,7 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied<MoveSta
         shards,
         target_redundancy: transcode.map(|(target_redundancy, _)| target_redundancy),
         sealed_len: transcode.map_or(0, |(_, len)| len),
+        compresses: body.compresses,
     });
     let entry = settle(txn, ChunkId(body.chunk), row)?;
     Ok(MoveStarted { id, chunks: vec![entry] })
@@ -312,8 +329,8 @@ fn check_transcode(
     if !shards.iter().map(|shard| shard.index as usize).eq(0..then.shards()) {
         return refuse(Refusal::Malformed, "all shards of the new layout are needed, in order");
     }
-    let logical = row.sealed_len.saturating_mul(now.needed() as u64);
-    Ok((RedundancyRow::from(then), then.shard_len(logical, row.cell_size)))
+    let stored_len = row.frames.map_or(row.sealed_len.saturating_mul(now.needed() as u64), |frames| frames.stored_len);
+    Ok((RedundancyRow::from(then), then.shard_len(stored_len, row.cell_size)))
 }
 
 pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied<ChunkEntry> {
@@ -329,13 +346,24 @@ pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied<Chunk
             return refuse(Refusal::Chunk, "a disk of that move was lost meanwhile");
         }
     }
-    let gone: Vec<ShardRow> = if let Some(target_redundancy) = pending.target_redundancy.filter(|_| body.commit) {
+    let frames = body.frames.filter(|frames| frames.logical_len == row.logical_len() && frames.stored_len > 0);
+    let commits = body.commit && (!pending.compresses || frames.is_some());
+    row.stays_plain |= pending.compresses && body.is_incompressible;
+    let gone: Vec<ShardRow> = if let Some(target_redundancy) = pending.target_redundancy.filter(|_| commits) {
         // Extents name logical bytes, which stay where they are.
-        row.redundancy = target_redundancy;
-        row.sealed_len = pending.sealed_len;
-        row.target_redundancy = None;
+        if let Some((frames, policy)) = frames.zip(target_redundancy.policy()).filter(|_| pending.compresses) {
+            row.set_layout(target_redundancy, Some(frames));
+            row.sealed_len = policy.shard_len(frames.stored_len, row.cell_size);
+        } else {
+            row.set_layout(target_redundancy, row.frames);
+            row.sealed_len = pending.sealed_len;
+            row.target_redundancy = None;
+        }
+        if txn.injected(InjectedBug::OlderProgramsFindPolicy) {
+            row.redundancy = target_redundancy.into();
+        }
         std::mem::replace(&mut row.shards, pending.shards)
-    } else if body.commit {
+    } else if commits {
         let moved = |shard: &ShardRow| pending.shards.iter().any(|new| new.index == shard.index);
         let (old, kept): (Vec<ShardRow>, Vec<ShardRow>) = row.shards.iter().copied().partition(moved);
         row.shards = kept;

@@ -160,6 +160,11 @@ pub(super) fn set_repair_share(txn: &mut Txn<'_>, cluster: ClusterRow, body: &Se
     Ok(())
 }
 
+pub(super) fn set_compression(txn: &mut Txn<'_>, cluster: ClusterRow, setting: proto::space::Compression) -> Applied {
+    txn.put(keys::cluster(), &ClusterRow { compression_setting: Some(setting), ..cluster });
+    Ok(())
+}
+
 /// Gives a disk up until it returns. Chunks keep listing their shards on it, and later commands mark those as absent.
 pub(super) fn give_up(txn: &mut Txn<'_>, body: &NamedDisk) -> Applied {
     change_each(txn, &[body.disk], |row| {

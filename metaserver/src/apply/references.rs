@@ -3,6 +3,7 @@
 use platform::injected::InjectedBug;
 use proto::counter::{Direction, StoredCounter};
 use proto::keys::{self, Counter};
+use proto::level;
 use proto::meta::{MoveExtents, NewBody};
 use proto::outcome::Counted;
 use proto::refusal::Refusal;
@@ -118,8 +119,12 @@ fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Resu
         return Ok(());
     }
     let mut row = chunk_row(txn, extent.chunk)?;
-    let end = extent.offset.saturating_add(extent.len);
     let needed = row.redundancy.policy().map_or(1, |policy| policy.needed()) as u64;
+    let mut end = extent.offset.saturating_add(extent.len);
+    if needed > 1 && env.level >= level::COMPRESSION {
+        // A compaction pads its last stripe. The bytes before the padding can only be rebuilt from the whole stripe.
+        end = end.checked_next_multiple_of(row.cell_size.saturating_mul(needed)).unwrap_or(end);
+    }
     let sealed_below = row.state() == ChunkState::Sealed && end > row.sealed_len.saturating_mul(needed);
     let released = row.released && !txn.injected(InjectedBug::CommitOfEndedSession);
     if row.session != env.session.0 || released || row.state() == ChunkState::Deleting || sealed_below {

@@ -23,7 +23,11 @@ pub(super) fn register(txn: &mut Txn<'_>, env: &Env, body: &RegisterSession) -> 
         return Ok(Registered { id: row.last });
     }
     let number = txn.next(ROOT, Counter::Session)?;
-    txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), ..SessionRow::default() });
+    let known_level = if env.level >= level::COMPRESSION { body.known_level } else { 0 };
+    txn.put(
+        keys::session(ROOT, SessionId(number)),
+        &SessionRow { name: body.name.clone(), known_level, ..SessionRow::default() },
+    );
     txn.put(nonce_key, &CounterRow { last: number });
     skip_blob_numbers(txn, env)?;
     Ok(Registered { id: number })

@@ -361,6 +361,7 @@ pub(super) fn make_clone(
         used: snapshot.used,
         base: Some(Base { volume: parent.id, snapshot: snapshot.number, name }),
         encryption: parent.encryption.clone(),
+        stays_plain: parent.stays_plain,
         ..row
     };
     txn.put_bytes(keys::volume_number(env.partition, VolumeId(id)), row.name.clone().into_bytes());

@@ -46,8 +46,14 @@ impl World {
             let row = DiskRow { store: disk, node: format!("n{disk}"), path: "/d".into(), ..DiskRow::default() };
             assert_eq!(world.bare(Body::RegisterDisk(row)).read::<Registered>().id, disk);
         }
-        world.session =
-            world.bare(Body::RegisterSession(RegisterSession { name: "t".into(), nonce: 7 })).read::<Registered>().id;
+        world.session = world
+            .bare(Body::RegisterSession(RegisterSession {
+                name: "t".into(),
+                nonce: 7,
+                known_level: proto::level::CURRENT,
+            }))
+            .read::<Registered>()
+            .id;
         world
     }
 
@@ -270,8 +276,19 @@ fn bad_shard_stays_and_is_listed_until_a_move_replaces_it() {
     assert!(world.is_listed_as_missing(chunk));
     assert_eq!(world.row(chunk).expect("chunk").shards.len(), 2, "what is left of it may be needed");
     let target = ShardRow { index: bad.index, disk: 3, ..ShardRow::default() };
-    let started = world.bare(Body::StartMove(StartMove { chunk, shards: vec![target], target_redundancy: None }));
-    world.bare(Body::FinishMove(FinishMove { chunk, id: started.read::<MoveStarted>().id, commit: true }));
+    let started = world.bare(Body::StartMove(StartMove {
+        chunk,
+        shards: vec![target],
+        target_redundancy: None,
+        compresses: false,
+    }));
+    world.bare(Body::FinishMove(FinishMove {
+        chunk,
+        id: started.read::<MoveStarted>().id,
+        commit: true,
+        frames: None,
+        is_incompressible: false,
+    }));
     let row = world.row(chunk).expect("chunk");
     assert!(row.shards.iter().all(|shard| !shard.bad && shard.placement != bad.placement));
     assert!(!world.is_listed_as_missing(chunk));
@@ -284,13 +301,14 @@ fn at_most_one_move_is_pending_and_its_commit_checks_that_it_still_is() {
     let chunk = world.sealed_chunk();
     let start = |disk| {
         let target = ShardRow { index: 0, disk, ..ShardRow::default() };
-        Body::StartMove(StartMove { chunk, shards: vec![target], target_redundancy: None })
+        Body::StartMove(StartMove { chunk, shards: vec![target], target_redundancy: None, compresses: false })
     };
     let first = world.bare(start(3));
     assert_eq!(first.refusal(), None);
     assert!(world.is_listed_as_missing(chunk), "a move that nobody works on must be found");
     assert_eq!(world.bare(start(3)).refusal(), Some(Refusal::Chunk));
-    let finish = |id, commit| Body::FinishMove(FinishMove { chunk, id, commit });
+    let finish =
+        |id, commit| Body::FinishMove(FinishMove { chunk, id, commit, frames: None, is_incompressible: false });
     assert_eq!(world.bare(finish(first.read::<MoveStarted>().id, false)).refusal(), None);
     assert_eq!(world.deletes(), 1, "the aborted move's placement");
     let before = world.row(chunk);
@@ -399,8 +417,14 @@ fn extents_are_not_moved_into_a_chunk_of_another_session_or_with_gaps() {
     assert_eq!(run(&mut world, vec![place(0, 50), place(60, 50)]), Some(Refusal::Malformed));
     assert_eq!(run(&mut world, vec![place(0, 99)]), Some(Refusal::Malformed));
     assert_eq!(run(&mut world, Vec::new()), Some(Refusal::Malformed));
-    world.session =
-        world.bare(Body::RegisterSession(RegisterSession { name: "other".into(), nonce: 8 })).read::<Registered>().id;
+    world.session = world
+        .bare(Body::RegisterSession(RegisterSession {
+            name: "other".into(),
+            nonce: 8,
+            known_level: proto::level::CURRENT,
+        }))
+        .read::<Registered>()
+        .id;
     world.sequence = 0;
     assert_eq!(run(&mut world, vec![place(0, 100)]), Some(Refusal::Chunk));
     assert_eq!(world.row(old).map(|row| row.live_bytes), Some(100));
@@ -418,9 +442,11 @@ fn one_move_is_pending_at_most_and_its_commit_asks_whether_it_still_is() {
     assert_eq!(world.bare(Body::SealChunk(seal)).refusal(), None);
     let start = || {
         let shards = vec![ShardRow { index: 1, disk: 3, ..ShardRow::default() }];
-        world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None }))
+        world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None, compresses: false }))
     };
-    let finish = |id, commit| world.bare(Body::FinishMove(FinishMove { chunk, id, commit })).refusal();
+    let finish = |id, commit| {
+        world.bare(Body::FinishMove(FinishMove { chunk, id, commit, frames: None, is_incompressible: false })).refusal()
+    };
     let shards = || world.row(chunk).expect("chunk").shards;
 
     let aborted = start();
@@ -444,7 +470,8 @@ fn one_move_is_pending_at_most_and_its_commit_asks_whether_it_still_is() {
     world.lose(3);
     assert_eq!(shards(), [first]);
     let elsewhere = vec![ShardRow { index: 1, disk: 2, ..ShardRow::default() }];
-    let lost = world.bare(Body::StartMove(StartMove { chunk, shards: elsewhere, target_redundancy: None }));
+    let lost =
+        world.bare(Body::StartMove(StartMove { chunk, shards: elsewhere, target_redundancy: None, compresses: false }));
     world.lose(2);
     assert_eq!(finish(lost.read::<MoveStarted>().id, true), Some(Refusal::Chunk), "its disk was lost meanwhile");
     assert_eq!(shards(), [first]);

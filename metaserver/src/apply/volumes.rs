@@ -47,6 +47,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
         redundancy: body.redundancy,
         created_ms: env.now_ms,
         encryption: body.encryption.clone(),
+        stays_plain: body.stays_plain,
         provisioning: checked_provisioning(env, body.provisioning.as_ref())?,
         ..VolumeRow::default()
     };
@@ -309,6 +310,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         // Only the volume's owner knows which bytes are live, so the metadata counts the whole chunk as live.
         chunk.live_bytes = chunk.capacity;
         chunk.of_volume = true;
+        chunk.stays_plain = env.level >= level::COMPRESSION && (row.stays_plain || row.encryption.is_some());
         txn.put(keys::chunk(id), &chunk);
         txn.put(key, &VolumeChunkRow { order: row.next_order, bytes: chunk.capacity, born, dropped: 0 });
         row.next_order += 1;

@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use platform::clock::Instant;
+use platform::injected::InjectedBug;
 use proto::meta::PlannedChunk;
-use proto::rows::SPACE_MIN;
+use proto::rows::{ClusterRow, SPACE_MIN};
 use proto::service::{class, code};
 
 use super::context::Context;
@@ -17,10 +19,14 @@ use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::placement::new_chunks::{DiskView, Requirements};
 use super::placement::planner::Pool;
+use super::placement::planner::space::SpaceFacts;
+use super::placement::room::{self, JobRoom, RoomPreference};
 use super::placement::topology::Candidate;
 
 /// How long the pool of a large cluster is cached.
 const POOL_AGE: Duration = Duration::from_secs(1);
+/// Below this size, a disk's reserve gives a compaction less than 128 MiB.
+const SMALL_DISK_BYTES: u64 = 16 << 30;
 
 pub(crate) struct Allocator {
     context: Rc<Context>,
@@ -43,9 +49,54 @@ impl Allocator {
             .map(|heard| (heard.disk, (heard.total_bytes.saturating_sub(heard.available_bytes), heard.total_bytes)));
         let table = self.context.disk_table()?;
         let cluster = self.context.cluster()?;
-        let mut pool = Pool::new(&table.rows, self.candidates(&[])?, space.collect()).with_domains(table.domains);
+        let mut pool =
+            Pool::new(&table.rows, self.candidates(&[])?, space.collect()).with_domains(table.domains.clone());
         pool.avoid_slow(self.context.verdicts().slow_disks());
+        pool.facts = self.space_facts(&cluster, &self.view(&table, &liveness));
         Ok(pool.in_cluster(cluster, table.devices))
+    }
+
+    fn space_facts(&self, cluster: &ClusterRow, view: &DiskView<'_>) -> SpaceFacts {
+        let space = &self.context.space;
+        let compression = cluster.compression();
+        let can_compress = compression.is_on && space.programs.borrow().all_read_frames(self.context.replica.term());
+        let clock_ms = self.context.running_clock_ms().filter(|_| can_compress);
+        let preference = cluster.redundancy.policy().map(|policy| RoomPreference::of(view, policy));
+        SpaceFacts {
+            room: (!self.context.platform.injected(InjectedBug::CompactionWithoutRoom))
+                .then(|| Arc::new(JobRoom::of(view))),
+            preference: Arc::new(preference.unwrap_or_default()),
+            aged_clock_s: clock_ms.map(|clock_ms| (clock_ms / 1000).saturating_sub(compression.after_s)),
+            keeps_shards: cluster.keeps_shards_until_clock_ms.is_some(),
+            older_sessions: Arc::new(space.programs.borrow().older().clone()),
+            failed_compressions: Arc::new(space.failed_compressions(view.now)),
+            reclaim: space.reclaim.borrow().chunks(view.now),
+        }
+    }
+
+    /// See `WriteAdvice::is_short_of_room`.
+    pub(crate) fn is_short_of_room(&self) -> Result<bool, MetaServerError> {
+        let table = self.context.disk_table()?;
+        let policy = self.context.cluster()?.redundancy.policy();
+        Ok(policy.is_some_and(|policy| room::is_short(&self.view(&table, &self.context.liveness.borrow()), policy)))
+    }
+
+    /// The disks whose reserve is used up too.
+    pub(crate) fn exhausted_disks(&self) -> Vec<u64> {
+        let liveness = self.context.liveness.borrow();
+        let live = liveness.live_disks(self.context.platform.clock().now(), self.context.times.disk_silent);
+        live.filter(|report| room::for_jobs(report) < SPACE_MIN).map(|report| report.disk).collect()
+    }
+
+    /// Whether one of these disks is so small that its reserve cannot take most of a whole chunk.
+    pub(crate) fn has_small_reserve(&self, mut disks: impl Iterator<Item = u64>) -> bool {
+        let liveness = self.context.liveness.borrow();
+        let now = self.context.platform.clock().now();
+        disks.any(|disk| {
+            liveness
+                .disk(disk, now, self.context.times.disk_silent)
+                .is_some_and(|report| report.total_bytes < SMALL_DISK_BYTES)
+        })
     }
 
     /// Like `pool_now`, but cached for a moment in large clusters, where it is costly to build.

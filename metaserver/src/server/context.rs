@@ -29,6 +29,7 @@ use super::lock_queues::LockQueues;
 use super::placement::absence::Patience;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
+use super::space::SpaceState;
 use super::times::ServerTimes;
 use super::tree_leases::TreeLeases;
 use super::verdicts::Verdicts;
@@ -70,6 +71,7 @@ pub(crate) struct Context {
     /// See `HealthView::trees_with_saved_changes`. Set by `maintenance::tree_maintenance`.
     pub trees_with_saved_changes: RefCell<Vec<String>>,
     pub lock_queues: LockQueues,
+    pub space: SpaceState,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
@@ -91,6 +93,7 @@ impl Context {
             tree_leases: Rc::new(TreeLeases::new(platform.clone(), replica.clone())),
             lock_queues: LockQueues::new(platform.clone(), replica.clone()),
             trees_with_saved_changes: RefCell::default(),
+            space: SpaceState::default(),
             platform,
             peers,
             replica,
@@ -248,6 +251,13 @@ impl Context {
         Ok(clock.as_mut().map_or(0, |clock| clock.read_ms(now)))
     }
 
+    /// The reading of the cluster clock, if this leader has started it.
+    pub(crate) fn running_clock_ms(&self) -> Option<u64> {
+        let mut clock = self.cluster_clock.borrow_mut();
+        let clock = clock.as_mut().filter(|clock| clock.term == self.replica.term())?;
+        Some(clock.read_ms(self.platform.clock().now()))
+    }
+
     pub(crate) async fn leader_time(&self) -> Result<LeaderTime, MetaServerError> {
         let clock_ms = self.cluster_clock_ms().await?;
         Ok(LeaderTime { term: self.replica.term(), clock_ms })
@@ -393,6 +403,7 @@ impl Context {
                 total_bytes: heard.map_or(0, |heard| heard.total_bytes),
                 available_bytes: heard.map_or(0, |heard| heard.available_bytes),
                 failed: heard.is_some_and(|heard| heard.failed),
+                free_slot_bytes: heard.map_or(0, |heard| heard.free_slot_bytes),
                 filesystem: heard.map_or(0, |heard| heard.filesystem),
                 is_starting: heard.is_none() && liveness.is_starting(*disk, now, self.times.disk_silent),
                 maintenance_left_ms: patience.maintenance_left_ms(row),

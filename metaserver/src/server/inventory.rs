@@ -255,14 +255,14 @@ mod tests {
 
     use proto::chunk::{HeldShard, ShardName};
     use proto::plans::difference::{MISSING, SHORT, UNKNOWN};
-    use proto::rows::{ChunkRow, ChunkState, MoveRow, RedundancyRow, ShardRow};
+    use proto::rows::{ChunkRow, ChunkState, MoveRow, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::compare;
 
     fn row(state: ChunkState, sealed_len: u64, committed_len: u64, placement: u64) -> ChunkRow {
         ChunkRow {
-            redundancy: RedundancyRow::from(Redundancy::Copies(2)),
+            redundancy: Redundancy::Copies(2).into(),
             state: state.into(),
             sealed_len,
             committed_len,

@@ -28,6 +28,7 @@ pub mod scale;
 mod scan;
 mod scheduler;
 pub mod seal;
+mod space;
 pub mod times;
 mod transition_queue;
 mod tree_leases;

@@ -149,6 +149,8 @@ impl World {
                     failed: false,
                     level: 0,
                     filesystem: 0,
+                    free_slot_bytes: 0,
+                    reserve: None,
                 };
                 let beat = Heartbeat { sessions: vec![1], disks: vec![report(1), report(2)], ..Heartbeat::default() };
                 heartbeat::receive(alive.context(), beat).await.expect("heartbeat");
@@ -177,7 +179,7 @@ impl World {
             };
             self.server.context().propose_own(Body::RegisterDisk(row)).await.expect("disk");
         }
-        let session = RegisterSession { name: "t".into(), nonce: 5 };
+        let session = RegisterSession { name: "t".into(), nonce: 5, known_level: proto::level::CURRENT };
         self.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
         let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
         let bucket = self.command(1, Body::CreateBucket(bucket)).await.bucket.expect("a bucket").id;

@@ -167,6 +167,8 @@ impl DiskStore for RocksStore {
             let shrunk = platform.blocking_pool().start_thread("state-cache", move || cache.shrink());
             shrunk.map_err(|error| StoreFault::of("shrink the cache", error))?;
         }
+        let key_count = || self.db().ok()?.property_int_value("rocksdb.estimate-num-keys").ok().flatten();
+        self.tombstones.check_blobs(now, || key_count().unwrap_or(u64::MAX));
         self.tombstones.compact(platform, || self.db())
     }
 
@@ -177,6 +179,8 @@ impl DiskStore for RocksStore {
             *self.directory.hot.borrow_mut() = HotRows::default();
             return Err(fault);
         }
+        let deleted_blobs = rows().filter(|(key, value)| value.is_none() && key.first() == Some(&table::BLOB));
+        self.tombstones.note_deleted_blobs(deleted_blobs.count() as u64);
         let mut hot = self.directory.hot.borrow_mut();
         rows().filter(|(key, _)| hot::is_hot(key)).for_each(|(key, value)| hot.change(key, value));
         Ok(())

@@ -80,6 +80,9 @@ impl Vitals {
         if let Some(mark) = ack.placement_mark {
             unmarked.into_iter().for_each(|store| self.service.set_placement_mark(store, PlacementId(mark)));
         }
+        if ack.is_reclaiming {
+            disks.iter().for_each(|disk| self.service.ask_to_reclaim(disk.store));
+        }
         if !ack.echo_targets.is_empty() {
             let echoes = self.echoes.get_or_init(|| Rc::new(Echoes::new(self.meta.peers())));
             echoes.start(std::mem::take(&mut ack.echo_targets));
@@ -96,6 +99,8 @@ fn report_of(disk: &ReportedDisk, status: &StoreStatus, level: u64) -> DiskRepor
         failed: status.is_failed || status.fails_probes,
         level,
         filesystem: disk.filesystem,
+        free_slot_bytes: status.free_slot_bytes,
+        reserve: Some(status.reserve_room),
     }
 }
 

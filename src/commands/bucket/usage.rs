@@ -63,7 +63,9 @@ pub async fn show(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     });
     let mut rows: Vec<_> = report.accounts.iter().flat_map(account_rows).chain(buckets).collect();
     rows.sort_by(|left, right| left[0].cmp(&right[0]));
-    print_bytes(table(&["ACCOUNT", "BUCKET", "USED", "OBJECTS", "OLD VERSIONS", "QUOTA"], &rows).as_bytes())
+    let mut text = table(&["ACCOUNT", "BUCKET", "USED", "OBJECTS", "OLD VERSIONS", "QUOTA"], &rows);
+    text.extend(report.space.map(|space| format!("\n{}", crate::commands::cluster::space::as_table(&space))));
+    print_bytes(text.as_bytes())
 }
 
 /// Runs `bixi quota`.

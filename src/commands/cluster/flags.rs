@@ -85,6 +85,16 @@ pub enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Switch the compression of aged data on or off; it is on in new clusters, and off in upgraded ones
+    SetCompression {
+        #[arg(value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
+        switch: String,
+        /// The age at which a finished chunk is compressed, such as 0s, 30m or 1d; 1h at first
+        #[arg(long, value_name = "PERIOD", value_parser = types::period::parse_period)]
+        after: Option<u64>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Rotate certificates, or the authority that signs them, without a restart
     RotateCertificates(RotateArgs),
 }

@@ -3,6 +3,7 @@
 pub mod durability;
 pub mod flags;
 pub mod plan;
+pub mod space;
 pub mod upgrade;
 
 use std::io::Read as _;
@@ -47,6 +48,9 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
+        ClusterCommand::SetCompression { switch, after, change } => {
+            space::set_compression(&platform, switch == "on", after, &change).await
+        }
         ClusterCommand::SetRepairShare { percent, change } => set_repair_share(&platform, percent, &change).await,
         ClusterCommand::SetRebuildDelay { seconds, change } => set_rebuild_delay(&platform, seconds, &change).await,
         ClusterCommand::Upgrade(args) => self::upgrade::run(&platform, &args).await,

@@ -110,7 +110,9 @@ pub fn verdict(status: &Status) -> String {
             format!("degraded: {answering} of {voters} replicas of the metadata answer, {left} more can be lost")
         }
         _ if status.available_bytes == 0 || status.meta.full => {
-            "FULL: writes are refused; delete something, or add a disk (`bixi disk add`)".to_owned()
+            let has_dead = status.space.as_ref().is_some_and(|space| space.reclaimable_bytes > 0);
+            let first_step = if has_dead { "run `bixi reclaim`, " } else { "" };
+            format!("FULL: writes are refused; {first_step}delete something, or add a disk (`bixi disk add`)")
         }
         (_, 0, ..) => "empty: no chunk is written yet (small objects are stored in the metadata)".to_owned(),
         _ if survives_losses == Some(0) => {

@@ -29,6 +29,9 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "CIPHER", num_args = 0..=1, default_missing_value = DEFAULT_CIPHER,
               conflicts_with = "from_snapshot")]
         encrypt: Option<String>,
+        /// Never compress it, so that its reads stay as quick as they can be. A clone is like its source
+        #[arg(long, conflicts_with = "from_snapshot")]
+        no_compression: bool,
         /// Create it as a writable clone of this snapshot
         #[arg(long, value_name = "VOLUME@SNAPSHOT")]
         from_snapshot: Option<String>,

@@ -28,7 +28,7 @@ use self::flags::VolumeCommand;
 
 pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failure> {
     match command {
-        VolumeCommand::Create { name, size, redundancy, encrypt, from_snapshot, change } => {
+        VolumeCommand::Create { name, size, redundancy, encrypt, no_compression, from_snapshot, change } => {
             let size = size.as_deref().map(sectors).transpose()?;
             if size == Some(0) && from_snapshot.is_some() {
                 return Err(Failure::usage("--size is 0; leave it out for the size of the snapshot"));
@@ -47,6 +47,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
                         redundancy,
                         cipher: cipher.to_owned(),
                         provisioning_request: None,
+                        no_compression,
                     };
                     print_usage(
                         change_volume(&platform, &request, &[Check::Free(&name)], "made", &text, &change).await?,

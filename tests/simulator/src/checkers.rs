@@ -52,6 +52,8 @@ pub enum Checker {
     References,
     /// In the end no disk holds a shard that no chunk references.
     Strays,
+    /// Compaction and compression do what has room, begin nothing else, and hide frames from older programs (`space`).
+    Space,
     /// No task panics, spins, or waits for ever.
     Machine,
     /// The same seed gives the same run.
@@ -61,7 +63,7 @@ pub enum Checker {
 }
 
 impl Checker {
-    pub const ALL: [Checker; 23] = [
+    pub const ALL: [Checker; 24] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
@@ -82,6 +84,7 @@ impl Checker {
         Checker::Shards,
         Checker::References,
         Checker::Strays,
+        Checker::Space,
         Checker::Machine,
         Checker::Replay,
         Checker::Situations,

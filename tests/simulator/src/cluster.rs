@@ -195,6 +195,7 @@ impl Cluster {
             chunk_capacity: self.shape.chunk_capacity,
             cell_size: self.shape.cell_size,
             raised_ms: 0,
+            compression_setting: self.shape.compression,
             ..ClusterRow::default()
         }
     }

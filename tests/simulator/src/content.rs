@@ -5,7 +5,9 @@ use platform::buffer::Buffer;
 
 use crate::draw::mix;
 
+/// Seven of eight values repeat each word four times, so that they can be compressed.
 fn word(value: u64, at: u64) -> u64 {
+    let at = if value.is_multiple_of(8) { at } else { at / 4 };
     mix(value.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ at)
 }
 

@@ -42,6 +42,7 @@ pub mod sickness;
 pub mod sites;
 pub mod situations;
 mod slots;
+pub mod space;
 pub mod uncover;
 pub mod volume_work;
 pub mod workloads;

@@ -76,6 +76,9 @@ struct Args {
     /// Run a cluster instead that backs up and replicates to an unreliable S3 store.
     #[arg(long)]
     remotes: bool,
+    /// Compact and compress on nearly full disks instead, with power cuts at each step.
+    #[arg(long)]
+    space: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -134,6 +137,7 @@ impl Args {
             hosts: self.hosts,
             sites: self.sites,
             remotes: self.remotes,
+            space: self.space,
         }
     }
 
@@ -149,6 +153,7 @@ impl Args {
             (self.hosts, " HOSTS=1"),
             (self.sites, " SITES=1"),
             (self.remotes, " REMOTES=1"),
+            (self.space, " SPACE=1"),
         ];
         workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect()
     }
@@ -383,6 +388,7 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         || args.volumes
         || args.files
         || args.versions
+        || args.space
         || REVISION.get().is_some();
     i32::from(!sum.failed.is_empty() || !enough)
 }

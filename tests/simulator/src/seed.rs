@@ -17,6 +17,7 @@ use crate::layout::{METAS, Node};
 use crate::previous::REVISION;
 use crate::seals::SealStory;
 use crate::shape::Shape;
+use crate::space::SpaceStory;
 use crate::workloads::{files, versions, volumes};
 use crate::{moves, settle, situations};
 
@@ -56,6 +57,8 @@ pub struct Options {
     pub sites: bool,
     /// Run a cluster with backups and replicas in an S3 store (`remotes`) instead.
     pub remotes: bool,
+    /// Compact and compress on nearly full disks (`space`) instead.
+    pub space: bool,
 }
 
 impl Options {
@@ -75,6 +78,7 @@ impl Options {
             hosts: Story::of_bug(bug).is_some(),
             sites: crate::sites::expose(bug),
             remotes: crate::remotes::expose(bug),
+            space: SpaceStory::of_bug(bug).is_some(),
             ..Options::default()
         }
     }
@@ -96,6 +100,11 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if let Some(story) = options.profile.and_then(SealStory::of_bug) {
         return crate::seals::run(seed, story, &options.injected, options.trace_events);
     }
+    if let Some(story) =
+        options.profile.and_then(SpaceStory::of_bug).or(options.space.then(|| SpaceStory::of_seed(seed)))
+    {
+        return run_in(story.shape(seed, &options.injected, options.trace_events), |cluster| story.tell(cluster));
+    }
     if options.remotes || options.profile.is_some_and(crate::remotes::expose) {
         return crate::remotes::run(seed, options.trace_events, options.injected.clone());
     }
@@ -111,6 +120,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         // The chunkservers of the other revision each register a machine of their own.
         if REVISION.get().is_none() {
             shape.draw_layout();
+            shape.draw_compression();
         }
     }
     if options.files {
@@ -125,6 +135,12 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if (options.files || options.versions) && !options.volumes {
         (shape.work.volumes, shape.rates.owner) = (None, None);
     }
+    run_in(shape, story)
+}
+
+/// Tells a story in a cluster of this shape, and judges what its clients have seen.
+fn run_in<F: Future<Output = ()> + 'static>(shape: Shape, story: impl FnOnce(Rc<Cluster>) -> F) -> Report {
+    let seed = shape.seed;
     tracing::info!("{shape:#?}");
     // This is the owning handle: dropping it ends everything in the simulation.
     let simulation = Simulation::new(seed, shape.machine.clone());
@@ -164,7 +180,7 @@ fn reached(cluster: &Cluster) -> BTreeMap<&'static str, u64> {
     for (name, count) in found {
         match counts.get_mut(name) {
             Some(known) => *known += count,
-            None if [situations::RARE, situations::FILES, situations::VERSIONS]
+            None if [situations::RARE, situations::FILES, situations::VERSIONS, situations::SPACE]
                 .iter()
                 .any(|list| list.contains(&name)) =>
             {

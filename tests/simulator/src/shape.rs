@@ -8,6 +8,7 @@ use metaserver::server::times::ServerTimes;
 use platform::injected::InjectedBug;
 use platform::sim::SimOptions;
 use proto::level;
+use proto::space::Compression;
 use types::redundancy::Redundancy;
 
 use crate::damage::{DAMAGES, Damage};
@@ -142,6 +143,7 @@ pub struct Shape {
     pub level: u64,
     /// Nodes that run the previous version until they are upgraded.
     pub older: Vec<Node>,
+    pub compression: Option<Compression>,
     pub cell_size: u64,
     pub partitions: u32,
     /// Bodies up to this many bytes ride in the command.
@@ -325,6 +327,7 @@ impl Shape {
             rates: rates(&draw),
             level: level::CURRENT,
             older: Vec::new(),
+            compression: None,
             damages: DAMAGES.to_vec(),
             scrub: Duration::from_secs(meta.between(8, 30)),
             clock_jump_max: Duration::from_secs(3600),
@@ -436,6 +439,13 @@ impl Shape {
         self.policy = policy;
         self.rates.crash_machines = rate(&draw, 0.7, 4, 20);
         self.older.retain(|node| !matches!(node, Node::Chunk(index) if *index >= self.layout.chunkservers()));
+    }
+
+    /// Turns compression on in most clusters that can have it.
+    pub(crate) fn draw_compression(&mut self) {
+        let draw = Draw::new(self.seed ^ 0x7a73_7464);
+        let is_on = self.level >= level::COMPRESSION && draw.chance(0.7);
+        self.compression = is_on.then(|| Compression { is_on, after_s: *draw.pick(&[0, 2, 10]) });
     }
 
     pub fn have_reactors(&mut self) {

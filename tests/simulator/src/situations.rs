@@ -13,6 +13,7 @@ pub const PLACES: &[&str] = &[
     "bucket is purged",
     "bucket is restored",
     "chunk is transcoded",
+    "end of a slot is punched out",
     "chunks are read in several pages",
     "disk that was given up is taken back",
     "joined replica votes",
@@ -182,4 +183,23 @@ pub const VERSIONS: &[&str] = &[
     "version has changed its class",
     "version is copied by reference",
     "retention is extended",
+];
+
+/// Reached by seeds with `--space`, and by some others.
+pub const SPACE: &[&str] = &[
+    "chunk is sampled",
+    "compaction has copied a part",
+    "compaction is not reported yet",
+    "compaction's copies are not committed yet",
+    "compressed chunk is read",
+    "frames are verified",
+    "power cut after a compaction's commit",
+    "power cut after the samples",
+    "power cut before a compaction's commit",
+    "power cut before a compression's commit",
+    "power cut before the read-back",
+    "power cut in a punch",
+    "power cut while a compaction copies",
+    "punch is slow",
+    "reclaim finds no room for a chunk",
 ];

@@ -50,7 +50,7 @@ const PACKAGES: &[Rule] = &[
     rule("ctr", &["ctr"], &["lib/crypto/src/suite"]),
     rule("poly1305", &["poly1305"], &["lib/crypto/src/suite"]),
     rule("scrypt", &["scrypt"], &["lib/crypto/src/suite"]),
-    rule("zstd", &["zstd"], &["lib/restic/src/key.rs"]),
+    rule("zstd", &["zstd"], &["lib/restic/src/key.rs", "client/src/chunk/frames.rs"]),
     rule("fastcdc", &["fastcdc"], &["lib/restic/src/chunker.rs"]),
     rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),
     rule("nfs3_types", &["nfs3_types"], &["file-gateway/src/nfs/"]),

@@ -41,6 +41,8 @@ export interface Rate {
   p99_us: number | null;
 }
 
+export type Space = Record<`${"live" | "redundancy" | "dead" | "open" | "snapshot" | "trash" | "overhead" | "metadata" | "reserve" | "other" | "free" | "total"}_bytes`, number>;
+
 export interface Overview {
   version: string;
   now_ms: number;
@@ -68,6 +70,7 @@ export interface Overview {
     share_used: number;
     full_at_ms: number | null;
   };
+  space?: Space;
   addresses: { nbd: { address: string; tls: boolean } | null; nvme?: string | null; nfs: string | null };
 }
 

@@ -245,6 +245,7 @@ fn reason_of(kind: u32) -> MoveReason {
         why::BALANCE => MoveReason::Balance,
         why::COMPACT => MoveReason::Compact,
         why::TRANSCODE => MoveReason::Transcode,
+        why::COMPRESS => MoveReason::Compress,
         _ => MoveReason::Other,
     }
 }

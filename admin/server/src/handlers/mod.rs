@@ -31,6 +31,7 @@ mod rights;
 mod site_pairing;
 mod site_roles;
 mod site_status;
+mod space;
 mod status;
 mod tree_mounts;
 mod tree_paths;

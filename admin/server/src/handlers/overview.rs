@@ -8,7 +8,7 @@ use admin_api::routes::{Handle, Route};
 use i18n::{Sentence, sentence};
 
 use super::AdminCall;
-use crate::monitor::roll_call;
+use crate::monitor::{capacity, roll_call};
 
 const EVENTS_DEFAULT: usize = 50;
 const EVENTS_MAX: usize = 1000;
@@ -39,6 +39,8 @@ impl Handle<GetOverview> for AdminCall {
         let mut overview = self.parts.monitor.current().await.borrow().overview(self.now_ms());
         if !self.caller.is_root {
             overview.site = None;
+            overview.space = None;
+            overview.full.details.retain(|detail| !capacity::is_for_operators(detail));
             (overview.findings, overview.work, overview.slowest_disk, overview.fast.details) = Default::default();
         }
         Ok(Overview {

@@ -77,6 +77,8 @@ impl Handle<GetStatus> for AdminCall {
             live_bytes: view.live_bytes,
             total_bytes,
             available_bytes,
+            space: self.space().await,
+            compression: self.caller.is_root.then(|| super::space::describe_compression(cluster.compression(), &view)),
             disks,
         })
     }

@@ -25,6 +25,7 @@ impl Handle<GetUsage> for AdminCall {
         let mut report = self.usage_report().await?;
         report.buckets.retain(|entry| self.reaches(&entry.account));
         report.accounts.retain(|entry| self.reaches(&entry.account));
+        report.space = self.space().await;
         Ok(report)
     }
 }
@@ -82,7 +83,7 @@ impl AdminCall {
             is_counted: entry.row.is_counted,
             totals: totals(entry.row.usage, entry.row.quota),
         });
-        Ok(UsageReport { schema: 1, buckets: buckets.collect(), accounts: self.accounts(&view).await? })
+        Ok(UsageReport { schema: 1, buckets: buckets.collect(), accounts: self.accounts(&view).await?, space: None })
     }
 
     async fn usage(&self) -> ApiResult<UsageView> {

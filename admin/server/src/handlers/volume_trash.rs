@@ -186,7 +186,7 @@ impl AdminCall {
         Ok(TrashedVolumeUsage {
             volume: self.describe_trashed(row),
             state: Disposition::Kept,
-            stored: space_usage(meta, &chunks, &BTreeMap::new()).await?.stored,
+            stored: space_usage(self, &chunks, &BTreeMap::new()).await?.stored,
             snapshots: snapshots.iter().filter(|snapshot| !snapshot.hidden).count() as u64,
         })
     }

@@ -69,7 +69,7 @@ impl Handle<GetVolume> for AdminCall {
         let chunks = volume::chunks(meta, row.id()).await.map_err(volume_error)?;
         let snapshots = volume::snapshots(meta, row.id()).await.map_err(volume_error)?;
         let filled = registries.on(name, async |registry, name| Ok(registry.filled(&name))).await;
-        let usage = space_usage(meta, &chunks, &filled.map_err(volume_error)?).await?;
+        let usage = space_usage(self, &chunks, &filled.map_err(volume_error)?).await?;
         let row = with_base(meta, row).await?;
         let unique = registries.on(name, async |registry, name| registry.unique(&name).await).await;
         let unique = unique.unwrap_or_else(|error| {
@@ -110,7 +110,8 @@ impl Handle<CreateVolume> for AdminCall {
         };
         let partition = Partition(partition as u16);
         let provisioning = self.provisioning(request.provisioning_request).await?;
-        let row = volume::create(meta, &name, in_sectors(request.size), policy, partition, cipher, provisioning)
+        let options = volume::VolumeOptions { cipher, provisioning, stays_plain: request.no_compression };
+        let row = volume::create(meta, &name, in_sectors(request.size), policy, partition, options)
             .await
             .map_err(volume_error)?;
         Ok(self.describe_with_endpoint(&row))
@@ -251,6 +252,7 @@ impl AdminCall {
             borrowed: if row.base_to_read().is_some() { row.used } else { row.borrowed },
             flattening: row.is_flattening,
             encryption: cipher.map(str::to_owned),
+            no_compression: row.stays_plain,
             qos: RateLimits { iops, bytes, burst_s },
             provisioning: row.provisioning.as_ref().map(describe_provisioning),
             ..Volume::default()
@@ -323,12 +325,13 @@ async fn with_base(meta: &MetaClient, mut row: VolumeRow) -> ApiResult<VolumeRow
 }
 
 /// Sums a volume's chunks. Only the owner knows the lengths of open chunks (`filled`); if that is another process, the
-/// first open chunk counts as full.
+/// first open chunk counts as full. A tenant sees compressed chunks at the size that they had before.
 pub(super) async fn space_usage(
-    meta: &MetaClient,
+    call: &AdminCall,
     chunks: &[VolumeChunk],
     filled: &BTreeMap<u64, u64>,
 ) -> ApiResult<SpaceUsage> {
+    let meta = call.meta();
     let mut usage = SpaceUsage::default();
     let mut is_first_open = true;
     for some in chunks.chunks(CHUNKS_AT_ONCE) {
@@ -342,11 +345,12 @@ pub(super) async fn space_usage(
                 true if !filled.is_empty() => filled.get(&entry.chunk).map_or(0, |bytes| bytes.div_ceil(needed)),
                 true if std::mem::take(&mut is_first_open) => entry.row.capacity.min(VOLUME_CHUNK) / needed,
                 true => 0,
-                false => entry.row.sealed_len,
+                false => entry.row.logical_len().div_ceil(needed),
             };
             let is_dropped = some.iter().any(|chunk| chunk.chunk == entry.chunk && chunk.row.dropped > 0);
             *(if is_dropped { &mut usage.for_snapshots } else { &mut usage.journal }) += shard * needed;
-            usage.stored += shard * policy.shards() as u64;
+            let is_compressed = call.caller.is_root && entry.row.frames.is_some();
+            usage.stored += if is_compressed { entry.row.sealed_len } else { shard } * policy.shards() as u64;
         }
     }
     Ok(usage)

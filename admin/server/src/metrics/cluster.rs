@@ -19,6 +19,7 @@ pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
     write_findings(page, &overview.findings);
     if overview.stale_since_ms.is_none() && survey.is_known() {
         write_answers(page, overview);
+        overview.space.iter().for_each(|space| write_space(page, space));
         write_repairs(page, survey);
         write_raft(page, survey);
         write_machines(page, survey);
@@ -99,6 +100,18 @@ fn write_answers(page: &mut Page, Overview { safety, room, rates, .. }: &Overvie
         per_second,
     );
     page.family("bixi_cluster_request_p99_seconds", "The 99th percentile of their latency.", p99);
+}
+
+fn write_space(page: &mut Page, space: &admin_api::space::Space) {
+    let parts = space.parts().map(|(part, bytes)| (Labels::of("part", part), bytes));
+    page.family("bixi_cluster_raw_bytes", "The bytes of the working disks' file systems, by what they hold.", parts);
+    page.one(
+        "bixi_cluster_reclaimable_bytes",
+        "Dead raw bytes that `bixi reclaim` would free.",
+        space.reclaimable_bytes,
+    );
+    page.one("bixi_compression_saved_bytes", "Raw bytes that compression has saved.", space.saved_bytes);
+    page.one("bixi_compression_waiting_bytes", "Users' data that waits for compression.", space.waiting_bytes);
 }
 
 fn write_repairs(page: &mut Page, Survey { status, disks, .. }: &Survey) {

@@ -162,7 +162,8 @@ impl Assessor {
         let Memory { progress, requests, room, .. } = &self.memory;
         let rebuild = progress.rebuild(now_ms, survey);
         let safety = safety::figures(survey, rebuild.as_ref());
-        let (full, room) = room.answer(now_ms, survey);
+        let space = super::space::account(survey);
+        let (full, room) = room.answer(now_ms, survey, space.as_ref());
         let (slowest_disk, slowest) = self.slowest_disk().unzip();
         Overview {
             now_ms,
@@ -173,6 +174,7 @@ impl Assessor {
                 .with(super::remotes::rehearsal(&survey.health.remotes)),
             fast: requests.answer(now_ms, survey).with(slowest),
             full,
+            space,
             site: survey.health.site.as_ref().filter(|site| !site.peer.is_empty()).map(second_site::answer),
             findings: self.findings.clone(),
             work: rebuild.into_iter().chain(progress.drain(now_ms, survey)).collect(),

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use admin_api::history::DayOfUse;
 use admin_api::overview::{Capacity, Level, Verdict};
+use admin_api::space::Space;
 use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
+use proto::rows::DeviceClass;
+use proto::space::{DiskRoom, by_domain, fillable};
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;
@@ -24,6 +27,14 @@ const WARN_AHEAD_MS: u64 = 36 * HOUR_MS;
 const NEARLY_FULL: f64 = 0.9;
 /// If more of the room than this is used by something other than users' data, the answer says so.
 const OTHER_FILES_MIN: f64 = 0.1;
+/// `bixi reclaim` is advised if it would free this part of the disks.
+const RECLAIMABLE_SHARE_MIN: u64 = 100;
+/// This part of the room is not promised: the headers of records take some, and placement leaves some over.
+const OVERHEAD_SHARE: u64 = 25;
+/// In a cluster with hard disks, new chunks leave this part of an SSD that has a replica of the metadata.
+const METADATA_SHARE: u64 = 10;
+/// While clients write, the log of a replica of the metadata grows by about two segments.
+pub(super) const LOG_GROWTH_BYTES: u64 = 32 << 20;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -63,7 +74,7 @@ impl CapacityHistory {
         self.disks.get(&entry.disk)?.full_at_ms(now_ms, entry.available_bytes)
     }
 
-    pub(super) fn answer(&self, now_ms: u64, survey: &Survey) -> (Verdict, Capacity) {
+    pub(super) fn answer(&self, now_ms: u64, survey: &Survey, space: Option<&Space>) -> (Verdict, Capacity) {
         let room = measure(survey);
         let growth = self.growth(now_ms);
         let share = room.share_used;
@@ -80,15 +91,20 @@ impl CapacityHistory {
             None if growth.is_some() => (Level::Whole, sentence!("full.steady", share = share)),
             None => (Level::Whole, sentence!("full.too_early", share = share)),
         };
-        let unexplained = share - room.stored_bytes as f64 / room.total_bytes as f64;
+        let unexplained = match space {
+            Some(space) => space.other_bytes as f64 / space.total_bytes as f64,
+            None => share - room.stored_bytes as f64 / room.total_bytes as f64,
+        };
         let code = match room.stored_bytes {
             0 if survey.is_used() => "full.room_small",
             _ if unexplained > OTHER_FILES_MIN => "full.room_shared",
             _ => "full.room",
         };
         let figures = sentence!(code, stored = room.stored_bytes, free = room.free_bytes);
-        let step = (level <= Level::Care).then(|| sentence!("finding.disk_filling.remedy"));
-        (Verdict::new(level, sentence).with([figures]).with(step), Capacity { full_at_ms, ..room })
+        let step = (level <= Level::Care).then(|| remedy(space).unwrap_or(sentence!("finding.disk_filling.remedy")));
+        let parts = space.filter(|_| survey.is_used()).map(parts);
+        let details = [Some(figures), parts, held_back(survey), step].into_iter().flatten();
+        (Verdict::new(level, sentence).with(details), Capacity { full_at_ms, ..room })
     }
 
     /// Bytes per millisecond over the last weeks. It goes by used room, which a new disk does not change.
@@ -126,6 +142,30 @@ impl Trend {
     }
 }
 
+fn parts(space: &Space) -> Sentence {
+    let Space { live_bytes: live, dead_bytes: dead, saved_bytes: saved, waiting_bytes: waiting, .. } = *space;
+    let code = if saved + waiting > 0 { "full.space.compressed" } else { "full.space.plain" };
+    sentence!(code, live = live, dead = dead, saved = saved, waiting = waiting)
+}
+
+/// Names the programs for which compression waits.
+fn held_back(survey: &Survey) -> Option<Sentence> {
+    let names = &survey.status.space.as_ref()?.older_programs;
+    (survey.compression.is_on && !names.is_empty())
+        .then(|| sentence!("full.space.older_programs", names = names.join(", ")))
+}
+
+/// The first step for a pool that fills up, if much of it is dead.
+pub(super) fn remedy(space: Option<&Space>) -> Option<Sentence> {
+    let space = space.filter(|space| space.reclaimable_bytes > space.total_bytes / RECLAIMABLE_SHARE_MIN)?;
+    Some(sentence!("full.space.reclaim", bytes = space.reclaimable_bytes))
+}
+
+/// Whether a detail of the answer has stored sizes or names of processes, which tenants do not see.
+pub(crate) fn is_for_operators(detail: &Sentence) -> bool {
+    detail.code.starts_with("full.space.")
+}
+
 /// Why nothing can be written, if so.
 pub(super) fn read_only(survey: &Survey) -> Option<Sentence> {
     let causes = [
@@ -146,29 +186,30 @@ pub(super) fn blocks_rebuild(survey: &Survey) -> bool {
 }
 
 fn measure(survey: &Survey) -> Capacity {
-    let total_bytes = usable(survey, |entry| entry.total_bytes);
-    let free_bytes = if survey.health.lacks_space { 0 } else { usable(survey, |entry| entry.available_bytes) };
+    let total_bytes = usable(survey, |entry| (entry.total_bytes, 0));
+    let available =
+        |entry: &DiskEntry| (entry.available_bytes.saturating_sub(entry.free_slot_bytes), entry.free_slot_bytes);
+    let free_bytes = if survey.health.lacks_space { 0 } else { usable(survey, available) };
     let share_used = total_bytes.saturating_sub(free_bytes) as f64 / total_bytes.max(1) as f64;
     Capacity { stored_bytes: survey.stored_bytes(), free_bytes, total_bytes, share_used, full_at_ms: None }
 }
 
-/// The users' bytes that fit into `space`. A disk takes only so many shards of a chunk, so part of a disk that is much
-/// larger than the others cannot be used.
-fn usable(survey: &Survey, space: fn(&DiskEntry) -> u64) -> u64 {
-    let policy = survey.policy();
-    let capacity = |disks: Vec<&DiskEntry>| {
-        let open = || disks.iter().filter(|entry| !entry.row.gives_up_shards());
-        Some((open().map(|entry| space(entry)).max()?, (open().count() * policy.parity().max(1)) as u64))
+/// The users' bytes that fit, if each disk has the bytes that `space` returns: those of its file system, and its own.
+fn usable(survey: &Survey, space: fn(&DiskEntry) -> (u64, u64)) -> u64 {
+    let disks = Vec::from_iter(survey.working().filter(|entry| !entry.row.gives_up_shards()));
+    let has_hard_disks = disks.iter().any(|entry| entry.row.device() == DeviceClass::Hdd);
+    let rooms = Vec::from_iter(disks.iter().map(|entry| {
+        let (shared_bytes, own_bytes) = space(entry);
+        let has_metadata = has_hard_disks && entry.row.device() == DeviceClass::Ssd && !entry.row.replica.is_empty();
+        let log_bytes = if entry.row.replica.is_empty() { 0 } else { LOG_GROWTH_BYTES };
+        let kept_bytes = if has_metadata { entry.total_bytes / METADATA_SHARE } else { log_bytes };
+        let shared_bytes = shared_bytes.saturating_sub(kept_bytes);
+        DiskRoom { place: entry.place(), domain: &entry.row.domain, shared_bytes, own_bytes }.for_grants()
+    }));
+    let domains = by_domain(&rooms);
+    let bytes = match fillable(domains.values().copied(), survey.policy()) {
+        0 => fillable(domains.values().copied(), survey.fallback_policy()),
+        bytes => bytes,
     };
-    let mut filesystems: Vec<(u64, u64)> = survey.filesystems().into_values().filter_map(capacity).collect();
-    filesystems.sort_by_key(|(bytes, shards_max)| bytes / shards_max);
-    let mut bytes = filesystems.iter().map(|(bytes, _)| bytes).sum::<u64>();
-    let mut shards = policy.shards() as u64;
-    while let Some((largest, shards_max)) = filesystems.pop()
-        && shards_max < shards
-        && largest / shards_max > bytes / shards
-    {
-        (bytes, shards) = (bytes - largest, shards - shards_max);
-    }
-    bytes / shards * policy.needed() as u64
+    bytes - bytes / OVERHEAD_SHARE
 }

@@ -119,7 +119,13 @@ impl Evidence<'_> {
             ("read_only", capacity::read_only(survey)),
             ("no_room_to_rebuild", capacity::blocks_rebuild(survey).then(blocked)),
         ];
-        causes.into_iter().filter_map(|(code, cause)| Some(finding(code, Level::Trouble, cause?))).collect()
+        let found = causes.into_iter().filter_map(|(code, cause)| Some(finding(code, Level::Trouble, cause?)));
+        let with_remedy = |found: Finding| {
+            let is_for_room = found.code == "read_only" && survey.health.lacks_space;
+            let remedy = is_for_room.then(|| capacity::remedy(super::space::account(survey).as_ref())).flatten();
+            Finding { remedy: remedy.unwrap_or(found.remedy), ..found }
+        };
+        found.map(with_remedy).collect()
     }
 
     /// Reports a cluster that has grown but still stores data without redundancy. A cluster keeps its initial

@@ -12,7 +12,7 @@ pub mod reporter;
 pub mod roll_call;
 pub mod survey;
 
-mod capacity;
+pub(crate) mod capacity;
 mod events;
 pub mod findings;
 mod inventory;
@@ -21,6 +21,7 @@ mod progress;
 mod remotes;
 mod safety;
 pub mod second_site;
+pub(crate) mod space;
 mod speed;
 mod units;
 

@@ -1,5 +1,6 @@
 //! Sends the leader this process's request counts and, from a server, its version, clock, certificates and drives.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,16 +12,22 @@ use client::meta::MetaClient;
 use futures_util::future::{OptionFuture, join};
 use platform::Platform;
 use platform::clock::Instant;
+use platform::disk::reserve;
+use platform::disk::usage::{DirectoryUsage, usage_of};
 use platform::hardware::{self, Drive};
 use platform::tls::MutualTls;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::ask;
+use proto::disk::store_files::is_data_file;
 use proto::query::health::{FailingWorker, ProcessReport, RequestCounts, ServerReport, StoreReport};
+use proto::space::DirectorySpace;
 use s3_gateway::gateway::Gateway;
 use types::ids::StoreId;
 use types::latency::{Histogram, LastMinute};
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// A report waits this long for the measurements of the directories. One that takes longer goes with the next report.
+const MEASURING_TIME: Duration = Duration::from_millis(10);
 /// A disk's typical latency is the median over this many seconds with traffic, so that one stall does not count.
 const SAMPLES: usize = 7;
 /// How long a latency sample stays valid. Clients avoid a slow disk, so it gets few new samples.
@@ -99,13 +106,19 @@ impl Reporter {
         let platform = self.meta.platform();
         let now_s = platform.clock().now().saturating_since(Instant(0)).as_secs();
         let mut known = std::mem::take(&mut self.stores);
-        let mut reports = Vec::new();
+        let mut watched = Vec::new();
         for store in stores {
             let mut watch = known.remove(&store.id).unwrap_or_default();
             if watch.drive.is_none() {
                 let path = store.path.clone();
                 watch.drive = Some(platform.blocking_pool().run(move || hardware::drive_of(&path)).await);
             }
+            watch.measure_space(platform, &store);
+            watched.push((store, watch));
+        }
+        platform.clock().sleep(MEASURING_TIME).await;
+        let mut reports = Vec::new();
+        for (store, mut watch) in watched {
             reports.push(watch.report(&store, now_s));
             self.stores.insert(store.id, watch);
         }
@@ -150,9 +163,30 @@ struct StoreWatch {
     recent_reads: LastMinute,
     reads: TypicalLatency,
     writes: TypicalLatency,
+    space: Rc<Cell<Option<DirectorySpace>>>,
 }
 
 impl StoreWatch {
+    /// Measures the directory in the background, unless that is under way. So a disk that hangs delays no report.
+    fn measure_space(&self, platform: &Platform, store: &StoreStatus) {
+        if Rc::strong_count(&self.space) > 1 {
+            return;
+        }
+        let space = Rc::clone(&self.space);
+        let pool_of = platform.clone();
+        let path = store.path.clone();
+        let StoreStatus { free_slot_bytes, open_bytes, reserve_bytes, .. } = *store;
+        platform.tasks().spawn(async move {
+            let usage = pool_of.blocking_pool().run(move || usage_of(&path)).await;
+            space.set(usage.ok().map(|usage| DirectorySpace {
+                free_slot_bytes,
+                open_bytes,
+                reserve_bytes,
+                ..by_kind(&usage)
+            }));
+        });
+    }
+
     fn report(&mut self, store: &StoreStatus, now_s: u64) -> StoreReport {
         let Drive { device, bay, serial, model } = self.drive.clone().unwrap_or_default();
         let reads = store.reads.histogram();
@@ -166,8 +200,22 @@ impl StoreWatch {
             read_p99_us: self.recent_reads.sum(now_s).percentile_us(99).unwrap_or(0),
             typical_read_us: self.reads.sample(now_s, reads),
             typical_write_us: self.writes.sample(now_s, store.appends.histogram()),
+            space: self.space.get(),
         }
     }
+}
+
+fn by_kind(usage: &DirectoryUsage) -> DirectorySpace {
+    let DirectoryUsage { total_bytes, used_bytes, available_bytes, .. } = *usage;
+    let mut space = DirectorySpace { total_bytes, used_bytes, available_bytes, ..DirectorySpace::default() };
+    for (name, bytes) in &usage.entries {
+        match name.as_str() {
+            reserve::NAME => space.reserve_file_bytes += bytes,
+            name if is_data_file(name) => space.data_bytes += bytes,
+            _ => space.metadata_bytes += bytes,
+        }
+    }
+    space
 }
 
 #[derive(Default)]

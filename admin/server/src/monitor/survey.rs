@@ -7,6 +7,7 @@ use proto::level;
 use proto::query::health::{HealthView, ReplicaProgress, ServerReport, StoreReport};
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::SaturatedCounter;
+use proto::space::Compression;
 use proto::verdict::Sickness;
 use rpc::peers::split_address;
 use types::redundancy::Redundancy;
@@ -24,6 +25,7 @@ pub struct Survey {
     /// The machines that have a disk or a voter, and whether each answers.
     pub machines: BTreeMap<String, bool>,
     pub saturated_counter: Option<Box<SaturatedCounter>>,
+    pub compression: Compression,
     feature_level: u64,
     policy: Option<Redundancy>,
     /// The redundancies of the storage classes that have one of their own.
@@ -57,6 +59,7 @@ impl Survey {
                 .filter_map(|class| class.redundancy.policy())
                 .collect(),
             saturated_counter: view.cluster.as_ref().and_then(|cluster| cluster.saturated_counter.clone()),
+            compression: view.cluster.as_ref().map(|cluster| cluster.compression()).unwrap_or_default(),
             feature_level: view.cluster.as_ref().map_or(0, |cluster| cluster.feature_level),
             policy: view.cluster.and_then(|cluster| cluster.redundancy.policy()),
             stores: stores.map(|store| (store.store, store.clone())).collect(),
@@ -97,6 +100,11 @@ impl Survey {
     /// The redundancy of new data.
     pub fn policy(&self) -> Redundancy {
         self.policy.unwrap_or(Redundancy::Copies(1))
+    }
+
+    /// What is written instead while that cannot be placed.
+    pub fn fallback_policy(&self) -> Redundancy {
+        self.policies().next().unwrap_or(self.policy())
     }
 
     /// Every redundancy that a write may need. Unless a node is too old for that, copies stand in for stripes.

@@ -10,7 +10,7 @@ use proto::query::health::{
     Exposure, FailingWorker, HealthView, ReplicaProgress, ReplicaWithoutRoom, RequestCounts, ServerReport, StoreReport,
 };
 use proto::query::{DiskEntry, StatusView};
-use proto::rows::{ClusterRow, DiskRow, SaturatedCounter};
+use proto::rows::{ClusterRow, DiskRow, SPACE_MIN, SaturatedCounter};
 use proto::verdict::{Sickness, Verdict};
 use types::latency::Histogram;
 use types::redundancy::Redundancy;
@@ -30,6 +30,14 @@ struct Cluster {
     health: HealthView,
     row: ClusterRow,
     assessor: Assessor,
+}
+
+/// What new chunks can take of a disk with 600 GiB available.
+const ROOM: u64 = 600 * GIB - SPACE_MIN - super::capacity::LOG_GROWTH_BYTES;
+
+/// The part of some room that is called free.
+fn promised(bytes: u64) -> u64 {
+    bytes - bytes / 25
 }
 
 impl Cluster {
@@ -101,12 +109,12 @@ impl Cluster {
 fn safety_counts_file_systems_machines_and_the_metadata() {
     let three = Cluster::of_three().after(0);
     assert_eq!(three.safe.sentence.text, "Yes. Any one machine can fail and nothing is lost.");
-    assert_eq!((three.safety.survives_disks, three.room.free_bytes, three.findings.len()), (1, 600 * GIB, 0));
+    assert_eq!((three.safety.survives_disks, three.room.free_bytes, three.findings.len()), (1, promised(ROOM), 0));
     assert_eq!(Cluster::on([("a", 1), ("a", 2), ("a", 3)]).after(0).safe.sentence.code, "safe.one_machine");
     assert_eq!(Cluster::on([("a", 1), ("a", 2), ("b", 3)]).after(0).safety.must_run, ["a"]);
     assert_eq!(Cluster::on([("a", 1), ("a", 1), ("a", 3)]).after(0).safe.sentence.code, "safe.no_spare");
     let one = Cluster::on([("a", 1); 3]).after(0);
-    assert_eq!((one.safe.sentence.code.as_str(), one.room.free_bytes), ("safe.one_disk", 200 * GIB));
+    assert_eq!((one.safe.sentence.code.as_str(), one.room.free_bytes), ("safe.one_disk", promised(ROOM / 3)));
 }
 
 #[test]
@@ -161,7 +169,7 @@ fn an_empty_or_unchecked_cluster_is_not_called_whole() {
 fn a_huge_disk_beside_small_ones_counts_only_as_far_as_it_can_be_used() {
     let mut cluster = Cluster::of_three();
     cluster.disks[0].available_bytes = 100_000 * GIB;
-    assert_eq!(cluster.after(0).room.free_bytes, 1200 * GIB);
+    assert_eq!(cluster.after(0).room.free_bytes, promised(2 * ROOM));
 }
 
 #[test]
@@ -322,7 +330,7 @@ fn an_outage_keeps_the_last_figures_and_makes_two_events() {
     (0..3).for_each(|attempt| cluster.assessor.observe_silence(START_MS + attempt));
     let overview = cluster.assessor.overview(START_MS + MINUTE_MS);
     assert_eq!((overview.stale_since_ms, overview.safe.level), (Some(START_MS), Level::Trouble));
-    assert_eq!(overview.room.free_bytes, 600 * GIB);
+    assert_eq!(overview.room.free_bytes, promised(ROOM));
     assert!(overview.findings[0].remedy.text.contains("alder, birch and cedar"));
     cluster.after(MINUTE_MS);
     cluster.after(MINUTE_MS);

@@ -1,5 +1,6 @@
 //! Full, sealed chunks. They go through a chunk's real life: granted to a session, referred to by an object, sealed and
-//! released. So deleting one of the objects `chunks/N` deletes its chunks and their shards.
+//! released. So deleting one of the objects `chunks/N` deletes its chunks and their shards. Their rows then get the
+//! result of a compression, so that no job tries to read them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use proto::keys;
 use proto::meta::{ChunkEntry, EndSession, GrantChunks, NewBody, PlannedChunk, RegisterSession, SealChunk};
 use proto::operations::Body;
 use proto::outcome::Registered;
-use proto::rows::{ClusterRow, DiskRow, ExtentRow, ShardRow};
+use proto::rows::{ClusterRow, DiskRow, ExtentRow, Frames, ShardRow};
+use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
 use crate::Fallible;
@@ -20,6 +22,9 @@ use crate::commands::{CommandBatch, Commands};
 const CHUNKS_PER_OBJECT: u64 = 32;
 /// Sets of disks that are planned; further chunks repeat them. Planning costs more than all else that a chunk needs.
 const PLACEMENTS_MAX: u64 = 4096;
+/// A compressed chunk keeps this part of its size.
+const COMPRESSED_SHARE: u64 = 3;
+const FRAME_SIZE: u32 = 64 << 10;
 
 /// The shards of the new chunks.
 pub struct PlacedShards {
@@ -30,15 +35,27 @@ pub struct PlacedShards {
 }
 
 /// Adds `count` chunks of the cluster's redundancy and capacity.
-pub fn add(commands: &mut Commands, random: &Random, count: u64) -> Fallible<PlacedShards> {
+pub fn add(commands: &mut Commands, random: &Random, count: u64, compresses: bool) -> Fallible<PlacedShards> {
     let cluster = commands.cluster()?;
     let policy = cluster.redundancy.policy().ok_or("the cluster has no valid redundancy")?;
     let planned = plan(policy, &commands.numbered(keys::table::DISK)?, random, count.min(PLACEMENTS_MAX))?;
     let mut planned = planned.iter().cycle().cloned();
-    let register = Body::RegisterSession(RegisterSession { name: "fabricate".into(), nonce: random.next_u64() });
+    let register = Body::RegisterSession(RegisterSession {
+        name: "fabricate".into(),
+        nonce: random.next_u64(),
+        known_level: proto::level::CURRENT,
+    });
     let session = commands.batch(|batch| batch.apply(register))?.read::<Registered>().id;
-    let len_bytes = policy.shard_len(cluster.chunk_capacity, cluster.cell_size);
-    let mut writer = Writer { session, cluster, placed: PlacedShards { len_bytes, by_disk: BTreeMap::new() } };
+    let logical_len = cluster.chunk_capacity;
+    let stored_len = if compresses { logical_len / COMPRESSED_SHARE } else { logical_len };
+    let frames = Frames { logical_len, stored_len, frame_size: FRAME_SIZE, table_crc: random.next_u64() };
+    let mut writer = Writer {
+        session,
+        written_len: policy.shard_len(logical_len, cluster.cell_size),
+        frames: compresses.then_some(frames),
+        placed: PlacedShards { len_bytes: policy.shard_len(stored_len, cluster.cell_size), by_disk: BTreeMap::new() },
+        cluster,
+    };
     for object in 0..count.div_ceil(CHUNKS_PER_OBJECT) {
         let chunks_count = CHUNKS_PER_OBJECT.min(count - object * CHUNKS_PER_OBJECT);
         let chunks = planned.by_ref().take(chunks_count as usize).collect();
@@ -69,6 +86,9 @@ fn plan(policy: Redundancy, disks: &[(u64, DiskRow)], random: &Random, count: u6
 struct Writer {
     session: u64,
     cluster: ClusterRow,
+    /// The length of a shard at its seal, before any compression.
+    written_len: u64,
+    frames: Option<Frames>,
     placed: PlacedShards,
 }
 
@@ -94,12 +114,17 @@ impl Writer {
             let seal = SealChunk {
                 chunk,
                 epoch: row.epoch,
-                len: self.placed.len_bytes,
+                len: self.written_len,
                 keep,
                 release: true,
                 ..SealChunk::default()
             };
             batch.apply(Body::SealChunk(seal))?;
+            batch.change_chunk(ChunkId(chunk), |row| {
+                row.set_layout(redundancy, self.frames);
+                row.sealed_len = self.placed.len_bytes;
+                row.stays_plain = self.frames.is_none();
+            })?;
             for ShardRow { disk, placement, index, .. } in row.shards {
                 self.placed.by_disk.entry(disk).or_default().push(ShardName { placement, chunk, index });
             }

@@ -9,7 +9,8 @@ use proto::keys;
 use proto::meta::{NewBody, PutObject};
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
-use proto::rows::{BucketKind, BucketRow, ClusterRow, MetaRow};
+use proto::rows::{BucketKind, BucketRow, ChunkRow, ClusterRow, MetaRow};
+use types::ids::ChunkId;
 
 use crate::Fallible;
 
@@ -85,6 +86,14 @@ impl CommandBatch<'_> {
     /// Applies the `sequence`th command of a session, and acknowledges the earlier ones.
     pub fn apply_in_session(&mut self, session: u64, sequence: u64, body: Body) -> Fallible<Outcome> {
         self.apply_with(Command { session, sequence, floor: sequence - 1, ..Command::default() }, body)
+    }
+
+    /// Changes a chunk's row without a command, so only fields that no index or counter follows may change.
+    pub fn change_chunk(&mut self, chunk: ChunkId, change: impl FnOnce(&mut ChunkRow)) -> Fallible {
+        let mut row: ChunkRow = self.txn.get(&keys::chunk(chunk))?.ok_or("a new chunk has no row")?;
+        change(&mut row);
+        self.txn.put(keys::chunk(chunk), &row);
+        Ok(())
     }
 
     /// The command that stores an object in the bucket.

@@ -62,6 +62,9 @@ struct FillArgs {
     /// Full chunks of the cluster's redundancy, spread evenly over its disks
     #[arg(long, default_value_t = 0)]
     chunks: u64,
+    /// The chunks are compressed to a third; otherwise they are known not to compress
+    #[arg(long)]
+    compressed: bool,
     /// Small objects, whose bytes lie in the metadata
     #[arg(long, default_value_t = 0)]
     objects: u64,
@@ -104,7 +107,7 @@ async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
     let disks = commands.numbered(keys::table::DISK)?;
     let fills_stores = args.chunks > 0 && !args.metadata_only;
     let stores = fills_stores.then(|| Stores::find(&disks, &data_dirs)).transpose()?;
-    let placed = chunks::add(&mut commands, platform.random(), args.chunks)?;
+    let placed = chunks::add(&mut commands, platform.random(), args.chunks, args.compressed)?;
     objects::add(&mut commands, platform.random(), args.objects, args.object_bytes as usize)?;
     replicas::flush_and_close(platform, &states).await?;
     if let Some(stores) = stores {

@@ -94,6 +94,13 @@ impl SealedShard {
         &self.slots
     }
 
+    /// Its last slot, and the position at which the seal ends there.
+    pub fn end(&self) -> Option<(u64, u64)> {
+        let (index, position) = self.durable_tail;
+        let (last_index, last) = (0u32..).zip(self.slots.iter()).last()?;
+        (last_index == index).then_some((last.slot, position))
+    }
+
     /// The shard as it was before it was put among the sealed ones, but without its records.
     pub fn unpack(&self) -> Shard {
         let mut shard = Shard::new(self.key.chunk, self.key.placement, self.key.index, self.epoch);

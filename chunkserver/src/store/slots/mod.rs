@@ -34,6 +34,15 @@ pub struct Slots {
     batch_began: u64,
     /// Slots beyond the largest file that the file system allows. They are never free.
     unwritable: Range<u64>,
+    /// The slot whose unused end is being punched out. Its next shard would lose what it wrote there meanwhile.
+    trimming: Option<Trimming>,
+}
+
+#[derive(Debug)]
+struct Trimming {
+    slot: u64,
+    /// Its shard is gone, so it is free when the trim has ended.
+    is_freed: bool,
 }
 
 /// The slots that a record of the journal names.
@@ -123,7 +132,25 @@ impl Slots {
         }
     }
 
+    /// Keeps a slot in use from being taken again until [`Slots::end_trim`].
+    pub fn begin_trim(&mut self, slot: u64) {
+        assert!(self.trimming.is_none(), "one slot is trimmed at a time");
+        self.trimming = Some(Trimming { slot, is_freed: false });
+    }
+
+    pub fn end_trim(&mut self) {
+        let Some(Trimming { slot, is_freed }) = self.trimming.take() else { return };
+        self.unwritten.insert(slot);
+        if is_freed {
+            self.mark_free(slot);
+        }
+    }
+
     fn mark_free(&mut self, slot: u64) {
+        if let Some(trimming) = self.trimming.as_mut().filter(|trimming| trimming.slot == slot) {
+            trimming.is_freed = true;
+            return;
+        }
         self.filling.remove(&slot);
         if self.unwritten.remove(slot) { self.add_partial(slot) } else { self.add_written(slot) }
     }
@@ -248,6 +275,11 @@ impl Slots {
     /// Free slots that are fully or partially written.
     pub fn free_count(&self) -> u64 {
         self.free.count() + self.partial.count()
+    }
+
+    /// Free slots that are partially written. They take space, and yet do not count as available.
+    pub fn partial_count(&self) -> u64 {
+        self.partial.count()
     }
 
     /// Fully written free slots. Using them consumes no more space from the file system.

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::{ChunkPool, ChunkWriter, OpenChunk, WriteError};
-use crate::meta::Avoid;
+use crate::meta::{Avoid, MetaError};
 
 /// The most chunks in one grant.
 const GRANT_MAX: usize = 16;
@@ -23,6 +23,9 @@ const FASTER_CHUNKS_WAIT: Duration = Duration::from_millis(500);
 const USE_SLOW_FOR: Duration = Duration::from_secs(5);
 /// Pause after a failed grant before chunks are requested ahead of need again.
 const GRANT_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a write waits for space that is being freed, and how often it asks meanwhile. Clients of S3 wait for a minute.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(40);
+const ROOM_PAUSE: Duration = Duration::from_millis(200);
 
 impl ChunkWriter {
     /// Like [`ChunkWriter::chunk_with_room`], but falls back to reserved space when the disks are nearly full.
@@ -33,6 +36,28 @@ impl ChunkWriter {
                 self.chunk_with_room(pool, len).await
             }
             other => other,
+        }
+    }
+
+    /// Like [`ChunkWriter::chunk_with_room`], but waits while a full pool is freeing space. It adds that time to `waited`.
+    pub(super) async fn chunk_for_data(
+        &self,
+        pool: &Rc<ChunkPool>,
+        len: u64,
+        waited: &mut Duration,
+    ) -> Result<Rc<OpenChunk>, WriteError> {
+        let clock = self.platform().clock();
+        let is_room_coming =
+            || matches!(&*pool.failure.borrow(), Some((_, MetaError::Failed(failure))) if failure.is_room_coming());
+        loop {
+            let began = clock.now();
+            match self.chunk_with_room(pool, len).await {
+                Err(WriteError::NoSpace(_)) if *waited < ROOM_WAIT_MAX && is_room_coming() => {
+                    clock.sleep(ROOM_PAUSE).await
+                }
+                other => return other,
+            }
+            *waited += clock.now().saturating_since(began);
         }
     }
 

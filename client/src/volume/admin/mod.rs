@@ -27,6 +27,15 @@ pub(crate) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
     Ok(cluster.map_or(0, |row| row.feature_level))
 }
 
+/// What a new volume may have beside its size and redundancy.
+#[derive(Default)]
+pub struct VolumeOptions {
+    pub cipher: Option<Suite>,
+    pub provisioning: Option<Provisioning>,
+    /// Its chunks are never compressed.
+    pub stays_plain: bool,
+}
+
 /// Makes a volume that reads as zeroes, encrypted by a key of its own if a cipher is given.
 ///
 /// Fails if the name is taken or invalid, or if the size is invalid. An encrypted volume also fails if the cluster has
@@ -38,9 +47,15 @@ pub async fn create(
     size: u64,
     redundancy: Redundancy,
     partition: Partition,
-    cipher: Option<Suite>,
-    provisioning: Option<Provisioning>,
+    options: VolumeOptions,
 ) -> Result<VolumeRow, VolumeError> {
+    let VolumeOptions { cipher, provisioning, stays_plain } = options;
+    // A leader of an older version would drop the wish.
+    if stays_plain && level_of(meta).await? < level::COMPRESSION {
+        return Err(VolumeError::Refused(
+            "the cluster is of a feature level without compression: bixi cluster finalize".into(),
+        ));
+    }
     if cipher.is_some() {
         // Check the level here, because a leader of an older version would silently create an unencrypted volume.
         if level_of(meta).await? < level::ENCRYPTION {
@@ -49,8 +64,14 @@ pub async fn create(
         }
     }
     let encryption = cipher.map(|suite| Encryption { suite: suite.number(), ..Encryption::default() });
-    let body =
-        CreateVolume { name: name.into(), size, redundancy: RedundancyRow::from(redundancy), encryption, provisioning };
+    let body = CreateVolume {
+        name: name.into(),
+        size,
+        redundancy: RedundancyRow::from(redundancy),
+        encryption,
+        provisioning,
+        stays_plain,
+    };
     let outcome = meta.command(partition, Body::CreateVolume(body)).await.map_err(meta_error)?;
     outcome
         .volume

@@ -47,14 +47,23 @@ impl Volume {
             }
             self.checkpoint().await?;
         }
+        if self.awaits_room() {
+            // Only a released chunk is compressed.
+            self.0.journal.release_last_moved();
+        }
         Ok(())
+    }
+
+    /// Whether compaction may be able to go on in a moment, when what it has written is compressed.
+    pub(crate) fn awaits_room(&self) -> bool {
+        self.0.compaction.expansion.borrow().awaits_room(self.0.platform.clock().now())
     }
 
     /// Whether compaction or defragmentation would have work to do if the volume were idle.
     pub(crate) async fn is_untidy(&self) -> Result<bool, VolumeError> {
         let kept_below = self.kept_below().await?;
         let waste = if self.0.journal.is_striped() { Waste::Stripes } else { Waste::Idle };
-        Ok(self.worth_compacting_for(waste, kept_below, &[]).is_some() || self.is_worth_defragmenting(kept_below))
+        Ok(self.least_alive_of(self.full(kept_below, &[]), waste).is_some() || self.is_worth_defragmenting(kept_below))
     }
 
     /// Empties as many chunks as one checkpoint should drop, the restripe backlog first. Returns whether it emptied
@@ -77,6 +86,8 @@ impl Volume {
                     None => moving.insert(MovePipeline::new(self).await?),
                 };
                 if !self.empty(chunk, moving).await? {
+                    // These are left out anyway, and may be most of the volume's chunks.
+                    passed.pop_if(|chunk| self.must_wait(*chunk, self.0.map.index.borrow().live_of(*chunk)));
                     continue;
                 }
             }
@@ -113,7 +124,9 @@ impl Volume {
             Ok(None) => return Ok(false),
             Err(error) => return Err(read_error(error)),
         };
-        if !self.may_move(chunk, sealed.len).await? {
+        let live = self.0.map.index.borrow().live_of(chunk);
+        self.0.compaction.expansion.borrow_mut().note_sealed(chunk, sealed);
+        if self.must_wait(chunk, live) || !self.may_move(live, sealed.len).await? {
             return Ok(false);
         }
         let mut records = Records::new(reader, chunk, sealed, self.0.id);
@@ -150,14 +163,20 @@ impl Volume {
                 at += len;
             }
         }
+        let now = self.0.platform.clock().now();
+        self.0.compaction.expansion.borrow_mut().note_emptied(chunk, live, self.0.meta.advice(), now);
         self.0.platform.cover("volume chunk is copied out");
         Ok(true)
     }
 
+    fn must_wait(&self, chunk: u64, live: u64) -> bool {
+        let now = self.0.platform.clock().now();
+        self.0.compaction.expansion.borrow().must_wait(chunk, live, self.0.meta.advice(), now)
+    }
+
     /// Whether a chunk may be emptied now. A full disk causes chunks to be sealed short. Merging such a chunk frees
     /// nothing if all its data is live, so that waits until the disks have room.
-    async fn may_move(&self, chunk: u64, sealed_len: u64) -> Result<bool, VolumeError> {
-        let live = self.0.map.index.borrow().live_of(chunk);
+    async fn may_move(&self, live: u64, sealed_len: u64) -> Result<bool, VolumeError> {
         if self.0.journal.is_striped() || live < sealed_len - sealed_len / 8 {
             return Ok(true);
         }
@@ -220,18 +239,20 @@ impl Volume {
     /// The chunk to empty next, and the bytes held above the allowance. Chunks below `kept_below` come last and have an
     /// allowance of their own, because data copied out of them is stored twice until the snapshots are deleted.
     fn worth_compacting(&self, kept_below: u64, passed: &[u64]) -> Option<(u64, u64)> {
-        self.worth_compacting_for(self.waste(), kept_below, passed)
+        let mut full = self.full(kept_below, passed);
+        full.iter_mut().for_each(|chunks| chunks.retain(|(live, chunk)| !self.must_wait(*chunk, *live)));
+        self.least_alive_of(full, self.waste())
     }
 
-    fn worth_compacting_for(&self, waste: Waste, kept_below: u64, passed: &[u64]) -> Option<(u64, u64)> {
+    fn least_alive_of(&self, [free, kept]: [Vec<(u64, u64)>; 2], waste: Waste) -> Option<(u64, u64)> {
         let chunk_len = self.0.config.chunk_len;
-        let [free, kept] = self.full(kept_below, passed);
         least_alive(free, chunk_len, waste).or_else(|| least_alive(kept, chunk_len, Waste::Kept))
     }
 
     fn waste(&self) -> Waste {
         let idle_for = self.0.platform.clock().now().saturating_since(self.0.queue.changed());
         match self.0.journal.is_striped() {
+            _ if self.0.meta.advice().is_short_of_room => Waste::Idle,
             true => Waste::Stripes,
             false if self.0.for_maintenance => Waste::Idle,
             false if idle_for >= self.0.config.idle * IDLE_FACTOR => Waste::Idle,

@@ -130,6 +130,10 @@ impl Volume {
         // If defragmentation fails, continue anyway, so that space is still reclaimed.
         let defragmented = self.defragment_all().await;
         self.compact().await?;
+        while self.ended().is_none() && self.awaits_room() {
+            self.0.platform.clock().sleep(self.0.config.period).await;
+            self.compact().await?;
+        }
         let is_wanted = async || Ok::<bool, VolumeError>(named(&self.0.meta, &self.0.name).await?.is_flattening);
         while self.ended().is_none() && is_wanted().await? {
             self.0.flattening.is_wanted.set(true);

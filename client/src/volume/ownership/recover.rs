@@ -19,6 +19,7 @@ use proto::meta::ChunkEntry;
 use proto::operations::Body;
 use proto::query::AskChunks;
 use proto::refusal::Refusal;
+use proto::rows::ChunkRow;
 use proto::rows::ChunkState;
 use proto::volume::{AttachVolume, SnapshotRow, VolumeRow};
 use proto::volume_index::PageRow;
@@ -192,8 +193,10 @@ async fn recover(
     }
     let sealed = seal_all(meta, &later).await?;
     let sealed_at = clock.now();
-    let ends: BTreeMap<u64, SealedChunk> =
-        sealed.iter().map(|entry| (entry.chunk, SealedChunk::of(&entry.row))).collect();
+    let goes_by_shards = context.meta.platform().injected(InjectedBug::LengthFromShards);
+    let end_of =
+        |row: &ChunkRow| SealedChunk::of(&ChunkRow { frames: row.frames.filter(|_| !goes_by_shards), ..row.clone() });
+    let ends: BTreeMap<u64, SealedChunk> = sealed.iter().map(|entry| (entry.chunk, end_of(&entry.row))).collect();
     reader.learn(sealed);
     meta.platform().cover("volume journal is sealed");
     let mut index = match row.base_to_read() {

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 
+use super::expansion::Expansion;
+
 /// Delay of a write when the volume exceeds its space allowance by one chunk. It scales with the square of the excess.
 const SLOWED: Duration = Duration::from_millis(10);
 /// The write size for which that delay holds. A smaller write waits proportionally less, and no longer than its usual
@@ -33,6 +35,7 @@ pub(crate) struct CompactionPolicy {
     striped: RefCell<BTreeSet<u64>>,
     /// When the disks last had no room for moves that free nothing.
     no_room: Cell<Option<Instant>>,
+    pub expansion: RefCell<Expansion>,
 }
 
 impl CompactionPolicy {
@@ -44,6 +47,7 @@ impl CompactionPolicy {
             small_write: Cell::default(),
             striped: RefCell::default(),
             no_room: Cell::new(None),
+            expansion: RefCell::default(),
         }
     }
 
@@ -111,7 +115,8 @@ pub(crate) enum Waste {
     /// As much dead data as live data. This applies to copies with active writers, where moving data costs as much as
     /// writing it and is therefore done seldom.
     Copies,
-    /// An eighth of the live data. This applies to copies of an idle volume, so that trimmed space is returned.
+    /// An eighth of the live data. This applies to copies of an idle volume, so that trimmed space is returned, and to
+    /// all volumes while the pool is short of room.
     Idle,
     /// Half of the live data. This applies to chunks that snapshots may need, because data copied out of them is stored
     /// twice until the snapshots are deleted.

@@ -3,3 +3,4 @@
 pub(super) mod checkpointer;
 pub(super) mod compaction_policy;
 pub(super) mod defrag_queue;
+pub(super) mod expansion;

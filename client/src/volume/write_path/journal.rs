@@ -40,6 +40,8 @@ pub(crate) struct Journal {
     appended: Cell<u64>,
     /// Chunks that this owner has filled with moved data only.
     moved: RefCell<BTreeSet<u64>>,
+    /// The chunk that took the last moved data.
+    last_moved: Cell<Option<u64>>,
     pub counts: Cell<Counts>,
 }
 
@@ -95,6 +97,7 @@ impl Journal {
             record_max,
             appended: Cell::new(0),
             moved: RefCell::default(),
+            last_moved: Cell::default(),
             counts: Cell::default(),
         }
     }
@@ -185,8 +188,15 @@ impl Journal {
         if layout.chunk_policy != self.chunk_policy {
             self.moved.borrow_mut().insert(chunk.0);
         }
+        self.last_moved.set(Some(chunk.0));
         self.count(|counts| counts.append(record_kind::MOVED, len));
         Ok((chunk.0, offset, open))
+    }
+
+    /// Appends no more to the chunk that took the last moved data, as if it were full.
+    pub(crate) fn release_last_moved(&self) {
+        let last = self.last_moved.take();
+        self.writer.release_chunks(|chunk| Some(chunk) == last);
     }
 
     /// Returns a predicate on (chunk, order): the chunk takes no more appends, and a replay that starts at `from_order`

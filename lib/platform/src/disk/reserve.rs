@@ -10,7 +10,8 @@ use super::{Disk, DiskError, Open, Space};
 use crate::buffer::BLOCK;
 use crate::shared::Shared;
 
-const NAME: &str = "reserve";
+/// The name of the file.
+pub const NAME: &str = "reserve";
 /// The least released at once: the file system needs some of it for its own tables.
 const PIECE: u64 = 1 << 20;
 /// The most bytes by which the reserve grows in one step.

@@ -292,7 +292,7 @@ impl SimFile {
         let world = &disk.process.world;
         let ends_at = world.now() + disk.latency(Work::Write, total, Some(self.position(offset)));
         let end = offset + total as u64;
-        if let Err(failure) = self.check_write_at(end) {
+        if let Err(failure) = self.check_write_at(offset, end) {
             disk.complete_at(Work::Write, ends_at).await;
             return Err(failure);
         }
@@ -316,12 +316,12 @@ impl SimFile {
         Ok(())
     }
 
-    fn check_write_at(&self, end: u64) -> Result<(), DiskError> {
+    fn check_write_at(&self, offset: u64, end: u64) -> Result<(), DiskError> {
         self.disk.check_write("writing", &self.path)?;
         if self.disk.device.faults.borrow().file_size_max.is_some_and(|max| end > max) {
             return Err(DiskError::TooLarge { path: self.path.clone() });
         }
-        if !self.disk.device.has_room(self.state.borrow().growth_to(end)) {
+        if !self.disk.device.has_room(self.state.borrow().growth_to(end) + self.state.borrow().holes_in(offset..end)) {
             return Err(DiskError::Full { op: "writing", path: self.path.clone() });
         }
         Ok(())
@@ -350,14 +350,15 @@ impl SimFile {
         Ok(self.state.borrow().written())
     }
 
-    /// Simulates punching a hole by writing zeros to its sectors.
+    /// The hole appears when the call ends, so a write that overtakes it is lost.
     pub(crate) async fn punch(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        let mut at = 0;
-        while at < len {
-            let part = (len - at).min(1 << 20);
-            self.write_at(offset + at, vec![Buffer::zeros(part as usize)]).await?;
-            at += part;
-        }
+        let disk = &self.disk;
+        disk.process.check_alive().await;
+        disk.check_poison("punching", &self.path)?;
+        disk.finish(Work::Write, 0).await;
+        disk.check_write("punching", &self.path)?;
+        self.event("punches", offset, len);
+        self.state.borrow_mut().punch(offset..offset + len, disk.process.world.now());
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 //! of the sectors of the unflushed writes, in order. No time and no errors here: see `disk::simulated`.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -68,6 +68,8 @@ pub(crate) struct FileState {
     /// What the device holds of each page that `pending` changes; `None` is a hole.
     before: BTreeMap<u64, Option<Bytes>>,
     pending: Vec<Pending>,
+    /// The pages that were punched out. They hold zeros and take no room.
+    holes: BTreeSet<u64>,
 }
 
 /// A change that no flush has made durable.
@@ -118,7 +120,7 @@ impl Device {
 
     /// Bytes that files occupy.
     pub(crate) fn used(&self) -> u64 {
-        self.files.borrow().values().map(|file| file.borrow().len.next_multiple_of(BLOCK_U64)).sum()
+        self.files.borrow().values().map(|file| file.borrow().occupied()).sum()
     }
 
     /// Whether `more` bytes can be allocated.
@@ -217,6 +219,7 @@ impl Device {
         self.unlock();
         for file in self.files.borrow().values() {
             file.borrow_mut().cut_power(random);
+            file.borrow_mut().forget_undone_holes();
         }
     }
 }
@@ -241,7 +244,7 @@ impl FileState {
 
     pub(crate) fn written(&self) -> Vec<Range<u64>> {
         let mut found: Vec<Range<u64>> = Vec::new();
-        for page in self.pages.keys() {
+        for page in self.pages.keys().filter(|page| !self.holes.contains(page)) {
             let start = page * BLOCK_U64;
             let end = (page + 1) * BLOCK_U64;
             match found.last_mut() {
@@ -276,6 +279,27 @@ impl FileState {
         end.saturating_sub(self.len.next_multiple_of(BLOCK_U64))
     }
 
+    /// Bytes that a write to this range would allocate in its holes.
+    pub(crate) fn holes_in(&self, range: Range<u64>) -> u64 {
+        self.holes.range(range.start / BLOCK_U64..range.end / BLOCK_U64).count() as u64 * BLOCK_U64
+    }
+
+    fn occupied(&self) -> u64 {
+        self.len.next_multiple_of(BLOCK_U64).saturating_sub(self.holes.len() as u64 * BLOCK_U64)
+    }
+
+    /// Zeroes aligned bytes and frees their room; durable like a write.
+    pub(crate) fn punch(&mut self, range: Range<u64>, completes_at: u64) {
+        let pages = range.start / BLOCK_U64..range.end / BLOCK_U64;
+        self.write(range.start, &vec![Buffer::zeros(BLOCK); pages.clone().count()], completes_at, false);
+        self.holes.extend(pages);
+    }
+
+    fn forget_undone_holes(&mut self) {
+        let is_zero = |page: &u64| self.pages.get(page).is_some_and(|content| content[..] == [0; BLOCK]);
+        self.holes = self.holes.iter().copied().filter(is_zero).collect();
+    }
+
     /// Writes aligned `parts`; visible at once, durable with a flush that starts at or after `completes_at`.
     /// If `lost`, only the length changes.
     pub(crate) fn write(&mut self, offset: u64, parts: &[Bytes], completes_at: u64, lost: bool) {
@@ -290,6 +314,7 @@ impl FileState {
             return;
         }
         for (page, content) in (first_page..).zip(&pages) {
+            self.holes.remove(&page);
             let old = self.pages.insert(page, content.clone());
             self.before.entry(page).or_insert(old);
         }
@@ -302,6 +327,7 @@ impl FileState {
             let old = self.pages.remove(&page);
             self.before.entry(page).or_insert(old);
         }
+        self.holes.split_off(&len.div_ceil(BLOCK_U64));
         self.len = len;
         self.pending.push(Pending { completes_at, change: Change::Len(len) });
         self.zero_behind_end();

@@ -44,7 +44,12 @@ pub fn generation_of(name: &str) -> Option<u64> {
 
 /// Whether a store writes a file of this name.
 pub fn is_store_file(name: &str) -> bool {
-    name == DATA || name == CHECKPOINT || FurtherFile::parse(name).is_some() || generation_of(name).is_some()
+    is_data_file(name) || name == CHECKPOINT || generation_of(name).is_some()
+}
+
+/// Whether a file of this name holds slots.
+pub fn is_data_file(name: &str) -> bool {
+    name == DATA || FurtherFile::parse(name).is_some()
 }
 
 #[cfg(test)]

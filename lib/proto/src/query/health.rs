@@ -104,6 +104,9 @@ pub struct StoreReport {
     pub typical_read_us: u64,
     #[prost(uint64, tag = "8")]
     pub typical_write_us: u64,
+    /// Absent from older nodes, and until it is first measured.
+    #[prost(message, optional, tag = "9")]
+    pub space: Option<crate::space::DirectorySpace>,
 }
 
 /// Asks for status, disks, the cluster's row and [`HealthView`] in one call.

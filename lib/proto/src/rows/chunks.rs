@@ -41,6 +41,60 @@ impl RedundancyRow {
     }
 }
 
+/// A chunk's redundancy. That of a compressed chunk is in a field which older programs skip. They find no policy and fail, instead
+/// of serving frames as data.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ChunkRedundancy {
+    /// This field and the next two are those of [`RedundancyRow`].
+    #[prost(uint32, tag = "1")]
+    copies: u32,
+    #[prost(uint32, tag = "2")]
+    data: u32,
+    #[prost(uint32, tag = "3")]
+    parity: u32,
+    #[prost(message, optional, tag = "4")]
+    of_frames: Option<RedundancyRow>,
+}
+
+impl From<RedundancyRow> for ChunkRedundancy {
+    fn from(RedundancyRow { copies, data, parity }: RedundancyRow) -> ChunkRedundancy {
+        ChunkRedundancy { copies, data, parity, of_frames: None }
+    }
+}
+
+impl From<Redundancy> for ChunkRedundancy {
+    fn from(redundancy: Redundancy) -> ChunkRedundancy {
+        RedundancyRow::from(redundancy).into()
+    }
+}
+
+impl ChunkRedundancy {
+    /// The policy, `None` for numbers that cannot be one.
+    pub fn policy(&self) -> Option<Redundancy> {
+        self.of_frames.unwrap_or(self.for_older_programs()).policy()
+    }
+
+    /// What a program finds that does not know compression.
+    pub fn for_older_programs(&self) -> RedundancyRow {
+        RedundancyRow { copies: self.copies, data: self.data, parity: self.parity }
+    }
+}
+
+/// How a compressed chunk's logical bytes are stored: as zstd frames, followed by the table of their lengths.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Frames {
+    #[prost(uint64, tag = "1")]
+    pub logical_len: u64,
+    /// The bytes of frames and tables, without the padding of the last stripe.
+    #[prost(uint64, tag = "2")]
+    pub stored_len: u64,
+    /// The logical bytes of each frame but the last.
+    #[prost(uint32, tag = "3")]
+    pub frame_size: u32,
+    #[prost(fixed64, tag = "4")]
+    pub table_crc: u64,
+}
+
 /// A run of logical bytes in a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ExtentRow {
@@ -112,6 +166,9 @@ pub struct MoveRow {
     /// The length of each new shard after the transcode.
     #[prost(uint64, tag = "4")]
     pub sealed_len: u64,
+    /// The transcode compresses the chunk, so its commit brings the length. Since feature level 30.
+    #[prost(bool, tag = "5")]
+    pub compresses: bool,
 }
 
 /// Where a chunk is in its life cycle; read with [`ChunkRow::state()`].
@@ -128,7 +185,7 @@ pub enum ChunkState {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChunkRow {
     #[prost(message, required, tag = "1")]
-    pub redundancy: RedundancyRow,
+    pub redundancy: ChunkRedundancy,
     /// Bytes of a cell (erasure only).
     #[prost(uint64, tag = "2")]
     pub cell_size: u64,
@@ -141,7 +198,7 @@ pub struct ChunkRow {
     /// 0 open, 1 sealed, 2 marked for deletion.
     #[prost(enumeration = "ChunkState", tag = "5")]
     pub state: i32,
-    /// Bytes of each *shard* when sealed.
+    /// Bytes of each *shard* when sealed. See [`ChunkRow::logical_len`] for those of the chunk.
     #[prost(uint64, tag = "6")]
     pub sealed_len: u64,
     /// The session it was granted to.
@@ -170,6 +227,57 @@ pub struct ChunkRow {
     /// The storage class whose redundancy it keeps, whatever the cluster's is; 0 = none.
     #[prost(uint32, tag = "15")]
     pub class: u32,
+    /// Present if it is compressed. This and the rest since feature level 30.
+    #[prost(message, optional, tag = "16")]
+    pub frames: Option<Frames>,
+    /// It is never compressed: that would save too little, or its volume does not want it.
+    #[prost(bool, tag = "17")]
+    pub stays_plain: bool,
+    /// The cluster clock at its release, in seconds; 0 if that was at a lower feature level.
+    #[prost(uint64, tag = "18")]
+    pub released_clock_s: u64,
+}
+
+impl ChunkRow {
+    /// The logical bytes of a sealed chunk. Only whole stripes count, because no byte of a stripe that the seal cut short was
+    /// ever acknowledged.
+    pub fn logical_len(&self) -> u64 {
+        self.frames.map_or_else(|| self.stored_len(), |frames| frames.logical_len)
+    }
+
+    /// The bytes that a sealed chunk's redundancy protects: its frames if it is compressed, and else its logical bytes.
+    pub fn stored_len(&self) -> u64 {
+        let cell = self.cell_size.max(1);
+        match (self.frames, self.redundancy.policy()) {
+            (Some(frames), _) => frames.stored_len,
+            (None, Some(Redundancy::Erasure { data, .. })) => {
+                (self.sealed_len / cell * cell).saturating_mul(data.into())
+            }
+            (None, _) => self.sealed_len,
+        }
+    }
+
+    /// The bytes of each shard. Of an open chunk, only the committed ones are known.
+    pub fn shard_len(&self) -> u64 {
+        match self.state() {
+            ChunkState::Open => self.committed_len / self.redundancy.policy().map_or(1, Redundancy::needed) as u64,
+            _ => self.sealed_len,
+        }
+    }
+
+    /// Whether its live bytes would take more room than it does, if they were written out uncompressed.
+    pub fn grows_by_compaction(&self) -> bool {
+        self.frames.is_some_and(|frames| self.live_bytes > frames.stored_len)
+    }
+
+    /// Says how the chunk is stored from now on.
+    pub fn set_layout(&mut self, redundancy: RedundancyRow, frames: Option<Frames>) {
+        self.frames = frames;
+        self.redundancy = match frames {
+            Some(_) => ChunkRedundancy { of_frames: Some(redundancy), ..ChunkRedundancy::default() },
+            None => redundancy.into(),
+        };
+    }
 }
 
 /// A placement whose shard is to be deleted from its disk.

@@ -5,6 +5,7 @@ use prost::bytes::Bytes;
 
 use super::{DeviceClass, RedundancyRow};
 use crate::remote_place::RemoteClass;
+use crate::space::Compression;
 
 /// A session: one process start that may hold grants and send commands.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -24,6 +25,9 @@ pub struct SessionRow {
     /// The cluster clock at which the outcomes of an ended session may be deleted.
     #[prost(uint64, tag = "5")]
     pub kept_until_clock_ms: u64,
+    /// The highest feature level that its program knows; 0 if that is unknown. Since feature level 30.
+    #[prost(uint64, tag = "6")]
+    pub known_level: u64,
 }
 
 /// The outcome of a command, kept until the client has acknowledged it.
@@ -119,6 +123,15 @@ pub struct ClusterRow {
     /// Repair's percentage of a disk's time, if an operator has set it. Since feature level 28.
     #[prost(uint32, optional, tag = "40")]
     pub repair_share: Option<u32>,
+    /// Absent in an upgraded cluster until an operator sets it. Since feature level 30.
+    #[prost(message, optional, tag = "41")]
+    pub compression_setting: Option<Compression>,
+}
+
+impl ClusterRow {
+    pub fn compression(&self) -> Compression {
+        self.compression_setting.unwrap_or(Compression::OF_UPGRADED_CLUSTERS)
+    }
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

@@ -47,6 +47,9 @@ pub struct CreateVolume {
     pub encryption: Option<Encryption>,
     #[prost(message, optional, tag = "5")]
     pub provisioning: Option<Provisioning>,
+    /// Its chunks are never compressed.
+    #[prost(bool, tag = "6")]
+    pub stays_plain: bool,
 }
 
 /// Asks for the key of a volume, to encrypt and decrypt by.

@@ -143,6 +143,9 @@ pub struct VolumeRow {
     /// The paths of its NVMe hosts at the nodes that run. Only in answers to a watch, never stored.
     #[prost(message, repeated, tag = "44")]
     pub paths: Vec<NodePaths>,
+    /// Its chunks are never compressed. Since feature level 30.
+    #[prost(bool, tag = "45")]
+    pub stays_plain: bool,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.

@@ -188,6 +188,7 @@ fn create_volume(
         redundancy: cluster.redundancy,
         encryption: body.encryption.clone(),
         provisioning: described.provisioning,
+        stays_plain: false,
     };
     let mut volume = VolumeRow { created_ms: description.created_ms, ..volumes::create(txn, env, &new)? };
     volume_rows::save(txn, env, &mut volume);

@@ -31,11 +31,19 @@ impl World {
         let row = self.row(chunk).expect("chunk");
         let index = row.shards.iter().find(|shard| shard.disk == from).expect("shard").index;
         let shards = vec![ShardRow { index, disk, ..ShardRow::default() }];
-        let started = self.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None }));
+        let started =
+            self.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None, compresses: false }));
         if started.refusal().is_some() {
             return started.refusal();
         }
-        self.bare(Body::FinishMove(FinishMove { chunk, id: started.read::<MoveStarted>().id, commit: true })).refusal()
+        self.bare(Body::FinishMove(FinishMove {
+            chunk,
+            id: started.read::<MoveStarted>().id,
+            commit: true,
+            frames: None,
+            is_incompressible: false,
+        }))
+        .refusal()
     }
 }
 
@@ -75,10 +83,21 @@ fn open_chunk_and_pending_move_keep_a_disk_and_what_holds_no_bytes_does_not() {
     assert_eq!(world.move_shard(sealed, 1, 3), None);
     world.drain(&[1], false);
     let back = vec![ShardRow { index: 0, disk: 1, ..ShardRow::default() }];
-    let started = world.bare(Body::StartMove(StartMove { chunk: sealed, shards: back, target_redundancy: None }));
+    let started = world.bare(Body::StartMove(StartMove {
+        chunk: sealed,
+        shards: back,
+        target_redundancy: None,
+        compresses: false,
+    }));
     assert_eq!(started.refusal(), None);
     assert_eq!(world.remove(1, false), Some(Refusal::Disk), "a shard is on its way there");
-    world.bare(Body::FinishMove(FinishMove { chunk: sealed, id: started.read::<MoveStarted>().id, commit: false }));
+    world.bare(Body::FinishMove(FinishMove {
+        chunk: sealed,
+        id: started.read::<MoveStarted>().id,
+        commit: false,
+        frames: None,
+        is_incompressible: false,
+    }));
     assert_eq!(world.remove(1, false), None);
     assert!(world.row(open).expect("chunk").shards.iter().all(|shard| shard.disk != 1));
 }

@@ -56,10 +56,16 @@ fn chunks_drop_a_lost_disk_by_pages_and_nothing_is_moved_there_meanwhile() {
     };
     let shards = vec![ShardRow { index: 1, disk: 3, ..ShardRow::default() }];
     let chunk = chunks[6];
-    let moving =
-        world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None })).read::<MoveStarted>().id;
+    let moving = world
+        .bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None, compresses: false }))
+        .read::<MoveStarted>()
+        .id;
     world.bare(Body::LoseDisk(LoseDisk { disk: 3 }));
-    let finish = |commit| world.bare(Body::FinishMove(FinishMove { chunk, id: moving, commit })).refusal();
+    let finish = |commit| {
+        world
+            .bare(Body::FinishMove(FinishMove { chunk, id: moving, commit, frames: None, is_incompressible: false }))
+            .refusal()
+    };
     assert_eq!(finish(true), Some(Refusal::Chunk), "what it was copied from would go");
     assert_eq!(
         (world.drop_shards(3, 3).read::<Counted>().count, world.drop_shards(3, 3).read::<Counted>().count),
@@ -120,7 +126,11 @@ fn an_ended_session_is_deleted_once_it_holds_no_chunk_and_stays_ended() {
     assert_eq!((state(world.session), state(world.session + 1)), (SessionState::Ended, SessionState::NotRegistered));
     let late = Body::CreateBucket(CreateBucket { name: "late".into(), owner: "u".into(), ..CreateBucket::default() });
     assert_eq!(world.command(1, late).refusal(), Some(Refusal::NoSession));
-    let again = world.bare(Body::RegisterSession(RegisterSession { name: "t".into(), nonce: 7 }));
+    let again = world.bare(Body::RegisterSession(RegisterSession {
+        name: "t".into(),
+        nonce: 7,
+        known_level: proto::level::CURRENT,
+    }));
     assert_eq!(again.read::<Registered>().id, world.session + 1, "a late registration does not revive it");
 }
 

@@ -48,7 +48,7 @@ impl World {
     /// Switches to a new session, as if another process sent the commands. Returns the previous session and its
     /// sequence number.
     fn stranger(&mut self, nonce: u64) -> (u64, u64) {
-        let body = RegisterSession { name: "s".into(), nonce };
+        let body = RegisterSession { name: "s".into(), nonce, known_level: proto::level::CURRENT };
         let session = self.bare(Body::RegisterSession(body)).read::<Registered>().id;
         let before = (self.session, self.sequence);
         (self.session, self.sequence) = (session, 0);

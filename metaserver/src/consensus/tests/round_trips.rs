@@ -114,7 +114,11 @@ fn proposals_of_one_turn_travel_in_one_message_and_get_their_own_outcomes() {
         });
         let replica = group.replica(leader);
         let register = |nonce| {
-            let body = Body::RegisterSession(RegisterSession { name: "test".into(), nonce });
+            let body = Body::RegisterSession(RegisterSession {
+                name: "test".into(),
+                nonce,
+                known_level: proto::level::CURRENT,
+            });
             let command = Command { body: Some(body), ..Command::default() };
             let replica = &replica;
             async move { replica.propose(&command).await.expect("applied").read::<Registered>().id }
@@ -141,7 +145,11 @@ fn a_follower_applies_earlier_entries_while_it_writes_the_next() {
             while follower.0.writing.get().is_some() {
                 group.sleep_ms(1).await;
             }
-            let body = Some(Body::RegisterSession(RegisterSession { name: "test".into(), nonce }));
+            let body = Some(Body::RegisterSession(RegisterSession {
+                name: "test".into(),
+                nonce,
+                known_level: proto::level::CURRENT,
+            }));
             group.replica(leader).propose(&Command { body, ..Command::default() }).await.expect("applied");
         }
         // The follower learns of the remaining commits from heartbeats, when no write is under way.

@@ -34,7 +34,7 @@ impl Periodic for SessionExpiry {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        self.find_new_sessions(context)?;
+        let has_all = self.find_new_sessions(context)?;
         let now = context.platform.clock().now();
         let is_silent = |session: &u64| {
             let silence = context.liveness.borrow().session_silence(*session, now);
@@ -49,22 +49,30 @@ impl Periodic for SessionExpiry {
             self.live.remove(&session);
             context.liveness.borrow_mut().forget_session(session);
         }
+        if has_all {
+            context.space.programs.borrow_mut().note_live(context.replica.term(), &self.live, self.last_seen);
+        }
         release_chunks(context).await
     }
 }
 
 impl SessionExpiry {
     /// Adds the sessions that were registered since the last round. Session numbers only rise, so each row is read
-    /// once.
-    fn find_new_sessions(&mut self, context: &Context) -> Result<(), MetaServerError> {
+    /// once. Returns whether it has come to the last one.
+    fn find_new_sessions(&mut self, context: &Context) -> Result<bool, MetaServerError> {
         let prefix = [&[keys::table::SESSION][..], &Partition(0).0.to_be_bytes()].concat();
         let from = keys::session(Partition(0), SessionId(self.last_seen + 1));
-        for (key, value) in Txn::new(context.replica.store()).scan_prefix_from(&prefix, &from, SESSIONS_PER_ROUND)? {
-            let Some(session) = keys::last_u64(&key) else { continue };
-            self.live.extend((!SessionRow::from_bytes(&value)?.ended).then_some(session));
+        let rows = Txn::new(context.replica.store()).scan_prefix_from(&prefix, &from, SESSIONS_PER_ROUND)?;
+        for (key, value) in &rows {
+            let Some(session) = keys::last_u64(key) else { continue };
+            let row = SessionRow::from_bytes(value)?;
+            self.live.extend((!row.ended).then_some(session));
+            if !row.ended && row.known_level > 0 {
+                context.space.programs.borrow_mut().note_session(session, row.known_level);
+            }
             self.last_seen = session;
         }
-        Ok(())
+        Ok(rows.len() < SESSIONS_PER_ROUND)
     }
 }
 

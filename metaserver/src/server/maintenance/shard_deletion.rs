@@ -81,7 +81,10 @@ impl Periodic for ShardDeletion {
         for call in futures_util::future::join_all(asks).await {
             let DeleteCall { disk, count, took, failure } = call?;
             match failure {
-                None => self.deleted += count,
+                None => {
+                    self.deleted += count;
+                    context.space.note_deletion(context.platform.clock().now());
+                }
                 Some(text) => result = Err(MetaServerError::new(class::RETRY, code::OTHER, text)),
             }
             if count >= BATCH_MIN {

@@ -15,4 +15,5 @@ pub(crate) mod new_chunks;
 mod permutation;
 pub(crate) mod planner;
 pub(crate) mod repair_queue;
+pub(crate) mod room;
 pub mod topology;

@@ -9,8 +9,6 @@ use super::topology::{Candidate, DomainLevels};
 
 /// A shard is rebalanced only to a disk whose fill is lower by at least this many thousandths.
 pub(crate) const REBALANCE_MIN: u64 = 200;
-/// A chunk with fewer bytes is not compacted: there is hardly anything to win.
-const COMPACT_MIN: u64 = 256 << 10;
 
 /// Indexes of the chunk without a good shard.
 pub(crate) fn missing_indexes(row: &ChunkRow) -> Vec<u32> {
@@ -120,19 +118,6 @@ pub(crate) fn plan_rebalance(
     Some(vec![ShardRow { index: moved.index, disk: target.disk, ..ShardRow::default() }])
 }
 
-/// Whether a chunk wastes so much that its live bytes are worth moving: sealed and released for
-/// good, whole, and less than a quarter of it alive.
-pub(crate) fn is_mostly_dead(row: &ChunkRow) -> bool {
-    let stored = row.sealed_len.saturating_mul(row.redundancy.policy().map_or(1, |policy| policy.needed()) as u64);
-    row.state() == ChunkState::Sealed
-        && row.released
-        && row.pending_move.is_none()
-        && row.live_bytes > 0
-        && stored >= COMPACT_MIN
-        && row.live_bytes.saturating_mul(4) < stored
-        && missing_indexes(row).is_empty()
-}
-
 pub(crate) fn used_domains(shards: &[&ShardRow], domains: &BTreeMap<u64, String>) -> BTreeMap<String, usize> {
     let mut used = BTreeMap::new();
     for domain in shards.iter().filter_map(|shard| domains.get(&shard.disk)) {
@@ -145,10 +130,10 @@ pub(crate) fn used_domains(shards: &[&ShardRow], domains: &BTreeMap<u64, String>
 pub(super) mod tests {
     use std::collections::BTreeMap;
 
-    use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
+    use proto::rows::{ChunkRow, ChunkState, ShardRow};
     use types::redundancy::Redundancy;
 
-    use super::{Candidate, DomainLevels, is_mostly_dead, plan, plan_rebalance, plan_spread};
+    use super::{Candidate, DomainLevels, plan, plan_rebalance, plan_spread};
 
     pub(crate) fn chunk(policy: Redundancy, shards: &[(u32, u64, bool)]) -> ChunkRow {
         let shards = shards.iter().map(|(index, disk, bad)| ShardRow {
@@ -159,7 +144,7 @@ pub(super) mod tests {
             is_absent: false,
         });
         ChunkRow {
-            redundancy: RedundancyRow::from(policy),
+            redundancy: policy.into(),
             state: ChunkState::Sealed.into(),
             sealed_len: 1000,
             shards: shards.collect(),
@@ -226,18 +211,5 @@ pub(super) mod tests {
         let colocated: BTreeMap<u64, String> = [(1, "a".into()), (2, "b".into()), (3, "a".into())].into();
         let third = Candidate { disk: 3, domain: "a".into(), weight: 0, draw: 0 };
         assert_eq!(plan_rebalance(&row, &colocated, &DomainLevels::default(), &[third], &fill(100)), None);
-    }
-
-    #[test]
-    fn only_whole_released_and_mostly_dead_chunks_are_compacted() {
-        let whole = [(0, 1, false), (1, 2, false), (2, 3, false), (3, 4, false)];
-        let dead = ChunkRow { sealed_len: 32 << 20, released: true, live_bytes: 15 << 20, ..chunk(EC, &whole) };
-        assert!(is_mostly_dead(&dead));
-        assert!(!is_mostly_dead(&ChunkRow { live_bytes: 17 << 20, ..dead.clone() }));
-        assert!(!is_mostly_dead(&ChunkRow { live_bytes: 0, ..dead.clone() }), "it goes by itself");
-        assert!(!is_mostly_dead(&ChunkRow { released: false, ..dead.clone() }));
-        assert!(!is_mostly_dead(&ChunkRow { sealed_len: 100_000, live_bytes: 1, ..dead.clone() }));
-        let shards = dead.shards[1..].to_vec();
-        assert!(!is_mostly_dead(&ChunkRow { shards, ..dead }), "it is repaired first");
     }
 }

@@ -11,6 +11,7 @@ use super::copysets::{Colocation, Pick};
 use super::devices::{GUEST_FILL_MAX, HOME_FILL_MAX, HomeClass};
 use super::disk_table::DiskTable;
 use super::liveness::Liveness;
+use super::room::RoomPreference;
 use super::topology;
 use super::topology::Candidate;
 
@@ -200,7 +201,7 @@ impl DiskView<'_> {
         chosen: &BTreeMap<u64, u64>,
         draw: &mut dyn FnMut() -> u64,
     ) -> Result<Vec<u64>, TooFewDisks> {
-        let candidates: &[Candidate] = match candidates {
+        let candidates = match candidates {
             Some(known) => {
                 for candidate in &mut *known {
                     candidate.weight = chosen.get(&candidate.disk).copied().unwrap_or(0);
@@ -210,6 +211,8 @@ impl DiskView<'_> {
             }
             None => candidates.insert(self.candidates(wanted.avoid, wanted.space_min, chosen, draw)),
         };
+        RoomPreference::of(self, wanted.policy).apply(candidates);
+        let candidates: &[Candidate] = candidates;
         let on_hard_disks = self.table.devices.as_ref().and_then(|devices| {
             let is_fit = |disk: u64| devices.class_of(disk) == DeviceClass::Hdd;
             topology::plan_on_devices(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, candidates)

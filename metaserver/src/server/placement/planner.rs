@@ -1,7 +1,8 @@
-//! Decides what a chunk needs: repair, drain, transcode, spread, rebalance or compaction. Both the executors' jobs and
+//! Decides what a chunk needs: repair, drain, transcode, compression, spread, compaction or rebalance. Both the executors' jobs and
 //! `bixi plan` come from [`Pool::job_for`].
 
 mod device_classes;
+pub(crate) mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,9 +10,10 @@ use std::sync::Arc;
 
 use proto::level;
 use proto::members::why;
-use proto::rows::{ChunkRow, ChunkState, ClassRow, DiskRow, DiskState, RedundancyRow, ShardRow};
+use proto::rows::{ChunkRow, ChunkState, ClassRow, DiskRow, DiskState, RedundancyRow, SPACE_MIN, ShardRow};
 use types::redundancy::Redundancy;
 
+use self::space::SpaceFacts;
 use super::candidates::CandidateDisks;
 use super::devices::Devices;
 use super::disk_table::Domains;
@@ -41,11 +43,12 @@ pub(crate) struct Pool {
     /// `None` in a cluster of one device class. Otherwise the hard disks come first in `candidates`.
     devices: Option<Arc<Devices>>,
     classes: Vec<ClassRow>,
+    pub facts: SpaceFacts,
 }
 
 /// The weight bonus of disks on the executor's node, in shards; see [`Pool::near`].
 const NEARNESS: u64 = 4;
-/// A chunk filled to less than 1/n of its capacity is not striped, because each shard takes at least one slot.
+/// A chunk filled to less than 1/n of its capacity is not striped while the disks have room: it would save little.
 const TRANSCODE_FILL: u64 = 8;
 
 /// The background job that one chunk needs.
@@ -62,12 +65,16 @@ pub(crate) struct ChunkJob {
     pub bytes: u64,
     /// The new shards' redundancy, for a transcode.
     pub target_redundancy: Option<RedundancyRow>,
+    /// For a job that frees space, and so may use the stores' reserve: the redundancy that it writes.
+    pub reserved_as: Option<Redundancy>,
+    /// What such a job writes does not fit, even if it runs alone.
+    pub lacks_room: bool,
 }
 
 impl ChunkJob {
     /// Whether no disk can take its new shards now.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.targets.is_empty() && self.why != why::COMPACT
+        self.lacks_room || self.targets.is_empty() && self.why != why::COMPACT
     }
 }
 
@@ -93,6 +100,7 @@ impl Pool {
             level: level::CURRENT,
             devices: None,
             classes: Vec::new(),
+            facts: SpaceFacts::default(),
         };
         for disk in pool.space.keys().copied().collect::<Vec<u64>>() {
             pool.weigh(disk);
@@ -141,7 +149,7 @@ impl Pool {
         }
     }
 
-    /// The most urgent job that a chunk needs, if any. Compaction comes last.
+    /// The most urgent job that a chunk needs, if any.
     pub(crate) fn job_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
         let policy = row.redundancy.policy().filter(|_| is_movable(row))?;
         let lacking = moves::missing_indexes(row);
@@ -171,18 +179,25 @@ impl Pool {
             let indexes: Vec<u32> = targets.iter().map(|shard| shard.index).collect();
             self.made(kind, chunk, row, targets, &indexes)
         };
-        if let Some(job) = self.transcode_job(chunk, row, false) {
-            return Some(job);
+        let rewrites = self.transcode_job(chunk, row, false).into_iter().chain(self.compression_for(chunk, row));
+        let rewrite = rewrites.min_by_key(ChunkJob::is_blocked);
+        // A job without room must not hide a move to a disk that has some.
+        if rewrite.as_ref().is_some_and(|job| !job.lacks_room) {
+            return rewrite;
         }
         let by_copyset = self.copysets_for(row).filter(|by_copyset| by_copyset.has_copysets(policy));
         if by_copyset.is_some_and(|by_copyset| by_copyset.is_settled(row, &self.fill)) {
-            return self.compact(policy, chunk, row);
+            return rewrite.or_else(|| self.compaction_for(chunk, row));
         }
         let spread = |candidates: &[Candidate]| moves::plan_spread(row, &self.domains, &self.levels, candidates);
         // A disk that has just been lost leaves its domain free. A move there would only delay the chunk's repair.
         let awaits_repair = || row.shards.iter().any(|shard| !self.domains.contains_key(&shard.disk));
         if let Some(targets) = self.preferring_home(row, spread).filter(|_| !awaits_repair()) {
             return Some(moved(why::SPREAD, targets));
+        }
+        let compaction = self.compaction_for(chunk, row);
+        if compaction.as_ref().is_some_and(|job| !job.is_blocked()) {
+            return compaction;
         }
         let away = row.shards.iter().filter(|shard| !self.is_at_home(row, shard.disk)).count();
         let rebalance = || moves::plan_rebalance(row, &self.domains, &self.levels, self.at_home(row), &self.fill);
@@ -195,57 +210,56 @@ impl Pool {
         if let Some(targets) = balanced {
             return Some(moved(why::BALANCE, targets));
         }
-        self.compact(policy, chunk, row)
-    }
-
-    fn compact(&self, policy: Redundancy, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
-        moves::is_mostly_dead(row).then(|| {
-            let bytes = row.live_bytes.saturating_mul(policy.shards() as u64) / policy.needed() as u64;
-            ChunkJob { bytes, ..self.made(why::COMPACT, chunk, row, Vec::new(), &[]) }
-        })
+        rewrite.or(compaction)
     }
 
     /// Plans a transcode of the chunk. A mostly dead chunk is left to compaction instead, unless it `leaves` a draining
     /// disk, because compaction would keep a redundancy that no longer fits on the remaining disks.
     fn transcode_job(&self, chunk: u64, row: &ChunkRow, leaves: bool) -> Option<ChunkJob> {
-        let is_due = row.released && row.live_bytes > 0 && (leaves || !moves::is_mostly_dead(row));
-        let (target_redundancy, targets, bytes) = self.plan_transcode(row).filter(|_| is_due)?;
-        let sources = row.shards.iter().map(|shard| shard.disk).collect();
-        Some(ChunkJob {
+        let is_due = row.released && row.live_bytes > 0 && (leaves || !self.is_due_for_compaction(chunk, row));
+        let (then, targets, bytes) = is_due.then(|| self.plan_transcode(chunk, row))??;
+        let frees_room = bytes < row.sealed_len.saturating_mul(row.shards.len() as u64);
+        let job = ChunkJob {
             why: why::TRANSCODE,
             chunk,
             targets,
-            sources,
+            sources: row.shards.iter().map(|shard| shard.disk).collect(),
             bytes,
-            target_redundancy: Some(RedundancyRow::from(target_redundancy)),
-        })
+            target_redundancy: Some(RedundancyRow::from(then)),
+            reserved_as: frees_room.then_some(then),
+            lacks_room: false,
+        };
+        Some(self.checked_for_room(job))
     }
 
     /// A chunk's new redundancy, target shards and their bytes. It becomes stripes if it is well filled and that saves
     /// space, or gets the cluster's current redundancy if that survives a different number of losses.
-    fn plan_transcode(&self, row: &ChunkRow) -> Option<(Redundancy, Vec<ShardRow>, u64)> {
+    fn plan_transcode(&self, chunk: u64, row: &ChunkRow) -> Option<(Redundancy, Vec<ShardRow>, u64)> {
         let now = row.redundancy.policy()?;
         if self.level < level::TRANSCODE {
             return None;
         }
-        let logical = row.sealed_len.saturating_mul(now.needed() as u64);
-        let is_full = logical >= row.capacity / TRANSCODE_FILL;
-        let bytes =
-            |policy: Redundancy| policy.shard_len(logical, row.cell_size).saturating_mul(policy.shards() as u64);
+        let is_full = row.logical_len() >= row.capacity / TRANSCODE_FILL;
+        let bytes = |policy: Redundancy| {
+            policy.shard_len(row.stored_len(), row.cell_size).saturating_mul(policy.shards() as u64)
+        };
         let wanted = self.policy.filter(|wanted| !row.of_volume && row.class == 0 && wanted.parity() != now.parity());
         let then = match (wanted, row.target_redundancy.and_then(|target| target.policy())) {
             (Some(wanted), _) if is_full => wanted,
             (Some(wanted), _) => wanted.small().policy,
-            (None, Some(then)) if is_full && bytes(then) < bytes(now) => then,
+            (None, Some(then)) if (is_full || self.wants_every_byte(chunk, row)) && bytes(then) < bytes(now) => then,
             _ => return None,
         };
+        let frees_room = bytes(then) < bytes(now);
         let bytes = bytes(then);
         let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.for_transcode(row, then));
         let at_home = || {
             self.devices.as_ref()?;
             topology::plan_on_devices(|disk| self.is_at_home(row, disk), then, &self.candidates)
         };
-        let disks = near.or_else(at_home).or_else(|| topology::plan(then, &self.candidates))?;
+        let disks = near
+            .or_else(at_home)
+            .or_else(|| topology::plan(then, &self.for_transcode(frees_room, bytes / then.shards() as u64)))?;
         // Copies stay copies while a machine is away, if their stripes would depend on each of the other machines.
         let domains = disks.iter().filter_map(|disk| self.domains.get(disk)).map(String::as_str);
         let is_any_silent = || self.domains.keys().any(|disk| !self.space.contains_key(disk));
@@ -254,6 +268,25 @@ impl Pool {
         }
         let target = |(index, disk)| ShardRow { index: index as u32, disk, ..ShardRow::default() };
         Some((then, disks.into_iter().enumerate().map(target).collect(), bytes))
+    }
+
+    /// The candidates for a transcode. One that frees room may also use disks on which only the reserve takes a shard.
+    fn for_transcode(&self, frees_room: bool, shard_len: u64) -> Vec<Candidate> {
+        let mut candidates = self.candidates.clone();
+        if let Some(room) = self.facts.room.as_ref().filter(|_| frees_room) {
+            let is_full =
+                |disk: u64| self.space.get(&disk).is_some_and(|(used, total)| total.saturating_sub(*used) < SPACE_MIN);
+            let full =
+                self.domains.iter().filter(|(disk, _)| is_full(**disk) && room.on_disk(**disk) >= shard_len.max(1));
+            candidates.extend(full.map(|(disk, domain)| Candidate {
+                disk: *disk,
+                domain: domain.clone(),
+                weight: 0,
+                draw: *disk,
+            }));
+        }
+        self.facts.preference.apply(&mut candidates);
+        candidates
     }
 
     /// Whether the current disks allow less co-location of the chunk's shards.
@@ -286,7 +319,8 @@ impl Pool {
             _ => row.shards.iter().filter(leaves).map(|shard| shard.disk).collect(),
         };
         let count = if targets.is_empty() { indexes.len() } else { targets.len() };
-        ChunkJob { why, chunk, bytes: row.sealed_len * count as u64, targets, sources, target_redundancy: None }
+        let bytes = row.sealed_len * count as u64;
+        ChunkJob { why, chunk, bytes, targets, sources, target_redundancy: None, reserved_as: None, lacks_room: false }
     }
 
     /// Whether a job that was planned earlier still does the same work as the fresh plan `now`, and its target disks
@@ -295,6 +329,7 @@ impl Pool {
         let is_free = |shard: &ShardRow| self.candidates.iter().any(|at| at.disk == shard.disk);
         let indexes = |job: &ChunkJob| job.targets.iter().map(|shard| shard.index).collect::<Vec<u32>>();
         planned.why == now.why
+            && (planned.bytes, planned.lacks_room) == (now.bytes, now.lacks_room)
             && planned.target_redundancy == now.target_redundancy
             && planned.sources == now.sources
             && indexes(planned) == indexes(now)
@@ -345,7 +380,7 @@ fn is_movable(row: &ChunkRow) -> bool {
 pub(crate) fn why_pending(row: &ChunkRow, draining: &BTreeSet<u64>) -> u32 {
     let Some(pending) = &row.pending_move else { return 0 };
     if pending.target_redundancy.is_some() {
-        return why::TRANSCODE;
+        return if pending.compresses { why::COMPRESS } else { why::TRANSCODE };
     }
     let lacking = moves::missing_indexes(row);
     let moved = |shard: &&ShardRow| pending.shards.iter().any(|new| new.index == shard.index);
@@ -398,7 +433,7 @@ mod tests {
             is_absent: false,
         };
         ChunkRow {
-            redundancy: RedundancyRow::from(policy),
+            redundancy: policy.into(),
             state: ChunkState::Sealed.into(),
             sealed_len: 1000,
             shards: disks.iter().enumerate().map(shard).collect(),

@@ -72,7 +72,8 @@ impl Commands {
         {
             return Ok(Box::new(refusal));
         }
-        let registers_session = matches!(command.body, Some(Body::RegisterSession(_)));
+        let session_level =
+            if let Some(Body::RegisterSession(body)) = &command.body { Some(body.known_level) } else { None };
         let registers_disk = matches!(command.body, Some(Body::RegisterDisk(_)));
         let changes_disks = matches!(
             command.body,
@@ -110,13 +111,15 @@ impl Commands {
         if registers_disk && outcome.refusal().is_none() {
             inventory.note_restart(outcome.read::<Registered>().id);
         }
-        if registers_session {
+        if let Some(known_level) = session_level {
             // A new session sends its first heartbeat a little later. Until then its registration counts as a
             // heartbeat.
             let now = context.platform.clock().now();
             let mut liveness = context.liveness.borrow_mut();
             liveness.begin(context.replica.term(), now);
-            liveness.record_session(outcome.read::<Registered>().id, now);
+            let session = outcome.read::<Registered>().id;
+            liveness.record_session(session, now);
+            context.space.programs.borrow_mut().note_registration(session, known_level, now);
         }
         Ok(outcome)
     }
@@ -131,11 +134,8 @@ impl Commands {
         }
         let rule = command.body.as_ref().map(Body::rule);
         if is_full.get() && rule.is_some_and(|rule| rule.grows) && !Box::pin(self.was_admitted(command)).await? {
-            return Err(MetaServerError::new(
-                class::RETRY,
-                code::FULL,
-                "the metaserver's disk is nearly full; delete something or add space",
-            ));
+            let text = "the metaserver's disk is nearly full; delete something or add space";
+            return Err(Box::pin(super::space::full(&self.parts, text)).await);
         }
         // Commands of the first feature level are not checked, because some are sent before the cluster has a level.
         if let Some(rule) = rule.filter(|rule| rule.level > level::FIRST) {
@@ -199,6 +199,10 @@ impl Commands {
                 if context.level() < level::SAME_VOLUME {
                     // Older replicas do not know this field and would store a different hash of the command.
                     body.only_volume = 0;
+                }
+                // An owner that resumes was attached before. Refusing it would fail its guest for certain.
+                if body.only_epoch == 0 && context.space.programs.borrow().older().contains(&command.session) {
+                    super::space::refuse_older_program(context)?;
                 }
                 if body.for_mirror || body.follows_vanished {
                     context.needs_level(level::SITES).await?;

@@ -28,13 +28,18 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
     let sick_parts = verdicts.for_node(&beat.node, &table, now).map(Box::new);
     let echo_targets = beat.measures.as_ref().map(|_| verdicts.next_echo_targets(&beat.node, context.times.echo_bytes));
     let mut ended = Vec::new();
+    let mut chunks_to_release = Vec::new();
     let removed = {
         let mut liveness = context.liveness.borrow_mut();
         liveness.begin(term, now);
         let txn = Txn::new(context.replica.store());
         for session in beat.sessions {
             match sessions::state(&txn, SessionId(session))? {
-                SessionState::Live => liveness.record_session(session, now),
+                SessionState::Live => {
+                    liveness.record_session(session, now);
+                    context.space.programs.borrow_mut().note_session(session, beat.known_level);
+                    chunks_to_release.extend(context.space.to_release.borrow().get(&session).into_iter().flatten());
+                }
                 SessionState::Ended => ended.push(session),
                 SessionState::NotRegistered => {}
             }
@@ -44,7 +49,12 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         liveness.record_disks(beat.disks, &table.rows, now)
     };
     let has_mixed_devices = table.devices.is_some();
-    let advice = WriteAdvice { has_mixed_devices, is_state_large: context.is_state_large.get() };
+    let advice = WriteAdvice {
+        has_mixed_devices,
+        is_state_large: context.is_state_large.get(),
+        is_short_of_room: context.space.is_short.get(),
+        expansion_bytes: context.space.expansion_bytes.get(),
+    };
     let redundancy = context.cluster().ok().map(|cluster| cluster.redundancy);
     Ok(HeartbeatAck {
         ended,
@@ -57,6 +67,8 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         sick_parts,
         placement_mark,
         echo_targets: echo_targets.unwrap_or_default(),
+        chunks_to_release,
+        is_reclaiming: context.space.reclaim.borrow().chunks(now).is_some(),
     })
 }
 

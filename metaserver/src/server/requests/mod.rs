@@ -26,6 +26,7 @@ mod removal_count;
 mod removal_impact;
 mod replication;
 mod sites;
+mod space;
 pub(super) mod status;
 mod tiering;
 mod trash;
@@ -110,13 +111,13 @@ impl Requests {
     }
 
     async fn handle_rare(&self, request: Request) -> Option<Reply> {
-        let Parts { context, allocator, scheduler, sealer, inventory, backups, .. } = &*self.parts;
+        let Parts { context, scheduler, sealer, inventory, backups, .. } = &*self.parts;
         let reply = match request {
             Request::Heartbeat(beat) => {
                 heartbeat::receive(context, *beat).await.map(|ack| Reply::of(Answer::HeartbeatAck(Box::new(ack))))
             }
             Request::Grant(ask) => {
-                grants::grant(context, allocator, *ask).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
+                grants::grant(&self.parts, *ask).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
             }
             Request::SealChunk(ask) => {
                 let sealed = sealer.seal_chunk(ask.chunk, ask.release).await;

@@ -135,6 +135,12 @@ impl Queries {
     /// level, although only servers store the formats that it brings.
     pub(crate) async fn cluster_for_mount(&self, query: Query) -> Result<View, MetaServerError> {
         let known = query.known_level.max(level::OF_FIRST_MOUNTS);
+        let context = &self.parts.context;
+        if known < level::COMPRESSION
+            && context.space.programs.borrow().is_older_starting(context.platform.clock().now())
+        {
+            super::space::refuse_older_program(context)?;
+        }
         let row = ask::Cluster::answer(self.query(query).await?);
         Ok(ask::Cluster::view(row.map(|row| ClusterRow { feature_level: row.feature_level.min(known), ..row })))
     }
@@ -199,6 +205,7 @@ impl Queries {
                 let judged = Box::pin(safety(context, inventory, &self.removal_count, ask.clone())).await?;
                 ask::Safety::view(Some(Box::pin(unless_backup_lacks_drain(context, backups, &ask, judged)).await?))
             }
+            Ask::Reclaim(ask) => ask::Reclaim::view(Some(Box::pin(super::space::reclaim(&self.parts, ask)).await?)),
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
             Ask::Trash(_) => ask::Trash::view(Box::pin(list_trash(context)).await?),
             Ask::TrashedSettings(ask) => {

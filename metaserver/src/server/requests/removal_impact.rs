@@ -181,7 +181,7 @@ pub(super) fn judge(impact: &RemovalImpact, votes: &Votes) -> Safety {
 mod tests {
     use std::collections::BTreeSet;
 
-    use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
+    use proto::rows::{ChunkRow, ChunkState, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::{DiskStanding, RemovalImpact, UnverifiedChunk, Votes, judge};
@@ -189,7 +189,7 @@ mod tests {
     fn chunk(policy: Redundancy, disks: &[u64]) -> ChunkRow {
         let shard = |(index, disk): (usize, &u64)| ShardRow { index: index as u32, disk: *disk, ..ShardRow::default() };
         ChunkRow {
-            redundancy: RedundancyRow::from(policy),
+            redundancy: policy.into(),
             state: ChunkState::Sealed.into(),
             sealed_len: 1000,
             live_bytes: 3000,

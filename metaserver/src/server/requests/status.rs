@@ -26,7 +26,10 @@ pub(super) fn disk_entries(context: &Context, inventory: &InventoryChecker) -> R
 pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<StatusView, MetaServerError> {
     let Parts { context, scan, scheduler, is_full, backups, .. } = parts;
     // A cluster that is not initialised has no chunks.
-    let counts = if context.level() == 0 { StatusView::default() } else { scan.counts(quiet_life).await? };
+    let mut counts = if context.level() == 0 { StatusView::default() } else { scan.counts(quiet_life).await? };
+    if let Some(space) = &mut counts.space {
+        space.older_programs = super::space::older_programs(context)?;
+    }
     let repairs = scheduler.repair_progress().await?;
     let backups = backups.progress().await?;
     let keeps_shards_ms = context.keeps_shards_ms().await?;

@@ -3,13 +3,16 @@
 //! A pass can take minutes, so it counts every disk in use as working. `damage` says what follows from those that are not.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 
+use proto::members::why;
 use proto::rows::{ChunkRow, DiskState};
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Queued};
+use super::freeing::FreeingWork;
 use super::refresh::{Refreshed, Refresher};
 use super::summary::{ChunkSummary, ReadableDisks};
 use super::walk::{ChunkSet, Priority, Visitor, Walk, Walked};
@@ -17,7 +20,7 @@ use super::work::{WorkSummary, is_urgent};
 use crate::server::allocator::Allocator;
 use crate::server::context::{Context, DiskStates};
 use crate::server::error::MetaServerError;
-use crate::server::placement::planner::{ChunkJob, Pool};
+use crate::server::placement::planner::Pool;
 
 /// The shortest time between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
@@ -27,6 +30,7 @@ pub(super) struct Pass {
     pub walked: Walked,
     pub chunks: ChunkSummary,
     pub work: WorkSummary,
+    pub freeing: FreeingWork,
 }
 
 pub(super) struct FullScan {
@@ -71,7 +75,17 @@ impl FullScan {
             }
             let chunks = ChunkSummary::default();
             let work = WorkSummary::default();
-            let scanner = Scanner { disks: self.disks()?, chunks, work, found: Vec::new() };
+            let disks = self.disks()?;
+            self.context.space.is_short.set(self.allocator.is_short_of_room()?);
+            self.context.space.expansion_bytes.set(disks.pool.expansion_bytes());
+            let scanner = Scanner {
+                disks,
+                chunks,
+                work,
+                freeing: FreeingWork::default(),
+                found: Vec::new(),
+                to_release: BTreeMap::new(),
+            };
             Ok(Some(Walk::new(&self.context, ChunkSet::all(), scanner)))
         };
         self.refresher.refresh(&self.context, self, begin).await
@@ -85,7 +99,7 @@ impl FullScan {
     }
 
     fn refill_backlog(&self, scanner: &mut Scanner) {
-        scanner.found.drain(..).for_each(|job| self.backlog.push(job.why, job.chunk));
+        scanner.found.drain(..).for_each(|(reason, queued)| self.backlog.push(reason, queued));
     }
 }
 
@@ -107,7 +121,9 @@ impl Refreshed for FullScan {
 
     fn end(&self, mut scanner: Scanner, walked: Walked) {
         self.refill_backlog(&mut scanner);
-        self.last.replace(Some(Rc::new(Pass { walked, chunks: scanner.chunks, work: scanner.work })));
+        let Scanner { chunks, work, freeing, to_release, .. } = scanner;
+        self.context.space.to_release.replace(to_release);
+        self.last.replace(Some(Rc::new(Pass { walked, chunks, work, freeing })));
     }
 }
 
@@ -123,16 +139,29 @@ pub(super) struct Scanner {
     disks: ScannedDisks,
     chunks: ChunkSummary,
     work: WorkSummary,
-    /// Jobs of the current page for the backlog.
-    found: Vec<ChunkJob>,
+    freeing: FreeingWork,
+    /// Jobs of the current page for the backlog, with their reasons.
+    found: Vec<(u32, Queued)>,
+    /// Open chunks that their writers should release, by session.
+    to_release: BTreeMap<u64, Vec<u64>>,
 }
 
 impl Visitor for Scanner {
     fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        let pool = &mut self.disks.pool;
         self.chunks.add(row, &self.disks.readable);
-        if let Some(job) = self.work.plan(chunk, row, &self.disks.pool) {
-            self.disks.pool.note(&job);
-            self.found.extend((!is_urgent(job.why)).then_some(job));
+        let mut job = self.work.plan(chunk, row, pool);
+        if job.as_ref().is_some_and(|job| job.why != why::COMPACT && job.is_blocked()) {
+            // A compaction makes room, and replaces the other job as well.
+            job = pool.compaction_for(chunk, row).or(job);
+        }
+        self.freeing.add(chunk, row, job.as_ref(), pool);
+        if pool.wants_release(chunk, row) {
+            self.to_release.entry(row.session).or_default().push(chunk);
+        }
+        if let Some(job) = job {
+            pool.note(&job);
+            self.found.extend((!is_urgent(job.why)).then(|| (job.why, Queued::new(job.why, chunk, row))));
         }
     }
 }

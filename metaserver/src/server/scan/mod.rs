@@ -3,6 +3,7 @@
 //! ```text
 //! full      all chunks, on a tenth of a core      totals, and jobs for the backlog
 //! damage    the chunks at risk, when asked        degraded and lost chunks, repairs and drains
+//! holders   the chunks of volumes, when asked     what is live, in snapshots or in the trash
 //! refresh   one walk at a time, and its last result
 //! walk      a set of chunks, page by page, on another thread
 //! ```
@@ -13,8 +14,11 @@
 pub(crate) mod backlog;
 mod damage;
 mod exposure;
+pub(crate) mod freeing;
 mod full;
+mod holders;
 pub(crate) mod refresh;
+mod sizes;
 mod summary;
 pub(crate) mod walk;
 pub(crate) mod work;
@@ -22,11 +26,14 @@ pub(crate) mod work;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::clock::Instant;
 use proto::query::StatusView;
 
 use self::backlog::Backlog;
 use self::damage::{DamageCount, Extent};
+use self::freeing::FreeingWork;
 use self::full::FullScan;
+use self::holders::HolderCount;
 use self::work::WorkSummary;
 use super::allocator::Allocator;
 use super::context::Context;
@@ -36,6 +43,7 @@ pub(crate) struct ChunkScan {
     context: Rc<Context>,
     full: Rc<FullScan>,
     damage: Rc<DamageCount>,
+    holders: Rc<HolderCount>,
 }
 
 /// The work that is pending.
@@ -49,7 +57,7 @@ impl ChunkScan {
     pub(crate) fn new(context: &Rc<Context>, allocator: &Rc<Allocator>, backlog: &Rc<Backlog>) -> ChunkScan {
         let full = FullScan::new(context, allocator, backlog);
         let damage = DamageCount::new(context, allocator);
-        ChunkScan { context: Rc::clone(context), full: Rc::new(full), damage: Rc::new(damage) }
+        ChunkScan { context: Rc::clone(context), full: Rc::new(full), damage: Rc::new(damage), holders: Rc::default() }
     }
 
     /// Keeps the scan running. It has no timer: executors ask for work all the time.
@@ -60,6 +68,7 @@ impl ChunkScan {
     /// The fields of a status that count chunks. Counts that show no damage may be `quiet_life` old.
     pub(crate) async fn counts(&self, quiet_life: Duration) -> Result<StatusView, MetaServerError> {
         self.keep_going().await?;
+        let holders = self.holders.get(&self.context, quiet_life).await;
         let extent = if self.full.is_large() { Extent::AtRisk } else { Extent::AllChunks };
         let damage = self.damage.get(extent, quiet_life).await?;
         let pass = self.full.last();
@@ -76,7 +85,14 @@ impl ChunkScan {
         }
         let now = self.context.platform.clock().now();
         let counted_age_ms = counted.map_or(0, |at| now.saturating_since(at).as_millis() as u64);
-        Ok(StatusView { counted_age_ms, is_counting, ..chunks.status() })
+        let space = holders.filter(|_| counted.is_some()).map(|holders| Box::new(chunks.sizes.view(&holders)));
+        Ok(StatusView { counted_age_ms, is_counting, space, ..chunks.status() })
+    }
+
+    /// The work that frees space, and when the pass began that has found it.
+    pub(crate) async fn freeing(&self) -> Result<Option<(Instant, FreeingWork)>, MetaServerError> {
+        self.full.refresh().await?;
+        Ok(self.full.last().map(|pass| (pass.walked.began, pass.freeing)))
     }
 
     pub(crate) async fn work(&self) -> Result<FoundWork, MetaServerError> {

@@ -8,6 +8,7 @@ use proto::rows::{ChunkRow, ChunkState};
 use types::redundancy::Redundancy;
 
 use super::exposure::ExposureCount;
+use super::sizes::ChunkSizes;
 use crate::apply::disks::is_needed;
 use crate::server::placement::topology::DomainLevels;
 
@@ -51,12 +52,14 @@ pub(super) struct ChunkSummary {
     survives: Option<u32>,
     exposure: ExposureCount,
     loads: BTreeMap<u64, DiskLoad>,
+    pub sizes: ChunkSizes,
 }
 
 impl ChunkSummary {
     pub(super) fn add(&mut self, row: &ChunkRow, readable: &ReadableDisks) {
         let policy = row.redundancy.policy();
-        self.add_load(row, policy.map_or(1, |policy| policy.needed() as u64));
+        self.add_load(row);
+        self.sizes.add(row);
         // An empty chunk is not counted; it may have been sealed before its first byte.
         let len = if row.state() == ChunkState::Open { row.committed_len } else { row.sealed_len };
         let Some(policy) = policy.filter(|_| len > 0) else { return };
@@ -66,7 +69,7 @@ impl ChunkSummary {
         self.survives = Some(self.survives.unwrap_or(spare).min(spare));
         self.bad_shards += row.shards.iter().filter(|shard| shard.bad).count() as u64;
         // A volume keeps the whole capacity of its chunks alive, however little it has written there.
-        let written_bytes = if row.state() == ChunkState::Open { len } else { len * policy.needed() as u64 };
+        let written_bytes = if row.state() == ChunkState::Open { len } else { row.logical_len() };
         self.live_bytes += if row.of_volume { row.live_bytes.min(written_bytes) } else { row.live_bytes };
         self.exposure.add(&disks, policy.needed());
         if disks.len() < policy.needed() {
@@ -80,9 +83,9 @@ impl ChunkSummary {
         }
     }
 
-    fn add_load(&mut self, row: &ChunkRow, data_shards: u64) {
+    fn add_load(&mut self, row: &ChunkRow) {
         let pending = row.pending_move.iter().flat_map(|pending| &pending.shards);
-        let bytes = row.sealed_len.max(row.committed_len / data_shards);
+        let bytes = row.shard_len();
         for shard in row.shards.iter().chain(pending).filter(|shard| is_needed(row, shard.disk)) {
             let load = self.loads.entry(shard.disk).or_insert(DiskLoad { disk: shard.disk, shards: 0, bytes: 0 });
             load.shards += 1;
@@ -144,6 +147,16 @@ mod tests {
         let shards = disks.iter().map(|disk| ShardRow { disk: *disk, ..ShardRow::default() }).collect();
         let redundancy = Redundancy::Copies(2).into();
         ChunkRow { redundancy, state: state.into(), committed_len, sealed_len, shards, ..ChunkRow::default() }
+    }
+
+    #[test]
+    fn compressed_chunk_loads_its_disks_with_its_stored_bytes() {
+        let mut row = two_copies(ChunkState::Sealed, 900, 100, &[1, 2]);
+        let frames = proto::rows::Frames { logical_len: 900, stored_len: 100, ..Default::default() };
+        row.set_layout(Redundancy::Copies(2).into(), Some(frames));
+        let mut summary = ChunkSummary::default();
+        summary.add(&row, &readable(&[1, 2]));
+        assert_eq!(summary.loads[&1].bytes, 100);
     }
 
     #[test]

@@ -13,8 +13,8 @@ use crate::server::placement::repair_queue::RepairQueue;
 /// The most jobs that are known one by one.
 pub(crate) const LISTED_MAX: usize = 1000;
 /// The reasons for a job, the most urgent first.
-pub(crate) const PRIORITY: [u32; 6] =
-    [why::REPAIR, why::DRAIN, why::TRANSCODE, why::SPREAD, why::COMPACT, why::BALANCE];
+pub(crate) const PRIORITY: [u32; 7] =
+    [why::REPAIR, why::DRAIN, why::TRANSCODE, why::COMPRESS, why::SPREAD, why::COMPACT, why::BALANCE];
 
 pub(crate) fn is_urgent(reason: u32) -> bool {
     matches!(reason, why::REPAIR | why::DRAIN)

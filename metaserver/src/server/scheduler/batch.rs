@@ -12,13 +12,13 @@ use types::redundancy::Redundancy;
 
 use super::leases::{ADMITTED_JOBS_PER_DISK, JOBS_PER_DISK, Lease, LeaseKey, Leases};
 use super::plan::MaintenancePlan;
+use crate::server::placement::planner::space::FULL_FILL;
 use crate::server::placement::planner::{ChunkJob, Pool};
 use crate::server::placement::repair_queue::RepairQueue;
+use crate::server::scan::work::is_urgent;
 
 /// A move that is larger than 1/n of a disk changes that disk's fill noticeably.
 const NOTICEABLE_SHARE: u64 = 1000;
-/// From this fill of a disk on, in thousandths, compacting its chunks is as urgent as repair.
-const FULL_FILL: u64 = 900;
 
 /// What became of a chunk that was offered.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -155,19 +155,25 @@ impl<'a> Batch<'a> {
         preferred: impl Fn(&ChunkJob) -> bool,
     ) -> Offered {
         let is_leased = |key| self.leases.borrow().contains(key);
-        if is_leased(LeaseKey::Starting { chunk })
-            || reason == why::COMPACT && is_leased(LeaseKey::Compaction { chunk })
-        {
+        if is_leased(LeaseKey::Starting { chunk }) || !is_urgent(reason) && is_leased(LeaseKey::Compaction { chunk }) {
             return Offered::Needless;
         }
         if self.is_full() {
             return Offered::Waits;
         }
-        let Some(job) = self.plan.peek_job(&self.pool, chunk, row).filter(|job| job.why == reason) else {
+        let planned = match reason {
+            why::COMPACT => self.pool.compaction_for(chunk, row),
+            _ => self.plan.peek_job(&self.pool, chunk, row),
+        };
+        let Some(job) = planned.filter(|job| job.why == reason) else {
             return Offered::Needless;
         };
         if job.is_blocked() {
             return Offered::Blocked;
+        }
+        let promised = self.leases.borrow_mut().promised_bytes(self.now);
+        if !self.pool.has_room_for(&job, promised, |disk| self.leases.borrow().promised_on(disk)) {
+            return Offered::Waits;
         }
         let disks = disks_of(row, &job.targets, job.target_redundancy.is_some());
         let rank = rank_of(&job, row, &self.pool);
@@ -184,7 +190,8 @@ impl<'a> Batch<'a> {
         if !self.executor.take(job_memory(row, job.targets.len(), job.target_redundancy)) {
             return Offered::Waits;
         }
-        let lease = Lease::new(reason, Some(self.executor.name), disks, self.now);
+        let mut lease = Lease::new(reason, Some(self.executor.name), disks, self.now);
+        lease.promised_bytes = if job.reserved_as.is_some() { job.bytes } else { 0 };
         self.leases.borrow_mut().insert(LeaseKey::Starting { chunk }, lease.clone());
         self.prefer_idle_disks(&job.targets, rank);
         self.jobs.push(ChosenJob { job, rank, lease, leases: self.leases });
@@ -228,11 +235,12 @@ impl<'a> Batch<'a> {
 }
 
 fn rank_of(job: &ChunkJob, row: &ChunkRow, pool: &Pool) -> Rank {
-    let is_full = |disk| pool.fill.get(disk).is_some_and(|fill| *fill >= FULL_FILL);
     match job.why {
         why::REPAIR if RepairQueue::urgency(row, |disk| pool.space.contains_key(&disk)) <= 0 => Rank::Urgent,
         why::REPAIR | why::DRAIN => Rank::Repair,
-        why::COMPACT if pool.candidates.is_empty() || job.sources.iter().any(is_full) => Rank::Repair,
+        _ if job.reserved_as.is_some() && (pool.candidates.is_empty() || pool.fullest(row) >= FULL_FILL) => {
+            Rank::Repair
+        }
         // A chunk may leave a draining disk by a transcode.
         _ if job.sources.iter().any(|disk| pool.draining.contains(disk)) => Rank::Repair,
         _ => Rank::Routine,

@@ -1,6 +1,6 @@
 //! The jobs that executors are running, and how many of them each disk takes part in. In memory only.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use platform::clock::Instant;
@@ -23,6 +23,8 @@ const BUSY_FOR: Duration = Duration::from_secs(3);
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 /// How long it takes until heartbeats show how full a disk has become.
 const FILL_DELAY: Duration = Duration::from_secs(1);
+/// The room of a job stays promised for this long after its end, until heartbeats show what it has written.
+const PROMISE_LINGERS: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum LeaseKey {
@@ -50,6 +52,8 @@ impl From<&RunningJob> for LeaseKey {
 pub(super) struct Lease {
     pub why: u32,
     pub began: Instant,
+    /// The raw bytes that the job may write from the stores' reserve.
+    pub promised_bytes: u64,
     /// None if an earlier leader gave it, and its executor has not reported yet.
     executor: Option<String>,
     disks: BTreeSet<u64>,
@@ -64,6 +68,7 @@ impl Lease {
         Lease {
             why,
             began: now,
+            promised_bytes: 0,
             executor: executor.map(str::to_owned),
             disks,
             steps: 0,
@@ -77,6 +82,11 @@ impl Lease {
 pub(super) struct Leases {
     all: BTreeMap<LeaseKey, Lease>,
     disks: BTreeMap<u64, DiskWork>,
+    /// The sum of the promises to running jobs, and to those that have just ended.
+    promised_bytes: u64,
+    /// The promises to jobs that have ended: the latest ones, and the others with the time at which they lapse.
+    ended_bytes: u64,
+    lingering: VecDeque<(Instant, u64)>,
 }
 
 #[derive(Default)]
@@ -92,6 +102,7 @@ impl Leases {
         for disk in &lease.disks {
             self.disks.entry(*disk).or_default().jobs.insert(key);
         }
+        self.promised_bytes += lease.promised_bytes;
         self.all.insert(key, lease);
     }
 
@@ -100,7 +111,28 @@ impl Leases {
         for disk in &lease.disks {
             self.disks.entry(*disk).or_default().jobs.remove(&key);
         }
+        match key {
+            LeaseKey::Starting { .. } => self.promised_bytes -= lease.promised_bytes,
+            _ => self.ended_bytes += lease.promised_bytes,
+        }
         Some(lease)
+    }
+
+    /// The bytes that jobs may write, or have written, and that the disks' heartbeats may not show yet.
+    pub(super) fn promised_bytes(&mut self, now: Instant) -> u64 {
+        if self.ended_bytes > 0 {
+            self.lingering.push_back((now + PROMISE_LINGERS, std::mem::take(&mut self.ended_bytes)));
+        }
+        while let Some((_, bytes)) = self.lingering.pop_front_if(|(until, _)| now >= *until) {
+            self.promised_bytes -= bytes;
+        }
+        self.promised_bytes
+    }
+
+    /// The part of the running jobs' promises that falls to one disk, if each job writes evenly to its disks.
+    pub(super) fn promised_on(&self, disk: u64) -> u64 {
+        let keys = self.disks.get(&disk).into_iter().flat_map(|work| &work.jobs);
+        keys.filter_map(|key| self.all.get(key)).map(|lease| lease.promised_bytes / lease.disks.len() as u64).sum()
     }
 
     pub(super) fn contains(&self, key: LeaseKey) -> bool {

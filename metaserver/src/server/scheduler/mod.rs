@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::clock::Instant;
+use platform::injected::InjectedBug;
 use proto::background::{RebuildRate, RepairShare, Wait};
 use proto::members::{PlanView, why};
 use proto::meta::{FinishMove, StartMove};
@@ -129,7 +130,7 @@ impl Scheduler {
             self.finish(done).await?;
         }
         if ask.compacted != 0 {
-            self.routine.compaction_succeeded(ask.compacted);
+            self.routine.compaction_succeeded(ask.compacted)?;
         }
         for key in &running {
             self.claim(*key, &ask.executor, now)?;
@@ -184,10 +185,17 @@ impl Scheduler {
             let job = self.routine.begin_compaction(chunk, chosen.lease.began)?;
             self.leases.borrow_mut().insert(LeaseKey::Compaction { chunk }, chosen.lease.clone());
             tracing::info!(chunk, executor, "compaction leased");
-            return Ok(job.map(|job| Job { rank, ..job }));
+            let may_pad = self.context.level() >= proto::level::COMPRESSION;
+            return Ok(job.map(|job| Job { rank, may_pad, ..job }));
         }
         self.allocator.note_chosen(planned.targets.iter().map(|shard| shard.disk));
-        let start = StartMove { chunk, shards: planned.targets.clone(), target_redundancy: planned.target_redundancy };
+        let compresses = planned.why == why::COMPRESS;
+        let start = StartMove {
+            chunk,
+            shards: planned.targets.clone(),
+            target_redundancy: planned.target_redundancy,
+            compresses,
+        };
         let outcome = self.context.propose_own(Body::StartMove(start)).await?;
         drop(pinned);
         if outcome.refusal().is_some() {
@@ -197,7 +205,9 @@ impl Scheduler {
         tracing::info!(chunk, why = planned.why, executor, "move leased");
         let MoveStarted { id, chunks } = outcome.read();
         self.leases.borrow_mut().insert(LeaseKey::Move { chunk, id }, chosen.lease.clone());
-        Ok(Some(Job { chunk: chunks.into_iter().next(), rank, ..Job::default() }))
+        let spares_reserve = compresses && self.context.platform.injected(InjectedBug::CompressionSparesReserve);
+        let frees_room = planned.reserved_as.is_some() && !spares_reserve;
+        Ok(Some(Job { chunk: chunks.into_iter().next(), rank, frees_room, ..Job::default() }))
     }
 
     async fn finish(&self, done: FinishMove) -> Result<(), MetaServerError> {
@@ -206,8 +216,11 @@ impl Scheduler {
         let pending =
             before.as_ref().and_then(|row| row.pending_move.as_ref()).map_or(0, |pending| pending.shards.len());
         let bytes = before.as_ref().map_or(0, |row| row.sealed_len) * pending as u64;
-        if !done.commit {
+        if !done.commit && !done.is_incompressible {
             self.repairs.failed(done.chunk, now);
+            if before.as_ref().and_then(|row| row.pending_move.as_ref()).is_some_and(|pending| pending.compresses) {
+                self.context.space.note_failed_compression(done.chunk, now);
+            }
         }
         let lease = self.leases.borrow_mut().remove(LeaseKey::Move { chunk: done.chunk, id: done.id });
         let outcome = self.context.propose_own(Body::FinishMove(done)).await?;
@@ -306,7 +319,7 @@ impl Scheduler {
             let is_leased = self.leases.borrow_mut().remove(key).is_some();
             if let (LeaseKey::Move { chunk, id }, true) = (key, is_leased) {
                 tracing::info!(chunk, id, "a move without an executor is aborted");
-                self.finish(FinishMove { chunk, id, commit: false }).await?;
+                self.finish(FinishMove { chunk, id, ..FinishMove::default() }).await?;
             }
         }
         Ok(())

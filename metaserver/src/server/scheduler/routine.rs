@@ -1,15 +1,16 @@
-//! Jobs that are not urgent (transcode, spread, compact, rebalance): takes them from the backlog that seals and the scan fill.
+//! Jobs that are not urgent (transcode, compress, spread, compact, rebalance): takes them from the backlog that seals and the scan fill.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::keys;
 use proto::members::why;
 use proto::meta::ChunkEntry;
 use proto::plans::{Job, LiveExtent};
-use proto::rows::BlobRow;
+use proto::rows::{BlobRow, ChunkRow};
 use types::ids::{BlobId, ChunkId};
 
 use super::batch::{Batch, Offered};
@@ -17,14 +18,16 @@ use super::repairs::Repairs;
 use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::server::scan::backlog::Backlog;
+use crate::server::scan::backlog::{Backlog, Queued};
 use crate::server::scan::work::{PRIORITY, is_urgent};
 
 /// Chunks of each kind that one request examines at the head of the backlog, and again behind it.
 const EXAMINED_MAX: usize = 32;
 /// Extents, and bytes, moved by one compaction at most.
-const COMPACT_EXTENTS: usize = 1000;
+const COMPACT_EXTENTS: usize = 1024;
 const COMPACT_BYTES: u64 = 64 << 20;
+/// A compaction that has failed is tried again this long after it began. Writers may be waiting for it.
+const COMPACTION_RETRY: Duration = Duration::from_secs(10);
 
 pub(super) struct RoutineJobs {
     context: Rc<Context>,
@@ -45,20 +48,32 @@ impl RoutineJobs {
 
     pub(super) fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
         self.compacting.borrow_mut().retain(|_, until| *until > batch.now);
-        for reason in PRIORITY.into_iter().filter(|reason| !is_urgent(*reason)) {
-            batch.next_source();
-            for chunk in self.backlog.next(reason, EXAMINED_MAX) {
-                if batch.is_full() {
-                    return Ok(());
-                }
-                let has_failed = match reason {
-                    why::COMPACT => self.compacting.borrow().contains_key(&chunk),
-                    _ => self.repairs.is_backing_off(chunk, batch.now),
-                };
-                let row = self.context.chunk(chunk)?.filter(|_| !has_failed);
-                if row.is_none_or(|row| batch.offer(chunk, &row, reason) != Offered::Waits) {
-                    self.backlog.remove(reason, chunk);
-                }
+        if self.context.space.is_short.get() {
+            // Writers may be waiting. These compactions free room for certain, and a spread would take the room that they need.
+            self.offer_some(batch, why::COMPACT, |row| !row.grows_by_compaction())?;
+        }
+        let mut reasons = PRIORITY.into_iter().filter(|reason| !is_urgent(*reason));
+        reasons.try_for_each(|reason| self.offer_some(batch, reason, |_| true))
+    }
+
+    fn offer_some(
+        &self,
+        batch: &mut Batch<'_>,
+        reason: u32,
+        is_wanted: fn(&ChunkRow) -> bool,
+    ) -> Result<(), MetaServerError> {
+        batch.next_source();
+        for chunk in self.backlog.next(reason, EXAMINED_MAX) {
+            if batch.is_full() {
+                break;
+            }
+            let has_failed = match reason {
+                why::COMPACT => self.compacting.borrow().contains_key(&chunk),
+                _ => self.repairs.is_backing_off(chunk, batch.now),
+            };
+            let row = self.context.chunk(chunk)?.filter(|_| !has_failed);
+            if row.is_none_or(|row| is_wanted(&row) && batch.offer(chunk, &row, reason) != Offered::Waits) {
+                self.backlog.remove(reason, chunk);
             }
         }
         Ok(())
@@ -67,15 +82,18 @@ impl RoutineJobs {
     /// The job that moves a chunk's live extents, as many as one job may.
     pub(super) fn begin_compaction(&self, chunk: u64, now: Instant) -> Result<Option<Job>, MetaServerError> {
         let Some(row) = self.context.chunk(chunk)? else { return Ok(None) };
-        self.compacting.borrow_mut().insert(chunk, now + self.context.times.job_lease);
+        self.compacting.borrow_mut().insert(chunk, now + self.context.times.job_lease.min(COMPACTION_RETRY));
         Ok(Some(Job { chunk: Some(ChunkEntry { chunk, row }), live: self.live_extents(chunk)?, ..Job::default() }))
     }
 
     /// Records a successful compaction and queues the chunk again, because it may have more live extents than one job
     /// moves.
-    pub(super) fn compaction_succeeded(&self, chunk: u64) {
+    pub(super) fn compaction_succeeded(&self, chunk: u64) -> Result<(), MetaServerError> {
         self.compacting.borrow_mut().remove(&chunk);
-        self.backlog.push(why::COMPACT, chunk);
+        if let Some(row) = self.context.chunk(chunk)? {
+            self.backlog.push(why::COMPACT, Queued::new(why::COMPACT, chunk, &row));
+        }
+        Ok(())
     }
 
     fn live_extents(&self, chunk: u64) -> Result<Vec<LiveExtent>, MetaServerError> {

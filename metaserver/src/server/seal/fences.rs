@@ -6,15 +6,19 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use platform::injected::InjectedBug;
-use proto::chunk::{Fence, ShardName};
+use proto::chunk::{Fence, Read, ShardName};
 use proto::level;
 use proto::rows::{ChunkRow, DiskRow, DiskState, ShardRow};
-use proto::service::{Answer, Request};
+use proto::service::{Answer, Request, code};
+use rpc::call::CallError;
 use types::ids::ChunkId;
 use types::redundancy::{Redundancy, losses_survived};
 
 use super::length::{Confirmed, Decision, FenceReply, Source, decide, readable_len};
 use crate::server::context::{Context, address_of};
+
+/// The most that one read of a shard may ask for.
+const READ_LEN: u64 = 1 << 20;
 
 /// One attempt to fence a chunk.
 pub(super) struct Fences<'a> {
@@ -75,10 +79,24 @@ impl Fences<'_> {
         Some(decision)
     }
 
-    /// The length below its seal to which the chunk may be shortened, if every shard that is not lost has answered.
-    pub(super) fn shorter_len(&self, answers: &[FenceReply]) -> Option<u64> {
-        let len = readable_len(self.policy, self.confirmed(), answers)?;
-        (self.unanswered(answers).is_empty() && len < self.row.sealed_len && self.holds_committed(len)).then_some(len)
+    /// The length below its seal to which the chunk may be shortened, if every shard that is not lost answers.
+    pub(super) async fn shorter_len(&self) -> Option<u64> {
+        let answers = self.gather().await;
+        let end_start = answers.iter().map(|answer| answer.len).filter(|len| *len < self.row.sealed_len).max()?;
+        if !self.unanswered(&answers).is_empty() {
+            return None;
+        }
+        let mut usable = Vec::new();
+        for answer in answers {
+            if answer.len <= end_start || !self.has_rotted_from(answer.placement, end_start).await {
+                usable.push(answer);
+            } else if !self.row.of_volume {
+                // For a volume the answers must prove what was acknowledged, and this one would claim too little.
+                usable.push(FenceReply { len: end_start, source: Source::Cut, ..answer });
+            }
+        }
+        let len = readable_len(self.policy, self.confirmed(), &usable)?;
+        (len < self.row.sealed_len && self.holds_committed(len)).then_some(len)
     }
 
     /// Whether the shards that a decision keeps can be read without any one machine. In a chunk that lies on one machine, a
@@ -120,6 +138,23 @@ impl Fences<'_> {
         let node = |shard: &ShardRow| self.disks.get(&shard.disk).map(|row| &row.node);
         let beside = self.row.shards.iter().filter(|other| node(other) == node(shard)).map(|other| other.disk);
         if beside.clone().count() == self.row.shards.len() { shard.disk } else { beside.fold(shard.disk, u64::min) }
+    }
+
+    /// Whether the store says that the shard has a rotten record between `start` and the seal.
+    async fn has_rotted_from(&self, placement: u64, start: u64) -> bool {
+        let Context { peers, times, .. } = self.context;
+        let Some(shard) = self.row.shards.iter().find(|shard| shard.placement == placement) else { return false };
+        let Some((address, store)) = address_of(self.disks, shard.disk) else { return false };
+        for offset in (start..self.row.sealed_len).step_by(READ_LEN as usize) {
+            let shard = ShardName { placement, chunk: self.chunk, index: shard.index };
+            let len = READ_LEN.min(self.row.sealed_len - offset) as u32;
+            let request = Request::Read(Read { shard, offset, len, background: true });
+            match peers.call(&address, store, peers.new_request(), request, Bytes::new(), times.fence_timeout).await {
+                Ok(_) => {}
+                Err(error) => return matches!(error, CallError::Refused(failure) if failure.code == code::ROT),
+            }
+        }
+        false
     }
 
     async fn fence(&self, shard: &ShardRow) -> Option<FenceReply> {

@@ -30,7 +30,7 @@ use self::length::FenceReply;
 use super::context::{Context, address_of};
 use super::error::MetaServerError;
 use super::placement::moves::missing_indexes;
-use super::scan::backlog::Backlog;
+use super::scan::backlog::{Backlog, Queued};
 use super::scheduler::repairs::Repairs;
 use crate::apply::chunks::awaits_shortening;
 
@@ -73,7 +73,7 @@ impl Sealer {
         let _guard = SealInProgress { sealer: self, chunk, notify };
         let sealed = self.seal_now(chunk, release).await?;
         if sealed.row.released && sealed.row.target_redundancy.is_some() {
-            self.backlog.push(why::TRANSCODE, chunk);
+            self.backlog.push(why::TRANSCODE, Queued::new(why::TRANSCODE, chunk, &sealed.row));
         }
         Ok(sealed)
     }
@@ -118,14 +118,14 @@ impl Sealer {
         Err(MetaServerError::new(class::RETRY, code::OTHER, "the chunk's epoch keeps rising"))
     }
 
-    /// A seal on few answers can include an append that the other shards never got. If the shards that have it are lost before the
-    /// repair, this gives that append up, so that the acknowledged ones can be repaired.
+    /// A seal on few answers can include an append that the other shards never got. If the shards that have it are lost or rot
+    /// before the repair, this gives that append up, so that the acknowledged ones can be repaired.
     pub(crate) async fn shorten_if_end_is_lost(&self, chunk: u64) -> Result<(), MetaServerError> {
         let Some(row) = self.context.chunk(chunk)?.filter(awaits_shortening) else { return Ok(()) };
         let Some(policy) = row.redundancy.policy() else { return Ok(()) };
         let disks = self.context.disks()?;
         let fences = Fences { context: &self.context, chunk, row: &row, policy, disks: &disks };
-        let Some(len) = fences.shorter_len(&fences.gather().await) else { return Ok(()) };
+        let Some(len) = fences.shorter_len().await else { return Ok(()) };
         let shorten = ShortenChunk { chunk, sealed_len: row.sealed_len, len };
         if self.context.propose_own(Body::ShortenChunk(shorten)).await?.refusal().is_none() {
             tracing::warn!(chunk = %ChunkId(chunk), row.sealed_len, len, "an unacknowledged end of a chunk is given up");

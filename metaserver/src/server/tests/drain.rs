@@ -53,6 +53,8 @@ impl World {
                     failed,
                     level: 0,
                     filesystem: 0,
+                    free_slot_bytes: 0,
+                    reserve: None,
                 };
                 heartbeat::receive(alive.context(), Heartbeat { disks: vec![report], ..Heartbeat::default() })
                     .await
@@ -100,11 +102,12 @@ fn move_of_an_executor_that_died_is_soon_carried_out_by_another() {
         // n2 was started again, or did not get the answer; a failed move backs off for some seconds.
         let (second, seconds) = world.lease_soon("n2").await;
         assert!(second > first && seconds <= 6, "after {seconds} s");
-        let late = FinishMove { chunk: world.chunk, id: first, commit: true };
+        let late = FinishMove { chunk: world.chunk, id: first, commit: true, frames: None, is_incompressible: false };
         assert_eq!(world.lease_by("n3", Some(late)).await.chunk, None);
         assert!(world.row().pending_move.is_some_and(|pending| pending.id == second), "a late report changes nothing");
 
-        let again = FinishMove { chunk: world.chunk, id: second, commit: false };
+        let again =
+            FinishMove { chunk: world.chunk, id: second, commit: false, frames: None, is_incompressible: false };
         assert_eq!(world.lease_by("n2", Some(again)).await.chunk, None);
         world.silent_disk(4).await;
         let (third, _) = world.lease_soon("n4").await;
@@ -146,7 +149,7 @@ fn executor_is_given_what_is_built_beside_it() {
             world.heard_disk(disk).await;
         }
         world.wait(1).await;
-        let redundancy = world.row().redundancy;
+        let redundancy = world.row().redundancy.for_older_programs();
         for sequence in 4..24 {
             let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 2]) };
             let chunk = world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].clone();
@@ -215,7 +218,7 @@ fn status_of_a_drained_disk_is_not_stale() {
             status.loads.iter().find(|load| load.disk == disk).map_or(0, |load| load.shards)
         };
         assert_eq!(shards_on(3).await, 0);
-        let redundancy = world.row().redundancy;
+        let redundancy = world.row().redundancy.for_older_programs();
         let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 3]) };
         assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(None));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
@@ -227,7 +230,7 @@ fn status_of_a_drained_disk_is_not_stale() {
 #[test]
 fn seal_that_leaves_nothing_to_spare_waits_for_the_other_shards_a_while() {
     story(|world| async move {
-        let redundancy = world.row().redundancy;
+        let redundancy = world.row().redundancy.for_older_programs();
         let mut open = Vec::new();
         for sequence in [4, 5] {
             let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 2]) };
@@ -285,8 +288,16 @@ fn disks_that_fail_now_are_counted_when_others_are_drained() {
         world.third_disk().await;
         let now = world.server.context().platform.clock().now();
         let disks = world.server.context().disks().expect("disks");
-        let fails =
-            |disk: u64| DiskReport { disk, total_bytes: 1, available_bytes: 1, failed: true, level: 0, filesystem: 0 };
+        let fails = |disk: u64| DiskReport {
+            disk,
+            total_bytes: 1,
+            available_bytes: 1,
+            failed: true,
+            level: 0,
+            filesystem: 0,
+            free_slot_bytes: 0,
+            reserve: None,
+        };
         world.server.context().liveness.borrow_mut().record_disks(vec![fails(2), fails(3)], &disks, now);
         let can = |disks: &[u64]| {
             can_drain(
@@ -320,7 +331,8 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         world.hold(3, pending.shards[0].placement, world.chunk, 100);
         assert!(world.server.parts.scheduler.plan().await.expect("plan").moves[0].under_way);
         assert_ne!(world.asked(6, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));
-        let done = FinishMove { chunk: world.chunk, id: pending.id, commit: true };
+        let done =
+            FinishMove { chunk: world.chunk, id: pending.id, commit: true, frames: None, is_incompressible: false };
         assert_eq!(world.lease(Some(done)).await.chunk, None);
         assert_eq!(world.server.parts.scheduler.plan().await.expect("plan").moves, []);
 
@@ -332,7 +344,16 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         assert!(!safety(vec![2, 3]).await.expect("answer").safe);
         assert_eq!(safety(vec![9]).await.expect("answer").unknown, "disk 9");
         assert_eq!(world.asked(7, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));
-        let report = DiskReport { disk: 1, total_bytes: 1, available_bytes: 1, failed: false, level: 0, filesystem: 0 };
+        let report = DiskReport {
+            disk: 1,
+            total_bytes: 1,
+            available_bytes: 1,
+            failed: false,
+            level: 0,
+            filesystem: 0,
+            free_slot_bytes: 0,
+            reserve: None,
+        };
         let ack = heartbeat::receive(world.server.context(), Heartbeat { disks: vec![report], ..Heartbeat::default() })
             .await
             .expect("heartbeat");

@@ -29,6 +29,8 @@ fn level_is_raised_only_when_every_node_knows_it() {
             failed: false,
             level: level::CURRENT,
             filesystem: 0,
+            free_slot_bytes: 0,
+            reserve: None,
         };
         let beat = Heartbeat { disks: vec![report(1), report(2)], ..Heartbeat::default() };
         assert_eq!(heartbeat::receive(world.server.context(), beat).await.expect("heartbeat").level, level::FIRST);

@@ -16,7 +16,11 @@ fn ended_sessions_are_deleted_and_their_processes_still_learn_of_the_end() {
         let context = world.server.context();
         let mut sessions = Vec::new();
         for nonce in 100..700 {
-            let register = Body::RegisterSession(RegisterSession { name: "mount".into(), nonce });
+            let register = Body::RegisterSession(RegisterSession {
+                name: "mount".into(),
+                nonce,
+                known_level: proto::level::CURRENT,
+            });
             sessions.push(context.propose_own(register).await.expect("session").read::<Registered>().id);
         }
         assert_eq!(world.rows(table::SESSION), 601);

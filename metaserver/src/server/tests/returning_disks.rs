@@ -35,7 +35,7 @@ impl World {
         let started = self.server.context().propose_own(Body::StartMove(body)).await.expect("started");
         let pending = started.chunks[0].row.pending_move.clone().expect("a move");
         self.hold(disk, pending.shards[0].placement, chunk, 100);
-        FinishMove { chunk, id: pending.id, commit: true }
+        FinishMove { chunk, id: pending.id, commit: true, frames: None, is_incompressible: false }
     }
 }
 

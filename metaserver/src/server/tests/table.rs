@@ -25,7 +25,7 @@ fn disks_are_decoded_again_when_one_changes_and_only_then() {
     story(|world| async move {
         let before = world.server.context().disks().expect("disks");
         assert_eq!(*before, world.stored());
-        let session = RegisterSession { name: "other".into(), nonce: 6 };
+        let session = RegisterSession { name: "other".into(), nonce: 6, known_level: proto::level::CURRENT };
         world.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
         assert!(Rc::ptr_eq(&before, &world.server.context().disks().expect("disks")), "no disk has changed");
         for draining in [true, false] {

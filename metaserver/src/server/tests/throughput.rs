@@ -72,7 +72,13 @@ async fn execute(server: MetaServer, fakes: Fakes, executor: String, observed: R
         let done = ended.map(|entry| {
             observed.count(&entry, -1);
             observed.done.update(|done| done + 1);
-            FinishMove { chunk: entry.chunk, id: running(&entry, 0).move_id.expect("a move"), commit: true }
+            FinishMove {
+                chunk: entry.chunk,
+                id: running(&entry, 0).move_id.expect("a move"),
+                commit: true,
+                frames: None,
+                is_incompressible: false,
+            }
         });
         let running = jobs.iter().map(|(entry, _)| running(entry, 0)).collect();
         let ask =
@@ -164,7 +170,13 @@ fn lease_lasts_while_its_job_makes_progress_and_a_busy_disk_gets_one_job() {
         };
         let jobs = ask(Vec::new(), None, false).await;
         let [first, second] = &jobs[..] else { panic!("{} jobs for an idle disk", jobs.len()) };
-        let done = FinishMove { chunk: second.chunk, id: running(second, 0).move_id.expect("a move"), commit: false };
+        let done = FinishMove {
+            chunk: second.chunk,
+            id: running(second, 0).move_id.expect("a move"),
+            commit: false,
+            frames: None,
+            is_incompressible: false,
+        };
         assert_eq!(ask(vec![running(first, 0)], Some(done), true).await, []);
         let is_pending =
             || world.server.context().chunk(first.chunk).expect("state").expect("row").pending_move.is_some();

@@ -1,4 +1,5 @@
-//! Compacts the ranges in which deleted rows have slowed a scan. RocksDB itself waits for enough files, which may take a day.
+//! Compacts the ranges in which deleted rows have slowed a scan, and the blobs after many were deleted, since those of small
+//! objects hold their bytes. RocksDB itself waits for enough files, which may take a day.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,6 +24,13 @@ const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
 /// scan.
 const REPORTS_MAX: usize = 256;
 
+/// The blobs are compacted when their deletions are this part of all keys, and at least this many. That bounds the rows that are
+/// rewritten for each deleted one.
+const DELETED_SHARE: u64 = 16;
+const DELETED_BLOBS_MIN: u64 = 256;
+/// That waits until none was deleted for this long. While writes go on, RocksDB compacts by itself.
+const DELETIONS_REST: Duration = Duration::from_secs(3);
+
 /// The first key, and one past the last.
 type KeyRange = (Vec<u8>, Vec<u8>);
 
@@ -37,6 +45,10 @@ pub(super) struct Tombstones {
     is_compacting: Arc<AtomicBool>,
     /// When it was last seen compacting.
     compacted: Cell<Option<Instant>>,
+    /// The blobs that were deleted since their last compaction.
+    deleted_blobs: Cell<u64>,
+    /// That number when it last changed, and the time of that.
+    seen: Cell<(u64, Instant)>,
 }
 
 impl Default for Tombstones {
@@ -48,6 +60,8 @@ impl Default for Tombstones {
             due: RefCell::default(),
             is_compacting: Arc::default(),
             compacted: Cell::default(),
+            deleted_blobs: Cell::default(),
+            seen: Cell::default(),
         }
     }
 }
@@ -55,6 +69,26 @@ impl Default for Tombstones {
 impl Tombstones {
     pub(super) fn reports(&self) -> &Reports {
         &self.reports
+    }
+
+    pub(super) fn note_deleted_blobs(&self, count: u64) {
+        self.deleted_blobs.update(|deleted| deleted + count);
+    }
+
+    /// Has the blobs compacted if enough of them were deleted.
+    pub(super) fn check_blobs(&self, now: Instant, key_count: impl FnOnce() -> u64) {
+        let deleted = self.deleted_blobs.get();
+        let (seen, since) = self.seen.get();
+        if deleted != seen {
+            self.seen.set((deleted, now));
+        } else if now >= since + DELETIONS_REST
+            && deleted >= DELETED_BLOBS_MIN
+            && deleted * DELETED_SHARE >= key_count()
+        {
+            self.deleted_blobs.set(0);
+            // All keys, because the rows that named the blobs are gone too.
+            self.due.borrow_mut().insert(u8::MAX, (vec![0], vec![u8::MAX; 8]));
+        }
     }
 
     /// Starts compacting the reported ranges, unless that was done a moment ago.

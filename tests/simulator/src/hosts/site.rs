@@ -75,7 +75,7 @@ impl Site {
     pub async fn found(cluster: Rc<Cluster>, seed: u64) -> Rc<Site> {
         (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
         let meta = crate::founding::found(&cluster).await.expect("a cluster").meta;
-        volume::create(&meta, VOLUME, 1 << 20, Redundancy::Copies(2), Partition(0), None, None)
+        volume::create(&meta, VOLUME, 1 << 20, Redundancy::Copies(2), Partition(0), volume::VolumeOptions::default())
             .await
             .expect("a volume");
         let driver = meta.platform().clone();

@@ -96,7 +96,15 @@ impl Disaster {
     /// must survive.
     pub async fn attach(&self, context: &VolumeContext) -> Result<(Volume, Option<String>), Box<dyn Error>> {
         if volume::named(&context.meta, VOLUME).await.is_err() {
-            volume::create(&context.meta, VOLUME, BLOCKS * BLOCK, WRITTEN_AS, Partition(0), None, None).await?;
+            volume::create(
+                &context.meta,
+                VOLUME,
+                BLOCKS * BLOCK,
+                WRITTEN_AS,
+                Partition(0),
+                volume::VolumeOptions::default(),
+            )
+            .await?;
         }
         let volume = Volume::attach(context, VOLUME, true, None).await?;
         let bytes = volume.read(0, BLOCKS * BLOCK).await?;

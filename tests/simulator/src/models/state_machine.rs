@@ -63,7 +63,11 @@ impl StateMachine {
 
     pub fn register(&mut self) -> u64 {
         let nonce = self.sequences.len() as u64 + 1;
-        let body = Body::RegisterSession(RegisterSession { name: format!("m{nonce}"), nonce });
+        let body = Body::RegisterSession(RegisterSession {
+            name: format!("m{nonce}"),
+            nonce,
+            known_level: proto::level::CURRENT,
+        });
         let session = self.bare(body).read::<Registered>().id;
         self.sequences.insert(session, 0);
         session

@@ -64,8 +64,15 @@ impl Operator<'_> {
         };
         create(0, BucketKind::Flat).await?;
         create(1, BucketKind::Tree).await?;
-        volume::create(&self.volumes.meta, NAMES[VOLUME], SLOTS as u64 * STRIDE, policy, Partition(0), None, None)
-            .await?;
+        volume::create(
+            &self.volumes.meta,
+            NAMES[VOLUME],
+            SLOTS as u64 * STRIDE,
+            policy,
+            Partition(0),
+            volume::VolumeOptions::default(),
+        )
+        .await?;
         create(TIERED, BucketKind::Flat).await?;
         self.place_class(false).await?;
         let replicated = create(REPLICATED, BucketKind::Flat).await?;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use metaserver::server::scale::Leader;
 use platform::clock::Instant;
 use proto::plans::{DiskReport, Heartbeat};
-use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
+use proto::rows::{ChunkRow, ChunkState, ShardRow};
 use types::redundancy::Redundancy;
 
 use self::map::Map;
@@ -44,6 +44,8 @@ pub fn heartbeats(map: &Map) -> Vec<Vec<u8>> {
         failed: false,
         level: 0,
         filesystem: 0,
+        free_slot_bytes: 0,
+        reserve: None,
     };
     (1..=map.count())
         .map(|disk| {
@@ -119,7 +121,7 @@ fn sealed(policy: Redundancy, disks: &[u64], first_placement: u64) -> ChunkRow {
         ..ShardRow::default()
     });
     ChunkRow {
-        redundancy: RedundancyRow::from(policy),
+        redundancy: policy.into(),
         cell_size: 64 << 10,
         capacity: CHUNK_BYTES,
         epoch: 1,

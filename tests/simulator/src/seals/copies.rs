@@ -99,9 +99,9 @@ impl Copies {
         self.layers.meta.command(Partition(0), Body::RemoveDisk(remove)).await.expect("it is silent");
     }
 
-    /// The chunk must soon have all its copies again, without the witness.
-    pub(super) async fn check_repaired(&self) {
-        let is_good = |shard: &&ShardRow| !shard.bad && shard.disk != self.witness().shard.disk;
+    /// The chunk must soon have all its copies again.
+    pub(super) async fn check_repaired(&self, counts: impl Fn(&ShardRow) -> bool) {
+        let is_good = |shard: &&ShardRow| !shard.bad && counts(shard);
         let whole = async || {
             let row = inspect::chunks(&self.cluster.leader()?).remove(&self.granted.chunk)?;
             (row.shards.iter().filter(is_good).count() == self.holders.len()).then_some(())

@@ -42,6 +42,8 @@ pub enum SealStory {
     Ahead,
     /// The same, and its disk is lost after the seal.
     AheadAndLost,
+    /// The same, and that append rots after the seal.
+    AheadAndRotten,
     /// Its machine has returned a few seconds before.
     Returned,
 }
@@ -100,6 +102,7 @@ async fn tell(cluster: Rc<Cluster>, story: SealStory) {
         SealStory::RottenAtStart => stories::rotten_at_start(&copies).await,
         SealStory::Ahead => stories::ahead(&copies).await,
         SealStory::AheadAndLost => stories::ahead_and_lost(&copies).await,
+        SealStory::AheadAndRotten => stories::ahead_and_rotten(&copies).await,
         SealStory::Returned => stories::returned(&copies).await,
     }
     copies.check_acknowledged().await;

@@ -97,7 +97,17 @@ pub(super) async fn ahead_and_lost(copies: &Copies) {
     copies.others().for_each(Holder::recover);
     copies.sleep(copies.cluster.shape.times.disk_silent * 2).await;
     copies.give_up_witness().await;
-    copies.check_repaired().await;
+    copies.check_repaired(|shard| shard.disk != copies.witness().shard.disk).await;
+}
+
+pub(super) async fn ahead_and_rotten(copies: &Copies) {
+    copies.append_some().await;
+    copies.append_to(copies.witness()).await;
+    copies.others().for_each(Holder::crash);
+    copies.seal_at_once().await;
+    copies.witness().rot();
+    copies.others().for_each(Holder::recover);
+    copies.check_repaired(|_| true).await;
 }
 
 pub(super) async fn returned(copies: &Copies) {
@@ -116,7 +126,9 @@ pub(super) async fn returned(copies: &Copies) {
 /// Three copies answer ten writes from memory, five from a disk, and nothing. The next owner must find all ten.
 pub(super) async fn older_tail_of_volume(cluster: &Rc<Cluster>, layers: &Layers) {
     let Layers { meta, shards, reader, .. } = layers.clone();
-    volume::create(&meta, "vm", 1 << 20, Redundancy::Copies(3), Partition(0), None, None).await.expect("a volume");
+    volume::create(&meta, "vm", 1 << 20, Redundancy::Copies(3), Partition(0), volume::VolumeOptions::default())
+        .await
+        .expect("a volume");
     let context = VolumeContext { meta, shards, reader, owner: "first".to_owned() };
     let first = Volume::attach(&context, "vm", false, None).await.expect("it is free");
     let write = async |blocks| {

@@ -133,8 +133,15 @@ impl Server<'_> {
             }
             let members = GROUP.map(|index| ALL[index].name.to_owned());
             for member in &members {
-                volume::create(&self.volumes.meta, member, SLOTS as u64 * STRIDE, policy, Partition(0), None, None)
-                    .await?;
+                volume::create(
+                    &self.volumes.meta,
+                    member,
+                    SLOTS as u64 * STRIDE,
+                    policy,
+                    Partition(0),
+                    volume::VolumeOptions::default(),
+                )
+                .await?;
             }
             volume::set_group(&self.volumes.meta, "database", members.to_vec()).await?;
             if pair.shape.has_tenant {

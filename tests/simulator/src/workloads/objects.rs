@@ -74,7 +74,7 @@ impl Actor {
     }
 
     /// An error that no fault excuses is a violation.
-    fn judge(&self, error: &ObjectError) {
+    pub fn judge(&self, error: &ObjectError) {
         match error {
             ObjectError::Unavailable(_) | ObjectError::SlowDown(_) => tracing::debug!(%error, "operation failed"),
             ObjectError::NoSpace(_) => self.cluster.check_no_space_error(&format!("worker {}", self.worker), error),
@@ -179,7 +179,7 @@ impl Actor {
     }
 
     /// Deletes, sometimes only a value that was seen.
-    async fn delete(&self, bucket: &BucketInfo, key: u32) -> Result<(), ObjectError> {
+    pub async fn delete(&self, bucket: &BucketInfo, key: u32) -> Result<(), ObjectError> {
         let seen = self.cluster.seen.borrow().get(&key).copied();
         let (ask, conditions) = match seen.filter(|_| self.cluster.draw.chance(0.3)) {
             Some(expected) => (

@@ -73,7 +73,11 @@ fn the_only_voter_leads_on_while_a_write_of_its_log_takes_seconds() {
         };
         let propose = async |count: u64| {
             for sequence in 0..count {
-                let body = Body::RegisterSession(RegisterSession { name: NAME.to_owned(), nonce: sequence + 1 });
+                let body = Body::RegisterSession(RegisterSession {
+                    name: NAME.to_owned(),
+                    nonce: sequence + 1,
+                    known_level: proto::level::CURRENT,
+                });
                 let command = Command { body: Some(body), ..Command::default() };
                 server.replica().propose(&command).await.unwrap_or_else(|error| panic!("it is carried out: {error}"));
             }

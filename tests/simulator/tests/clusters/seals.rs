@@ -46,6 +46,11 @@ fn acknowledged_records_are_repaired_when_the_only_copy_of_a_later_one_is_lost()
 }
 
 #[test]
+fn acknowledged_records_are_repaired_when_the_only_copy_of_a_later_one_rots() {
+    holds(SealStory::AheadAndRotten, &[]);
+}
+
+#[test]
 fn no_seal_waits_once_a_machine_is_back() {
     holds(SealStory::Returned, &[InjectedBug::ReturnSealsNothing]);
 }

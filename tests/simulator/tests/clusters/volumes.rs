@@ -32,7 +32,7 @@ fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'st
 fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late() {
     with_two_reactors(async |one, other| {
         let meta = &one.meta;
-        volume::create(meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), None, None)
+        volume::create(meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), volume::VolumeOptions::default())
             .await
             .expect("a volume");
         let config = MaintenanceConfig { period: Duration::from_secs(20), ..MaintenanceConfig::default() };
@@ -54,7 +54,7 @@ fn a_snapshot_is_taken_at_any_moment_of_a_detach() {
     with_two_reactors(async |one, other| {
         let platform = one.meta.platform();
         let clock = one.meta.platform().clock();
-        volume::create(&one.meta, "v", 1 << 20, Redundancy::Copies(2), Partition(0), None, None)
+        volume::create(&one.meta, "v", 1 << 20, Redundancy::Copies(2), Partition(0), volume::VolumeOptions::default())
             .await
             .expect("a volume");
         // The first round measures a detach, and the others spread their snapshots over that time.

@@ -17,6 +17,7 @@ import { Findings, FindingsSummary } from "./Findings";
 import { FirstSteps } from "./FirstSteps";
 import { LatencyChart } from "./LatencyChart";
 import { RoomChart } from "./RoomChart";
+import { SpaceTable } from "./SpaceTable";
 
 export function OverviewPage() {
   const now = overview.value;
@@ -45,7 +46,9 @@ export function OverviewPage() {
         text={t("overview.full")}
         answer={now?.full}
         figure={now?.used && history && <RoomChart history={history} now={now} />}
-      />
+      >
+        {now?.space && <SpaceTable space={now.space} />}
+      </Question>
       {now?.site && <Question text={t("overview.site")} answer={now.site} />}
       {now && <Findings findings={now.findings} machines={machines ?? []} />}
       {events.length > 0 && (

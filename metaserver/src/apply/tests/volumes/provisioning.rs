@@ -87,8 +87,14 @@ fn only_a_provisioned_volume_is_new_and_it_never_becomes_new_again() {
     let mut world = World::new();
     let by_hand = world.volume("v");
     let provisioning = Some(Provisioning::default());
-    let body =
-        CreateVolume { name: "p".into(), size: 1, redundancy: by_hand.redundancy, provisioning, encryption: None };
+    let body = CreateVolume {
+        name: "p".into(),
+        size: 1,
+        redundancy: by_hand.redundancy,
+        provisioning,
+        encryption: None,
+        stays_plain: false,
+    };
     let provisioned = world.command(1, Body::CreateVolume(body)).volume.expect("made").id;
     let mut is_noted = |volume, format: Format| {
         world.command(1, Body::NoteFormat(NoteFormat { volume, format: format.into() })).refusal().is_none()

@@ -119,7 +119,7 @@ fn bytes_of_chunks(txn: &Txn<'_>, volume: VolumeId, counts: fn(&VolumeChunkRow) 
         if counts(&VolumeChunkRow::from_bytes(&value)?)
             && let Some(chunk) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(keys::last_u64(&key).unwrap_or(0))))?
         {
-            bytes += chunk.sealed_len * chunk.redundancy.policy().map_or(1, |policy| policy.needed()) as u64;
+            bytes += chunk.logical_len();
         }
     }
     Ok(bytes)

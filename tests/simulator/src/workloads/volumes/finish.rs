@@ -27,7 +27,15 @@ pub async fn found(cluster: &Rc<Cluster>, layers: &Layers) -> Result<(), VolumeE
         let name = format!("v{number}");
         let partition = types::ids::Partition(0);
         let cipher = work.ciphers[number % work.ciphers.len()];
-        volume::create(&layers.meta, &name, SIZE, cluster.shape.policy, partition, cipher, None).await?;
+        volume::create(
+            &layers.meta,
+            &name,
+            SIZE,
+            cluster.shape.policy,
+            partition,
+            volume::VolumeOptions { cipher, ..Default::default() },
+        )
+        .await?;
         if cipher.is_some() {
             cluster.situation("volume is encrypted");
         }

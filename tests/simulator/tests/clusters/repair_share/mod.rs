@@ -259,7 +259,7 @@ fn drain_does_not_wait_for_the_lease_of_a_move_that_no_executor_runs() {
         let free = (1..).find(|disk| row.shards.iter().all(|shard| shard.disk != *disk)).expect("a disk");
         // This is what a leader leaves behind if it dies between the command and its answer to the executor.
         let shards = vec![ShardRow { index: leaving.index, disk: free, ..ShardRow::default() }];
-        propose(&site, Body::StartMove(StartMove { chunk, shards, target_redundancy: None })).await;
+        propose(&site, Body::StartMove(StartMove { chunk, shards, target_redundancy: None, compresses: false })).await;
         site.command(Body::DrainDisks(DrainDisks { disks: vec![leaving.disk], draining: true })).await;
         assert!(waits(&site).await.contains(&Wait::FormerLeader));
         site.clock.sleep(20 * SECOND).await;

@@ -130,7 +130,10 @@ impl Guest {
 async fn export_volume(server: Rc<Server>) -> String {
     let meta = &server.stack.meta;
     let policy = server.stack.objects.blobs().config().policy;
-    let volume = volume::create(meta, VOLUME, 1 << 20, policy, Partition(0), None, None).await.expect("a volume").id;
+    let volume = volume::create(meta, VOLUME, 1 << 20, policy, Partition(0), volume::VolumeOptions::default())
+        .await
+        .expect("a volume")
+        .id;
     let target = Some(Target::Volume(VolumeTarget { volume, snapshot: 0 }));
     let row = ExportRow { account: "root".into(), networks: vec!["0.0.0.0/0".into()], target, ..ExportRow::default() };
     let exports = ExportClient::new(meta);

@@ -112,7 +112,9 @@ impl Client {
     async fn prepare(server: Rc<Server>) -> Client {
         let name = format!("load-{}", server.platform().random().next_u64());
         let policy = server.stack.objects.blobs().config().policy;
-        volume::create(&server.stack.meta, &name, 4 << 20, policy, Partition(0), None, None).await.expect("a volume");
+        volume::create(&server.stack.meta, &name, 4 << 20, policy, Partition(0), volume::VolumeOptions::default())
+            .await
+            .expect("a volume");
         let volume = Volume::attach(&server.volume_context(), &name, false, None).await.expect("it is free");
         let bytes = content(1, LARGE);
         for offset in READ_OFFSETS {

@@ -167,7 +167,9 @@ fn volume_keeps_ten_writes_when_its_copies_answer_ten_five_and_nothing() {
     THREE.run(async |rig| {
         let [leader, owner, forgetful] = rig.voters().await;
         let context = rig.server(owner).volume_context();
-        volume::create(&context.meta, "vm", 1 << 20, COPIES, Partition(0), None, None).await.expect("a volume");
+        volume::create(&context.meta, "vm", 1 << 20, COPIES, Partition(0), volume::VolumeOptions::default())
+            .await
+            .expect("a volume");
         let volume = Volume::attach(&context, "vm", false, None).await.expect("it is free");
         let write = async |blocks| {
             for block in blocks {

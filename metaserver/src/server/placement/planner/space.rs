@@ -1,0 +1,375 @@
+//! Which chunks are worth compacting or compressing. `docs/decisions/space.md` has the reasons.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proto::level;
+use proto::members::why;
+use proto::rows::{ChunkRow, ChunkState, SPACE_MIN, ShardRow};
+use proto::space::{REWRITTEN_LEN_MIN, compaction_stripes};
+use types::ids::ChunkId;
+use types::redundancy::Redundancy;
+
+use super::{ChunkJob, Pool, is_movable};
+use crate::server::placement::moves;
+use crate::server::placement::room::{JobRoom, RoomPreference};
+
+/// From these fills of a disk on, in thousandths, its chunks are compacted sooner. From the second on they are compressed at once.
+const TIGHT_FILL: u64 = 600;
+pub(crate) const FULL_FILL: u64 = 900;
+/// On a disk that takes no new chunks, a chunk is compacted if more than this part of it is dead.
+const FULL_DISK_SHARE: u64 = 16;
+/// `bixi reclaim` compacts a chunk of which more than this part is dead.
+const RECLAIMED_SHARE: u64 = 32;
+/// A writer is asked to release an open chunk for its dead bytes only if they are this part of its capacity.
+const RELEASED_SHARE: u64 = 16;
+/// A longer chunk is not compressed, because its table of frames would not fit into one read.
+const COMPRESSED_LEN_MAX: u64 = 1 << 30;
+/// A compression is tried if this part of the chunk fits.
+const TRIED_SHARE: u64 = 32;
+
+/// What the planner knows about space, beside the fill of the disks.
+#[derive(Clone, Default)]
+pub(crate) struct SpaceFacts {
+    /// Without it every job fits.
+    pub room: Option<Arc<JobRoom>>,
+    pub preference: Arc<RoomPreference>,
+    /// Chunks that were released up to this second of the cluster clock are due for compression. `None` while it cannot run.
+    pub aged_clock_s: Option<u64>,
+    /// After a recovery of the metadata no shard is deleted, so a rewrite would only take more room.
+    pub keeps_shards: bool,
+    /// Their programs release no chunk when they are asked to.
+    pub older_sessions: Arc<BTreeSet<u64>>,
+    /// These chunks are tried again only with room for the worst case.
+    pub failed_compressions: Arc<BTreeSet<u64>>,
+    pub reclaim: Option<Arc<Reclaimed>>,
+}
+
+/// The chunks that a run of `bixi reclaim` covers: for each partition, the last one. Without these limits it would go on for as long
+/// as clients write.
+pub(crate) struct Reclaimed {
+    pub compacted: Vec<u64>,
+    /// These are released by their writers, striped and compressed.
+    pub finished: Vec<u64>,
+}
+
+impl Reclaimed {
+    pub(crate) fn finishes(&self, chunk: u64) -> bool {
+        is_among(&self.finished, chunk)
+    }
+}
+
+fn is_among(last_chunks: &[u64], chunk: u64) -> bool {
+    last_chunks.get(usize::from(ChunkId(chunk).partition().0)).is_some_and(|last| chunk <= *last)
+}
+
+impl Pool {
+    /// Plans the compaction of a chunk. It needs only as many shards as a read does, so it can make room for a repair.
+    pub(crate) fn compaction_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
+        let policy = row.redundancy.policy().filter(|_| self.is_due_for_compaction(chunk, row))?;
+        let is_sound = |shard: &&ShardRow| !shard.bad && self.space.contains_key(&shard.disk);
+        if row.shards.iter().filter(is_sound).count() < policy.needed() {
+            return None;
+        }
+        let stripes = compaction_stripes(row, row.live_bytes).filter(|_| self.level >= level::COMPRESSION);
+        let written_as = stripes.unwrap_or(policy.small().policy);
+        let left_for_compression = if row.grows_by_compaction() { row.capacity / TRIED_SHARE } else { 0 };
+        let bytes = (row.live_bytes + left_for_compression).saturating_mul(written_as.shards() as u64)
+            / written_as.needed() as u64;
+        let job =
+            ChunkJob { bytes, reserved_as: Some(written_as), ..self.made(why::COMPACT, chunk, row, Vec::new(), &[]) };
+        Some(self.checked_for_room(job))
+    }
+
+    pub(super) fn is_due_for_compaction(&self, chunk: u64, row: &ChunkRow) -> bool {
+        let is_reclaimed = self.facts.reclaim.as_ref().is_some_and(|reclaim| is_among(&reclaim.compacted, chunk));
+        self.has_dead_share(row, if is_reclaimed { RECLAIMED_SHARE } else { self.dead_share_max(row) })
+    }
+
+    /// Whether the chunk is not due for compaction yet, but will be when one of its disks takes no more, or when it is released.
+    pub(crate) fn is_due_soon(&self, row: &ChunkRow) -> bool {
+        let fill = self.fullest(row);
+        let awaits_release = !row.released && !self.facts.older_sessions.contains(&row.session);
+        match awaits_release {
+            _ if fill < TIGHT_FILL => false,
+            true => self.has_dead_share(&ChunkRow { released: true, ..row.clone() }, FULL_DISK_SHARE),
+            false => fill < 1000 && self.has_dead_share(row, FULL_DISK_SHARE),
+        }
+    }
+
+    fn has_dead_share(&self, row: &ChunkRow, share: u64) -> bool {
+        // The live bytes of a compressed chunk are written uncompressed, and stay so while compression cannot run.
+        let len = if self.facts.aged_clock_s.is_some() { row.logical_len() } else { row.stored_len() };
+        !self.facts.keeps_shards && is_movable(row) && is_compactable(row, len, share)
+    }
+
+    /// A chunk is compacted when more than this part of it is dead. On a disk that takes no new chunks it is the most that
+    /// compaction's own padding never exceeds.
+    fn dead_share_max(&self, row: &ChunkRow) -> u64 {
+        match self.fullest(row) {
+            1000.. => FULL_DISK_SHARE,
+            FULL_FILL.. => 8,
+            TIGHT_FILL.. => 4,
+            _ => 2,
+        }
+    }
+
+    /// The fill of the chunk's fullest disk, in thousandths; 1000 if that takes no new chunks.
+    pub(crate) fn fullest(&self, row: &ChunkRow) -> u64 {
+        let fill = |shard: &ShardRow| {
+            let (used, total) = self.space.get(&shard.disk)?;
+            let is_full = *total > SPACE_MIN && total.saturating_sub(*used) < SPACE_MIN;
+            if is_full { Some(1000) } else { Some((*self.fill.get(&shard.disk)?).min(999)) }
+        };
+        row.shards.iter().filter_map(fill).max().unwrap_or(0)
+    }
+
+    /// Whether even a chunk that is hardly filled should become stripes.
+    pub(super) fn wants_every_byte(&self, chunk: u64, row: &ChunkRow) -> bool {
+        !self.facts.keeps_shards && (self.is_finished_by_reclaim(chunk) || self.fullest(row) >= FULL_FILL)
+    }
+
+    fn is_finished_by_reclaim(&self, chunk: u64) -> bool {
+        self.facts.reclaim.as_ref().is_some_and(|reclaim| reclaim.finishes(chunk))
+    }
+
+    /// Plans the compression of a chunk onto its own disks, which keeps its placement and frees room where it takes some.
+    pub(super) fn compression_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
+        let aged_clock_s = self.facts.aged_clock_s.filter(|_| !self.facts.keeps_shards)?;
+        let policy = row.redundancy.policy().filter(|_| row.released && is_untried(row))?;
+        let is_due = row.released_clock_s <= aged_clock_s || self.wants_every_byte(chunk, row);
+        let is_healthy = || {
+            let is_well =
+                |shard: &ShardRow| self.space.contains_key(&shard.disk) && self.domains.contains_key(&shard.disk);
+            moves::missing_indexes(row).is_empty()
+                && row.shards.len() == policy.shards()
+                && row.shards.iter().all(is_well)
+        };
+        if !is_due || !is_healthy() || self.is_due_for_compaction(chunk, row) {
+            return None;
+        }
+        let target = |shard: &ShardRow| ShardRow { index: shard.index, disk: shard.disk, ..ShardRow::default() };
+        let job = ChunkJob {
+            why: why::COMPRESS,
+            chunk,
+            targets: row.shards.iter().map(target).collect(),
+            sources: row.shards.iter().map(|shard| shard.disk).collect(),
+            bytes: self.compressed_shard_len(chunk, row) * row.shards.len() as u64,
+            target_redundancy: Some(policy.into()),
+            reserved_as: Some(policy),
+            lacks_room: false,
+        };
+        Some(self.checked_for_room(job))
+    }
+
+    /// The room that a compression is given for each shard. It never needs more than seven eighths. With less it is tried all
+    /// the same, because a compaction that has expanded these bytes may have left only what they took before.
+    fn compressed_shard_len(&self, chunk: u64, row: &ChunkRow) -> u64 {
+        let most = row.sealed_len / 8 * 7;
+        let Some(room) = self.facts.room.as_ref().filter(|_| !self.facts.failed_compressions.contains(&chunk)) else {
+            return most;
+        };
+        let least_room =
+            row.shards.iter().map(|shard| room.on_disk(shard.disk) / count_on(&row.shards, shard.disk)).min();
+        least_room.unwrap_or(0).clamp(row.sealed_len / TRIED_SHARE, most)
+    }
+
+    /// See `WriteAdvice::expansion_bytes`. Half of the room is left to other volumes and jobs.
+    pub(crate) fn expansion_bytes(&self) -> u64 {
+        let can_compress = self.facts.aged_clock_s.is_some() && !self.facts.keeps_shards;
+        let room = self.facts.room.as_ref().zip(self.policy).filter(|_| can_compress);
+        room.map_or(0, |(room, policy)| room.fillable(policy.small().policy) / 2)
+    }
+
+    pub(super) fn checked_for_room(&self, job: ChunkJob) -> ChunkJob {
+        ChunkJob { lacks_room: !self.has_room_for(&job, 0, |_| 0), ..job }
+    }
+
+    /// Whether what a job writes from the reserve fits beside the bytes that are `promised` to running jobs, in the whole pool and
+    /// on each of its disks.
+    pub(crate) fn has_room_for(&self, job: &ChunkJob, promised: u64, promised_on: impl Fn(u64) -> u64) -> bool {
+        let (Some(policy), Some(room)) = (job.reserved_as, &self.facts.room) else { return true };
+        let has_room = |shard: &ShardRow| {
+            let needed = job.bytes / job.targets.len() as u64 * count_on(&job.targets, shard.disk);
+            room.on_disk(shard.disk) >= needed + promised_on(shard.disk)
+        };
+        let needs_only_its_disks = promised == 0 && !job.targets.is_empty();
+        job.targets.iter().all(has_room)
+            && (needs_only_its_disks || room.fits(policy, job.bytes.saturating_add(promised)))
+    }
+
+    /// Whether a writer should release this open chunk, so that it can be rewritten.
+    pub(crate) fn wants_release(&self, chunk: u64, row: &ChunkRow) -> bool {
+        let dead = row.committed_len.saturating_sub(row.live_bytes);
+        let is_wasteful = || {
+            let is_much = dead > (row.capacity / RELEASED_SHARE).max(row.committed_len / self.dead_share_max(row));
+            is_much && self.fullest(row) >= TIGHT_FILL
+        };
+        let holds_blobs = row.state() == ChunkState::Open && !row.of_volume && row.committed_len > 0;
+        let is_heeded = !self.facts.older_sessions.contains(&row.session);
+        holds_blobs && is_heeded && (self.is_finished_by_reclaim(chunk) || is_wasteful())
+    }
+}
+
+fn count_on(shards: &[ShardRow], disk: u64) -> u64 {
+    shards.iter().filter(|shard| shard.disk == disk).count() as u64
+}
+
+/// Whether more than one `share`th of `len` bytes would be freed by compacting the chunk, and more than its padding takes.
+fn is_compactable(row: &ChunkRow, len: u64, share: u64) -> bool {
+    let stripe = match row.redundancy.policy() {
+        Some(Redundancy::Erasure { data, .. }) => row.cell_size.saturating_mul(data.into()),
+        _ => 0,
+    };
+    let dead = len.saturating_sub(row.live_bytes);
+    let is_closed = row.state() == ChunkState::Sealed && row.released && !row.of_volume;
+    is_closed && row.live_bytes > 0 && row.logical_len() >= REWRITTEN_LEN_MIN && dead > (len / share).max(stripe)
+}
+
+/// Whether `bixi reclaim` would compact the chunk, while compression can run.
+pub(crate) fn is_reclaimable(row: &ChunkRow) -> bool {
+    is_compactable(row, row.logical_len(), RECLAIMED_SHARE)
+}
+
+/// Whether a sealed chunk is still to be compressed some day.
+pub(crate) fn is_untried(row: &ChunkRow) -> bool {
+    let has_size = (REWRITTEN_LEN_MIN..=COMPRESSED_LEN_MAX).contains(&row.logical_len());
+    row.state() == ChunkState::Sealed && row.frames.is_none() && !row.stays_plain && row.live_bytes > 0 && has_size
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::rows::{DiskRow, Frames};
+
+    use super::*;
+
+    const EC: Redundancy = Redundancy::Erasure { data: 4, parity: 2 };
+    const LEN: u64 = 64 << 20;
+    const DISK_BYTES: u64 = 1000 << 30;
+
+    /// Six disks that are filled to so many thousandths.
+    fn pool(fill: u64, aged_clock_s: Option<u64>) -> Pool {
+        let disks = (1..=6).map(|disk| (disk, DiskRow { domain: format!("d{disk}"), ..DiskRow::default() })).collect();
+        let space = (1..=6).map(|disk| (disk, (DISK_BYTES / 1000 * fill, DISK_BYTES))).collect();
+        Pool { facts: SpaceFacts { aged_clock_s, ..SpaceFacts::default() }, ..Pool::new(&disks, Vec::new(), space) }
+    }
+
+    fn chunk(live_percent: u64) -> ChunkRow {
+        let shard = |index: u32| ShardRow { index, disk: u64::from(index) + 1, ..ShardRow::default() };
+        ChunkRow {
+            redundancy: EC.into(),
+            cell_size: 64 << 10,
+            capacity: LEN,
+            state: ChunkState::Sealed.into(),
+            sealed_len: LEN / 4,
+            released: true,
+            released_clock_s: 100,
+            live_bytes: LEN * live_percent / 100,
+            shards: (0..6).map(shard).collect(),
+            ..ChunkRow::default()
+        }
+    }
+
+    fn reason(pool: &Pool, row: &ChunkRow) -> Option<u32> {
+        pool.job_for(9, row).map(|job| job.why)
+    }
+
+    #[test]
+    fn the_fuller_a_disk_the_sooner_its_chunks_are_compacted() {
+        let fullest_compacted = |pool: &Pool| (1..=100).rfind(|live| reason(pool, &chunk(*live)) == Some(why::COMPACT));
+        let found = [0, 599, 600, 899, 900, 1000].map(|fill| fullest_compacted(&pool(fill, None)));
+        assert_eq!(found, [49, 49, 74, 74, 87, 93].map(Some));
+        let mut reclaiming = pool(0, None);
+        reclaiming.facts.reclaim = Some(Arc::new(Reclaimed { compacted: vec![9], finished: vec![9] }));
+        assert_eq!(fullest_compacted(&reclaiming), Some(96));
+        assert_eq!(reclaiming.job_for(10, &chunk(96)), None, "it is newer than the run");
+    }
+
+    #[test]
+    fn only_released_chunks_of_blobs_with_live_bytes_are_compacted() {
+        let unfit = [
+            ChunkRow { live_bytes: 0, ..chunk(1) },
+            ChunkRow { released: false, ..chunk(1) },
+            ChunkRow { of_volume: true, ..chunk(1) },
+            ChunkRow { sealed_len: 4096, cell_size: 4096, live_bytes: 1, ..chunk(1) },
+        ];
+        assert!(unfit.iter().all(|row| reason(&pool(0, None), row).is_none()));
+    }
+
+    #[test]
+    fn chunk_whose_repair_has_no_room_can_be_compacted_while_it_can_be_read() {
+        let mut row = chunk(50);
+        row.shards.truncate(4);
+        assert!(pool(1000, None).job_for(9, &row).is_some_and(|job| job.why == why::REPAIR && job.is_blocked()));
+        assert!(pool(1000, None).compaction_for(9, &row).is_some());
+        row.shards.truncate(3);
+        assert_eq!(pool(1000, None).compaction_for(9, &row), None);
+    }
+
+    #[test]
+    fn chunk_is_compressed_once_when_it_has_aged_or_its_disk_is_full() {
+        let due = |pool: Pool| reason(&pool, &chunk(100)) == Some(why::COMPRESS);
+        let pools = [pool(0, Some(99)), pool(0, Some(100)), pool(900, Some(99)), pool(900, None)];
+        assert_eq!(pools.map(due), [false, true, true, false]);
+        let pool = pool(0, Some(100));
+        assert_eq!(reason(&pool, &chunk(40)), Some(why::COMPACT));
+        assert_eq!(reason(&pool, &ChunkRow { stays_plain: true, ..chunk(100) }), None);
+        assert_eq!(reason(&pool, &ChunkRow { released: false, ..chunk(100) }), None);
+        assert_eq!(reason(&pool, &compressed(100)), None);
+    }
+
+    fn full_pool(room_of_each_disk: u64) -> Pool {
+        let mut pool = pool(1000, Some(100));
+        pool.facts.room = Some(Arc::new(JobRoom::of_six_disks(room_of_each_disk)));
+        pool
+    }
+
+    #[test]
+    fn compression_is_tried_alone_with_little_room_until_that_has_failed() {
+        let mut pool = full_pool(LEN / 32);
+        let job = pool.job_for(9, &chunk(100)).expect("a compression");
+        assert!(!job.lacks_room && !pool.has_room_for(&job, 0, |disk| u64::from(disk == 3)));
+        pool.facts.failed_compressions = Arc::new([9].into());
+        assert!(pool.job_for(9, &chunk(100)).is_some_and(|job| job.lacks_room));
+    }
+
+    #[test]
+    fn compaction_needs_room_for_copies_until_it_may_pad() {
+        let fits = |level| {
+            Pool { level, ..full_pool(LEN / 8) }.compaction_for(9, &chunk(50)).is_some_and(|job| !job.lacks_room)
+        };
+        assert_eq!([level::COMPRESSION - 1, level::COMPRESSION].map(fits), [false, true]);
+    }
+
+    #[test]
+    fn nothing_is_rewritten_while_no_shard_is_deleted() {
+        let mut pool = pool(950, Some(100));
+        pool.facts.keeps_shards = true;
+        assert_eq!([reason(&pool, &chunk(10)), reason(&pool, &chunk(100))], [None, None]);
+    }
+
+    #[test]
+    fn older_program_is_not_expected_to_release_its_chunk() {
+        let row = ChunkRow { state: ChunkState::Open.into(), committed_len: LEN, session: 5, ..chunk(10) };
+        let mut pool = pool(950, None);
+        assert!(pool.wants_release(9, &row));
+        pool.facts.older_sessions = Arc::new([5].into());
+        assert!(!pool.wants_release(9, &row));
+    }
+
+    /// It is a quarter of its logical size.
+    fn compressed(live_percent: u64) -> ChunkRow {
+        let mut row = ChunkRow { sealed_len: LEN / 16, ..chunk(live_percent) };
+        row.set_layout(EC.into(), Some(Frames { logical_len: LEN, stored_len: LEN / 4, ..Frames::default() }));
+        row
+    }
+
+    #[test]
+    fn without_compression_a_compressed_chunk_is_compacted_only_if_that_frees_space() {
+        let compacts = |aged_clock_s, live| reason(&pool(0, aged_clock_s), &compressed(live)) == Some(why::COMPACT);
+        assert_eq!(
+            [compacts(Some(0), 49), compacts(None, 49), compacts(None, 13), compacts(None, 12)],
+            [true, false, false, true]
+        );
+    }
+}
