@@ -9,7 +9,7 @@ import random
 import pytest
 
 from harness import wait_for
-from machines import USAGE, FileSystem, Machine, joined
+from machines import FAILED, USAGE, FileSystem, Machine, joined
 from mounts import Tree
 from nbd import ENOSPC, NbdError
 from pools import MIB, PARTS, compress_all, fill, free_bytes, payload, pool, put_if_room, space, used_bytes, wait_for_space
@@ -261,7 +261,7 @@ def test_bad_input_and_dry_runs_change_nothing(tmp_path):
         print(site.command("cluster", "set-compression", "off", "--dry-run"), site.command("reclaim", "--dry-run"))
         assert site.server.status()["compression"] == before
         assert site.bixi("reclaim")["freed_bytes"] == 0
-        for seconds in (0, 2**32 + 1, 2**64 // 1000 + 1, 2**64 - 1):
-            before = site.server.status()["compression"]["after_seconds"]
-            print(done := site.command("cluster", "set-compression", "on", "--after", f"{seconds}s"))
-            assert (done.returncode, site.server.status()["compression"]["after_seconds"]) in ((0, seconds), (USAGE, before)), done
+        for age in ("366d", f"{2**32 + 1}s", f"{2**64 // 1000 + 1}s", f"{2**64 - 1}s"):
+            done = site.command("cluster", "set-compression", "off", "--after", age)
+            assert done.returncode in (FAILED, USAGE) and ("at most 365 days" in done.stderr or "not a period" in done.stderr), done
+            assert site.server.status()["compression"] == before
