@@ -419,6 +419,16 @@ def test_sick_parts(lab, page):
         assert [one["disk"] for one in a.json("bixi disk list")["disks"] if one["slow_by_design"]] == accepted
 
 
+@pytest.mark.long
+@follows("docs/operate/space.md")
+def test_space_and_compression(lab, page):
+    a = lab.server()
+    a.store()
+    a.run(*page.all())
+    a.check_stored()
+    assert a.json("bixi volume status db")["no_compression"]
+
+
 @follows("docs/operate/server.md")
 def test_running_a_server(lab, page):
     a, b = lab.machine(), lab.machine()

@@ -128,7 +128,9 @@ def test_full_pool_recovers_when_the_snapshot_of_a_detached_volume_is_deleted(tm
             for number in range(240):
                 client.trim(number * MIB, MIB * 3 // 4)
         keys = fill(site, bucket, "rest")
-        wait_for_parts(site, live=60 + len(keys), snapshot=180)
+        wait_for_parts(site, live=60 + len(keys), dead=0)
+        # What the volume has compacted out of the snapshot's chunks is held there by the snapshot alone.
+        assert 180 * MIB <= space(site)["snapshot_bytes"] <= 245 * MIB, figures(site)
         site.bixi("volume", "delete", "disk@before", "--yes")
         site.bixi("reclaim")
         assert_room_can_be_filled(site, bucket, 60 * MIB)
@@ -193,6 +195,9 @@ def test_full_pool_recovers_when_random_data_between_compressed_data_is_deleted(
         kept = [number for number in range(720) if (number % 4 if setting == "on" else number % 16 == 1)]
         for number in sorted(set(range(720)) - set(kept)):
             site.s3.delete_object(Bucket=bucket, Key=str(number))
+        if setting == "on":
+            # Three quarters of the written bytes are live, so the chunks are compacted by themselves only while the disk is 90 % full.
+            site.bixi("reclaim")
         assert_room_can_be_filled(site, bucket, 60 * MIB)
         for number in kept:
             assert site.s3.get_object(Bucket=bucket, Key=str(number))["Body"].read() == body_of(number), number
@@ -236,7 +241,6 @@ def test_reclaim_says_what_is_true_while_another_program_has_taken_the_last_byte
             site.s3.delete_object(Bucket=bucket, Key=str(number))
         wait_for_parts(site, live=180, other=len(paths))
         done = site.command("reclaim")
-        print(done, figures(site))
         assert done.returncode in (0, 7), done
         if done.returncode == 0:
             wait_for_parts(site, dead=0)
@@ -256,9 +260,9 @@ def test_bad_input_and_dry_runs_change_nothing(tmp_path):
         ages = ["", "-1s", "soon", "1 fortnight", "NaNs", "１h", "99999999999999999999d", "18446744073709551615d"]
         settings = [(), ("zstd",), ("on", "off"), ("off", "--after"), *(("off", f"--after={age}") for age in ages)]
         for argv in [("reclaim", "bucket"), ("reclaim", "--dry-run=maybe"), *(("cluster", "set-compression", *one) for one in settings)]:
-            print(argv, message := site.refused(USAGE, *argv))
+            message = site.refused(USAGE, *argv)
             assert message.strip() and "panicked" not in message
-        print(site.command("cluster", "set-compression", "off", "--dry-run"), site.command("reclaim", "--dry-run"))
+        assert "would be set" in site.command("cluster", "set-compression", "off", "--dry-run").stdout
         assert site.server.status()["compression"] == before
         assert site.bixi("reclaim")["freed_bytes"] == 0
         for age in ("366d", f"{2**32 + 1}s", f"{2**64 // 1000 + 1}s", f"{2**64 - 1}s"):

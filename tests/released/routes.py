@@ -294,6 +294,8 @@ def shapes(folder: pathlib.Path) -> dict:
         call = Recorder(server)
         for path in ("/health/live", "/health/ready", "/metrics", "/v1/tasks"):
             call(f"GET {path}")
+        if "compression" in call("GET /v1/status"):
+            harness.wait_for("the space is counted", lambda: "space" in call("GET /v1/status"))
         keys_and_buckets(call, server.client())
         volumes(call)
         first_screen(call)

@@ -24,6 +24,9 @@ impl Store {
             if is_moved && ends_in_unwritten_slot(state, placement) && !self.0.has_room(state, purpose) {
                 return Err(StoreError::Full);
             }
+            if purpose == Purpose::Data && self.0.owes_reserve(state) {
+                return Err(StoreError::Full);
+            }
             let count_max = self.0.slots_max(state, purpose);
             state.fresh_records += 1;
             let slots = &mut state.slots;

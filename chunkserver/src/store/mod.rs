@@ -5,6 +5,7 @@
 
 mod admission;
 mod allocate;
+mod capacity;
 mod checkpoint;
 pub mod config;
 mod data_files;
@@ -20,7 +21,6 @@ mod probe;
 mod read;
 mod record_lists;
 mod recovery;
-mod room;
 mod scrub;
 pub mod shard;
 mod shards;
@@ -42,12 +42,12 @@ use thiserror::Error;
 use tokio::sync::Notify;
 use types::ids::{Epoch, PlacementId, StoreId};
 
+use self::capacity::{Purpose, RELEASE_LEN_MAX};
 use self::checkpoint::state::Checkpoints;
 use self::config::StoreConfig;
 use self::data_files::DataFiles;
 use self::deleted::Deleted;
 use self::flush::Flusher;
-use self::room::{Purpose, RELEASE_LEN_MAX};
 use self::shard::PendingDeletion;
 use self::shards::Shards;
 use self::shards::list_cache::ListCache;

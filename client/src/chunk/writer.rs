@@ -43,6 +43,10 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const GIVEN_UP_AT_ONCE: u32 = 2;
 /// The first backoff; each is twice the one before, up to 64 times this.
 const BACKOFF_MIN: Duration = Duration::from_millis(4);
+/// The pause doubles this often, or more often while stores are full: there the seal and the deletion of each abandoned chunk use
+/// up some of the last room.
+const DOUBLINGS_MAX: u32 = 6;
+const DOUBLINGS_MAX_IF_FULL: u32 = 9;
 /// A writer with a registration hook keeps enough chunks granted ahead to write this long at its recent rate, so that a
 /// metaserver outage of this length does not stall writes.
 const AHEAD: Duration = Duration::from_secs(45);
@@ -382,13 +386,14 @@ impl ChunkWriter {
             open.used.set(offset + data.len() as u64);
             pool.bytes.set(pool.bytes.get() + data.len() as u64);
             let shard_offset = offset / policy.needed() as u64;
-            let AppendFailure { why, is_sealed } = match self.append_all(&open, shard_offset, payloads, reserve).await {
-                Ok(()) => {
-                    let extent = Extent { logical: 0, chunk: ChunkId(open.chunk), offset, len: data.len() as u64 };
-                    return Ok((extent, Pin(open)));
-                }
-                Err(failed) => failed,
-            };
+            let AppendFailure { why, is_sealed, is_full } =
+                match self.append_all(&open, shard_offset, payloads, reserve).await {
+                    Ok(()) => {
+                        let extent = Extent { logical: 0, chunk: ChunkId(open.chunk), offset, len: data.len() as u64 };
+                        return Ok((extent, Pin(open)));
+                    }
+                    Err(failed) => failed,
+                };
             tracing::debug!(chunk = %ChunkId(open.chunk), %why, "chunk given up, going on in another one");
             self.give_up(&pool, &open);
             if clock.now() >= deadline + waited_for_room {
@@ -400,7 +405,8 @@ impl ChunkWriter {
             // Back off after a few abandoned chunks. A single failing disk costs one or two chunks, but in an outage
             // every attempt would waste another one.
             if given_up >= GIVEN_UP_AT_ONCE {
-                let doublings = (given_up - GIVEN_UP_AT_ONCE).min(6);
+                let doublings =
+                    (given_up - GIVEN_UP_AT_ONCE).min(if is_full { DOUBLINGS_MAX_IF_FULL } else { DOUBLINGS_MAX });
                 clock.sleep(BACKOFF_MIN * (1 << doublings)).await;
             }
             given_up += 1;

@@ -25,7 +25,7 @@ use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
 use crate::sealing::SealingRow;
 use crate::site::query::SiteView;
 use crate::site::questions::AskSite;
-use crate::space::{AskReclaim, ReclaimView};
+use crate::space::{AskReclaim, AskToCompact, ReclaimView};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
@@ -167,6 +167,7 @@ single_answers! {
     Safety(AskSafety) -> safety: Option<members::Safety>;
     Plan -> plan: Option<PlanView>;
     Reclaim(AskReclaim) -> reclaim: Option<ReclaimView>;
+    MayCompact(AskToCompact) -> may_compact: bool;
     Trash -> trash: Vec<TrashEntry>;
     TrashedSettings(AskTrashedSettings) -> settings: Vec<SettingEntry>;
     BucketSnapshots(AskBucketSnapshots) -> bucket_snapshots: Option<Box<SnapshotList>>;
@@ -283,6 +284,8 @@ pub struct View {
     plan: Option<Box<PlanView>>,
     #[prost(message, optional, boxed, tag = "130")]
     reclaim: Option<Box<ReclaimView>>,
+    #[prost(bool, tag = "131")]
+    may_compact: bool,
     #[prost(message, repeated, tag = "20")]
     trash: Vec<TrashEntry>,
     /// There is no bucket of the number that was asked for.

@@ -65,7 +65,7 @@ operations! {
         RemoveDisk(members::RemoveDisk) = 24 => FIRST, MEMBERS, ALWAYS, NoDataset;
         SetRedundancy(members::SetRedundancy) = 25 => level::TRANSCODE, MEMBERS, ALWAYS, NoDataset;
         SetRepairShare(background::SetRepairShare) = 155 => level::REPAIR_SHARE, GATEWAY, ALWAYS, NoDataset;
-        SetCompression(space::Compression) = 157 => level::COMPRESSION, GATEWAY, ALWAYS, NoDataset;
+        SetCompression(crate::rows::Compression) = 157 => level::COMPRESSION, GATEWAY, ALWAYS, NoDataset;
         RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS, NoDataset;
         DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS, NoDataset;
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS, NoDataset;
@@ -271,6 +271,7 @@ operations! {
         Safety(members::AskSafety) = 14 => FIRST, MEMBERS;
         Plan(AskAll) = 15 => FIRST, MEMBERS;
         Reclaim(space::AskReclaim) = 120 => FIRST, GATEWAY;
+        MayCompact(space::AskToCompact) = 121 => FIRST, CLIENTS;
         Trash(AskAll) = 20 => FIRST, MEMBERS;
         TrashedSettings(trash::AskTrashedSettings) = 58 => level::RESTORED_SETTINGS, MEMBERS;
         TrashedVolumes(AskAll) = 21 => FIRST, MEMBERS;

@@ -117,10 +117,9 @@ pub struct WriteAdvice {
     /// Less than a tenth of the pool is free, so volumes and compactions should hold as little space as they can.
     #[prost(bool, tag = "3")]
     pub is_short_of_room: bool,
-    /// In such a pool, the compressed data that a volume may write out uncompressed at a time, in logical bytes. It is 0 while
-    /// compression cannot run.
-    #[prost(uint64, tag = "4")]
-    pub expansion_bytes: u64,
+    /// The leader answers [`crate::space::AskToCompact`].
+    #[prost(bool, tag = "4")]
+    pub admits_compactions: bool,
 }
 
 /// Asks for chunks to write.

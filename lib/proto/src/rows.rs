@@ -12,7 +12,7 @@ pub use self::chunks::{
     ChunkRedundancy, ChunkRow, ChunkState, DeleteRow, ExtentRow, Frames, MoveRow, RedundancyRow, ShardRow,
 };
 pub use self::cluster::{
-    AccessKeyRow, ClassRow, ClockRow, ClusterRow, CounterRow, OutcomeRow, SaturatedCounter, SessionRow,
+    AccessKeyRow, ClassRow, ClockRow, ClusterRow, Compression, CounterRow, OutcomeRow, SaturatedCounter, SessionRow,
 };
 pub use self::disks::{DeviceClass, DiskRow, DiskState, ReplicaFitness, SPACE_MIN};
 pub use self::objects::{

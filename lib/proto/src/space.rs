@@ -1,5 +1,5 @@
-//! What leader, executors and monitors agree on about space: how much still fits, what compaction writes, the setting of
-//! compression, and where the stored bytes are.
+//! What leader, executors and monitors agree on about space: how much still fits, what compaction writes,
+//! and where the stored bytes are.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +12,6 @@ use crate::rows::{ChunkRow, SPACE_MIN};
 const PADDED_STRIPES_MIN: u64 = 16;
 /// A chunk with fewer bytes is neither compacted nor compressed, because there is hardly anything to win.
 pub const REWRITTEN_LEN_MIN: u64 = 256 << 10;
-
-/// Whether aged chunks are compressed.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Compression {
-    #[prost(bool, tag = "1")]
-    pub is_on: bool,
-    /// A chunk is due this long after its writer has released it.
-    #[prost(uint64, tag = "2")]
-    pub after_s: u64,
-}
-
-impl Compression {
-    pub const OF_NEW_CLUSTERS: Compression = Compression { is_on: true, after_s: 3600 };
-    pub const OF_UPGRADED_CLUSTERS: Compression = Compression { is_on: false, ..Compression::OF_NEW_CLUSTERS };
-}
 
 /// The redundancy in which a compaction writes `len` live bytes of this chunk, if they are enough for stripes.
 pub fn compaction_stripes(row: &ChunkRow, len: u64) -> Option<Redundancy> {
@@ -71,6 +56,23 @@ pub fn by_domain<'a>(disks: &[DiskRoom<'a>]) -> BTreeMap<&'a str, u64> {
         *sum = sum.saturating_add(share);
     }
     domains
+}
+
+/// The logical bytes that fit on these disks. Placement spreads a chunk over zones, racks and machines wherever there are enough of
+/// them, so each such level is a bound. More may fit once too few of a level's groups have room, with less safety.
+pub fn fillable_on(disks: &[DiskRoom<'_>], policy: Redundancy) -> u64 {
+    let domains = by_domain(disks);
+    let depth = domains.keys().map(|domain| domain.matches('/').count()).max().unwrap_or(0);
+    let at_level = |level: usize| {
+        let mut groups: BTreeMap<&str, u64> = BTreeMap::new();
+        for (domain, room) in &domains {
+            let end = domain.match_indices('/').nth(level).map_or(domain.len(), |(at, _)| at);
+            let sum = groups.entry(&domain[..end]).or_default();
+            *sum = sum.saturating_add(*room);
+        }
+        fillable(groups.into_values(), policy)
+    };
+    (0..=depth).map(at_level).filter(|bytes| *bytes > 0).min().unwrap_or(0)
 }
 
 /// The logical bytes that fit into failure domains with these `rooms`.
@@ -197,7 +199,7 @@ pub struct DirectorySpace {
     #[prost(uint64, tag = "1")]
     pub total_bytes: u64,
     #[prost(uint64, tag = "2")]
-    pub used_bytes: u64,
+    pub occupied_bytes: u64,
     #[prost(uint64, tag = "3")]
     pub available_bytes: u64,
     /// What the data files take.
@@ -244,6 +246,16 @@ pub struct ReclaimView {
     /// By how many raw bytes the chunks that existed at the start, and their copies, have shrunk.
     #[prost(uint64, tag = "5")]
     pub freed_bytes: u64,
+}
+
+/// Asks whether the owner of a volume may now copy the live bytes out of a chunk. If so, their room is promised to it for a while.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskToCompact {
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// 0 says that the copying has ended.
+    #[prost(uint64, tag = "2")]
+    pub live_bytes: u64,
 }
 
 #[cfg(test)]

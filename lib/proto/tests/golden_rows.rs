@@ -7,8 +7,8 @@ use proto::meta::{Conditions, NewBody, PutObject};
 use proto::operations::{Body, Command};
 use proto::rows::{
     AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, ChunkRow, ClusterRow, CounterRow, DeleteRow, DiskRow,
-    ExtentRow, MetaRow, MoveRow, ObjectRow, OutcomeRow, Pair, PartBound, PartRow, RedundancyRow, SessionRow, ShardRow,
-    TrashRow, UploadRow,
+    ExtentRow, Frames, MetaRow, MoveRow, ObjectRow, OutcomeRow, Pair, PartBound, PartRow, RedundancyRow, SessionRow,
+    ShardRow, TrashRow, UploadRow,
 };
 use proto::service::{Answer, AnswerMessage, Failure, Request, RequestMessage, class, code};
 use proto::trash::{GiveUpVolume, PurgePage, RestoreBucket, RestoreVolume, TrashBucket, TrashVolume, TrashedVolumeRow};
@@ -59,6 +59,13 @@ fn meta() -> MetaRow {
         compression: 1,
         ..MetaRow::default()
     }
+}
+
+#[test]
+fn compressed_chunk_has_no_redundancy_where_older_programs_look() {
+    let mut row = ChunkRow::default();
+    row.set_layout(EC, Some(Frames { logical_len: 100, stored_len: 40, frame_size: 16, table_crc: 7 }));
+    assert_golden(row, "0a0622041004180282010f086410281810210700000000000000");
 }
 
 #[test]

@@ -160,7 +160,7 @@ pub(super) fn set_repair_share(txn: &mut Txn<'_>, cluster: ClusterRow, body: &Se
     Ok(())
 }
 
-pub(super) fn set_compression(txn: &mut Txn<'_>, cluster: ClusterRow, setting: proto::space::Compression) -> Applied {
+pub(super) fn set_compression(txn: &mut Txn<'_>, cluster: ClusterRow, setting: proto::rows::Compression) -> Applied {
     txn.put(keys::cluster(), &ClusterRow { compression_setting: Some(setting), ..cluster });
     Ok(())
 }

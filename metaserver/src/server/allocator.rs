@@ -11,17 +11,19 @@ use platform::injected::InjectedBug;
 use proto::meta::PlannedChunk;
 use proto::rows::{ClusterRow, SPACE_MIN};
 use proto::service::{class, code};
+use types::redundancy::Redundancy;
 
 use super::context::Context;
 use super::error::MetaServerError;
 use super::placement::around_sick::Detour;
+use super::placement::capacity::{self, JobRoom, RoomPreference};
 use super::placement::disk_table::DiskTable;
+use super::placement::disk_view::DiskView;
 use super::placement::liveness::Liveness;
-use super::placement::new_chunks::{DiskView, Requirements};
+use super::placement::new_chunks::Requirements;
 use super::placement::planner::Pool;
 use super::placement::planner::space::SpaceFacts;
-use super::placement::room::{self, JobRoom, RoomPreference};
-use super::placement::topology::Candidate;
+use super::placement::topology::{self, Candidate};
 
 /// How long the pool of a large cluster is cached.
 const POOL_AGE: Duration = Duration::from_secs(1);
@@ -78,14 +80,25 @@ impl Allocator {
     pub(crate) fn is_short_of_room(&self) -> Result<bool, MetaServerError> {
         let table = self.context.disk_table()?;
         let policy = self.context.cluster()?.redundancy.policy();
-        Ok(policy.is_some_and(|policy| room::is_short(&self.view(&table, &self.context.liveness.borrow()), policy)))
+        Ok(policy.is_some_and(|policy| capacity::is_short(&self.view(&table, &self.context.liveness.borrow()), policy)))
     }
 
-    /// The disks whose reserve is used up too.
-    pub(crate) fn exhausted_disks(&self) -> Vec<u64> {
+    /// Adds the disks whose reserve is nearly used up to those that a writer avoids, as far as a chunk fits on the others. A grant
+    /// that cannot avoid all of them avoids none, and would name the disk again that has just refused the writer.
+    pub(crate) fn with_exhausted_disks(&self, avoid: &[u64], policy: Redundancy) -> Result<Vec<u64>, MetaServerError> {
+        let table = self.context.disk_table()?;
         let liveness = self.context.liveness.borrow();
-        let live = liveness.live_disks(self.context.platform.clock().now(), self.context.times.disk_silent);
-        live.filter(|report| room::for_jobs(report) < SPACE_MIN).map(|report| report.disk).collect()
+        let view = self.view(&table, &liveness);
+        let with_less_than = |room_min: u64| {
+            let exhausted =
+                liveness.live_disks(view.now, view.silent).filter(|report| capacity::for_jobs(report) < room_min);
+            Vec::from_iter(exhausted.map(|report| report.disk).chain(avoid.iter().copied()))
+        };
+        let leaves_enough = |avoided: &Vec<u64>| {
+            avoided.len() == avoid.len()
+                || topology::plan(policy, &view.candidates(avoided, 0, &BTreeMap::new(), &mut || 0)).is_some()
+        };
+        Ok([SPACE_MIN, 1].into_iter().map(with_less_than).find(leaves_enough).unwrap_or_else(|| avoid.to_vec()))
     }
 
     /// Whether one of these disks is so small that its reserve cannot take most of a whole chunk.
@@ -119,9 +132,10 @@ impl Allocator {
         mut sick: Vec<u64>,
         accepts_copies: bool,
     ) -> Result<Detour, MetaServerError> {
-        sick.extend(self.context.verdicts().slow_disks());
+        let judged = Vec::from_iter(self.context.verdicts().slow_disks().iter().copied());
+        sick.extend(&judged);
         let table = self.context.disk_table()?;
-        Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &sick, accepts_copies))
+        Ok(self.view(&table, &self.context.liveness_of_term()).around_sick(wanted, &sick, &judged, accepts_copies))
     }
 
     /// Disks for `count` new chunks.

@@ -11,8 +11,9 @@ use proto::rows::{ChunkRow, DiskRow, DiskState, SPACE_MIN, ShardRow};
 use types::redundancy::Redundancy;
 
 use super::placement::disk_table::DiskTable;
+use super::placement::disk_view::DiskView;
 use super::placement::liveness::Liveness;
-use super::placement::new_chunks::{DiskView, Requirements};
+use super::placement::new_chunks::Requirements;
 use super::placement::planner::Pool;
 use super::placement::repair_queue::RepairQueue;
 use super::placement::topology;

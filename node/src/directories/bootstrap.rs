@@ -52,7 +52,7 @@ pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
         redundancy: RedundancyRow::from(policy),
         chunk_capacity: CHUNK_CAPACITY,
         cell_size: CELL,
-        compression_setting: Some(proto::space::Compression::OF_NEW_CLUSTERS),
+        compression_setting: Some(proto::rows::Compression::OF_NEW_CLUSTERS),
         ..ClusterRow::default()
     })
 }

@@ -8,7 +8,7 @@ use metaserver::server::times::ServerTimes;
 use platform::injected::InjectedBug;
 use platform::sim::SimOptions;
 use proto::level;
-use proto::space::Compression;
+use proto::rows::Compression;
 use types::redundancy::Redundancy;
 
 use crate::damage::{DAMAGES, Damage};

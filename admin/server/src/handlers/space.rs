@@ -5,8 +5,8 @@ use admin_api::routes::Handle;
 use admin_api::space::{Compression, Reclaim, Reclaimed, SetCompression, Space};
 use proto::operations::Body;
 use proto::query::StatusView;
-use proto::space::{self, AskReclaim};
-use proto::{ask, level};
+use proto::space::AskReclaim;
+use proto::{ask, level, rows};
 use types::ids::Partition;
 
 use super::AdminCall;
@@ -21,7 +21,7 @@ impl Handle<SetCompression> for AdminCall {
         }
         self.require_level(level::COMPRESSION).await?;
         let before = self.meta().query(ask::Cluster).await.map_err(unavailable)?.unwrap_or_default().compression();
-        let setting = space::Compression { is_on: on, after_s: after_seconds.unwrap_or(before.after_s) };
+        let setting = rows::Compression { is_on: on, after_s: after_seconds.unwrap_or(before.after_s) };
         let status = self.meta().query(ask::Status).await.map_err(unavailable)?.unwrap_or_default();
         if !dry_run {
             self.meta().command(Partition(0), Body::SetCompression(setting)).await.map_err(meta_error)?;
@@ -54,7 +54,7 @@ impl AdminCall {
     }
 }
 
-pub(super) fn describe_compression(setting: space::Compression, status: &StatusView) -> Compression {
+pub(super) fn describe_compression(setting: rows::Compression, status: &StatusView) -> Compression {
     let older_programs = status.space.as_ref().map(|space| space.older_programs.clone()).unwrap_or_default();
     Compression { on: setting.is_on, after_seconds: setting.after_s, older_programs }
 }

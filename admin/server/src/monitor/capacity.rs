@@ -8,7 +8,7 @@ use admin_api::space::Space;
 use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
 use proto::rows::DeviceClass;
-use proto::space::{DiskRoom, by_domain, fillable};
+use proto::space::{DiskRoom, fillable_on};
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;
@@ -186,11 +186,18 @@ pub(super) fn blocks_rebuild(survey: &Survey) -> bool {
 }
 
 fn measure(survey: &Survey) -> Capacity {
-    let total_bytes = usable(survey, |entry| (entry.total_bytes, 0));
+    let fillable_bytes = usable(survey, |entry| (entry.total_bytes, 0));
     let available =
         |entry: &DiskEntry| (entry.available_bytes.saturating_sub(entry.free_slot_bytes), entry.free_slot_bytes);
     let free_bytes = if survey.health.lacks_space { 0 } else { usable(survey, available) };
-    let share_used = total_bytes.saturating_sub(free_bytes) as f64 / total_bytes.max(1) as f64;
+    let share_used = fillable_bytes.saturating_sub(free_bytes) as f64 / fillable_bytes.max(1) as f64;
+    let whole = survey.working().filter(|entry| !entry.row.gives_up_shards()).map(|entry| DiskRoom {
+        place: entry.place(),
+        domain: &entry.row.domain,
+        shared_bytes: entry.total_bytes,
+        own_bytes: 0,
+    });
+    let total_bytes = without_redundancy(survey, &Vec::from_iter(whole));
     Capacity { stored_bytes: survey.stored_bytes(), free_bytes, total_bytes, share_used, full_at_ms: None }
 }
 
@@ -206,10 +213,13 @@ fn usable(survey: &Survey, space: fn(&DiskEntry) -> (u64, u64)) -> u64 {
         let shared_bytes = shared_bytes.saturating_sub(kept_bytes);
         DiskRoom { place: entry.place(), domain: &entry.row.domain, shared_bytes, own_bytes }.for_grants()
     }));
-    let domains = by_domain(&rooms);
-    let bytes = match fillable(domains.values().copied(), survey.policy()) {
-        0 => fillable(domains.values().copied(), survey.fallback_policy()),
-        bytes => bytes,
-    };
+    let bytes = without_redundancy(survey, &rooms);
     bytes - bytes / OVERHEAD_SHARE
+}
+
+fn without_redundancy(survey: &Survey, rooms: &[DiskRoom<'_>]) -> u64 {
+    match fillable_on(rooms, survey.policy()) {
+        0 => fillable_on(rooms, survey.fallback_policy()),
+        bytes => bytes,
+    }
 }

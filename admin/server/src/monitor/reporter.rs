@@ -207,7 +207,8 @@ impl StoreWatch {
 
 fn by_kind(usage: &DirectoryUsage) -> DirectorySpace {
     let DirectoryUsage { total_bytes, used_bytes, available_bytes, .. } = *usage;
-    let mut space = DirectorySpace { total_bytes, used_bytes, available_bytes, ..DirectorySpace::default() };
+    let mut space =
+        DirectorySpace { total_bytes, occupied_bytes: used_bytes, available_bytes, ..DirectorySpace::default() };
     for (name, bytes) in &usage.entries {
         match name.as_str() {
             reserve::NAME => space.reserve_file_bytes += bytes,

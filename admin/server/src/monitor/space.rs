@@ -39,9 +39,9 @@ impl Budget {
 /// Adds all parts but those in chunks, and returns the bytes of these.
 fn add_filesystem(space: &mut Space, directories: &[DirectorySpace]) -> u64 {
     let sum = |bytes: fn(&DirectorySpace) -> u64| directories.iter().map(bytes).sum::<u64>();
-    let DirectorySpace { total_bytes, used_bytes, available_bytes, .. } = directories[0];
+    let DirectorySpace { total_bytes, occupied_bytes, available_bytes, .. } = directories[0];
     let mut unused = Budget(total_bytes);
-    let mut used = Budget(unused.take(used_bytes));
+    let mut used = Budget(unused.take(occupied_bytes));
     space.total_bytes += total_bytes;
     space.used_bytes += used.0;
     let mut data = Budget(used.take(sum(|directory| directory.data_bytes)));
@@ -86,7 +86,7 @@ mod tests {
     fn parts_add_up_even_if_the_counts_are_of_different_moments() {
         let directory = DirectorySpace {
             total_bytes: 1000,
-            used_bytes: 700,
+            occupied_bytes: 700,
             available_bytes: 250,
             data_bytes: 250,
             free_slot_bytes: 20,
@@ -106,6 +106,6 @@ mod tests {
         };
         assert_eq!(parts(&[directory; 2], &view), [200, 100, 100, 5, 7, 8, 40, 20, 150, 100, 270]);
         parts(&[directory], &view);
-        parts(&[DirectorySpace { used_bytes: 2000, available_bytes: 2000, ..directory }; 9], &view);
+        parts(&[DirectorySpace { occupied_bytes: 2000, available_bytes: 2000, ..directory }; 9], &view);
     }
 }

@@ -48,7 +48,13 @@ impl Cluster {
             let address = format!("{node}:1#{disk}");
             let total_bytes = 1000 * GIB;
             let available_bytes = 600 * GIB;
-            let row = DiskRow { store: disk, node: node.into(), replica: address.clone(), ..DiskRow::default() };
+            let row = DiskRow {
+                store: disk,
+                node: node.into(),
+                domain: format!("{node}/{disk}"),
+                replica: address.clone(),
+                ..DiskRow::default()
+            };
             disks.push(DiskEntry {
                 disk,
                 row,
@@ -169,7 +175,7 @@ fn an_empty_or_unchecked_cluster_is_not_called_whole() {
 fn a_huge_disk_beside_small_ones_counts_only_as_far_as_it_can_be_used() {
     let mut cluster = Cluster::of_three();
     cluster.disks[0].available_bytes = 100_000 * GIB;
-    assert_eq!(cluster.after(0).room.free_bytes, promised(2 * ROOM));
+    assert_eq!(cluster.after(0).room.free_bytes, promised(ROOM), "each chunk has a copy on every machine");
 }
 
 #[test]

@@ -131,9 +131,10 @@ impl Store {
         }
     }
 
-    /// Without this check an attempt that cannot succeed would use up the directory's reserve.
+    /// Without this check an attempt that cannot succeed would use up the directory's reserve. Half of that counts, because a
+    /// journal that is never replaced would take all of it in the end.
     fn has_room_for_base(&self) -> bool {
-        self.0.disk.space().is_ok_and(|space| space.available > self.next_base_bytes())
+        self.0.disk.space().is_ok_and(|space| space.available + self.0.disk.reserve() / 2 > self.next_base_bytes())
     }
 
     fn is_base_due(&self) -> bool {

@@ -21,21 +21,24 @@ const STRAGGLER_CHECK_PERIOD: Duration = Duration::from_millis(25);
 /// A writer leaves a chunk for that reason once in this time, so that an overload does not use up chunks.
 const STRAGGLER_PAUSE: Duration = Duration::from_secs(5);
 
+#[derive(Default)]
 pub(super) struct AppendFailure {
     pub why: String,
     /// Another process sealed the chunk, so there is no reason to expect the next chunk to fail.
     pub is_sealed: bool,
+    pub is_full: bool,
 }
 
 impl AppendFailure {
     fn by(error: &CallError) -> AppendFailure {
         let is_sealed =
             matches!(error, CallError::Refused(failure) if matches!(failure.code, code::FENCED | code::SEALED));
-        AppendFailure { why: error.to_string(), is_sealed }
+        let is_full = matches!(error, CallError::Refused(failure) if failure.code == code::FULL);
+        AppendFailure { why: error.to_string(), is_sealed, is_full }
     }
 
     fn with_another() -> AppendFailure {
-        AppendFailure { why: "an earlier append failed".into(), is_sealed: false }
+        AppendFailure { why: "an earlier append failed".into(), ..AppendFailure::default() }
     }
 }
 
@@ -85,7 +88,7 @@ impl ChunkWriter {
             () = broke => Err(AppendFailure::with_another()),
             () = self.find_straggler(open, answers) => match self.platform().injected(InjectedBug::AckWithoutStraggler) {
                 true => Ok(()),
-                false => Err(AppendFailure { why: "one machine is much slower than the others".into(), is_sealed: false }),
+                false => Err(AppendFailure { why: "one machine is much slower than the others".into(), ..Default::default() }),
             },
         }
     }

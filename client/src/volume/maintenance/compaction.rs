@@ -13,13 +13,16 @@
 //! Chunks that a snapshot may need stay until it is deleted. They are still compacted, at lower priority: otherwise a
 //! volume with a rolling nightly snapshot would keep every chunk that has one live byte.
 
+use proto::ask;
 use proto::disk::journal::{EntryKind, record_kind};
+use proto::space::AskToCompact;
 use proto::volume::Pin;
 use types::ids::ChunkId;
 
 use super::moves::MovePipeline;
+use crate::chunk::reader::SealedChunk;
 use crate::volume::admin::snapshots;
-use crate::volume::convert::read_error;
+use crate::volume::convert::{meta_error, read_error};
 use crate::volume::device::Volume;
 use crate::volume::error::VolumeError;
 use crate::volume::index::MappedRange;
@@ -31,6 +34,8 @@ use crate::volume::write_path::records::Records;
 /// of storing a large index.
 const USED_FOR_ONE: u64 = 2 << 30;
 const EMPTIED_MAX: u64 = 16;
+/// A round ends when it has passed over so many chunks that could not be emptied.
+const SKIPPED_MAX: usize = 64;
 /// A volume counts as idle after this many times [`MaintenanceConfig::idle`](crate::volume::config::MaintenanceConfig) without
 /// a change.
 const IDLE_FACTOR: u32 = 4;
@@ -47,23 +52,14 @@ impl Volume {
             }
             self.checkpoint().await?;
         }
-        if self.awaits_room() {
-            // Only a released chunk is compressed.
-            self.0.journal.release_last_moved();
-        }
         Ok(())
-    }
-
-    /// Whether compaction may be able to go on in a moment, when what it has written is compressed.
-    pub(crate) fn awaits_room(&self) -> bool {
-        self.0.compaction.expansion.borrow().awaits_room(self.0.platform.clock().now())
     }
 
     /// Whether compaction or defragmentation would have work to do if the volume were idle.
     pub(crate) async fn is_untidy(&self) -> Result<bool, VolumeError> {
         let kept_below = self.kept_below().await?;
         let waste = if self.0.journal.is_striped() { Waste::Stripes } else { Waste::Idle };
-        Ok(self.least_alive_of(self.full(kept_below, &[]), waste).is_some() || self.is_worth_defragmenting(kept_below))
+        Ok(self.worth_compacting_for(waste, kept_below, &[]).is_some() || self.is_worth_defragmenting(kept_below))
     }
 
     /// Empties as many chunks as one checkpoint should drop, the restripe backlog first. Returns whether it emptied
@@ -74,6 +70,7 @@ impl Volume {
         let mut emptied = Vec::new();
         let mut passed = Vec::new();
         while emptied.len() < most
+            && passed.len() < emptied.len() + SKIPPED_MAX
             && self.ended().is_none()
             && self.0.journal.appended() < self.0.config.due_bytes
             && let Some((chunk, over)) = self.next_to_empty(kept_below, backlog, &passed)
@@ -86,8 +83,6 @@ impl Volume {
                     None => moving.insert(MovePipeline::new(self).await?),
                 };
                 if !self.empty(chunk, moving).await? {
-                    // These are left out anyway, and may be most of the volume's chunks.
-                    passed.pop_if(|chunk| self.must_wait(*chunk, self.0.map.index.borrow().live_of(*chunk)));
                     continue;
                 }
             }
@@ -124,12 +119,42 @@ impl Volume {
             Ok(None) => return Ok(false),
             Err(error) => return Err(read_error(error)),
         };
-        let live = self.0.map.index.borrow().live_of(chunk);
-        self.0.compaction.expansion.borrow_mut().note_sealed(chunk, sealed);
-        if self.must_wait(chunk, live) || !self.may_move(live, sealed.len).await? {
+        if !self.may_move(chunk, sealed.len).await? {
             return Ok(false);
         }
-        let mut records = Records::new(reader, chunk, sealed, self.0.id);
+        let live_bytes = self.0.map.index.borrow().live_of(chunk);
+        let is_admitted = self.tell_leader(AskToCompact { chunk, live_bytes }).await?;
+        self.0.compaction.note_admission(is_admitted, self.0.platform.clock().now());
+        if !is_admitted {
+            if sealed.stored_len < sealed.len {
+                // The bytes that were moved so far take more room than before, and only a released chunk is compressed.
+                self.0.journal.release_last_moved();
+            }
+            return Ok(false);
+        }
+        let copied = self.copy_live_data(chunk, sealed, moving).await;
+        self.tell_leader(AskToCompact { chunk, live_bytes: 0 }).await?;
+        copied
+    }
+
+    /// Whether compaction may be able to go on in a moment, when other jobs have ended.
+    pub(crate) fn awaits_room(&self) -> bool {
+        self.0.compaction.awaits_admission(self.0.platform.clock().now())
+    }
+
+    /// Returns whether the leader admits the compaction. An older one knows no limit.
+    async fn tell_leader(&self, wish: AskToCompact) -> Result<bool, VolumeError> {
+        let meta = &self.0.meta;
+        Ok(!meta.advice().admits_compactions || meta.query(ask::MayCompact(wish)).await.map_err(meta_error)?)
+    }
+
+    async fn copy_live_data(
+        &self,
+        chunk: u64,
+        sealed: SealedChunk,
+        moving: &mut MovePipeline,
+    ) -> Result<bool, VolumeError> {
+        let mut records = Records::new(&self.0.map.reader, chunk, sealed, self.0.id);
         let unreadable = |error: &VolumeError| {
             tracing::warn!(volume = %self.0.name, chunk = %ChunkId(chunk), %error, "a chunk cannot be compacted now");
         };
@@ -163,20 +188,14 @@ impl Volume {
                 at += len;
             }
         }
-        let now = self.0.platform.clock().now();
-        self.0.compaction.expansion.borrow_mut().note_emptied(chunk, live, self.0.meta.advice(), now);
         self.0.platform.cover("volume chunk is copied out");
         Ok(true)
     }
 
-    fn must_wait(&self, chunk: u64, live: u64) -> bool {
-        let now = self.0.platform.clock().now();
-        self.0.compaction.expansion.borrow().must_wait(chunk, live, self.0.meta.advice(), now)
-    }
-
     /// Whether a chunk may be emptied now. A full disk causes chunks to be sealed short. Merging such a chunk frees
     /// nothing if all its data is live, so that waits until the disks have room.
-    async fn may_move(&self, live: u64, sealed_len: u64) -> Result<bool, VolumeError> {
+    async fn may_move(&self, chunk: u64, sealed_len: u64) -> Result<bool, VolumeError> {
+        let live = self.0.map.index.borrow().live_of(chunk);
         if self.0.journal.is_striped() || live < sealed_len - sealed_len / 8 {
             return Ok(true);
         }
@@ -239,13 +258,12 @@ impl Volume {
     /// The chunk to empty next, and the bytes held above the allowance. Chunks below `kept_below` come last and have an
     /// allowance of their own, because data copied out of them is stored twice until the snapshots are deleted.
     fn worth_compacting(&self, kept_below: u64, passed: &[u64]) -> Option<(u64, u64)> {
-        let mut full = self.full(kept_below, passed);
-        full.iter_mut().for_each(|chunks| chunks.retain(|(live, chunk)| !self.must_wait(*chunk, *live)));
-        self.least_alive_of(full, self.waste())
+        self.worth_compacting_for(self.waste(), kept_below, passed)
     }
 
-    fn least_alive_of(&self, [free, kept]: [Vec<(u64, u64)>; 2], waste: Waste) -> Option<(u64, u64)> {
+    fn worth_compacting_for(&self, waste: Waste, kept_below: u64, passed: &[u64]) -> Option<(u64, u64)> {
         let chunk_len = self.0.config.chunk_len;
+        let [free, kept] = self.full(kept_below, passed);
         least_alive(free, chunk_len, waste).or_else(|| least_alive(kept, chunk_len, Waste::Kept))
     }
 

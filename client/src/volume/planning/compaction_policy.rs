@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 
-use super::expansion::Expansion;
-
 /// Delay of a write when the volume exceeds its space allowance by one chunk. It scales with the square of the excess.
 const SLOWED: Duration = Duration::from_millis(10);
 /// The write size for which that delay holds. A smaller write waits proportionally less, and no longer than its usual
@@ -35,7 +33,8 @@ pub(crate) struct CompactionPolicy {
     striped: RefCell<BTreeSet<u64>>,
     /// When the disks last had no room for moves that free nothing.
     no_room: Cell<Option<Instant>>,
-    pub expansion: RefCell<Expansion>,
+    /// Since when the leader has admitted no compaction, and when it last refused one.
+    refused: Cell<Option<(Instant, Instant)>>,
 }
 
 impl CompactionPolicy {
@@ -47,12 +46,22 @@ impl CompactionPolicy {
             small_write: Cell::default(),
             striped: RefCell::default(),
             no_room: Cell::new(None),
-            expansion: RefCell::default(),
+            refused: Cell::default(),
         }
     }
 
     pub(crate) fn lacks_room(&self, now: Instant) -> bool {
         self.no_room.get().is_some_and(|found| now.saturating_since(found) < NO_ROOM_WINDOW)
+    }
+
+    pub(crate) fn note_admission(&self, is_admitted: bool, now: Instant) {
+        let since = self.refused.get().map_or(now, |(since, _)| since);
+        self.refused.set((!is_admitted).then_some((since, now)));
+    }
+
+    /// Whether the leader has just refused a compaction, and has not done so for long.
+    pub(crate) fn awaits_admission(&self, now: Instant) -> bool {
+        self.refused.get().is_some_and(|(since, last)| now < since + NO_ROOM_WINDOW && now < last + PROGRESS_WINDOW)
     }
 
     pub(crate) fn note_no_room(&self, now: Instant) {

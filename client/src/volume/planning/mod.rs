@@ -3,4 +3,3 @@
 pub(super) mod checkpointer;
 pub(super) mod compaction_policy;
 pub(super) mod defrag_queue;
-pub(super) mod expansion;

@@ -5,7 +5,6 @@ use prost::bytes::Bytes;
 
 use super::{DeviceClass, RedundancyRow};
 use crate::remote_place::RemoteClass;
-use crate::space::Compression;
 
 /// A session: one process start that may hold grants and send commands.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -132,6 +131,21 @@ impl ClusterRow {
     pub fn compression(&self) -> Compression {
         self.compression_setting.unwrap_or(Compression::OF_UPGRADED_CLUSTERS)
     }
+}
+
+/// Whether aged chunks are compressed.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Compression {
+    #[prost(bool, tag = "1")]
+    pub is_on: bool,
+    /// A chunk is due this long after its writer has released it.
+    #[prost(uint64, tag = "2")]
+    pub after_s: u64,
+}
+
+impl Compression {
+    pub const OF_NEW_CLUSTERS: Compression = Compression { is_on: true, after_s: 3600 };
+    pub const OF_UPGRADED_CLUSTERS: Compression = Compression { is_on: false, ..Compression::OF_NEW_CLUSTERS };
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use proto::rows::DiskRow;
-use types::redundancy::Redundancy;
+use types::redundancy::{Redundancy, losses_survived};
 
-use super::new_chunks::{DiskView, Requirements};
+use super::disk_view::DiskView;
+use super::new_chunks::Requirements;
 use super::topology::{self, Candidate, DomainLevels};
 
 /// How the chunks of a grant are placed.
@@ -19,7 +20,16 @@ impl DiskView<'_> {
     /// The first way to place a chunk that works: without the `sick` disks, or else with them, or else also with the disks
     /// that have just failed. In each of these, copies may stand in for stripes. No chunk depends on one machine, rack or
     /// zone only to stay off sick disks.
-    pub(crate) fn around_sick(&self, wanted: &Requirements<'_>, sick: &[u64], accepts_copies: bool) -> Detour {
+    ///
+    /// Only the `judged` ones among them have a verdict. The others may have stalled for a moment, and no operator hears of
+    /// them, so stripes never survive fewer losses of disks for their sake.
+    pub(crate) fn around_sick(
+        &self,
+        wanted: &Requirements<'_>,
+        sick: &[u64],
+        judged: &[u64],
+        accepts_copies: bool,
+    ) -> Detour {
         let policy = wanted.policy;
         let unwell = [wanted.avoid, sick].concat();
         // A cluster with copysets has disks enough, and falls back to the avoided ones by itself.
@@ -30,11 +40,16 @@ impl DiskView<'_> {
         let may_copy = accepts_copies && copies != policy && self.awaited_disks(wanted.avoid).is_empty();
         let healthy_levels = may_copy.then(|| self.levels_if_all_were_well(wanted)).flatten();
         let with_sick = self.candidates(wanted.avoid, wanted.space_min, &BTreeMap::new(), &mut || 0);
+        let survived = |disks: &[u64]| losses_survived(disks.to_vec(), policy.needed());
+        let with_unjudged = Vec::from_iter(with_sick.iter().filter(|one| !judged.contains(&one.disk)).cloned());
+        let survived_min = topology::plan(policy, &with_unjudged).map_or(0, |disks| survived(&disks));
         for avoid in [&unwell[..], wanted.avoid, &[]] {
             let candidates = self.candidates(avoid, wanted.space_min, &BTreeMap::new(), &mut || 0);
             let domain_of = |disk: &u64| self.table.rows.get(disk).map(|row| row.domain.as_str());
             let is_spread = |disks: Vec<u64>| {
-                healthy_levels.as_ref().is_none_or(|levels| levels.admits(policy, disks.iter().filter_map(domain_of)))
+                healthy_levels.as_ref().is_none_or(|levels| {
+                    survived(&disks) >= survived_min && levels.admits(policy, disks.iter().filter_map(domain_of))
+                })
             };
             let leaves_out_sick = candidates.len() < with_sick.len();
             let plan = |policy: Redundancy| {
@@ -79,7 +94,29 @@ fn is_as_safe(policy: Redundancy, disks: &[u64], all: &[Candidate]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, Redundancy, is_as_safe};
+    use std::time::Duration;
+
+    use platform::clock::Instant;
+    use proto::plans::DiskReport;
+
+    use super::*;
+    use crate::server::placement::disk_table::DiskTable;
+    use crate::server::placement::liveness::Liveness;
+
+    #[test]
+    fn no_disk_gets_two_shards_of_a_stripe_because_another_has_straggled() {
+        let stripes = Redundancy::Erasure { data: 4, parity: 2 };
+        let granted = |count: u64, judged: &[u64]| {
+            let row = |disk| (disk, DiskRow { domain: format!("m{disk}"), ..DiskRow::default() });
+            let table = DiskTable::new((1..=count).map(row).collect());
+            let report = |disk| DiskReport { disk, available_bytes: 1 << 40, ..DiskReport::default() };
+            let mut liveness = Liveness::default();
+            liveness.record_disks(Vec::from_iter((1..=count).map(report)), &table.rows, Instant(0));
+            let view = DiskView { table: &table, liveness: &liveness, now: Instant(0), silent: Duration::from_secs(3) };
+            view.around_sick(&Requirements::plain(stripes), &[1], judged, true).policy
+        };
+        assert_eq!([granted(6, &[]), granted(7, &[]), granted(6, &[1])], [Redundancy::Copies(3), stripes, stripes]);
+    }
 
     #[test]
     fn all_copies_go_to_one_machine_only_if_there_is_no_other() {

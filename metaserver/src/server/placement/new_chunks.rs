@@ -1,28 +1,16 @@
 //! Disks for new chunks. Candidates are gathered once per request; with copysets, only a few groups are examined.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use platform::clock::Instant;
 use proto::rows::{DeviceClass, DiskRow, SPACE_MIN};
 use types::redundancy::Redundancy;
 
+use super::capacity::RoomPreference;
 use super::copysets::{Colocation, Pick};
 use super::devices::{GUEST_FILL_MAX, HOME_FILL_MAX, HomeClass};
-use super::disk_table::DiskTable;
-use super::liveness::Liveness;
-use super::room::RoomPreference;
+use super::disk_view::DiskView;
 use super::topology;
 use super::topology::Candidate;
-
-/// The disks and their heartbeats, as input for placement.
-pub(crate) struct DiskView<'a> {
-    pub table: &'a DiskTable,
-    pub liveness: &'a Liveness,
-    pub now: Instant,
-    /// After so much silence a disk gets no new shards.
-    pub silent: Duration,
-}
 
 /// The constraints on the disks of a new chunk.
 pub(crate) struct Requirements<'a> {

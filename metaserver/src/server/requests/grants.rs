@@ -29,7 +29,7 @@ pub(super) async fn grant(parts: &Parts, mut ask: GrantRequest) -> Result<Box<Ou
     };
     let space_min = if ask.reserve { 0 } else { SPACE_MIN };
     if ask.reserve {
-        ask.avoid.extend(allocator.exhausted_disks());
+        ask.avoid = allocator.with_exhausted_disks(&ask.avoid, policy)?;
     }
     let home = HomeClass::of(&cluster.classes, ask.class);
     let prefers_ssd = ask.prefers_ssd;

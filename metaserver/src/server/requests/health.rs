@@ -22,7 +22,8 @@ use super::status;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
-use crate::server::placement::new_chunks::{DiskView, Requirements, TooFewDisks};
+use crate::server::placement::disk_view::DiskView;
+use crate::server::placement::new_chunks::{Requirements, TooFewDisks};
 
 /// How long the report of a server counts.
 const REPORT_LIFE: Duration = Duration::from_secs(10);
@@ -172,6 +173,6 @@ fn shortage(context: &Context, policy: Redundancy, now: Instant) -> Result<Optio
     let liveness = context.liveness.borrow();
     let view = DiskView { table: &table, liveness: &liveness, now, silent: context.times.disk_silent };
     let accepts_copies = context.level() >= level::SICK_PARTS;
-    let wanted = Requirements::plain(view.around_sick(&Requirements::plain(policy), &[], accepts_copies).policy);
+    let wanted = Requirements::plain(view.around_sick(&Requirements::plain(policy), &[], &[], accepts_copies).policy);
     Ok(view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || context.platform.random().next_u64()).err())
 }

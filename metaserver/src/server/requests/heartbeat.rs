@@ -53,7 +53,7 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         has_mixed_devices,
         is_state_large: context.is_state_large.get(),
         is_short_of_room: context.space.is_short.get(),
-        expansion_bytes: context.space.expansion_bytes.get(),
+        admits_compactions: true,
     };
     let redundancy = context.cluster().ok().map(|cluster| cluster.redundancy);
     Ok(HeartbeatAck {

@@ -206,6 +206,7 @@ impl Queries {
                 ask::Safety::view(Some(Box::pin(unless_backup_lacks_drain(context, backups, &ask, judged)).await?))
             }
             Ask::Reclaim(ask) => ask::Reclaim::view(Some(Box::pin(super::space::reclaim(&self.parts, ask)).await?)),
+            Ask::MayCompact(ask) => ask::MayCompact::view(scheduler.admit_volume_compaction(ask)?),
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
             Ask::Trash(_) => ask::Trash::view(Box::pin(list_trash(context)).await?),
             Ask::TrashedSettings(ask) => {

@@ -23,7 +23,7 @@ use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
-use crate::server::placement::new_chunks::DiskView;
+use crate::server::placement::disk_view::DiskView;
 use crate::server::placement::topology::{self, Candidate};
 use crate::store::FrozenState;
 

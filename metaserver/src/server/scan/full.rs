@@ -12,7 +12,6 @@ use proto::members::why;
 use proto::rows::{ChunkRow, DiskState};
 
 use super::backlog::{Backlog, Queued};
-use super::freeing::FreeingWork;
 use super::refresh::{Refreshed, Refresher};
 use super::summary::{ChunkSummary, ReadableDisks};
 use super::walk::{ChunkSet, Priority, Visitor, Walk, Walked};
@@ -21,6 +20,7 @@ use crate::server::allocator::Allocator;
 use crate::server::context::{Context, DiskStates};
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::Pool;
+use crate::server::space::freeing::FreeingWork;
 
 /// The shortest time between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
@@ -77,7 +77,6 @@ impl FullScan {
             let work = WorkSummary::default();
             let disks = self.disks()?;
             self.context.space.is_short.set(self.allocator.is_short_of_room()?);
-            self.context.space.expansion_bytes.set(disks.pool.expansion_bytes());
             let scanner = Scanner {
                 disks,
                 chunks,

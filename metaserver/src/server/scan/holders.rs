@@ -3,6 +3,7 @@
 //! It reads the chunks of all volumes page by page, away from the reactor, and only when a status is asked for.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -167,15 +168,32 @@ impl Counter {
     }
 
     fn add_buckets(&mut self, txn: &Txn<'_>) -> Result<(), StoreFault> {
+        let mut families: BTreeMap<u64, Family> = BTreeMap::new();
         for entry in account_storage::of_buckets(txn)? {
             let has_rows = entry.bucket.kind() == BucketKind::Tree || entry.bucket.has_history;
             let share = if has_rows { trees::share(txn, entry.bucket.id())? } else { Default::default() };
-            if entry.is_trashed {
-                self.holders.bucket_trash_bytes += entry.row.usage.bytes + share.files + share.snapshots;
-            } else {
-                self.holders.bucket_snapshot_bytes += share.snapshots;
+            let current = entry.row.usage.bytes + share.files;
+            let family = families.entry(entry.bucket.origin().id).or_default();
+            family.all = family.all.max(current + share.snapshots);
+            if !entry.is_trashed {
+                family.current = family.current.max(current);
+                family.with_snapshots = family.with_snapshots.max(current + share.snapshots);
             }
+        }
+        for family in families.into_values() {
+            self.holders.bucket_snapshot_bytes += family.with_snapshots - family.current;
+            self.holders.bucket_trash_bytes += family.all - family.with_snapshots;
         }
         Ok(())
     }
+}
+
+/// The logical bytes of a bucket and its clones. No row says what they share, so they are taken to share all that they can, and
+/// each figure is that of the largest. The rest counts as live.
+#[derive(Default)]
+struct Family {
+    current: u64,
+    with_snapshots: u64,
+    /// With those in the trash.
+    all: u64,
 }

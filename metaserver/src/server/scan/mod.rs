@@ -14,7 +14,6 @@
 pub(crate) mod backlog;
 mod damage;
 mod exposure;
-pub(crate) mod freeing;
 mod full;
 mod holders;
 pub(crate) mod refresh;
@@ -31,13 +30,13 @@ use proto::query::StatusView;
 
 use self::backlog::Backlog;
 use self::damage::{DamageCount, Extent};
-use self::freeing::FreeingWork;
 use self::full::FullScan;
 use self::holders::HolderCount;
 use self::work::WorkSummary;
 use super::allocator::Allocator;
 use super::context::Context;
 use super::error::MetaServerError;
+use super::space::freeing::FreeingWork;
 
 pub(crate) struct ChunkScan {
     context: Rc<Context>,

@@ -12,6 +12,7 @@ use types::redundancy::Redundancy;
 
 use super::leases::{ADMITTED_JOBS_PER_DISK, JOBS_PER_DISK, Lease, LeaseKey, Leases};
 use super::plan::MaintenancePlan;
+use super::volume_promises::Demand;
 use crate::server::placement::planner::space::FULL_FILL;
 use crate::server::placement::planner::{ChunkJob, Pool};
 use crate::server::placement::repair_queue::RepairQueue;
@@ -172,7 +173,10 @@ impl<'a> Batch<'a> {
             return Offered::Blocked;
         }
         let promised = self.leases.borrow_mut().promised_bytes(self.now);
+        let demand = Demand::new(job.bytes, row, self.now);
+        let promised = promised + self.leases.borrow().volumes.bytes_before_job(demand);
         if !self.pool.has_room_for(&job, promised, |disk| self.leases.borrow().promised_on(disk)) {
+            self.leases.borrow_mut().volumes.note_waiting_job(demand);
             return Offered::Waits;
         }
         let disks = disks_of(row, &job.targets, job.target_redundancy.is_some());

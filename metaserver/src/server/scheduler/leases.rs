@@ -8,6 +8,8 @@ use proto::background::Wait;
 use proto::members::why;
 use proto::plans::RunningJob;
 
+use super::volume_promises::VolumePromises;
+
 /// How many jobs may use one disk as source or target at the same time.
 pub(super) const JOBS_PER_DISK: usize = 2;
 /// The limit for repairs and drains that stores admit. A job has a piece waiting at each of its disks for only a part of
@@ -87,6 +89,7 @@ pub(super) struct Leases {
     /// The promises to jobs that have ended: the latest ones, and the others with the time at which they lapse.
     ended_bytes: u64,
     lingering: VecDeque<(Instant, u64)>,
+    pub volumes: VolumePromises,
 }
 
 #[derive(Default)]
@@ -126,7 +129,13 @@ impl Leases {
         while let Some((_, bytes)) = self.lingering.pop_front_if(|(until, _)| now >= *until) {
             self.promised_bytes -= bytes;
         }
-        self.promised_bytes
+        self.promised_bytes + self.volumes.bytes(now)
+    }
+
+    pub(super) fn end_volume_compaction(&mut self, chunk: u64, now: Instant) {
+        let bytes = self.volumes.end(chunk);
+        self.promised_bytes += bytes;
+        self.lingering.push_back((now + PROMISE_LINGERS, bytes));
     }
 
     /// The part of the running jobs' promises that falls to one disk, if each job writes evenly to its disks.

@@ -11,6 +11,7 @@ mod plan;
 mod rebuild_rate;
 pub(crate) mod repairs;
 mod routine;
+mod volume_promises;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use proto::operations::Body;
 use proto::outcome::MoveStarted;
 use proto::plans::{Job, LeaseJobRequest};
 use proto::rows::ChunkRow;
+use proto::space::AskToCompact;
 
 use self::batch::{Batch, ChosenJob, Executor};
 use self::drains::Drains;
@@ -33,6 +35,7 @@ use self::plan::MaintenancePlan;
 use self::rebuild_rate::{Participants, Rebuild, Rebuilds};
 use self::repairs::Repairs;
 use self::routine::RoutineJobs;
+use self::volume_promises::Demand;
 use super::allocator::Allocator;
 use super::context::Context;
 use super::error::MetaServerError;
@@ -208,6 +211,23 @@ impl Scheduler {
         let spares_reserve = compresses && self.context.platform.injected(InjectedBug::CompressionSparesReserve);
         let frees_room = planned.reserved_as.is_some() && !spares_reserve;
         Ok(Some(Job { chunk: chunks.into_iter().next(), rank, frees_room, ..Job::default() }))
+    }
+
+    /// Answers the owner of a volume that wants to empty a chunk, or has done so.
+    pub(crate) fn admit_volume_compaction(&self, ask: AskToCompact) -> Result<bool, MetaServerError> {
+        let AskToCompact { chunk, live_bytes } = ask;
+        let now = self.context.platform.clock().now();
+        let pool = self.allocator.pool()?;
+        let mut leases = self.leases.borrow_mut();
+        leases.end_volume_compaction(chunk, now);
+        let promised = leases.promised_bytes(now);
+        let Some(mut row) = self.context.chunk(chunk)?.filter(|row| row.of_volume && live_bytes > 0) else {
+            return Ok(false);
+        };
+        row.live_bytes = live_bytes.min(row.logical_len());
+        let Some(job) = pool.volume_compaction_for(chunk, &row).filter(|job| !job.lacks_room) else { return Ok(false) };
+        let fits_beside = |more: u64| pool.has_room_for(&job, promised + more, |_| 0);
+        Ok(leases.volumes.admit(chunk, Demand::new(job.bytes, &row, now), fits_beside))
     }
 
     async fn finish(&self, done: FinishMove) -> Result<(), MetaServerError> {

@@ -1,5 +1,6 @@
 //! What the leader remembers about freeing space, in memory only. The scan, the scheduler and the requests share it.
 
+pub(crate) mod freeing;
 pub(crate) mod programs;
 pub(crate) mod reclaim;
 
@@ -23,8 +24,6 @@ const FAILURES_MAX: usize = 1024;
 pub(crate) struct SpaceState {
     /// See `WriteAdvice::is_short_of_room`. Set by the scan.
     pub is_short: Cell<bool>,
-    /// See `WriteAdvice::expansion_bytes`. Set by the scan.
-    pub expansion_bytes: Cell<u64>,
     /// For each session, the open chunks that it should release. Set by the scan.
     pub to_release: RefCell<BTreeMap<u64, Vec<u64>>>,
     pub programs: RefCell<Programs>,

@@ -10,8 +10,8 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::space::ReclaimView;
 
+use super::freeing::FreeingWork;
 use crate::server::placement::planner::space::Reclaimed;
-use crate::server::scan::freeing::FreeingWork;
 
 /// A run ends when it has not been asked about for this long.
 const UNASKED_LIFE: Duration = Duration::from_secs(60);

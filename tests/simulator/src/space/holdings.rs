@@ -9,8 +9,8 @@ use client::volume::{self, AttachOptions, MaintenanceConfig, Volume, VolumeConte
 use platform::fault::DiskFault;
 use proto::ask;
 use proto::operations::Body;
-use proto::rows::{ChunkRow, SPACE_MIN};
-use proto::space::{AskReclaim, Compression, ReclaimView};
+use proto::rows::{ChunkRow, Compression, SPACE_MIN};
+use proto::space::{AskReclaim, ReclaimView};
 use types::ids::Partition;
 
 use crate::checkers::Checker;

@@ -17,6 +17,8 @@ use crate::nodes::chunk::DIR;
 
 /// With about so many bytes left, a simulated disk has its reserve and the least room for which it gets new chunks.
 const ROOM_FOR_GRANTS: u64 = 75 << 20;
+/// More new chunks than the compactions of a few chunks need.
+const ABANDONED_MAX: u64 = 12;
 /// A disk is this slow for one punch.
 const SLOW_PUNCH: Duration = Duration::from_secs(12);
 
@@ -126,7 +128,15 @@ pub(super) async fn no_room(holdings: &Holdings) {
     holdings.release_chunks();
     holdings.sleep(Duration::from_secs(2)).await;
     holdings.leave_room(|| 0).await;
+    let last_chunk = async || holdings.chunks().await.last().map_or(0, |(chunk, _)| *chunk);
+    let before = last_chunk().await;
     holdings.delete_some(0.3).await;
+    holdings.sleep(Duration::from_secs(8)).await;
+    if last_chunk().await > before + ABANDONED_MAX {
+        return holdings
+            .cluster
+            .violated(Checker::Space, "compactions abandon chunk after chunk for lack of room".to_owned());
+    }
     if let Some(view) = holdings.reclaim().await {
         checks::all_is_reclaimed(holdings, view).await;
     }
@@ -135,16 +145,20 @@ pub(super) async fn no_room(holdings: &Holdings) {
 pub(super) async fn slow_punch(holdings: &Holdings) {
     let simulation = &holdings.cluster.simulation;
     let clock = holdings.layers.meta.platform().clock();
-    holdings.put_new(3).await;
-    holdings.release_chunks();
+    for _ in 0..6 {
+        holdings.put_new(1).await;
+        holdings.release_chunks();
+    }
+    // A trap springs when its punch has been sent, so it is the next punch of the same round that becomes slow.
     let delay_punch = async |name: String| {
         if clock.timeout(Duration::from_secs(2), simulation.trap(&name, "end of a slot is punched out")).await.is_ok() {
             holdings.cluster.fault("punch is slow", &format!("a punch of {name} is slow"));
             simulation.disk_fault(&name, DIR, DiskFault::SlowInParallel(SLOW_PUNCH));
         }
         simulation.resume(&name);
-        holdings.sleep(Duration::from_micros(1)).await;
+        _ = clock.timeout(Duration::from_micros(200), simulation.trap(&name, "end of a slot is punched out")).await;
         simulation.disk_fault(&name, DIR, DiskFault::Healthy);
+        simulation.resume(&name);
     };
     join_all((0..holdings.cluster.shape.layout.chunkservers()).map(|index| delay_punch(Node::Chunk(index).name())))
         .await;

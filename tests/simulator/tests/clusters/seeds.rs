@@ -168,6 +168,7 @@ fn seeds_that_found_bugs_pass() {
                 recovery: has("--recovery"),
                 sites: has("--sites"),
                 remotes: has("--remotes"),
+                space: has("--space"),
                 ..Options::default()
             },
         );

@@ -11,8 +11,8 @@ use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
 use super::{ChunkJob, Pool, is_movable};
+use crate::server::placement::capacity::{JobRoom, RoomPreference};
 use crate::server::placement::moves;
-use crate::server::placement::room::{JobRoom, RoomPreference};
 
 /// From these fills of a disk on, in thousandths, its chunks are compacted sooner. From the second on they are compressed at once.
 const TIGHT_FILL: u64 = 600;
@@ -66,16 +66,35 @@ fn is_among(last_chunks: &[u64], chunk: u64) -> bool {
 impl Pool {
     /// Plans the compaction of a chunk. It needs only as many shards as a read does, so it can make room for a repair.
     pub(crate) fn compaction_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
-        let policy = row.redundancy.policy().filter(|_| self.is_due_for_compaction(chunk, row))?;
-        let is_sound = |shard: &&ShardRow| !shard.bad && self.space.contains_key(&shard.disk);
-        if row.shards.iter().filter(is_sound).count() < policy.needed() {
+        self.is_due_for_compaction(chunk, row).then(|| self.copying_of(chunk, row))?
+    }
+
+    /// Plans what the owner of a volume does to empty a chunk, unless that would only take more of a pool that is nearly full.
+    pub(crate) fn volume_compaction_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
+        let shrinks_again = self.facts.aged_clock_s.is_some() && row.live_bytes < row.logical_len() / 8 * 7;
+        let is_useful = !row.grows_by_compaction() || shrinks_again || self.fullest(row) < FULL_FILL;
+        is_useful.then(|| self.copying_of(chunk, row))?
+    }
+
+    fn copying_of(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
+        let policy = row.redundancy.policy()?;
+        let sound = row.shards.iter().filter(|shard| !shard.bad && self.space.contains_key(&shard.disk)).count();
+        if sound < policy.needed() {
             return None;
         }
-        let stripes = compaction_stripes(row, row.live_bytes).filter(|_| self.level >= level::COMPRESSION);
-        let written_as = stripes.unwrap_or(policy.small().policy);
-        let left_for_compression = if row.grows_by_compaction() { row.capacity / TRIED_SHARE } else { 0 };
-        let bytes = (row.live_bytes + left_for_compression).saturating_mul(written_as.shards() as u64)
-            / written_as.needed() as u64;
+        let may_pad = row.of_volume || self.level >= level::COMPRESSION;
+        let stripes = compaction_stripes(row, row.live_bytes).filter(|_| may_pad);
+        let can_be_placed = |stripes: &Redundancy| self.facts.room.as_ref().is_none_or(|room| room.fits(*stripes, 1));
+        let written_as = stripes.filter(can_be_placed).unwrap_or(policy.small().policy);
+        let raw = |len: u64| len.saturating_mul(written_as.shards() as u64) / written_as.needed() as u64;
+        // A job that frees less than it takes, on some disk or on all, must leave room for the next one.
+        let left_over = match sound < policy.shards() {
+            true if raw(row.live_bytes) >= row.sealed_len * sound as u64 => row.logical_len(),
+            true => row.live_bytes,
+            false if row.grows_by_compaction() => row.capacity / TRIED_SHARE,
+            false => 0,
+        };
+        let bytes = raw(row.live_bytes + left_over);
         let job =
             ChunkJob { bytes, reserved_as: Some(written_as), ..self.made(why::COMPACT, chunk, row, Vec::new(), &[]) };
         Some(self.checked_for_room(job))
@@ -174,13 +193,6 @@ impl Pool {
         least_room.unwrap_or(0).clamp(row.sealed_len / TRIED_SHARE, most)
     }
 
-    /// See `WriteAdvice::expansion_bytes`. Half of the room is left to other volumes and jobs.
-    pub(crate) fn expansion_bytes(&self) -> u64 {
-        let can_compress = self.facts.aged_clock_s.is_some() && !self.facts.keeps_shards;
-        let room = self.facts.room.as_ref().zip(self.policy).filter(|_| can_compress);
-        room.map_or(0, |(room, policy)| room.fillable(policy.small().policy) / 2)
-    }
-
     pub(super) fn checked_for_room(&self, job: ChunkJob) -> ChunkJob {
         ChunkJob { lacks_room: !self.has_room_for(&job, 0, |_| 0), ..job }
     }
@@ -193,9 +205,11 @@ impl Pool {
             let needed = job.bytes / job.targets.len() as u64 * count_on(&job.targets, shard.disk);
             room.on_disk(shard.disk) >= needed + promised_on(shard.disk)
         };
-        let needs_only_its_disks = promised == 0 && !job.targets.is_empty();
-        job.targets.iter().all(has_room)
-            && (needs_only_its_disks || room.fits(policy, job.bytes.saturating_add(promised)))
+        let fits_into_pool = || match promised {
+            0 => !job.targets.is_empty() || room.fits(policy, job.bytes),
+            _ => room.fits_surely(policy, job.bytes.saturating_add(promised)),
+        };
+        job.targets.iter().all(has_room) && fits_into_pool()
     }
 
     /// Whether a writer should release this open chunk, so that it can be rewritten.
@@ -339,6 +353,16 @@ mod tests {
             Pool { level, ..full_pool(LEN / 8) }.compaction_for(9, &chunk(50)).is_some_and(|job| !job.lacks_room)
         };
         assert_eq!([level::COMPRESSION - 1, level::COMPRESSION].map(fits), [false, true]);
+    }
+
+    #[test]
+    fn compaction_of_a_degraded_chunk_leaves_room_for_the_next_one() {
+        let fits = |live_percent, shards| {
+            let mut row = chunk(live_percent);
+            row.shards.truncate(shards);
+            full_pool(LEN / 4).compaction_for(9, &row).is_some_and(|job| !job.lacks_room)
+        };
+        assert_eq!([fits(90, 6), fits(90, 5), fits(60, 5), fits(40, 5)], [true, false, false, true]);
     }
 
     #[test]

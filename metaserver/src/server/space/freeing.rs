@@ -21,7 +21,7 @@ pub(crate) struct FreeingWork {
 }
 
 impl FreeingWork {
-    pub(super) fn add(&mut self, chunk: u64, row: &ChunkRow, job: Option<&ChunkJob>, pool: &Pool) {
+    pub(crate) fn add(&mut self, chunk: u64, row: &ChunkRow, job: Option<&ChunkJob>, pool: &Pool) {
         self.raw_bytes += DataSize::of(row).raw;
         let reclaim = pool.facts.reclaim.as_ref();
         if reclaim.is_some_and(|reclaim| !reclaim.finishes(chunk)) {

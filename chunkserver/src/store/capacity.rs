@@ -89,6 +89,14 @@ impl OpenStore {
         state.space.available.saturating_sub(grown)
     }
 
+    /// Whether so much of the reserve is in use that even the free slots would not fill it up. New data then gets neither these
+    /// nor the rest of a slot that a compaction has taken, or each compaction would leave less room for the next.
+    pub(super) fn owes_reserve(&self, state: &ShardTable) -> bool {
+        let reserve = self.config.reserve_on(state.space.total);
+        let left = self.unallocated(state) + state.slots.written_count() * self.config.slot_size;
+        state.space.total > 0 && left < reserve - reserve / 32
+    }
+
     /// How many slots the file may have now for `purpose`.
     pub(super) fn slots_max(&self, state: &ShardTable, purpose: Purpose) -> u64 {
         let (by_space, extra) = match purpose {
