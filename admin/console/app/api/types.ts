@@ -41,7 +41,10 @@ export interface Rate {
   p99_us: number | null;
 }
 
-export type Space = Record<`${"live" | "redundancy" | "dead" | "open" | "snapshot" | "trash" | "overhead" | "metadata" | "reserve" | "other" | "free" | "total"}_bytes`, number>;
+export type Space = Record<
+  `${"live" | "redundancy" | "dead" | "open" | "snapshot" | "trash" | "overhead" | "metadata" | "reserve" | "other" | "free" | "total"}_bytes`,
+  number
+>;
 
 export interface Overview {
   version: string;
