@@ -129,7 +129,7 @@ def import_ext4(site: Any, folder: pathlib.Path) -> int:
     with FileSystem(folder / "ext4", 3 * DISK_MIB) as filesystem:
         subprocess.run(["cp", "-a", *CORPUS, filesystem.path], check=True)
         filesystem.unmount()
-        site.bixi("volume", "import", "ext4", image)
+        site.bixi("volume", "import", image, "ext4")
     return sum(map(os.path.getsize, files))
 
 

@@ -55,7 +55,7 @@ def on_fast_disks(folder: pathlib.Path, archive: pathlib.Path, compression: str)
     with pool(folder / f"fast-{compression}", [DISK_MIB] * DISKS, REDUNDANCY) as site:
         site.bixi("cluster", "set-compression", compression)
         store_archive(site, archive)
-        site.bixi("volume", "import", "tar", archive)
+        site.bixi("volume", "import", archive, "tar")
         site.bixi("reclaim")
         yield site
 
