@@ -13,7 +13,7 @@ import pytest
 
 import nfs
 from harness import Server, free_port, noise, wait_for
-from mounts import Tree, delegated, sync
+from mounts import Tree, delegated, errno_of, sync
 from nbd import ENOSPC, Nbd, NbdError
 
 pytestmark = [pytest.mark.disk, pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a loop device")]
@@ -259,7 +259,7 @@ def test_write_back_reports_a_disk_that_runs_full_and_keeps_what_was_synced(smal
     server.start()
     try:
         with Tree(server) as tree:
-            top, synced = delegated(tree, tree.mount("writeback")), 0
+            top, synced = delegated(tree, tree.mount("writeback", f"saveto={tmp_path}")), 0
             left = shutil.disk_usage(small_disk).free - (150 << 20)
             subprocess.run(["fallocate", "--length", str(left), small_disk / "foreign"], check=True)
             with pytest.raises(OSError) as refused:
@@ -273,6 +273,13 @@ def test_write_back_reports_a_disk_that_runs_full_and_keeps_what_was_synced(smal
                 (top / "more").write_bytes(bytes(100 << 20))
             assert refused.value.errno == errno.ENOSPC
             (small_disk / "foreign").unlink()
+            if subprocess.run(["sync", top], check=False).returncode == 0:
+                # The mount has heard of the full pool in time to stop queueing, so every completed write is stored.
+                synced = number
+            else:
+                # Queued changes are saved aside, and no fsync succeeds until an operator has seen that.
+                assert errno_of(sync, top) == errno.EIO
+                assert tree.run("fs", "acknowledge", tree.name)["acknowledged"]
             again = ["dd", "if=/dev/zero", f"of={top}/again", "bs=1M", "count=20", "conv=fsync", "status=none"]
             wait_for("space comes back", lambda: subprocess.run(again, check=False).returncode == 0, pause=1)
             other = tree.mount().path / "top"
