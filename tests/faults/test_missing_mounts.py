@@ -179,8 +179,10 @@ def test_a_machine_is_not_given_up_while_its_data_would_fill_the_others(tmp_path
         machines = [Machine(tmp_path, name, [mount.path / "data"]) for name, mount in zip("abcd", mounts, strict=True)]
         a, *others = stack.enter_context(joined(machines))
         objects = Objects(a).put("first")
+        # This seals the chunks. An open one leaves a silent disk by its seal, and an empty disk is rightly given up.
+        a.run("reclaim")
         a.wait_whole(losses=2)
-        away = max(others, key=lambda one: a.disk(one.dirs[0])["shards"])
+        away = max(others, key=lambda one: a.disk(one.dirs[0])["shard_bytes"])
         fillers = [one.dirs[0].parent / "filler" for one in machines if one is not away]
         for filler in fillers:
             usage = shutil.disk_usage(filler.parent)
@@ -191,6 +193,7 @@ def test_a_machine_is_not_given_up_while_its_data_would_fill_the_others(tmp_path
         away.kill()
         a.wait_disks(away.name, "silent")
         stays("its disk is waited for", lambda: a.states(away.name) == {"silent"}, PAST_DELAY_S)
+        assert a.disk(away.dirs[0])["shard_bytes"] > 0
         for filler in fillers:
             filler.unlink()
         a.wait_disks(away.name, "lost")
