@@ -197,9 +197,12 @@ pub const SPACE: &[&str] = &[
     "power cut after the samples",
     "power cut before a compaction's commit",
     "power cut before a compression's commit",
+    "power cut before a volume's checkpoint",
     "power cut before the read-back",
     "power cut in a punch",
+    "power cut in a volume's checkpoint",
     "power cut while a compaction copies",
+    "power cut while a volume compacts",
     "punch is slow",
     "reclaim finds no room for a chunk",
 ];

@@ -23,10 +23,14 @@ use crate::nodes::chunk::DIR;
 use crate::workloads::layers::Layers;
 use crate::workloads::objects::{Actor, bucket_name};
 
-const VOLUME: &str = "vm";
+/// With about so many bytes left, a simulated disk has its reserve and the least room for which it gets new chunks.
+pub(super) const ROOM_FOR_GRANTS: u64 = 75 << 20;
+pub(super) const VOLUME: &str = "vm";
 /// The bytes of one write to the volume.
-const PIECE_LEN: u64 = 64 << 10;
-const VOLUME_PIECES: u64 = 16;
+pub(super) const PIECE_LEN: u64 = 64 << 10;
+pub(super) const VOLUME_PIECES: u64 = 16;
+pub(super) const VOLUME_CHUNK_LEN: u64 = 5 * PIECE_LEN + PIECE_LEN / 2;
+const BLOCK_LEN: usize = 4 << 10;
 const POLL: Duration = Duration::from_millis(250);
 /// How long anything may take when all faults have ended.
 const PATIENCE: Duration = Duration::from_secs(150);
@@ -95,40 +99,31 @@ impl Holdings {
         )
         .await
         .expect("a volume");
-        let config = MaintenanceConfig {
-            idle: PATIENCE * 10,
-            chunk_len: 5 * PIECE_LEN + PIECE_LEN / 2,
-            ..MaintenanceConfig::default()
-        };
+        let config =
+            MaintenanceConfig { idle: PATIENCE * 10, chunk_len: VOLUME_CHUNK_LEN, ..MaintenanceConfig::default() };
         let options = AttachOptions { config, ..AttachOptions::default() };
-        let volume = Volume::attach_as(&self.volume_context("first"), VOLUME, options).await.expect("it is free");
+        let volume =
+            Volume::attach_as(&volume_context(&self.layers, "first"), VOLUME, options).await.expect("it is free");
         for piece in 0..VOLUME_PIECES {
             volume.write(piece * PIECE_LEN, content(piece, PIECE_LEN as usize)).await.expect("a write without faults");
         }
         volume
     }
 
-    pub(super) async fn take_volume_over(&self) {
-        match Volume::attach(&self.volume_context("next"), VOLUME, true, None).await {
-            Ok(volume) => self.check_volume(&volume).await,
-            Err(error) => self.cluster.violated(Checker::Volumes, format!("the volume is not taken over: {error}")),
-        }
-    }
-
-    async fn check_volume(&self, volume: &Volume) {
+    /// Attaches the volume by force. Each piece must be made of the values that `values_of` gives for it.
+    pub(super) async fn take_volume_over(&self, values_of: impl Fn(u64) -> Vec<u64>) {
+        let violated = |text| self.cluster.violated(Checker::Volumes, text);
+        let volume = match Volume::attach(&volume_context(&self.layers, "next"), VOLUME, true, None).await {
+            Ok(volume) => volume,
+            Err(error) => return violated(format!("the volume is not taken over: {error}")),
+        };
         for piece in 0..VOLUME_PIECES {
-            let read = volume.read(piece * PIECE_LEN, PIECE_LEN).await.map(|bytes| difference(piece, 0, &bytes));
-            if !matches!(read, Ok(None)) {
-                return self
-                    .cluster
-                    .violated(Checker::Volumes, format!("piece {piece} of the volume is lost: {read:?}"));
+            match volume.read(piece * PIECE_LEN, PIECE_LEN).await {
+                Ok(bytes) if is_made_of(&bytes, &values_of(piece)) => {}
+                Ok(_) => return violated(format!("piece {piece} of the volume has wrong bytes")),
+                Err(error) => return violated(format!("piece {piece} of the volume is lost: {error}")),
             }
         }
-    }
-
-    fn volume_context(&self, owner: &str) -> VolumeContext {
-        let Layers { meta, shards, reader, .. } = self.layers.clone();
-        VolumeContext { meta, shards, reader, owner: owner.to_owned() }
     }
 
     /// Leaves every disk so many bytes beside its reserve.
@@ -202,4 +197,15 @@ impl Holdings {
     pub(super) async fn sleep(&self, time: Duration) {
         self.actor.platform.clock().sleep(time).await;
     }
+}
+
+/// Whether each block of a piece is from one of these values. A write that was not acknowledged may have arrived in part.
+pub(super) fn is_made_of(piece: &[u8], values: &[u64]) -> bool {
+    let mut blocks = (0..).step_by(BLOCK_LEN).zip(piece.chunks(BLOCK_LEN));
+    blocks.all(|(offset, block)| values.iter().any(|value| difference(*value, offset, block).is_none()))
+}
+
+pub(super) fn volume_context(layers: &Layers, owner: &str) -> VolumeContext {
+    let Layers { meta, shards, reader, .. } = layers.clone();
+    VolumeContext { meta, shards, reader, owner: owner.to_owned() }
 }

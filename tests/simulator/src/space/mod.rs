@@ -5,6 +5,7 @@ mod checks;
 mod holdings;
 mod power_cuts;
 mod stories;
+mod volume_owners;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,6 +25,8 @@ use crate::shape::{Rates, Shape};
 pub enum SpaceStory {
     /// Clients read, write and delete, the redundancy changes, and power is cut at the steps of the jobs.
     Churn,
+    /// A volume is overwritten, and its owners lose their power while they compact it.
+    VolumeOwners,
     /// New data is refused, and only the reserve is left for compression.
     OnlyReserve,
     /// The live bytes of no chunk fit anywhere.
@@ -34,8 +37,14 @@ pub enum SpaceStory {
 
 impl SpaceStory {
     pub fn of_seed(seed: u64) -> SpaceStory {
-        let stories = [SpaceStory::Churn, SpaceStory::OnlyReserve, SpaceStory::NoRoom, SpaceStory::SlowPunch];
-        stories[Draw::new(seed ^ 0x7374_6f72).weighted(&[17.0, 1.0, 1.0, 1.0])]
+        let stories = [
+            SpaceStory::Churn,
+            SpaceStory::VolumeOwners,
+            SpaceStory::OnlyReserve,
+            SpaceStory::NoRoom,
+            SpaceStory::SlowPunch,
+        ];
+        stories[Draw::new(seed ^ 0x7374_6f72).weighted(&[14.0, 3.0, 1.0, 1.0, 1.0])]
     }
 
     /// Returns the story that exposes an injected bug, if one does.
@@ -89,6 +98,7 @@ impl SpaceStory {
         let holdings = Holdings::new(&cluster, &layers).await;
         match self {
             SpaceStory::Churn => stories::churn(&holdings).await,
+            SpaceStory::VolumeOwners => volume_owners::overwrite_and_cut_power(&holdings).await,
             SpaceStory::OnlyReserve => stories::only_reserve(&holdings).await,
             SpaceStory::NoRoom => stories::no_room(&holdings).await,
             SpaceStory::SlowPunch => stories::slow_punch(&holdings).await,

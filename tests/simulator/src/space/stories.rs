@@ -9,14 +9,12 @@ use proto::members::SetRedundancy;
 use proto::operations::Body;
 use types::redundancy::Redundancy;
 
-use super::holdings::Holdings;
+use super::holdings::{Holdings, ROOM_FOR_GRANTS};
 use super::{checks, power_cuts};
 use crate::checkers::Checker;
 use crate::layout::Node;
 use crate::nodes::chunk::DIR;
 
-/// With about so many bytes left, a simulated disk has its reserve and the least room for which it gets new chunks.
-const ROOM_FOR_GRANTS: u64 = 75 << 20;
 /// More new chunks than the compactions of a few chunks need.
 const ABANDONED_MAX: u64 = 12;
 /// A disk is this slow for one punch.
@@ -46,7 +44,7 @@ pub(super) async fn churn(holdings: &Holdings) {
     if volume.is_some() {
         holdings.set_disks(&DiskFault::Healthy);
         holdings.wait_for_room().await;
-        holdings.take_volume_over().await;
+        holdings.take_volume_over(|piece| vec![piece]).await;
     }
 }
 
