@@ -62,11 +62,8 @@ def test_large_writes_go_on_while_a_machine_is_away_and_are_striped_later(nodes)
         check(b)
         c.start()
         wait_for("c is back", lambda: a.command("safe-to-remove", "node", "b").returncode == 0, pause=0.5)
-        # A writer releases its last chunk of copies with its next write.
-        bucket.s3 = a.client()
-        bucket.put("after", noise("after", 2 * MIB))
-        (place / "after").write_bytes(noise("after", 2 * MIB))
-        wait_until_striped(a, 12 * SIZE + 5 * MIB)
+        # The writers stay idle, so only the leader can tell them that their chunks are sealed.
+        wait_until_striped(a, 12 * SIZE + MIB)
         a.run("fsck")
         a.run("safe-to-remove", "node", "b")
         b.kill()

@@ -155,7 +155,9 @@ impl Visitor for Scanner {
             job = pool.compaction_for(chunk, row).or(job);
         }
         self.freeing.add(chunk, row, job.as_ref(), pool);
-        if pool.wants_release(chunk, row) {
+        // An idle writer does not notice that its chunk was sealed, and only released chunks are rewritten.
+        let is_sealed_and_held = row.sealed_len > 0 && !row.released && !row.of_volume;
+        if is_sealed_and_held || pool.wants_release(chunk, row) {
             self.to_release.entry(row.session).or_default().push(chunk);
         }
         if let Some(job) = job {

@@ -24,7 +24,7 @@ const FAILURES_MAX: usize = 1024;
 pub(crate) struct SpaceState {
     /// See `WriteAdvice::is_short_of_room`. Set by the scan.
     pub is_short: Cell<bool>,
-    /// For each session, the open chunks that it should release. Set by the scan.
+    /// For each session, the chunks that it should release. Set by the scan.
     pub to_release: RefCell<BTreeMap<u64, Vec<u64>>>,
     pub programs: RefCell<Programs>,
     pub reclaim: RefCell<Reclaim>,
