@@ -22,7 +22,7 @@ use zstd::zstd_safe::{CParameter, compress_bound};
 /// The logical bytes of a frame. A volume's are smaller, because its reads are.
 pub const FRAME_SIZE: u32 = 64 << 10;
 pub const VOLUME_FRAME_SIZE: u32 = 16 << 10;
-const LEVEL: i32 = 3;
+const LEVEL: i32 = 5;
 
 const SKIPPABLE_MAGIC: u32 = 0x184D_2A5E;
 const SEEKABLE_MAGIC: u32 = 0x8F92_EAB1;
