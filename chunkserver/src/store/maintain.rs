@@ -15,7 +15,7 @@ use super::{Store, StoreError};
 
 /// A record of the journal is cheap, so it is written this many times as often as a single checkpoint file.
 const JOURNAL_FACTOR: u64 = 10;
-/// Below this many available bytes, a checkpoint is taken at once to make freed slots reusable.
+/// Below this many available bytes, they are counted in every round, and a checkpoint is taken at once to make freed slots reusable.
 const SPACE_LOW: u64 = 256 << 20;
 /// Bytes that are left free on the file system when the reserve grows.
 const LEFT_TO_OTHERS: u64 = 16 << 20;
@@ -55,10 +55,12 @@ impl Worker for Maintenance {
         }
         let problem = |what, error: &dyn Display| Err(Problem::new(what, error, PERIOD).without_backoff());
         let mut result = Ok(Next::After(PERIOD));
-        if self.rounds.is_multiple_of(4) {
-            if let Err(error) = store.fill_reserve().await {
-                result = problem("the reserve does not grow", &error);
-            }
+        if self.rounds.is_multiple_of(4)
+            && let Err(error) = store.fill_reserve().await
+        {
+            result = problem("the reserve does not grow", &error);
+        }
+        if self.rounds.is_multiple_of(4) || store.space().available < SPACE_LOW {
             store.refresh_space();
         }
         self.rounds += 1;

@@ -46,6 +46,8 @@ const IDLE: Duration = Duration::from_secs(1);
 const UNRENEWED_YIELDS_FOR: Duration = Duration::from_secs(35);
 /// In a pool that is short of room, an executor releases its open chunks when it has had no job for this long.
 const RELEASE_AFTER: Duration = Duration::from_secs(3);
+/// Until then it asks this often, because the next job may only wait for the room that the last one has freed.
+const ROOM_PAUSE: Duration = Duration::from_millis(200);
 /// The most memory that an executor takes for its jobs.
 pub const MEMORY_BYTES_MAX: u64 = 1 << 30;
 
@@ -142,7 +144,10 @@ impl Worker for Executor {
         let clock = self.meta.platform().clock();
         if !self.jobs.is_empty() {
             self.worked = clock.now();
-        } else if self.meta.advice().is_short_of_room && clock.now() >= self.worked + RELEASE_AFTER {
+        } else if self.meta.advice().is_short_of_room {
+            if clock.now() < self.worked + RELEASE_AFTER {
+                return Ok(Next::After(ROOM_PAUSE));
+            }
             // Nothing more fits or is due. Only released chunks are striped and compressed, which makes room again.
             self.writer.release_chunks(|_| true);
         }

@@ -221,6 +221,12 @@ impl Directories {
         Ok(ack)
     }
 
+    /// See [`Vitals::report_scarce_room`].
+    pub async fn report_scarce_room(&self, pause: Duration) -> Duration {
+        let disks = self.0.parts.registered_disks.reported();
+        self.0.vitals.report_scarce_room(&disks, proto::level::CURRENT, pause).await
+    }
+
     /// Durably records a raised feature level in every directory, so that older programs refuse the directory. Only
     /// then may its store write the formats of that level.
     pub async fn raise(&self, level: u64) {

@@ -52,12 +52,10 @@ impl Worker for Heartbeat {
                 directories.drop_removed(&ack.removed).await;
                 directories.move_last_replica();
                 directories.raise(ack.level).await;
+                Ok(Next::After(directories.report_scarce_room(PERIOD).await))
             }
-            (Ok(_), None) => {}
-            (Err(error), _) => {
-                return Err(Problem::new("the heartbeat was not acknowledged", error, PERIOD).without_backoff());
-            }
+            (Ok(_), None) => Ok(Next::After(PERIOD)),
+            (Err(error), _) => Err(Problem::new("the heartbeat was not acknowledged", error, PERIOD).without_backoff()),
         }
-        Ok(Next::After(PERIOD))
     }
 }

@@ -1,6 +1,7 @@
 //! The heartbeat of a process that has stores: their space, their measures and those of its links. The leader judges them.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,6 +21,11 @@ use super::echoes::Echoes;
 const GAP_MAX: Duration = Duration::from_secs(2);
 /// A disk that has completed more reads and more writes than this since the last heartbeat needs no probe.
 const PROBED_UP_TO: u64 = 2;
+/// With less room than this, a disk's compactions wait until the leader hears what the last ones have freed.
+const SCARCE_ROOM_BYTES: u64 = 512 << 20;
+/// How often such a disk is looked at between two heartbeats, and the change of its room that is worth a report.
+const ROOM_PERIOD: Duration = Duration::from_millis(100);
+const REPORTED_CHANGE_BYTES: u64 = 4 << 20;
 
 /// A store that the metaserver has registered.
 #[derive(Clone, Copy)]
@@ -37,11 +43,20 @@ pub struct Vitals {
     echoes: OnceCell<Rc<Echoes>>,
     last_began: Cell<Option<Instant>>,
     last_ended: Cell<Option<Instant>>,
+    /// The working disks whose room for jobs was scarce in the last heartbeat, with that room as it was last reported.
+    scarce_rooms: Cell<BTreeMap<StoreId, u64>>,
 }
 
 impl Vitals {
     pub fn new(meta: MetaClient, service: ChunkService) -> Vitals {
-        Vitals { meta, service, echoes: OnceCell::new(), last_began: Cell::new(None), last_ended: Cell::new(None) }
+        Vitals {
+            meta,
+            service,
+            echoes: OnceCell::new(),
+            last_began: Cell::new(None),
+            last_ended: Cell::new(None),
+            scarce_rooms: Cell::default(),
+        }
     }
 
     /// Sends one heartbeat for a program that knows the feature level `level`, and starts the next probes and echoes. A disk
@@ -70,6 +85,8 @@ impl Vitals {
             beat.disks.extend((status.is_current(now) && !is_stalled).then(|| report_of(disk, status, level)));
             unmarked.extend(status.placement_mark.is_none().then_some(disk.store));
         }
+        let rooms = statuses.iter().filter(|status| !status.is_failed).map(|status| (status.id, room_for_jobs(status)));
+        self.scarce_rooms.set(rooms.filter(|(_, room)| *room < SCARCE_ROOM_BYTES).collect());
         let echoes = self.echoes.get().map(|echoes| echoes.take_results());
         measures.echoes = echoes.filter(|_| is_period_valid).unwrap_or_default();
         measures.verdicts = self.meta.sick_parts().map(|parts| parts.own.clone());
@@ -89,6 +106,52 @@ impl Vitals {
         }
         Ok(ack)
     }
+
+    /// Reports the changes of scarce room during the `pause` after a heartbeat, if the pool is short of room. Returns what is left
+    /// of the pause.
+    pub async fn report_scarce_room(&self, disks: &[ReportedDisk], level: u64, pause: Duration) -> Duration {
+        let mut rooms = self.scarce_rooms.take();
+        if rooms.is_empty() || !self.meta.advice().is_short_of_room {
+            return pause;
+        }
+        let clock = self.meta.platform().clock();
+        let end = clock.now() + pause;
+        while clock.now() + ROOM_PERIOD < end {
+            clock.sleep(ROOM_PERIOD).await;
+            // The next heartbeat makes up for a report that fails, and must not wait for it.
+            _ = clock.timeout(end.saturating_since(clock.now()), self.report_changes(disks, level, &mut rooms)).await;
+        }
+        end.saturating_since(clock.now())
+    }
+
+    async fn report_changes(
+        &self,
+        disks: &[ReportedDisk],
+        level: u64,
+        rooms: &mut BTreeMap<StoreId, u64>,
+    ) -> Result<(), MetaError> {
+        let statuses = self.service.statuses(self.meta.platform()).await;
+        let now = self.meta.platform().clock().now();
+        // Its measures are empty, because verdicts count those of whole periods.
+        let mut beat = Heartbeat { measures: Some(Box::default()), ..Heartbeat::default() };
+        for status in statuses.iter().filter(|status| status.is_current(now) && !status.activity.hangs(now)) {
+            if let Some(disk) = disks.iter().find(|disk| disk.store == status.id)
+                && let Some(reported) = rooms.get_mut(&status.id)
+                && reported.abs_diff(room_for_jobs(status)) >= REPORTED_CHANGE_BYTES
+            {
+                *reported = room_for_jobs(status);
+                beat.disks.push(report_of(disk, status, level));
+            }
+        }
+        if !beat.disks.is_empty() {
+            self.meta.send_heartbeat(beat).await?;
+        }
+        Ok(())
+    }
+}
+
+fn room_for_jobs(status: &StoreStatus) -> u64 {
+    status.space.available.saturating_add(status.reserve_room.shared_bytes + status.reserve_room.own_bytes)
 }
 
 fn report_of(disk: &ReportedDisk, status: &StoreStatus, level: u64) -> DiskReport {

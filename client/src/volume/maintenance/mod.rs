@@ -17,6 +17,8 @@ use crate::volume::error::VolumeError;
 
 /// Steps without defragmentation after it has failed or found no room.
 const DEFRAG_PAUSE: u32 = 30;
+/// Steps in one period while room for a compaction is expected at any moment.
+const HURRIED_STEPS: u32 = 5;
 
 /// Runs until this process loses the volume or drops its last handle.
 pub(crate) struct Maintenance {
@@ -117,6 +119,7 @@ impl Worker for Maintenance {
         {
             note("clone is not flattened", error);
         }
-        problem.map_or(Ok(Next::After(volume.0.config.period)), Err)
+        let hurries = volume.0.compaction.is_newly_refused(volume.0.platform.clock().now());
+        problem.map_or(Ok(Next::After(volume.0.config.period / if hurries { HURRIED_STEPS } else { 1 })), Err)
     }
 }

@@ -64,6 +64,11 @@ impl CompactionPolicy {
         self.refused.get().is_some_and(|(since, last)| now < since + NO_ROOM_WINDOW && now < last + PROGRESS_WINDOW)
     }
 
+    /// Whether the refusals have only just begun. The room that the last compaction has freed may not be known yet.
+    pub(crate) fn is_newly_refused(&self, now: Instant) -> bool {
+        self.refused.get().is_some_and(|(since, _)| now < since + PROGRESS_WINDOW)
+    }
+
     pub(crate) fn note_no_room(&self, now: Instant) {
         self.no_room.set(Some(now));
     }

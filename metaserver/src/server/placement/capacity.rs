@@ -49,14 +49,17 @@ impl JobRoom {
         self.by_disk.get(&disk).copied().unwrap_or(0)
     }
 
-    /// Six disks in domains of their own, each with so many bytes.
+    /// The least room among the roomiest domains over which a chunk of this policy is spread.
+    pub(crate) fn limiting(&self, policy: Redundancy) -> u64 {
+        self.domains.get(policy.shards() - 1).or(self.domains.last()).copied().unwrap_or(0)
+    }
+
+    /// Six disks in domains of their own, with so many bytes.
     #[cfg(test)]
-    pub(crate) fn of_six_disks(bytes: u64) -> JobRoom {
-        JobRoom {
-            by_disk: (1..=6).map(|disk| (disk, bytes)).collect(),
-            domains: vec![bytes; 6],
-            sure_domains: vec![bytes; 6],
-        }
+    pub(crate) fn of_six_disks(bytes: [u64; 6]) -> JobRoom {
+        let mut domains = bytes.to_vec();
+        domains.sort_unstable_by(|one, other| other.cmp(one));
+        JobRoom { by_disk: (1..).zip(bytes).collect(), sure_domains: domains.clone(), domains }
     }
 
     /// Whether new shards of this policy, of so many bytes together, fit.

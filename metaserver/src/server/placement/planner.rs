@@ -157,7 +157,10 @@ impl Pool {
                 return None;
             }
             let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.replace(row, &lacking));
-            let plan = |candidates: &[Candidate]| moves::plan(row, &self.domains, candidates, &self.fill);
+            let plan = |candidates: &[Candidate]| {
+                let fitting = candidates.iter().filter(|at| self.shards_fitting(at.disk, row.sealed_len) > 0);
+                moves::plan(row, &self.domains, &Vec::from_iter(fitting.cloned()), &self.fill)
+            };
             let targets = near.or_else(|| self.preferring_home(row, plan)).unwrap_or_default();
             return Some(self.made(why::REPAIR, chunk, row, targets, &lacking));
         }

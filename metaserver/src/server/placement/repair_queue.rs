@@ -18,6 +18,9 @@ const QUEUED_MAX: usize = 16_384;
 /// The shortest and longest back-off after a failed repair.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The pause of a repair that waits for room which is being freed, and how many chunks may be backing off beside it.
+const ROOM_PAUSE: Duration = Duration::from_millis(400);
+const ROOM_WAITERS_MAX: usize = 256;
 /// Over how long the speed of repairs is measured.
 const SPEED_OVER: Duration = Duration::from_secs(60);
 
@@ -212,6 +215,15 @@ impl RepairQueue {
     pub(crate) fn failed(&mut self, chunk: u64, now: Instant) {
         let pause = self.backoff.get(&chunk).map_or(BACKOFF_MIN, |(_, pause)| (*pause * 2).min(BACKOFF_MAX));
         self.backoff.insert(chunk, (now + pause, pause));
+    }
+
+    /// Pauses a chunk for a moment only. Returns false if so many wait that planning them this often would keep the leader busy.
+    pub(crate) fn await_room(&mut self, chunk: u64, now: Instant) -> bool {
+        let is_among_few = self.backoff.len() < ROOM_WAITERS_MAX;
+        if is_among_few {
+            self.backoff.insert(chunk, (now + ROOM_PAUSE, BACKOFF_MIN / 2));
+        }
+        is_among_few
     }
 
     /// A repair that wrote `bytes` since `began` is committed.

@@ -26,7 +26,9 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
     let mut verdicts = context.verdicts();
     verdicts.record(&beat, &table, now);
     let sick_parts = verdicts.for_node(&beat.node, &table, now).map(Box::new);
-    let echo_targets = beat.measures.as_ref().map(|_| verdicts.next_echo_targets(&beat.node, context.times.echo_bytes));
+    // Between two heartbeats a node may report the room of disks without measuring them. It then starts no echoes.
+    let starts_echoes = beat.measures.as_ref().is_some_and(|measures| measures.disks.len() >= beat.disks.len());
+    let echo_targets = starts_echoes.then(|| verdicts.next_echo_targets(&beat.node, context.times.echo_bytes));
     let mut ended = Vec::new();
     let mut chunks_to_release = Vec::new();
     let removed = {

@@ -185,7 +185,7 @@ impl<'a> Batch<'a> {
             self.awaited.extend(disks);
             return Offered::Waits;
         }
-        if job.targets.iter().any(|shard| self.is_slow_and_taken(shard.disk)) {
+        if job.targets.iter().any(|shard| self.is_slow_and_taken(shard.disk)) || self.would_overfill(&job) {
             return Offered::Waits;
         }
         if !preferred(&job) || reason == why::BALANCE && !self.note_fill_change(&job) {
@@ -210,6 +210,15 @@ impl<'a> Batch<'a> {
     /// A slow disk is filled by one job at a time. The appends of several would share its rate, and all of them would time out.
     fn is_slow_and_taken(&self, disk: u64) -> bool {
         self.slow_disks.contains(&disk) && !self.leases.borrow().has_room(disk, 1, self.now)
+    }
+
+    /// Moves that fill a disk together would all fail, so it takes part in only as many as it has room for.
+    fn would_overfill(&self, job: &ChunkJob) -> bool {
+        let is_taken = |shard: &ShardRow| {
+            let fitting = self.pool.shards_fitting(shard.disk, job.bytes / job.targets.len() as u64);
+            !self.leases.borrow().has_room(shard.disk, fitting.max(1), self.now)
+        };
+        job.reserved_as.is_none() && job.targets.iter().any(is_taken)
     }
 
     /// Returns whether the fill of the job's disks is known. If moves were chosen faster than heartbeats show their effect,

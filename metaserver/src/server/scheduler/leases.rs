@@ -25,8 +25,9 @@ const BUSY_FOR: Duration = Duration::from_secs(3);
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 /// How long it takes until heartbeats show how full a disk has become.
 const FILL_DELAY: Duration = Duration::from_secs(1);
-/// The room of a job stays promised for this long after its end, until heartbeats show what it has written.
-const PROMISE_LINGERS: Duration = Duration::from_millis(1500);
+/// The room of a job stays promised for this long after its end, until the disks that have little room have reported what
+/// it has written. They do so between their heartbeats.
+const PROMISE_LINGERS: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum LeaseKey {

@@ -106,6 +106,12 @@ impl Repairs {
             let row = self.context.chunk(chunk)?;
             let offered = row.map_or(Offered::Needless, |row| batch.offer_if(chunk, &row, why::REPAIR, &preferred));
             if offered == Offered::Blocked {
+                // Writers may depend on this repair, because a whole chunk is compacted in less room than a degraded one.
+                let space = &self.context.space;
+                let is_room_coming = space.is_short.get() && space.has_deleted_lately(batch.now);
+                if is_room_coming && self.queue.borrow_mut().await_room(chunk, batch.now) {
+                    continue;
+                }
                 self.failed(chunk, batch.now);
             }
             match offered {

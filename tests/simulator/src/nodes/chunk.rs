@@ -85,7 +85,8 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
             Ok(ack) => store.raise_level(ack.level),
             Err(error) => tracing::debug!(node = node.name(), %error, "heartbeat failed"),
         }
-        clock.sleep(Duration::from_secs(1)).await;
+        let rest = vitals.report_scarce_room(&disks, cluster.level_of(node), Duration::from_secs(1)).await;
+        clock.sleep(rest).await;
     }
 }
 

@@ -90,6 +90,7 @@ impl Pool {
         // A job that frees less than it takes, on some disk or on all, must leave room for the next one.
         let left_over = match sound < policy.shards() {
             true if raw(row.live_bytes) >= row.sealed_len * sound as u64 => row.logical_len(),
+            true if !self.frees_scarcest_room(row, written_as) => row.logical_len(),
             true => row.live_bytes,
             false if row.grows_by_compaction() => row.capacity / TRIED_SHARE,
             false => 0,
@@ -98,6 +99,19 @@ impl Pool {
         let job =
             ChunkJob { bytes, reserved_as: Some(written_as), ..self.made(why::COMPACT, chunk, row, Vec::new(), &[]) };
         Some(self.checked_for_room(job))
+    }
+
+    /// Whether the chunk has a shard on a disk whose room limits the jobs. A degraded one without would only use that room up.
+    fn frees_scarcest_room(&self, row: &ChunkRow, policy: Redundancy) -> bool {
+        let Some(room) = &self.facts.room else { return true };
+        let mut sound = row.shards.iter().filter(|shard| !shard.bad && self.space.contains_key(&shard.disk));
+        sound.any(|shard| room.on_disk(shard.disk).saturating_sub(row.sealed_len / 2) <= room.limiting(policy))
+    }
+
+    /// How many more shards of this length a disk takes without its reserve. One that is too small to keep any has no limit.
+    pub(crate) fn shards_fitting(&self, disk: u64, shard_len: u64) -> usize {
+        let space = self.space.get(&disk).filter(|(_, total)| *total > SPACE_MIN);
+        space.map_or(usize::MAX, |(used, total)| (total.saturating_sub(*used) / shard_len.max(1)) as usize)
     }
 
     pub(super) fn is_due_for_compaction(&self, chunk: u64, row: &ChunkRow) -> bool {
@@ -133,11 +147,10 @@ impl Pool {
         }
     }
 
-    /// The fill of the chunk's fullest disk, in thousandths; 1000 if that takes no new chunks.
+    /// The fill of the chunk's fullest disk, in thousandths; 1000 if that takes no new chunks, or no repair of a chunk like this.
     pub(crate) fn fullest(&self, row: &ChunkRow) -> u64 {
         let fill = |shard: &ShardRow| {
-            let (used, total) = self.space.get(&shard.disk)?;
-            let is_full = *total > SPACE_MIN && total.saturating_sub(*used) < SPACE_MIN;
+            let is_full = self.shards_fitting(shard.disk, row.sealed_len.max(SPACE_MIN)) == 0;
             if is_full { Some(1000) } else { Some((*self.fill.get(&shard.disk)?).min(999)) }
         };
         row.shards.iter().filter_map(fill).max().unwrap_or(0)
@@ -256,6 +269,7 @@ mod tests {
     use proto::rows::{DiskRow, Frames};
 
     use super::*;
+    use crate::server::placement::topology::Candidate;
 
     const EC: Redundancy = Redundancy::Erasure { data: 4, parity: 2 };
     const LEN: u64 = 64 << 20;
@@ -334,7 +348,7 @@ mod tests {
 
     fn full_pool(room_of_each_disk: u64) -> Pool {
         let mut pool = pool(1000, Some(100));
-        pool.facts.room = Some(Arc::new(JobRoom::of_six_disks(room_of_each_disk)));
+        pool.facts.room = Some(Arc::new(JobRoom::of_six_disks([room_of_each_disk; 6])));
         pool
     }
 
@@ -363,6 +377,33 @@ mod tests {
             full_pool(LEN / 4).compaction_for(9, &row).is_some_and(|job| !job.lacks_room)
         };
         assert_eq!([fits(90, 6), fits(90, 5), fits(60, 5), fits(40, 5)], [true, false, false, true]);
+    }
+
+    #[test]
+    fn degraded_chunk_is_not_compacted_into_the_last_room_of_a_disk_that_it_does_not_free() {
+        let fits = |scarce_disk: usize| {
+            let mut rooms = [LEN; 6];
+            rooms[scarce_disk - 1] = LEN / 4;
+            let mut pool = pool(1000, None);
+            pool.facts.room = Some(Arc::new(JobRoom::of_six_disks(rooms)));
+            let mut row = ChunkRow { redundancy: Redundancy::Copies(6).into(), live_bytes: LEN / 10, ..chunk(0) };
+            row.shards.truncate(5);
+            pool.compaction_for(9, &row).is_some_and(|job| !job.lacks_room)
+        };
+        assert_eq!([fits(5), fits(6)], [true, false]);
+    }
+
+    #[test]
+    fn repair_is_planned_only_onto_a_disk_that_takes_the_whole_shard() {
+        let is_blocked = |available: u64| {
+            let mut pool = pool(950, None);
+            pool.space.insert(6, (DISK_BYTES - available, DISK_BYTES));
+            pool.candidates.push(Candidate { disk: 6, domain: "d6".to_owned(), weight: 0, draw: 0 });
+            let mut row = ChunkRow { sealed_len: LEN, ..chunk(100) };
+            row.shards.truncate(5);
+            pool.job_for(9, &row).expect("a repair").is_blocked()
+        };
+        assert_eq!([LEN - 1, LEN].map(is_blocked), [true, false]);
     }
 
     #[test]
