@@ -106,7 +106,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         return run_in(story.shape(seed, &options.injected, options.trace_events), |cluster| story.tell(cluster));
     }
     if options.remotes || options.profile.is_some_and(crate::remotes::expose) {
-        return crate::remotes::run(seed, options.trace_events, options.injected.clone());
+        return crate::remotes::run(seed, options.trace_events, options.injected.clone(), options.profile);
     }
     if options.sites || options.profile.is_some_and(crate::sites::expose) {
         return crate::sites::run(seed, options.trace_events, options.injected.clone(), options.profile);

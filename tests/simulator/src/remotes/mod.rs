@@ -42,11 +42,17 @@ pub fn expose(bug: InjectedBug) -> bool {
     .contains(&bug)
 }
 
-pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>) -> Report {
+pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, profile: Option<InjectedBug>) -> Report {
     // HTTP is a stream of bytes, of which TCP loses and repeats none. The store loses and repeats whole requests.
     let options = SimOptions { trace_events, injected, loss: 0.0, duplicate: 0.0, ..SimOptions::rough() };
     let simulation = Simulation::new(seed, options);
-    let world = Rc::new(World::draw(seed, simulation));
+    let mut world = World::draw(seed, simulation);
+    if profile == Some(InjectedBug::MarkedPacksUsed) {
+        // Prunes must get as far as their marks, and fail there.
+        world.unreliability = 0.0;
+        world.denies_index_deletes = true;
+    }
+    let world = Rc::new(world);
     play(&world.run, seed, story(world.clone()))
 }
 
