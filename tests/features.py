@@ -335,7 +335,8 @@ class Compression(Feature):
     """The first states are compressed, before anything else happens to them."""
 
     def between_writes(self, story):
-        story.call("put_object", Key="filler", Body=OLD[SECRET] * 2)
+        # It makes the chunk long enough to be compressed, also if the states have a class and so a chunk of their own.
+        story.call("put_object", Key="filler", Body=OLD[SECRET] * 3)
         story.bixi("reclaim")
         if "encryption" not in story.features:
             wait_for("they are compressed", lambda: story.server.status().get("space", {}).get("saved_bytes"), pause=0.3)

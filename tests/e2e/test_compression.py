@@ -139,6 +139,26 @@ def test_backup_of_compressed_data_is_restored(site, tmp_path):
 
 
 @pytest.mark.long
+def test_compressed_object_moves_to_a_remote_and_is_compressed_again_after_its_return(site, tmp_path):
+    bucket = site.new_bucket()
+    site.s3.put_object(Bucket=bucket, Key="text", Body=TEXT, StorageClass="STANDARD_IA")
+    compress_all(site, len(TEXT) * 0.6)
+    restart(site)
+    with running_source(tmp_path / "far") as far:
+        store = Store(far.server.access, tmp_path)
+        site.bixi("remote", "add", "cold", store.url, *store.with_secret)
+        site.bixi("class", "set", "STANDARD_IA", "--remote", "cold")
+        wait_for_space(site, "its frames are given back", lambda parts: parts["live_bytes"] == parts["saved_bytes"] == 0)
+        restart(site)
+        assert contents(site.s3, bucket) == {"text": TEXT}
+        site.bixi("class", "set", "STANDARD_IA", "--local")
+        wait_for("it is back", lambda: site.command("remote", "remove", "cold").returncode == 0, pause=0.5)
+    compress_all(site, len(TEXT) * 0.6)
+    restart(site)
+    assert contents(site.s3, bucket) == {"text": TEXT}
+
+
+@pytest.mark.long
 def test_standby_gets_logical_bytes_and_compresses_by_its_own_setting(tmp_path):
     with two_sites(tmp_path) as (east, west):
         west.bixi("cluster", "set-compression", "off")
