@@ -454,9 +454,10 @@ compare-sick: setup build faultdev venv
 	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults BIXI_TEST_PROGRAM="$(BIN)" \
 	  "$(VENV)/bin/python" benches/compare_sick.py $(or $(ARGS),--write)
 
+# -P leaves the order of PYTHONPATH as it is: both tests and benches have a module named `sites`.
 compare-space: setup build faultdev venv
-	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults BIXI_TEST_PROGRAM="$(BIN)" \
-	  "$(VENV)/bin/python" benches/compare_space.py $(or $(ARGS),--dir /dev/shm --write)
+	@PATH="$$PATH:$(CLIENTS)/conda/bin" PYTHONPATH=tests:tests/faults:benches BIXI_TEST_PROGRAM="$(BIN)" \
+	  "$(VENV)/bin/python" -P benches/compare_space.py $(or $(ARGS),--dir /dev/shm --write)
 
 compare-sites: setup build venv
 	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/sites.py --program "$(BIN)" $(ARGS)

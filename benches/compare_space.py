@@ -36,12 +36,18 @@ class Store:
     def __init__(self, s3: Any, directories: list[pathlib.Path], finish_jobs: Callable[[], object]) -> None:
         self.s3, self.directories, self.finish_jobs = s3, directories, finish_jobs
         s3.create_bucket(Bucket=BUCKET)
-        self.empty_bytes = settled_bytes(self.directories)
+        self.empty_bytes = self.used_bytes()
+
+    def used_bytes(self) -> int:
+        """Without Bixi's Raft logs, whose few files are reused and do not grow with the data."""
+        settled: int = settled_bytes(self.directories)
+        logs = [path for directory in self.directories for pattern in ("log-*", "ahead*") for path in directory.glob(pattern)]
+        return settled - sum(path.stat().st_blocks * 512 for path in logs)
 
     def cost(self, stored_bytes: int) -> float:
         """Raw bytes for each stored one, when all jobs have run."""
         self.finish_jobs()
-        return float(settled_bytes(self.directories) - self.empty_bytes) / stored_bytes
+        return (self.used_bytes() - self.empty_bytes) / stored_bytes
 
     def put_all(self, keys: list[str], body_of: Callable[[str], bytes]) -> int:
         def put(key: str) -> int:
