@@ -25,6 +25,7 @@ use types::redundancy::Redundancy;
 
 use super::cache::Cache;
 use super::compressed::{self, ReadStored};
+use super::frame_streams::{FrameStreams, WINDOW_LEN, read_windows};
 use super::frames::FrameReader;
 use super::layout::{ColumnRun, column_runs, scatter};
 use super::layouts::Layouts;
@@ -35,6 +36,7 @@ use crate::meta::{MetaClient, MetaError};
 
 /// The most logical bytes of one read.
 pub const READ_MAX: u64 = 1 << 20;
+const _: () = assert!(WINDOW_LEN <= READ_MAX);
 /// A hedge is sent after this multiple of the usual latency.
 const HEDGE_FACTOR: u32 = 4;
 const HEDGE_MIN: Duration = Duration::from_millis(10);
@@ -92,6 +94,7 @@ struct ReaderState {
     writer: ChunkWriter,
     cache: Cache,
     frame_reader: OnceCell<RefCell<FrameReader>>,
+    frame_streams: RefCell<FrameStreams>,
     layouts: RefCell<Layouts>,
     /// Usual latency of a shard read, microseconds (smoothed).
     usual_us: Cell<u64>,
@@ -118,6 +121,7 @@ impl ChunkReader {
             writer,
             cache,
             frame_reader: OnceCell::new(),
+            frame_streams: RefCell::default(),
             layouts: RefCell::new(Layouts::new(LAYOUTS_MAX)),
             usual_us: Cell::new(1000),
             reconstructed: Cell::new(0),
@@ -256,6 +260,15 @@ impl ChunkReader {
             table.expand(&mut self.0.frame_reader.get_or_init(RefCell::default).borrow_mut(), &range, &bytes)
         };
         self.platform().cover("compressed chunk is read");
+        let windows = self.0.frame_streams.borrow_mut().follow(chunk, frames, &range, &stored);
+        let read = async |window: Range<u64>| self.read_by(chunk, row, window.start, window.end - window.start).await;
+        // If a window has damage, the read below needs only its own frames, and tries other shards for them.
+        if let Some(windows) = windows
+            && let Ok(bytes) = Box::pin(read_windows(&windows, &stored, read)).await
+            && let Ok(logical) = expand(bytes).await
+        {
+            return Ok(logical);
+        }
         compressed::read_checked(&source, row, stored.clone(), expand).await
     }
 
