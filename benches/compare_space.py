@@ -22,7 +22,7 @@ from tables import number, publish
 
 import harness
 from machines import FileSystem
-from old_stores import running
+from old_stores import mc, running
 from pools import MIB, payload, pool, settled_bytes
 
 CORPUS = [pathlib.Path("/usr/include"), *pathlib.Path("/usr/lib").glob("python3.*"), pathlib.Path("/usr/bin")]
@@ -85,8 +85,8 @@ def minio(folder: pathlib.Path, compresses: bool) -> Iterator[Store]:
     with contextlib.ExitStack() as stack:
         directories = [stack.enter_context(FileSystem(folder / f"disk{index}", DISK_MIB)).path for index in range(DISKS)]
         stack.enter_context(running(["minio", "server", "--quiet", "--address", access.host, *directories], env=environment))
+        harness.wait_for("MinIO serves", lambda: mc(access, folder, "admin user list old", check=False) == 0, pause=0.5)
         s3 = harness.boto3_client(access, attempts=10)
-        s3.list_buckets()
         # It empties its trash every five minutes.
         trashes = [directory / ".minio.sys/tmp/.trash" for directory in directories]
         yield Store(s3, directories, lambda: harness.wait_for("its trash is empty", lambda: is_all_empty(trashes), 600, pause=5))
