@@ -382,15 +382,15 @@ mod tests {
     #[test]
     fn degraded_chunk_is_not_compacted_into_the_last_room_of_a_disk_that_it_does_not_free() {
         let fits = |scarce_disk: usize| {
-            let mut rooms = [LEN; 6];
+            let mut rooms = [LEN, LEN, 0, 0, 0, 0];
             rooms[scarce_disk - 1] = LEN / 4;
             let mut pool = pool(1000, None);
             pool.facts.room = Some(Arc::new(JobRoom::of_six_disks(rooms)));
-            let mut row = ChunkRow { redundancy: Redundancy::Copies(6).into(), live_bytes: LEN / 10, ..chunk(0) };
-            row.shards.truncate(5);
+            let mut row = ChunkRow { redundancy: Redundancy::Copies(2).into(), live_bytes: LEN / 10, ..chunk(0) };
+            row.shards.truncate(1);
             pool.compaction_for(9, &row).is_some_and(|job| !job.lacks_room)
         };
-        assert_eq!([fits(5), fits(6)], [true, false]);
+        assert_eq!([fits(1), fits(2)], [true, false]);
     }
 
     #[test]
