@@ -2,16 +2,18 @@
 //!
 //! Nothing here visits all sealed shards in one call; callers that need them all go by pages.
 
+mod dense;
 mod entries;
 pub mod list_cache;
 pub mod sealed;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use proto::chunk::ShardState;
 use types::ids::{ChunkId, PlacementId};
 
+use self::dense::{DenseSet, Keyed};
 use self::sealed::{ListLocation, SealedShard};
 use super::shard::{Shard, ShardKey, state_of};
 
@@ -33,8 +35,8 @@ pub struct ShardView {
 pub struct Shards {
     /// Unsealed shards, and sealed ones that a request still works on.
     open: BTreeMap<PlacementId, Shard>,
-    sealed: BTreeMap<PlacementId, Box<SealedShard>>,
-    by_chunk: BTreeSet<(ChunkId, PlacementId)>,
+    sealed: DenseSet<SealedShard>,
+    by_chunk: DenseSet<(ChunkId, PlacementId)>,
     sealed_bytes: u64,
     /// The changes that no checkpoint includes yet, oldest first.
     changes: Vec<Change>,
@@ -44,7 +46,7 @@ pub struct Shards {
 
 impl Shards {
     pub fn count(&self) -> usize {
-        self.by_chunk.len()
+        self.by_chunk.count()
     }
 
     pub fn durable_bytes(&self) -> u64 {
@@ -64,7 +66,7 @@ impl Shards {
     }
 
     pub fn sealed(&self, placement: PlacementId) -> Option<&SealedShard> {
-        self.sealed.get(&placement).map(Box::as_ref)
+        self.sealed.get(placement)
     }
 
     pub fn all_open(&self) -> impl Iterator<Item = &Shard> {
@@ -76,7 +78,7 @@ impl Shards {
     }
 
     pub fn sealed_after(&self, after: PlacementId) -> impl Iterator<Item = &SealedShard> {
-        self.sealed.range((Excluded(after), Unbounded)).map(|(_, shard)| shard.as_ref())
+        self.sealed.starting_at(after).skip_while(move |shard| shard.key.placement == after)
     }
 
     /// Shards of both kinds above `after`, in order of placement.
@@ -91,7 +93,7 @@ impl Shards {
 
     /// The shards of chunk `first` and above, in order of chunk, then placement.
     pub fn of_chunks_from(&self, first: ChunkId) -> impl Iterator<Item = ShardView> {
-        let found = self.by_chunk.range((Included((first, PlacementId(0))), Unbounded));
+        let found = self.by_chunk.starting_at((first, PlacementId(0)));
         found.filter_map(|(_, placement)| self.view(*placement))
     }
 
@@ -109,7 +111,7 @@ impl Shards {
         self.take_out(shard.key.placement);
         self.by_chunk.insert((shard.key.chunk, shard.key.placement));
         self.sealed_bytes = self.sealed_bytes.wrapping_add(shard.state().len);
-        self.sealed.insert(shard.key.placement, Box::new(shard));
+        self.sealed.insert(shard);
     }
 
     /// Notes a deletion for the next checkpoint, also that of an unknown shard.
@@ -121,11 +123,11 @@ impl Shards {
     /// Removes a shard without noting a change. A sealed one is returned without its records.
     pub fn take_out(&mut self, placement: PlacementId) -> Option<Shard> {
         let shard = self.open.remove(&placement).or_else(|| {
-            let shard = self.sealed.remove(&placement)?.unpack();
+            let shard = self.sealed.remove(placement)?.unpack();
             self.sealed_bytes = self.sealed_bytes.wrapping_sub(shard.durable_len());
             Some(shard)
         })?;
-        self.by_chunk.remove(&(shard.chunk, placement));
+        self.by_chunk.remove((shard.chunk, placement));
         Some(shard)
     }
 
@@ -144,7 +146,7 @@ impl Shards {
 
     /// Nothing happens if the shard has been deleted.
     pub fn move_list(&mut self, placement: PlacementId, list: ListLocation) {
-        if let Some(shard) = self.sealed.get_mut(&placement) {
+        if let Some(shard) = self.sealed.get_mut(placement) {
             shard.list = list;
         }
     }
@@ -178,6 +180,14 @@ impl Shards {
         if let Some(changes) = &mut self.changes_beside_base {
             changes.push(change);
         }
+    }
+}
+
+impl Keyed for (ChunkId, PlacementId) {
+    type Key = Self;
+
+    fn key(&self) -> Self {
+        *self
     }
 }
 

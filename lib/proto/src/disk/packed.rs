@@ -152,6 +152,32 @@ impl SlotList {
     }
 }
 
+/// A list of slots together with `N` numbers, in one small allocation. This form exists only in memory.
+#[derive(Clone)]
+pub struct SlotsWithNumbers<const N: usize>(Box<[u8]>);
+
+impl<const N: usize> SlotsWithNumbers<N> {
+    pub fn pack(slots: &SlotList, numbers: [u64; N]) -> SlotsWithNumbers<N> {
+        let mut front = Vec::with_capacity(N * size_of::<u64>());
+        numbers.into_iter().for_each(|number| put(&mut front, number));
+        SlotsWithNumbers([&front, slots.bytes()].concat().into())
+    }
+
+    pub fn numbers(&self) -> [u64; N] {
+        Self::take_numbers(&mut &self.0[..])
+    }
+
+    pub fn slots(&self) -> SlotList {
+        let mut rest = &self.0[..];
+        Self::take_numbers(&mut rest);
+        SlotList(rest.into())
+    }
+
+    fn take_numbers(rest: &mut &[u8]) -> [u64; N] {
+        std::array::from_fn(|_| take(rest).expect("`pack` has written this many numbers"))
+    }
+}
+
 /// The records of a group that are not read yet, and what the next one is expected to be.
 struct RecordGroup<'a> {
     bytes: &'a [u8],
