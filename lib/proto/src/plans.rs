@@ -97,7 +97,7 @@ pub struct HeartbeatAck {
     /// The nodes to which the sender measures its links next.
     #[prost(message, repeated, tag = "10")]
     pub echo_targets: Vec<EchoTarget>,
-    /// Open chunks of the heartbeat's session that its writers should release, so that they can be rewritten.
+    /// Chunks of the heartbeat's session that its writers should release, so that they can be rewritten.
     #[prost(uint64, repeated, tag = "11")]
     pub chunks_to_release: Vec<u64>,
     /// `bixi reclaim` runs, so stores give their free slots back to the file system at once.

@@ -24,6 +24,8 @@ use crate::server::space::freeing::FreeingWork;
 
 /// The shortest time between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
+/// Each answer to a heartbeat lists the chunks that its session should release. Further ones wait for the next pass.
+const RELEASES_MAX: usize = 1024;
 
 /// The result of a pass. It outlives the term.
 pub(super) struct Pass {
@@ -158,7 +160,8 @@ impl Visitor for Scanner {
         // An idle writer does not notice that its chunk was sealed, and only released chunks are rewritten.
         let is_sealed_and_held = row.sealed_len > 0 && !row.released && !row.of_volume;
         if is_sealed_and_held || pool.wants_release(chunk, row) {
-            self.to_release.entry(row.session).or_default().push(chunk);
+            let asked = self.to_release.entry(row.session).or_default();
+            asked.extend((asked.len() < RELEASES_MAX).then_some(chunk));
         }
         if let Some(job) = job {
             pool.note(&job);
