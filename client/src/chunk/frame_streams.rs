@@ -19,6 +19,10 @@ pub(super) const WINDOW_LEN: u64 = 1 << 20;
 const STREAMS_MAX: usize = 8;
 /// A shorter read belongs to no stream. A stream may skip fewer bytes than these, such as the header of a volume's record.
 const READ_LEN_MIN: u64 = 64 << 10;
+/// After so many reads without another stream between them, so many windows are read ahead. Its callers read ahead by logical
+/// bytes, which would keep only one disk busy. Several streams keep the disks busy by themselves.
+const LONE_READS_MIN: u64 = 6;
+const WINDOWS_AHEAD: u64 = 4;
 
 /// The streams that were read last, the oldest first.
 #[derive(Default)]
@@ -28,6 +32,9 @@ struct Stream {
     chunk: ChunkId,
     table_crc: u64,
     logical_end: u64,
+    /// Its last reads between which no other stream was read.
+    lone_reads: u64,
+    /// Those of its last read, and those that are read ahead.
     windows: Vec<Rc<Window>>,
 }
 
@@ -52,17 +59,52 @@ impl FrameStreams {
             let gap = logical.start.checked_sub(stream.logical_end);
             stream.chunk == chunk && stream.table_crc == frames.table_crc && gap.is_some_and(|gap| gap < READ_LEN_MIN)
         };
+        let lone_reads = self.0.back().filter(|last| is_continued(last)).map_or(0, |last| last.lone_reads + 1);
         let continued = self.0.iter().position(is_continued).and_then(|index| self.0.remove(index));
-        let windows = continued.map(|stream| {
+        let windows = continued.as_ref().map(|stream| {
             let indexes = stored.start / WINDOW_LEN..stored.end.div_ceil(WINDOW_LEN);
             Vec::from_iter(indexes.map(|index| stream.window_at(index * WINDOW_LEN, frames.stored_len)))
         });
         if self.0.len() == STREAMS_MAX {
             self.0.pop_front();
         }
-        let kept = windows.clone().unwrap_or_default();
-        self.0.push_back(Stream { chunk, table_crc: frames.table_crc, logical_end: logical.end, windows: kept });
+        let mut kept = windows.clone().unwrap_or_default();
+        kept.extend(
+            continued.into_iter().flat_map(|stream| stream.windows).filter(|ahead| ahead.stored.start >= stored.end),
+        );
+        self.0.push_back(Stream {
+            chunk,
+            table_crc: frames.table_crc,
+            logical_end: logical.end,
+            lone_reads,
+            windows: kept,
+        });
         windows
+    }
+
+    /// Called after a read that got windows. Returns further ones of its stream, which the caller fills in the background.
+    pub(super) fn read_ahead(&mut self, frames: Frames, stored: &Range<u64>) -> Vec<Rc<Window>> {
+        let Some(mut stream) = self.0.pop_back_if(|stream| stream.lone_reads >= LONE_READS_MIN) else {
+            return Vec::new();
+        };
+        let start = stream.windows.last().map_or(frames.stored_len, |last| last.stored.end);
+        let starts =
+            (start..frames.stored_len.min(stored.end + WINDOWS_AHEAD * WINDOW_LEN)).step_by(WINDOW_LEN as usize);
+        let further = Vec::from_iter(starts.map(|start| stream.window_at(start, frames.stored_len)));
+        stream.windows.extend(further.iter().cloned());
+        // So only one stream at a time holds windows that it may never need.
+        self.0.iter_mut().for_each(|other| other.windows.truncate(2));
+        self.0.push_back(stream);
+        further
+    }
+}
+
+impl Window {
+    pub(super) async fn fill(
+        &self,
+        read: impl AsyncFnOnce(Range<u64>) -> Result<Bytes, String>,
+    ) -> Result<&Bytes, String> {
+        self.bytes.get_or_try_init(|| read(self.stored.clone())).await
     }
 }
 
@@ -81,9 +123,7 @@ pub(super) async fn read_windows(
     stored: &Range<u64>,
     read: impl AsyncFn(Range<u64>) -> Result<Bytes, String>,
 ) -> Result<Bytes, String> {
-    let read = &read;
-    let fills = windows.iter().map(|window| window.bytes.get_or_try_init(move || read(window.stored.clone())));
-    let filled = try_join_all(fills).await?;
+    let filled = try_join_all(windows.iter().map(|window| window.fill(&read))).await?;
     let mut joined = Buffer::with_capacity((stored.end - stored.start) as usize);
     for (window, bytes) in windows.iter().zip(filled) {
         let from = stored.start.saturating_sub(window.stored.start) as usize;
@@ -121,7 +161,10 @@ mod tests {
                 fills.update(|count| count + 1);
                 Ok(bytes_of(&range))
             };
-            assert!(read_windows(&windows, &stored, read).now_or_never() == Some(Ok(bytes_of(&stored))));
+            assert!(read_windows(&windows, &stored, &read).now_or_never() == Some(Ok(bytes_of(&stored))));
+            for window in streams.read_ahead(frames, &stored) {
+                assert!(window.stored.start >= stored.end && window.fill(&read).now_or_never().is_some());
+            }
             shared += 1;
         }
         (shared, fills.get())
@@ -131,6 +174,11 @@ mod tests {
     fn streams_read_each_window_once_and_other_reads_none() {
         let side_by_side = |chunks: u64| counts((0..10).flat_map(|piece| (0..chunks).map(move |chunk| (chunk, piece))));
         assert_eq!([1, 8, 9].map(side_by_side), [(9, 4), (72, 32), (0, 0)]);
+        assert_eq!(
+            [6, 7].map(|count| counts((0..count).map(|piece| (1, piece)))),
+            [(5, 2), (6, 4)],
+            "a long one reads ahead"
+        );
         assert_eq!(counts((0..10).rev().map(|piece| (1, piece))), (0, 0));
     }
 }

@@ -25,7 +25,7 @@ use types::redundancy::Redundancy;
 
 use super::cache::Cache;
 use super::compressed::{self, ReadStored};
-use super::frame_streams::{FrameStreams, WINDOW_LEN, read_windows};
+use super::frame_streams::{FrameStreams, WINDOW_LEN, Window, read_windows};
 use super::frames::FrameReader;
 use super::layout::{ColumnRun, column_runs, scatter};
 use super::layouts::Layouts;
@@ -261,6 +261,9 @@ impl ChunkReader {
         };
         self.platform().cover("compressed chunk is read");
         let windows = self.0.frame_streams.borrow_mut().follow(chunk, frames, &range, &stored);
+        for window in windows.iter().flat_map(|_| self.0.frame_streams.borrow_mut().read_ahead(frames, &stored)) {
+            self.start_filling(chunk, row.clone(), window);
+        }
         let read = async |window: Range<u64>| self.read_by(chunk, row, window.start, window.end - window.start).await;
         // If a window has damage, the read below needs only its own frames, and tries other shards for them.
         if let Some(windows) = windows
@@ -270,6 +273,16 @@ impl ChunkReader {
             return Ok(logical);
         }
         compressed::read_checked(&source, row, stored.clone(), expand).await
+    }
+
+    /// After a failure the window stays empty, and the read that needs it tries again.
+    fn start_filling(&self, chunk: ChunkId, row: ChunkRow, window: Rc<Window>) {
+        let this = self.clone();
+        self.platform().tasks().spawn(async move {
+            _ = window
+                .fill(async |stored| this.read_by(chunk, &row, stored.start, stored.end - stored.start).await)
+                .await;
+        });
     }
 
     /// Reads at most [`READ_MAX`] stored bytes.
