@@ -12,12 +12,16 @@ MIB = 1 << 20
 TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "integer", float: "number", type(None): "null"}
 # These are null until something was measured or has happened, which depends on timing. Each has its type for that case.
 FILLED_LATER = dict.fromkeys(("eta_seconds", "unique", "next_step_in_ms", "last_used_ms", "failing_for_ms"), "integer")
-FILLED_LATER["last_problem"] = "string"
+FILLED_LATER |= dict.fromkeys(("last_problem", "waits_for"), "string")
+# Likewise for a list that is empty at times: no move waits once all have begun.
+EMPTY_AT_TIMES = {".waits": [{"chunks": 0, "waits_for": ""}]}
 
 
 def shape(value, path: str = "") -> set:
     """The path and type of every value: `.disks[].scrub.rounds integer`."""
     found = set()
+    if value == []:
+        value = EMPTY_AT_TIMES.get(path, [])
     if isinstance(value, (dict, list)):
         below = [(f".{key}", one) for key, one in value.items()] if isinstance(value, dict) else [("[]", one) for one in value]
         found = {line for step, one in below for line in shape(one, path + step)}
