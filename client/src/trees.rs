@@ -15,7 +15,7 @@ use proto::outcome::QueueApplied;
 use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{
-    Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName, Write,
+    Action, AfterWrite, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName, Write,
 };
 use proto::tree::delegation::{ApplyQueued, RevokeAll};
 use proto::tree::errno::Errno;
@@ -336,6 +336,11 @@ impl TreeClient {
         if self.level.has(level).await.map_err(|_| Errno::Io)? { Ok(()) } else { Err(Errno::Unsupported) }
     }
 
+    /// See [`KnownLevel::has_seen`].
+    pub(crate) async fn has_seen_level(&self, level: u64) -> bool {
+        self.meta.platform().clock().timeout(self.timeout, self.level.has_seen(level)).await.unwrap_or(false)
+    }
+
     /// Returns when all that is queued by now is committed or discarded.
     pub(crate) async fn wait_for_queue(&self) -> Result<()> {
         self.wait_for_position(WriteQueue::end).await
@@ -369,6 +374,7 @@ impl TreeClient {
             | Question::Mounts(_)
             | Question::Locks(_)
             | Question::AwaitLock(_)
+            | Question::LockRecalls(_)
             | Question::RenewLease(_)
             | Question::AcknowledgeRecalls(_)
             | Question::EndLease(_)
@@ -473,9 +479,10 @@ impl TreeClient {
         if_version: Option<u64>,
         caller: &Caller,
         write: Write,
+        after_write: Option<Box<AfterWrite>>,
     ) -> std::result::Result<Changed, SendError> {
         let lost_lock_session = self.lost_lock_session(session, lock_session).map_err(SendError::Refused)?;
-        let body = ChangeTree { lost_lock_session, if_version, ..self.body(caller, Change::Write(write)) };
+        let body = ChangeTree { lost_lock_session, if_version, after_write, ..self.body(caller, Change::Write(write)) };
         self.send(session, self.discard_count(), Body::ChangeTree(body)).await
     }
 
@@ -497,6 +504,7 @@ impl TreeClient {
             change: Some(change),
             lost_lock_session: 0,
             if_version: None,
+            after_write: None,
         }
     }
 

@@ -42,7 +42,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.30.0
+          image: bixi:0.31.0
           args:
             - server
             - /data

@@ -60,7 +60,7 @@ impl StateEngine for Rocks {
                     Some(fault.to_string()),
                 ),
             };
-            Ok(OpenedState { store: StateStore::Disk(Rc::new(store)), damage })
+            Ok(OpenedState { store: StateStore::on_disk(store), damage })
         })
     }
 }

@@ -19,10 +19,21 @@ from test_recovery import check, is_recovered, nodes, put, refusal, set_aside, v
 FATAL = b"the-fatal-bucket"
 NO_TEXT = b"\xff" * len(FATAL)
 MESSAGE = re.compile(r"log entry (\d+) cannot be applied: .* --stop-before \1`")
+SECTOR = 512
+
+
+def sector_payload(segment) -> int:
+    """The sectors of newer segments end with a stamp."""
+    return 504 if segment.name.startswith("log-4") else SECTOR
+
+
+def records_of(segment) -> bytes:
+    sectors, payload = segment.read_bytes(), sector_payload(segment)
+    return b"".join(sectors[start : start + payload] for start in range(0, len(sectors), SECTOR))
 
 
 def logs_with(server, text: bytes) -> list:
-    return [path for directory in server.dirs for path in directory.glob("log-*") if text in path.read_bytes()]
+    return [path for directory in server.dirs for path in directory.glob("log-*") if text in records_of(path)]
 
 
 def send_fatal_command(server) -> None:
@@ -33,13 +44,16 @@ def send_fatal_command(server) -> None:
 def spoil_log(server) -> int:
     """Returns the index of the entry."""
     for path in logs_with(server, FATAL):
-        log = path.read_bytes()
+        log = records_of(path)
         start = log.rindex(b"BXL1", 0, log.index(FATAL))
         index, length = struct.unpack_from("<24xQ32xI", log, start)
         data = log[start + 80 : start + 80 + length].replace(FATAL, NO_TEXT)
+        patch = struct.pack("<Q", crc64(log[start : start + 72] + struct.pack("<Q", crc64(data)))) + data
         with open(path, "r+b") as file:
-            file.seek(start + 72)
-            file.write(struct.pack("<Q", crc64(log[start : start + 72] + struct.pack("<Q", crc64(data)))) + data)
+            for offset, byte in enumerate(patch, start + 72):
+                sector, within = divmod(offset, sector_payload(path))
+                file.seek(sector * SECTOR + within)
+                file.write(bytes([byte]))
     return index
 
 

@@ -53,13 +53,12 @@ def test_rot_in_the_middle_of_the_raft_log_costs_nothing(server, victim):
     ledger = Ledger()
     fill(server, ledger, "before")
     server.kill()
-    logs = sorted(server.dirs[victim].glob("log-*"), key=lambda path: path.stat().st_size)
-    log = logs[-1]
-    data = log.read_bytes()
-    records = [at for at in range(0, len(data), 8) if data[at : at + 4] == b"BXL1"]
+    # The first record of each write. A new log leaves its first segment early, so they may lie in several.
+    logs = {log: log.read_bytes() for log in sorted(server.dirs[victim].glob("log-*"))}
+    records = [(log, at) for log, data in logs.items() for at in range(0, len(data), 4096) if data[at : at + 4] == b"BXL1"]
     assert len(records) > 50
-    damaged = records[len(records) // 2]
-    flip(log, damaged + 88)
+    log, damaged = records[len(records) // 2]
+    flip(log, damaged + 80)
     kept = log.read_bytes()[damaged : damaged + 200]
     server.start()
     check(server, ledger)

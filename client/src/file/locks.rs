@@ -1,18 +1,23 @@
 //! Which owners on this mount hold locks on one file, so that closing releases them and a lost session is noticed.
 //!
 //! Under a write delegation the first lock reserves all of the file's locks by a command, and later ones are decided here. The
-//! reservation is a row that ends with the session, so a mount that stalls for a second keeps its locks.
+//! reservation is a row that ends with the session, so a mount that stalls for a second keeps its locks. Without a delegation,
+//! `lock_use` says when to reserve, and the reservation is used only while the leader keeps confirming that nobody wants it back.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
-use platform::clock::Instant;
+use platform::clock::{Clock, Instant};
 use platform::injected::InjectedBug;
+use proto::level;
 use proto::tree::change::{Change, ReserveLocks, ReturnLocks, SetLock};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Lock, LockKind};
+use tokio::sync::Notify;
 
+use super::lock_use::LockUse;
 use crate::trees::{Result, SendError, TreeClient};
 
 /// The kernel's id of a lock owner, and whether its locks are those of `flock`.
@@ -23,6 +28,28 @@ struct Reservation {
     /// False while it is unknown whether the leader has recorded the reservation.
     is_certain: bool,
     used_at: Instant,
+    /// `None` if the reservation belongs to a delegation.
+    confirmation: Option<Confirmation>,
+}
+
+/// When a request began whose answer has shown the session to be alive. A mount that is cut off must stop granting locks long
+/// before its session ends. Only the wall clock runs while a machine is suspended.
+#[derive(Clone, Copy)]
+pub(super) struct Confirmation {
+    at: Instant,
+    unix_ms: u64,
+}
+
+impl Confirmation {
+    const LIFE: Duration = Duration::from_secs(1);
+
+    pub fn begin(clock: &Clock) -> Confirmation {
+        Confirmation { at: clock.now(), unix_ms: clock.unix_ms() }
+    }
+
+    fn holds(self, clock: &Clock) -> bool {
+        clock.now() < self.at + Self::LIFE && Duration::from_millis(clock.unix_ms().abs_diff(self.unix_ms)) < Self::LIFE
+    }
 }
 
 #[derive(Default)]
@@ -32,6 +59,10 @@ pub(super) struct LockOwners {
     /// Each owner with the handle through which it last locked.
     owners: RefCell<BTreeMap<Owner, u64>>,
     reservation: RefCell<Option<Reservation>>,
+    lock_use: RefCell<LockUse>,
+    is_answering_recall: Cell<bool>,
+    /// Wakes the worker that listens for recalls.
+    reserved: Rc<Notify>,
     /// Counts the times that locks were lost.
     loss_count: Cell<u64>,
     /// The open handles through which lost locks were taken.
@@ -43,12 +74,17 @@ pub(super) struct LockOwners {
 }
 
 impl LockOwners {
+    pub fn new(reserved: &Rc<Notify>) -> LockOwners {
+        LockOwners { reserved: Rc::clone(reserved), ..LockOwners::default() }
+    }
+
     /// How often locks on the file were lost, given the process's present session.
     pub fn loss_count(&self, session: u64) -> u64 {
         if self.session.replace(session) == session {
             return self.loss_count.get();
         }
         self.reservation.take();
+        self.lock_use.take();
         let lost = self.owners.take();
         if !lost.is_empty() {
             self.handles_with_loss.borrow_mut().extend(lost.into_values());
@@ -101,7 +137,7 @@ impl LockOwners {
         let owner = (set.lock.owner, set.lock.is_flock);
         let result = match self.set_if_reserved(tree, session, set).await? {
             Some(holds_locks) => Ok(holds_locks),
-            None => tree.change_in(session, Change::SetLock(set)).await.map(|changed| changed.holds_locks),
+            None => self.commit(tree, session, set).await,
         };
         match result {
             Ok(false) => drop(self.owners.borrow_mut().remove(&owner)),
@@ -127,6 +163,31 @@ impl LockOwners {
         self.reservation.borrow().as_ref().map(|reservation| reservation.used_at)
     }
 
+    /// Whether there is a reservation that belongs to no delegation.
+    pub fn is_recallable(&self) -> bool {
+        self.reservation.borrow().as_ref().is_some_and(|reservation| reservation.confirmation.is_some())
+    }
+
+    /// The leader has answered a question for the recalls of `session`.
+    pub fn confirm(&self, session: u64, confirmation: Confirmation) {
+        if let Some(Reservation { confirmation: Some(last), .. }) = &mut *self.reservation.borrow_mut()
+            && session == self.session.get()
+        {
+            *last = confirmation;
+        }
+    }
+
+    /// Gives the locks back, because another client wants them. They are not reserved again while the file is open.
+    pub async fn answer_recall(&self, tree: &TreeClient, inode: u64) {
+        self.lock_use.borrow_mut().rule_out();
+        // The leader repeats a recall until the locks are back, also after a failure here.
+        if !self.is_answering_recall.replace(true) {
+            let _turn = self.turn.lock().await;
+            _ = self.return_reservation(tree, inode).await;
+            self.is_answering_recall.set(false);
+        }
+    }
+
     /// Tests a lock locally if the file's locks are reserved for this mount, and returns the conflicting lock, if any.
     /// A reservation that cannot be used is given back first. The outer `None` means that there is no reservation.
     pub async fn test_if_reserved(&self, tree: &TreeClient, wanted: &SetLock) -> Result<Option<Option<Lock>>> {
@@ -145,16 +206,60 @@ impl LockOwners {
         if tree.meta().platform().injected(InjectedBug::LocksNotReturned) {
             locks.clear();
         }
+        self.lock_use.borrow_mut().note_returned(locks.clone());
         let result = tree.change_in(self.session.get(), Change::ReturnLocks(ReturnLocks { inode, locks })).await;
         if matches!(result, Ok(_) | Err(SendError::NotApplied | SendError::Refused(Errno::Stale))) {
             self.reservation.take();
+        } else {
+            // The command may still arrive, and would then end a later reservation.
+            self.lock_use.borrow_mut().rule_out();
         }
         result.map(drop)
     }
 
     async fn return_unless_usable(&self, tree: &TreeClient, inode: u64) -> std::result::Result<(), SendError> {
-        let is_certain = self.reservation.borrow().as_ref().is_some_and(|reservation| reservation.is_certain);
-        if is_certain && is_delegated(tree, inode) { Ok(()) } else { self.return_reservation(tree, inode).await }
+        let is_usable = self.reservation.borrow().as_ref().is_some_and(|reservation| match reservation.confirmation {
+            _ if !reservation.is_certain => false,
+            Some(last) => last.holds(tree.meta().platform().clock()) && !self.lock_use.borrow().is_ruled_out(),
+            None => is_delegated(tree, inode),
+        });
+        if is_usable { Ok(()) } else { self.return_reservation(tree, inode).await }
+    }
+
+    /// Has the leader change a lock, and returns whether its owner has any left.
+    async fn commit(&self, tree: &TreeClient, session: u64, set: SetLock) -> std::result::Result<bool, SendError> {
+        let result = tree.change_in(session, Change::SetLock(set)).await;
+        let mut lock_use = self.lock_use.borrow_mut();
+        match result {
+            Ok(_) if session == self.session.get() => {
+                lock_use.note_committed(Lock { session, ..set.lock }, tree.meta().platform().clock().now());
+            }
+            Err(SendError::Refused(Errno::WouldBlock) | SendError::NotApplied) => {}
+            _ => lock_use.rule_out(),
+        }
+        result.map(|changed| changed.holds_locks)
+    }
+
+    /// Reserves the file's locks if that is due. Fails only if it is unknown whether they are reserved.
+    async fn reserve_if_due(&self, tree: &TreeClient, session: u64, inode: u64) -> std::result::Result<(), SendError> {
+        let clock = tree.meta().platform().clock();
+        let is_recallable = !(self.owners.borrow().is_empty() && is_delegated(tree, inode));
+        let locks = if is_recallable { self.lock_use.borrow().to_reserve(clock.now()) } else { Some(Vec::new()) };
+        let Some(locks) = locks else { return Ok(()) };
+        if is_recallable && (!tree.has_seen_level(level::RECALLABLE_LOCKS).await || session != self.session.get()) {
+            return Ok(());
+        }
+        let confirmation = is_recallable.then(|| Confirmation::begin(clock));
+        self.session.set(session);
+        self.reservation.replace(Some(Reservation { locks, is_certain: false, used_at: clock.now(), confirmation }));
+        self.reserved.notify_one();
+        let reserved = tree.change_in(session, Change::ReserveLocks(ReserveLocks { inode, is_recallable })).await;
+        match reserved.inspect_err(|_| self.lock_use.borrow_mut().rule_out()) {
+            Ok(_) => {}
+            Err(SendError::Unknown) => return Err(SendError::Unknown),
+            Err(SendError::Refused(_) | SendError::NotApplied) => drop(self.reservation.take()),
+        }
+        Ok(())
     }
 
     /// Changes a lock under a reservation, and returns whether its owner has any left. `None` if the leader has to decide.
@@ -166,15 +271,8 @@ impl LockOwners {
     ) -> std::result::Result<Option<bool>, SendError> {
         self.return_unless_usable(tree, inode).await?;
         let now = tree.meta().platform().clock().now();
-        let is_unused = self.reserved_at().is_none() && self.owners.borrow().is_empty() && !self.has_waiters();
-        if is_unused && is_delegated(tree, inode) {
-            self.session.set(session);
-            self.reservation.replace(Some(Reservation { locks: Vec::new(), is_certain: false, used_at: now }));
-            match tree.change_in(session, Change::ReserveLocks(ReserveLocks { inode })).await {
-                Ok(_) => {}
-                Err(SendError::Unknown) => return Err(SendError::Unknown),
-                Err(SendError::Refused(_) | SendError::NotApplied) => drop(self.reservation.take()),
-            }
+        if self.reserved_at().is_none() && !self.has_waiters() && lock.kind() != LockKind::Unlocked {
+            self.reserve_if_due(tree, session, inode).await?;
         }
         let mut reservation = self.reservation.borrow_mut();
         let Some(reservation) = reservation.as_mut() else { return Ok(None) };

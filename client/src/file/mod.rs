@@ -13,6 +13,7 @@ mod fragments;
 pub mod handle;
 mod journals;
 mod kernel_side;
+mod lock_use;
 mod lock_wait;
 mod locks;
 pub mod mount;

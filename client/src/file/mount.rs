@@ -8,8 +8,10 @@ use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use platform::tasks::TaskHandle;
+use proto::level;
 use proto::tree::change::{
-    Caller, Change, Changed, Create, Dentry, Link, Remove, Rename, RenameMode, Report, SetAttributes, SetXattr,
+    AfterWrite, Caller, Change, Changed, Create, Dentry, Link, Remove, Rename, RenameMode, Report, SetAttributes,
+    SetXattr,
 };
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, AskXattr, Question, TreeView};
@@ -26,7 +28,7 @@ use super::queue_sender::QueueSender;
 use super::read_ahead::ReadAhead;
 use super::reporter::Reporter;
 use super::rescue::{LocalRescue, Rescuer, SharedLocalRescue};
-use super::reservations::Reservations;
+use super::reservations::{RecallListener, Reservations};
 use super::stalls::Stalls;
 use crate::blob::Blobs;
 use crate::lease_renewer::{LeaseRenewer, end_lease};
@@ -69,11 +71,12 @@ impl Mount {
         let platform = context.platform();
         let mut workers =
             vec![platform.spawn_worker(reporter), platform.spawn_worker(Defragmenter::new(Rc::clone(&context)))];
+        let reservations = Reservations { tree: context.tree.without_timeout(), files: Rc::clone(&files) };
+        workers.push(platform.spawn_worker(reservations.clone()));
+        workers.push(platform.spawn_worker(RecallListener(reservations.clone())));
         let mut renewer = LeaseRenewer::new(&context.tree);
         if let Some(cache) = context.tree.cache().filter(|cache| cache.queue().is_some()) {
-            let reservations = Reservations { tree: context.tree.without_timeout(), files: Rc::clone(&files) };
-            renewer = renewer.map(|renewer| renewer.with_files(Rc::new(reservations.clone())));
-            workers.push(platform.spawn_worker(reservations));
+            renewer = renewer.map(|renewer| renewer.with_files(Rc::new(reservations)));
             workers.push(platform.spawn_worker(DelegationRequester::new(&context.tree, cache)));
             workers.push(platform.spawn_worker(QueueSender::new(Rc::clone(&context), cache)));
             workers.push(platform.spawn_worker(Rescuer::new(&context, &files, &local_rescue)));
@@ -241,7 +244,9 @@ impl Mount {
                     fence.lock_session =
                         self.journals.lock_session(self.journals.database_of_inode(set.inode).await?)?;
                 }
-                self.drain(set.inode).await?;
+                if let Some(changed) = self.drain_with(caller, set).await? {
+                    return Ok(changed);
+                }
             }
             Change::Remove(remove) => {
                 fence.lock_session = self.journals.lock_session(self.journals.database_of_name(&remove.at).await?)?;
@@ -351,6 +356,17 @@ impl Mount {
     async fn drain(&self, inode: u64) -> Result<()> {
         let Some(file) = self.files.get(inode) else { return Ok(()) };
         file.writes.drain().await
+    }
+
+    /// Like [`Mount::drain`], before a change of attributes. Returns its outcome if it could share the writes' command.
+    async fn drain_with(&self, caller: &Caller, set: &SetAttributes) -> Result<Option<Changed>> {
+        let Some(file) = self.files.get(set.inode) else { return Ok(None) };
+        // A gateway that watches for stalls buffers nothing: its batches belong to other calls.
+        let can_share = file.writes.is_gathering() && set.size.is_none() && self.context.stalls.is_none();
+        if can_share && self.tree().has_seen_level(level::WRITES_WITH_ATTRIBUTES).await {
+            return file.writes.drain_with(AfterWrite { caller: caller.clone(), set: *set }).await;
+        }
+        file.writes.drain().await.map(|()| None)
     }
 
     /// Waits for a file's buffered writes. Fails if they fail, or if earlier writes were dropped and that has not been

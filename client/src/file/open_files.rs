@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use proto::tree::query::Poll;
 use proto::tree::rows::{Attributes, MountRow};
+use tokio::sync::Notify;
 
 use super::context::Context;
 use super::locks::LockOwners;
@@ -31,6 +32,8 @@ pub(super) struct OpenFiles {
     pub creating: tokio::sync::RwLock<()>,
     /// Present below a kernel. An orphan that it holds counts as open.
     pub references: RefCell<Option<Rc<dyn References>>>,
+    /// The locks of a file are being reserved.
+    pub reserved: Rc<Notify>,
 }
 
 #[derive(Default)]
@@ -48,7 +51,7 @@ impl OpenFiles {
         let new = || OpenFile {
             inode,
             writes: Rc::new(WriteBehind::new(Rc::clone(context), inode)),
-            locks: LockOwners::default(),
+            locks: LockOwners::new(&self.reserved),
         };
         Rc::clone(self.files.borrow_mut().entry(inode).or_insert_with(|| Rc::new(new())))
     }

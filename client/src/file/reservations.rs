@@ -1,7 +1,7 @@
-//! When a mount gives reserved locks back: with their file's delegation, when they are idle, and when it unmounts.
+//! When a mount gives reserved locks back: with their file's delegation, when they are recalled or idle, and when it unmounts.
 //!
-//! Another client's request for such a lock revokes the delegation and waits. If the mount does not answer, the reservation
-//! counts as a lock that is held, so one that is not needed should not stay.
+//! Another client's request for such a lock revokes the delegation or recalls the locks, and waits. If the mount does not
+//! answer, the reservation counts as a lock that is held, so one that is not needed should not stay.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::tree::errno::Errno;
+use proto::tree::query::{AskLockRecalls, Question};
 
-use super::locks::is_delegated;
+use super::locks::{Confirmation, is_delegated};
 use super::open_files::{OpenFile, OpenFiles};
 use crate::lease_renewer::DelegatedFiles;
 use crate::trees::TreeClient;
@@ -35,6 +36,21 @@ impl Reservations {
         }
         result
     }
+
+    /// Waits a moment for recalls, and begins to give those locks back.
+    async fn answer_recalls(&self) -> Result<(), Errno> {
+        let platform = self.tree.meta().platform();
+        let session = self.tree.meta().session();
+        let confirmation = Confirmation::begin(platform.clock());
+        let recalled = self.tree.ask(Question::LockRecalls(AskLockRecalls { session })).await?.recalled_inodes;
+        self.files.with_reservation().iter().for_each(|file| file.locks.confirm(session, confirmation));
+        for file in recalled.into_iter().filter_map(|inode| self.files.get(inode)) {
+            let tree = self.tree.clone();
+            // A file's writes may take long, and must not hold up the other files.
+            platform.tasks().spawn(async move { file.locks.answer_recall(&tree, file.inode).await });
+        }
+        Ok(())
+    }
 }
 
 impl DelegatedFiles for Reservations {
@@ -43,7 +59,7 @@ impl DelegatedFiles for Reservations {
     }
 
     fn return_locks(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
-        async move { _ = self.give_back(|file| !is_delegated(&self.tree, file.inode)).await }.boxed_local()
+        async move { _ = self.give_back(|file| !file.locks.is_recallable() && !is_delegated(&self.tree, file.inode)).await }.boxed_local()
     }
 }
 
@@ -63,5 +79,29 @@ impl Worker for Reservations {
             .await
             .map_err(|error| Problem::new("reserved locks are not given back", error, IDLE_AFTER).without_backoff())?;
         Ok(Next::After(IDLE_AFTER))
+    }
+}
+
+/// The worker that listens for recalls while the mount has reservations that belong to no delegation.
+pub(super) struct RecallListener(pub Reservations);
+
+impl Worker for RecallListener {
+    fn name(&self) -> String {
+        "mount-lock-recall".into()
+    }
+
+    fn state(&self) -> String {
+        self.0.state()
+    }
+
+    async fn step(&mut self) -> StepResult {
+        let files = &self.0.files;
+        while !files.with_reservation().iter().any(|file| file.locks.is_recallable()) {
+            files.reserved.notified().await;
+        }
+        let answered = self.0.answer_recalls().await;
+        answered
+            .map_err(|error| Problem::new("recalls of locks are not heard", error, IDLE_AFTER).without_backoff())?;
+        Ok(Next::Now)
     }
 }

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use platform::tasks::{TaskHandle, yield_now};
-use proto::tree::change::{Caller, Change, Changed, Run, Transition, Write};
+use proto::tree::change::{AfterWrite, Caller, Change, Changed, Run, Transition, Write};
 use proto::tree::delegation::QueuedChange;
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskInode, Question};
 use proto::tree::rows::Attributes;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 use super::context::{Context, DIRTY_BYTES_MAX};
 use super::dirty::{Dirty, DirtyRun, Position};
@@ -80,6 +80,8 @@ struct Terms {
     export: u64,
     /// The process's session when the batch was begun.
     session: u64,
+    /// A change that goes with the first attempt to commit the batch, and the call that waits for its outcome.
+    after_write: Cell<Option<(Box<AfterWrite>, oneshot::Sender<Changed>)>>,
 }
 
 impl Terms {
@@ -240,6 +242,7 @@ impl WriteBehind {
                     uid,
                     export,
                     session: self.context.tree.meta().session(),
+                    after_write: Cell::new(None),
                 },
                 timer: self.send_later(),
             },
@@ -295,6 +298,21 @@ impl WriteBehind {
         self.send();
         let waiting = self.wait_for(self.sent_count.get());
         self.context.platform().clock().timeout(self.context.tree.timeout(), waiting).await.map_err(|_| Errno::Io)
+    }
+
+    pub fn is_gathering(&self) -> bool {
+        self.gathering.borrow().is_some()
+    }
+
+    /// Like [`WriteBehind::drain`], but lets a change of attributes share the last batch's command. Returns its outcome, or
+    /// `None` if the caller still has to make that change.
+    pub async fn drain_with(self: &Rc<Self>, change: AfterWrite) -> Result<Option<Changed>> {
+        let (sender, mut outcome) = oneshot::channel();
+        if let Some(batch) = &*self.gathering.borrow() {
+            batch.terms.after_write.set(Some((Box::new(change), sender)));
+        }
+        self.drain().await?;
+        Ok(outcome.try_recv().ok())
     }
 
     /// Group commit: waits until everything written so far is committed or has failed, but leaves the batch open for other
@@ -397,13 +415,22 @@ impl WriteBehind {
                     }
                     let is_late = session != terms.session && tree.has_joined(session) && self.is_owed(earlier);
                     let if_version = (is_late && can_repeat).then(|| self.base_version.get());
-                    match tree
-                        .write_in(session, terms.lock_session, if_version, &caller, Write { inode: self.inode, runs })
-                        .await
-                    {
-                        Err(SendError::NotApplied) => {}
-                        Err(SendError::Unknown) if can_repeat => {}
-                        done => return Ok(done?),
+                    let (after_write, waiter) =
+                        terms.after_write.take().filter(|(_, waiter)| !waiter.is_closed()).unzip();
+                    let write = Write { inode: self.inode, runs };
+                    match (
+                        tree.write_in(session, terms.lock_session, if_version, &caller, write, after_write).await,
+                        waiter,
+                    ) {
+                        (Err(SendError::NotApplied), _) => {}
+                        (Err(SendError::Unknown), _) if can_repeat => {}
+                        // Either of the two changes may have been refused, so they now go separately.
+                        (Err(SendError::Refused(errno)), Some(_)) if errno != Errno::Io => continue,
+                        (Ok(changed), Some(waiter)) => {
+                            _ = waiter.send(changed.clone());
+                            return Ok(changed);
+                        }
+                        (done, _) => return Ok(done?),
                     }
                 }
                 Err(ObjectError::NoSpace(_)) => return Err(Errno::NoSpace),

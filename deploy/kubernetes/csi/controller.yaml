@@ -25,7 +25,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: bixi-csi-controller}
       containers:
         - name: bixi
-          image: bixi:0.30.0
+          image: bixi:0.31.0
           args:
             - csi
             - controller

@@ -23,7 +23,7 @@ spec:
       securityContext: {runAsUser: 0}
       containers:
         - name: bixi
-          image: bixi:0.30.0
+          image: bixi:0.31.0
           args: [csi, node, --driver-name=csi.bixi]
           env:
             - name: BIXI_CSI_NODE

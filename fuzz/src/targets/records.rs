@@ -7,6 +7,7 @@
 use proto::disk::checkpoint::Checkpoint;
 use proto::disk::identity::Identity;
 use proto::disk::log_record::{self, LogKind, LogRecord};
+use proto::disk::log_sector;
 use proto::disk::record::{self, BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start, record_len};
 use proto::frame::{self, FrameHeader, FrameKind};
 use proto::keys;
@@ -120,6 +121,7 @@ pub fn log_record(input: &mut Input) {
         written.push(record);
     }
     assert_eq!(read_log(&bytes), written, "log records read back");
+    stamped_sectors(input, &bytes);
 
     let at = input.below(bytes.len());
     input.damage(&mut bytes);
@@ -133,6 +135,19 @@ pub fn log_record(input: &mut Input) {
             assert_eq!(LogRecord::decode(&again), Ok((record, again.len())), "what was read is written back");
         }
     }
+}
+
+fn stamped_sectors(input: &mut Input, records: &[u8]) {
+    let segment = input.number();
+    let mut sectors = records.to_vec();
+    sectors.resize(records.len().div_ceil(log_sector::PAYLOAD) * log_sector::SECTOR, 0);
+    log_sector::stamp_in_place(&mut sectors, segment);
+    let mut damaged = sectors.clone();
+    log_sector::strip_stamps(&mut sectors, segment);
+    assert!(sectors.starts_with(records), "stamped sectors read back");
+    input.damage(&mut damaged);
+    let arrivals = log_sector::strip_stamps(&mut damaged, segment);
+    assert_eq!(damaged.len(), arrivals.len() * log_sector::PAYLOAD, "each sector is judged");
 }
 
 fn read_log(mut bytes: &[u8]) -> Vec<LogRecord> {

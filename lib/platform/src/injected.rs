@@ -253,6 +253,16 @@ mistakes! {
     OlderProgramsFindPolicy = "older-programs-find-policy",
     /// Compression may not use the stores' reserve.
     CompressionSparesReserve = "compression-spares-reserve",
+    /// A flush of the state leaves out its write buffer, and the log is trimmed as if it had not.
+    FlushSkipsBuffer = "flush-skips-buffer",
+    /// A frozen view of the state lacks what is in the write buffer.
+    ViewSkipsBuffer = "view-skips-buffer",
+    /// A follower takes changes of the leader that begin after its own applied index.
+    ChangesTakenOverGap = "changes-taken-over-gap",
+    /// Apply uses the rows that were read ahead, although other commands have changed them since.
+    ReadAheadRowsKept = "read-ahead-rows-kept",
+    /// A sector of the log that still has the stamp of an earlier segment is taken for damage.
+    OldSectorTakenForDamage = "old-sector-taken-for-damage",
 }
 
 /// The mistakes that are switched on.

@@ -289,6 +289,11 @@ impl Simulation {
         self.world.disk(self.world.host(node), path.as_ref()).lengths()
     }
 
+    /// The bytes of a file, if it exists.
+    pub fn file_content(&self, node: &str, path: impl AsRef<Path>, name: &str) -> Option<Vec<u8>> {
+        self.world.disk(self.world.host(node), path.as_ref()).content(name)
+    }
+
     /// Puts the files of an older image back that `chosen` takes; files it takes that the image does not
     /// have go. The node must be down.
     pub fn restore_files(&self, node: &str, path: impl AsRef<Path>, image: &DiskImage, chosen: impl Fn(&str) -> bool) {

@@ -29,7 +29,9 @@ use crate::space::{AskReclaim, AskToCompact, ReclaimView};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
-use crate::volume::{AskNumbered, AskSnapshots, AskVolumeChunks, AskWatch, SnapshotRow, VolumeChunk, VolumeRow};
+use crate::volume::{
+    AskNumbered, AskSnapshots, AskVolumeChunks, AskVolumes, AskWatch, SnapshotRow, VolumeChunk, VolumeRow,
+};
 
 /// A query that knows the type of its answer.
 pub trait TypedQuery: Into<Ask> {
@@ -179,7 +181,7 @@ single_answers! {
     KmsKeys -> kms_keys: Vec<KmsKeyRow>;
     WrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
     UnwrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
-    Volumes -> volumes: Vec<VolumeRow>;
+    Volumes(AskVolumes) -> volumes: Vec<VolumeRow>;
     Volume(AskBucket) -> volumes: Vec<VolumeRow>;
     WatchVolume(AskWatch) -> volumes: Vec<VolumeRow>;
     VolumeChunks(AskVolumeChunks) -> volume_chunks: Vec<VolumeChunk>;

@@ -39,7 +39,7 @@
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 30;
+pub const CURRENT: u64 = 31;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -161,5 +161,13 @@ pub const REPAIR_SHARE: u64 = 28;
 pub const SHORTENED_CHUNKS: u64 = 29;
 /// From this level on chunks can be compressed. Programs of this level read such chunks.
 pub const COMPRESSION: u64 = 30;
+/// From this level on the sectors of the Raft log have stamps.
+pub const STAMPED_LOG: u64 = 31;
+/// From this level on a mount can reserve the locks of a file without a delegation.
+pub const RECALLABLE_LOCKS: u64 = 31;
+/// From this level on one command can write to a file and then change its attributes.
+pub const WRITES_WITH_ATTRIBUTES: u64 = 31;
+/// From this level on buckets are indexed by their accounts.
+pub const OWNED_BUCKETS: u64 = 31;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -211,7 +211,7 @@ operations! {
         MoveExport(export::MoveExport) = 143 => level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
-            => body.change.as_ref().map_or(level::TREES, Change::level), MOUNTS, body.change.as_ref().is_some_and(Change::grows),
+            => body.level(), MOUNTS, body.change.as_ref().is_some_and(Change::grows),
             changes_of_tree(body);
         ManageTree(change::ManageTree) = 81 as body
             => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS, effects_of_managing(body);
@@ -278,7 +278,7 @@ operations! {
         KmsKeys(AskAll) = 60 => level::S3_SETTINGS, GATEWAY;
         WrapKey(Box<encryption::AskDataKey>) = 61 => level::S3_SETTINGS, GATEWAY;
         UnwrapKey(Box<encryption::AskDataKey>) = 62 => level::S3_SETTINGS, GATEWAY;
-        Volumes(AskAll) = 30 => FIRST, AND_HOSTS;
+        Volumes(volume::AskVolumes) = 30 => FIRST, AND_HOSTS;
         Volume(query::AskBucket) = 31 => FIRST, AND_HOSTS;
         VolumeChunks(volume::AskVolumeChunks) = 32 => FIRST, AND_HOSTS;
         Snapshots(volume::AskSnapshots) = 33 => FIRST, AND_HOSTS;

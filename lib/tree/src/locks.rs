@@ -1,6 +1,6 @@
 //! Advisory locks. A lock ends with its session. Waiters are in no row, so a dead one cannot inherit a lock.
 
-use proto::tree::change::{Change, Dentry, ReturnLocks, SetAttributes, SetLock, Write};
+use proto::tree::change::{Change, Dentry, ReserveLocks, ReturnLocks, SetAttributes, SetLock, Write};
 use proto::tree::errno::Errno;
 use proto::tree::mounts::{LockInfo, MountsView};
 use proto::tree::rows::{InodeRow, Lock, LockKind, LocksRow};
@@ -59,12 +59,23 @@ pub(crate) fn set(tree: &mut Tree<'_>, inode: u64, new: Lock) -> Result<bool> {
     save(tree, inode, locks).map(|()| holds_locks)
 }
 
-pub(crate) fn reserve(tree: &mut Tree<'_>, session: u64, inode: u64) -> Result<()> {
+pub(crate) fn reserve(
+    tree: &mut Tree<'_>,
+    session: u64,
+    ReserveLocks { inode, is_recallable }: ReserveLocks,
+) -> Result<()> {
     require(!inode::is_in_snapshot(inode), Errno::ReadOnly)?;
     require(tree.rows.get(&keys::of(keys::INODE, &[inode]))?.is_some(), Errno::Stale)?;
-    require(held(tree, inode)?.is_empty(), Errno::WouldBlock)?;
+    let mut locks = held(tree, inode)?;
+    require(
+        locks.iter().all(|lock| is_recallable && lock.session == session && !lock.is_reservation),
+        Errno::WouldBlock,
+    )?;
+    // The session's locks stay behind the reservation. If this command arrives after its mount has given up on it, they are
+    // still the true ones.
     let kind = LockKind::Exclusive.into();
-    save(tree, inode, vec![Lock { session, kind, last: u64::MAX, is_reservation: true, ..Lock::default() }])
+    locks.insert(0, Lock { session, kind, last: u64::MAX, is_reservation: true, is_recallable, ..Lock::default() });
+    save(tree, inode, locks)
 }
 
 pub(crate) fn give_back(tree: &mut Tree<'_>, session: u64, returned: &ReturnLocks) -> Result<()> {
@@ -112,7 +123,11 @@ pub fn page(tree: &Tree<'_>, after_inode: u64) -> Result<MountsView> {
     let from = keys::of(keys::LOCKS, &[after_inode.saturating_add(1)]);
     for (count, row) in (1..).zip(tree.scan::<()>(LIVE, &[keys::LOCKS], &from, PAGE_FILES)?) {
         let inode = keys::number(&row.key, 0);
-        view.locks.extend(describe(tree, inode, held(tree, inode)?)?);
+        let mut locks = held(tree, inode)?;
+        if locks.first().is_some_and(|lock| lock.is_reservation) {
+            locks.truncate(1);
+        }
+        view.locks.extend(describe(tree, inode, locks)?);
         if count == PAGE_FILES || view.locks.len() >= PAGE_LOCKS {
             view.next_after_inode = Some(inode);
             break;

@@ -1,6 +1,7 @@
 //! The entry points: one function for each kind of command and query.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use proto::tree::change::{Action, Caller, Change, Changed, Transition};
 use proto::tree::errno::Errno;
@@ -61,7 +62,7 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
             mounts::mark_writing_back(tree, session)?;
             Ok(Changed { first_reserved_inode: names::take_numbers(tree, reserve.count)?, ..Changed::default() })
         }
-        Change::ReserveLocks(reserve) => locks::reserve(tree, session, reserve.inode).map(nothing),
+        Change::ReserveLocks(reserve) => locks::reserve(tree, session, *reserve).map(nothing),
         Change::ReturnLocks(returned) => locks::give_back(tree, session, returned).map(nothing),
         Change::Join(join) => mounts::join(tree, session, join).map(nothing),
         Change::HoldDelegations(held) => {
@@ -136,6 +137,15 @@ pub fn maintain(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
         | orphans::purge(tree, budget)?)
 }
 
+/// The times, in milliseconds since 1970, at which no snapshot of an unchanged tree becomes due. `None` if none ever does.
+pub fn quiet_period(tree: &Tree<'_>) -> Option<Range<u64>> {
+    if !tree.head.requested.is_empty() {
+        return Some(0..0);
+    }
+    let start_ms = tree.now_ms - tree.now_ms.checked_rem(tree.head.schedule.every_ms)?;
+    Some(start_ms..start_ms.saturating_add(tree.head.schedule.every_ms))
+}
+
 pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<TreeView> {
     Ok(match question {
         Question::Lookup(at) => view(directory::lookup(tree, caller, at)?),
@@ -177,6 +187,7 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
         // These need what the leader has in memory.
         Question::Locks(_)
         | Question::AwaitLock(_)
+        | Question::LockRecalls(_)
         | Question::RenewLease(_)
         | Question::AcknowledgeRecalls(_)
         | Question::EndLease(_)

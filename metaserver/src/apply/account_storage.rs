@@ -9,6 +9,7 @@ use proto::level;
 use proto::rows::{BucketKind, BucketRow, TrashRow};
 use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
+use types::ids::BucketId;
 use types::names::ROOT_ACCOUNT;
 use types::volume::{account_of, in_account};
 
@@ -24,12 +25,12 @@ pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, account: &str, quota: Quot
         txn.delete(keys::account_usage(account));
         return Ok(());
     }
-    let buckets = of_buckets(txn)?.into_iter();
-    let flat = buckets.filter(|entry| entry.bucket.owner == account && entry.bucket.kind() == BucketKind::Flat);
+    let buckets = of_account(txn, env, account)?;
+    let flat = buckets.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat);
     let usage = flat.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
     let mut row = UsageRow { usage, quota, ..UsageRow::default() };
     if env.level >= level::TENANTS && account != ROOT_ACCOUNT {
-        row.other_bytes = Some(count(txn, Some(account))?.get(account).map_or(0, AccountStorage::bytes));
+        row.other_bytes = Some(count_with(txn, buckets, Some(account))?.get(account).map_or(0, AccountStorage::bytes));
     }
     txn.put(keys::account_usage(account), &row);
     Ok(())
@@ -42,14 +43,31 @@ pub(super) fn cover_all_services(txn: &mut Txn<'_>) -> Applied {
             txn.put(key, &UsageRow { other_bytes: Some(0), ..UsageRow::from_bytes(&value)? });
         }
     }
-    for (account, storage) in count(txn, None)? {
+    for (account, storage) in count(txn)? {
         account_quotas::change_other(txn, &account, 0, storage.bytes())?;
     }
     Ok(())
 }
 
-/// The trees, volumes and snapshots of one account, or of each that has any.
-pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
+/// Fills the index of buckets by account, when the cluster rises to that level.
+pub(super) fn index_by_owner(txn: &mut Txn<'_>) -> Applied {
+    for row in txn.table::<BucketRow>(table::BUCKET)? {
+        txn.put_bytes(keys::owned_bucket(&row.owner, row.id()), Vec::new());
+    }
+    Ok(())
+}
+
+/// The trees, volumes and snapshots of each account that has any.
+pub(crate) fn count(txn: &Txn<'_>) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
+    count_with(txn, of_buckets(txn)?, None)
+}
+
+/// Counts these buckets, and the volumes of one account or of all.
+fn count_with(
+    txn: &Txn<'_>,
+    buckets: Vec<BucketUsage>,
+    only: Option<&str>,
+) -> Result<BTreeMap<String, AccountStorage>, StoreFault> {
     let mut all: BTreeMap<String, AccountStorage> = BTreeMap::new();
     let mut add = |account: &str, more: AccountStorage| {
         let sum = all.entry(account.to_owned()).or_default();
@@ -62,9 +80,9 @@ pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String
         };
     };
     let is_wanted = |account: &str| only.is_none_or(|only| only == account);
-    for entry in of_buckets(txn)? {
+    for entry in buckets {
         let is_tree = entry.bucket.kind() == BucketKind::Tree;
-        if (is_tree || entry.bucket.has_history) && is_wanted(&entry.bucket.owner) {
+        if is_tree || entry.bucket.has_history {
             let share = trees::share(txn, entry.bucket.id())?;
             let upload_bytes = if is_tree { entry.row.usage.bytes } else { 0 };
             let tree_bytes = share.files.saturating_add(upload_bytes);
@@ -94,11 +112,26 @@ pub(crate) fn count(txn: &Txn<'_>, only: Option<&str>) -> Result<BTreeMap<String
 
 /// Every bucket with its usage row. Clones and restores count from their first page, and buckets in the trash until they are purged.
 pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> {
-    let named = txn.table::<BucketRow>(table::BUCKET)?.into_iter();
+    with_unnamed(txn, txn.table(table::BUCKET)?)
+}
+
+/// Like [`of_buckets`], for one account.
+fn of_account(txn: &Txn<'_>, env: &Env, account: &str) -> Result<Vec<BucketUsage>, StoreFault> {
+    let mut named = if env.level < level::OWNED_BUCKETS { txn.table(table::BUCKET)? } else { Vec::new() };
+    for bucket in
+        txn.scan_prefix(&keys::owned_buckets(account), usize::MAX)?.iter().filter_map(|(key, _)| keys::last_u64(key))
+    {
+        named.extend(super::bucket_lookup::by_number(txn, BucketId(bucket))?);
+    }
+    Ok(with_unnamed(txn, named)?.into_iter().filter(|entry| entry.bucket.owner == account).collect())
+}
+
+fn with_unnamed(txn: &Txn<'_>, named: Vec<BucketRow>) -> Result<Vec<BucketUsage>, StoreFault> {
     let clones = txn.table::<CloneRow>(table::CLONE)?.into_iter().map(|row| row.bucket);
     let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| (row.bucket, true));
     let mut all = Vec::new();
     for (bucket, is_trashed) in named
+        .into_iter()
         .chain(clones)
         .chain(super::bucket_lookup::being_restored(txn)?)
         .map(|bucket| (bucket, false))

@@ -143,6 +143,9 @@ pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, S
 pub(super) fn remember(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.put(keys::bucket(&row.name), row);
     txn.put_bytes(keys::bucket_number(env.partition, row.id()), row.name.clone().into_bytes());
+    if env.level >= level::OWNED_BUCKETS {
+        txn.put_bytes(keys::owned_bucket(&row.owner, row.id()), Vec::new());
+    }
     if row.kind() == BucketKind::Tree {
         txn.put_bytes(keys::tree_bucket(row.id()), Vec::new());
     }
@@ -155,6 +158,7 @@ pub(super) fn remember(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
 pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.delete(keys::bucket(&row.name));
     txn.delete(keys::bucket_number(env.partition, row.id()));
+    txn.delete(keys::owned_bucket(&row.owner, row.id()));
     txn.delete(keys::tree_bucket(row.id()));
     if row.has_history {
         txn.delete(keys::flat_with_history(row.id()));

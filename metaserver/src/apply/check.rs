@@ -91,7 +91,7 @@ impl Recount<'_> {
         if self.balance != 0 && !self.has_half_received {
             self.problem("the reference counts of blobs differ from the rows that name them".into());
         }
-        let storage = account_storage::count(&Txn::new(self.state), None)?;
+        let storage = account_storage::count(&Txn::new(self.state))?;
         self.scan(&[table::ACCOUNT_USAGE], |this, key, value| {
             let name = String::from_utf8_lossy(&key[1..]);
             let UsageRow { usage: stored, other_bytes, .. } = UsageRow::from_bytes(value)?;

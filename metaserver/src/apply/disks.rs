@@ -51,6 +51,9 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
         super::sealing::retire_derived_key(txn, env);
         super::account_storage::cover_all_services(txn)?;
     }
+    if body.level == level::OWNED_BUCKETS {
+        super::account_storage::index_by_owner(txn)?;
+    }
     if body.level == level::DRILL_NAMES
         && let Some(site) = txn.get::<SiteRow>(&keys::site())?.filter(|site| site.peer.is_some())
     {

@@ -141,7 +141,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>
     // A refusal for units that were not recalled is not remembered, because the leader proposes the command again after
     // recalling them.
     if outcome.to_recall.is_none() {
-        txn.put(outcome_key, &OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&*outcome)) });
+        txn.put_new(outcome_key, &OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&*outcome)) });
     }
     Ok(outcome)
 }

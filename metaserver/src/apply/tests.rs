@@ -31,7 +31,7 @@ impl World {
     }
 
     fn of_level(feature_level: u64) -> World {
-        let mut world = World { store: StateStore::Memory(MemoryStore::default()), session: 0, sequence: 0 };
+        let mut world = World { store: StateStore::in_memory(MemoryStore::default()), session: 0, sequence: 0 };
         world.bare(Body::InitCluster(ClusterRow {
             cluster: 1,
             feature_level,

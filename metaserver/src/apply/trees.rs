@@ -7,7 +7,7 @@ use proto::meta::EndSession;
 use proto::outcome::{Progress, QueueApplied};
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BodyRow};
-use proto::tree::change::{Action, ChangeTree, Changed, MaintainTree, ManageTree};
+use proto::tree::change::{Action, AfterWrite, Change, ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::delegation::ApplyQueued;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Piece, TreeRow};
@@ -110,7 +110,18 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
         }
         locks::require_unchanged_since(tree, body.lost_lock_session, change)?;
         tree::queued::require_version(tree, body.if_version, change)?;
-        operation(tree, env.session.0, &body.caller, change)
+        let changed = operation(tree, env.session.0, &body.caller, change)?;
+        match (body.after_write.as_deref(), change) {
+            (None, _) => Ok(changed),
+            (Some(AfterWrite { caller, set }), Change::Write(write))
+                if set.inode == write.inode && set.size.is_none() && caller.export == body.caller.export =>
+            {
+                let attributes =
+                    operations::change(tree, env.session.0, caller, &Change::SetAttributes(*set))?.attributes;
+                Ok(Changed { attributes, ..changed })
+            }
+            (Some(_), _) => Err(Errno::Invalid.into()),
+        }
     })
 }
 

@@ -2,8 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeSet;
 
 use platform::injected::{InjectedBug, InjectedBugs};
 use proto::Encodable;
@@ -12,6 +11,7 @@ use types::ids::Partition;
 
 use super::changed_units::ChangedUnits;
 use super::counters::Counters;
+use crate::store::changes::{Change, Changes};
 use crate::store::{Batch, FrozenState, StoreFault};
 
 /// A protobuf message as the value of a row.
@@ -24,15 +24,12 @@ pub trait Row: Encodable {
 
 impl<M: Encodable> Row for M {}
 
-/// A row's value in a transaction; none: the row is deleted.
-type Change = Option<Vec<u8>>;
-
 type KeyValue = (Vec<u8>, Vec<u8>);
 
 /// Changes on top of a store. A read fails only if the store is damaged.
 pub struct Txn<'a> {
     store: &'a dyn FrozenState,
-    changes: BTreeMap<Vec<u8>, Change>,
+    changes: Changes,
     /// What each change since the savepoint replaced, newest last.
     undo: Option<Vec<(Vec<u8>, Option<Change>)>>,
     injected: InjectedBugs,
@@ -50,25 +47,7 @@ impl FrozenState for Txn<'_> {
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut crate::store::Visit<'_>) -> Result<(), StoreFault> {
-        if end.is_some_and(|end| end <= start) {
-            return Ok(());
-        }
-        let upper = end.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut own = self.changes.range::<[u8], _>((Bound::Included(start), upper)).peekable();
-        let mut goes_on = true;
-        self.store.scan(start, end, &mut |key, value| {
-            let mut is_replaced = false;
-            while let Some((own_key, change)) = own.next_if(|(own_key, _)| goes_on && &own_key[..] <= key) {
-                is_replaced = own_key == key;
-                goes_on = change.as_ref().is_none_or(|value| visit(own_key, value));
-            }
-            goes_on = goes_on && (is_replaced || visit(key, value));
-            goes_on
-        })?;
-        while let Some((key, change)) = own.next_if(|_| goes_on) {
-            goes_on = change.as_ref().is_none_or(|value| visit(key, value));
-        }
-        Ok(())
+        self.changes.scan_over(start, end, visit, |visit| self.store.scan(start, end, visit))
     }
 }
 
@@ -76,7 +55,7 @@ impl<'a> Txn<'a> {
     pub fn new(store: &'a dyn FrozenState) -> Txn<'a> {
         Txn {
             store,
-            changes: BTreeMap::new(),
+            changes: Changes::default(),
             undo: None,
             injected: InjectedBugs::default(),
             changed_units: ChangedUnits::default(),
@@ -122,27 +101,32 @@ impl<'a> Txn<'a> {
 
     fn read(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, StoreFault> {
         match self.changes.get(key) {
-            Some(change) => Ok(change.as_deref().map(Cow::Borrowed)),
+            Some(change) => Ok(change.value.as_deref().map(Cow::Borrowed)),
             None => Ok(self.store.get(key)?.map(Cow::Owned)),
         }
     }
 
     pub fn put<R: Row>(&mut self, key: Vec<u8>, row: &R) {
-        self.change(key, Some(proto::encode(row)));
+        self.put_bytes(key, proto::encode(row));
+    }
+
+    /// Puts a row that the caller has just found absent. If it is deleted soon, the database never sees it.
+    pub(super) fn put_new<R: Row>(&mut self, key: Vec<u8>, row: &R) {
+        self.change(key, Change { value: Some(proto::encode(row).into()), is_new: true });
     }
 
     pub fn put_bytes(&mut self, key: Vec<u8>, bytes: Vec<u8>) {
-        self.change(key, Some(bytes));
+        self.change(key, Change { value: Some(bytes.into()), is_new: false });
     }
 
     pub fn delete(&mut self, key: Vec<u8>) {
-        self.change(key, None);
+        self.change(key, Change { value: None, is_new: false });
     }
 
-    fn change(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
-        let before = self.changes.insert(key.clone(), value);
-        if let Some(undo) = &mut self.undo {
-            undo.push((key, before));
+    fn change(&mut self, key: Vec<u8>, change: Change) {
+        match &mut self.undo {
+            Some(undo) => undo.push((key.clone(), self.changes.set(key, change))),
+            None => _ = self.changes.set(key, change),
         }
     }
 
@@ -154,10 +138,7 @@ impl<'a> Txn<'a> {
         let undo = self.undo.take().unwrap_or_default();
         if done.is_err() {
             for (key, before) in undo.into_iter().rev() {
-                match before {
-                    Some(value) => self.changes.insert(key, value),
-                    None => self.changes.remove(&key),
-                };
+                self.changes.undo(key, before);
             }
         }
         done
@@ -166,6 +147,23 @@ impl<'a> Txn<'a> {
     /// All rows of a small table.
     pub(crate) fn table<R: Row>(&self, table: u8) -> Result<Vec<R>, StoreFault> {
         self.scan_prefix(&[table], usize::MAX)?.iter().map(|(_, value)| R::from_bytes(value)).collect()
+    }
+
+    /// The first `max` rows of a table that `is_wanted` accepts, from the key `from` on. It keeps no other row in memory.
+    pub(crate) fn find<R: Row>(
+        &self,
+        from: &[u8],
+        max: usize,
+        mut is_wanted: impl FnMut(&R) -> Result<bool, StoreFault>,
+    ) -> Result<Vec<R>, StoreFault> {
+        let mut rows = Vec::new();
+        let mut judged = Ok(());
+        self.scan(from, keys::after_prefix(&from[..1]).as_deref(), &mut |_, value| {
+            judged = R::from_bytes(value)
+                .and_then(|row| is_wanted(&row).map(|is_wanted| rows.extend(is_wanted.then_some(row))));
+            judged.is_ok() && rows.len() < max
+        })?;
+        judged.map(|()| rows)
     }
 
     /// Visits the values of all rows with a prefix, and has no more than `at_once` in memory.
@@ -191,27 +189,13 @@ impl<'a> Txn<'a> {
 
     /// Rows with a prefix whose keys are not below `from`, at most `max`, own changes included.
     pub fn scan_prefix_from(&self, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>, StoreFault> {
-        let end = keys::after_prefix(prefix);
-        let start = prefix.max(from);
-        if end.as_deref().is_some_and(|end| end <= start) {
-            return Ok(Vec::new());
-        }
-        let upper = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let own: Vec<(&Vec<u8>, &Change)> = self.changes.range::<[u8], _>((Bound::Included(start), upper)).collect();
-        let mut rows = BTreeMap::new();
-        // Own deletions may hide stored rows: read that many more.
-        let wanted = max.saturating_add(own.len());
-        self.store.scan(start, end.as_deref(), &mut |key, value| {
-            rows.insert(key.to_vec(), value.to_vec());
-            rows.len() < wanted
+        let mut rows = Vec::new();
+        self.scan(prefix.max(from), keys::after_prefix(prefix).as_deref(), &mut |key, value| {
+            rows.push((key.to_vec(), value.to_vec()));
+            rows.len() < max
         })?;
-        for (key, change) in own {
-            match change {
-                Some(value) => rows.insert(key.clone(), value.clone()),
-                None => rows.remove(key),
-            };
-        }
-        Ok(rows.into_iter().take(max).collect())
+        rows.truncate(max);
+        Ok(rows)
     }
 
     /// The next number of a counter of a partition; numbers start at 1 and are never reused.
@@ -223,6 +207,10 @@ impl<'a> Txn<'a> {
     }
 
     pub fn into_batch(self) -> Batch {
-        self.changes.into_iter().collect()
+        self.changes.into_batch()
+    }
+
+    pub(crate) fn into_changes(self) -> Changes {
+        self.changes
     }
 }

@@ -11,8 +11,8 @@ use proto::outcome::{Outcome, PageDone};
 use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow, SessionRow};
 use proto::volume::{
-    AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, NoteFormat, PurgeVolume, RenameVolume,
-    ResizeVolume, SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
+    AskVolumes, AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, NoteFormat, PurgeVolume,
+    RenameVolume, ResizeVolume, SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
 };
 use types::ids::{ChunkId, Partition, SessionId, VolumeId};
 use types::volume::{SIZE_MAX, account_of};
@@ -95,6 +95,11 @@ pub(crate) fn view(txn: &Txn<'_>, mut rows: Vec<VolumeRow>) -> Result<Vec<Volume
         row.is_abandoned = row.has_owner() && !is_held(txn, row)?;
     }
     Ok(rows)
+}
+
+pub(crate) fn list(txn: &Txn<'_>, ask: &AskVolumes) -> Result<Vec<VolumeRow>, StoreFault> {
+    let max = ask.max.map_or(usize::MAX, |max| max as usize);
+    view(txn, txn.find(&keys::after(&keys::volume(&ask.after)), max, |row| Ok(ask.filter().accepts(row)))?)
 }
 
 /// The volume of a name, if nothing stands against its deletion.

@@ -159,16 +159,21 @@ impl Replica {
         needs
     }
 
-    fn sizes(&self) -> Result<Sizes, DiskError> {
+    /// The cluster's feature level in the applied state.
+    pub(super) fn feature_level(&self) -> u64 {
         // A state that cannot be read stops the replica elsewhere.
         let cluster = Txn::new(&self.0.store).get::<ClusterRow>(&keys::cluster()).ok().flatten();
+        cluster.map_or(proto::level::FIRST, |cluster| cluster.feature_level)
+    }
+
+    fn sizes(&self) -> Result<Sizes, DiskError> {
         Ok(Sizes {
             segment_bytes: self.0.config.segment_size,
             archived_segments: self.0.segments.archived_count(),
             log_bytes_min: self.0.config.catch_up.log_bytes_min,
             state_bytes: self.0.store.size_bytes(),
             space: self.0.disk.space()?,
-            level: cluster.map_or(proto::level::FIRST, |cluster| cluster.feature_level),
+            level: self.feature_level(),
         })
     }
 }

@@ -6,22 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use platform::injected::InjectedBug;
-use proto::keys;
-use proto::operations::Command;
-use proto::outcome::Outcome;
 use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
 
 use super::entry_moves;
-use super::failed_entry::at_entry;
-use super::local_rows::{applied_key, encode_applied};
 use super::log::LogEntry;
 use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter};
 use super::storage::SharedEntry;
-use crate::apply::apply;
-use crate::apply::txn::Txn;
 use crate::store::StoreFault;
 
 impl Replica {
@@ -174,6 +166,10 @@ impl Replica {
             self.install(core, &snapshot)?;
         }
         let entries = SharedEntry::all(entries);
+        if core.raw.raft.state == StateRole::Follower && !self.0.config.shared_changes.has_leader_of(core.raw.raft.term)
+        {
+            self.start_reading_ahead(&entries);
+        }
         let cut = core.mem.0.borrow_mut().append(&entries);
         if let Some(hs) = ready.hs() {
             core.mem.0.borrow_mut().hard_state = hs.clone();
@@ -221,84 +217,12 @@ impl Replica {
             core.deferred = committed;
             return Ok(());
         }
-        self.apply_entries(core, committed)
+        self.apply_entries(core, &committed)
     }
 
     fn apply_deferred(&self, core: &mut Core) -> Result<(), StoreFault> {
         let deferred = std::mem::take(&mut core.deferred);
-        self.apply_entries(core, deferred)
-    }
-
-    fn apply_entries(&self, core: &mut Core, entries: Vec<SharedEntry>) -> Result<(), StoreFault> {
-        let mut entries = entries.into_iter();
-        while !entries.as_slice().is_empty() {
-            if self.apply_some(core, &mut entries)? {
-                self.hash_state(core);
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies entries up to the next one after which the state is hashed. Returns whether there was one.
-    fn apply_some(&self, core: &mut Core, entries: &mut std::vec::IntoIter<SharedEntry>) -> Result<bool, StoreFault> {
-        let mut last_index = core.applied;
-        let mut last_term = core.applied_term;
-        let mut is_hash_due = false;
-        let injected = self.0.platform.injected_bugs();
-        let mut txn = Txn::new(&self.0.store).with_mistakes(injected);
-        let mut outcomes: Vec<(Waiter, Box<Outcome>)> = Vec::new();
-        while !is_hash_due && let Some(entry) = entries.next() {
-            (last_index, last_term) = (entry.index, entry.term);
-            match entry.entry_type() {
-                EntryType::EntryNormal if entry.data.is_empty() => {}
-                EntryType::EntryNormal => {
-                    let mut decoded = proto::decode_shared::<Command>(&entry.command());
-                    let decoded = decoded.as_mut();
-                    let command = at_entry(entry.index, || decoded.map_err(|error| StoreFault(error.to_string())))?;
-                    if injected.has(InjectedBug::ApplyLooksAtClock) {
-                        command.now_ms = self.0.platform.clock().unix_ms();
-                    }
-                    is_hash_due = self.is_hash_due(core, command.now_ms);
-                    if let Some(body) = &command.body {
-                        self.0.bad_marks.borrow_mut().note(body);
-                    }
-                    let outcome = at_entry(entry.index, || apply(&mut txn, command))?;
-                    if let Some(observer) = &*self.0.observer.borrow() {
-                        observer(entry.index, command, &outcome);
-                    }
-                    if let Some(waiter) = self.waiter(core, &entry.context) {
-                        outcomes.push((waiter, Box::new(outcome)));
-                    }
-                }
-                EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                    at_entry(entry.index, || self.apply_change(core, &mut txn, &entry))?;
-                    core.note_commit = true;
-                }
-            }
-        }
-        let conf = core.mem.0.borrow().conf_state.clone();
-        txn.put_bytes(applied_key(), encode_applied(last_index, last_term, &conf));
-        let batch = txn.into_batch();
-        self.0.store.write(&batch)?;
-        if batch.iter().any(|(key, _)| key.first() == Some(&keys::table::DISK)) {
-            self.disks_changed();
-        }
-        core.applied = last_index;
-        core.applied_term = last_term;
-        core.raw.advance_apply_to(last_index);
-        for (waiter, outcome) in outcomes {
-            // The send fails if the proposer has stopped waiting, which is not an error.
-            let _ = waiter.send(Ok(outcome));
-        }
-        Ok(is_hash_due)
-    }
-
-    fn waiter(&self, core: &mut Core, context: &[u8]) -> Option<Waiter> {
-        let (id, number) = context.split_first_chunk::<8>()?;
-        if u64::from_be_bytes(*id) != self.0.config.raft_id {
-            return None;
-        }
-        core.waiting.remove(&u64::from_be_bytes(number.try_into().ok()?))
+        self.apply_entries(core, &deferred)
     }
 
     /// Ends a turn: finishes recovery, publishes the term, answers reads, records leadership, and fails proposals that were lost.

@@ -7,10 +7,12 @@
 //!
 //! `segments` knows which file holds which entries, and trims or archives those that the state no longer needs.
 
+mod content;
 pub(super) mod prewrite;
 mod read;
 mod scan;
 pub(super) mod segments;
+mod spares;
 
 use std::rc::Rc;
 
@@ -20,12 +22,15 @@ use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::{InjectedBug, InjectedBugs};
 use proto::disk::log_record::{LogKind, LogRecord, RecordData, record_len};
+use proto::disk::log_sector::{FIRST_STAMPED, is_stamped, stamp_in_place};
 use thiserror::Error;
 use types::ids::StoreId;
 
+use self::content::block_payload;
 use self::prewrite::PrewriteState;
 use self::scan::Scan;
 use self::segments::{Segments, name, number_of};
+use self::spares::Spares;
 
 /// No entry has a lower index, so a cut here voids them all.
 const FIRST_INDEX: u64 = 1;
@@ -126,6 +131,7 @@ pub struct LogWriter {
     last_index: u64,
     /// The next write begins with a cut of all entries.
     voids_entries: bool,
+    allows_stamps: bool,
     ahead: Rc<PrewriteState>,
     /// Injected bug: writes are not flushed.
     unflushed: bool,
@@ -150,18 +156,18 @@ impl LogWriter {
         let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
-        let ahead = Rc::new(PrewriteState::found(&names));
+        let ahead = Rc::new(PrewriteState::found(&names, Spares::start(&disk, &names, segment_size).await?));
         numbers.sort_unstable();
         let next = numbers.last().map_or(1, |last| last + 1).max(first_segment);
         numbers.retain(|number| *number >= first_segment);
-        let mut scan = Scan::new(store, injected.has(InjectedBug::LogCutAtRot));
+        let mut scan = Scan::new(store, injected);
         for number in &numbers {
             scan.segment(&disk, *number).await?;
         }
         let content_end = scan.content_end;
         let found = scan.finish()?;
         // Writes of a killed process may still be in a volatile cache. From here on they count as durable and may be
-        // acknowledged, so flush them. Also truncate the prewritten zeros, so that later starts need not read them,
+        // acknowledged, so flush them. Also cut off the unused blocks, so that later starts need not read them,
         // unless they may be the rest of a torn record.
         if let Some(last) = numbers.last() {
             let file = disk.open(&name(*last), Open::Existing).await?;
@@ -187,6 +193,7 @@ impl LogWriter {
             segments: Rc::new(segments),
             last_index,
             voids_entries: false,
+            allows_stamps: false,
             ahead,
             unflushed: injected.has(InjectedBug::LogNotFlushed),
         };
@@ -199,7 +206,7 @@ impl LogWriter {
         store: StoreId,
         first_segment: u64,
     ) -> Result<(Recovered, Option<LogError>), LogError> {
-        let mut scan = Scan::new(store, true);
+        let mut scan = Scan::up_to_rot(store);
         // Their names sort as their numbers do.
         for number in disk.list().await?.iter().filter_map(|name| number_of(name)) {
             if number >= first_segment {
@@ -229,6 +236,15 @@ impl LogWriter {
         self.segments.note_cut(FIRST_INDEX);
     }
 
+    /// From the next segment on, sectors have stamps. Older releases cannot read those, so this needs a feature level.
+    pub(super) fn allow_stamps(&mut self) {
+        self.allows_stamps = true;
+    }
+
+    pub(super) fn allows_stamps(&self) -> bool {
+        self.allows_stamps
+    }
+
     /// Sequence of the last record that is durable.
     pub fn durable_sequence(&self) -> u64 {
         self.durable_sequence
@@ -253,11 +269,12 @@ impl LogWriter {
         cut: Option<u64>,
         entries: &[LogEntry<impl RecordData>],
     ) -> Result<(), LogError> {
-        if self.position >= self.segment_size {
+        if self.position >= self.segment_size || self.position > 0 && self.ahead.has_better_file() {
             self.roll().await?;
         }
         let bytes = entries.iter().map(|entry| record_len(entry.data.len_bytes())).sum::<usize>();
-        let mut out = Buffer::with_capacity(BLOCK + bytes);
+        let payload = block_payload(self.number);
+        let mut out = Buffer::with_capacity((1 + bytes.div_ceil(payload)) * BLOCK);
         if let Some(vote) = vote {
             self.vote = vote;
         }
@@ -275,7 +292,10 @@ impl LogWriter {
             self.encode(&mut out, LogKind::Entry, (entry.index, entry.term, entry.kind), &entry.data);
             self.last_index = entry.index;
         }
-        out.resize(out.len().next_multiple_of(BLOCK));
+        out.resize(out.len().div_ceil(payload) * BLOCK);
+        if is_stamped(self.number) {
+            stamp_in_place(&mut out, self.number);
+        }
         let bytes: Bytes = out.freeze();
         let len = bytes.len() as u64;
         let write = async || match self.unflushed {
@@ -315,7 +335,13 @@ impl LogWriter {
     }
 
     async fn roll(&mut self) -> Result<(), LogError> {
+        if is_stamped(self.number) && self.position >= self.segment_size {
+            self.ahead.spares.note_filled(self.number);
+        }
         self.number += 1;
+        if self.allows_stamps {
+            self.number |= FIRST_STAMPED;
+        }
         self.segments.roll(self.last_index, self.number);
         self.file = self.ahead.open_next(&self.disk, &name(self.number)).await?;
         self.position = 0;
@@ -338,5 +364,7 @@ impl LogWriter {
 mod archive_tests;
 #[cfg(test)]
 mod flips;
+#[cfg(test)]
+mod reuse_tests;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@
 //!
 //! A member that is behind gets old entries from the leader's disk (`catch_up`), or else a snapshot (`snapshot_sender`).
 
+mod applying;
 mod backup_feed;
 mod backup_progress;
 mod bad_marks;
@@ -19,11 +20,13 @@ pub mod log;
 mod membership;
 mod old_entries;
 mod persist;
+mod read_ahead;
 mod recovery;
 mod recovery_state;
 pub mod replica;
 mod retention;
 pub mod salvage;
+pub mod shared_changes;
 mod snapshot_offer;
 mod snapshot_receiver;
 mod snapshot_sender;

@@ -78,6 +78,9 @@ impl Replica {
             return;
         }
         let Some(mut writer) = self.0.writer.borrow_mut().take() else { return };
+        if !writer.allows_stamps() && self.feature_level() >= proto::level::STAMPED_LOG {
+            writer.allow_stamps();
+        }
         self.0.writing.set(Some(self.0.platform.clock().now()));
         let this = self.clone();
         self.0.platform.tasks().spawn(async move {

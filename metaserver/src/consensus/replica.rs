@@ -24,13 +24,14 @@ use raft::{ProgressState, RawNode, StateRole};
 use rpc::peers::Peers;
 use thiserror::Error;
 use tokio::sync::{Notify, oneshot};
-use types::ids::StoreId;
+use types::ids::{BucketId, StoreId};
 
 use super::bad_marks::BadMarks;
 use super::log::prewrite::PrewriteState;
 use super::log::segments::Segments;
 use super::log::{LogEntry, LogError, LogWriter, Vote};
 use super::recovery_state::Recovering;
+use super::shared_changes::SharedChanges;
 use super::snapshot_transfers::{Fetch, Transfers};
 use super::storage::{SharedEntry, SharedMem};
 use super::transport;
@@ -78,6 +79,7 @@ pub struct ReplicaConfig {
     pub catch_up: CatchUpConfig,
     /// How often the state is hashed and compared with that of the other replicas.
     pub hash_every: Duration,
+    pub shared_changes: SharedChanges,
 }
 
 /// How members that are far behind are served.
@@ -233,6 +235,8 @@ pub(super) struct ReplicaShared {
     pub(super) writer: RefCell<Option<LogWriter>>,
     pub(super) segments: Rc<Segments>,
     pub(super) work: Notify,
+    /// The state's write buffer has got its first changes, or is full.
+    pub(super) buffer_grew: Notify,
     /// When the log write that is under way began.
     pub(super) writing: Cell<Option<Instant>>,
     pub(super) stopped: RefCell<Option<String>>,
@@ -260,6 +264,8 @@ pub(super) struct ReplicaShared {
     pub(super) saw_unknown_sender: Cell<bool>,
     /// Rises whenever rows of disks may have changed in the state.
     pub(super) disk_changes: Cell<u64>,
+    /// See [`Replica::take_changed_trees`].
+    pub(super) changed_trees: RefCell<BTreeSet<BucketId>>,
     pub(super) bad_marks: RefCell<BadMarks>,
     /// See [`Replica::observe_applied`].
     pub(super) observer: RefCell<Option<ApplyObserver>>,
@@ -533,6 +539,11 @@ impl Replica {
         self.0.disk_changes.set(self.0.disk_changes.get() + 1);
     }
 
+    /// The buckets whose trees or snapshots this replica has changed as the leader, since the last call.
+    pub(crate) fn take_changed_trees(&self) -> BTreeSet<BucketId> {
+        self.0.changed_trees.take()
+    }
+
     pub(crate) fn bad_marks(&self) -> Ref<'_, BadMarks> {
         self.0.bad_marks.borrow()
     }
@@ -567,6 +578,8 @@ impl Replica {
     fn halt(&self, why: String) {
         *self.0.stopped.borrow_mut() = Some(why);
         self.0.leader.set(0);
+        self.0.buffer_grew.notify_one();
+        self.0.config.shared_changes.clear();
         self.0.peers.follower_terms().set(self.0.config.raft_id, None);
         let mut core = self.0.core.borrow_mut();
         core.waiting.clear();

@@ -79,6 +79,7 @@ impl Replica {
     ) -> Result<Replica, StartError> {
         let mut members = config.contacts.clone();
         members.extend(config.founders.clone());
+        config.shared_changes.clear();
         config.injected = platform.injected_bugs();
         config.founding |= config.injected.has(InjectedBug::EmptiedVotes);
         let opened = match open(&disk, &store, &config).await {
@@ -160,6 +161,7 @@ impl Replica {
             segments: writer.segments(),
             writer: RefCell::new(Some(writer)),
             work: Notify::new(),
+            buffer_grew: Notify::new(),
             writing: Cell::new(None),
             stopped: RefCell::new(None),
             fetch: RefCell::default(),
@@ -175,6 +177,7 @@ impl Replica {
             installed: Cell::new(0),
             saw_unknown_sender: Cell::new(false),
             disk_changes: Cell::new(0),
+            changed_trees: RefCell::default(),
             bad_marks: RefCell::default(),
             observer: RefCell::default(),
             hashed: RefCell::default(),
@@ -194,6 +197,7 @@ impl Replica {
         let tasks = inner.platform.tasks();
         tasks.spawn(self.clone().drive());
         tasks.spawn(self.clone().tick());
+        tasks.spawn(self.clone().store_write_buffer());
         inner.platform.spawn_worker(StateFlush::new(self.clone()));
         inner.platform.spawn_worker(PeerDiscovery::new(self.clone()));
         if self.is_recovering() {

@@ -15,19 +15,13 @@ use tokio::sync::oneshot;
 use super::replica::{Core, Hashed, Hashing, Replica};
 use crate::store::StoreFault;
 use crate::store::paced_hash::paced_hash;
-use crate::store::row_hash::{OWN_ROWS, RowHash};
 use crate::store::view::FrozenView;
 
 impl Replica {
     /// Hashes the whole state except the replica's local rows. Replicas at the same applied index get the same hash.
     /// Fails if the state is damaged.
     pub fn state_hash(&self) -> Result<(u64, u64), StoreFault> {
-        let mut hash = RowHash::default();
-        self.0.store.scan(&[], Some(OWN_ROWS), &mut |key, value| {
-            hash.add(key, value);
-            true
-        })?;
-        Ok((self.applied(), hash.finish()))
+        Ok((self.applied(), self.0.store.hash()?))
     }
 
     /// The latest of the hashes that all replicas take at the same entries.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
@@ -15,9 +16,8 @@ use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{MetaState, MetaStateRequest};
 use proto::query::DiskEntry;
-use proto::rows::{BucketRow, ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState, TrashRow};
+use proto::rows::{BucketRow, ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState};
 use proto::service::{Answer, Request, class, code};
-use proto::trash::TrashedVolumeRow;
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::{Leases, Units};
 use rpc::peers::Peers;
@@ -432,14 +432,12 @@ impl Context {
         crate::apply::trees::inspect(self.replica.store(), bucket, self.platform.clock().unix_ms(), read)
     }
 
-    /// The buckets in the trash, by number.
-    pub(crate) fn trashed_buckets(&self) -> Result<Vec<TrashRow>, StoreFault> {
-        Txn::new(self.replica.store()).table(keys::table::TRASH)
-    }
-
-    /// The volumes in the trash, by number.
-    pub(crate) fn trashed_volumes(&self) -> Result<Vec<TrashedVolumeRow>, StoreFault> {
-        Txn::new(self.replica.store()).table(keys::table::TRASHED_VOLUME)
+    /// Runs a read that grows with a table, off the reactor unless it turns out to be short. `read` may be called twice.
+    pub(crate) fn read_tables<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Txn<'_>) -> Result<T, StoreFault> + Send + 'static,
+    ) -> LocalBoxFuture<'_, Result<T, StoreFault>> {
+        Box::pin(self.replica.store().look_up_many(&self.platform, move |state| read(&Txn::new(state))))
     }
 
     /// This replica's Raft position, state hash and known feature level.

@@ -67,6 +67,7 @@ fn founder(raft_id: u64, address: &str) -> ReplicaConfig {
         keep_entries: 1000,
         catch_up: CatchUpConfig::default(),
         hash_every: Duration::from_secs(3600),
+        shared_changes: Default::default(),
     }
 }
 
@@ -122,7 +123,7 @@ impl World {
         let config = founder(1, "m");
         let keyring = Keyring::default();
         let disk = platform.open_disk(Path::new("/m")).expect("disk");
-        let state = StateStore::Memory(MemoryStore::default());
+        let state = StateStore::in_memory(MemoryStore::default());
         let server = MetaServer::start(
             platform.clone(),
             disk,
@@ -363,6 +364,7 @@ mod future_sizes;
 mod large;
 mod level;
 mod lost_state;
+mod many_names;
 mod membership;
 mod moves;
 mod new_leader;

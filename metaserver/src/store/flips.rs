@@ -64,8 +64,10 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
         let store = RocksStore::open(&sound).expect("open");
         for flush in 1..=3u8 {
             let mut now = states.last().expect("state").clone();
+            // The long values go into blob files.
+            let len_of = |row| if row == 0 { 2000 } else { 40 };
             let batch: Vec<(Vec<u8>, Option<Vec<u8>>)> =
-                (0..20u8).map(|row| (vec![row % 7, flush, row], Some(vec![flush ^ row; 40]))).collect();
+                (0..20u8).map(|row| (vec![row % 7, flush, row], Some(vec![flush ^ row; len_of(row)]))).collect();
             now.extend(batch.iter().map(|(key, value)| (key.clone(), value.clone().expect("a value"))));
             store.write(&batch).expect("write");
             store.flusher()().expect("flush");

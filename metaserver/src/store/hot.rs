@@ -3,7 +3,7 @@
 //!
 //! Rows of objects that were read are kept apart, so that they cannot displace those.
 //!
-//! The cache is write-through: it holds nothing that the database does not.
+//! The cache follows the changes as they enter the write buffer. It is asked only for rows that are not in that buffer.
 
 use std::num::NonZeroUsize;
 
@@ -26,7 +26,7 @@ type Value = Option<Vec<u8>>;
 /// The most recently read rows.
 pub(super) struct HotRows {
     rows: LruCache<Vec<u8>, Value>,
-    objects: LruCache<Vec<u8>, Vec<u8>>,
+    objects: LruCache<Vec<u8>, Value>,
     object_bytes: usize,
 }
 
@@ -72,13 +72,13 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
 impl HotRows {
     /// The cached value; `None` on a cache miss.
     pub(super) fn get(&mut self, key: &[u8]) -> Option<Value> {
-        if is_of_object(key) { self.objects.get(key).cloned().map(Some) } else { self.rows.get(key).cloned() }
+        if is_of_object(key) { self.objects.get(key).cloned() } else { self.rows.get(key).cloned() }
     }
 
     /// Caches the result of a database read.
     pub(super) fn learn(&mut self, key: &[u8], value: &Value) {
         if is_of_object(key) {
-            if let Some(value) = value.as_ref().filter(|value| value.len() <= OBJECT_ROW_MAX) {
+            if value.as_ref().is_none_or(|value| value.len() <= OBJECT_ROW_MAX) {
                 self.learn_object(key, value);
             }
         } else if value.as_ref().is_none_or(|value| value.len() <= VALUE_MAX) {
@@ -86,7 +86,7 @@ impl HotRows {
         }
     }
 
-    /// Updates a cached row after a database write.
+    /// Updates a cached row after a change.
     pub(super) fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
         match value {
             _ if is_of_object(key) => self.forget_object(key),
@@ -99,20 +99,24 @@ impl HotRows {
         }
     }
 
-    fn learn_object(&mut self, key: &[u8], value: &[u8]) {
+    fn learn_object(&mut self, key: &[u8], value: &Value) {
         self.forget_object(key);
-        self.objects.put(key.to_vec(), value.to_vec());
-        self.object_bytes += ENTRY_BYTES + key.len() + value.len();
+        self.objects.put(key.to_vec(), value.clone());
+        self.object_bytes += entry_bytes(key, value);
         while self.object_bytes > OBJECT_BYTES_MAX
             && let Some((key, value)) = self.objects.pop_lru()
         {
-            self.object_bytes -= ENTRY_BYTES + key.len() + value.len();
+            self.object_bytes -= entry_bytes(&key, &value);
         }
     }
 
     fn forget_object(&mut self, key: &[u8]) {
-        self.object_bytes -= self.objects.pop(key).map_or(0, |value| ENTRY_BYTES + key.len() + value.len());
+        self.object_bytes -= self.objects.pop(key).map_or(0, |value| entry_bytes(key, &value));
     }
+}
+
+fn entry_bytes(key: &[u8], value: &Value) -> usize {
+    ENTRY_BYTES + key.len() + value.as_ref().map_or(0, Vec::len)
 }
 
 #[cfg(test)]

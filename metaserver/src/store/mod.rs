@@ -4,8 +4,13 @@
 //! batches that contains every batch before the last `flush`. The applied index rides in every
 //! batch, so the Raft log replays what is missing.
 //!
+//! Applied changes first gather in a write `buffer`. Reads on the reactor look there first. All other reads, and flushes, wait
+//! until the changes before them are stored.
+//!
 //! A snapshot leaves one store through a `view`, in the form of `page`, and enters another as a `staged` state.
 
+pub(crate) mod buffer;
+pub mod changes;
 #[cfg(all(test, feature = "rocksdb"))]
 mod flips;
 #[cfg(feature = "rocksdb")]
@@ -18,18 +23,31 @@ pub(crate) mod page;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
 pub(crate) mod row_hash;
+mod row_limit;
 pub(crate) mod staged;
 pub mod view;
 
+use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use platform::Platform;
+use platform::injected::InjectedBug;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+use self::buffer::{Fill, WriteBuffer};
+use self::changes::Changes;
 use self::memory::MemoryStore;
 
 pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
+/// With this much in the write buffer the database does not keep up, and apply waits for it.
+const BUFFER_BYTES_MAX: usize = 16 << 20;
+/// See [`StateStore::look_up_many`].
+const ROWS_ON_REACTOR_MAX: usize = 128;
+/// The longest time that the simulator gives to work which another thread would do.
+const SIMULATED_WORK_MAX_US: u64 = 5000;
 
 /// The state can no longer be read or written: the replica stops rather than guess.
 #[derive(Debug, Error, Clone)]
@@ -74,6 +92,9 @@ impl FrozenState for StateStore {
 /// A read of the state on another thread.
 pub type FrozenJob = Box<dyn FnOnce(&dyn FrozenState) + Send>;
 
+/// Writes changes as one batch, on any thread. It stays with the database that was in use when it was made.
+pub type Writer = Box<dyn Fn(&Changes) -> Result<(), StoreFault> + Send>;
+
 /// Whether a read may fill the cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ReadKind {
@@ -111,8 +132,17 @@ pub trait DiskStore {
     /// See [`StateStore::scan`]. Fails if the store is damaged.
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault>;
 
+    /// Announces changes that a [`Writer`] will get. The caller reads none of their rows until then.
+    fn note_changes(&self, changes: &Changes);
+
+    /// Fails if the store is closed.
+    fn writer(&self) -> Result<Writer, StoreFault>;
+
     /// See [`StateStore::write`]. Fails if the store is damaged or its disk is full.
-    fn write(&self, batch: &Batch) -> Result<(), StoreFault>;
+    fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
+        let changes = Changes::from(batch);
+        self.writer()?(&changes).map(|()| self.note_changes(&changes))
+    }
 
     /// See [`StateStore::rows_read`].
     fn rows_read(&self) -> u64;
@@ -157,18 +187,36 @@ pub trait DiskStore {
 
 /// The state of one replica. Cheap to clone.
 #[derive(Clone)]
-pub enum StateStore {
+pub struct StateStore {
+    database: Database,
+    /// It is replaced together with the database's content. Work that is under way keeps the old one.
+    buffer: Rc<RefCell<Arc<WriteBuffer>>>,
+}
+
+#[derive(Clone)]
+enum Database {
     Disk(Rc<dyn DiskStore>),
-    /// In the simulator.
     Memory(MemoryStore),
 }
 
 impl StateStore {
+    pub fn on_disk(store: impl DiskStore + 'static) -> StateStore {
+        StateStore { database: Database::Disk(Rc::new(store)), buffer: Rc::default() }
+    }
+
+    /// For the simulator. Changes that are still in the write buffer are lost with the returned value.
+    pub fn in_memory(store: MemoryStore) -> StateStore {
+        StateStore { database: Database::Memory(store), buffer: Rc::default() }
+    }
+
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.get(key),
-            StateStore::Memory(store) => {
+        if let Some(value) = self.buffer.borrow().get(key) {
+            return Ok(value.map(Vec::from));
+        }
+        match &self.database {
+            Database::Disk(store) => store.get(key),
+            Database::Memory(store) => {
                 store.count_read();
                 store.check().map(|()| store.get(key))
             }
@@ -177,27 +225,48 @@ impl StateStore {
 
     /// Visits keys in `start..end` (`None` = to the end) in byte order until `visit` returns `false`.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.scan(start, end, visit),
-            StateStore::Memory(store) => {
-                store.check()?;
-                store.scan(start, end, &mut |key, value| {
-                    store.count_read();
-                    visit(key, value)
-                });
-                Ok(())
-            }
+        self.buffer.borrow().scan_over(start, end, visit, |visit| match &self.database {
+            Database::Disk(store) => store.scan(start, end, visit),
+            Database::Memory(store) => FrozenState::scan(store, start, end, &mut |key, value| {
+                store.count_read();
+                visit(key, value)
+            }),
+        })
+    }
+
+    /// Writes a batch on this thread. It survives a crash once a later `flush` has returned. Fails if the store is damaged or full.
+    pub fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
+        self.store_buffer_here()?;
+        match &self.database {
+            Database::Disk(store) => store.write(batch),
+            Database::Memory(store) => store.check().map(|()| store.write(batch)),
         }
     }
 
-    /// Writes a batch, which survives a crash once a later `flush` has returned. Fails if the store is damaged or full.
-    pub fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.write(batch),
-            StateStore::Memory(store) => {
-                store.check()?;
-                store.write(batch);
-                Ok(())
+    /// Makes the changes of `entry_count` log entries visible. The caller sees to it that [`StateStore::store_buffer`] runs.
+    pub(crate) fn add_to_buffer(&self, changes: &Changes, entry_count: u64) -> Result<Fill, StoreFault> {
+        if let Database::Disk(store) = &self.database {
+            store.note_changes(changes);
+        }
+        let fill = self.buffer.borrow().add(changes, entry_count);
+        if fill.bytes > BUFFER_BYTES_MAX {
+            self.store_buffer_here()?;
+        }
+        Ok(fill)
+    }
+
+    pub(crate) fn buffer_fill(&self) -> Fill {
+        self.buffer.borrow().fill()
+    }
+
+    /// Moves what is in the write buffer into the database, on another thread. Fails if the store is damaged or full.
+    pub(crate) async fn store_buffer(&self, platform: &Platform) -> Result<(), StoreFault> {
+        match &self.database {
+            Database::Disk(store) => platform.lookup_pool().run(self.buffer_storer(&**store)?).await,
+            Database::Memory(_) => {
+                self.buffer.borrow().freeze();
+                simulate_work(platform).await;
+                self.store_buffer_here()
             }
         }
     }
@@ -205,49 +274,46 @@ impl StateStore {
     /// Makes everything written before this call durable. The flush itself runs in the blocking pool. Fails if the
     /// store is damaged or full.
     pub async fn flush(&self, platform: &Platform) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => {
-                let work = store.flusher();
-                platform.blocking_pool().run(work).await
-            }
-            StateStore::Memory(store) => {
-                store.check()?;
-                store.flush();
-                Ok(())
-            }
+        if !platform.injected(InjectedBug::FlushSkipsBuffer) {
+            self.store_buffer(platform).await?;
+        }
+        match &self.database {
+            Database::Disk(store) => platform.blocking_pool().run(store.flusher()).await,
+            Database::Memory(store) => store.check().map(|()| store.flush()),
         }
     }
 
-    /// Rows that `get` and `scan` have returned or looked for. Reads of frozen views do not count.
+    /// Rows that `get` and `scan` have returned or looked for in the database. Reads of frozen views do not count.
     pub fn rows_read(&self) -> u64 {
-        match self {
-            StateStore::Disk(store) => store.rows_read(),
-            StateStore::Memory(store) => store.rows_read(),
+        match &self.database {
+            Database::Disk(store) => store.rows_read(),
+            Database::Memory(store) => store.rows_read(),
         }
     }
 
     /// Bytes of changes at which the store flushes by itself.
     pub fn memtable_bytes(&self) -> usize {
-        match self {
-            StateStore::Disk(store) => store.memtable_bytes(),
-            StateStore::Memory(_) => MEMTABLE_BYTES_MIN,
+        match &self.database {
+            Database::Disk(store) => store.memtable_bytes(),
+            Database::Memory(_) => MEMTABLE_BYTES_MIN,
         }
     }
 
     /// Starts compacting the ranges in which tombstones have slowed a scan. Fails if no thread can be started.
     pub fn tidy(&self, platform: &Platform) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.tidy(platform),
-            StateStore::Memory(_) => Ok(()),
+        match &self.database {
+            Database::Disk(store) => store.tidy(platform),
+            Database::Memory(_) => Ok(()),
         }
     }
 
     /// Starts `job` on the state as it is now, so it does not see later writes. On disk it gets a thread of its own.
     /// Fails if that thread cannot be started.
     pub fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.read_frozen(platform, job),
-            StateStore::Memory(store) => {
+        self.store_buffer_here()?;
+        match &self.database {
+            Database::Disk(store) => store.read_frozen(platform, job),
+            Database::Memory(store) => {
                 job(store);
                 Ok(())
             }
@@ -262,23 +328,63 @@ impl StateStore {
         platform: &Platform,
         read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
     ) -> Result<T, StoreFault> {
-        let StateStore::Disk(store) = self else { return read(self) };
-        if let Some(found) = self.read_cached(&read) {
-            return found;
+        match self.read_cached(&read) {
+            Some(found) => found,
+            None => self.read_in_pool(platform, read).await,
         }
+    }
+
+    /// Like [`StateStore::look_up`], for a read that grows with a table. It also leaves the reactor if it needs many rows.
+    pub(crate) async fn look_up_many<T: Send + 'static>(
+        &self,
+        platform: &Platform,
+        read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
+    ) -> Result<T, StoreFault> {
+        match self.read_cached(|state| row_limit::within(ROWS_ON_REACTOR_MAX, state, &read)).flatten() {
+            Some(found) => found,
+            None => self.read_in_pool(platform, read).await,
+        }
+    }
+
+    async fn read_in_pool<T: Send + 'static>(
+        &self,
+        platform: &Platform,
+        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
+    ) -> Result<T, StoreFault> {
+        let store = match &self.database {
+            Database::Disk(store) => store,
+            Database::Memory(store) => return self.store_buffer_here().and_then(|()| read(store)),
+        };
         let (done, result) = oneshot::channel();
         // The caller may have stopped waiting.
         let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Lookup)?;
-        platform.lookup_pool().run(reader).await;
+        let store_buffer = self.buffer_storer(&**store)?;
+        platform.lookup_pool().run(move || store_buffer().map(|()| reader())).await?;
         result.await.map_err(|error| StoreFault::of("read", error))?
     }
 
     /// Runs a read on the reactor. `None` if it would need the disk, or step over many deleted rows.
     pub fn read_cached<T>(&self, read: impl Fn(&dyn FrozenState) -> T) -> Option<T> {
-        let StateStore::Disk(store) = self else { return Some(read(self)) };
+        let Database::Disk(store) = &self.database else { return Some(read(self)) };
         let mut found = None;
         let is_cached = store.read_cached(&mut || found = Some(read(self)));
         found.filter(|_| is_cached)
+    }
+
+    /// Whether `read` needs no disk. The simulator has no cache, so there it says no for every eighth read.
+    pub(crate) fn is_cached(&self, platform: &Platform, read: impl Fn(&dyn FrozenState)) -> bool {
+        match &self.database {
+            Database::Disk(_) => self.read_cached(read).is_some(),
+            Database::Memory(_) => platform.random().below(8) > 0,
+        }
+    }
+
+    /// Runs `job` in the lookup pool, so that what it reads enters the cache. It may see an older state, or not run at all.
+    pub(crate) async fn warm_cache(&self, platform: &Platform, job: FrozenJob) {
+        let Database::Disk(store) = &self.database else { return simulate_work(platform).await };
+        if let Ok(reader) = store.reader(job, ReadKind::Lookup) {
+            platform.lookup_pool().run(reader).await;
+        }
     }
 
     /// Reads a page of a long scan, from one consistent state that is no older than the current one. On disk it gets a
@@ -288,29 +394,42 @@ impl StateStore {
         platform: &Platform,
         read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
     ) -> Result<T, StoreFault> {
-        let store = match self {
-            StateStore::Disk(store) => store,
-            StateStore::Memory(store) => return read(store),
+        let store = match &self.database {
+            Database::Disk(store) => store,
+            Database::Memory(store) => return self.store_buffer_here().and_then(|()| read(store)),
         };
         let (done, result) = oneshot::channel();
         // The caller may have stopped waiting.
         let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Page)?;
-        platform.blocking_pool().start_thread("state-page", reader).map_err(|error| StoreFault::of("read", error))?;
+        let store_buffer = self.buffer_storer(&**store)?;
+        // After a failed write the reader is dropped, which the caller sees as an error.
+        let job = move || _ = store_buffer().map(|()| reader());
+        platform.blocking_pool().start_thread("state-page", job).map_err(|error| StoreFault::of("read", error))?;
         result.await.map_err(|error| StoreFault::of("read", error))?
+    }
+
+    /// Hashes all replicated rows on this thread, so it is for tools and tests. Fails if the store is damaged.
+    pub fn hash(&self) -> Result<u64, StoreFault> {
+        let mut hash = row_hash::RowHash::default();
+        self.scan(&[], Some(row_hash::OWN_ROWS), &mut |key, value| {
+            hash.add(key, value);
+            true
+        })?;
+        Ok(hash.finish())
     }
 
     /// About the bytes that a copy of the state takes on a disk.
     pub fn size_bytes(&self) -> u64 {
-        match self {
-            StateStore::Disk(store) => store.size_bytes(),
-            StateStore::Memory(store) => store.size_bytes(),
+        match &self.database {
+            Database::Disk(store) => store.size_bytes(),
+            Database::Memory(store) => store.size_bytes(),
         }
     }
 
     /// Removes, in the background, the other states that lay in the directory when the store was opened. Call it only
     /// once the state in use is known to be the right one, or the group can replace it.
     pub fn remove_leftovers(&self, platform: &Platform) {
-        if let StateStore::Disk(store) = self {
+        if let Database::Disk(store) = &self.database {
             store.remove_leftovers(platform);
         }
     }
@@ -318,9 +437,9 @@ impl StateStore {
     /// Empties the store, durably and atomically. The old files are removed in the background. Fails if the store is
     /// damaged or full.
     pub fn clear(&self, platform: &Platform) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.clear(platform),
-            StateStore::Memory(_) => self.replace(&[]),
+        match &self.database {
+            Database::Disk(store) => store.clear(platform).map(|()| self.discard_buffer()),
+            Database::Memory(_) => self.replace(&[]),
         }
     }
 
@@ -328,21 +447,52 @@ impl StateStore {
     /// then may the files be opened again or deleted.
     #[must_use]
     pub fn close(&self, platform: &Platform) -> bool {
-        let StateStore::Disk(store) = self else { return true };
+        // The log has whatever cannot be stored.
+        _ = self.store_buffer_here();
+        self.discard_buffer();
+        let Database::Disk(store) = &self.database else { return true };
         store.close(platform)
     }
 
     /// Replaces the whole content, durably and atomically: a crash in the middle leaves the old content. It blocks
     /// until all is written, so it is for tools and tests. Fails if the store is damaged or full.
     pub fn replace(&self, pages: &[Vec<(Vec<u8>, Vec<u8>)>]) -> Result<(), StoreFault> {
-        match self {
-            StateStore::Disk(store) => store.replace(pages),
-            StateStore::Memory(store) => {
-                store.replace(pages);
-                Ok(())
+        match &self.database {
+            Database::Disk(store) => store.replace(pages)?,
+            Database::Memory(store) => store.replace(pages),
+        }
+        self.discard_buffer();
+        Ok(())
+    }
+
+    /// Returns work for any thread, which ends when the database has all changes so far.
+    fn buffer_storer(
+        &self,
+        store: &dyn DiskStore,
+    ) -> Result<impl FnOnce() -> Result<(), StoreFault> + Send + use<>, StoreFault> {
+        let buffer = Arc::clone(&self.buffer.borrow());
+        let end = buffer.end();
+        let write = store.writer()?;
+        Ok(move || buffer.store_up_to(end, &write))
+    }
+
+    fn store_buffer_here(&self) -> Result<(), StoreFault> {
+        match &self.database {
+            Database::Disk(store) => self.buffer_storer(&**store)?(),
+            Database::Memory(store) => {
+                let buffer = self.buffer.borrow();
+                buffer.store_up_to(buffer.end(), &|map| store.check().map(|()| store.write(&map.clone().into_batch())))
             }
         }
     }
+
+    fn discard_buffer(&self) {
+        self.buffer.take();
+    }
+}
+
+async fn simulate_work(platform: &Platform) {
+    platform.clock().sleep(Duration::from_micros(platform.random().below(SIMULATED_WORK_MAX_US))).await;
 }
 
 #[cfg(all(test, feature = "rocksdb"))]

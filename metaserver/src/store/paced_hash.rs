@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn hash_in_steps_equals_the_hash_in_one_piece() {
-        let store = StateStore::Memory(MemoryStore::default());
+        let store = StateStore::in_memory(MemoryStore::default());
         let mut whole = RowHash::default();
         for key in 0..5 {
             let value = vec![key; STEP_BYTES / 2];

@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory; this module manages it")]
 
+mod blob_files;
 pub mod cache;
 pub mod database;
 mod directory;
@@ -20,13 +21,15 @@ use platform::Platform;
 use proto::keys::table;
 use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
 
+use self::blob_files::BlobCollection;
 use self::database::{Tuning, write};
 use self::directory::StateDirectory;
 use self::misses::MissStreak;
 use self::staging::RocksStaging;
 use self::tombstones::{Reports, Tombstones, scan};
-use super::hot::{self, HotRows};
-use super::{Batch, DiskStore, FrozenJob, FrozenState, ReadKind, Staging, StoreFault, Visit};
+use super::changes::Changes;
+use super::hot;
+use super::{DiskStore, FrozenJob, FrozenState, ReadKind, Staging, StoreFault, Visit, Writer};
 
 /// A lookup that has to skip more deleted rows than this in one step leaves the reactor.
 const SKIPPED_ON_REACTOR_MAX: u64 = 5_000;
@@ -35,6 +38,7 @@ const SKIPPED_ON_REACTOR_MAX: u64 = 5_000;
 pub struct RocksStore {
     directory: StateDirectory,
     tombstones: Tombstones,
+    blob_collection: BlobCollection,
     rows_read: Cell<u64>,
     /// While this is set, reads must not go to the disk. The next field records whether a read would have had to.
     is_cache_only: Cell<bool>,
@@ -65,6 +69,7 @@ impl RocksStore {
         RocksStore {
             directory,
             tombstones: Tombstones::default(),
+            blob_collection: BlobCollection::default(),
             rows_read: Cell::default(),
             is_cache_only: Cell::new(false),
             has_missed: Cell::new(false),
@@ -169,21 +174,20 @@ impl DiskStore for RocksStore {
         }
         let key_count = || self.db().ok()?.property_int_value("rocksdb.estimate-num-keys").ok().flatten();
         self.tombstones.check_blobs(now, || key_count().unwrap_or(u64::MAX));
+        self.blob_collection.adjust(platform, self.db()?, self.memtable_bytes())?;
         self.tombstones.compact(platform, || self.db())
     }
 
-    fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
-        let rows = || batch.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
-        if let Err(fault) = write(&*self.db()?, rows()) {
-            // It is unknown how much of the batch was written.
-            *self.directory.hot.borrow_mut() = HotRows::default();
-            return Err(fault);
-        }
-        let deleted_blobs = rows().filter(|(key, value)| value.is_none() && key.first() == Some(&table::BLOB));
+    fn note_changes(&self, changes: &Changes) {
+        let deleted_blobs = changes.rows().filter(|(key, value)| value.is_none() && key.first() == Some(&table::BLOB));
         self.tombstones.note_deleted_blobs(deleted_blobs.count() as u64);
         let mut hot = self.directory.hot.borrow_mut();
-        rows().filter(|(key, _)| hot::is_hot(key)).for_each(|(key, value)| hot.change(key, value));
-        Ok(())
+        changes.rows().filter(|(key, _)| hot::is_hot(key)).for_each(|(key, value)| hot.change(key, value));
+    }
+
+    fn writer(&self) -> Result<Writer, StoreFault> {
+        let db = self.db()?;
+        Ok(Box::new(move |changes| write(&db, changes.rows())))
     }
 
     fn rows_read(&self) -> u64 {
@@ -215,7 +219,7 @@ impl DiskStore for RocksStore {
 
     fn size_bytes(&self) -> u64 {
         let Ok(db) = self.db() else { return 0 };
-        let parts = ["rocksdb.live-sst-files-size", "rocksdb.cur-size-all-mem-tables"];
+        let parts = ["rocksdb.live-sst-files-size", "rocksdb.live-blob-file-size", "rocksdb.cur-size-all-mem-tables"];
         parts.into_iter().filter_map(|name| db.property_int_value(name).ok().flatten()).sum()
     }
 
@@ -328,7 +332,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("bixi-lookup-{}", std::process::id()));
         let path = dir.clone();
         platform::run(|platform| async move {
-            let store = StateStore::Disk(Rc::new(RocksStore::open(&path).expect("open")));
+            let store = StateStore::on_disk(RocksStore::open(&path).expect("open"));
             let key = |number: u32| [b"k".as_slice(), &number.to_be_bytes()].concat();
             store.write(&(0..10_000).map(|at| (key(at), Some(vec![7; 50]))).collect()).expect("write");
             store.flush(&platform).await.expect("flush");

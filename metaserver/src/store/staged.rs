@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::page::rows_of;
 use super::row_hash::RowHash;
-use super::{NewState, Staging, StateStore, StoreFault};
+use super::{Database, NewState, Staging, StateStore, StoreFault};
 
 /// The longest flush in the simulator: long enough for an election, as on a busy disk.
 const SIMULATED_FLUSH_MAX_MS: u64 = 1500;
@@ -21,20 +21,17 @@ const SIMULATED_FLUSH_MAX_MS: u64 = 1500;
 pub(crate) struct StagedState {
     staging: Box<dyn Staging>,
     hash: u64,
-    is_simulated: bool,
+    /// The store whose state it replaces.
+    store: StateStore,
 }
 
 impl StagedState {
     pub(crate) fn beside(store: &StateStore, platform: &Platform) -> Result<StagedState, StoreFault> {
-        let staging = match store {
-            StateStore::Disk(store) => Rc::clone(store).stage(platform)?,
-            StateStore::Memory(store) => store.stage(platform),
+        let staging = match &store.database {
+            Database::Disk(store) => Rc::clone(store).stage(platform)?,
+            Database::Memory(store) => store.stage(platform),
         };
-        Ok(StagedState {
-            staging,
-            hash: RowHash::default().finish(),
-            is_simulated: matches!(store, StateStore::Memory(_)),
-        })
+        Ok(StagedState { staging, hash: RowHash::default().finish(), store: store.clone() })
     }
 
     /// Adds the rows of a page, off the reactor.
@@ -55,7 +52,7 @@ impl StagedState {
     }
 
     pub(crate) async fn flush(&self, platform: &Platform) -> Result<(), StoreFault> {
-        if self.is_simulated {
+        if matches!(self.store.database, Database::Memory(_)) {
             platform.clock().sleep(Duration::from_millis(platform.random().below(SIMULATED_FLUSH_MAX_MS))).await;
         }
         self.run(|state| state.flush()).await
@@ -63,7 +60,7 @@ impl StagedState {
 
     /// Makes it the state in use. It must have been flushed: a crash leaves the old state or what was flushed of this.
     pub(crate) fn activate(self, platform: &Platform) -> Result<(), StoreFault> {
-        self.staging.activate(platform)
+        self.staging.activate(platform).map(|()| self.store.discard_buffer())
     }
 
     async fn run<T: Send + 'static>(

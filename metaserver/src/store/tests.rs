@@ -3,7 +3,6 @@
 #![allow(clippy::disallowed_methods, reason = "the tests look at their directories, and clean up behind themselves")]
 
 use std::path::Path;
-use std::rc::Rc;
 use std::time::Duration;
 
 use platform::Platform;
@@ -56,8 +55,8 @@ fn hash_is_of_its_moment_in_both_stores_and_a_closed_one_can_be_opened_again() {
     let opened = dir.clone();
     let again = dir.clone();
     platform::run(|platform| async move {
-        let rocks = StateStore::Disk(Rc::new(RocksStore::open(&opened).expect("open")));
-        let memory = StateStore::Memory(MemoryStore::default());
+        let rocks = StateStore::on_disk(RocksStore::open(&opened).expect("open"));
+        let memory = StateStore::in_memory(MemoryStore::default());
         let row = |key: &[u8], value: &[u8]| (key.to_vec(), Some(value.to_vec()));
         let mut hashes = Vec::new();
         for store in [&rocks, &memory] {
@@ -83,9 +82,9 @@ fn hash_is_of_its_moment_in_both_stores_and_a_closed_one_can_be_opened_again() {
 
 #[test]
 fn both_stores_keep_the_contract() {
-    contract(&StateStore::Memory(MemoryStore::default()));
+    contract(&StateStore::in_memory(MemoryStore::default()));
     let dir = std::env::temp_dir().join(format!("bixi-state-{}", std::process::id()));
-    contract(&StateStore::Disk(Rc::new(RocksStore::open(&dir).expect("open"))));
+    contract(&StateStore::on_disk(RocksStore::open(&dir).expect("open")));
     let again = RocksStore::open(&dir).expect("open again");
     let row = [&[proto::keys::table::SESSION], b"x".as_slice()].concat();
     assert_eq!(again.get(&row).expect("get"), Some(b"9".to_vec()), "replace is durable");
@@ -133,8 +132,8 @@ fn staged_state_begins_empty_and_replaces_the_old_one_only_when_activated() {
     let dir = std::env::temp_dir().join(format!("bixi-staged-{}", std::process::id()));
     let path = dir.clone();
     platform::run(|platform| async move {
-        let rocks = StateStore::Disk(Rc::new(RocksStore::open(&path).expect("open")));
-        for store in [&rocks, &StateStore::Memory(MemoryStore::default())] {
+        let rocks = StateStore::on_disk(RocksStore::open(&path).expect("open"));
+        for store in [&rocks, &StateStore::in_memory(MemoryStore::default())] {
             let view = || FrozenView::of(store, &platform).expect("view");
             let old = [proto::keys::table::SESSION];
             store.write(&vec![(old.to_vec(), Some(b"1".to_vec()))]).expect("write");
@@ -163,7 +162,7 @@ fn leftovers_go_when_asked_and_a_damaged_state_only_when_it_is_replaced() {
     platform::run(|platform| async move {
         drop(RocksStore::open(&path).expect("open"));
         std::fs::create_dir_all(path.join("state-7/half-written")).expect("leftover");
-        let beside = || StateStore::Disk(Rc::new(RocksStore::open_beside(&path, Default::default()).expect("open")));
+        let beside = || StateStore::on_disk(RocksStore::open_beside(&path, Default::default()).expect("open"));
         close(&beside(), &platform).await;
         assert_eq!(folders(&path), ["state-1", "state-7", "state-beside"]);
         let store = beside();

@@ -6,11 +6,12 @@
 use std::sync::mpsc;
 
 use platform::Platform;
+use platform::injected::InjectedBug;
 use platform::tasks::yield_now;
 use tokio::sync::oneshot;
 
 use super::memory::MemoryStore;
-use super::{FrozenJob, FrozenState, StateStore, StoreFault};
+use super::{Database, FrozenJob, FrozenState, StateStore, StoreFault};
 
 pub struct FrozenView(Source);
 
@@ -22,9 +23,12 @@ enum Source {
 impl FrozenView {
     /// Freezes the state as it is now. Fails if the store is closed or no thread can be started.
     pub fn of(store: &StateStore, platform: &Platform) -> Result<FrozenView, StoreFault> {
-        match store {
-            StateStore::Memory(store) => Ok(FrozenView(Source::Copy(store.copy()))),
-            StateStore::Disk(store) => {
+        if !platform.injected(InjectedBug::ViewSkipsBuffer) {
+            store.store_buffer_here()?;
+        }
+        match &store.database {
+            Database::Memory(store) => Ok(FrozenView(Source::Copy(store.copy()))),
+            Database::Disk(store) => {
                 let (sender, jobs) = mpsc::channel::<FrozenJob>();
                 store.read_frozen(platform, Box::new(move |state| jobs.iter().for_each(|job| job(state))))?;
                 Ok(FrozenView(Source::Thread(sender)))

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use metaserver::consensus::replica::{CatchUpConfig, ReplicaConfig, StartError};
+use metaserver::consensus::shared_changes::SharedChanges;
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use metaserver::server::times::ServerTimes;
@@ -85,6 +86,7 @@ pub struct ReplicaSettings {
     pub catch_up: CatchUpConfig,
     /// How often replicas compare their states.
     pub hash_every: Duration,
+    pub shared_changes: SharedChanges,
 }
 
 impl ReplicaSettings {
@@ -99,6 +101,7 @@ impl ReplicaSettings {
             keep_entries: 1000,
             catch_up: CatchUpConfig::default(),
             hash_every: Duration::from_secs(3600),
+            shared_changes: SharedChanges::default(),
         }
     }
 }
@@ -293,6 +296,7 @@ async fn start_once(start: &ReplicaSpec, distrust: Option<String>) -> Result<Met
         keep_entries: settings.keep_entries,
         catch_up: settings.catch_up,
         hash_every: settings.hash_every,
+        shared_changes: settings.shared_changes.clone(),
     };
     let platform = platform.clone();
     let disk = data_dir.disk.clone();

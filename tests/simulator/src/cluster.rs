@@ -10,6 +10,7 @@ use std::time::Duration;
 use chunkserver::store::Store;
 use client::object::Objects;
 use metaserver::consensus::replica::Replica;
+use metaserver::consensus::shared_changes::SharedChanges;
 use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
@@ -132,6 +133,8 @@ pub struct Cluster {
     pub finalizing: Cell<bool>,
     start_process: StartProcess,
     states: Vec<MemoryStore>,
+    /// See [`Shape::shares_changes`].
+    pub shared_changes: SharedChanges,
     /// Metaservers that have started before. For them, an empty directory means data loss.
     started: RefCell<BTreeSet<usize>>,
     /// Metaservers that may stop because their disk failed, until they are restarted.
@@ -168,6 +171,7 @@ impl Cluster {
             files: Files::default(),
             versions: RefCell::default(),
             states: (0..METAS).map(|_| MemoryStore::default()).collect(),
+            shared_changes: SharedChanges::default(),
             started: RefCell::default(),
             excused: RefCell::default(),
             alive: RefCell::new(Alive {
@@ -259,7 +263,7 @@ impl Cluster {
     /// Simulates the crash of a replica's state. RocksDB's memtables die with the process and only flushed data stays,
     /// so an installed snapshot must have been flushed.
     fn crash_state(&self, index: usize) {
-        let last_snapshot = || StateStore::Memory(self.state(index)).get(&LAST_SNAPSHOT_ROW).ok();
+        let last_snapshot = || StateStore::in_memory(self.state(index)).get(&LAST_SNAPSHOT_ROW).ok();
         let before = last_snapshot();
         self.states[index].crash(|batches| self.draw.below(batches as u64 + 1) as usize);
         if last_snapshot() != before {
@@ -296,7 +300,7 @@ impl Cluster {
         if let Node::Meta(index) = node
             && let Some(rows) = self.previous_of(node).and_then(|previous| previous.state(index))
         {
-            let taken = StateStore::Memory(self.states[index].clone()).replace(&[rows]);
+            let taken = StateStore::in_memory(self.states[index].clone()).replace(&[rows]);
             assert!(taken.is_ok(), "a map takes everything");
             self.has_started_now(index);
         }
@@ -313,7 +317,7 @@ impl Cluster {
         self.older.borrow_mut().insert(node);
         let (Node::Meta(index), Some(previous)) = (node, &self.previous) else { return };
         let mut rows = Vec::new();
-        let read = StateStore::Memory(self.states[index].clone()).scan(&[], None, &mut |key, value| {
+        let read = StateStore::in_memory(self.states[index].clone()).scan(&[], None, &mut |key, value| {
             rows.push((key.to_vec(), value.to_vec()));
             true
         });

@@ -150,6 +150,12 @@ fn run_in<F: Future<Output = ()> + 'static>(shape: Shape, story: impl FnOnce(Rc<
         cluster.violated(Checker::Machine, error.to_string());
     }
     let reached = reached(&cluster);
+    if reached["log has lost its end"] > 0 && reached["damage to a metaserver"] == 0 {
+        cluster.violated(
+            Checker::Replicas,
+            "a replica took its log for damaged, although no fault has damaged one".to_owned(),
+        );
+    }
     if reached.contains_key("log behind a snapshot is gone") && !reached.contains_key("old log entries cannot be read")
     {
         cluster.violated(Checker::Replicas, "a leader trimmed the log behind a snapshot, so another one had to follow");

@@ -158,6 +158,8 @@ pub struct Shape {
     pub segment_size: u64,
     /// Applied entries between flushes of the state.
     pub flush_entries: u64,
+    /// Followers take the leader's changes, as if they were in its process.
+    pub shares_changes: bool,
     /// Entries kept before the flushed index for slow followers.
     pub keep_entries: u64,
     /// Pages of snapshots, and the log that is kept for an absent replica.
@@ -318,6 +320,7 @@ impl Shape {
             checkpoint_records: *draw.pick(&[20, 200, 20_000]),
             segment_size: *draw.pick(&[16 << 10, 64 << 10, 1 << 20]),
             flush_entries: *draw.pick(&[20, 100, 1000]),
+            shares_changes: seed.is_multiple_of(3),
             keep_entries: *meta.pick(&[2, 20, 1000]),
             catch_up: catch_up(&Draw::new(seed ^ 0x7061_6765)),
             reactors: *Draw::new(seed ^ 0x7265_6163).pick(&[1, 1, 2, 3]),

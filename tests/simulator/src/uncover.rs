@@ -117,8 +117,22 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             shape.machine.cut = 0.005;
             work.registers = 2;
         }
-        InjectedBug::ApplyLooksAtClock => rates.clock_jump = often(5),
-        InjectedBug::ConditionBeforeLog => {
+        InjectedBug::ApplyLooksAtClock => {
+            rates.clock_jump = often(5);
+            shape.shares_changes = false;
+        }
+        InjectedBug::ChangesTakenOverGap => {
+            // A follower that has been away gets many committed entries at once.
+            *rates = Rates { split: often(6), ..Rates::default() };
+            shape.shares_changes = true;
+        }
+        InjectedBug::FlushSkipsBuffer => {
+            // The power must be cut before the next flush, and a segment must have ended within the write buffer.
+            *rates = Rates { power_cut: often(3), ..Rates::default() };
+            work.think /= 8;
+            (shape.flush_entries, shape.keep_entries, shape.segment_size) = (20, 1, 4 << 10);
+        }
+        InjectedBug::ConditionBeforeLog | InjectedBug::ReadAheadRowsKept => {
             work.registers = 1;
             work.mix = [0.5, 6.0, 1.0, 1.5, 0.0, 0.0, 0.0, 0.0];
             work.think /= 4;
@@ -198,6 +212,10 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             rates.meta_trap = often(3);
             shape.machine.disk_write.1 = Duration::from_millis(2);
         }
+        InjectedBug::OldSectorTakenForDamage => {
+            *rates = Rates { crash_meta: often(6), ..Rates::default() };
+            (shape.flush_entries, shape.keep_entries, shape.segment_size) = (20, 2, 64 << 10);
+        }
         InjectedBug::TrimBeforeFlush => {
             rates.power_cut = often(8);
             (shape.flush_entries, shape.keep_entries, shape.segment_size) = (20, 2, 16 << 10);
@@ -206,7 +224,10 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             rates.meta_damage = often(5);
             shape.damages = vec![Damage::Emptied];
         }
-        InjectedBug::SnapshotOfLiveState | InjectedBug::SnapshotOverLeftovers | InjectedBug::SnapshotLogTrimmed => {
+        InjectedBug::ViewSkipsBuffer
+        | InjectedBug::SnapshotOfLiveState
+        | InjectedBug::SnapshotOverLeftovers
+        | InjectedBug::SnapshotLogTrimmed => {
             // Many snapshots that take long, while commands go on and leaders change.
             *rates = Rates { crash_meta: often(2), meta_trap: often(1), split: often(6), ..Rates::default() };
             work.think /= 3;

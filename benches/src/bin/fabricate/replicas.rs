@@ -129,7 +129,7 @@ impl StateEngine for Rocks {
     fn open<'a>(&'a self, _: &'a Platform, data_dir: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
         Box::pin(async move {
             let store = RocksStore::open(data_dir.disk.path()).map_err(|fault| fault.to_string())?;
-            Ok(OpenedState { store: StateStore::Disk(Rc::new(store)), damage: None })
+            Ok(OpenedState { store: StateStore::on_disk(store), damage: None })
         })
     }
 }

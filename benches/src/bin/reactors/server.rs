@@ -135,10 +135,11 @@ async fn start_replica(peers: &Peers, dir: &Path) {
         keep_entries: 1000,
         catch_up: CatchUpConfig::default(),
         hash_every: Duration::from_secs(3600),
+        shared_changes: Default::default(),
     };
     let platform = peers.platform().clone();
     let disk = platform.open_disk(dir).expect("a directory");
-    let state = StateStore::Disk(Rc::new(RocksStore::open(dir).expect("an empty state")));
+    let state = StateStore::on_disk(RocksStore::open(dir).expect("an empty state"));
     let name = REPLICA.to_owned();
     let times = Default::default();
     let keyring = Default::default();

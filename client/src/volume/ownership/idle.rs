@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use platform::clock::Instant;
 use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::level;
-use proto::volume::VolumeRow;
+use proto::volume::{VolumeFilter, VolumeRow};
 
 use super::recover::AttachOptions;
-use crate::volume::admin::{level_of, list, named};
+use crate::volume::admin::{level_of, list_only, named};
 use crate::volume::config::MaintenanceConfig;
 use crate::volume::context::VolumeContext;
 use crate::volume::device::Volume;
@@ -32,7 +32,7 @@ const POSTPONED: u32 = 200;
 pub fn start_idle_maintenance(context: VolumeContext, config: MaintenanceConfig) {
     let platform = context.meta.platform().clone();
     let worker =
-        IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new(), in_use: BTreeSet::new() };
+        IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new(), waiting: BTreeSet::new() };
     platform.spawn_worker(worker).detach();
 }
 
@@ -42,8 +42,8 @@ struct IdleMaintenance {
     is_started: bool,
     /// Volumes whose maintenance could not finish: at which revision, and when.
     postponed: BTreeMap<u64, (u64, Instant)>,
-    /// Volumes that had clients at the last look. One that is detached now may be on its way to another node.
-    in_use: BTreeSet<u64>,
+    /// Volumes that waited for maintenance at the last look. One that was detached since may be on its way to another node.
+    waiting: BTreeSet<u64>,
 }
 
 impl Worker for IdleMaintenance {
@@ -69,14 +69,13 @@ impl IdleMaintenance {
     /// Picks a volume that needs maintenance, if there is one, and maintains it.
     async fn maintain_one(&mut self) -> Result<(), VolumeError> {
         let clock = self.context.meta.platform().clock().clone();
-        let mut rows = list(&self.context.meta).await?;
-        let in_use = rows.iter().filter(|row| row.has_owner() && !row.is_maintained).map(|row| row.id).collect();
-        let was_in_use = std::mem::replace(&mut self.in_use, in_use);
-        rows.retain(|row| !was_in_use.contains(&row.id));
+        let mut rows = list_only(&self.context.meta, VolumeFilter::NeedingMaintenance).await?;
         // A maintenance owner, possibly this process, may have stopped without detaching.
         let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.context.meta.session();
         let is_free = |row: &VolumeRow| !row.has_owner() || row.is_maintained && is_left(row);
-        rows.retain(|row| (row.is_untidy || row.is_flattening) && is_free(row));
+        rows.retain(is_free);
+        let was_waiting = std::mem::replace(&mut self.waiting, rows.iter().map(|row| row.id).collect());
+        rows.retain(|row| was_waiting.contains(&row.id));
         let patience = self.config.idle * POSTPONED;
         self.postponed.retain(|_, (_, since)| clock.now().saturating_since(*since) < patience);
         rows.retain(|row| self.postponed.get(&row.id).is_none_or(|(revision, _)| *revision != row.revision));

@@ -12,15 +12,14 @@ use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
-use proto::volume::{Held, NoteHeldBytes, SnapshotRow, VolumeRow};
+use proto::volume::{Held, NoteHeldBytes, SnapshotRow, VolumeFilter, VolumeRow};
 use types::checksum::crc64;
-use types::volume::split_account;
 
 use super::read_root;
 use super::unique::only_in;
 use crate::chunk::reader::ChunkReader;
 use crate::meta::MetaClient;
-use crate::volume::admin::{chunks, list, named, snapshots};
+use crate::volume::admin::{chunks, list_only, named, snapshots};
 use crate::volume::convert::meta_error;
 use crate::volume::error::VolumeError;
 use crate::volume::index::mapped::Mapped;
@@ -43,7 +42,7 @@ pub fn start_snapshot_meter(meta: MetaClient, reader: ChunkReader) {
 /// An index cannot be read, or the volume or a snapshot has gone meanwhile.
 #[boxed(?Send)]
 pub async fn measure_snapshots(meta: &MetaClient, reader: &ChunkReader, row: &VolumeRow) -> Result<(), VolumeError> {
-    if !is_metered(row) {
+    if !VolumeFilter::Metered.accepts(row) {
         return Ok(());
     }
     let mut all = snapshots(meta, row.id()).await?;
@@ -64,10 +63,6 @@ pub async fn measure_snapshots(meta: &MetaClient, reader: &ChunkReader, row: &Vo
         }
     }
     Ok(())
-}
-
-fn is_metered(row: &VolumeRow) -> bool {
-    row.snapshots_made > 0 && split_account(&row.name).0.is_some()
 }
 
 /// Counts the bytes of a snapshot that the index at `root` does not have. Data that a clone reads from its base is
@@ -109,12 +104,13 @@ impl Worker for SnapshotMeter {
     }
 
     async fn step(&mut self) -> StepResult {
-        let rows =
-            list(&self.meta).await.map_err(|error| Problem::new("volumes could not be listed", error, PERIOD))?;
+        let rows = list_only(&self.meta, VolumeFilter::Metered)
+            .await
+            .map_err(|error| Problem::new("volumes could not be listed", error, PERIOD))?;
         let mut problem = None;
         let before = std::mem::take(&mut self.measured);
         let clock = self.meta.platform().clock().clone();
-        for listed in rows.iter().filter(|row| is_metered(row)) {
+        for listed in &rows {
             if before.get(&listed.id) == Some(&listed.revision) {
                 self.measured.insert(listed.id, listed.revision);
                 continue;

@@ -157,6 +157,12 @@ impl Device {
         self.files.borrow().iter().map(|(name, file)| (name.clone(), file.borrow().len())).collect()
     }
 
+    pub(crate) fn content(&self, name: &str) -> Option<Vec<u8>> {
+        let files = self.files.borrow();
+        let file = files.get(name)?.borrow();
+        Some(file.read(0, (file.len() as usize).next_multiple_of(BLOCK)).to_vec())
+    }
+
     /// Restores from `image` the files whose names `chosen` accepts. Such files that the image does not have are
     /// removed.
     pub(crate) fn restore_files(&self, image: &DiskImage, chosen: impl Fn(&str) -> bool) {

@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod identity;
 pub mod journal;
 pub mod log_record;
+pub mod log_sector;
 pub mod packed;
 pub mod record;
 pub mod store_files;

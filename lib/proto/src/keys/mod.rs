@@ -24,6 +24,7 @@
 //! | event queue | `17` target | EventQueueRow |
 //! | event | `18` target escaped, sequence u64 | EventRow |
 //! | clone that is being filled | `19` name | CloneRow |
+//! | bucket of an account | `1a` account escaped, bucket u64 | empty |
 //! | object | `20` partition u16, bucket u64, key bytes | ObjectRow |
 //! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
@@ -364,6 +365,21 @@ pub fn lifecycle_scan(bucket: BucketId) -> Vec<u8> {
 
 pub fn account_usage(account: &str) -> Vec<u8> {
     Key::table(table::ACCOUNT_USAGE).bytes(account.as_bytes()).0
+}
+
+pub fn owned_bucket(account: &str, bucket: BucketId) -> Vec<u8> {
+    Key(owned_buckets(account)).u64(bucket.0).0
+}
+
+/// The buckets of an account that have a name.
+pub fn owned_buckets(account: &str) -> Vec<u8> {
+    Key::table(table::OWNED_BUCKET).escaped(account.as_bytes()).0
+}
+
+/// The bucket whose tree or snapshots a row belongs to.
+pub fn tree_of(key: &[u8]) -> Option<BucketId> {
+    let [table::TREE_ROW | table::TREE_BUCKET | table::FLAT_WITH_HISTORY, rest @ ..] = key else { return None };
+    rest.first_chunk().map(|bucket| BucketId(u64::from_be_bytes(*bucket)))
 }
 
 /// A version that was deleted while its bucket was being migrated.

@@ -22,6 +22,7 @@ pub const ACCOUNT_USAGE: u8 = 0x16;
 pub const EVENT_QUEUE: u8 = 0x17;
 pub const EVENT: u8 = 0x18;
 pub const CLONE: u8 = 0x19;
+pub const OWNED_BUCKET: u8 = 0x1a;
 pub const OBJECT: u8 = 0x20;
 pub const OLD_VERSION: u8 = 0x21;
 pub const UPLOAD: u8 = 0x22;

@@ -45,6 +45,26 @@ pub struct ChangeTree {
     /// A write fails with EAGAIN unless its file has this version. Since feature level 27.
     #[prost(uint64, optional, tag = "5")]
     pub if_version: Option<u64>,
+    /// A change that follows a write to the same file. Both are applied, or neither. Since feature level 31.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub after_write: Option<Box<AfterWrite>>,
+}
+
+/// A change of attributes that shares its command with the buffered writes before it. It does not set the size.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AfterWrite {
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    #[prost(message, required, tag = "2")]
+    pub set: SetAttributes,
+}
+
+impl ChangeTree {
+    /// The feature level since which the cluster knows it.
+    pub fn level(&self) -> u64 {
+        let own = if self.after_write.is_some() { level::WRITES_WITH_ATTRIBUTES } else { level::TREES };
+        self.change.as_ref().map_or(own, |change| change.level().max(own))
+    }
 }
 
 /// The operations of a mount.
@@ -106,6 +126,7 @@ impl Change {
     pub fn level(&self) -> u64 {
         match self {
             Change::CreateUnnamed(_) | Change::RenameWithWhiteout(_) | Change::CopyRange(_) => level::LINUX_FILES,
+            Change::ReserveLocks(ReserveLocks { is_recallable: true, .. }) => level::RECALLABLE_LOCKS,
             Change::ReserveInodes(_) | Change::ReserveLocks(_) | Change::ReturnLocks(_) => level::WRITE_BACK,
             Change::Join(_)
             | Change::HoldDelegations(_)
@@ -353,6 +374,9 @@ pub struct SetLock {
 pub struct ReserveLocks {
     #[prost(uint64, tag = "1")]
     pub inode: u64,
+    /// See [`Lock::is_recallable`]. Such a reservation also takes the place of the session's own locks.
+    #[prost(bool, tag = "2")]
+    pub is_recallable: bool,
 }
 
 /// Replaces the session's reservation by the locks that it holds. Without a reservation it does nothing.

@@ -28,7 +28,7 @@ pub struct AskTree {
     /// From a mount with write-back, whose own delegations a question does not revoke.
     #[prost(uint64, tag = "5")]
     pub session: u64,
-    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30")]
+    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31")]
     pub question: Option<Question>,
 }
 
@@ -86,6 +86,15 @@ pub enum Question {
     /// A lock of the kind `Unlocked` gives the place up.
     #[prost(message, tag = "30")]
     AwaitLock(SetLock),
+    /// Waits a moment for other clients to want locks that a session has reserved. Fails with ENOLCK if the session has ended.
+    #[prost(message, tag = "31")]
+    LockRecalls(AskLockRecalls),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskLockRecalls {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -193,6 +202,9 @@ pub struct TreeView {
     pub delegation: Option<Delegation>,
     #[prost(message, optional, boxed, tag = "18")]
     pub mounts: Option<Box<MountsView>>,
+    /// The files whose reserved locks the mount has to give back.
+    #[prost(uint64, repeated, tag = "19")]
+    pub recalled_inodes: Vec<u64>,
 }
 
 impl TreeView {

@@ -350,6 +350,9 @@ pub struct Lock {
     /// It stands for all locks of the session on this file, and excludes every lock of another. Since feature level 17.
     #[prost(bool, tag = "8")]
     pub is_reservation: bool,
+    /// The reservation belongs to no delegation, and its mount asks the leader for recalls. Since feature level 31.
+    #[prost(bool, tag = "9")]
+    pub is_recallable: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -1,8 +1,9 @@
 //! The commands and queries of volumes.
 
-use prost::Message;
+use prost::{Enumeration, Message};
+use types::volume::split_account;
 
-use super::rows::{Encryption, Format, Held, Provisioning, Qos, WantedSize};
+use super::rows::{Encryption, Format, Held, Provisioning, Qos, VolumeRow, WantedSize};
 use crate::rows::{ExtentRow, RedundancyRow};
 use crate::snapshot_request::OwnerProgress;
 
@@ -13,6 +14,37 @@ pub struct NoteFormat {
     pub volume: u64,
     #[prost(enumeration = "Format", tag = "2")]
     pub format: i32,
+}
+
+/// Asks for volumes in the order of their names. Leaders of earlier releases answer with all volumes.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskVolumes {
+    #[prost(enumeration = "VolumeFilter", tag = "1")]
+    pub filter: i32,
+    /// The last name of the page before.
+    #[prost(string, tag = "2")]
+    pub after: String,
+    #[prost(uint32, optional, tag = "3")]
+    pub max: Option<u32>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum VolumeFilter {
+    All = 0,
+    /// Those that wait for compaction or flattening.
+    NeedingMaintenance = 1,
+    /// Those whose snapshots count against a tenant's quota.
+    Metered = 2,
+}
+
+impl VolumeFilter {
+    pub fn accepts(self, row: &VolumeRow) -> bool {
+        match self {
+            VolumeFilter::All => true,
+            VolumeFilter::NeedingMaintenance => row.is_untidy || row.is_flattening,
+            VolumeFilter::Metered => row.snapshots_made > 0 && split_account(&row.name).0.is_some(),
+        }
+    }
 }
 
 /// Asks for the volume of a number, also in the trash.

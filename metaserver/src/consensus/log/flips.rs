@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use platform::buffer::BLOCK;
 use platform::disk::Open;
 use platform::fault::DiskFault;
 use proto::disk::log_record::{HEADER_LEN, LogRecord};
+use proto::disk::log_sector::{FIRST_STAMPED, PAYLOAD, SECTOR, is_stamped};
 
+use super::content::{Content, block_payload};
+use super::segments::number_of;
 use super::tests::{config, story};
-use super::{LogEntry, LogError, LogWriter, Tail, Vote};
+use super::{LogConfig, LogEntry, LogError, LogWriter, Tail, Vote};
 
 const SEGMENT: u64 = 64 << 10;
 
@@ -19,7 +21,8 @@ fn entry(index: u64, len: usize) -> LogEntry {
 }
 
 /// Which bytes of a segment belong to no record.
-fn free(bytes: &[u8]) -> Vec<bool> {
+fn free(file: &[u8], segment: u64) -> Vec<bool> {
+    let bytes = Content::of(file.to_vec(), segment).bytes;
     let mut free = vec![true; bytes.len()];
     let mut at = 0;
     while at < bytes.len() {
@@ -28,15 +31,23 @@ fn free(bytes: &[u8]) -> Vec<bool> {
                 free[at..at + HEADER_LEN + record.data.len()].fill(false);
                 at += used;
             }
-            Err(_) => at = (at + 1).next_multiple_of(BLOCK),
+            Err(_) => at = (at + 1).next_multiple_of(block_payload(segment)),
         }
     }
-    free
+    match is_stamped(segment) {
+        true => free.chunks(PAYLOAD).flat_map(|payload| [payload, &[true; SECTOR - PAYLOAD]].concat()).collect(),
+        false => free,
+    }
 }
 
 #[test]
 fn every_bit_flip_in_a_log_is_noticed_or_hits_unused_bytes() {
+    [1, FIRST_STAMPED].into_iter().for_each(flip_every_byte);
+}
+
+fn flip_every_byte(first_segment: u64) {
     story(|sim| async move {
+        let config = |segment_size| LogConfig { first_segment, ..config(segment_size) };
         let open = || sim.node("n").open_disk(Path::new("/d")).expect("disk");
         let (mut log, _) = LogWriter::open(open(), config(SEGMENT)).await.expect("open");
         log.append(Some(Vote { term: 1, vote: 1, commit: 0, snapshot: Some(0) }), None, &[entry(1, 100)])
@@ -60,7 +71,8 @@ fn every_bit_flip_in_a_log_is_noticed_or_hits_unused_bytes() {
         let mut outcomes: BTreeMap<&str, usize> = BTreeMap::new();
         for (file, len) in sim.disk_files("n", Path::new("/d")) {
             let opened = open().open(&file, Open::Existing).await.expect("segment");
-            let free = free(&opened.read_at(0, len as usize).await.expect("read"));
+            let free =
+                free(&opened.read_at(0, len as usize).await.expect("read"), number_of(&file).expect("a segment"));
             sim.crash("n");
             for offset in 0..len {
                 sim.restore_disk("n", Path::new("/d"), &image);

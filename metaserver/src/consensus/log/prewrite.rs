@@ -1,4 +1,4 @@
-//! Keeps the file of the next segment ready, filled with zeros, and reuses trimmed segments for it.
+//! Keeps a file of zeros ready for the next segment, in case there is no spare. It reuses trimmed segments for that.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,6 +8,8 @@ use platform::Platform;
 use platform::buffer::Buffer;
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::worker::{Next, StepResult, Worker};
+
+use super::spares::Spares;
 
 /// A file of zeros that becomes the next segment: a block that was written before is flushed twice
 /// as fast as one that was not.
@@ -28,10 +30,12 @@ const AHEAD_RETRY: Duration = Duration::from_secs(10);
 const AHEAD_PAUSE_SHORT: Duration = Duration::from_millis(1);
 
 /// State shared by a log's writer and its segment prewriter.
-#[derive(Default)]
 pub struct PrewriteState {
     /// A prewritten segment is ready.
     ready: Cell<bool>,
+    pub(super) spares: Spares,
+    /// The file of the present segment was not written before.
+    is_current_new: Cell<bool>,
     /// Bytes of the present segment that are used.
     pub(super) used: Cell<u64>,
     /// A trimmed segment's file may be reused for the next prewritten one.
@@ -42,17 +46,29 @@ pub struct PrewriteState {
 
 impl PrewriteState {
     /// The state of a directory that holds these files.
-    pub(super) fn found(names: &[String]) -> PrewriteState {
-        PrewriteState { ready: Cell::new(names.iter().any(|name| name == AHEAD)), ..PrewriteState::default() }
+    pub(super) fn found(names: &[String], spares: Spares) -> PrewriteState {
+        PrewriteState {
+            ready: Cell::new(names.iter().any(|name| name == AHEAD)),
+            spares,
+            used: Cell::new(0),
+            is_current_new: Cell::new(false),
+            takes_old: Cell::new(false),
+            is_renaming: Cell::new(false),
+        }
     }
 
-    /// Opens the file of a new segment: the one that was written ahead, if there is one.
+    /// Whether the next segment would be quicker to flush than the current one.
+    pub(super) fn has_better_file(&self) -> bool {
+        self.is_current_new.get() && (self.ready.get() || self.spares.has_any())
+    }
+
+    /// Opens the file of a new segment: a spare or the one that was written ahead, if there is one.
     pub(super) async fn open_next(&self, disk: &Disk, name: &str) -> Result<File, DiskError> {
-        if self.ready.replace(false) {
-            disk.rename(AHEAD, name).await?;
-            return disk.open(name, Open::Existing).await;
-        }
-        disk.open(name, Open::CreateNew).await
+        let written = self.spares.take().or_else(|| self.ready.replace(false).then(|| AHEAD.to_owned()));
+        self.is_current_new.set(written.is_none());
+        let Some(written) = written else { return disk.open(name, Open::CreateNew).await };
+        disk.rename(&written, name).await?;
+        disk.open(name, Open::Existing).await
     }
 
     /// Removes a segment's file, or reuses it if possible: freeing its blocks and allocating new ones costs flushes.
@@ -101,6 +117,9 @@ impl Worker for SegmentPrewriter {
         let ahead = &self.ahead;
         if Rc::strong_count(ahead) == 1 {
             return Ok(Next::Done);
+        }
+        if let Err(error) = ahead.spares.remove_if_room_is_short(&self.disk).await {
+            tracing::warn!(%error, "a spare log segment stays on the disk until the next start");
         }
         if !std::mem::replace(&mut self.has_waited, true) || ahead.ready.get() || ahead.is_renaming.get() {
             return Ok(Next::After(AHEAD_PERIOD));

@@ -8,6 +8,8 @@ use platform::disk::{Disk, DiskError, Open};
 use proto::disk::log_record::{LogKind, LogRecord};
 use types::ids::StoreId;
 
+use super::content::{Content, block_payload};
+
 /// Bytes that are read at once.
 const STEP: usize = 1 << 20;
 
@@ -40,14 +42,16 @@ pub(super) struct Wanted {
 impl Wanted {
     /// The data of the entries, in order. `None` if any record up to the last is missing: it might have overwritten an
     /// entry that was never committed.
-    pub(super) fn pick(&self, bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+    pub(super) fn pick(&self, file: Vec<u8>) -> Option<Vec<Vec<u8>>> {
+        let bytes = Content::of(file, self.segment).bytes;
+        let block = block_payload(self.segment);
         let mut found = BTreeMap::new();
         let mut at = 0;
         let mut sequence = None;
         while sequence != Some(self.last_sequence) {
             let Ok((record, used)) = LogRecord::decode(bytes.get(at..)?) else {
                 // Each write is padded to a whole block, and the next begins with a record.
-                at = (!at.is_multiple_of(BLOCK)).then(|| at.next_multiple_of(BLOCK))?;
+                at = (!at.is_multiple_of(block)).then(|| at.next_multiple_of(block))?;
                 continue;
             };
             let follows = sequence.is_none_or(|before: u64| before.checked_add(1) == Some(record.sequence));

@@ -8,17 +8,15 @@
 
 use std::collections::BTreeMap;
 
-use platform::buffer::BLOCK;
 use platform::disk::Disk;
-use proto::disk::log_record::{HEADER_LEN, LogKind, LogRecord, resembles, span};
+use platform::injected::{InjectedBug, InjectedBugs};
+use proto::disk::log_record::{LogKind, LogRecord};
 use types::ids::StoreId;
 
+use super::content::{Content, block_payload};
 use super::read::read_file;
 use super::segments::{Segment, name};
 use super::{LogEntry, LogError, Recovered, Tail, Vote};
-
-/// What a device writes atomically, bytes.
-const SECTOR: usize = 512;
 
 pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
@@ -46,15 +44,20 @@ pub(super) struct Scan {
     mark: (u64, u64),
     /// What follows the last valid record.
     tail: Tail,
-    /// The offset from which the last segment read holds only zeros.
+    /// The offset from which the last segment read holds nothing of its own.
     pub(super) content_end: u64,
     /// If set, the scan stops at rot instead of failing. A replica must never resume from a log that was read in this
     /// way.
     cut_at_rot: bool,
+    injected: InjectedBugs,
 }
 
 impl Scan {
-    pub(super) fn new(store: StoreId, cut_at_rot: bool) -> Scan {
+    pub(super) fn up_to_rot(store: StoreId) -> Scan {
+        Scan { cut_at_rot: true, ..Scan::new(store, InjectedBugs::default()) }
+    }
+
+    pub(super) fn new(store: StoreId, injected: InjectedBugs) -> Scan {
         Scan {
             store,
             entries: BTreeMap::new(),
@@ -66,12 +69,15 @@ impl Scan {
             mark: (0, 0),
             tail: Tail::Whole,
             content_end: 0,
-            cut_at_rot,
+            cut_at_rot: injected.has(InjectedBug::LogCutAtRot),
+            injected,
         }
     }
 
     pub(super) async fn segment(&mut self, disk: &Disk, number: u64) -> Result<(), LogError> {
-        let bytes = read_file(disk, &name(number)).await?;
+        let content = Content::of(read_file(disk, &name(number)).await?, number);
+        let bytes = &content.bytes;
+        let mut valid_end = 0;
         let mut at = 0;
         while at < bytes.len() {
             match LogRecord::decode(&bytes[at..]) {
@@ -81,18 +87,21 @@ impl Scan {
                 Ok((record, used)) if record.segment == number => {
                     self.take(record);
                     at += used;
+                    valid_end = at;
                 }
                 _ => {
                     // The first invalid record decides: a write begins only when the one before it is durable.
                     if self.tail == Tail::Whole {
-                        self.tail = self.verdict(&bytes[at..], number);
+                        self.tail = content.verdict(self.store, valid_end, at);
                     }
-                    at = (at + 1).next_multiple_of(BLOCK);
+                    at = (at + 1).next_multiple_of(block_payload(number));
                 }
             }
         }
-        let written = bytes.chunks(BLOCK).rposition(|block| block.iter().any(|byte| *byte != 0));
-        self.content_end = written.map_or(0, |last| ((last + 1) * BLOCK) as u64);
+        if self.injected.has(InjectedBug::OldSectorTakenForDamage) && content.has_earlier_sectors() {
+            self.tail = Tail::Bad;
+        }
+        self.content_end = content.file_end(valid_end);
         let last_index = self.entries.last_key_value().map_or(0, |(index, _)| *index);
         self.segments.push(Segment { last_index, last_sequence: self.last_sequence, ..Segment::empty(number) });
         Ok(())
@@ -141,33 +150,6 @@ impl Scan {
         self.vote = Vote { term: record.term, vote: record.extra, commit: record.index, snapshot };
     }
 
-    /// Classifies invalid bytes at a position where a record should begin. Sectors that a power cut left out of a write
-    /// read as zeros, because a segment never holds old data.
-    fn verdict(&self, bytes: &[u8], segment: u64) -> Tail {
-        // `bytes` ends with the file, whose length is a multiple of the block.
-        if bytes[..rest(bytes.len(), BLOCK)].iter().all(|byte| *byte == 0) {
-            return Tail::Whole;
-        }
-        if !resembles(bytes, self.store, segment) {
-            // The middle of a record whose beginning never arrived.
-            return Tail::Torn;
-        }
-        // Of a record whose header cannot be trusted only the header's own sectors are known.
-        let len = span(bytes).unwrap_or(HEADER_LEN);
-        if len > bytes.len() {
-            return Tail::Torn;
-        }
-        let mut at = 0;
-        while at < len {
-            let end = (at + rest(bytes.len() - at, SECTOR)).min(len);
-            if bytes[at..end].iter().all(|byte| *byte == 0) {
-                return Tail::Torn;
-            }
-            at = end;
-        }
-        Tail::Bad
-    }
-
     /// The first missing record, if a later one says that it was flushed.
     pub(super) fn rot(&self) -> Option<LogError> {
         let sequence = self.gap.filter(|gap| self.mark.0 >= *gap)?;
@@ -201,13 +183,5 @@ impl Scan {
             segments: self.segments,
             last_sequence: self.last_sequence,
         })
-    }
-}
-
-/// Bytes to the next multiple of `unit` of a position that has `left` bytes before the file's end.
-fn rest(left: usize, unit: usize) -> usize {
-    match left % unit {
-        0 => unit.min(left),
-        rest => rest,
     }
 }

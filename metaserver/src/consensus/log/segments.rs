@@ -95,7 +95,7 @@ pub(crate) struct Segments {
     is_current_written: Cell<bool>,
     /// Archived files that do not lead up to this log, because they are from an earlier incarnation or the log was
     /// restored from an older copy.
-    strays: RefCell<Vec<String>>,
+    strays: RefCell<Vec<Segment>>,
     ahead: Weak<PrewriteState>,
     is_trimming: Cell<bool>,
 }
@@ -121,7 +121,7 @@ impl Segments {
         for segment in names.iter().filter_map(|name| Segment::archived_as(name)) {
             match own.contains(&segment.number) {
                 true => self.archived.get_mut().push_back(segment),
-                false => self.strays.get_mut().push(segment.file_name()),
+                false => self.strays.get_mut().push(segment),
             }
         }
     }
@@ -198,7 +198,7 @@ impl Segments {
         let wanted =
             Wanted { store: self.store, segment: segment.number, entries, last_sequence: segment.last_sequence };
         let why = match read_file(&self.disk, &file).await {
-            Ok(bytes) => match platform.blocking_pool().run(move || wanted.pick(&bytes)).await {
+            Ok(bytes) => match platform.blocking_pool().run(move || wanted.pick(bytes)).await {
                 Some(data) => return Ok(StoredEntries { first_index, data }),
                 None => format!("{file} is damaged"),
             },
@@ -240,7 +240,7 @@ impl Segments {
             let Some(segment) = self.closed.borrow().front().cloned().filter(is_due) else { return Ok(()) };
             if segment.entries.is_empty() || !is_kept(segment.entries.end - 1, 1) {
                 self.closed.borrow_mut().pop_front();
-                self.discard(platform, &segment.file_name()).await?;
+                self.discard(platform, &segment).await?;
                 continue;
             }
             let archived = Segment { is_archived: true, ..segment };
@@ -258,10 +258,10 @@ impl Segments {
             if oldest.is_none_or(|last_index| is_kept(last_index, self.archived_count())) {
                 break;
             }
-            unneeded.extend(self.archived.borrow_mut().pop_front().map(|segment| segment.file_name()));
+            unneeded.extend(self.archived.borrow_mut().pop_front());
         }
-        for file in unneeded {
-            match self.discard(platform, &file).await {
+        for segment in unneeded {
+            match self.discard(platform, &segment).await {
                 // An operator may delete archived segments.
                 Ok(()) | Err(DiskError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
@@ -270,10 +270,15 @@ impl Segments {
         Ok(())
     }
 
-    async fn discard(&self, platform: &Platform, file: &str) -> Result<(), DiskError> {
+    async fn discard(&self, platform: &Platform, segment: &Segment) -> Result<(), DiskError> {
         // Without the writer the replica has stopped, and the next start finds the file again.
         let Some(ahead) = self.ahead.upgrade() else { return Ok(()) };
-        ahead.discard(&self.disk, file).await?;
+        let file = segment.file_name();
+        if ahead.spares.keep(&self.disk, segment.number, &file).await? {
+            platform.cover("log segment kept for reuse");
+        } else {
+            ahead.discard(&self.disk, &file).await?;
+        }
         platform.cover("log segment removed");
         Ok(())
     }

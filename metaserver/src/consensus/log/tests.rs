@@ -52,6 +52,22 @@ fn segment_of_an_earlier_start_gives_up_the_zeros_behind_its_records() {
 }
 
 #[test]
+fn last_record_keeps_its_blocks_of_zeros_over_several_starts() {
+    story(|sim| async move {
+        let open = async || {
+            let disk = sim.node("n").open_disk(Path::new("/d")).expect("disk");
+            LogWriter::open(disk, config(64 << 10)).await.expect("open")
+        };
+        let entries = [LogEntry { data: vec![0; 9000], ..entry(1) }];
+        open().await.0.append(None, None, &entries).await.expect("append");
+        for _ in 0..2 {
+            sim.crash("n");
+            assert!(open().await.1.entries == entries);
+        }
+    });
+}
+
+#[test]
 fn flushed_records_survive_a_crash_over_segments() {
     story(|sim| async move {
         let disk = sim.node("n").open_disk(Path::new("/d")).expect("disk");

@@ -22,6 +22,7 @@ use types::ids::{ClusterId, StoreId};
 use types::redundancy::Redundancy;
 
 use crate::consensus::replica::{CatchUpConfig, Replica, ReplicaConfig, ReplicaError};
+use crate::consensus::shared_changes::SharedChanges;
 use crate::server::MetaServer;
 use crate::server::keyring::Keyring;
 use crate::server::times::ServerTimes;
@@ -54,6 +55,8 @@ pub(super) struct Group {
     /// The requests that are answered as an older program answers what it does not know.
     pub(super) refuses: Cell<fn(&Request) -> bool>,
     pub(super) page_delay_ms: Cell<u64>,
+    /// Replicas that start while it is set behave as if they were in one process.
+    pub(super) shared_changes: RefCell<Option<SharedChanges>>,
 }
 
 pub(super) struct Roles {
@@ -84,6 +87,7 @@ pub(super) fn seeded_story(seed: u64, log_bytes_min: u64, story: impl AsyncFnOnc
         losses: RefCell::default(),
         refuses: Cell::new(|_| false),
         page_delay_ms: Cell::new(0),
+        shared_changes: RefCell::default(),
     });
     let run = async move {
         for id in IDS {
@@ -129,9 +133,10 @@ impl Group {
             keep_entries: 5,
             catch_up: CatchUpConfig { page_bytes: PAGE_BYTES, log_bytes_min: self.log_bytes_min },
             hash_every: Duration::from_secs(3600),
+            shared_changes: self.shared_changes.borrow().clone().unwrap_or_default(),
         };
         let disk = platform.open_disk(Path::new(DIR)).expect("disk");
-        let state = StateStore::Memory(self.states.borrow_mut().entry(raft_id).or_default().clone());
+        let state = StateStore::in_memory(self.states.borrow_mut().entry(raft_id).or_default().clone());
         let times = ServerTimes::default();
         let keyring = Keyring::default();
         let server = MetaServer::start(platform, disk, state, peers, address(raft_id), config, times, keyring).await;

@@ -157,3 +157,29 @@ fn a_follower_applies_earlier_entries_while_it_writes_the_next() {
         group.until("it has applied all", || follower.applied() == group.replica(leader).applied()).await;
     });
 }
+
+#[test]
+fn followers_in_the_leaders_process_take_its_changes_and_apply_only_what_they_have_missed() {
+    story(MUCH_LOG, async |group| {
+        group.shared_changes.replace(Some(Default::default()));
+        for raft_id in 1..=3 {
+            group.crash(raft_id);
+            group.start(raft_id).await;
+        }
+        let Roles { follower, .. } = established(group).await;
+        group.write(2).await;
+        group.until_equal().await;
+        let applied_count = Rc::new(Cell::new(0));
+        let count = Rc::clone(&applied_count);
+        group.replica(follower).observe_applied(Box::new(move |_, _, _| count.update(|count| count + 1)));
+        group.write(10).await;
+        group.until_equal().await;
+        assert_eq!(applied_count.get(), 0);
+
+        group.lose(move |_, to, _| (to == follower).then_some(super::group::Loss::Request));
+        group.write(40).await;
+        group.lose(|_, _, _| None);
+        group.until_equal().await;
+        assert!((1..40).contains(&applied_count.get()), "{}", applied_count.get());
+    });
+}

@@ -3,6 +3,7 @@
 //! Apply alone decides who has a lock. The leader only tells each waiter when to ask, and delays a newcomer for that moment. So the
 //! queues are in memory, and a waiter that dies inherits no lock.
 
+mod recalls;
 mod waiters;
 
 use std::cell::RefCell;
@@ -16,6 +17,7 @@ use proto::tree::change::SetLock;
 use proto::tree::rows::{Lock, LockKind};
 use types::ids::BucketId;
 
+use self::recalls::Recalls;
 use self::waiters::Waiters;
 use crate::consensus::replica::Replica;
 
@@ -28,11 +30,17 @@ pub(crate) struct LockQueues {
     replica: Replica,
     /// By tree and inode.
     files: RefCell<BTreeMap<(BucketId, u64), Waiters>>,
+    pub recalls: Recalls,
 }
 
 impl LockQueues {
     pub fn new(platform: Platform, replica: Replica) -> LockQueues {
-        LockQueues { platform, replica, files: RefCell::default() }
+        LockQueues {
+            recalls: Recalls::new(platform.clone(), replica.clone()),
+            platform,
+            replica,
+            files: RefCell::default(),
+        }
     }
 
     /// Answers `Question::AwaitLock`. Returns whether it is the waiter's turn.
@@ -47,10 +55,12 @@ impl LockQueues {
         let has_turn = || self.files.borrow().get(&file).is_some_and(|waiters| waiters.has_turn(&wanted.lock));
         self.advance(bucket, wanted.inode);
         if !has_turn() {
+            self.recalls.begin(bucket, wanted);
             _ = self.platform.clock().timeout(QUESTION_WAIT, called.notified()).await;
         }
-        // Only a command makes a mount give its reservation back.
-        has_turn() || self.held(bucket, wanted.inode).iter().any(|lock| lock.is_reservation)
+        // Only a command revokes the delegation under which locks are reserved.
+        has_turn()
+            || held(&self.replica, bucket, wanted.inode).iter().any(|lock| lock.is_reservation && !lock.is_recallable)
     }
 
     /// Delays a command that takes a lock until the waiters whose turn it is have taken theirs, or for a second at most.
@@ -82,6 +92,7 @@ impl LockQueues {
     }
 
     pub fn forget_expired(&self) {
+        self.recalls.forget_finished();
         let now = self.platform.clock().now();
         self.files.borrow_mut().retain(|_, waiters| {
             waiters.forget_expired(now);
@@ -91,13 +102,12 @@ impl LockQueues {
 
     fn advance(&self, bucket: BucketId, inode: u64) {
         if let Some(waiters) = self.files.borrow_mut().get_mut(&(bucket, inode)) {
-            waiters.advance(self.held(bucket, inode), self.platform.clock().now());
+            waiters.advance(held(&self.replica, bucket, inode), self.platform.clock().now());
         }
     }
+}
 
-    /// If the locks cannot be read, the waiters go ahead, and their commands report the error.
-    fn held(&self, bucket: BucketId, inode: u64) -> Vec<Lock> {
-        crate::apply::trees::inspect(self.replica.store(), bucket, 0, |tree| tree::locks::held(tree, inode))
-            .unwrap_or_default()
-    }
+/// If the locks cannot be read, the waiters go ahead, and their commands report the error.
+fn held(replica: &Replica, bucket: BucketId, inode: u64) -> Vec<Lock> {
+    crate::apply::trees::inspect(replica.store(), bucket, 0, |tree| tree::locks::held(tree, inode)).unwrap_or_default()
 }

@@ -51,6 +51,6 @@ impl Periodic for BucketPurge {
 async fn first_due(context: &Context) -> Result<Option<TrashRow>, MetaServerError> {
     let clock_ms = context.cluster_clock_ms().await?;
     let now_ms = context.platform.clock().unix_ms();
-    let rows = context.trashed_buckets()?;
-    Ok(rows.into_iter().find(|row| row.is_due(now_ms, clock_ms)))
+    let is_due = move |row: &TrashRow| Ok(row.is_due(now_ms, clock_ms));
+    Ok(context.read_tables(move |txn| txn.find(&[proto::keys::table::TRASH], 1, is_due)).await?.pop())
 }

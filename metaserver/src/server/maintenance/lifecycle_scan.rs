@@ -46,12 +46,8 @@ impl Periodic for LifecycleScan {
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let mut is_busy = true;
         while std::mem::take(&mut is_busy) {
-            for (key, value) in Txn::new(context.replica.store()).scan_prefix(&[table::LIFECYCLE_SCAN], usize::MAX)? {
-                let scan = LifecycleScanRow::from_bytes(&value)?;
-                let clock_ms = context.cluster_clock_ms().await?;
-                if !scan.position.is_empty() || clock_ms >= scan.began_clock_ms + day_ms(context) {
-                    is_busy |= self.page(context, BucketId(keys::last_u64(&key).unwrap_or(0)), clock_ms).await?;
-                }
+            for bucket in due_buckets(context).await? {
+                is_busy |= self.page(context, bucket, context.cluster_clock_ms().await?).await?;
             }
         }
         Ok(())
@@ -162,4 +158,21 @@ impl DuePage {
         }
         Ok(())
     }
+}
+
+/// The buckets whose scan is under way, or began a day ago.
+async fn due_buckets(context: &Context) -> Result<Vec<BucketId>, MetaServerError> {
+    let clock_ms = context.cluster_clock_ms().await?;
+    let day_ms = day_ms(context);
+    let find = move |txn: &Txn<'_>| {
+        let mut due = Vec::new();
+        for (key, value) in txn.scan_prefix(&[table::LIFECYCLE_SCAN], usize::MAX)? {
+            let scan = LifecycleScanRow::from_bytes(&value)?;
+            if !scan.position.is_empty() || clock_ms >= scan.began_clock_ms + day_ms {
+                due.extend(keys::last_u64(&key).map(BucketId));
+            }
+        }
+        Ok(due)
+    };
+    Ok(context.read_tables(find).await?)
 }

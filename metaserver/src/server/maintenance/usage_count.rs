@@ -7,7 +7,6 @@ use proto::outcome::Progress;
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::apply::account_storage;
 use crate::apply::bucket_rows::has_usage_row;
-use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
@@ -32,7 +31,7 @@ impl Periodic for UsageCount {
             return Ok(());
         }
         self.done_at_level = None;
-        let buckets = account_storage::of_buckets(&Txn::new(context.replica.store()))?;
+        let buckets = context.read_tables(account_storage::of_buckets).await?;
         for entry in buckets.iter().filter(|entry| !entry.row.is_counted && has_usage_row(&entry.bucket, level)) {
             let bucket = entry.bucket.id();
             let mut has_more = true;

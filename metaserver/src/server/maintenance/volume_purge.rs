@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use proto::operations::Body;
 use proto::outcome::PageDone;
-use proto::trash::GiveUpVolume;
+use proto::trash::{GiveUpVolume, TrashedVolumeRow};
 use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};
 use proto::{keys, level};
 
 use super::periodic::{Periodic, RunsOn};
 use crate::apply::trashed_volumes::is_kept_for_snapshots;
-use crate::apply::txn::{Row, Txn};
+use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
@@ -42,10 +42,11 @@ impl Periodic for VolumePurge {
 async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
     let clock_ms = context.cluster_clock_ms().await?;
     let now_ms = context.platform.clock().unix_ms();
-    for row in context.trashed_volumes()?.into_iter().filter(|row| row.is_due(now_ms, clock_ms)) {
-        if is_kept_for_snapshots(&Txn::new(context.replica.store()), &row)? {
-            continue;
-        }
+    let find_due = move |txn: &Txn<'_>| {
+        let is_due = |row: &TrashedVolumeRow| Ok(row.is_due(now_ms, clock_ms) && !is_kept_for_snapshots(txn, row)?);
+        txn.find(&[keys::table::TRASHED_VOLUME], usize::MAX, is_due)
+    };
+    for row in context.read_tables(find_due).await? {
         let volume = row.volume.id();
         let name = row.volume.name;
         let body = Body::GiveUpVolume(GiveUpVolume { volume: volume.0, only_if_due: true });
@@ -61,19 +62,12 @@ async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
 /// Frees a bounded part of the chunks of deleted volumes and snapshots. Returns how many volumes it worked on.
 async fn sweep(context: &Context) -> Result<usize, MetaServerError> {
     let in_steps = context.level() >= level::SNAPSHOTS;
-    let mut volumes = BTreeSet::new();
-    {
-        let txn = Txn::new(context.replica.store());
-        for (_, value) in txn.scan_prefix(&[keys::table::DELETED_VOLUME], usize::MAX)? {
-            let row = VolumeRow::from_bytes(&value)?;
-            if !row.parked && volumes.len() < PAGES {
-                volumes.insert(row.id);
-            }
-        }
-        for (key, _) in txn.scan_prefix(&[keys::table::SWEEP], PAGES)? {
-            volumes.extend(keys::last_u64(&key));
-        }
-    }
+    let find_volumes = |txn: &Txn<'_>| {
+        let deleted = txn.find(&[keys::table::DELETED_VOLUME], PAGES, |row: &VolumeRow| Ok(!row.parked))?;
+        let swept = txn.scan_prefix(&[keys::table::SWEEP], PAGES)?;
+        Ok(deleted.iter().map(|row| row.id).chain(swept.iter().filter_map(|(key, _)| keys::last_u64(key))).collect())
+    };
+    let volumes: BTreeSet<u64> = context.read_tables(find_volumes).await?;
     for &volume in &volumes {
         for _ in 0..PAGES {
             let body = if in_steps {

@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_stopped_check_reads_no_further_row() {
-        let store = StateStore::Memory(MemoryStore::default());
+        let store = StateStore::in_memory(MemoryStore::default());
         let is_stopped = AtomicBool::new(false);
         store.write(&(0..10).map(|key| (vec![key], Some(Vec::new()))).collect()).expect("write");
         let state = Stoppable { state: &store, is_stopped: &is_stopped };

@@ -79,6 +79,7 @@ impl Commands {
             command.body,
             Some(Body::RegisterDisk(_) | Body::DrainDisks(_) | Body::ConfigureDisks(_) | Body::RemoveDisk(_))
         );
+        context.replica.read_ahead(&command).await;
         let _turn = self.wait_for_turn(&command).await?;
         self.prepare(&mut command).await?;
         let asked_volumes =

@@ -4,6 +4,7 @@ use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::tree::change::{Change, SetLock};
 use proto::tree::rows::{Lock, LockKind};
+use types::ids::SessionId;
 
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -18,7 +19,12 @@ pub(super) async fn propose(context: &Context, command: Box<Command>) -> Result<
         Some(Change::SetLock(set)) => SetLock { lock: Lock { session, ..set.lock }, ..*set },
         Some(Change::ReserveLocks(reserve)) => SetLock {
             inode: reserve.inode,
-            lock: Lock { kind: LockKind::Exclusive.into(), is_reservation: true, ..unlock },
+            lock: Lock {
+                kind: LockKind::Exclusive.into(),
+                is_reservation: true,
+                is_recallable: reserve.is_recallable,
+                ..unlock
+            },
         },
         Some(Change::ReturnLocks(returned)) => SetLock { inode: returned.inode, lock: unlock },
         Some(Change::HoldDelegations(named) | Change::ReturnDelegations(named)) => {
@@ -29,10 +35,19 @@ pub(super) async fn propose(context: &Context, command: Box<Command>) -> Result<
         }
         _ => return context.propose(command).await,
     };
+    let returns_locks = matches!(body.change, Some(Change::ReturnLocks(_)));
+    if !context.replica.has_read() {
+        // A new leader may not have applied a reservation yet.
+        context.replica.read_barrier().await?;
+    }
     context.lock_queues.yield_to_waiters(bucket, set).await;
+    let _permit = context.lock_queues.recalls.make_way_for(bucket, set).await;
     let outcome = context.propose(command).await?;
     if outcome.refusal().is_none() {
         context.lock_queues.note_change(bucket, set);
+        if returns_locks {
+            context.lock_queues.recalls.note_returned(bucket, SessionId(session), set.inode);
+        }
     }
     Ok(outcome)
 }

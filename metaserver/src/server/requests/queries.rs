@@ -20,7 +20,7 @@ use proto::tree::delegation::AskDelegation;
 use proto::tree::errno::Errno;
 use proto::tree::mounts::{LockInfo, MountsView};
 use proto::tree::query::{AskTree, Question, TreeView};
-use types::ids::BucketId;
+use types::ids::{BucketId, SessionId};
 
 use super::checks::Checks;
 use super::drained::unless_backup_lacks_drain;
@@ -38,6 +38,7 @@ use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::{VolumeWatch, numbered, with_snapshot};
 use super::{as_of, bucket_snapshots, lookups, trees, usage};
+use crate::apply::sessions::{self, SessionState};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{accounts, settings, snapshots, volumes};
@@ -152,7 +153,7 @@ impl Queries {
         };
         Ok(match ask {
             Ask::Bucket(ask) => ask::Bucket::view(bucket(txn, &ask.name)?),
-            Ask::Buckets(_) => ask::Buckets::view(txn.table(table::BUCKET)?),
+            Ask::Buckets(_) => ask::Buckets::view(context.read_tables(|txn| txn.table(table::BUCKET)).await?),
             Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
                 if is_tree(txn, BucketId(bucket))? =>
             {
@@ -185,7 +186,7 @@ impl Queries {
                 let row = txn.get(&keys::access_key(&access_key))?;
                 ask::AccessKey::view(Vec::from_iter(row.map(|row| ListedAccessKey { access_key, row })))
             }
-            Ask::AccessKeys(_) => ask::AccessKeys::view(access_keys(txn)?),
+            Ask::AccessKeys(_) => ask::AccessKeys::view(context.read_tables(access_keys).await?),
             Ask::SealingKey(_) => ask::SealingKey::view(txn.get(&keys::sealing())?),
             Ask::Account(ask) => ask::Account::view(Some(accounts::page(txn, &ask)?)),
             Ask::IamKey(ask) => ask::IamKey::view(txn.get(&keys::iam_key(&ask.access_key))?),
@@ -227,11 +228,13 @@ impl Queries {
                 ask::Diff::view(Some(Box::new(page)))
             }
             Ask::Clones(_) => ask::Clones::view(txn.table(table::CLONE)?),
-            Ask::TrashedVolumes(_) => ask::TrashedVolumes::view(context.trashed_volumes()?),
+            Ask::TrashedVolumes(_) => {
+                ask::TrashedVolumes::view(context.read_tables(|txn| txn.table(table::TRASHED_VOLUME)).await?)
+            }
             Ask::KmsKeys(_) => ask::KmsKeys::view(self.kms.list(usize::MAX)?),
             Ask::WrapKey(ask) => ask::WrapKey::view(Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?))),
             Ask::UnwrapKey(ask) => ask::UnwrapKey::view(Some(Box::new(self.kms.unwrap(&ask)?))),
-            Ask::Volumes(_) => ask::Volumes::view(volumes::view(txn, txn.table(table::VOLUME)?)?),
+            Ask::Volumes(ask) => ask::Volumes::view(context.read_tables(move |txn| volumes::list(txn, &ask)).await?),
             Ask::Volume(ask) => {
                 ask::Volume::view(volumes::view(txn, Vec::from_iter(txn.get(&keys::volume(&ask.name))?))?)
             }
@@ -316,18 +319,32 @@ impl Queries {
                 true => TreeView::default(),
                 false => TreeView::failed(Errno::WouldBlock),
             },
+            Some(Question::LockRecalls(asked)) => self.lock_recalls(bucket, SessionId(asked.session)).await?,
             Some(Question::Locks(page)) => TreeView::of_mounts(self.locks(bucket, page.after_inode)?),
             // A standby's readers see a snapshot, which has no mounts, so this is answered from the live rows.
             Some(ref question @ Question::Mounts(_)) => {
                 context.read_tree(bucket, |tree| tree::operations::answer(tree, &ask.caller, question))?
             }
             _ => {
+                let _permit = match ask.question {
+                    Some(Question::TestLock(wanted)) => context.lock_queues.recalls.make_way_for(bucket, wanted).await,
+                    _ => None,
+                };
                 return self
                     .look_up_in_tree(bucket, Query { ask: Some(Ask::Tree(ask)), generations, ..Query::default() })
                     .await;
             }
         };
         Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
+    }
+
+    async fn lock_recalls(&self, bucket: BucketId, session: SessionId) -> Result<TreeView, StoreFault> {
+        let context = &self.parts.context;
+        let recalled_inodes = context.lock_queues.recalls.fetch(bucket, session).await;
+        Ok(match sessions::state(&Txn::new(context.replica.store()), session)? {
+            SessionState::Live => TreeView { recalled_inodes, ..TreeView::default() },
+            SessionState::Ended | SessionState::NotRegistered => TreeView::failed(Errno::NoLocks),
+        })
     }
 
     /// A page of the locks that are held, with those that are waited for.

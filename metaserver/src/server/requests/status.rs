@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use proto::bucket::UsageRow;
 use proto::keys;
 use proto::query::{DiskEntry, StatusView};
-use proto::rows::BucketKind;
 
 use crate::apply::account_storage;
 use crate::apply::txn::Txn;
@@ -12,6 +12,7 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
 use crate::server::parts::Parts;
+use crate::store::StoreFault;
 
 /// Every disk with its latest heartbeat and inventory findings.
 pub(super) fn disk_entries(context: &Context, inventory: &InventoryChecker) -> Result<Vec<DiskEntry>, MetaServerError> {
@@ -33,6 +34,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
     let repairs = scheduler.repair_progress().await?;
     let backups = backups.progress().await?;
     let keeps_shards_ms = context.keeps_shards_ms().await?;
+    let is_used = counts.live_bytes > 0 || context.read_tables(is_used).await?;
     let replica = &context.replica;
     let disks = context.disks()?;
     let draining = counts.loads.iter().filter(|load| disks.get(&load.disk).is_some_and(|row| row.draining));
@@ -52,7 +54,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         voters: replica.voters(),
         answering: super::removal_checks::answering_voters(context),
         leader_name: context.name.clone(),
-        is_used: counts.live_bytes > 0 || is_used(context)?,
+        is_used,
         is_full: is_full.get(),
         rows_read: replica.store().rows_read(),
         backups,
@@ -63,20 +65,16 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
 }
 
 /// Whether the cluster holds any user data, including objects stored inline in the metadata.
-fn is_used(context: &Context) -> Result<bool, MetaServerError> {
-    let txn = Txn::new(context.replica.store());
-    let mut buckets = account_storage::of_buckets(&txn)?;
-    buckets.retain(|one| one.bucket.kind() != BucketKind::Tree);
-    if buckets.iter().any(|one| one.row.usage.objects > 0) {
+fn is_used(txn: &Txn<'_>) -> Result<bool, StoreFault> {
+    // These tables include the contents of the trash.
+    let has_rows = |table| txn.scan_prefix(&[table], 1).map(|rows| !rows.is_empty());
+    if has_rows(keys::table::TREE_ROW)? || has_rows(keys::table::VOLUME_CHUNK)? {
+        return Ok(true);
+    }
+    if !txn.find(&[keys::table::USAGE], 1, |row: &UsageRow| Ok(row.usage.objects > 0))?.is_empty() {
         return Ok(true);
     }
     // The table of objects may begin with millions of deleted rows, which a scan steps over one by one.
-    let uncounted = buckets.iter().any(|one| !one.row.is_counted).then_some(keys::table::OBJECT);
-    // These tables include the contents of the trash.
-    for table in uncounted.into_iter().chain([keys::table::PART, keys::table::VOLUME_CHUNK, keys::table::TREE_ROW]) {
-        if !txn.scan_prefix(&[table], 1)?.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let has_uncounted = account_storage::of_buckets(txn)?.iter().any(|one| !one.row.is_counted);
+    Ok(has_rows(keys::table::PART)? || has_uncounted && has_rows(keys::table::OBJECT)?)
 }

@@ -5,25 +5,27 @@ use proto::keys::partition_of;
 use proto::rows::TrashRow;
 use proto::trash::TrashEntry;
 
+use crate::apply::trees;
+use crate::apply::txn::Txn;
 use crate::server::context::Context;
-use crate::store::StoreFault;
+use crate::store::{FrozenState, StoreFault};
 
 /// Objects of a bucket that are counted for a list.
 const COUNT_MAX: u64 = 10_000;
 
 /// The buckets in the trash, with what they hold, counted up to a bound.
 pub(super) async fn list_trash(context: &Context) -> Result<Vec<TrashEntry>, StoreFault> {
-    let mut entries = Vec::new();
-    for row in context.trashed_buckets()? {
-        entries.push(counted(context, row)?);
-        platform::tasks::yield_now().await;
-    }
-    Ok(entries)
+    let now_ms = context.platform.clock().unix_ms();
+    context
+        .read_tables(move |txn| {
+            txn.table(keys::table::TRASH)?.into_iter().map(|row| counted(txn, row, now_ms)).collect()
+        })
+        .await
 }
 
-fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
+fn counted(txn: &Txn<'_>, row: TrashRow, now_ms: u64) -> Result<TrashEntry, StoreFault> {
     // A tree knows its totals until its purge begins.
-    if let Ok(status) = context.read_tree(row.bucket.id(), |tree| tree::operations::status(tree)) {
+    if let Ok(status) = trees::inspect(txn, row.bucket.id(), now_ms, |tree| tree::operations::status(tree)) {
         return Ok(TrashEntry {
             row,
             objects: status.usage.files as u64,
@@ -37,7 +39,7 @@ fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
     let mut bytes = 0;
     let mut more = false;
     let mut fault = None;
-    context.replica.store().scan(start, keys::after_prefix(&prefix).as_deref(), &mut |_, value| {
+    txn.scan(start, keys::after_prefix(&prefix).as_deref(), &mut |_, value| {
         if objects == COUNT_MAX {
             more = true;
             return false;

@@ -5,19 +5,22 @@ use proto::bucket::{AccountQuota, Usage, UsageRow};
 use proto::keys::table;
 use proto::rows::BucketKind;
 
-use crate::apply::account_storage;
 use crate::apply::txn::{Row, Txn};
+use crate::apply::{account_storage, trees};
 use crate::server::context::Context;
-use crate::store::{FrozenState, StoreFault};
+use crate::store::StoreFault;
 
 pub(super) async fn all(context: &Context) -> Result<UsageView, StoreFault> {
-    let count = |state: &dyn FrozenState| account_storage::count(&Txn::new(state), None);
-    let account_storage = context.replica.store().read_page(&context.platform, count).await?.into_values().collect();
-    let txn = Txn::new(context.replica.store());
-    let mut view = UsageView { usage: account_storage::of_buckets(&txn)?, account_storage, ..UsageView::default() };
+    let now_ms = context.platform.clock().unix_ms();
+    context.read_tables(move |txn| read(txn, now_ms)).await
+}
+
+fn read(txn: &Txn<'_>, now_ms: u64) -> Result<UsageView, StoreFault> {
+    let account_storage = account_storage::count(txn)?.into_values().collect();
+    let mut view = UsageView { usage: account_storage::of_buckets(txn)?, account_storage, ..UsageView::default() };
     for entry in view.usage.iter_mut().filter(|entry| entry.bucket.kind() == BucketKind::Tree) {
         // A tree knows its totals until its purge begins.
-        if let Ok(status) = context.read_tree(entry.bucket.id(), |tree| tree::operations::status(tree)) {
+        if let Ok(status) = trees::inspect(txn, entry.bucket.id(), now_ms, |tree| tree::operations::status(tree)) {
             let usage =
                 Usage { bytes: status.usage.bytes as u64, objects: status.usage.files as u64, ..Usage::default() };
             entry.row = UsageRow { usage, is_counted: true, ..UsageRow::default() };

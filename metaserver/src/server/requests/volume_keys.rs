@@ -12,11 +12,12 @@ use crypto::seal::NONCE_LEN;
 use crypto::secret::Secret;
 use crypto::suite::Suite;
 use proto::service::{class, code};
+use proto::trash::TrashedVolumeRow;
 use proto::volume::{CreateVolume, Encryption, VolumeKey, VolumeRow};
 use proto::{keys, level};
 use types::ids::VolumeId;
 
-use crate::apply::txn::{Row, Txn};
+use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
@@ -47,7 +48,7 @@ impl VolumeKeys {
             return Err(conflict("that cipher is unknown to this version".into()));
         };
         let root = self.root_key()?;
-        if let Some(other) = self.other_root(&root)? {
+        if let Some(other) = self.other_root(&root).await? {
             let own = hex_encode(&root.name());
             let other = hex_encode(&other);
             let text = format!(
@@ -73,18 +74,22 @@ impl VolumeKeys {
     }
 
     /// The name of a different root key, if any volume's key is wrapped by one.
-    fn other_root(&self, root: &RootKey) -> Result<Option<Vec<u8>>, MetaServerError> {
+    async fn other_root(&self, root: &RootKey) -> Result<Option<Vec<u8>>, MetaServerError> {
         // Once the cluster names its root key, keys of an earlier one are only waiting to be wrapped anew.
         if !self.context.cluster()?.root_key.is_empty() {
             return Ok(None);
         }
-        let txn = Txn::new(self.context.replica.store());
-        let mut rows: Vec<VolumeRow> = self.context.trashed_volumes()?.into_iter().map(|row| row.volume).collect();
-        for (_, value) in txn.scan_prefix(&[keys::table::VOLUME], usize::MAX)? {
-            rows.push(VolumeRow::from_bytes(&value)?);
-        }
-        let roots = rows.into_iter().filter_map(|row| row.encryption).map(|encryption| encryption.root);
-        Ok(roots.into_iter().find(|other| *other != root.name()))
+        let own = root.name();
+        let other_root =
+            move |row: &VolumeRow| row.encryption.as_ref().map(|key| key.root.clone()).filter(|name| *name != own);
+        let find = move |txn: &Txn<'_>| {
+            let named = txn.find(&[keys::table::VOLUME], 1, |row| Ok(other_root(row).is_some()))?;
+            let trashed = txn.find(&[keys::table::TRASHED_VOLUME], 1, |row: &TrashedVolumeRow| {
+                Ok(other_root(&row.volume).is_some())
+            })?;
+            Ok(trashed.first().map(|row| &row.volume).or(named.first()).and_then(other_root))
+        };
+        Ok(self.context.read_tables(find).await?)
     }
 
     /// The key of a volume, unwrapped.

@@ -360,7 +360,7 @@ mod tests {
             listed.extend((number % 5 == 0).then(|| keys::open_chunk(SessionId(number % 3), chunk)));
             batch.extend(listed.into_iter().map(|key| (key, Some(Vec::new()))));
         }
-        let store = StateStore::Memory(MemoryStore::default());
+        let store = StateStore::in_memory(MemoryStore::default());
         store.write(&batch).expect("write");
         store
     }

@@ -98,7 +98,7 @@ impl World {
         self.add_chunks(CHUNKS, |index, _| vec![3 + index % 3, 3 + (index + 1) % 3]);
     }
 
-    async fn reading_little<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn reading_little<T>(&self, request: impl Future<Output = T>) -> T {
         let before = self.server.replica().store().rows_read();
         let answer = request.await;
         let rows = self.server.replica().store().rows_read() - before;

@@ -64,7 +64,7 @@ impl Group {
         // No log is kept for the replica that is cut off, so it needs a snapshot.
         (config.segment_size, config.catch_up.log_bytes_min) = (16 << 10, 0);
         let disk = platform.open_disk(Path::new("/m")).expect("disk");
-        let state = StateStore::Memory(state);
+        let state = StateStore::in_memory(state);
         let times = ServerTimes::default();
         let keyring = Keyring::default();
         let started = MetaServer::start(platform, disk, state, peers, address(raft_id), config, times, keyring);

@@ -30,7 +30,7 @@ async fn replica(platform: &Platform, peers: &Peers, raft_id: u64) -> MetaServer
     let mut config = founder(raft_id, &address(raft_id));
     config.founders = (1..=3).map(|id| (id, address(id))).collect();
     let disk = platform.open_disk(Path::new(&format!("/{raft_id}"))).expect("disk");
-    let state = StateStore::Memory(MemoryStore::default());
+    let state = StateStore::in_memory(MemoryStore::default());
     let platform = platform.clone();
     let peers = peers.clone();
     let name = "n".to_owned();

@@ -48,7 +48,7 @@ impl Group<'_> {
         }
         config.machines = machines;
         let disk = platform.open_disk(Path::new("/m")).expect("disk");
-        let state = StateStore::Memory(self.states.entry(id).or_default().clone());
+        let state = StateStore::in_memory(self.states.entry(id).or_default().clone());
         let times = ServerTimes::default();
         let keyring = Keyring::default();
         let started =

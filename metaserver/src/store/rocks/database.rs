@@ -30,6 +30,8 @@ const SYNC_BYTES: u64 = 512 << 10;
 /// Level-0 files, one memtable each, that trigger a compaction. Level 1 has their combined size; if it were larger,
 /// each compaction would rewrite more old rows than new ones.
 const MERGED_FILES: i32 = 8;
+/// Values from this size on lie in blob files, which compactions do not rewrite. Nearly all are bodies of small objects.
+const BLOB_BYTES_MIN: u64 = 1 << 10;
 /// The size of a write batch's header, which is also an upper bound on the tag and lengths that each row adds.
 const BATCH_FRAMING_BYTES: usize = 12;
 
@@ -99,6 +101,11 @@ impl Tuning {
         options.set_memtable_whole_key_filtering(true);
         options.set_max_write_buffer_number(MEMTABLES);
         options.set_compression_type(DBCompressionType::Lz4);
+        options.set_enable_blob_files(true);
+        options.set_min_blob_size(BLOB_BYTES_MIN);
+        options.set_blob_file_size(self.memtable_bytes as u64);
+        options.set_blob_compression_type(DBCompressionType::Lz4);
+        options.set_blob_cache(self.cache.blocks());
         options.set_max_background_jobs(2);
         // RocksDB's info log, a file named LOG: it grows for as long as a process runs, unless it has a limit.
         options.set_keep_log_file_num(2);

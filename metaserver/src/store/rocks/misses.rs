@@ -34,7 +34,6 @@ impl MissStreak {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
 
     use proto::keys::{self, table};
 
@@ -47,7 +46,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("bixi-misses-{}", std::process::id()));
         let path = dir.clone();
         platform::run(|platform| async move {
-            let store = StateStore::Disk(Rc::new(RocksStore::open(&path).expect("open")));
+            let store = StateStore::on_disk(RocksStore::open(&path).expect("open"));
             let key = |number: u64| [&[table::OBJECT][..], &number.to_be_bytes()].concat();
             // Each row fills a block.
             let value = |number: u64| vec![number as u8; 5000];

@@ -160,7 +160,7 @@ mod tests {
     use super::{Duration, Ordering};
     use crate::apply::txn::Txn;
     use crate::store::rocks::RocksStore;
-    use crate::store::{FrozenState, StateStore};
+    use crate::store::{Database, FrozenState, StateStore};
 
     #[test]
     fn a_scan_over_many_deleted_rows_leaves_the_reactor_and_has_them_go() {
@@ -168,7 +168,7 @@ mod tests {
         let path = dir.clone();
         platform::run(|platform| async move {
             let rocks = Rc::new(RocksStore::open(&path).expect("open"));
-            let store = StateStore::Disk(rocks.clone());
+            let store = StateStore { database: Database::Disk(rocks.clone()), buffer: Rc::default() };
             let key = |number: u32| [b"k".as_slice(), &number.to_be_bytes()].concat();
             let rows = |value: Option<&[u8]>| (0..20_000).map(|at| (key(at), value.map(<[u8]>::to_vec))).collect();
             store.write(&rows(Some(b"value"))).expect("write");

@@ -18,7 +18,7 @@ use crate::layout::{METAS, Node};
 use crate::nodes::meta::{DIR, VOTE_STATE};
 
 /// Coverage marks at which a power cut is most dangerous.
-pub const PLACES: [&str; 13] = [
+pub const PLACES: [&str; 14] = [
     "log write under way",
     "snapshot begins",
     "snapshot page written",
@@ -31,6 +31,7 @@ pub const PLACES: [&str; 13] = [
     "vote state written",
     "recovering replica has all log ends",
     "log segment archived",
+    "log segment kept for reuse",
     "old log entries are read",
 ];
 
@@ -203,12 +204,7 @@ impl Faults {
 
     fn rot_log(&self, name: &str, at_end: bool) -> bool {
         let draw = &self.cluster.draw;
-        let files = self.simulation().disk_files(name, DIR);
-        let blocks: Vec<(String, u64)> = files
-            .into_iter()
-            .filter(|(file, _)| file.starts_with("log-"))
-            .flat_map(|(file, len)| (0..len / 4096).map(move |block| (file.clone(), block)))
-            .collect();
+        let blocks = crate::damage::log_blocks(self.simulation(), name, DIR);
         let last = 3.min(blocks.len());
         let (from, to) = if at_end { (blocks.len() - last, blocks.len()) } else { (0, blocks.len() - last) };
         if from >= to {

@@ -84,7 +84,7 @@ impl StateEngine for Machine {
                 disk.write_file(STATE_POINTER, &fresh).await.map_err(|error| error.to_string())?;
             }
             let state = self.states.borrow_mut().entry(known.unwrap_or(fresh)).or_default().clone();
-            Ok(OpenedState { store: StateStore::Memory(state), damage: None })
+            Ok(OpenedState { store: StateStore::in_memory(state), damage: None })
         })
     }
 }

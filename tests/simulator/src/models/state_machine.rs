@@ -33,7 +33,7 @@ pub(super) struct StateMachine {
 
 impl StateMachine {
     pub fn new(feature_level: u64) -> StateMachine {
-        let store = StateStore::Memory(MemoryStore::default());
+        let store = StateStore::in_memory(MemoryStore::default());
         let sequences = BTreeMap::new();
         let mut machine = StateMachine { store, writer: 0, chunks: Vec::new(), now_ms: 1000, clock_ms: 0, sequences };
         let redundancy = RedundancyRow::from(Redundancy::Copies(1));

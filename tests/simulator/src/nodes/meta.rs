@@ -88,6 +88,7 @@ async fn start(cluster: &Rc<Cluster>, peers: &Peers, index: usize) -> Result<Sup
         keep_entries: shape.keep_entries,
         catch_up: shape.catch_up,
         hash_every: Duration::from_secs(30),
+        shared_changes: if shape.shares_changes { cluster.shared_changes.clone() } else { Default::default() },
     };
     let founders = (0..METAS).map(|index| (raft_id(index), Node::Meta(index).address())).collect();
     // All replicas have the same root key, as an operator would arrange.
@@ -107,7 +108,7 @@ struct CheckedState {
 impl StateEngine for CheckedState {
     fn open<'a>(&'a self, _: &'a Platform, _: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
         let state = self.cluster.upgrade().map(|cluster| cluster.state(self.index)).ok_or("the seed is over");
-        Box::pin(async move { Ok(OpenedState { store: StateStore::Memory(state?), damage: None }) })
+        Box::pin(async move { Ok(OpenedState { store: StateStore::in_memory(state?), damage: None }) })
     }
 
     fn started(&self, result: &Result<MetaServer, StartError>) {

@@ -45,10 +45,11 @@ async fn start(platform: Platform, shape: Shape) -> MetaServer {
         keep_entries: shape.keep_entries,
         catch_up: shape.catch_up,
         hash_every: Duration::from_secs(30),
+        shared_changes: Default::default(),
     };
     let disk = platform.open_disk(Path::new(DIR)).expect("a disk");
     let peers = simulator::nodes::process::peers(&platform);
-    let state = StateStore::Memory(MemoryStore::default());
+    let state = StateStore::in_memory(MemoryStore::default());
     let keyring = Keyring::new(Some(RootKey::draw(|bytes| bytes.fill(0x5a))));
     let started = MetaServer::start(platform, disk, state, peers, NAME.to_owned(), config, shape.times, keyring).await;
     started.unwrap_or_else(|error| panic!("it starts: {error}"))

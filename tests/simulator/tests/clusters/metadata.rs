@@ -116,13 +116,9 @@ impl Scene {
 
     /// Flips a bit in the header at the start of the given block of the log, counted from its end if negative.
     fn rot(&self, index: usize, block: i64) {
-        let files = self.cluster.simulation.disk_files(&Self::name(index), DIR);
-        let blocks: Vec<(String, u64)> = files
-            .into_iter()
-            // A start does not read archived segments, whose names are longer.
-            .filter(|(file, _)| file.strip_prefix("log-").is_some_and(|number| !number.contains('-')))
-            .flat_map(|(file, len)| (0..len / 4096).map(move |block| (file.clone(), block)))
-            .collect();
+        let mut blocks = simulator::damage::log_blocks(&self.cluster.simulation, &Self::name(index), DIR);
+        // A start does not read archived segments, whose names are longer.
+        blocks.retain(|(file, _)| file.matches('-').count() == 1);
         let at = if block < 0 { blocks.len() as i64 + block } else { block };
         let (file, block) = blocks[at as usize].clone();
         let rot = DiskFault::RotBit { file, offset: block * 4096 + 60, bit: 3 };

@@ -37,6 +37,7 @@ impl Replica {
         let body = Body::ChangeTree(ChangeTree {
             lost_lock_session: 0,
             if_version: None,
+            after_write: None,
             bucket: self.bucket.0,
             caller,
             wants_transitions: false,

@@ -357,6 +357,12 @@ impl Writer<'_> {
         let session = self.tree().meta().session();
         let lock = Lock { kind: LockKind::Exclusive.into(), last: u64::MAX, ..Lock::default() };
         self.note_use(log);
+        // Locks that change often are reserved even without a delegation.
+        for kind in [LockKind::Shared, LockKind::Unlocked].repeat(*cluster.draw.pick(&[0, 3, 6])) {
+            if handle.try_lock(Lock { kind: kind.into(), ..lock }).await.is_err() {
+                break;
+            }
+        }
         let result = if cluster.draw.chance(0.5) {
             handle.try_lock(lock).await
         } else {

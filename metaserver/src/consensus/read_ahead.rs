@@ -1,0 +1,79 @@
+//! Reads the rows of the object that a command replaces before the command is applied. Apply runs on the reactor, where one read
+//! from the disk would delay all other commands.
+//!
+//! Invariant: this only warms the cache. What it reads is thrown away, and its errors are left for apply to find.
+
+use platform::injected::InjectedBug;
+use proto::keys;
+use proto::operations::{Body, Command};
+use proto::rows::ObjectRow;
+use raft::eraftpb::EntryType;
+use types::ids::{BlobId, BucketId, Partition};
+
+use super::replica::Replica;
+use super::storage::SharedEntry;
+use crate::apply::txn::Txn;
+use crate::store::{FrozenState, StoreFault};
+
+/// The most blobs that are read for one object, and the most entries that a follower reads ahead for in one turn.
+const BLOBS_MAX: usize = 64;
+const ENTRIES_MAX: usize = 256;
+
+struct ReplacedObject {
+    partition: Partition,
+    row_key: Vec<u8>,
+}
+
+impl Replica {
+    /// For the leader, before it proposes the command.
+    pub(crate) async fn read_ahead(&self, command: &Command) {
+        if let Some(object) = self.uncached_object(command) {
+            Box::pin(self.clone().warm_cache(object)).await;
+        }
+    }
+
+    /// For a follower, while it writes these entries to its log.
+    pub(super) fn start_reading_ahead(&self, entries: &[SharedEntry]) {
+        for entry in entries.iter().take(ENTRIES_MAX).filter(|entry| entry.entry_type() == EntryType::EntryNormal) {
+            if let Ok(command) = &proto::decode_shared::<Command>(&entry.command())
+                && let Some(object) = self.uncached_object(command)
+            {
+                self.0.platform.tasks().spawn(self.clone().warm_cache(object));
+            }
+        }
+    }
+
+    fn uncached_object(&self, command: &Command) -> Option<ReplacedObject> {
+        ReplacedObject::of(command)
+            .filter(|object| !self.0.store.is_cached(&self.0.platform, |state| _ = object.read(state)))
+    }
+
+    async fn warm_cache(self, object: ReplacedObject) {
+        let store = &self.0.store;
+        let is_kept = self.0.platform.injected(InjectedBug::ReadAheadRowsKept);
+        let kept = is_kept.then(|| vec![(object.row_key.clone(), store.get(&object.row_key).ok().flatten())]);
+        store.warm_cache(&self.0.platform, Box::new(move |state| _ = object.read(state))).await;
+        kept.inspect(|rows| _ = store.write(rows));
+    }
+}
+
+impl ReplacedObject {
+    fn of(command: &Command) -> Option<ReplacedObject> {
+        let partition = Partition(command.partition as u16);
+        let row_key = |bucket, key| keys::object(partition, BucketId(bucket), key);
+        let row_key = match command.body.as_ref()? {
+            Body::PutObject(body) => row_key(body.bucket, &body.key),
+            Body::DeleteObject(body) => row_key(body.bucket, &body.key),
+            Body::CopyObject(body) => row_key(body.bucket, &body.key),
+            Body::CompleteUpload(body) => row_key(body.bucket, &body.key),
+            _ => return None,
+        };
+        Some(ReplacedObject { partition, row_key })
+    }
+
+    fn read(&self, state: &dyn FrozenState) -> Result<(), StoreFault> {
+        let Some(row) = Txn::new(state).get::<ObjectRow>(&self.row_key)? else { return Ok(()) };
+        let mut blobs = row.body.blobs.iter().take(BLOBS_MAX);
+        blobs.try_for_each(|part| state.get(&keys::blob(self.partition, BlobId(part.blob))).map(drop))
+    }
+}
