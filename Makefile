@@ -17,6 +17,7 @@
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, and writes docs/internals/injected-bugs.md
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
 #   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
+#   make counts   commits, rows, bytes and instructions for each operation; fails above their budgets (as root)
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
 #   make compare  S3 and files beside the peers on PATH, the last release and fio, in turns; with ARGS, S3 alone and no release
@@ -103,10 +104,11 @@ PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 pyt
 TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei
 deb: PACKAGES += dpkg-dev
+counters: PACKAGES += valgrind
 test e2e: PACKAGES += $(TEST_PACKAGES)
 clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sick compare-space compare-sites compare-backups
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sick compare-space compare-sites compare-backups
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -325,6 +327,11 @@ e2e-alone: e2e-needs
 	@$(PYTEST) -m "alone and not long" --junitxml="$(REPORTS)/unfinished.xml" tests
 	mv "$(REPORTS)/unfinished.xml" "$(REPORTS)/alone.xml"
 
+counters: setup
+
+counts: counters programs venv
+	@$(PYTEST) --capture=no --quiet $(ARGS) tests/e2e/test_counts.py
+
 define FIND_CLIENTS
 export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"
 [ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
@@ -428,7 +435,7 @@ scale: setup programs bench-programs faultdev venv
 	@report=(--report docs/internals/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
 	"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) "$${report[@]}" $(ARGS)
 	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" --faultdev "$(CARGO_TARGET_DIR)/faultdev/release/faultdev" \
-	  "$${report[@]}" $(CLUSTER_ARGS)
+	  --check "$${report[@]}" $(CLUSTER_ARGS)
 
 bench: setup bench-programs build
 	@"$(CARGO_TARGET_DIR)/release/erasure"
@@ -444,7 +451,8 @@ compare: setup build venv
 	$(if $(ARGS),,$(MAKE) --no-print-directory compare-files)
 
 compare-files: setup build venv
-	@"$(VENV)/bin/python" benches/compare_files.py --program "$(BIN)" $(or $(ARGS),--write)
+	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))
+	"$(VENV)/bin/python" benches/compare_files.py --program "$(BIN)" "$${beside[@]}" $(or $(ARGS),--write)
 
 compare-volumes: setup build venv
 	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator
 
 PAGE = pathlib.Path(__file__).parent.parent / "docs/reference/performance.md"
 START_SECONDS = 60
+WARM_SECONDS = 5
 COPIES = 3
 # MooseFS refuses a master on 127.0.0.0/8, so the run has a network namespace of its own, with this address on its loopback device.
 MOOSEFS_ADDRESS = "192.0.2.1"
@@ -57,6 +58,8 @@ def bixi(program: str, options: str) -> Start:
         access = [admin, f"--credentials={folder}/d0/credentials"]
         create = [program, "bucket", "create", "files", "--kind=tree", *access]
         wait_until(folder, lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
+        # A warmed server: commits take more flushes until a new log has left its first segment, which was not written ahead.
+        subprocess.run([program, "bench", "s3", "--op=put", f"--secs={WARM_SECONDS}", "--keep", *access], capture_output=True, check=True)
         spawn(stack, folder, [program, "mount", "files", "mount", f"--options={options}", *access])
 
     return start
@@ -120,6 +123,7 @@ def table(names: list[str], seconds: dict[str, dict[str, list[float]]]) -> str:
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", required=True, help="the build of bixi to measure; also the client")
+    parser.add_argument("--beside", nargs=2, action="append", default=[], metavar=("NAME", "PROGRAM"), help="another build")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the file systems keep their data")
     parser.add_argument("--write", action="store_true", help="replace the table in docs/reference/performance.md")
@@ -137,6 +141,10 @@ def main() -> None:
     systems = {"Bixi": bixi(program, "defaults"), "Bixi, writeback": bixi(program, "writeback")}
     if shutil.which("mfsmaster"):
         systems |= {"MooseFS, flushing": moosefs(flushes=True), "MooseFS, default": moosefs(flushes=False)}
+    # The manual describes the present program, so other builds are only printed.
+    published = list(systems)
+    for name, other in args.beside:
+        systems |= {name: bixi(other, "defaults"), f"{name}, writeback": bixi(other, "writeback")}
     seconds: dict[str, dict[str, list[float]]] = collections.defaultdict(lambda: collections.defaultdict(list))
     for turn in range(args.rounds):
         for name in list(systems)[:: -1 if turn % 2 else 1]:
@@ -147,9 +155,9 @@ def main() -> None:
                     if row["bixi"] is not None:
                         seconds[row["operation"]][name].append(row["bixi"])
                         seconds[row["operation"]]["local"].append(row["local"])
-    text = table(list(systems), seconds)
-    print(text, end="")
+    print(table(list(systems), seconds), end="")
     if args.write:
+        text = table(published, seconds)
         PAGE.write_text(re.sub(r"(?<=<!-- make compare-files -->\n)(\|.*\n)*", lambda _: text, PAGE.read_text(), count=1))
 
 

@@ -64,6 +64,7 @@ class Setup:
 class Fabrication:
     seconds: float
     shards_by_disk: dict[int, int]
+    hash_seconds: float
 
 
 def progress(text: str) -> None:
@@ -215,7 +216,8 @@ class Cluster:
         self.stop()
         began = time.monotonic()
         report = json.loads(run(self.setup.tool, "fill", *flags, *(path for node in self.nodes for path in node.dirs)))
-        return Fabrication(time.monotonic() - began, {int(disk): count for disk, count in report["shards_by_disk"].items()})
+        shards = {int(disk): count for disk, count in report["shards_by_disk"].items()}
+        return Fabrication(time.monotonic() - began, shards, report["hash_seconds"] or 0)
 
     def start(self) -> float:
         """Returns the seconds until all nodes and disks serve."""

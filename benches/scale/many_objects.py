@@ -13,8 +13,6 @@ from probes import Probe, probing
 
 # Entries that a replica may lack under load and still count as caught up.
 LAG_MAX = 1000
-# With this size, 10 million objects make more than 2 GiB of state.
-OBJECT_BYTES = 200
 
 
 @dataclasses.dataclass
@@ -22,6 +20,8 @@ class Rates:
     objects: int
     fabrication_seconds: float
     state_mib: float
+    start_seconds: float
+    hash_seconds: float
     gets_per_second: float
     puts_per_second: float
     failed_requests: int
@@ -53,11 +53,11 @@ class Figures:
     catch_up: CatchUp
 
 
-def measure(setup: Setup, objects: int, memory_mib: int, rate_seconds: int, absent_seconds: float) -> Figures:
+def measure(setup: Setup, objects: int, object_bytes: int, memory_mib: int, rate_seconds: int, absent_seconds: float) -> Figures:
     with limited_cluster(setup, memory_mib) as cluster:
-        tenth = fill_and_load(cluster, max(1, objects // 10), rate_seconds)
+        tenth = fill_and_load(cluster, max(1, objects // 10), object_bytes, rate_seconds)
     with limited_cluster(setup, memory_mib) as cluster:
-        full = fill_and_load(cluster, objects, rate_seconds)
+        full = fill_and_load(cluster, objects, object_bytes, rate_seconds)
         return Figures(memory_mib, tenth, full, catch_up(cluster, objects, absent_seconds))
 
 
@@ -87,20 +87,20 @@ class Load:
         return float(report["requests_per_sec"])
 
 
-def fill_and_load(cluster: Cluster, objects: int, seconds: int) -> Rates:
-    fabrication_seconds = cluster.fabricate("--objects", objects, "--object-bytes", OBJECT_BYTES).seconds
+def fill_and_load(cluster: Cluster, objects: int, object_bytes: int, seconds: int) -> Rates:
+    made = cluster.fabricate("--objects", objects, "--object-bytes", object_bytes, "--hash")
     state_bytes = max(sum(path.stat().st_size for path in state_files(node)) for node in cluster.nodes)
     for path in (path for node in cluster.nodes for path in state_files(node)):
         drop_from_cache(path)
-    cluster.start()
+    start_seconds = cluster.start()
     leader = cluster.leader()
     load = Load(cluster.setup, leader, objects)
     gets, puts = load.rate("get", seconds, concurrency=16), load.rate("put", seconds, concurrency=16)
-    return Rates(objects, fabrication_seconds, state_bytes / MIB, gets, puts, load.failed, leader.peak_mib())
+    return Rates(objects, made.seconds, state_bytes / MIB, start_seconds, made.hash_seconds, gets, puts, load.failed, leader.peak_mib())
 
 
 def state_files(node: Node) -> list[pathlib.Path]:
-    return [path for directory in node.replica_dirs() for path in directory.glob("state-*/*.sst")]
+    return [path for directory in node.replica_dirs() for path in directory.glob("state-*/*") if path.suffix in (".sst", ".blob")]
 
 
 def catch_up(cluster: Cluster, objects: int, absent_seconds: float) -> CatchUp:

@@ -67,6 +67,7 @@ def of_many_objects(figures: many_objects.Figures) -> str:
     tenth, full, catch_up = figures.tenth, figures.full, figures.catch_up
     rates: dict[str, Callable[[many_objects.Rates], str]] = {
         "time to fabricate; state of a replica": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.state_mib:,.0f} MiB",
+        "time to start; for one thread to hash a state": lambda one: f"{one.start_seconds:,.1f} s; {one.hash_seconds:,.0f} s",
         "memory of each node": lambda _: f"{figures.memory_mib:,} MiB" if figures.memory_mib else "not limited",
         "GETs a second": lambda one: f"{one.gets_per_second:,.0f}",
         "PUTs a second": lambda one: f"{one.puts_per_second:,.0f}",

@@ -11,6 +11,7 @@ import pathlib
 import signal
 import sys
 
+import aims
 import full_disks
 import many_objects
 import repair
@@ -30,6 +31,9 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--metadata-only", action="store_true", help="leave the stores of the full cluster empty")
     parser.add_argument("--seconds", type=float, default=600, help="of light load, on the empty and on the full cluster")
     parser.add_argument("--objects", type=int, default=10_000_000, help="beside the chunks; and alone, against a tenth")
+    parser.add_argument("--object-bytes", type=int, default=200, help="of the objects alone; empty ones are fabricated in bulk")
+    parser.add_argument("--volumes", type=int, default=10_000, help="beside the chunks, all empty")
+    parser.add_argument("--trees", type=int, default=10_000, help="beside the chunks, all empty")
     parser.add_argument("--memory-mib", type=int, default=512, help="of each node with these objects, as root; 0: no limit")
     parser.add_argument("--faultdev", type=pathlib.Path, help="the build of tests/faultdev: as root, measure a hard disk too")
     parser.add_argument("--repair-mib", type=int, default=3072, help="of real objects on the hard disks, 16384 at most")
@@ -41,6 +45,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--revision", default="unknown", help="what the tables name as the code's revision")
     parser.add_argument("--report", type=pathlib.Path, metavar="PAGE", help="replace the tables in this page")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the figures there")
+    parser.add_argument("--check", action="store_true", help="fail if an aim is missed")
     args = parser.parse_args()
     if os.geteuid() != 0:
         progress("without root there is no hard disk and no limit of memory")
@@ -54,9 +59,10 @@ def main() -> None:
     args = arguments()
     setup = Setup(args.program.resolve(), args.parent, args.disks, iter(args.ports))
     figures: dict[str, object] = {}
+    missed: dict[str, list[str]] = {}
 
     def publish(name: str, table: str, measured: Setup = setup) -> None:
-        text = report.caption(measured, args.revision) + table
+        text = report.caption(measured, args.revision) + table + (aims.verdict(missed[name]) if name in missed else "")
         print(text, flush=True)
         if args.report:
             report.write(args.report, name, text)
@@ -67,18 +73,26 @@ def main() -> None:
         flags = ["--metadata-only"] if args.metadata_only else []
         flags += ["--compressed"] if args.compressed else []
         empty = full_disks.measure(setup, 0, 0, args.seconds, flags, args.faultdev)
+        flags += [f"--volumes={args.volumes}", f"--trees={args.trees}"]
         full = full_disks.measure(setup, args.chunks, args.objects, args.seconds, flags, args.faultdev)
         figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
-        publish("compressed-disks" if args.compressed else FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
+        name = "compressed-disks" if args.compressed else FULL_DISKS
+        missed[name] = aims.of_full_disks(empty, full)
+        beside = f"The full cluster also has {args.volumes:,} volumes and {args.trees:,} trees.\n\n"
+        publish(name, beside + report.of_full_disks(empty, full, args.seconds))
     if args.only in (None, MANY_OBJECTS):
-        objects = many_objects.measure(setup, args.objects, args.memory_mib, args.rate_seconds, args.absent_seconds)
+        objects = many_objects.measure(setup, args.objects, args.object_bytes, args.memory_mib, args.rate_seconds, args.absent_seconds)
         figures["objects"] = dataclasses.asdict(objects)
-        publish(MANY_OBJECTS, report.of_many_objects(objects))
+        name = MANY_OBJECTS if args.object_bytes else "empty-objects"
+        missed[name] = aims.of_many_objects(objects)
+        publish(name, report.of_many_objects(objects))
     if args.only in (None, REPAIR) and args.faultdev:
         small = dataclasses.replace(setup, disks_per_node=repair.HARD_DISKS_PER_NODE)
         rebuild = repair.measure(small, args.repair_mib, args.rate_seconds, args.faultdev)
         figures["repair"] = dataclasses.asdict(rebuild)
         publish(REPAIR, report.of_repair(rebuild), small)
+    if args.check and any(missed.values()):
+        sys.exit("aims were missed; they are named below the tables")
 
 
 if __name__ == "__main__":

@@ -73,6 +73,7 @@ impl Sources {
         let unpack = seconds(|| run(tar.arg("xf").arg(self.dir.join("archive.tar")).current_dir(dir)))?;
         let list = median_seconds(|| run(Command::new("ls").args(["-lR", "archive"]).current_dir(dir)))?;
         let (clone, status) = self.has_git.then(|| self.measure_git(dir)).transpose()?.unzip();
+        let rested_status = self.has_git.then(|| measure_status_after_rest(dir)).transpose()?;
         let import = self.numpy.as_ref().map(|numpy| measure_import(numpy, dir)).transpose()?;
         let (cached, uncached) = self.measure_reads(&dir.join("large"))?;
         let mut python = Command::new("python3");
@@ -87,6 +88,7 @@ impl Sources {
             (format!("tar xf, {archived} files"), Some(unpack)),
             ("git clone".into(), clone),
             (format!("SQLite, {commits} commits"), sqlite),
+            ("git status after a rest of 1.5 s".into(), rested_status),
         ];
         Ok(timings.map(|(workload, seconds)| Timing { workload, seconds }).into())
     }
@@ -125,6 +127,12 @@ impl Sources {
         unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
         Ok((cached, seconds(|| read(count / 10))?))
     }
+}
+
+/// The rest is longer than the time for which the kernel may keep a mount's names and attributes.
+fn measure_status_after_rest(dir: &Path) -> io::Result<f64> {
+    run(Command::new("sleep").arg("1.5"))?;
+    seconds(|| git(&dir.join("clone"), &["status"]))
 }
 
 fn measure_import(numpy: &Path, dir: &Path) -> io::Result<f64> {

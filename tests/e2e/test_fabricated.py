@@ -160,6 +160,7 @@ def test_make_scale_writes_its_tables_and_nothing_else(tmp_path):
     page, figures = tmp_path / "scale.md", tmp_path / "figures.json"
     page.write_text(original)
     sizes = ["--disks=2", "--chunks=3200", "--seconds=5", "--objects=2000", "--rate-seconds=1", "--absent-seconds=1"]
+    sizes += ["--volumes=300", "--trees=300"]
     places = [f"--in={tmp_path}", f"--ports={MY_DEV_PORTS}", f"--report={page}", f"--json={figures}"]
     programs = [f"--program={program()}", f"--faultdev={target_dir()}/faultdev/release/faultdev"]
     subprocess.run([sys.executable, SCALE / "run.py", *programs, *sizes, "--repair-mib=512", *places], check=True)

@@ -16,6 +16,7 @@ use crate::Fallible;
 
 /// The bucket that is filled. Its fixed name keeps the tool off clusters that were not prepared for it.
 pub const BUCKET: &str = "fabricated";
+const ROWS_PER_BATCH: usize = 1000;
 
 pub struct Commands {
     states: Vec<StateStore>,
@@ -48,6 +49,27 @@ impl Commands {
             rows.push((keys::last_u64(&key).ok_or("a key is too short")?, R::from_bytes(&value)?));
         }
         Ok(rows)
+    }
+
+    /// Adds empty objects like the one at `model`, without commands. Such an object is one row, and counts in the bucket's usage.
+    pub fn repeat_empty_object(&mut self, model: &str, mut names: impl Iterator<Item = String>) -> Fallible {
+        let bucket = self.bucket.id();
+        let key_of = |name: &str| keys::object(keys::partition_of(bucket), bucket, name);
+        let txn = Txn::new(&self.states[0]);
+        let row = txn.get_bytes(&key_of(model))?.ok_or("the first object has no row")?;
+        let mut totals: UsageRow = txn.get(&keys::usage(bucket))?.unwrap_or_default();
+        loop {
+            let rows: Batch =
+                names.by_ref().take(ROWS_PER_BATCH).map(|name| (key_of(&name), Some(row.clone()))).collect();
+            if rows.is_empty() {
+                break;
+            }
+            totals.usage = totals.usage.plus(Usage { objects: rows.len() as u64, ..Usage::default() });
+            self.states.iter().try_for_each(|state| state.write(&rows))?;
+        }
+        // Written only once, so that RocksDB's files do not overlap and need no compaction.
+        let usage = vec![(keys::usage(bucket), Some(proto::encode(&totals)))];
+        Ok(self.states.iter().try_for_each(|state| state.write(&usage))?)
     }
 
     /// Runs `work`, and writes what its commands have changed to every replica.

@@ -6,6 +6,7 @@
 //! commands   applies commands once, past the log, and writes the resulting rows to every replica
 //! chunks     full sealed chunks, and the objects that refer to them
 //! objects    small objects that can be read
+//! names      empty volumes and trees
 //! stores     enters the chunks' shards into the stores' indexes, over sparse files
 //! load       random PUTs and GETs among those objects, once the cluster runs again
 //! checkpoint the pauses of one such store while it writes a new base
@@ -20,6 +21,7 @@ mod chunks;
 mod commands;
 mod directories;
 mod load;
+mod names;
 mod objects;
 mod replicas;
 mod stores;
@@ -71,6 +73,15 @@ struct FillArgs {
     /// Bytes of each small object, 64 KiB at most; they do not compress
     #[arg(long, default_value = "100", value_parser = parse_size)]
     object_bytes: u64,
+    /// Empty volumes
+    #[arg(long, default_value_t = 0)]
+    volumes: u64,
+    /// Empty tree buckets
+    #[arg(long, default_value_t = 0)]
+    trees: u64,
+    /// Also measure how long one thread takes to hash a state
+    #[arg(long)]
+    hash: bool,
     /// Leave the stores as they are; the cluster will find the chunks' shards missing
     #[arg(long)]
     metadata_only: bool,
@@ -109,10 +120,17 @@ async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
     let stores = fills_stores.then(|| Stores::find(&disks, &data_dirs)).transpose()?;
     let placed = chunks::add(&mut commands, platform.random(), args.chunks, args.compressed)?;
     objects::add(&mut commands, platform.random(), args.objects, args.object_bytes as usize)?;
+    names::add_volumes(&mut commands, args.volumes)?;
+    names::add_trees(&mut commands, args.trees)?;
+    let began = platform.clock().now();
+    let hash = args.hash.then(|| states[0].hash()).transpose()?;
+    let hash_seconds = hash.map(|_| platform.clock().now().saturating_since(began).as_secs_f64());
     replicas::flush_and_close(platform, &states).await?;
     if let Some(stores) = stores {
         stores.add(platform, &placed).await?;
     }
     let shards: BTreeMap<u64, usize> = placed.by_disk.iter().map(|(disk, shards)| (*disk, shards.len())).collect();
-    Ok(json!({ "replicas": states.len(), "shard_bytes": placed.len_bytes, "shards_by_disk": shards }))
+    Ok(
+        json!({ "replicas": states.len(), "shard_bytes": placed.len_bytes, "shards_by_disk": shards, "hash_seconds": hash_seconds }),
+    )
 }

@@ -18,6 +18,10 @@ pub fn key(number: u64) -> String {
 
 /// Adds `count` objects of random bytes.
 pub fn add(commands: &mut Commands, random: &Random, count: u64, len_bytes: usize) -> Fallible {
+    if len_bytes == 0 && count > 1 {
+        add(commands, random, 1, 0)?;
+        return commands.repeat_empty_object(&key(0), (1..count).map(key));
+    }
     for first in (0..count).step_by(OBJECTS_PER_BATCH as usize) {
         commands.batch(|batch| {
             for number in first..count.min(first + OBJECTS_PER_BATCH) {
