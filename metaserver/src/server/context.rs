@@ -72,6 +72,8 @@ pub(crate) struct Context {
     pub trees_with_saved_changes: RefCell<Vec<String>>,
     pub lock_queues: LockQueues,
     pub space: SpaceState,
+    /// Each walk over chunks that goes first holds a clone; see `Refreshed::GOES_FIRST`.
+    pub first_walks: Rc<()>,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
@@ -94,6 +96,7 @@ impl Context {
             lock_queues: LockQueues::new(platform.clone(), replica.clone()),
             trees_with_saved_changes: RefCell::default(),
             space: SpaceState::default(),
+            first_walks: Rc::default(),
             platform,
             peers,
             replica,

@@ -90,9 +90,7 @@ impl RemovalCount {
         leaving: &BTreeSet<u64>,
         silent: &BTreeSet<u64>,
     ) -> Result<RemovalImpact, MetaServerError> {
-        let disks = self.context.disks()?;
-        let in_use = disks.iter().filter(|(_, row)| row.holds_shards()).map(|(disk, _)| *disk).collect();
-        let question = Question { leaving: leaving.clone(), in_use, good: self.good_disks(leaving, silent)? };
+        let question = self.question(leaving, silent)?;
         let begin = || {
             let now = self.context.platform.clock().now();
             // A count of one page is cheap enough to be repeated.
@@ -124,8 +122,11 @@ impl RemovalCount {
         Ok(counted.impact.with_recount(self.context.replica.store().read_page(&self.context.platform, read).await?))
     }
 
-    fn good_disks(&self, leaving: &BTreeSet<u64>, silent: &BTreeSet<u64>) -> Result<BTreeSet<u64>, MetaServerError> {
-        Ok(&(&self.context.disk_states()?.working - leaving) - silent)
+    fn question(&self, leaving: &BTreeSet<u64>, silent: &BTreeSet<u64>) -> Result<Question, MetaServerError> {
+        let in_use =
+            self.context.disks()?.iter().filter(|(_, row)| row.holds_shards()).map(|(disk, _)| *disk).collect();
+        let good = &(&self.context.disk_states()?.working - leaving) - silent;
+        Ok(Question { leaving: leaving.clone(), in_use, good })
     }
 
     /// The count for a question, and the chunks that were marked since it began.
@@ -139,10 +140,11 @@ impl RemovalCount {
 impl Refreshed for RemovalCount {
     type Visitor = Assessment;
 
+    const GOES_FIRST: bool = true;
+
     /// Stops a count whose result no request can use any more, since it would only delay the next count.
     fn between_pages(&self, assessment: &mut Assessment) -> Result<ControlFlow<()>, MetaServerError> {
-        let Question { leaving, good, .. } = &assessment.question;
-        let is_useful = self.good_disks(leaving, &assessment.silent)? == *good
+        let is_useful = self.question(&assessment.question.leaving, &assessment.silent)? == assessment.question
             && self.context.replica.bad_marks().remembers(assessment.bad_marks);
         Ok(if is_useful { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     }

@@ -17,6 +17,9 @@ use crate::server::error::MetaServerError;
 pub(crate) trait Refreshed: 'static {
     type Visitor: Visitor;
 
+    /// Its callers cannot make do with an earlier result, so the other walks of this kind slow down while it runs.
+    const GOES_FIRST: bool = false;
+
     fn priority(&self) -> Priority {
         Priority::Urgent
     }
@@ -73,11 +76,13 @@ impl Refresher {
 }
 
 async fn finish<R: Refreshed>(context: &Context, owner: &R, mut walk: Walk<R::Visitor>) -> Result<(), MetaServerError> {
+    let _first = R::GOES_FIRST.then(|| Rc::clone(&context.first_walks));
     while !walk.is_done() {
         if owner.between_pages(&mut walk.visitor)?.is_break() {
             return Ok(());
         }
-        walk = walk.page(context, owner.priority()).await?;
+        let gives_way = !R::GOES_FIRST && Rc::strong_count(&context.first_walks) > 1;
+        walk = walk.page(context, if gives_way { Priority::Background } else { owner.priority() }).await?;
     }
     let walked = walk.walked(context.platform.clock().now());
     owner.end(walk.visitor, walked);
