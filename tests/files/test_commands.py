@@ -251,3 +251,15 @@ def describe(path: pathlib.Path) -> tuple:
         content = path.is_symlink() and path.readlink()
     xattrs = {name: os.getxattr(path, name) for name in os.listxattr(path, follow_symlinks=False)}
     return info.st_mode, info.st_uid, info.st_gid, info.st_nlink, info.st_atime_ns, info.st_mtime_ns, xattrs, content
+
+
+@pytest.mark.long
+def test_chmod_succeeds_although_a_new_quota_refuses_the_buffered_write_before_it(tree):
+    with open(tree.mount().path / "file", "wb", buffering=0) as file:
+        tree.run("fs", "quota", tree.name, "--bytes", "1K")
+        file.write(bytes(8192))
+        os.fchmod(file.fileno(), 0o640)
+        with pytest.raises(OSError, match="quota"):
+            os.fsync(file.fileno())
+    found = (tree.mount().path / "file").stat()
+    assert (found.st_mode & 0o777, found.st_size) == (0o640, 0)
