@@ -236,7 +236,7 @@ def test_bench_times_everyday_programs_and_cleans_up(tree, tmp_path):
     place = tree.mount().path
     results = tree.run("bench", "file", place, "--programs", "--local", tmp_path, "--files", "4", "--size", "1M")["results"]
     needed = [row for row in results if row["operation"] != "import numpy"]
-    assert len(needed) == 7 and all(row[system] > 0 for row in needed for system in ("bixi", "local"))
+    assert len(needed) == 8 and all(row[system] > 0 for row in needed for system in ("bixi", "local"))
     assert os.listdir(place) == os.listdir(tmp_path) == []
 
 

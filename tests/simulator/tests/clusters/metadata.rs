@@ -378,6 +378,8 @@ fn failed_flush_stops_the_replica_and_the_others_go_on() {
 fn replica_whose_state_differs_without_a_trace_gives_it_up_and_is_filled_by_the_others() {
     happens(8, |scene| async move {
         scene.put(0..5).await;
+        // Only a row that has left the write buffer can be forged.
+        scene.wait(1).await;
         for victim in [scene.roles()[0], scene.roles()[1]] {
             scene.cluster.excuse(victim);
             scene.cluster.state(victim).forge(&[proto::keys::table::BUCKET]);
@@ -397,7 +399,8 @@ fn replica_whose_state_differs_without_a_trace_gives_it_up_and_is_filled_by_the_
 #[test]
 fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
     for (seed, place) in (10..).zip(PLACES.into_iter().filter(|place| !LEADER_PLACES.contains(place))) {
-        happens(seed, move |scene| async move {
+        let has_all_features = |shape: &mut Shape| shape.level = proto::level::CURRENT;
+        happens_in(seed, has_all_features, move |scene| async move {
             scene.put(0..3).await;
             let [_, victim, _] = scene.roles();
             scene.cluster.crash(Node::Meta(victim));
