@@ -132,10 +132,11 @@ def test_instructions(tmp_path):
             seconds = time.monotonic() - began
             return (server.instructions() - before - growth(server.instructions, lambda: time.sleep(seconds))) / count / 1000
 
+        # Files come first: otherwise the flush of the objects' memtable would be counted for them.
         works = {
+            "create": lambda: create_files(folder, range(count)),
             "PUT, 16 at once": lambda: objects.put(count, AT_ONCE),
             "PUT, 1 at once": lambda: objects.put(count),
-            "create": lambda: create_files(folder, range(count)),
         }
         assert_within_budgets({f"thousand instructions: {name}": thousands_each(work) for name, work in works.items()})
 

@@ -21,6 +21,10 @@ SEED = int(os.environ.get("BIXI_TEST_SEED", "1"))
 KIND = os.environ.get("BIXI_TEST_FS", "ext4")
 STEPS = 120
 MIB = 512
+# The log reuses its files only while a gigabyte is free.
+ROOMY_MIB = 2048
+SEGMENT_BYTES = 16 << 20
+STAMP_BYTES = 8
 
 pytestmark = [pytest.mark.skipif(bool(lacking()), reason=lacking() or "never"), pytest.mark.timeout(600 + 60 * CUTS)]
 
@@ -41,11 +45,38 @@ def test_a_power_cut_at_any_moment_loses_nothing_acked(tmp_path, redundancy):
         marks.close()
         server.kill()
         devices.command("record off")
+    check_cuts(tmp_path, devices, MIB, CUTS, redundancy, rng)
+
+
+@pytest.mark.long
+def test_a_power_cut_loses_nothing_in_a_log_segment_that_is_full_of_older_records(tmp_path):
+    with Devices(tmp_path, 3, ROOMY_MIB, KIND) as devices:
+        server = Server(tmp_path / "server", [mount / "data" for mount in devices.mounts])
+        server.start()
+        while not all(map(has_older_records_ahead, server.dirs)):
+            assert server.command("bench", "s3", "--op=put", "--secs=1", "--keep").returncode == 0
+        marks = Marks(devices)
+        with Load(server.client(read_timeout=60), Ledger(marks.set)) as load:
+            load.run_for_steps(STEPS)
+        marks.close()
+        server.kill()
+        devices.command("record off")
+    check_cuts(tmp_path, devices, ROOMY_MIB, 4 * CUTS, "copies:3", random.Random(SEED))
+
+
+def has_older_records_ahead(directory) -> bool:
+    """Whether the last quarter of the newest segment has the stamps of another segment."""
+    content = max(directory.glob("log-" + "?" * 16)).read_bytes()
+    first, later = (content[at : at + power_cut.SECTOR][-STAMP_BYTES:] for at in (0, SEGMENT_BYTES * 3 // 4))
+    return any(later) and later != first
+
+
+def check_cuts(tmp_path, devices, mib, count, redundancy, rng) -> None:
     stream = power_cut.Stream(devices.stream)
     first = next(at for at, record in enumerate(stream.records) if record[0] == b"m")
-    replay = power_cut.Replay(stream, tmp_path / "replay", 3, MIB << 20)
+    replay = power_cut.Replay(stream, tmp_path / "replay", 3, mib << 20)
     read = 0
-    for number, moment in enumerate(stream.moments(first, CUTS, rng)):
+    for number, moment in enumerate(stream.moments(first, count, rng)):
         replay.forward_to(moment)
         at_stake = replay.unflushed()
         images = replay.images(rng)
@@ -53,7 +84,7 @@ def test_a_power_cut_at_any_moment_loses_nothing_acked(tmp_path, redundancy):
     replay.close()
     devices.stream.unlink()
     print(f"{redundancy}: {len(stream.records)} records")
-    print(f"count of power cuts on {KIND}: {CUTS}\ncount of acked objects read back: {read}")
+    print(f"count of power cuts on {KIND}: {count}\ncount of acked objects read back: {read}")
 
 
 def check(folder, images, marks, redundancy, what) -> int:

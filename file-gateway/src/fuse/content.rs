@@ -68,6 +68,15 @@ impl Service {
         if bypasses_cache(open_flags) { self.pages.drop_bypassed(inode, offset).await } else { Ok(()) }
     }
 
+    pub async fn seek(&self, handle: FileHandle, offset: u64, whence: i32) -> Result<u64> {
+        let handle = self.handle(handle)?;
+        match whence {
+            libc::SEEK_DATA => self.pages.seek_data(&handle, offset).await,
+            libc::SEEK_HOLE => self.pages.seek_hole(&handle, offset).await,
+            _ => Err(Errno::Invalid),
+        }
+    }
+
     pub async fn allocate(&self, process: Process, handle: FileHandle, allocate: Allocate) -> Result<()> {
         let handle = self.handle(handle)?;
         let zeroed = allocate.punches.then(|| range_of(allocate.offset, allocate.len));

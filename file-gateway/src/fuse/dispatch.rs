@@ -1,122 +1,175 @@
-//! Hands a request from the thread that reads `/dev/fuse` to the reactor, which answers the kernel directly.
+//! Serves each of the kernel's requests in a task of its own. The processes that wait in the kernel bound their number.
 
-use std::pin::{Pin, pin};
+use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use client::trees::Result;
-use fuser::{FileHandle, INodeNo, Owner, ReplyEmpty, ReplyEntry, ReplyXattr, Request, RequestId};
-use proto::tree::change::{Create, Remove, SetXattr};
 use proto::tree::errno::Errno;
-use proto::tree::query::Question;
-use proto::tree::rows::Lock;
-use tokio::sync::mpsc::UnboundedSender;
+use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
 
-use super::convert::{self, Root};
+use super::convert::checked;
+use super::device::{Device, Reply};
 use super::killed::{Kind, Served};
-use super::plain_inodes::PlainInodes;
-use super::process::Process;
-use super::replies::{entry, xattr};
+use super::replies::{self, Answer};
+use super::requests::{Decoder, Message, Operation, Request};
 use super::service::Service;
+use super::{control, flushing};
 
-/// A request on its way to the reactor. The queue is bounded by the processes that wait in the kernel.
-pub(super) type Job = Box<dyn FnOnce(Rc<Service>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
-
-pub(super) struct Requests {
-    pub root: Root,
-    pub plain: PlainInodes,
-    /// Listings carry attributes. That pays only if the kernel may keep them.
-    pub lists_attributes: bool,
-    pub fixed_options: String,
-    pub jobs: UnboundedSender<Job>,
+pub(super) struct Dispatcher {
+    pub service: Rc<Service>,
+    pub decoder: Decoder,
+    pub fixed_options: Bytes,
 }
 
-/// Runs `$work` on the reactor, then `$answer` with its value, or replies with its error. `fuser`'s replies share no trait for it.
-/// `$kind` is a [`Kind`].
-macro_rules! serve {
-    ($kind:ident, $requests:ident, $request:ident, $reply:ident, |$service:ident| $work:expr) => {
-        serve!($kind, $requests, $request, $reply, |$service| $work, |()| $reply.ok())
-    };
-    ($kind:ident, $requests:ident, $request:ident, $reply:ident, |$service:ident| $work:expr, |$value:pat_param| $answer:expr) => {{
-        let process = Process::of($request);
-        $requests.send(Box::new(move |$service| {
-            Box::pin(async move {
-                let result: Result<_> = {
-                    let mut work = pin!(async { $work });
-                    let result = $service
-                        .killed
-                        .run(Kind::$kind, $service.platform(), &$service.mount, process, work.as_mut())
-                        .await;
-                    match result {
-                        Served::Done(result) => result,
-                        Served::NotBegun => Err(Errno::Interrupted),
-                        Served::Unfinished => {
-                            $reply.error(convert::errno(Errno::Interrupted));
-                            return $service.killed.finish(Kind::$kind, work).await;
-                        }
-                    }
-                };
-                match result {
-                    Ok($value) => $answer,
-                    Err(errno) => $reply.error(convert::errno(errno)),
+impl Dispatcher {
+    /// Runs until the file system is unmounted.
+    pub async fn run(self: Rc<Self>, mut device: Device) -> io::Result<()> {
+        let tasks = self.service.platform().tasks();
+        while let Some(bytes) = device.receive().await? {
+            match self.decoder.decode(bytes).map_err(|_| io::Error::other("a request is cut short"))? {
+                Message::Request(request) => {
+                    tasks.spawn(Rc::clone(&self).serve(device.reply_to(request.id), request));
                 }
-            })
-        }))
-    }};
-}
-pub(super) use serve;
-
-impl Requests {
-    pub fn send(&self, job: Job) {
-        // If the reactor has stopped, the dropped reply answers EIO.
-        let _ = self.jobs.send(job);
-    }
-
-    /// Takes references back from the kernel.
-    pub fn forget_inodes(&self, counts: Vec<(INodeNo, u64)>) {
-        let root = self.root;
-        self.send(Box::new(move |service| {
-            counts.into_iter().for_each(|(ino, count)| service.inodes.forget(root.inode(ino), count));
-            Box::pin(async {})
-        }));
-    }
-
-    pub fn make(&self, request: &Request, owner: Owner, create: Create, reply: ReplyEntry) {
-        let root = self.root;
-        let at = create.at.clone();
-        serve!(
-            Change,
-            self,
-            request,
-            reply,
-            |service| service.mount.create(&convert::caller(owner), create).await,
-            |made| { entry(reply, &service, root, &at, &made) }
-        );
-    }
-
-    pub fn remove(&self, request: &Request, remove: Remove, reply: ReplyEmpty) {
-        serve!(Change, self, request, reply, |service| service.remove(remove).await);
-    }
-
-    pub fn change_xattr(&self, request: &Request, set: SetXattr, reply: ReplyEmpty) {
-        if !tree::xattrs::is_supported(&set.name) {
-            return reply.error(convert::errno(Errno::Unsupported));
+                Message::Refused(id, errno) => device.reply_to(id).fail(errno),
+                Message::Forget(counts) => {
+                    counts.into_iter().for_each(|(inode, count)| self.service.inodes.forget(inode, count));
+                }
+                Message::Interrupt(id) => {
+                    // Tasks begin in order, so this one finds the request even if that has only just been read.
+                    let service = Rc::clone(&self.service);
+                    tasks.spawn(async move { service.interrupt(id) });
+                }
+            }
         }
-        let process = Process::of(request);
-        serve!(Change, self, request, reply, |service| service.set_xattr(process, set).await);
+        Ok(())
     }
 
-    pub fn read_xattr(&self, request: &Request, question: Question, size: u32, reply: ReplyXattr) {
-        serve!(Other, self, request, reply, |service| service.mount.tree().ask_cached(question).await, |view| xattr(
-            reply,
-            size,
-            &view.value
-        ));
+    async fn serve(self: Rc<Self>, reply: Reply, request: Request) {
+        let service = &*self.service;
+        let platform = service.platform();
+        let _timer = platform.meters().files.start(platform.clock());
+        let kind = kind_of(&request.operation);
+        let process = request.process;
+        let mut work = pin!(self.answer(request));
+        match service.killed.run(kind, platform, &service.mount, process, work.as_mut()).await {
+            Served::Done(Ok(answer)) => replies::send(service, self.decoder.root, reply, answer),
+            Served::Done(Err(errno)) => reply.fail(errno),
+            Served::NotBegun => reply.fail(Errno::Interrupted),
+            Served::Unfinished => {
+                reply.fail(Errno::Interrupted);
+                service.killed.finish(kind, work).await;
+            }
+        }
     }
 
-    pub fn lock(&self, request: &Request, waiter: Option<RequestId>, fh: FileHandle, lock: Lock, reply: ReplyEmpty) {
-        serve!(Other, self, request, reply, |service| match waiter {
-            Some(request) => service.wait_for_lock(request.0, fh, lock).await,
-            None => service.try_lock(fh, lock).await,
-        });
+    async fn answer(&self, Request { id, process, operation }: Request) -> Result<Answer> {
+        let service = &*self.service;
+        let mount = &*service.mount;
+        let done = |()| Answer::Done;
+        match operation {
+            Operation::Lookup(at) => Ok(Answer::Entry { attributes: service.lookup(at.clone()).await?, at }),
+            Operation::GetAttributes { inode } => service.get_attributes(process, inode).await.map(Answer::Attributes),
+            Operation::SetAttributes { handle, set } => {
+                service.set_attributes(process, handle, set).await.map(Answer::Attributes)
+            }
+            Operation::ReadLink { inode } => {
+                Ok(Answer::Data(mount.tree().ask_cached(Question::Stat(AskInode { inode })).await?.target))
+            }
+            Operation::Make { owner, create } => {
+                Ok(Answer::Entry { at: create.at.clone(), attributes: mount.create(&owner, create).await? })
+            }
+            Operation::Remove(remove) => service.remove(remove).await.map(done),
+            Operation::Rename { rename, whiteout_owner } => service.rename(rename, whiteout_owner).await.map(done),
+            Operation::Link(link) => {
+                Ok(Answer::Entry { at: link.at.clone(), attributes: service.link(process, link).await? })
+            }
+            Operation::Open { inode, flags } => {
+                Ok(Answer::Opened { file: service.open(process, inode, flags).await?, flags })
+            }
+            Operation::Create { owner, create, flags } => {
+                let at = create.at.clone();
+                Ok(Answer::Created { at, file: service.create(process, owner, create, flags).await?, flags })
+            }
+            Operation::CreateUnnamed { owner, create, flags } => {
+                Ok(Answer::Created { at: create.at.clone(), file: mount.create_unnamed(&owner, create).await?, flags })
+            }
+            Operation::ReadPages { handle, offset, len } => {
+                service.read_pages(handle, offset, len).await.map(Answer::Data)
+            }
+            Operation::ReadDirectly { handle, offset, len } => {
+                service.read_directly(handle, offset, len).await.map(Answer::Data)
+            }
+            Operation::WritePages { handle, offset, data } => {
+                let len = data.len() as u32;
+                service.write_pages(handle, offset, data).await.map(|()| Answer::Written(len))
+            }
+            Operation::Write { handle, offset, data, flags, clears_set_id } => {
+                let len = data.len() as u32;
+                let process = if clears_set_id { process } else { process.keeping_set_id() };
+                service.write(process, handle, offset, flags, data).await.map(|()| Answer::Written(len))
+            }
+            Operation::Close { handle, lock_owner } => service.close(handle, lock_owner).await.map(done),
+            Operation::Release(handle) => service.release(handle).await.map(done),
+            Operation::Sync(handle) => service.handle(handle)?.flush().await.map(done),
+            Operation::SyncDirectory(handle) => service.sync_directory(handle).await.map(done),
+            Operation::SyncAll => mount.sync().await.map(done),
+            Operation::List { inode, after, room, with_attributes } => {
+                let max = (room / replies::listed_len(1, with_attributes)) as u32;
+                let ask = AskEntries { inode, after, max, with_attributes };
+                Ok(Answer::Listing { ask, entries: mount.list(&checked(), ask).await?.entries, room })
+            }
+            Operation::Space { inode } => service.space(process, self.decoder.root, inode).await.map(Answer::Space),
+            Operation::SetXattr(set) if !tree::xattrs::is_supported(&set.name) => Err(Errno::Unsupported),
+            Operation::SetXattr(set) => service.set_xattr(process, set).await.map(done),
+            Operation::GetXattr { ask, room } => Ok(Answer::Xattr { value: self.xattr(ask).await?, room }),
+            Operation::ListXattrs { inode, room } => {
+                let names = mount.tree().ask_cached(Question::XattrNames(AskInode { inode })).await?;
+                Ok(Answer::Xattr { value: names.value, room })
+            }
+            Operation::TestLock(handle, lock) => {
+                Ok(Answer::Lock(service.handle(handle)?.test_lock(lock).await?.unwrap_or_default()))
+            }
+            Operation::TryLock(handle, lock) => service.try_lock(handle, lock).await.map(done),
+            Operation::WaitForLock(handle, lock) => service.wait_for_lock(id, handle, lock).await.map(done),
+            Operation::Allocate(handle, allocate) => service.allocate(process, handle, allocate).await.map(done),
+            Operation::Seek { handle, offset, whence } => {
+                service.seek(handle, offset, whence).await.map(Answer::Offset)
+            }
+            Operation::Copy { source, target, range } => {
+                Ok(Answer::Written(service.copy(process, source, target, range).await? as u32))
+            }
+        }
+    }
+
+    async fn xattr(&self, ask: AskXattr) -> Result<Bytes> {
+        if ask.name == control::FIXED_OPTIONS.to_bytes() {
+            Ok(self.fixed_options.clone())
+        } else if ask.name == control::FLUSH.to_bytes() {
+            flushing::flush(&self.service.mount).await.map(|()| Bytes::new())
+        } else if tree::xattrs::is_supported(&ask.name) {
+            Ok(self.service.mount.tree().ask_cached(Question::Xattr(ask)).await?.value)
+        } else {
+            Err(Errno::Unsupported)
+        }
+    }
+}
+
+fn kind_of(operation: &Operation) -> Kind {
+    match operation {
+        Operation::SetAttributes { .. }
+        | Operation::Make { .. }
+        | Operation::Remove(_)
+        | Operation::Rename { .. }
+        | Operation::Link(_)
+        | Operation::Create { .. }
+        | Operation::CreateUnnamed { .. }
+        | Operation::WritePages { .. }
+        | Operation::Write { .. }
+        | Operation::SetXattr(_)
+        | Operation::Allocate(..)
+        | Operation::Copy { .. } => Kind::Change,
+        _ => Kind::Other,
     }
 }

@@ -1,7 +1,7 @@
 //! Makes the kernel forget attributes and, on a thread of its own, names.
 //!
 //! Expiring a name waits for the requests under way in its directory, and those may wait for a recall from another mount. So it
-//! cannot run on the mount's reactor or on the thread that reads `/dev/fuse`, which serve those requests. Two mounts could also
+//! cannot run on the mount's reactor, which serves those requests. Two mounts could also
 //! wait for each other, so a recall waits for this thread only briefly, and then raises a [barrier](super::walk_barriers).
 
 use std::ffi::OsStr;

@@ -7,18 +7,17 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    Config, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, LockOwner, MountOption, OpenFlags, Owner,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyWrite, Request, WriteFlags,
+    Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, MountOption,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyWrite, Request,
+    WriteFlags,
 };
-use proto::tree::rows::Attributes;
-use tree::mode;
 
-use super::convert;
-use super::replies::GENERATION;
+use super::convert::IO_SIZE;
 
+const GENERATION: Generation = Generation(0);
 /// Every call reaches the file system, so that requests are measured and not the kernel's cache.
 const TTL: Duration = Duration::ZERO;
 
@@ -26,7 +25,7 @@ const TTL: Duration = Duration::ZERO;
 pub fn serve_while(place: &Path, work: impl FnOnce()) -> io::Result<()> {
     let mut files = Files::default();
     let mut config = Config::default();
-    files.add(INodeNo(0), OsStr::new(""), mode::DIRECTORY);
+    files.add(INodeNo(0), OsStr::new(""), FileType::Directory);
     config.mount_options = vec![MountOption::DefaultPermissions, MountOption::NoAtime];
     let session = fuser::spawn_mount(InMemory(Mutex::new(files)), place, &config)?;
     work();
@@ -42,10 +41,25 @@ struct Files {
 }
 
 impl Files {
-    fn add(&mut self, parent: INodeNo, name: &OsStr, kind: u32) -> FileAttr {
+    fn add(&mut self, parent: INodeNo, name: &OsStr, kind: FileType) -> FileAttr {
         let ino = INodeNo(self.inodes.len() as u64 + 1);
-        self.inodes
-            .push(convert::attributes(ino, &Attributes { mode: kind | 0o777, links: 1, ..Attributes::default() }));
+        self.inodes.push(FileAttr {
+            ino,
+            size: 0,
+            blocks: 0,
+            atime: UNIX_EPOCH,
+            mtime: UNIX_EPOCH,
+            ctime: UNIX_EPOCH,
+            crtime: UNIX_EPOCH,
+            kind,
+            perm: 0o777,
+            nlink: 1,
+            uid: 0,
+            gid: 0,
+            rdev: 0,
+            blksize: IO_SIZE,
+            flags: 0,
+        });
         self.names.insert((parent.0, name.to_owned()), ino);
         *self.inode(ino)
     }
@@ -77,7 +91,7 @@ impl Filesystem for InMemory {
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, _: Owner, reply: ReplyEntry) {
-        reply.entry(&TTL, &self.files().add(parent, name, mode::DIRECTORY), GENERATION);
+        reply.entry(&TTL, &self.files().add(parent, name, FileType::Directory), GENERATION);
     }
 
     fn create(
@@ -92,7 +106,7 @@ impl Filesystem for InMemory {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let file = self.files().add(parent, name, mode::FILE);
+        let file = self.files().add(parent, name, FileType::RegularFile);
         reply.created(&TTL, &file, GENERATION, FileHandle(0), FopenFlags::empty());
     }
 

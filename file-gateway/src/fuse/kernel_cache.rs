@@ -21,14 +21,13 @@ use platform::stop::Stop;
 use platform::tasks::{Tasks, yield_now};
 use proto::tree::change::{Dentry, Rename, RenameMode};
 use proto::tree::lease::{LEASE, UnitFacts};
-use proto::tree::query::{AskInode, Question};
+use proto::tree::query::Question;
 use proto::tree::rows::Attributes;
 use tree::mode;
 
 use super::convert::Root;
 use super::expiry::{Expiry, Name, WAKE_TIME};
 use super::page_watch::PageWatch;
-use super::plain_inodes::PlainInodes;
 use super::walk_barriers::{OutdatedNames, WalkBarriers};
 
 /// How long a recall waits for the kernel to expire names, before it keeps walks away from them instead.
@@ -81,7 +80,6 @@ pub(super) struct KernelCache {
     /// In strict mode the kernel may not cache names at all.
     is_strict: bool,
     expiry: Expiry,
-    plain: PlainInodes,
     copies: RefCell<BTreeMap<u64, Copies>>,
     /// By inode.
     doubtful: RefCell<BTreeMap<u64, RecalledName>>,
@@ -98,7 +96,6 @@ impl KernelCache {
         cache: Option<Rc<TreeCache>>,
         is_strict: bool,
         expiry: Expiry,
-        plain: PlainInodes,
     ) -> Rc<KernelCache> {
         let (copies, doubtful, next_sweep) = Default::default();
         let had_acl = RefCell::new(LruCache::sparse(HAD_ACL_MAX));
@@ -111,7 +108,6 @@ impl KernelCache {
             cache,
             is_strict,
             expiry,
-            plain,
             copies,
             doubtful,
             next_sweep,
@@ -125,14 +121,7 @@ impl KernelCache {
         // A write may clear set-id bits without the kernel noticing.
         let has_set_id = mode::is_file(attributes.mode) && attributes.mode & (mode::SET_UID | mode::SET_GID) != 0;
         let cover = self.cache.as_ref().filter(|_| !has_set_id).and_then(|cache| cache.cover_attributes(attributes));
-        let lifetime = self.give(cover, attributes, |copies, given| _ = copies.attributes.insert(given.inode, given));
-        if let Some((cover, cache)) = cover.zip(self.cache.as_ref()).filter(|_| !lifetime.is_zero()) {
-            let names = cache.answer(&Question::XattrNames(AskInode { inode: attributes.inode }));
-            if names.is_some_and(|names| names.value.is_empty()) {
-                self.plain.insert(attributes.inode, || cover.until.saturating_since(self.clock.now()));
-            }
-        }
-        lifetime
+        self.give(cover, attributes, |copies, given| _ = copies.attributes.insert(given.inode, given))
     }
 
     /// Notes attributes that the kernel is about to get.
@@ -229,7 +218,6 @@ impl KernelCache {
         if now >= self.next_sweep.get() {
             copies.retain(|_, copies| copies.retain(|given| now < given.until));
             self.doubtful.borrow_mut().retain(|_, doubt| now < doubt.until);
-            self.plain.forget_expired();
             self.next_sweep.set(now + LEASE);
         }
         let given = Given { inode: attributes.inode, mode: attributes.mode, at: now, until: cover.until + WAKE_TIME };
@@ -252,7 +240,6 @@ impl KernelCache {
             for given in copies.names.values().chain(copies.attributes.values()) {
                 (last_reply, until) = (last_reply.max(Some(given.at)), until.max(given.until));
             }
-            self.plain.remove(copies.attributes.keys().copied());
             inodes.extend(copies.attributes.keys().map(|inode| self.root.ino(*inode)));
             for (name, given) in &copies.names {
                 let name = Dentry { parent: *unit, name: name.clone() };
@@ -291,7 +278,6 @@ impl Downstream for KernelCache {
     }
 
     fn leaving(&self, inodes: &[u64]) {
-        self.plain.remove(inodes.iter().copied());
         inodes.iter().for_each(|inode| self.expiry.forget_attributes(self.root.ino(*inode)));
     }
 
@@ -302,8 +288,6 @@ impl Downstream for KernelCache {
         let all = self.copies.borrow();
         for update in updates {
             update.left.iter().for_each(|inode| self.watch.left_unit(*inode));
-            let with_xattrs = update.inodes.iter().filter(|fact| fact.has_xattrs || fact.security.is_some());
-            self.plain.remove(with_xattrs.map(|fact| fact.attributes.inode).chain(update.left.iter().copied()));
             let Some(copies) = all.get(&update.unit) else { continue };
             let outdated = update.left.iter().chain((!update.names.is_empty()).then_some(&update.unit));
             for inode in outdated.filter(|inode| copies.attributes.contains_key(inode)) {

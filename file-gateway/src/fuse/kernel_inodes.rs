@@ -101,17 +101,11 @@ impl KernelInodes {
         KernelInodes { clock, root, table: RefCell::new(table), deletion: Notify::new() }
     }
 
-    /// Notes a reply from which the kernel takes a reference, but no name.
-    pub fn referenced(&self, inode: u64) {
+    /// Notes a reply that gives the kernel the inode of a name.
+    pub fn named(&self, at: &Dentry, inode: u64) {
         let mut table = self.table.borrow_mut();
         table.inodes.get_or_insert_mut(inode, KnownInode::default).reference_count += 1;
         table.evict();
-    }
-
-    /// Notes a reply that gives the kernel the inode of a name.
-    pub fn named(&self, at: &Dentry, inode: u64) {
-        self.referenced(inode);
-        let mut table = self.table.borrow_mut();
         if !matches!(&at.name[..], b"" | b"." | b"..")
             && let Some(known) = table.inodes.peek_mut(&inode)
         {

@@ -1,4 +1,4 @@
-//! FUSE: a thread reads the kernel's requests and hands each to the reactor, which answers the kernel directly.
+//! FUSE: the reactor reads the kernel's requests and answers them. The crate `fuser` mounts, and sends notifications.
 //!
 //! The kernel checks permissions (`default_permissions`). It caches pages, and names and attributes for the rest of the
 //! mount's lease. It writes through: its write-back cache would ignore sizes that other mounts have changed.
@@ -6,9 +6,11 @@
 mod content;
 pub mod control;
 mod convert;
+mod device;
 mod dispatch;
 mod expiry;
 mod flushing;
+mod handshake;
 pub mod in_memory;
 mod kernel_cache;
 mod kernel_inodes;
@@ -18,7 +20,6 @@ mod notifier_thread;
 mod page_cache;
 mod page_twins;
 mod page_watch;
-mod plain_inodes;
 mod process;
 mod replies;
 mod requests;

@@ -349,7 +349,7 @@ impl PageCache {
     }
 
     /// Has the kernel drop the pages of a range, without a length up to the end. It first sends the dirty ones as writes and waits
-    /// for their replies, so the call must block neither the reactor nor the thread that reads requests.
+    /// for their replies, so the call must not block the reactor.
     async fn write_back(&self, inode: u64, offset: u64, len: Option<u64>) -> Result<()> {
         let notifier = self.notifier.clone();
         let invalidate = move || notifier.inval_inode(INodeNo(inode), offset as i64, len.unwrap_or(0) as i64);

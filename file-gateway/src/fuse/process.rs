@@ -6,7 +6,6 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use client::file::mount::Mount;
-use fuser::Request;
 use futures_util::future::{Either, select};
 use platform::Platform;
 use proto::tree::change::Caller;
@@ -80,8 +79,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub fn of(request: &Request) -> Process {
-        Process { pid: request.pid(), uid: request.uid(), gid: request.gid(), keeps_set_id: false }
+    pub fn new(pid: u32, uid: Option<u32>, gid: Option<u32>) -> Process {
+        Process { pid, uid, gid, keeps_set_id: false }
     }
 
     /// Adjusts the process for a write that the kernel has not flagged as clearing set-id bits. The missing flag is

@@ -1,80 +1,156 @@
-//! Replies that give the kernel a name or attributes to keep. Each asks for its lifetimes just before it is sent.
+//! Encodes replies in the layouts of `linux/fuse.h`.
+//!
+//! A reply that gives the kernel a name or attributes to keep asks for their lifetimes just before it is sent, so that no recall
+//! can come in between.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use bytes::{BufMut, Bytes};
 use client::file::handle::Handle;
-use fuser::{Generation, ReplyCreate, ReplyDirectoryPlus, ReplyEntry, ReplyXattr};
+use client::file::space::Space;
 use proto::tree::change::Dentry;
-use proto::tree::query::Entry;
-use proto::tree::rows::Attributes;
+use proto::tree::query::{AskEntries, Entry};
+use proto::tree::rows::{Attributes, Lock};
+use tree::mode;
 
-use super::convert::Root;
-use super::service::Service;
+use super::convert::{self, IO_SIZE, Root};
+use super::device::Reply;
+use super::service::{Opened, Service};
 
 /// Inode numbers are never reused.
-pub(super) const GENERATION: Generation = Generation(0);
+const GENERATION: u64 = 0;
+const BLOCK_SIZE: u32 = 4096;
+const NAME_LEN_MAX: u32 = 255;
+/// The sizes of `fuse_entry_out`, of `fuse_open_out`, and of `fuse_dirent` without its name.
+const ENTRY_LEN: usize = 128;
+const OPENED_LEN: usize = 16;
+const DIRENT_LEN: usize = 24;
 
-pub(super) fn entry(reply: ReplyEntry, service: &Service, root: Root, at: &Dentry, attributes: &Attributes) {
-    let lifetime = service.lifetime_with_name(attributes);
-    let name_lifetime = service.kernel.name_lifetime(at, attributes);
-    service.inodes.named(at, attributes.inode);
-    reply.entry_with_ttls(&lifetime, &name_lifetime, &root.attributes(attributes), GENERATION);
+/// What a request has found or done. `room` is the size of the caller's buffer, and `flags` are those of `open`.
+pub(super) enum Answer {
+    Done,
+    Data(Bytes),
+    Attributes(Attributes),
+    Entry { at: Dentry, attributes: Attributes },
+    Opened { file: (Handle, Attributes), flags: i32 },
+    Created { at: Dentry, file: (Handle, Attributes), flags: i32 },
+    Written(u32),
+    Listing { ask: AskEntries, entries: Vec<Entry>, room: usize },
+    Space(Space),
+    Xattr { value: Bytes, room: usize },
+    Lock(Lock),
+    Offset(u64),
 }
 
-/// Adds an entry to a listing with attributes, and returns whether that is full.
-pub(super) fn add_entry(
-    reply: &mut ReplyDirectoryPlus,
-    service: &Service,
-    root: Root,
-    parent: u64,
-    entry: Entry,
-) -> bool {
-    let at = Dentry { parent, name: entry.name };
-    let mut lifetimes = (Duration::ZERO, Duration::ZERO);
-    let attributes = match entry.attributes.filter(|_| entry.cookie >= tree::keys::FIRST_COOKIE) {
-        Some(known) => {
-            lifetimes = (service.lifetime_with_name(&known), service.kernel.name_lifetime(&at, &known));
-            known
+/// The bytes that a name takes in a listing.
+pub(super) fn listed_len(name_len: usize, with_attributes: bool) -> usize {
+    usize::from(with_attributes) * ENTRY_LEN + DIRENT_LEN + name_len.next_multiple_of(8)
+}
+
+pub(super) fn send(service: &Service, root: Root, reply: Reply, answer: Answer) {
+    let mut body = Body { service, root, bytes: Vec::with_capacity(ENTRY_LEN + OPENED_LEN) };
+    match answer {
+        Answer::Done => {}
+        Answer::Data(data) => return reply.send(&data),
+        Answer::Attributes(attributes) => {
+            let lifetime = service.lifetime(&attributes);
+            body.put(&[lifetime.as_secs()], &[lifetime.subsec_nanos(), 0]);
+            body.put_attributes(&attributes);
         }
-        // The kernel lists an entry with an impossible size, and keeps nothing of it.
-        None => Attributes { inode: entry.inode, mode: entry.kind, size: u64::MAX, ..Attributes::default() },
-    };
-    let attributes = root.attributes(&attributes);
-    let name = OsStr::from_bytes(&at.name);
-    let is_full =
-        reply.add_with_ttls(attributes.ino, entry.cookie, name, &lifetimes.0, &lifetimes.1, &attributes, GENERATION);
-    match entry.attributes {
-        _ if is_full || entry.cookie < tree::keys::FIRST_COOKIE => {}
-        Some(_) => service.inodes.named(&at, entry.inode),
-        // The kernel gives this reference back at once.
-        None => service.inodes.referenced(entry.inode),
+        Answer::Entry { at, attributes } => body.put_named(&at, &attributes),
+        Answer::Opened { file, flags } => body.put_opened(&service.register(file, flags)),
+        Answer::Created { at, file, flags } => {
+            let file = service.register(file, flags);
+            body.put_named(&at, &file.attributes);
+            body.put_opened(&file);
+        }
+        Answer::Written(len) => body.put(&[], &[len, 0]),
+        Answer::Listing { ask, entries, room } => body.put_listing(ask, &entries, room),
+        Answer::Space(space) => body.put_space(&space),
+        // A caller without a buffer asks for the length.
+        Answer::Xattr { value, room: 0 } => body.put(&[], &[value.len() as u32, 0]),
+        Answer::Xattr { value, room } if room < value.len() => return reply.fail(libc::ERANGE),
+        Answer::Xattr { value, .. } => return reply.send(&value),
+        Answer::Lock(lock) => {
+            body.put(&[lock.first, lock.last], &[convert::lock_type(lock.kind()).cast_unsigned(), lock.pid]);
+        }
+        Answer::Offset(offset) => body.put(&[offset], &[]),
     }
-    is_full
+    reply.send(&body.bytes);
 }
 
-/// Answers with the value of an extended attribute, or with its length if the caller has no buffer.
-pub(super) fn xattr(reply: ReplyXattr, buffer_size: u32, value: &[u8]) {
-    match buffer_size as usize {
-        0 => reply.size(value.len() as u32),
-        size if size < value.len() => reply.error(fuser::Errno::ERANGE),
-        _ => reply.data(value),
-    }
-}
-
-pub(super) fn created(
-    reply: ReplyCreate,
-    service: &Service,
+struct Body<'a> {
+    service: &'a Service,
     root: Root,
-    at: &Dentry,
-    file: (Handle, Attributes),
-    flags: i32,
-) {
-    let file = service.register(file, flags);
-    let lifetime = service.lifetime_with_name(&file.attributes);
-    let name_lifetime = service.kernel.name_lifetime(at, &file.attributes);
-    service.inodes.named(at, file.attributes.inode);
-    let attributes = root.attributes(&file.attributes);
-    reply.created_with_ttls(&lifetime, &name_lifetime, &attributes, GENERATION, file.handle, file.flags);
+    bytes: Vec<u8>,
+}
+
+impl Body<'_> {
+    /// Each of the kernel's structures has its fields of 64 bits first, and then those of 32.
+    fn put(&mut self, wide: &[u64], narrow: &[u32]) {
+        wide.iter().for_each(|field| self.bytes.put_u64_ne(*field));
+        narrow.iter().for_each(|field| self.bytes.put_u32_ne(*field));
+    }
+
+    fn put_attributes(&mut self, of: &Attributes) {
+        let times = [of.accessed, of.modified, of.changed];
+        self.put(&[self.root.ino(of.inode).0, of.size, of.stored_bytes.div_ceil(512)], &[]);
+        self.put(&times.map(|time| time.seconds.cast_unsigned()), &times.map(|time| time.nanos));
+        self.put(&[], &[of.mode & (mode::KIND | mode::PERMISSIONS), of.links, of.uid, of.gid, of.device, IO_SIZE, 0]);
+    }
+
+    fn put_entry(&mut self, attributes: &Attributes, lifetime: Duration, name_lifetime: Duration) {
+        self.put(
+            &[self.root.ino(attributes.inode).0, GENERATION, name_lifetime.as_secs(), lifetime.as_secs()],
+            &[name_lifetime.subsec_nanos(), lifetime.subsec_nanos()],
+        );
+        self.put_attributes(attributes);
+    }
+
+    /// Gives the kernel a name, and with it a reference to the inode.
+    fn put_named(&mut self, at: &Dentry, attributes: &Attributes) {
+        let lifetime = self.service.lifetime_with_name(attributes);
+        let name_lifetime = self.service.kernel.name_lifetime(at, attributes);
+        self.service.inodes.named(at, attributes.inode);
+        self.put_entry(attributes, lifetime, name_lifetime);
+    }
+
+    fn put_opened(&mut self, file: &Opened) {
+        self.put(&[file.handle.0], &[file.flags.bits(), 0]);
+    }
+
+    fn put_listing(&mut self, ask: AskEntries, entries: &[Entry], room: usize) {
+        for entry in entries {
+            let end = self.bytes.len() + listed_len(entry.name.len(), ask.with_attributes);
+            if end > room {
+                break;
+            }
+            if ask.with_attributes {
+                self.put_listed_attributes(ask.inode, entry);
+            }
+            let kind = (entry.kind & mode::KIND) >> mode::KIND.trailing_zeros();
+            self.put(&[self.root.ino(entry.inode).0, entry.cookie], &[entry.name.len() as u32, kind]);
+            self.bytes.put_slice(&entry.name);
+            self.bytes.resize(end, 0);
+        }
+    }
+
+    fn put_listed_attributes(&mut self, parent: u64, entry: &Entry) {
+        match entry.attributes.filter(|_| entry.cookie >= tree::keys::FIRST_COOKIE) {
+            Some(known) => self.put_named(&Dentry { parent, name: entry.name.clone() }, &known),
+            // With the node id 0 the kernel lists the name, and neither keeps anything of it nor takes a reference.
+            None => self.bytes.put_bytes(0, ENTRY_LEN),
+        }
+    }
+
+    fn put_space(&mut self, space: &Space) {
+        let blocks = (space.used_bytes + space.free_bytes) / u64::from(BLOCK_SIZE);
+        let free_blocks = space.free_bytes / u64::from(BLOCK_SIZE);
+        self.put(
+            &[blocks, free_blocks, free_blocks, space.used_inodes + space.free_inodes, space.free_inodes],
+            &[BLOCK_SIZE, NAME_LEN_MAX, BLOCK_SIZE],
+        );
+        // The structure ends with unused fields.
+        self.put(&[], &[0; 7]);
+    }
 }

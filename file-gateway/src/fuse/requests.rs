@@ -1,620 +1,424 @@
-//! The kernel's requests, on the thread that reads them: each is copied and sent to the reactor with its reply.
+//! Decodes the kernel's requests into the tree's terms. Numbers and layouts are those of `linux/fuse.h`, from version 7.12 on.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-use std::pin::pin;
-use std::time::SystemTime;
-
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use client::trees::Result;
-use fuser::{
-    BsdFileFlags, FileHandle, Filesystem, Forget, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+use fuser::{FileHandle, INodeNo};
+use proto::tree::change::{
+    Allocate, Caller, CopyRange, Create, Dentry, Link, NewTime, Remove, Rename, SetAttributes, SetXattr,
 };
-use proto::tree::change::{CopyRange, Create, Link, Remove, Rename, SetAttributes, SetXattr};
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
-use proto::tree::rows::Lock;
+use proto::tree::query::AskXattr;
+use proto::tree::rows::{Lock, Time};
 use tree::mode;
 
-use super::convert::{self, checked};
-use super::dispatch::{Requests, serve};
-use super::killed::{Kind, Served};
+use super::convert::{self, Root};
+use super::device::RequestId;
 use super::process::Process;
-use super::replies::{add_entry, created, entry, xattr};
-use super::{control, flushing};
 
-const WRITE_LEN_MAX: u32 = 1 << 20;
-/// The most read-ahead and write-back requests that the kernel may have in flight.
-const BACKGROUND_MAX: u16 = 64;
 /// The most bytes that one copy request handles, because the byte count in its reply has only 32 bits.
 const COPY_LEN_MAX: u64 = 1 << 30;
-const BLOCK_SIZE: u32 = 4096;
-/// The smallest entry in a reply to readdir, and to readdirplus.
-const DIRENT_LEN_MIN: usize = 32;
-const DIRENT_PLUS_LEN_MIN: usize = 160;
+/// Stands in a header for a user or group that the kernel does not name.
+const NO_ID: u32 = u32::MAX;
 
-fn range_lock(owner: LockOwner, first: u64, last: u64, kind: i32, pid: u32) -> Lock {
-    Lock { owner: owner.0, kind: convert::lock_kind(kind).into(), first, last, pid, ..Lock::default() }
+mod opcode {
+    pub const LOOKUP: u32 = 1;
+    pub const FORGET: u32 = 2;
+    pub const GETATTR: u32 = 3;
+    pub const SETATTR: u32 = 4;
+    pub const READLINK: u32 = 5;
+    pub const SYMLINK: u32 = 6;
+    pub const MKNOD: u32 = 8;
+    pub const MKDIR: u32 = 9;
+    pub const UNLINK: u32 = 10;
+    pub const RMDIR: u32 = 11;
+    pub const RENAME: u32 = 12;
+    pub const LINK: u32 = 13;
+    pub const OPEN: u32 = 14;
+    pub const READ: u32 = 15;
+    pub const WRITE: u32 = 16;
+    pub const STATFS: u32 = 17;
+    pub const RELEASE: u32 = 18;
+    pub const FSYNC: u32 = 20;
+    pub const SETXATTR: u32 = 21;
+    pub const GETXATTR: u32 = 22;
+    pub const LISTXATTR: u32 = 23;
+    pub const REMOVEXATTR: u32 = 24;
+    pub const FLUSH: u32 = 25;
+    pub const OPENDIR: u32 = 27;
+    pub const READDIR: u32 = 28;
+    pub const RELEASEDIR: u32 = 29;
+    pub const FSYNCDIR: u32 = 30;
+    pub const GETLK: u32 = 31;
+    pub const SETLK: u32 = 32;
+    pub const SETLKW: u32 = 33;
+    pub const CREATE: u32 = 35;
+    pub const INTERRUPT: u32 = 36;
+    pub const IOCTL: u32 = 39;
+    pub const BATCH_FORGET: u32 = 42;
+    pub const FALLOCATE: u32 = 43;
+    pub const READDIRPLUS: u32 = 44;
+    pub const RENAME2: u32 = 45;
+    pub const LSEEK: u32 = 46;
+    pub const COPY_FILE_RANGE: u32 = 47;
+    pub const SYNCFS: u32 = 50;
+    pub const TMPFILE: u32 = 51;
 }
 
-fn bytes(text: &OsStr) -> Bytes {
-    Bytes::copy_from_slice(text.as_bytes())
+mod flag {
+    pub const SET_MODE: u32 = 1 << 0;
+    pub const SET_UID: u32 = 1 << 1;
+    pub const SET_GID: u32 = 1 << 2;
+    pub const SET_SIZE: u32 = 1 << 3;
+    pub const SET_ATIME: u32 = 1 << 4;
+    pub const SET_MTIME: u32 = 1 << 5;
+    pub const SET_BY_HANDLE: u32 = 1 << 6;
+    pub const SET_ATIME_NOW: u32 = 1 << 7;
+    pub const SET_MTIME_NOW: u32 = 1 << 8;
+    pub const READ_LOCK_OWNER: u32 = 1 << 1;
+    pub const WRITE_CACHE: u32 = 1 << 0;
+    pub const WRITE_KILL_SET_ID: u32 = 1 << 2;
+    pub const LOCK_FLOCK: u32 = 1 << 0;
 }
 
-impl Filesystem for Requests {
-    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
-        let needed = InitFlags::FUSE_AUTO_INVAL_DATA | InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
-        let mut welcome =
-            InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
-        // The tree applies the umask unless there is a default ACL, and clears set-id bits and capabilities. That spares each
-        // write a request for the capabilities.
-        welcome |= InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
-        welcome |= InitFlags::FUSE_EXPORT_SUPPORT;
-        welcome.set(InitFlags::FUSE_DO_READDIRPLUS, self.lists_attributes);
-        let lacks = |what: String| std::io::Error::other(format!("the kernel's FUSE lacks {what}"));
-        config
-            .add_capabilities(needed | welcome & config.capabilities())
-            .map_err(|flags| lacks(format!("{flags:?}")))?;
-        // Before Linux 6.12, and without `allow_other`, the mount cannot be idmapped.
-        _ = config.add_capabilities(InitFlags::FUSE_ALLOW_IDMAP);
-        config.set_max_write(WRITE_LEN_MAX).map_err(|_| lacks("large writes".into()))?;
-        config.set_max_background(BACKGROUND_MAX).map_err(|_| lacks("background requests".into()))?;
-        Ok(())
-    }
+pub(super) enum Message {
+    Request(Request),
+    /// A request that fails with this errno.
+    Refused(RequestId, i32),
+    /// The kernel gives back so many references to each inode, and expects no reply.
+    Forget(Vec<(u64, u64)>),
+    /// A signal has reached the process of this request. The kernel expects no reply.
+    Interrupt(RequestId),
+}
 
-    fn interrupt(&self, _: &Request, request: RequestId) -> std::result::Result<(), fuser::Errno> {
-        self.send(Box::new(move |service| Box::pin(async move { service.interrupt(request.0) })));
-        Ok(())
-    }
+pub(super) struct Request {
+    pub id: RequestId,
+    pub process: Process,
+    pub operation: Operation,
+}
 
-    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let root = self.root;
-        let at = self.root.dentry(parent, name);
-        serve!(Other, self, request, reply, |service| service.lookup(at.clone()).await, |found| {
-            entry(reply, &service, root, &at, &found)
-        });
-    }
+/// `owner` is who a new inode belongs to, `flags` are those of `open`, and `room` is the size of the caller's buffer.
+pub(super) enum Operation {
+    Lookup(Dentry),
+    GetAttributes { inode: u64 },
+    SetAttributes { handle: Option<FileHandle>, set: SetAttributes },
+    ReadLink { inode: u64 },
+    Make { owner: Caller, create: Create },
+    Remove(Remove),
+    Rename { rename: Rename, whiteout_owner: Option<Caller> },
+    Link(Link),
+    Open { inode: u64, flags: i32 },
+    Create { owner: Caller, create: Create, flags: i32 },
+    CreateUnnamed { owner: Caller, create: Create, flags: i32 },
+    ReadPages { handle: FileHandle, offset: u64, len: usize },
+    ReadDirectly { handle: FileHandle, offset: u64, len: usize },
+    WritePages { handle: FileHandle, offset: u64, data: Bytes },
+    Write { handle: FileHandle, offset: u64, data: Bytes, flags: i32, clears_set_id: bool },
+    Close { handle: FileHandle, lock_owner: u64 },
+    Release(FileHandle),
+    Sync(FileHandle),
+    SyncDirectory(FileHandle),
+    SyncAll,
+    List { inode: u64, after: u64, room: usize, with_attributes: bool },
+    Space { inode: u64 },
+    SetXattr(SetXattr),
+    GetXattr { ask: AskXattr, room: usize },
+    ListXattrs { inode: u64, room: usize },
+    TestLock(FileHandle, Lock),
+    TryLock(FileHandle, Lock),
+    WaitForLock(FileHandle, Lock),
+    Allocate(FileHandle, Allocate),
+    Seek { handle: FileHandle, offset: u64, whence: i32 },
+    Copy { source: FileHandle, target: FileHandle, range: CopyRange },
+}
 
-    fn forget(&self, _: &Request, ino: INodeNo, count: u64) {
-        self.forget_inodes(vec![(ino, count)]);
-    }
+#[derive(Clone, Copy)]
+pub(super) struct Decoder {
+    pub root: Root,
+    /// The ids in a header are then those of a new inode's owner, and say nothing about the process.
+    pub allows_idmap: bool,
+}
 
-    fn batch_forget(&self, _: &Request, nodes: &[Forget]) {
-        self.forget_inodes(nodes.iter().map(|node| (node.ino(), node.nlookup())).collect());
-    }
-
-    fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        let root = self.root;
-        let process = Process::of(request);
-        serve!(
-            Other,
-            self,
-            request,
-            reply,
-            |service| service.get_attributes(process, root.inode(ino)).await,
-            |found| reply.attr(&service.lifetime(&found), &root.attributes(&found))
-        );
-    }
-
-    fn setattr(
-        &self,
-        request: &Request,
-        ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        fh: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
-        _: bool,
-        reply: ReplyAttr,
-    ) {
-        let root = self.root;
-        let accessed = atime.map(convert::new_time);
-        let modified = mtime.map(convert::new_time);
-        let set = SetAttributes { inode: root.inode(ino), mode, uid, gid, size, accessed, modified, if_changed: None };
-        let process = Process::of(request);
-        serve!(Change, self, request, reply, |service| service.set_attributes(process, fh, set).await, |new| reply
-            .attr(&service.lifetime(&new), &root.attributes(&new)));
-    }
-
-    fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
-        let question = Question::Stat(AskInode { inode: self.root.inode(ino) });
-        serve!(Other, self, request, reply, |service| service.mount.tree().ask_cached(question).await, |view| reply
-            .data(&view.target));
-    }
-
-    fn mknod(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        umask: u32,
-        device: u32,
-        owner: Owner,
-        reply: ReplyEntry,
-    ) {
-        self.make(
-            request,
-            owner,
-            Create { device, ..convert::create(self.root.dentry(parent, name), mode, umask) },
-            reply,
-        );
-    }
-
-    fn mkdir(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        umask: u32,
-        owner: Owner,
-        reply: ReplyEntry,
-    ) {
-        let at = self.root.dentry(parent, name);
-        self.make(request, owner, convert::create(at, mode | mode::DIRECTORY, umask), reply);
-    }
-
-    fn symlink(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        target: &Path,
-        owner: Owner,
-        reply: ReplyEntry,
-    ) {
-        let at = self.root.dentry(parent, name);
-        let target = bytes(target.as_os_str());
-        self.make(request, owner, Create { at, mode: mode::SYMLINK, target, ..Create::default() }, reply);
-    }
-
-    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(request, Remove { at: self.root.dentry(parent, name), is_directory: false }, reply);
-    }
-
-    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(request, Remove { at: self.root.dentry(parent, name), is_directory: true }, reply);
-    }
-
-    fn rename(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        new_parent: INodeNo,
-        new_name: &OsStr,
-        flags: RenameFlags,
-        whiteout_owner: Option<Owner>,
-        reply: ReplyEmpty,
-    ) {
-        let from = self.root.dentry(parent, name);
-        let to = self.root.dentry(new_parent, new_name);
-        let rename = convert::rename_mode(flags.bits() & !libc::RENAME_WHITEOUT).map(|mode| Rename {
-            from,
-            to,
-            mode: mode.into(),
-        });
-        serve!(Change, self, request, reply, |service| service
-            .rename(rename?, whiteout_owner.map(convert::caller))
-            .await);
-    }
-
-    fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let root = self.root;
-        let link = Link { inode: root.inode(ino), at: root.dentry(parent, name) };
-        let process = Process::of(request);
-        serve!(Change, self, request, reply, |service| service.link(process, link.clone()).await, |file| {
-            entry(reply, &service, root, &link.at, &file)
-        });
-    }
-
-    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        let inode = self.root.inode(ino);
-        let process = Process::of(request);
-        serve!(Other, self, request, reply, |service| service.open(process, inode, flags.0).await, |file| {
-            let file = service.register(file, flags.0);
-            reply.opened(file.handle, file.flags)
-        });
-    }
-
-    fn create(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
-        _: bool,
-        owner: Owner,
-        reply: ReplyCreate,
-    ) {
-        let root = self.root;
-        let process = Process::of(request);
-        let create = convert::create(self.root.dentry(parent, name), mode | mode::FILE, umask);
-        serve!(
-            Change,
-            self,
-            request,
-            reply,
-            |service| service.create(process, convert::caller(owner), create.clone(), flags).await,
-            |file| { created(reply, &service, root, &create.at, file, flags) }
-        );
-    }
-
-    fn tmpfile(
-        &self,
-        request: &Request,
-        parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
-        _: bool,
-        owner: Owner,
-        reply: ReplyCreate,
-    ) {
-        let root = self.root;
-        let create = convert::create(self.root.dentry(parent, OsStr::new("")), mode | mode::FILE, umask);
-        serve!(
-            Change,
-            self,
-            request,
-            reply,
-            |service| service.mount.create_unnamed(&convert::caller(owner), create.clone()).await,
-            |file| { created(reply, &service, root, &create.at, file, flags) }
-        );
-    }
-
-    fn read(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        offset: u64,
-        len: u32,
-        _: OpenFlags,
-        owner: Option<LockOwner>,
-        reply: ReplyData,
-    ) {
-        // Only a read that bypasses the page cache has an owner.
-        serve!(
-            Other,
-            self,
-            request,
-            reply,
-            |service| match owner {
-                Some(_) => service.read_directly(fh, offset, len as usize).await,
-                None => service.read_pages(fh, offset, len as usize).await,
+impl Decoder {
+    /// Fails only for a message that is cut short and cannot be answered.
+    pub fn decode(self, bytes: Bytes) -> Result<Message> {
+        let mut fields = Fields { bytes, root: self.root };
+        let code = fields.skip(4)?.u32()?;
+        let id = RequestId(fields.u64()?);
+        let inode = fields.inode()?;
+        let owner = Caller { uid: fields.u32()?, gid: fields.u32()?, ..convert::checked() };
+        let known = |id: u32| (!self.allows_idmap && id != NO_ID).then_some(id);
+        let process = Process::new(fields.u32()?, known(owner.uid), known(owner.gid));
+        fields.skip(4)?;
+        Ok(match code {
+            opcode::FORGET => Message::Forget(vec![(inode, fields.u64()?)]),
+            opcode::BATCH_FORGET => Message::Forget(fields.forgotten_inodes()?),
+            opcode::INTERRUPT => Message::Interrupt(RequestId(fields.u64()?)),
+            opcode::IOCTL => Message::Refused(id, libc::ENOTTY),
+            _ => match fields.operation(code, inode, owner) {
+                Ok(Some(operation)) => Message::Request(Request { id, process, operation }),
+                // After ENOSYS the kernel does without such requests.
+                Ok(None) => Message::Refused(id, libc::ENOSYS),
+                Err(errno) => Message::Refused(id, errno.into()),
             },
-            |data| reply.data(&data)
-        );
+        })
     }
+}
 
-    fn write(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        offset: u64,
-        data: &[u8],
-        origin: WriteFlags,
-        flags: OpenFlags,
-        _: Option<LockOwner>,
-        reply: ReplyWrite,
-    ) {
-        let process = Process::of(request);
-        let len = data.len() as u32;
-        let data = Bytes::copy_from_slice(data);
-        let process =
-            if origin.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) { process } else { process.keeping_set_id() };
-        if origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            serve!(Change, self, request, reply, |service| service.write_pages(fh, offset, data).await, |()| reply
-                .written(len));
-        } else {
-            serve!(
-                Change,
-                self,
-                request,
-                reply,
-                |service| service.write(process, fh, offset, flags.0, data).await,
-                |()| reply.written(len)
-            );
-        }
-    }
+/// The rest of a request. Each method takes its fields from the front, and fails with EIO if they are not there.
+struct Fields {
+    bytes: Bytes,
+    root: Root,
+}
 
-    fn flush(&self, request: &Request, _: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
-        serve!(Other, self, request, reply, |service| service.close(fh, owner.0).await);
-    }
-
-    fn release(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        _: OpenFlags,
-        _: Option<LockOwner>,
-        _: bool,
-        reply: ReplyEmpty,
-    ) {
-        serve!(Other, self, request, reply, |service| service.release(fh).await);
-    }
-
-    fn fsync(&self, request: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
-        serve!(Other, self, request, reply, |service| service.handle(fh)?.flush().await);
-    }
-
-    fn opendir(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        self.open(request, ino, flags, false, reply);
-    }
-
-    fn readdir(&self, request: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectory) {
-        let root = self.root;
-        let max = (reply.remaining_capacity() / DIRENT_LEN_MIN) as u32;
-        let ask = AskEntries { inode: root.inode(ino), after, max, with_attributes: false };
-        serve!(Other, self, request, reply, |service| service.mount.list(&checked(), ask).await, |page| {
-            for entry in page.entries {
-                if reply.add(
-                    root.ino(entry.inode),
-                    entry.cookie,
-                    convert::kind(entry.kind),
-                    OsStr::from_bytes(&entry.name),
-                ) {
-                    break;
-                }
+impl Fields {
+    fn operation(&mut self, code: u32, inode: u64, owner: Caller) -> Result<Option<Operation>> {
+        Ok(Some(match code {
+            opcode::LOOKUP => Operation::Lookup(self.dentry(inode)?),
+            opcode::GETATTR => Operation::GetAttributes { inode },
+            opcode::SETATTR => self.set_attributes(inode)?,
+            opcode::READLINK => Operation::ReadLink { inode },
+            opcode::SYMLINK => Operation::Make { owner, create: self.new_symlink(inode)? },
+            opcode::MKNOD => Operation::Make { owner, create: self.new_node(inode)? },
+            opcode::MKDIR => Operation::Make { owner, create: self.new_directory(inode)? },
+            opcode::UNLINK => Operation::Remove(Remove { at: self.dentry(inode)?, is_directory: false }),
+            opcode::RMDIR => Operation::Remove(Remove { at: self.dentry(inode)?, is_directory: true }),
+            opcode::RENAME | opcode::RENAME2 => self.rename(inode, owner, code == opcode::RENAME2)?,
+            opcode::LINK => Operation::Link(Link { inode: self.inode()?, at: self.dentry(inode)? }),
+            opcode::OPEN | opcode::OPENDIR => Operation::Open { inode, flags: self.i32()? },
+            opcode::CREATE => Operation::Create { owner, flags: self.i32()?, create: self.new_file(inode)? },
+            opcode::TMPFILE => Operation::CreateUnnamed {
+                owner,
+                flags: self.i32()?,
+                create: Create { at: Dentry { parent: inode, name: Bytes::new() }, ..self.new_file(inode)? },
+            },
+            opcode::READ => self.read()?,
+            opcode::WRITE => self.write()?,
+            opcode::FLUSH => Operation::Close { handle: self.handle()?, lock_owner: self.skip(8)?.u64()? },
+            opcode::RELEASE | opcode::RELEASEDIR => Operation::Release(self.handle()?),
+            opcode::FSYNC => Operation::Sync(self.handle()?),
+            opcode::FSYNCDIR => Operation::SyncDirectory(self.handle()?),
+            opcode::SYNCFS => Operation::SyncAll,
+            opcode::READDIR | opcode::READDIRPLUS => Operation::List {
+                inode,
+                after: self.skip(8)?.u64()?,
+                room: self.size()?,
+                with_attributes: code == opcode::READDIRPLUS,
+            },
+            opcode::STATFS => Operation::Space { inode },
+            opcode::SETXATTR => Operation::SetXattr(self.set_xattr(inode)?),
+            opcode::REMOVEXATTR => Operation::SetXattr(SetXattr { inode, name: self.name()?, ..SetXattr::default() }),
+            opcode::GETXATTR => {
+                Operation::GetXattr { room: self.size()?, ask: AskXattr { inode, name: self.skip(4)?.name()? } }
             }
-            reply.ok();
-        });
-    }
-
-    fn readdirplus(&self, request: &Request, ino: INodeNo, _: FileHandle, after: u64, mut reply: ReplyDirectoryPlus) {
-        let root = self.root;
-        let max = (reply.remaining_capacity() / DIRENT_PLUS_LEN_MIN) as u32;
-        let ask = AskEntries { inode: root.inode(ino), after, max, with_attributes: true };
-        serve!(Other, self, request, reply, |service| service.mount.list(&checked(), ask).await, |page| {
-            for entry in page.entries {
-                if add_entry(&mut reply, &service, root, ask.inode, entry) {
-                    break;
-                }
+            opcode::LISTXATTR => Operation::ListXattrs { inode, room: self.size()? },
+            opcode::GETLK => Operation::TestLock(self.handle()?, self.lock()?),
+            opcode::SETLK => Operation::TryLock(self.handle()?, self.lock()?),
+            opcode::SETLKW => Operation::WaitForLock(self.handle()?, self.lock()?),
+            opcode::FALLOCATE => {
+                Operation::Allocate(self.handle()?, convert::allocate(self.offset()?, self.offset()?, self.i32()?)?)
             }
-            reply.ok();
-        });
+            opcode::LSEEK => Operation::Seek { handle: self.handle()?, offset: self.u64()?, whence: self.i32()? },
+            opcode::COPY_FILE_RANGE => self.copy()?,
+            _ => return Ok(None),
+        }))
     }
 
-    fn releasedir(&self, request: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        serve!(Other, self, request, reply, |service| service.release(fh).await);
+    fn forgotten_inodes(&mut self) -> Result<Vec<(u64, u64)>> {
+        let count = self.u32()?;
+        self.skip(4)?;
+        (0..count).map(|_| Ok((self.inode()?, self.u64()?))).collect()
     }
 
-    fn fsyncdir(&self, request: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
-        serve!(Other, self, request, reply, |service| service.sync_directory(fh).await);
-    }
-
-    fn syncfs(&self, request: &Request, _: INodeNo, reply: ReplyEmpty) {
-        serve!(Other, self, request, reply, |service| service.mount.sync().await);
-    }
-
-    fn statfs(&self, request: &Request, ino: INodeNo, reply: ReplyStatfs) {
-        let process = Process::of(request);
-        let root = self.root;
-        serve!(Other, self, request, reply, |service| service.space(process, root, root.inode(ino)).await, |space| {
-            let [all, free] =
-                [space.used_bytes + space.free_bytes, space.free_bytes].map(|len| len / u64::from(BLOCK_SIZE));
-            let inodes = space.used_inodes + space.free_inodes;
-            reply.statfs(all, free, free, inodes, space.free_inodes, BLOCK_SIZE, 255, BLOCK_SIZE);
-        });
-    }
-
-    fn setxattr(
-        &self,
-        request: &Request,
-        ino: INodeNo,
-        name: &OsStr,
-        value: &[u8],
-        flags: i32,
-        _: u32,
-        reply: ReplyEmpty,
-    ) {
-        let must_exist = match flags {
-            0 => None,
-            libc::XATTR_CREATE | libc::XATTR_REPLACE => Some(flags == libc::XATTR_REPLACE),
-            _ => return reply.error(convert::errno(Errno::Invalid)),
-        };
-        let value = Some(Bytes::copy_from_slice(value));
-        self.change_xattr(
-            request,
-            SetXattr { inode: self.root.inode(ino), name: bytes(name), value, must_exist },
-            reply,
-        );
-    }
-
-    fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.change_xattr(
-            request,
-            SetXattr { inode: self.root.inode(ino), name: bytes(name), ..SetXattr::default() },
-            reply,
-        );
-    }
-
-    fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        if name.as_bytes() == control::FIXED_OPTIONS.to_bytes() {
-            return xattr(reply, size, self.fixed_options.as_bytes());
-        }
-        if name.as_bytes() == control::FLUSH.to_bytes() {
-            return serve!(Other, self, request, reply, |service| flushing::flush(&service.mount).await, |()| xattr(
-                reply,
-                size,
-                &[]
-            ));
-        }
-        if !tree::xattrs::is_supported(name.as_bytes()) {
-            return reply.error(convert::errno(Errno::Unsupported));
-        }
-        if self.plain.contains(self.root.inode(ino)) {
-            return reply.error(convert::errno(Errno::NoAttribute));
-        }
-        self.read_xattr(
-            request,
-            Question::Xattr(AskXattr { inode: self.root.inode(ino), name: bytes(name) }),
+    fn set_attributes(&mut self, inode: u64) -> Result<Operation> {
+        let flags = self.u32()?;
+        let has = |flag: u32| flags & flag != 0;
+        let handle = has(flag::SET_BY_HANDLE).then_some(self.skip(4)?.handle()?);
+        let size = has(flag::SET_SIZE).then_some(self.u64()?);
+        // The skipped fields are a lock owner, the two parts of a ctime, and padding.
+        let accessed_seconds = self.skip(8)?.u64()?.cast_signed();
+        let modified_seconds = self.u64()?.cast_signed();
+        let accessed = Time { seconds: accessed_seconds, nanos: self.skip(8)?.u32()? };
+        let modified = Time { seconds: modified_seconds, nanos: self.u32()? };
+        let new_time = |time: Time, now_flag: u32| NewTime { time: (!has(now_flag)).then_some(time) };
+        let set = SetAttributes {
+            inode,
+            mode: has(flag::SET_MODE).then_some(self.skip(4)?.u32()?),
+            uid: has(flag::SET_UID).then_some(self.skip(4)?.u32()?),
+            gid: has(flag::SET_GID).then_some(self.u32()?),
             size,
-            reply,
-        );
+            accessed: has(flag::SET_ATIME).then(|| new_time(accessed, flag::SET_ATIME_NOW)),
+            modified: has(flag::SET_MTIME).then(|| new_time(modified, flag::SET_MTIME_NOW)),
+            if_changed: None,
+        };
+        Ok(Operation::SetAttributes { handle, set })
     }
 
-    fn listxattr(&self, request: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        if self.plain.contains(self.root.inode(ino)) {
-            return if size == 0 { reply.size(0) } else { reply.data(&[]) };
+    fn new_symlink(&mut self, parent: u64) -> Result<Create> {
+        Ok(Create { at: self.dentry(parent)?, target: self.name()?, mode: mode::SYMLINK, ..Create::default() })
+    }
+
+    fn new_node(&mut self, parent: u64) -> Result<Create> {
+        let mode = self.u32()?;
+        let device = self.u32()?;
+        let umask = self.u32()?;
+        Ok(Create { device, ..convert::create(self.skip(4)?.dentry(parent)?, mode, umask) })
+    }
+
+    fn new_directory(&mut self, parent: u64) -> Result<Create> {
+        let mode = self.u32()? | mode::DIRECTORY;
+        let umask = self.u32()?;
+        Ok(convert::create(self.dentry(parent)?, mode, umask))
+    }
+
+    fn new_file(&mut self, parent: u64) -> Result<Create> {
+        let mode = self.u32()? | mode::FILE;
+        let umask = self.u32()?;
+        Ok(convert::create(self.skip(4)?.dentry(parent)?, mode, umask))
+    }
+
+    fn rename(&mut self, parent: u64, owner: Caller, has_flags: bool) -> Result<Operation> {
+        let new_parent = self.inode()?;
+        let mut flags = 0;
+        if has_flags {
+            flags = self.u32()?;
+            self.skip(4)?;
         }
-        self.read_xattr(request, Question::XattrNames(AskInode { inode: self.root.inode(ino) }), size, reply);
+        let mode = convert::rename_mode(flags & !libc::RENAME_WHITEOUT)?.into();
+        let rename = Rename { from: self.dentry(parent)?, to: self.dentry(new_parent)?, mode };
+        Ok(Operation::Rename { rename, whiteout_owner: (flags & libc::RENAME_WHITEOUT != 0).then_some(owner) })
     }
 
-    fn getlk(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        owner: LockOwner,
-        first: u64,
-        last: u64,
-        kind: i32,
-        pid: u32,
-        reply: ReplyLock,
-    ) {
-        let lock = range_lock(owner, first, last, kind, pid);
-        serve!(Other, self, request, reply, |service| service.handle(fh)?.test_lock(lock).await, |held| {
-            let held = held.unwrap_or_default();
-            reply.locked(held.first, held.last, convert::lock_type(held.kind()), held.pid);
-        });
+    fn read(&mut self) -> Result<Operation> {
+        let handle = self.handle()?;
+        let offset = self.offset()?;
+        let len = self.size()?;
+        // Only a read that bypasses the page cache has a lock owner.
+        if self.u32()? & flag::READ_LOCK_OWNER == 0 {
+            return Ok(Operation::ReadPages { handle, offset, len });
+        }
+        Ok(Operation::ReadDirectly { handle, offset, len })
     }
 
-    fn setlk(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        owner: LockOwner,
-        first: u64,
-        last: u64,
-        kind: i32,
-        pid: u32,
-        waits: bool,
-        reply: ReplyEmpty,
-    ) {
-        self.lock(request, waits.then(|| request.request_id()), fh, range_lock(owner, first, last, kind, pid), reply);
+    fn write(&mut self) -> Result<Operation> {
+        let handle = self.handle()?;
+        let offset = self.offset()?;
+        let len = self.size()?;
+        let origin = self.u32()?;
+        let flags = self.skip(8)?.i32()?;
+        let data = self.skip(4)?.data(len)?;
+        if origin & flag::WRITE_CACHE != 0 {
+            return Ok(Operation::WritePages { handle, offset, data });
+        }
+        Ok(Operation::Write { handle, offset, data, flags, clears_set_id: origin & flag::WRITE_KILL_SET_ID != 0 })
     }
 
-    fn flock(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        owner: LockOwner,
-        kind: i32,
-        pid: u32,
-        waits: bool,
-        reply: ReplyEmpty,
-    ) {
-        let lock = Lock { is_flock: true, ..range_lock(owner, 0, u64::MAX, kind, pid) };
-        self.lock(request, waits.then(|| request.request_id()), fh, lock, reply);
+    fn set_xattr(&mut self, inode: u64) -> Result<SetXattr> {
+        let len = self.size()?;
+        let must_exist = match self.i32()? {
+            0 => None,
+            libc::XATTR_CREATE => Some(false),
+            libc::XATTR_REPLACE => Some(true),
+            _ => return Err(Errno::Invalid),
+        };
+        Ok(SetXattr { inode, name: self.name()?, value: Some(self.data(len)?), must_exist })
     }
 
-    fn fallocate(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        fh: FileHandle,
-        offset: u64,
-        len: u64,
-        flags: i32,
-        reply: ReplyEmpty,
-    ) {
-        let process = Process::of(request);
-        serve!(Change, self, request, reply, |service| service
-            .allocate(process, fh, convert::allocate(offset, len, flags)?)
-            .await);
+    fn lock(&mut self) -> Result<Lock> {
+        let lock = Lock {
+            owner: self.u64()?,
+            first: self.u64()?,
+            last: self.u64()?,
+            kind: convert::lock_kind(self.i32()?).into(),
+            pid: self.u32()?,
+            is_flock: self.u32()? & flag::LOCK_FLOCK != 0,
+            ..Lock::default()
+        };
+        Ok(if lock.is_flock { Lock { first: 0, last: u64::MAX, ..lock } } else { lock })
     }
 
-    fn lseek(&self, request: &Request, _: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        serve!(
-            Other,
-            self,
-            request,
-            reply,
-            |service| match whence {
-                libc::SEEK_DATA => service.pages.seek_data(&*service.handle(fh)?, offset as u64).await,
-                libc::SEEK_HOLE => service.pages.seek_hole(&*service.handle(fh)?, offset as u64).await,
-                _ => Err(Errno::Invalid),
-            },
-            |offset| reply.offset(offset as i64)
-        );
+    fn copy(&mut self) -> Result<Operation> {
+        let source = self.handle()?;
+        let from_offset = self.offset()?;
+        let target = self.skip(8)?.handle()?;
+        let to_offset = self.offset()?;
+        let range = CopyRange { from_offset, to_offset, len: self.u64()?.min(COPY_LEN_MAX), ..CopyRange::default() };
+        Ok(Operation::Copy { source, target, range })
     }
 
-    fn copy_file_range(
-        &self,
-        request: &Request,
-        _: INodeNo,
-        source: FileHandle,
-        from_offset: u64,
-        _: INodeNo,
-        target: FileHandle,
-        to_offset: u64,
-        len: u64,
-        _: fuser::CopyFileRangeFlags,
-        reply: ReplyWrite,
-    ) {
-        let range = CopyRange { from_offset, to_offset, len: len.min(COPY_LEN_MAX), ..CopyRange::default() };
-        let process = Process::of(request);
-        serve!(Change, self, request, reply, |service| service.copy(process, source, target, range).await, |len| reply
-            .written(len as u32));
+    fn dentry(&mut self, parent: u64) -> Result<Dentry> {
+        Ok(Dentry { parent, name: self.name()? })
     }
 
-    // For the next two, ENOSYS makes the kernel fall back for good. `fuser`'s defaults would also log a warning.
-    fn statx(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: Option<FileHandle>,
-        _: u32,
-        _: fuser::StatxMask,
-        reply: fuser::ReplyStatx,
-    ) {
-        reply.error(fuser::Errno::ENOSYS);
+    /// The name is copied, because caches keep it for much longer than the request lives.
+    fn name(&mut self) -> Result<Bytes> {
+        let len = self.bytes.iter().position(|byte| *byte == 0).ok_or(Errno::Io)?;
+        let name = Bytes::copy_from_slice(&self.bytes[..len]);
+        self.bytes.advance(len + 1);
+        Ok(name)
     }
 
-    fn poll(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: fuser::PollNotifier,
-        _: fuser::PollEvents,
-        _: fuser::PollFlags,
-        reply: fuser::ReplyPoll,
-    ) {
-        reply.error(fuser::Errno::ENOSYS);
+    fn data(&mut self, len: usize) -> Result<Bytes> {
+        (len <= self.bytes.len()).then(|| self.bytes.split_to(len)).ok_or(Errno::Io)
     }
 
-    fn ioctl(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: fuser::IoctlFlags,
-        _: u32,
-        _: &[u8],
-        _: u32,
-        reply: fuser::ReplyIoctl,
-    ) {
-        reply.error(fuser::Errno::ENOTTY);
+    fn skip(&mut self, len: usize) -> Result<&mut Fields> {
+        if len > self.bytes.len() {
+            return Err(Errno::Io);
+        }
+        self.bytes.advance(len);
+        Ok(self)
+    }
+
+    fn inode(&mut self) -> Result<u64> {
+        self.u64().map(|ino| self.root.inode(INodeNo(ino)))
+    }
+
+    fn handle(&mut self) -> Result<FileHandle> {
+        self.u64().map(FileHandle)
+    }
+
+    fn offset(&mut self) -> Result<u64> {
+        Some(self.u64()?).filter(|offset| offset.cast_signed() >= 0).ok_or(Errno::Invalid)
+    }
+
+    fn size(&mut self) -> Result<usize> {
+        self.u32().map(|size| size as usize)
+    }
+
+    fn i32(&mut self) -> Result<i32> {
+        self.u32().map(u32::cast_signed)
+    }
+
+    fn u32(&mut self) -> Result<u32> {
+        self.bytes.try_get_u32_ne().map_err(|_| Errno::Io)
+    }
+
+    fn u64(&mut self) -> Result<u64> {
+        self.bytes.try_get_u64_ne().map_err(|_| Errno::Io)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEADER_LEN: usize = 40;
+
+    #[test]
+    fn request_with_a_header_is_answered_whatever_follows_it() {
+        let decoder = Decoder { root: Root(1), allows_idmap: false };
+        for code in 0..64_u32 {
+            let expects_reply = ![opcode::FORGET, opcode::BATCH_FORGET, opcode::INTERRUPT].contains(&code);
+            for filler in [0, 1, 0xff] {
+                let whole = [&[0; 4][..], &code.to_ne_bytes(), &7_u64.to_ne_bytes(), &[filler; 150]].concat();
+                for len in 0..whole.len() {
+                    let answered = match decoder.decode(Bytes::copy_from_slice(&whole[..len])) {
+                        Ok(Message::Request(Request { id, .. }) | Message::Refused(id, _)) => Some(id),
+                        _ => None,
+                    };
+                    assert_eq!(answered, (expects_reply && len >= HEADER_LEN).then_some(RequestId(7)), "{code}, {len}");
+                }
+            }
+        }
     }
 }

@@ -18,6 +18,7 @@ use proto::tree::rows::{Attributes, Lock};
 use tree::{access, mode, security};
 
 use super::convert::{self, Root};
+use super::device::RequestId;
 use super::kernel_cache::KernelCache;
 use super::kernel_inodes::KernelInodes;
 use super::killed::KilledRequests;
@@ -52,7 +53,7 @@ pub(super) struct Service {
     /// The open handles by id, each with the flags that it was opened with.
     handles: RefCell<BTreeMap<u64, (Rc<Handle>, i32)>>,
     /// Requests that wait for a lock, and whether a signal has interrupted them.
-    waiters: RefCell<BTreeMap<u64, Rc<Cell<bool>>>>,
+    waiters: RefCell<BTreeMap<RequestId, Rc<Cell<bool>>>>,
 }
 
 impl Service {
@@ -345,7 +346,7 @@ impl Service {
         }
     }
 
-    pub async fn wait_for_lock(&self, request: u64, handle: FileHandle, lock: Lock) -> Result<()> {
+    pub async fn wait_for_lock(&self, request: RequestId, handle: FileHandle, lock: Lock) -> Result<()> {
         let handle = self.handle(handle)?;
         let is_interrupted = Rc::default();
         self.waiters.borrow_mut().insert(request, Rc::clone(&is_interrupted));
@@ -358,7 +359,7 @@ impl Service {
     }
 
     /// Only waiting for a lock can be interrupted by a signal that the process survives: programs expect no EINTR from other calls on files.
-    pub fn interrupt(&self, request: u64) {
+    pub fn interrupt(&self, request: RequestId) {
         if let Some(is_interrupted) = self.waiters.borrow().get(&request) {
             is_interrupted.set(true);
         }

@@ -1,6 +1,8 @@
 //! Mounting and unmounting.
 
 use std::ffi::CString;
+use std::mem::ManuallyDrop;
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -13,17 +15,18 @@ use futures_util::future::join;
 use platform::Platform;
 use platform::stop::Stop;
 use platform::tasks::TaskHandle;
-use tokio::sync::mpsc;
 
 use super::convert::Root;
-use super::dispatch::{Job, Requests};
+use super::device::Device;
+use super::dispatch::Dispatcher;
 use super::expiry::Expiry;
+use super::handshake::Handshake;
 use super::kernel_cache::KernelCache;
 use super::kernel_inodes::KernelInodes;
 use super::notifier_thread::NotifierThread;
 use super::page_cache::PageCache;
 use super::page_watch::PageWatch;
-use super::plain_inodes::PlainInodes;
+use super::requests::Decoder;
 use super::service::Service;
 
 #[derive(Clone, Default, Debug)]
@@ -64,20 +67,15 @@ impl Session {
     #[boxed(?Send)]
     pub async fn start(platform: &Platform, mount: Rc<Mount>, options: Options) -> io::Result<Session> {
         mark_io_flusher();
-        let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
         let root = Root(options.root);
         let is_strict = options.strict;
         let cache = mount.tree().cache().cloned();
-        let plain = PlainInodes::default();
-        let requests = Requests {
-            root,
-            plain: plain.clone(),
-            lists_attributes: cache.is_some() && !is_strict,
-            fixed_options: options.fixed_options.clone(),
-            jobs,
-        };
-        let mounting = move || fuser::Session::new(requests, &options.place, &config(&options));
+        let fixed_options = options.fixed_options.clone().into();
+        let handshake = Handshake::new(cache.is_some() && !is_strict);
+        let offer = handshake.clone();
+        let mounting = move || fuser::Session::new(offer, &options.place, &config(&options));
         let mut session = platform.blocking_pool().run(mounting).await?;
+        let device = Device::watch(session.as_fd())?;
         let unmounter = session.unmount_callable();
         let expiry = Expiry::start(platform, session.notifier())?;
         let pages = Rc::new(PageCache::new(platform.clone(), session.notifier()));
@@ -85,7 +83,7 @@ impl Session {
         let name_thread = NotifierThread::start(platform, "fuse-deletions", session.notifier())?;
         let watch =
             Rc::new(PageWatch::new(platform.clock().clone(), Rc::clone(&mount), Rc::clone(&pages), page_thread));
-        let kernel = KernelCache::new(platform, Rc::clone(&watch), root, cache, is_strict, expiry, plain);
+        let kernel = KernelCache::new(platform, Rc::clone(&watch), root, cache, is_strict, expiry);
         let inodes = Rc::new(KernelInodes::new(platform.clock().clone(), root));
         mount.set_references(Rc::<KernelInodes>::clone(&inodes));
         let service = Rc::new(Service::new(platform, mount, kernel, Rc::clone(&inodes), pages, Rc::clone(&watch)));
@@ -94,24 +92,18 @@ impl Session {
         });
         let ended = Stop::default();
         let reactor = platform.clone();
-        let serving = Rc::clone(&service);
+        let decoder = Decoder { root, allows_idmap: handshake.allows_idmap() };
+        let dispatcher = Rc::new(Dispatcher { service: Rc::clone(&service), decoder, fixed_options });
         let ending = ended.clone();
+        // Dropping it unmounts, which may wait for replies. So that must not happen on the reactor, even when this stops.
+        let session = ManuallyDrop::new(session);
         platform.tasks().spawn(async move {
-            while let Some(job) = queue.recv().await {
-                let platform = reactor.clone();
-                let request = job(Rc::clone(&serving));
-                reactor.tasks().spawn(async move {
-                    let _timer = platform.meters().files.start(platform.clock());
-                    request.await;
-                });
-            }
-            ending.begin();
-        });
-        platform.blocking_pool().start_thread("fuse", move || {
-            if let Err(error) = session.run() {
+            if let Err(error) = dispatcher.run(device).await {
                 tracing::error!(%error, "the kernel's requests cannot be read");
             }
-        })?;
+            reactor.blocking_pool().run(move || drop(ManuallyDrop::into_inner(session))).await;
+            ending.begin();
+        });
         Ok(Session { platform: platform.clone(), service, unmounter, ended, notifying })
     }
 
