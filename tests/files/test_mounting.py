@@ -4,6 +4,7 @@ import errno
 import os
 import pathlib
 import subprocess
+import sys
 
 import pytest
 
@@ -134,3 +135,47 @@ def test_df_shows_the_quota_that_leaves_the_least(tree):
     with open(top / "outer/tight/file") as file:
         os.unlink(file.name)
         assert figures(file.fileno())[2:] == figures(top)[2:]
+
+
+BUSY = """
+import contextlib, itertools, os, sys
+file = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
+os.ftruncate(file, 1 << 30)
+for number in itertools.count():
+    with contextlib.suppress(OSError):
+        os.pread(file, 1, number % 50 << 16) if sys.argv[2] == "read" else os.lseek(file, 0, os.SEEK_DATA)
+    if number == 20:
+        print(flush=True)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a bind mount")
+def test_mount_ends_on_sigterm_while_it_drops_pages_that_are_being_read(tree):
+    # Through this second place, a connection that hangs can still be aborted.
+    (kept := tree.folder / "kept").mkdir()
+    for _ in range(80):
+        mount = tree.mount()
+        subprocess.run(["mount", "--bind", mount.path, kept], check=True)
+        busy = [sys.executable, "-S", "-c", BUSY, mount.path / "file"]
+        programs = [subprocess.Popen([*busy, work], stdout=subprocess.PIPE) for work in ("read", "read", "seek", "seek")]
+        try:
+            assert all(one.stdout.readline() for one in programs)
+            mount.process.terminate()
+            assert mount.process.wait(30) == 0
+        finally:
+            subprocess.run(["umount", "--force", "--lazy", "--no-canonicalize", kept], check=True)
+            for one in programs:
+                one.kill()
+                one.communicate()
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to act for another user")
+def test_private_mount_refuses_a_process_that_acts_for_another_user(tree):
+    place = tree.mount("noallow_other").path
+    place.chmod(0o777)
+    script = "import ctypes, os, sys; ctypes.CDLL(None).setfsuid(1234); os.mkdir(sys.argv[1])"
+    assert b"PermissionError" in subprocess.run([sys.executable, "-c", script, place / "new"], capture_output=True).stderr
+    assert os.listdir(place) == []

@@ -6,6 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use client::trees::Result;
+use futures_util::future::{Either, select};
+use platform::stop::Stop;
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
 
@@ -21,6 +23,8 @@ pub(super) struct Dispatcher {
     pub service: Rc<Service>,
     pub decoder: Decoder,
     pub fixed_options: Bytes,
+    /// Once this has begun all requests fail, because [notifications](super::notifier) may be waiting for them.
+    pub exit: Stop,
 }
 
 impl Dispatcher {
@@ -53,7 +57,12 @@ impl Dispatcher {
         let kind = kind_of(&request.operation);
         let process = request.process;
         let mut work = pin!(self.answer(request));
-        match service.killed.run(kind, platform, &service.mount, process, work.as_mut()).await {
+        let serving = service.killed.run(kind, platform, &service.mount, process, work.as_mut());
+        let served = match select(pin!(self.exit.begun()), pin!(serving)).await {
+            Either::Left(_) => Served::Done(Err(Errno::Io)),
+            Either::Right((served, _)) => served,
+        };
+        match served {
             Served::Done(Ok(answer)) => replies::send(service, self.decoder.root, reply, answer),
             Served::Done(Err(errno)) => reply.fail(errno),
             Served::NotBegun => reply.fail(Errno::Interrupted),

@@ -10,9 +10,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fuser::{INodeNo, Notifier};
+use fuser::INodeNo;
 use platform::Platform;
 use tokio::sync::{mpsc, oneshot};
+
+use super::notifier::Notifier;
 
 /// The kernel processes a reply, and starts its cache lifetime, only when the calling process wakes up. This is the
 /// time allowed for that.
@@ -41,10 +43,10 @@ pub(super) struct Expiry {
 impl Expiry {
     pub fn start(platform: &Platform, notifier: Notifier) -> io::Result<Expiry> {
         let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
-        let kernel = notifier.clone();
+        let sender = notifier.clone();
         platform.blocking_pool().start_thread("fuse-expiry", move || {
             while let Some(Job { names, done }) = queue.blocking_recv() {
-                if names.iter().all(|name| !done.is_closed() && expire(&kernel, name).is_ok()) {
+                if names.iter().all(|name| !done.is_closed() && sender.send(|kernel| expire(kernel, name)).is_ok()) {
                     _ = done.send(());
                 }
             }
@@ -61,13 +63,13 @@ impl Expiry {
     /// Makes the kernel forget an inode's cached attributes. This never blocks.
     pub fn forget_attributes(&self, ino: INodeNo) {
         // A negative offset leaves the pages alone.
-        if let Err(error) = self.notifier.inval_inode(ino, -1, 0) {
+        if let Err(error) = self.notifier.send(|kernel| kernel.inval_inode(ino, -1, 0)) {
             tracing::debug!(%error, "the kernel keeps attributes until their lifetime ends");
         }
     }
 }
 
-fn expire(kernel: &Notifier, Name { parent, name, is_directory }: &Name) -> io::Result<()> {
+fn expire(kernel: &fuser::Notifier, Name { parent, name, is_directory }: &Name) -> io::Result<()> {
     match kernel.expire_entry(*parent, OsStr::from_bytes(name)) {
         // Before Linux 6.2 a name can only be dropped, which unmounts whatever is mounted below it.
         Err(error) if error.raw_os_error() == Some(libc::ENOTSUP) && !is_directory => {

@@ -16,6 +16,7 @@ mod kernel_cache;
 mod kernel_inodes;
 mod killed;
 mod mapped_writes;
+mod notifier;
 mod notifier_thread;
 mod page_cache;
 mod page_twins;

@@ -2,9 +2,10 @@
 
 use std::io;
 
-use fuser::Notifier;
 use platform::Platform;
 use tokio::sync::{mpsc, oneshot};
+
+use super::notifier::Notifier;
 
 type Job = Box<dyn FnOnce(&Notifier) + Send>;
 
@@ -23,10 +24,10 @@ impl NotifierThread {
     }
 
     /// Runs `notify` after the earlier calls, unless the caller has stopped waiting by then. Returns whether it succeeded.
-    pub async fn run(&self, notify: impl FnOnce(&Notifier) -> io::Result<()> + Send + 'static) -> bool {
+    pub async fn run(&self, notify: impl FnOnce(&fuser::Notifier) -> io::Result<()> + Send + 'static) -> bool {
         let (done, outcome) = oneshot::channel();
-        let job = move |kernel: &Notifier| {
-            if !done.is_closed() && notify(kernel).is_ok() {
+        let job = move |notifier: &Notifier| {
+            if !done.is_closed() && notifier.send(notify).is_ok() {
                 _ = done.send(());
             }
         };

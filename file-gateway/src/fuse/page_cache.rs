@@ -9,12 +9,14 @@ use std::num::NonZeroUsize;
 
 use client::file::handle::Handle;
 use client::trees::Result;
-use fuser::{INodeNo, Notifier};
+use fuser::INodeNo;
 use lru::LruCache;
 use platform::Platform;
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Time};
 use tree::mode;
+
+use super::notifier::Notifier;
 
 pub(super) const PAGE_SIZE_MIN: u64 = 4096;
 /// Closed files whose pages the kernel may keep until their next open.
@@ -352,7 +354,8 @@ impl PageCache {
     /// for their replies, so the call must not block the reactor.
     async fn write_back(&self, inode: u64, offset: u64, len: Option<u64>) -> Result<()> {
         let notifier = self.notifier.clone();
-        let invalidate = move || notifier.inval_inode(INodeNo(inode), offset as i64, len.unwrap_or(0) as i64);
+        let invalidate =
+            move || notifier.send(|kernel| kernel.inval_inode(INodeNo(inode), offset as i64, len.unwrap_or(0) as i64));
         self.platform.blocking_pool().run(invalidate).await.map_err(|error| {
             tracing::warn!(inode, %error, "the kernel has not written a file's pages back");
             Errno::Io

@@ -20,49 +20,77 @@ const COPY_LEN_MAX: u64 = 1 << 30;
 /// Stands in a header for a user or group that the kernel does not name.
 const NO_ID: u32 = u32::MAX;
 
-mod opcode {
-    pub const LOOKUP: u32 = 1;
-    pub const FORGET: u32 = 2;
-    pub const GETATTR: u32 = 3;
-    pub const SETATTR: u32 = 4;
-    pub const READLINK: u32 = 5;
-    pub const SYMLINK: u32 = 6;
-    pub const MKNOD: u32 = 8;
-    pub const MKDIR: u32 = 9;
-    pub const UNLINK: u32 = 10;
-    pub const RMDIR: u32 = 11;
-    pub const RENAME: u32 = 12;
-    pub const LINK: u32 = 13;
-    pub const OPEN: u32 = 14;
-    pub const READ: u32 = 15;
-    pub const WRITE: u32 = 16;
-    pub const STATFS: u32 = 17;
-    pub const RELEASE: u32 = 18;
-    pub const FSYNC: u32 = 20;
-    pub const SETXATTR: u32 = 21;
-    pub const GETXATTR: u32 = 22;
-    pub const LISTXATTR: u32 = 23;
-    pub const REMOVEXATTR: u32 = 24;
-    pub const FLUSH: u32 = 25;
-    pub const OPENDIR: u32 = 27;
-    pub const READDIR: u32 = 28;
-    pub const RELEASEDIR: u32 = 29;
-    pub const FSYNCDIR: u32 = 30;
-    pub const GETLK: u32 = 31;
-    pub const SETLK: u32 = 32;
-    pub const SETLKW: u32 = 33;
-    pub const CREATE: u32 = 35;
-    pub const INTERRUPT: u32 = 36;
-    pub const IOCTL: u32 = 39;
-    pub const BATCH_FORGET: u32 = 42;
-    pub const FALLOCATE: u32 = 43;
-    pub const READDIRPLUS: u32 = 44;
-    pub const RENAME2: u32 = 45;
-    pub const LSEEK: u32 = 46;
-    pub const COPY_FILE_RANGE: u32 = 47;
-    pub const SYNCFS: u32 = 50;
-    pub const TMPFILE: u32 = 51;
+/// Defines the module `opcode`, with a constant for each number and a function that names it for the log.
+macro_rules! opcodes {
+    ($($name:ident = $code:literal,)*) => {
+        mod opcode {
+            $(pub const $name: u32 = $code;)*
+
+            pub fn name(code: u32) -> &'static str {
+                match code {
+                    $($name => stringify!($name),)*
+                    _ => "unsupported",
+                }
+            }
+        }
+    };
 }
+
+opcodes! {
+    LOOKUP = 1,
+    FORGET = 2,
+    GETATTR = 3,
+    SETATTR = 4,
+    READLINK = 5,
+    SYMLINK = 6,
+    MKNOD = 8,
+    MKDIR = 9,
+    UNLINK = 10,
+    RMDIR = 11,
+    RENAME = 12,
+    LINK = 13,
+    OPEN = 14,
+    READ = 15,
+    WRITE = 16,
+    STATFS = 17,
+    RELEASE = 18,
+    FSYNC = 20,
+    SETXATTR = 21,
+    GETXATTR = 22,
+    LISTXATTR = 23,
+    REMOVEXATTR = 24,
+    FLUSH = 25,
+    OPENDIR = 27,
+    READDIR = 28,
+    RELEASEDIR = 29,
+    FSYNCDIR = 30,
+    GETLK = 31,
+    SETLK = 32,
+    SETLKW = 33,
+    CREATE = 35,
+    INTERRUPT = 36,
+    IOCTL = 39,
+    BATCH_FORGET = 42,
+    FALLOCATE = 43,
+    READDIRPLUS = 44,
+    RENAME2 = 45,
+    LSEEK = 46,
+    COPY_FILE_RANGE = 47,
+    SYNCFS = 50,
+    TMPFILE = 51,
+}
+
+/// Requests on open files that the kernel may send by itself, or for a process that has been handed the descriptor.
+const SENT_WITHOUT_USER: [u32; 8] = [
+    opcode::READ,
+    opcode::WRITE,
+    opcode::FSYNC,
+    opcode::RELEASE,
+    opcode::READDIR,
+    opcode::READDIRPLUS,
+    opcode::FSYNCDIR,
+    opcode::RELEASEDIR,
+];
 
 mod flag {
     pub const SET_MODE: u32 = 1 << 0;
@@ -134,6 +162,8 @@ pub(super) enum Operation {
 #[derive(Clone, Copy)]
 pub(super) struct Decoder {
     pub root: Root,
+    /// Without `allow_other`, the user who has mounted. The kernel admits that user's processes even while they act for another.
+    pub sole_user: Option<u32>,
     /// The ids in a header are then those of a new inode's owner, and say nothing about the process.
     pub allows_idmap: bool,
 }
@@ -147,12 +177,17 @@ impl Decoder {
         let inode = fields.inode()?;
         let owner = Caller { uid: fields.u32()?, gid: fields.u32()?, ..convert::checked() };
         let known = |id: u32| (!self.allows_idmap && id != NO_ID).then_some(id);
-        let process = Process::new(fields.u32()?, known(owner.uid), known(owner.gid));
+        let pid = fields.u32()?;
+        let process = Process::new(pid, known(owner.uid), known(owner.gid));
         fields.skip(4)?;
+        tracing::debug!(request = id.0, opcode = opcode::name(code), inode, pid, "the kernel asks");
         Ok(match code {
             opcode::FORGET => Message::Forget(vec![(inode, fields.u64()?)]),
             opcode::BATCH_FORGET => Message::Forget(fields.forgotten_inodes()?),
             opcode::INTERRUPT => Message::Interrupt(RequestId(fields.u64()?)),
+            _ if self.sole_user.is_some_and(|user| user != owner.uid) && !SENT_WITHOUT_USER.contains(&code) => {
+                Message::Refused(id, libc::EACCES)
+            }
             opcode::IOCTL => Message::Refused(id, libc::ENOTTY),
             _ => match fields.operation(code, inode, owner) {
                 Ok(Some(operation)) => Message::Request(Request { id, process, operation }),
@@ -406,7 +441,7 @@ mod tests {
 
     #[test]
     fn request_with_a_header_is_answered_whatever_follows_it() {
-        let decoder = Decoder { root: Root(1), allows_idmap: false };
+        let decoder = Decoder { root: Root(1), sole_user: None, allows_idmap: false };
         for code in 0..64_u32 {
             let expects_reply = ![opcode::FORGET, opcode::BATCH_FORGET, opcode::INTERRUPT].contains(&code);
             for filler in [0, 1, 0xff] {

@@ -23,6 +23,7 @@ use super::expiry::Expiry;
 use super::handshake::Handshake;
 use super::kernel_cache::KernelCache;
 use super::kernel_inodes::KernelInodes;
+use super::notifier::Notifier;
 use super::notifier_thread::NotifierThread;
 use super::page_cache::PageCache;
 use super::page_watch::PageWatch;
@@ -63,13 +64,16 @@ pub struct Session {
 }
 
 impl Session {
-    /// Mounts, and serves in the background.
+    /// Mounts, and serves in the background. Before the reactor ends, the caller must begin `exit` and wait until that has
+    /// finished. From then on, requests for files that are still open fail with EIO.
     #[boxed(?Send)]
-    pub async fn start(platform: &Platform, mount: Rc<Mount>, options: Options) -> io::Result<Session> {
+    pub async fn start(platform: &Platform, mount: Rc<Mount>, options: Options, exit: Stop) -> io::Result<Session> {
         mark_io_flusher();
         let root = Root(options.root);
         let is_strict = options.strict;
         let cache = mount.tree().cache().cloned();
+        // SAFETY: the call takes no arguments.
+        let sole_user = (!options.allow_other).then(|| unsafe { libc::geteuid() });
         let fixed_options = options.fixed_options.clone().into();
         let handshake = Handshake::new(cache.is_some() && !is_strict);
         let offer = handshake.clone();
@@ -77,10 +81,11 @@ impl Session {
         let mut session = platform.blocking_pool().run(mounting).await?;
         let device = Device::watch(session.as_fd())?;
         let unmounter = session.unmount_callable();
-        let expiry = Expiry::start(platform, session.notifier())?;
-        let pages = Rc::new(PageCache::new(platform.clone(), session.notifier()));
-        let page_thread = NotifierThread::start(platform, "fuse-pages", session.notifier())?;
-        let name_thread = NotifierThread::start(platform, "fuse-deletions", session.notifier())?;
+        let notifier = Notifier::new(session.notifier(), exit.clone());
+        let expiry = Expiry::start(platform, notifier.clone())?;
+        let pages = Rc::new(PageCache::new(platform.clone(), notifier.clone()));
+        let page_thread = NotifierThread::start(platform, "fuse-pages", notifier.clone())?;
+        let name_thread = NotifierThread::start(platform, "fuse-deletions", notifier)?;
         let watch =
             Rc::new(PageWatch::new(platform.clock().clone(), Rc::clone(&mount), Rc::clone(&pages), page_thread));
         let kernel = KernelCache::new(platform, Rc::clone(&watch), root, cache, is_strict, expiry);
@@ -92,8 +97,8 @@ impl Session {
         });
         let ended = Stop::default();
         let reactor = platform.clone();
-        let decoder = Decoder { root, allows_idmap: handshake.allows_idmap() };
-        let dispatcher = Rc::new(Dispatcher { service: Rc::clone(&service), decoder, fixed_options });
+        let decoder = Decoder { root, sole_user, allows_idmap: handshake.allows_idmap() };
+        let dispatcher = Rc::new(Dispatcher { service: Rc::clone(&service), decoder, fixed_options, exit });
         let ending = ended.clone();
         // Dropping it unmounts, which may wait for replies. So that must not happen on the reactor, even when this stops.
         let session = ManuallyDrop::new(session);

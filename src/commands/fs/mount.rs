@@ -21,6 +21,7 @@ use file_gateway::fuse::control;
 use file_gateway::fuse::session::{self, Options, Session};
 use futures_util::future::select;
 use platform::Platform;
+use platform::stop::Stop;
 use proto::tree::errno::Errno;
 
 use super::mount_place;
@@ -314,7 +315,9 @@ async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> 
     mount_place::require_free(&fuse.place)?;
     let mount = Rc::new(tree.mount().await?);
     let subject = format!("{} on {}", fuse.source, fuse.place.display());
-    let served = match Session::start(&platform, Rc::clone(&mount), Options { root: root.inode, ..fuse }).await {
+    let options = Options { root: root.inode, ..fuse };
+    let exit = Stop::default();
+    let served = match Session::start(&platform, Rc::clone(&mount), options, exit.clone()).await {
         Ok(session) => {
             drop(starting);
             // A closed standard output is no reason to stop serving.
@@ -339,6 +342,8 @@ async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> 
     if !matches!(platform.clock().timeout(UNREGISTER_TIMEOUT, mount.unregister()).await, Ok(Ok(()))) {
         tracing::info!("the cluster does not answer; it will notice the unmount within 30 s");
     }
+    exit.begin();
+    exit.finished().await;
     finished.and(served)
 }
 

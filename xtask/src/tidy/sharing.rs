@@ -24,8 +24,8 @@ const PLACES: &[&str] = &[
     // These paths share state with threads that are not reactors.
     "block-gateway/src/vhost/",
     "lib/erasure/src/decode_cache.rs",
+    "file-gateway/src/fuse/handshake.rs",
     "file-gateway/src/fuse/in_memory.rs",
-    "file-gateway/src/fuse/plain_inodes.rs",
     "metaserver/src/server/placement/disk_table.rs",
     "metaserver/src/server/requests/checks.rs",
     "metaserver/src/store/rocks/cache.rs",

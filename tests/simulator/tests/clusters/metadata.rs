@@ -398,9 +398,10 @@ fn replica_whose_state_differs_without_a_trace_gives_it_up_and_is_filled_by_the_
 
 #[test]
 fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
-    for (seed, place) in (10..).zip(PLACES.into_iter().filter(|place| !LEADER_PLACES.contains(place))) {
-        let has_all_features = |shape: &mut Shape| shape.level = proto::level::CURRENT;
-        happens_in(seed, has_all_features, move |scene| async move {
+    // Some places are reached only at the newest feature level.
+    let seeds = (10..).filter(|seed| Shape::draw(*seed, &[], None, 0).level == proto::level::CURRENT);
+    for (seed, place) in seeds.zip(PLACES.into_iter().filter(|place| !LEADER_PLACES.contains(place))) {
+        happens(seed, move |scene| async move {
             scene.put(0..3).await;
             let [_, victim, _] = scene.roles();
             scene.cluster.crash(Node::Meta(victim));
