@@ -1,4 +1,5 @@
-//! Serves each of the kernel's requests in a task of its own. The processes that wait in the kernel bound their number.
+//! Serves the kernel's requests. Each is begun before the next is read, so cached answers leave at once, and an interrupt finds
+//! its request. One that has to wait gets a task; the processes that wait in the kernel bound their number.
 
 use std::io;
 use std::pin::pin;
@@ -6,6 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use client::trees::Result;
+use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use platform::stop::Stop;
 use proto::tree::errno::Errno;
@@ -34,17 +36,16 @@ impl Dispatcher {
         while let Some(bytes) = device.receive().await? {
             match self.decoder.decode(bytes).map_err(|_| io::Error::other("a request is cut short"))? {
                 Message::Request(request) => {
-                    tasks.spawn(Rc::clone(&self).serve(device.reply_to(request.id), request));
+                    let mut serving = Box::pin(Rc::clone(&self).serve(device.reply_to(request.id), request));
+                    if serving.as_mut().now_or_never().is_none() {
+                        tasks.spawn(serving);
+                    }
                 }
                 Message::Refused(id, errno) => device.reply_to(id).fail(errno),
                 Message::Forget(counts) => {
                     counts.into_iter().for_each(|(inode, count)| self.service.inodes.forget(inode, count));
                 }
-                Message::Interrupt(id) => {
-                    // Tasks begin in order, so this one finds the request even if that has only just been read.
-                    let service = Rc::clone(&self.service);
-                    tasks.spawn(async move { service.interrupt(id) });
-                }
+                Message::Interrupt(id) => self.service.interrupt(id),
             }
         }
         Ok(())
