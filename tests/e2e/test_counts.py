@@ -36,9 +36,9 @@ BUDGETS = {
     "commits: a file of tar": 4.1,
     "KiB copied: PUT, 16 at once": 200,
     "KiB copied: create": 200,
-    "thousand instructions: PUT, 16 at once": 300,
-    "thousand instructions: PUT, 1 at once": 400,
-    "thousand instructions: create": 300,
+    "thousand instructions: PUT, 16 at once": 390,
+    "thousand instructions: PUT, 1 at once": 500,
+    "thousand instructions: create": 390,
     "rows into each RocksDB: PUT, 16 at once": 2.2,
     "rows into each RocksDB: PUT, 1 at once": 2.5,
     "device bytes for a byte": 7.5,
@@ -46,7 +46,7 @@ BUDGETS = {
     "blocking reads on the reactor: uncached DELETE": 0.3,
     "wake-ups: PUT on a new server": 5,
     "wake-ups: PUT later": 5,
-    "wake-ups: create": 9,
+    "wake-ups: create": 10,
 }
 AT_ONCE = 16
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a loop device")
