@@ -177,5 +177,5 @@ def test_private_mount_refuses_a_process_that_acts_for_another_user(tree):
     place = tree.mount("noallow_other").path
     place.chmod(0o777)
     script = "import ctypes, os, sys; ctypes.CDLL(None).setfsuid(1234); os.mkdir(sys.argv[1])"
-    assert b"PermissionError" in subprocess.run([sys.executable, "-c", script, place / "new"], capture_output=True).stderr
+    assert b"PermissionError" in subprocess.run([sys.executable, "-c", script, place / "new"], capture_output=True, check=False).stderr
     assert os.listdir(place) == []

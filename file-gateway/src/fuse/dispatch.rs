@@ -16,7 +16,7 @@ use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
 use super::convert::checked;
 use super::device::{Device, Reply};
 use super::killed::{Kind, Served};
-use super::replies::{self, Answer};
+use super::replies::{self, FuseAnswer};
 use super::requests::{Decoder, Message, Operation, Request};
 use super::service::Service;
 use super::{control, flushing};
@@ -74,51 +74,55 @@ impl Dispatcher {
         }
     }
 
-    async fn answer(&self, Request { id, process, operation }: Request) -> Result<Answer> {
+    async fn answer(&self, Request { id, process, operation }: Request) -> Result<FuseAnswer> {
         let service = &*self.service;
         let mount = &*service.mount;
-        let done = |()| Answer::Done;
+        let done = |()| FuseAnswer::Done;
         match operation {
-            Operation::Lookup(at) => Ok(Answer::Entry { attributes: service.lookup(at.clone()).await?, at }),
-            Operation::GetAttributes { inode } => service.get_attributes(process, inode).await.map(Answer::Attributes),
+            Operation::Lookup(at) => Ok(FuseAnswer::Entry { attributes: service.lookup(at.clone()).await?, at }),
+            Operation::GetAttributes { inode } => {
+                service.get_attributes(process, inode).await.map(FuseAnswer::Attributes)
+            }
             Operation::SetAttributes { handle, set } => {
-                service.set_attributes(process, handle, set).await.map(Answer::Attributes)
+                service.set_attributes(process, handle, set).await.map(FuseAnswer::Attributes)
             }
             Operation::ReadLink { inode } => {
-                Ok(Answer::Data(mount.tree().ask_cached(Question::Stat(AskInode { inode })).await?.target))
+                Ok(FuseAnswer::Data(mount.tree().ask_cached(Question::Stat(AskInode { inode })).await?.target))
             }
             Operation::Make { owner, create } => {
-                Ok(Answer::Entry { at: create.at.clone(), attributes: mount.create(&owner, create).await? })
+                Ok(FuseAnswer::Entry { at: create.at.clone(), attributes: mount.create(&owner, create).await? })
             }
             Operation::Remove(remove) => service.remove(remove).await.map(done),
             Operation::Rename { rename, whiteout_owner } => service.rename(rename, whiteout_owner).await.map(done),
             Operation::Link(link) => {
-                Ok(Answer::Entry { at: link.at.clone(), attributes: service.link(process, link).await? })
+                Ok(FuseAnswer::Entry { at: link.at.clone(), attributes: service.link(process, link).await? })
             }
             Operation::Open { inode, flags } => {
-                Ok(Answer::Opened { file: service.open(process, inode, flags).await?, flags })
+                Ok(FuseAnswer::Opened { file: service.open(process, inode, flags).await?, flags })
             }
             Operation::Create { owner, create, flags } => {
                 let at = create.at.clone();
-                Ok(Answer::Created { at, file: service.create(process, owner, create, flags).await?, flags })
+                Ok(FuseAnswer::Created { at, file: service.create(process, owner, create, flags).await?, flags })
             }
-            Operation::CreateUnnamed { owner, create, flags } => {
-                Ok(Answer::Created { at: create.at.clone(), file: mount.create_unnamed(&owner, create).await?, flags })
-            }
+            Operation::CreateUnnamed { owner, create, flags } => Ok(FuseAnswer::Created {
+                at: create.at.clone(),
+                file: mount.create_unnamed(&owner, create).await?,
+                flags,
+            }),
             Operation::ReadPages { handle, offset, len } => {
-                service.read_pages(handle, offset, len).await.map(Answer::Data)
+                service.read_pages(handle, offset, len).await.map(FuseAnswer::Data)
             }
             Operation::ReadDirectly { handle, offset, len } => {
-                service.read_directly(handle, offset, len).await.map(Answer::Data)
+                service.read_directly(handle, offset, len).await.map(FuseAnswer::Data)
             }
             Operation::WritePages { handle, offset, data } => {
                 let len = data.len() as u32;
-                service.write_pages(handle, offset, data).await.map(|()| Answer::Written(len))
+                service.write_pages(handle, offset, data).await.map(|()| FuseAnswer::Written(len))
             }
             Operation::Write { handle, offset, data, flags, clears_set_id } => {
                 let len = data.len() as u32;
                 let process = if clears_set_id { process } else { process.keeping_set_id() };
-                service.write(process, handle, offset, flags, data).await.map(|()| Answer::Written(len))
+                service.write(process, handle, offset, flags, data).await.map(|()| FuseAnswer::Written(len))
             }
             Operation::Close { handle, lock_owner } => service.close(handle, lock_owner).await.map(done),
             Operation::Release(handle) => service.release(handle).await.map(done),
@@ -128,27 +132,27 @@ impl Dispatcher {
             Operation::List { inode, after, room, with_attributes } => {
                 let max = (room / replies::listed_len(1, with_attributes)) as u32;
                 let ask = AskEntries { inode, after, max, with_attributes };
-                Ok(Answer::Listing { ask, entries: mount.list(&checked(), ask).await?.entries, room })
+                Ok(FuseAnswer::Listing { ask, entries: mount.list(&checked(), ask).await?.entries, room })
             }
-            Operation::Space { inode } => service.space(process, self.decoder.root, inode).await.map(Answer::Space),
+            Operation::Space { inode } => service.space(process, self.decoder.root, inode).await.map(FuseAnswer::Space),
             Operation::SetXattr(set) if !tree::xattrs::is_supported(&set.name) => Err(Errno::Unsupported),
             Operation::SetXattr(set) => service.set_xattr(process, set).await.map(done),
-            Operation::GetXattr { ask, room } => Ok(Answer::Xattr { value: self.xattr(ask).await?, room }),
+            Operation::GetXattr { ask, room } => Ok(FuseAnswer::Xattr { value: self.xattr(ask).await?, room }),
             Operation::ListXattrs { inode, room } => {
                 let names = mount.tree().ask_cached(Question::XattrNames(AskInode { inode })).await?;
-                Ok(Answer::Xattr { value: names.value, room })
+                Ok(FuseAnswer::Xattr { value: names.value, room })
             }
             Operation::TestLock(handle, lock) => {
-                Ok(Answer::Lock(service.handle(handle)?.test_lock(lock).await?.unwrap_or_default()))
+                Ok(FuseAnswer::Lock(service.handle(handle)?.test_lock(lock).await?.unwrap_or_default()))
             }
             Operation::TryLock(handle, lock) => service.try_lock(handle, lock).await.map(done),
             Operation::WaitForLock(handle, lock) => service.wait_for_lock(id, handle, lock).await.map(done),
             Operation::Allocate(handle, allocate) => service.allocate(process, handle, allocate).await.map(done),
             Operation::Seek { handle, offset, whence } => {
-                service.seek(handle, offset, whence).await.map(Answer::Offset)
+                service.seek(handle, offset, whence).await.map(FuseAnswer::Offset)
             }
             Operation::Copy { source, target, range } => {
-                Ok(Answer::Written(service.copy(process, source, target, range).await? as u32))
+                Ok(FuseAnswer::Written(service.copy(process, source, target, range).await? as u32))
             }
         }
     }

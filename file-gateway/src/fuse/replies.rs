@@ -27,7 +27,7 @@ const OPENED_LEN: usize = 16;
 const DIRENT_LEN: usize = 24;
 
 /// What a request has found or done. `room` is the size of the caller's buffer, and `flags` are those of `open`.
-pub(super) enum Answer {
+pub(super) enum FuseAnswer {
     Done,
     Data(Bytes),
     Attributes(Attributes),
@@ -47,34 +47,34 @@ pub(super) fn listed_len(name_len: usize, with_attributes: bool) -> usize {
     usize::from(with_attributes) * ENTRY_LEN + DIRENT_LEN + name_len.next_multiple_of(8)
 }
 
-pub(super) fn send(service: &Service, root: Root, reply: Reply, answer: Answer) {
+pub(super) fn send(service: &Service, root: Root, reply: Reply, answer: FuseAnswer) {
     let mut body = Body { service, root, bytes: Vec::with_capacity(ENTRY_LEN + OPENED_LEN) };
     match answer {
-        Answer::Done => {}
-        Answer::Data(data) => return reply.send(&data),
-        Answer::Attributes(attributes) => {
+        FuseAnswer::Done => {}
+        FuseAnswer::Data(data) => return reply.send(&data),
+        FuseAnswer::Attributes(attributes) => {
             let lifetime = service.lifetime(&attributes);
             body.put(&[lifetime.as_secs()], &[lifetime.subsec_nanos(), 0]);
             body.put_attributes(&attributes);
         }
-        Answer::Entry { at, attributes } => body.put_named(&at, &attributes),
-        Answer::Opened { file, flags } => body.put_opened(&service.register(file, flags)),
-        Answer::Created { at, file, flags } => {
+        FuseAnswer::Entry { at, attributes } => body.put_named(&at, &attributes),
+        FuseAnswer::Opened { file, flags } => body.put_opened(&service.register(file, flags)),
+        FuseAnswer::Created { at, file, flags } => {
             let file = service.register(file, flags);
             body.put_named(&at, &file.attributes);
             body.put_opened(&file);
         }
-        Answer::Written(len) => body.put(&[], &[len, 0]),
-        Answer::Listing { ask, entries, room } => body.put_listing(ask, &entries, room),
-        Answer::Space(space) => body.put_space(&space),
+        FuseAnswer::Written(len) => body.put(&[], &[len, 0]),
+        FuseAnswer::Listing { ask, entries, room } => body.put_listing(ask, &entries, room),
+        FuseAnswer::Space(space) => body.put_space(&space),
         // A caller without a buffer asks for the length.
-        Answer::Xattr { value, room: 0 } => body.put(&[], &[value.len() as u32, 0]),
-        Answer::Xattr { value, room } if room < value.len() => return reply.fail(libc::ERANGE),
-        Answer::Xattr { value, .. } => return reply.send(&value),
-        Answer::Lock(lock) => {
+        FuseAnswer::Xattr { value, room: 0 } => body.put(&[], &[value.len() as u32, 0]),
+        FuseAnswer::Xattr { value, room } if room < value.len() => return reply.fail(libc::ERANGE),
+        FuseAnswer::Xattr { value, .. } => return reply.send(&value),
+        FuseAnswer::Lock(lock) => {
             body.put(&[lock.first, lock.last], &[convert::lock_type(lock.kind()).cast_unsigned(), lock.pid]);
         }
-        Answer::Offset(offset) => body.put(&[offset], &[]),
+        FuseAnswer::Offset(offset) => body.put(&[offset], &[]),
     }
     reply.send(&body.bytes);
 }

@@ -26,6 +26,7 @@ use proto::disk::log_sector::{FIRST_STAMPED, is_stamped, stamp_in_place};
 use thiserror::Error;
 use types::ids::StoreId;
 
+pub use self::content::Tail;
 use self::content::block_payload;
 use self::prewrite::PrewriteState;
 use self::scan::Scan;
@@ -80,17 +81,6 @@ pub struct Vote {
     /// Index of the last installed snapshot, 0 if there was none. Entries written before the first record with this
     /// index are void. `None` in logs of releases that did not record it.
     pub snapshot: Option<u64>,
-}
-
-/// How a log ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tail {
-    /// The log ends with a complete, valid record.
-    Whole,
-    /// The log ends with an incomplete write. If the disk honours flushes, that write was never acknowledged.
-    Torn,
-    /// The log ends with a record that was written completely but is damaged. It may have been acknowledged.
-    Bad,
 }
 
 /// What opening found.

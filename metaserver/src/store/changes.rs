@@ -6,7 +6,13 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{Batch, StoreFault, Visit};
+use super::fault::StoreFault;
+
+/// Puts (Some) and deletes (None), applied together.
+pub type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Visits keys and values until it returns `false`.
+pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 #[derive(Clone)]
 pub(crate) struct Change {

@@ -11,6 +11,7 @@
 
 pub(crate) mod buffer;
 pub mod changes;
+mod fault;
 #[cfg(all(test, feature = "rocksdb"))]
 mod flips;
 #[cfg(feature = "rocksdb")]
@@ -34,11 +35,12 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::injected::InjectedBug;
-use thiserror::Error;
 use tokio::sync::oneshot;
 
 use self::buffer::{Fill, WriteBuffer};
 use self::changes::Changes;
+pub use self::changes::{Batch, Visit};
+pub use self::fault::StoreFault;
 use self::memory::MemoryStore;
 
 pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
@@ -49,25 +51,8 @@ const ROWS_ON_REACTOR_MAX: usize = 128;
 /// The longest time that the simulator gives to work which another thread would do.
 const SIMULATED_WORK_MAX_US: u64 = 5000;
 
-/// The state can no longer be read or written: the replica stops rather than guess.
-#[derive(Debug, Error, Clone)]
-#[error("state store: {0}")]
-pub struct StoreFault(pub String);
-
-impl StoreFault {
-    pub(crate) fn of(what: &str, error: impl std::fmt::Display) -> StoreFault {
-        StoreFault(format!("{what}: {error}"))
-    }
-}
-
-/// Puts (Some) and deletes (None), applied together.
-pub type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
-
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
-
-/// Visits keys and values until it returns `false`.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 /// The state at one instant. Reads may be nested, and fail only on damage.
 pub trait FrozenState {

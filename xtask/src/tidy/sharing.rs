@@ -28,6 +28,8 @@ const PLACES: &[&str] = &[
     "file-gateway/src/fuse/in_memory.rs",
     "metaserver/src/server/placement/disk_table.rs",
     "metaserver/src/server/requests/checks.rs",
+    "metaserver/src/store/buffer.rs",
+    "metaserver/src/store/rocks/blob_files.rs",
     "metaserver/src/store/rocks/cache.rs",
     "metaserver/src/store/rocks/tombstones.rs",
     // Not part of a server.

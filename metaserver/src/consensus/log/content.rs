@@ -5,7 +5,16 @@ use proto::disk::log_record::{HEADER_LEN, resembles, span};
 use proto::disk::log_sector::{Arrival, PAYLOAD, SECTOR, is_stamped, strip_stamps};
 use types::ids::StoreId;
 
-use super::Tail;
+/// How a log ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tail {
+    /// The log ends with a complete, valid record.
+    Whole,
+    /// The log ends with an incomplete write. If the disk honours flushes, that write was never acknowledged.
+    Torn,
+    /// The log ends with a record that was written completely but is damaged. It may have been acknowledged.
+    Bad,
+}
 
 pub(super) struct Content {
     /// Without stamps, and with zeros in place of sectors that never arrived.
