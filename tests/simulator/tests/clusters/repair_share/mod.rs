@@ -173,6 +173,7 @@ fn share_follows_the_setting_and_doubles_for_chunks_without_a_shard_to_spare() {
         // The same holds for reads that move from a replaced shard to another disk, so the clients read other chunks.
         const REPAIRED: usize = 12;
         site.unread_chunks.set(REPAIRED as u64);
+        site.start_steady_client();
         let before = observe_clients(&site).await;
         site.command(Body::SetRepairShare(SetRepairShare { percent: 15 })).await;
         for (missing, wanted) in [(1, 12.0..=18.0), (2, 25.0..=35.0)] {

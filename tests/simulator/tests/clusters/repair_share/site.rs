@@ -32,7 +32,7 @@ use simulator::layout::{METAS, Node};
 use simulator::shape::Shape;
 use simulator::workloads::layers::Layers;
 use types::extent::Extent;
-use types::ids::{Partition, StoreId};
+use types::ids::{Partition, RequestId, StoreId};
 use types::redundancy::Redundancy;
 
 pub const MIB: u64 = 1 << 20;
@@ -183,6 +183,24 @@ impl Site {
             loop {
                 site.clock.sleep(site.cluster.draw.wait(SECOND / 40)).await;
                 tasks.spawn(Rc::clone(&site).client_request());
+            }
+        });
+    }
+
+    /// Reads from every disk twice a second. Random clients leave gaps, and after a second without any, repair has no limit.
+    pub fn start_steady_client(self: &Rc<Site>) {
+        let site = Rc::clone(self);
+        self.cluster.simulation.platform().tasks().spawn(async move {
+            loop {
+                let mut newest_by_disk = BTreeMap::new();
+                for (chunk, row) in site.chunks() {
+                    let good = row.shards.into_iter().filter(|shard| !shard.bad);
+                    newest_by_disk.extend(good.map(|shard| (shard.disk, (chunk, shard))));
+                }
+                for (chunk, shard) in newest_by_disk.into_values() {
+                    site.layers.shards.read(chunk, shard, 0, 4096, RequestId(1)).await.expect("a client reads");
+                }
+                site.clock.sleep(SECOND / 2).await;
             }
         });
     }
