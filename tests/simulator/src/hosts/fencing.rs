@@ -12,7 +12,9 @@ use super::nbd_guest::{Guest, WRITE};
 use super::site::{NODES, Site, VOLUME, registry};
 use crate::checkers::Checker;
 
-const ROUNDS: u64 = 3;
+const ROUNDS: u64 = 4;
+/// In the last round the owner misses the deletion for so long, and goes on writing until it is fenced. Random faults rarely do that.
+const OWNER_CUT_OFF: Duration = Duration::from_secs(10);
 /// Long enough for all writes that were waiting anywhere.
 const AFTERMATH: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -20,8 +22,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub async fn tell(site: Rc<Site>) {
     let operator = registry(&site.cluster, &site.driver, "operator");
     for block in 0..ROUNDS {
+        let cuts_owner_off = block == ROUNDS - 1;
         // A limit keeps writes waiting in the owner.
-        let limit = site.draw.chance(0.4).then_some(Qos { iops: 40, bytes: 0, burst_s: 1 });
+        let limit = (!cuts_owner_off && site.draw.chance(0.4)).then_some(Qos { iops: 40, bytes: 0, burst_s: 1 });
         volume::set_qos(&site.meta, VOLUME, limit).await.expect("a leader");
         let (export, name) = site.export().await;
         let sent = Rc::new(Cell::new(0));
@@ -35,7 +38,11 @@ pub async fn tell(site: Rc<Site>) {
         let faulty = Rc::clone(&site);
         let fault = site.driver.tasks().spawn(async move {
             faulty.sleep(faulty.draw.millis(500, 2000)).await;
-            faulty.suffer_aimed_fault().await;
+            if cuts_owner_off {
+                faulty.cut_owner_from_metadata(OWNER_CUT_OFF).await;
+            } else {
+                faulty.suffer_aimed_fault().await;
+            }
         });
         site.sleep(site.draw.millis(500, 3000)).await;
 

@@ -164,11 +164,24 @@ impl Site {
         }
     }
 
+    /// The volume's owner, if it has one, reaches everything but the metadata for a time.
+    pub async fn cut_owner_from_metadata(&self, lasts: Duration) {
+        let owner = self.owner().await;
+        if let Some(name) = NODES.into_iter().find(|name| *name == owner) {
+            self.suffer(Fault::CutFromMetadata, name, lasts).await;
+        }
+    }
+
     async fn suffer_fault_of(&self, name: &'static str) {
         use Fault::{CutFromAll, CutFromMetadata, CutFromNodes, Kill, Pause, Stop};
-        let simulation = &self.cluster.simulation;
         let lasts = self.draw.millis(100, *self.draw.pick(&[3000, 15_000]));
         let fault = *self.draw.pick(&[Stop, Kill, Pause, Pause, CutFromNodes, CutFromMetadata, CutFromAll]);
+        self.suffer(fault, name, lasts).await;
+    }
+
+    async fn suffer(&self, fault: Fault, name: &'static str, lasts: Duration) {
+        use Fault::{CutFromAll, CutFromMetadata, CutFromNodes, Kill, Pause, Stop};
+        let simulation = &self.cluster.simulation;
         self.cluster.fault("fault of a gateway", &format!("{fault:?} of {name} for {lasts:?}"));
         let nodes = NODES.into_iter().filter(|other| *other != name).map(str::to_owned);
         let cut = |other: String| simulation.partition(name, &other, self.draw.chance(0.7));
