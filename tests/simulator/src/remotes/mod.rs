@@ -52,6 +52,7 @@ pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, profile: 
         world.unreliability = 0.0;
         world.denies_index_deletes = true;
     }
+    world.confirms_pieces_late = profile == Some(InjectedBug::InventoryIgnoresAttempts);
     let world = Rc::new(world);
     play(&world.run, seed, story(world.clone()))
 }

@@ -49,6 +49,7 @@ async fn converse(world: Rc<World>, platform: Platform, mut stream: BufReader<St
     loop {
         let request = read(&mut stream).await.filter(|_| run.simulation.now() >= world.down_until.get())?;
         let is_head = request.method == "HEAD";
+        let stores_piece = request.method == "PUT" && request.path.contains("/blobs/");
         let misbehaves = world.phase.get() == Phase::Faults && run.draw.chance(world.unreliability);
         let response = match misbehaves.then(|| run.draw.below(5)) {
             None if is_denied(&world, &request) => error(403, "AccessDenied"),
@@ -66,7 +67,8 @@ async fn converse(world: Rc<World>, platform: Platform, mut stream: BufReader<St
                 return None;
             }
         };
-        clock.sleep(run.draw.millis(1, 20)).await;
+        let is_late = stores_piece && world.confirms_pieces_late;
+        clock.sleep(run.draw.millis(1, if is_late { 5000 } else { 20 })).await;
         let Response { status, headers, body } = response;
         let head = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n{headers}\r\n", body.len());
         stream.write_all(&[head.as_bytes(), if is_head { &[] } else { &body }].concat()).await.ok()?;

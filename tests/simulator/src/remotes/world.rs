@@ -42,6 +42,8 @@ pub struct World {
     pub has_distant_worker: bool,
     /// The store denies half of the deletes of index files. A prune then fails between marking packs and deleting them.
     pub denies_index_deletes: bool,
+    /// The store lists a piece of a blob for seconds before it answers its PUT, so inventories meet pending attempts.
+    pub confirms_pieces_late: bool,
     pub held_until: Cell<Instant>,
     pub down_until: Cell<Instant>,
     /// By `BUCKET/KEY`, the oldest version first. `None` is a delete marker.
@@ -81,6 +83,7 @@ impl World {
             unreliability: *draw.pick(&[0.02, 0.1, 0.3]),
             has_distant_worker: draw.chance(0.6),
             denies_index_deletes: seed % 4 == 1,
+            confirms_pieces_late: false,
             run: Site::of(simulation, draw, vec![Machine::alone("home", 1)], None),
             held_until: Cell::new(Instant(0)),
             down_until: Cell::new(Instant(0)),
