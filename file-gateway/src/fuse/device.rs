@@ -28,7 +28,7 @@ pub(super) struct Device {
 }
 
 impl Device {
-    /// Nobody else may read `descriptor` afterwards.
+    /// Makes `descriptor` non-blocking. The loop of `fuser` must not run on it afterwards: it would spin, and take requests away.
     pub fn watch(descriptor: BorrowedFd<'_>) -> io::Result<Device> {
         let file = File::from(descriptor.try_clone_to_owned()?);
         // SAFETY: the call takes no pointers.
