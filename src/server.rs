@@ -302,6 +302,7 @@ fn as_reached(listening: String, node: &LocalNode) -> String {
 async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Storage, delay: Duration) {
     tracing::info!("stopping");
     running.gateway.is_ready.set(false);
+    storage.hand_over_leadership().await;
     platform.clock().sleep(delay).await;
     gateways::finish(platform, &running.gateway.stop).await;
     let settle = async {

@@ -44,6 +44,9 @@ use crate::{NodeError, certificates};
 const COMPARE_POLLS: u32 = 150;
 const COMPARE_POLL: Duration = Duration::from_millis(2);
 const LEADER_PAUSE: Duration = Duration::from_secs(1);
+/// The successor may be stopping too.
+const HAND_OVER_PATIENCE: Duration = Duration::from_millis(300);
+const HAND_OVER_POLL: Duration = Duration::from_millis(5);
 
 /// The running stores and metadata replicas of this process.
 pub struct Storage {
@@ -307,6 +310,22 @@ impl Storage {
                 stores: self.chunk_handler(),
                 port: Default::default(),
             },
+        }
+    }
+
+    /// Passes the leadership of the metadata to another node, if this one has it. A node that stops calls this first, so that
+    /// clients do not wait for an election.
+    pub async fn hand_over_leadership(&self) {
+        let servers = self.replicas.servers();
+        let own = Vec::from_iter(servers.iter().map(|server| server.replica().raft_id()));
+        let Some(leader) = servers.iter().map(|server| server.replica()).find(|one| one.is_leader()) else { return };
+        let others = leader.answering().into_iter().filter(|id| !own.contains(id));
+        let Some(successor) = others.max_by_key(|id| leader.matched(*id)) else { return };
+        leader.transfer_leadership(successor);
+        let clock = self.meta.platform().clock();
+        let deadline = clock.now() + HAND_OVER_PATIENCE;
+        while leader.leader() != successor && clock.now() < deadline {
+            clock.sleep(HAND_OVER_POLL).await;
         }
     }
 

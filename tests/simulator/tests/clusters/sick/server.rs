@@ -59,6 +59,7 @@ impl Server {
 
     /// What the process does after SIGTERM.
     pub(super) async fn shut_down(&self) {
+        self.storage.hand_over_leadership().await;
         gateways::finish(self.platform(), &self.gateway.stop).await;
         let settle = async {
             self.registries.close(Duration::from_secs(8)).await;
