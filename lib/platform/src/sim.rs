@@ -265,6 +265,11 @@ impl Simulation {
         self.world.disk(host, path.as_ref()).apply_fault(fault);
     }
 
+    /// When the last operation ends that [`DiskFault::SlowBy`] has slowed. Curing a disk does not shorten those that have begun.
+    pub fn slowed_until(&self) -> Instant {
+        Instant(self.world.slowed_until.get())
+    }
+
     /// Empties the disk `path` of `node` and ends its faults, as if it had been replaced.
     pub fn wipe_disk(&self, node: &str, path: impl AsRef<Path>) {
         let host = self.world.host(node);

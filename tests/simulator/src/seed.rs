@@ -239,7 +239,7 @@ async fn story(cluster: Rc<Cluster>) {
     cluster.upgrade_all();
     tracing::info!("LIVENESS: the faults stop");
     cluster.log_event("the faults stop");
-    clock.sleep(CALM).await;
+    clock.sleep_until(clock.now().max(cluster.simulation.slowed_until()) + CALM).await;
     // The file and version workloads stop here, since they would only keep running without faults during the wait for
     // the scrub.
     cluster.stopping.set(cluster.shape.work.files || cluster.shape.work.versions);

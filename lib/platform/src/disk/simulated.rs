@@ -261,6 +261,9 @@ impl SimDisk {
 
     /// Waits until the virtual time is `ends_at`, and then for as long as the disk hangs.
     async fn complete_at(&self, work: Work, ends_at: u64) {
+        if self.device.faults.borrow().slow_by > 1 {
+            self.process.world.slowed_until.update(|until| until.max(ends_at));
+        }
         self.process.sleep_until(ends_at).await;
         self.device.sickness.outlast_hang(work).await;
         self.process.check_alive().await;

@@ -55,6 +55,8 @@ pub(crate) struct World {
     pub(crate) schedule: Generator,
     pub(crate) network_random: Generator,
     pub(crate) disk_random: Generator,
+    /// When the last disk operation ends that began on a slow disk.
+    pub(crate) slowed_until: Cell<u64>,
     seed: u64,
     hosts: RefCell<Vec<Host>>,
     names: RefCell<BTreeMap<String, HostId>>,
@@ -97,6 +99,7 @@ impl World {
             schedule: stream(1),
             network_random: stream(2),
             disk_random: stream(3),
+            slowed_until: Cell::new(0),
             seed,
             hosts: RefCell::default(),
             names: RefCell::default(),
