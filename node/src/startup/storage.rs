@@ -327,6 +327,8 @@ impl Storage {
         while leader.leader() != successor && clock.now() < deadline {
             clock.sleep(HAND_OVER_POLL).await;
         }
+        // A new leader grants no chunks while it expects the first heartbeat of a node.
+        _ = clock.timeout(HAND_OVER_PATIENCE, self.directories.heartbeat()).await;
     }
 
     /// Checkpoints stores and replicas, so that the next start has little to replay.
