@@ -25,6 +25,7 @@ use admin_server::monitor::Monitor;
 use block_gateway::registries::Registries;
 use cli::failure::Failure;
 use cli::output::log::LogFormat;
+use client::usage_reports::UsageReports;
 use file_gateway::nfs::config::PlainNames;
 use mirror::context::SiteContext;
 use node::NodeError;
@@ -144,6 +145,7 @@ struct RunningGateways {
     gateway: Rc<Gateway>,
     registries: Registries,
     monitor: Rc<Monitor>,
+    usage_reports: UsageReports,
 }
 
 /// The last stage of startup: serves S3, volumes, NFS and the admin API, and prints the banner.
@@ -172,6 +174,7 @@ async fn start_gateways(
         Some(last) => last.send(|stack| stack.chunks.spawn_executor(&stack.meta)),
         None => layer.spawn_executor(meta),
     }
+    let usage_reports = gateways::meter_accounts(meta, reactors);
     let site = start_site(&settings.args, &mut listeners, node, &first).await?;
 
     let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
@@ -211,8 +214,12 @@ async fn start_gateways(
     let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };
     certificate.spawn_reload(platform);
     let monitor = Monitor::start(meta, storage.working_disks());
-    let running =
-        RunningGateways { gateway: gateway.clone(), registries: registries.clone(), monitor: monitor.clone() };
+    let running = RunningGateways {
+        gateway: gateway.clone(),
+        registries: registries.clone(),
+        monitor: monitor.clone(),
+        usage_reports: usage_reports.clone(),
+    };
     let stores = storage.service.clone();
     let node_service = storage.node_service.clone();
     let mounts = storage.mount_issuer();
@@ -235,6 +242,9 @@ async fn start_gateways(
         monitor,
         site,
         drill_port,
+        usage_reports,
+        is_private: args.admin_private,
+        metrics_token: provision.metrics_token.clone(),
         others,
     }
     .spawn(listeners.admin, admin_tls, limits.admin);
@@ -306,6 +316,7 @@ async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Sto
     platform.clock().sleep(delay).await;
     gateways::finish(platform, &running.gateway.stop).await;
     let settle = async {
+        gateways::commit_last_counts(platform, &running.usage_reports).await;
         // A volume or a reactor that hangs must leave time for the checkpoints.
         if !running.registries.close(Duration::from_secs(8)).await {
             tracing::warn!("volumes were not detached in time; the next owner takes them over");

@@ -15,7 +15,7 @@ import harness
 from raw import Raw
 
 ROOT = pathlib.Path(__file__).parents[1]
-PAGES = ["overview", "objects", "volumes", "files", "machines", "access", "activity"]
+PAGES = ["overview", "objects", "volumes", "files", "machines", "access", "activity", "usage"]
 PATIENCE_MS = harness.PATIENCE * 1000
 
 

@@ -23,7 +23,12 @@ MESSAGES = {
     "VolumeSource": "1 volume_id",
     "Pair": "1 key, 2 value",
     "Volume": "1 capacity_bytes int, 2 volume_id, 3 volume_context map, 4 content_source Source",
-    "Snapshot": "1 size_bytes int, 2 snapshot_id, 3 source_volume_id, 4 creation_time Time, 5 ready_to_use int",
+    "Snapshot": "1 size_bytes int, 2 snapshot_id, 3 source_volume_id, 4 creation_time Time, 5 ready_to_use int, 6 group_snapshot_id",
+    "GroupSnapshot": "1 group_snapshot_id, 2 snapshots *Snapshot, 3 creation_time Time, 4 ready_to_use int",
+    "ListedSnapshot": "1 snapshot Snapshot",
+    "ListedVolume": "1 volume Volume, 2 status Nodes",
+    "Nodes": "1 published_node_ids *",
+    "Condition": "1 abnormal int, 2 message",
     "Time": "1 seconds int, 2 nanos int",
     "Usage": "1 available int, 2 total int, 3 used int, 4 unit int",
     "Confirmed": "2 volume_capabilities *Capability",
@@ -55,7 +60,17 @@ METHODS = {
     ),
     "Controller/CreateSnapshot": ("1 source_volume_id, 2 name, 4 parameters map", "1 snapshot Snapshot"),
     "Controller/DeleteSnapshot": ("1 snapshot_id", ""),
-    "Controller/ListVolumes": ("", ""),
+    "Controller/ListVolumes": ("1 max_entries int, 2 starting_token", "1 entries *ListedVolume, 2 next_token"),
+    "Controller/ListSnapshots": (
+        "1 max_entries int, 2 starting_token, 3 source_volume_id, 4 snapshot_id",
+        "1 entries *ListedSnapshot, 2 next_token",
+    ),
+    "Controller/GetCapacity": ("1 volume_capabilities *Capability, 2 parameters map", "1 available_capacity int"),
+    "Controller/ControllerGetVolume": ("1 volume_id", ""),
+    "Controller/ControllerModifyVolume": ("1 volume_id, 3 mutable_parameters map", ""),
+    "GroupController/CreateVolumeGroupSnapshot": ("1 name, 2 source_volume_ids *", "1 group_snapshot GroupSnapshot"),
+    "GroupController/GetVolumeGroupSnapshot": ("1 group_snapshot_id, 2 snapshot_ids *", "1 group_snapshot GroupSnapshot"),
+    "GroupController/DeleteVolumeGroupSnapshot": ("1 group_snapshot_id, 2 snapshot_ids *", ""),
     "Node/NodeGetInfo": ("", "1 node_id"),
     "Node/NodeStageVolume": ("1 volume_id, 2 publish_context map, 3 staging_target_path, 4 volume_capability Capability", ""),
     "Node/NodeUnstageVolume": ("1 volume_id, 2 staging_target_path", ""),
@@ -64,7 +79,7 @@ METHODS = {
         "",
     ),
     "Node/NodeUnpublishVolume": ("1 volume_id, 2 target_path", ""),
-    "Node/NodeGetVolumeStats": ("1 volume_id, 2 volume_path", "1 usage *Usage"),
+    "Node/NodeGetVolumeStats": ("1 volume_id, 2 volume_path", "1 usage *Usage, 2 volume_condition Condition"),
     "Node/NodeExpandVolume": (
         "1 volume_id, 2 volume_path, 3 capacity_range Range, 4 staging_target_path",
         "1 capacity_bytes int",
@@ -189,6 +204,12 @@ class Controller(Plugin):
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
+
+    def move_to(self, server) -> None:
+        """Restarts it with the same key at another site."""
+        self.kill()
+        self.argv[self.argv.index("--admin-addr") + 1] = server.admin
+        self.start()
 
     def create(self, name: str, size: int, usage: dict | None = None, **more) -> str:
         request = {"name": name, "capacity_range": {"required_bytes": size}, "volume_capabilities": [usage or capability()]}

@@ -240,6 +240,7 @@ class Audit(Feature):
 class Tenants(Feature):
     def prepare(self, story):
         story.tenant = new_account(story.server)
+        story.bixi("quota", "set", "--account", story.tenant.name, "--requests", 5000, "--bandwidth", "100M")
         story.neighbour = new_account(story.elsewhere if "migration" in story.features else story.server)
         story.move_to(story.server)
 
@@ -251,6 +252,9 @@ class Tenants(Feature):
         if "policy" not in story.features:
             for state in story.states(SECRET):
                 refused("AccessDenied", neighbour.s3.get_object, Bucket=story.name, **state)
+        story.call("head_bucket")
+        lines = Caller(story.server, story.root).bixi("usage", "report", "--from", "1d", "--by", "resource")["lines"]
+        assert any(line["requests"] for line in lines if line["resource"] == story.name)
 
 
 class Lifecycle(Feature):

@@ -26,7 +26,7 @@ from harness import free_port, wait_for
 NODE, IMAGE = "guest", "localhost/busybox:test"
 # The guest's processor is emulated.
 PATIENCE = 400
-PLURALS = {"StorageClass": "storageclasses"}
+PLURALS = {"StorageClass": "storageclasses", "NetworkPolicy": "networkpolicies"}
 WITHOUT_NAMESPACE = {
     "Node",
     "PersistentVolume",
@@ -62,7 +62,7 @@ class ControlPlane(contextlib.ExitStack):
             "kube-apiserver",
             *(f"--etcd-servers={etcd}", "--bind-address=127.0.0.1", f"--secure-port={self.address.split(':')[1]}"),
             *("--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/24"),
-            *("--cert-dir=.", "--token-auth-file=tokens", "--allow-privileged", "--disable-admission-plugins=ServiceAccount"),
+            *("--authorization-mode=RBAC", "--cert-dir=.", "--token-auth-file=tokens", "--allow-privileged", "--disable-admission-plugins=ServiceAccount"),
             *("--service-account-key-file=key", "--service-account-signing-key-file=key", "--service-account-issuer=test"),
         )
 

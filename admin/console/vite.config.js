@@ -15,13 +15,16 @@ const licenses = {
   },
 };
 
-/** Writes the catalog of sentences without those that only the command line says. */
+/** Writes a catalog of sentences for each language, without those that only the command line says. */
 const sentences = {
   name: "sentences",
   generateBundle() {
     const catalog = Object.entries(JSON.parse(readFileSync("../../lib/i18n/sentences.json", "utf8")));
     const shown = catalog.filter(([code]) => !/^(cli|doctor)\./.test(code));
-    this.emitFile({ type: "asset", fileName: "sentences.json", source: JSON.stringify(Object.fromEntries(shown)) });
+    for (const language of ["en", "zh"]) {
+      const source = JSON.stringify(Object.fromEntries(shown.map(([code, texts]) => [code, texts[language]])));
+      this.emitFile({ type: "asset", fileName: `sentences.${language}.json`, source });
+    }
   },
 };
 

@@ -3,14 +3,17 @@
 use std::cell::Cell;
 use std::net::IpAddr;
 
+use client::tenants::registry::HostMeter;
 use client::volume::VolumeError;
+use platform::connection_limiter::Permit;
+use platform::fair_budget::{FairBudget, Portion};
 use proto::export::ListedExport;
 use types::export::is_wire_name;
 use types::volume::{split_snapshot, without_snapshot};
 
 use crate::device::DeviceFuture;
 use crate::exported::{self, Admission};
-use crate::exports::{Export, Exports, Opened};
+use crate::exports::{Export, Exports, Opened, Restrictions};
 use crate::forward::connect::connect;
 use crate::registries::{Reach, Registries};
 use crate::registry::Registry;
@@ -20,11 +23,22 @@ pub(crate) struct Catalog {
     client: IpAddr,
     protocol: &'static str,
     has_named_any: Cell<bool>,
+    busy_connections: FairBudget,
+    /// For the device that was opened last: what it is charged to, and its unit of `busy_connections`.
+    pub charged: Cell<Option<(HostMeter, Portion)>>,
 }
 
 impl Catalog {
-    pub(crate) fn new(registries: Registries, client: IpAddr, protocol: &'static str) -> Catalog {
-        Catalog { registries, client, protocol, has_named_any: Cell::new(false) }
+    pub(crate) fn new(registries: Registries, client: IpAddr, protocol: &'static str, permit: &Permit) -> Catalog {
+        let busy_connections = permit.busy_connections.clone();
+        Catalog {
+            registries,
+            client,
+            protocol,
+            has_named_any: Cell::new(false),
+            busy_connections,
+            charged: Cell::default(),
+        }
     }
 
     /// Whether the client has asked for a name that it is allowed to open, or is still waiting for that name to be
@@ -41,6 +55,14 @@ impl Catalog {
             let admitted = self.registries.exports().admit(name, self.client).await;
             let admitted = admitted.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
             let of_volume = admitted.filter(|export| export.row.volume().is_some() && !export.row.requires_chap);
+            if let Some(export) = &of_volume {
+                let meta = self.registries.meta();
+                let tenant = meta.tenants().account(&export.row.account);
+                tenant
+                    .require_active(meta.platform().clock())
+                    .await
+                    .map_err(|why| VolumeError::Unavailable(why.to_string()))?;
+            }
             of_volume.map(|export| (export.name.clone(), Some(export))).ok_or_else(VolumeError::no_export)
         } else if self.registries.plain_names.include(name) {
             Ok((name.to_owned(), None))
@@ -66,10 +88,12 @@ impl Exports for Catalog {
         Box::pin(async move { self.registries.first.snapshots_of(&self.resolve(name).await?.0).await })
     }
 
-    fn is_read_only<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, bool> {
+    fn restrictions<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Restrictions> {
         Box::pin(async move {
             let (volume, export) = self.resolve(name).await?;
-            Ok(split_snapshot(&volume).is_some() || export.is_some_and(|export| export.row.is_read_only))
+            let row = export.unwrap_or_default().row;
+            let is_read_only = split_snapshot(&volume).is_some() || row.is_read_only;
+            Ok(Restrictions { is_read_only, has_one_connection: !row.holder.is_empty() })
         })
     }
 
@@ -82,7 +106,13 @@ impl Exports for Catalog {
                 Some(admission) => exported::open(&registry, admission).await,
                 None => open_plain(&registry, &volume, reach).await,
             };
-            self.registries.open(&volume, open).await
+            let meter = self.registries.meta().tenants().volume_meter(&volume);
+            let connection = self.busy_connections.try_take(meter.tenant.holder, 1);
+            let connection = connection
+                .ok_or_else(|| VolumeError::Busy("the account has too many connections to this node".into()))?;
+            let opened = self.registries.open(&volume, open).await?;
+            self.charged.set(Some((meter, connection)));
+            Ok(opened)
         })
     }
 }

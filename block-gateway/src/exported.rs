@@ -13,6 +13,7 @@ use crate::device::{Device, DeviceFuture, Run, Since};
 use crate::exports::Export;
 use crate::forward::connect::connect_through;
 use crate::lease::Lease;
+use crate::one_host;
 use crate::registry::Registry;
 
 /// A client that an export has admitted.
@@ -25,10 +26,12 @@ pub(crate) struct Admission {
 /// Call it on the volume's reactor.
 pub(crate) async fn open(registry: &Registry, admission: Admission) -> Result<Export, VolumeError> {
     let Admission { export: ListedExport { row, name, .. }, client, protocol } = admission;
+    one_host::require_no_other_host(registry, &row, None).await?;
     let opened = match row.volume().ok_or_else(VolumeError::no_export)? {
         VolumeTarget { snapshot: 0, .. } => connect_through(registry, &name, row.id).await?,
         target => Export::from(open_snapshot(registry, &name, target).await?),
     };
+    one_host::require_unused_here(registry, &row)?;
     let connection = registry.connections().add(row.id, client, protocol);
     Ok(Export {
         device: Rc::new(Exported { inner: opened.device, is_read_only: row.is_read_only, connection }),

@@ -44,6 +44,13 @@ pub struct RemoteExport {
     export: Remote<Rc<Cell<Option<Export>>>>,
 }
 
+/// What a client is told that it cannot do.
+#[derive(Clone, Copy)]
+pub struct Restrictions {
+    pub is_read_only: bool,
+    pub has_one_connection: bool,
+}
+
 /// Devices by name. Names are untrusted input; an unknown one is an error.
 pub trait Exports {
     fn names(&self) -> DeviceFuture<'_, Vec<String>>;
@@ -51,9 +58,9 @@ pub trait Exports {
     fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64>;
     /// The names of a volume's snapshots, oldest first. For a snapshot: those before it.
     fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>>;
-    /// Whether its device will refuse changes.
-    fn is_read_only<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, bool> {
-        Box::pin(std::future::ready(Ok(types::volume::split_snapshot(name).is_some())))
+    fn restrictions<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Restrictions> {
+        let is_read_only = types::volume::split_snapshot(name).is_some();
+        Box::pin(std::future::ready(Ok(Restrictions { is_read_only, has_one_connection: false })))
     }
     /// Attaches a volume, or opens a snapshot.
     fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened>;

@@ -18,6 +18,7 @@ mod links;
 mod listening;
 pub mod nbd;
 pub mod nvme;
+mod one_host;
 mod plain_names;
 pub mod registries;
 pub mod registry;

@@ -5,6 +5,7 @@ mod heartbeat;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -33,6 +34,7 @@ use types::ids::{Partition, RequestId, StoreId, VolumeId};
 use types::redundancy::ChunkPolicy;
 
 use crate::owned::Owned;
+use crate::tenants::registry::Tenants;
 
 /// How long an operation tries before it gives up.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -89,6 +91,7 @@ struct MetaClientState {
     outstanding: RefCell<BTreeSet<u64>>,
     changed: tokio::sync::Notify,
     owned: Owned,
+    tenants: Arc<Tenants>,
 }
 
 /// One process's client of the metaserver. Cheap to clone. Any call fails with `Unavailable` if no leader answers in time.
@@ -123,6 +126,16 @@ impl Drop for Ticket {
 impl MetaClient {
     /// Talks to the replicas at `addresses`; `name` identifies the process to operators.
     pub fn new(peers: Peers, name: &str, addresses: Vec<String>) -> MetaClient {
+        MetaClient::with_tenants(peers, name, addresses, Arc::default())
+    }
+
+    /// The accounts that this process serves.
+    pub fn tenants(&self) -> &Arc<Tenants> {
+        &self.0.tenants
+    }
+
+    /// The client of a further reactor of a process.
+    pub fn with_tenants(peers: Peers, name: &str, addresses: Vec<String>, tenants: Arc<Tenants>) -> MetaClient {
         assert!(!addresses.is_empty(), "a metaserver address is needed");
         let now = peers.platform().clock().now();
         MetaClient(Rc::new(MetaClientState {
@@ -142,6 +155,7 @@ impl MetaClient {
             outstanding: RefCell::new(BTreeSet::new()),
             changed: tokio::sync::Notify::new(),
             owned: Owned::default(),
+            tenants,
         }))
     }
 

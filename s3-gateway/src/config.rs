@@ -30,6 +30,8 @@ pub struct Config {
     pub signature_v2: bool,
     /// Seconds that temporary credentials last at most, whatever was asked for. Default 604800, a week.
     pub session_max_s: u64,
+    /// The longest retention in compliance mode that a tenant may ask for, in days; not even the operator can end one. Default: no limit.
+    pub tenant_compliance_max_days: Option<u64>,
     /// The object ownership of a new bucket whose creator names none. Default `BucketOwnerEnforced`: no ACLs.
     pub object_ownership: ObjectOwnership,
     /// Whether ACL headers are accepted without effect where ACLs are disabled. Default false: they are refused.
@@ -138,6 +140,7 @@ impl Default for Config {
             compatibility: Dialect::Aws,
             signature_v2: true,
             session_max_s: 604_800,
+            tenant_compliance_max_days: None,
             object_ownership: ObjectOwnership::default(),
             ignore_acls: false,
             accept_any_region: false,

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use admin_api::error::ApiError;
 use client::error::ObjectError;
+use client::tenants::tenant::NotAdmitted;
 use s3_client::xml::read::Malformed;
 use types::names::NameError;
 
@@ -299,6 +300,16 @@ pub fn signature_mismatch(access_key: &str, to_sign: String, given: &str, canoni
         .field("SignatureProvided", given)
         .field("CanonicalRequest", String::from_utf8_lossy(canonical).into_owned())
         .field("CanonicalRequestBytes", spelled(canonical))
+}
+
+impl From<NotAdmitted> for S3Error {
+    fn from(refusal: NotAdmitted) -> S3Error {
+        match refusal {
+            NotAdmitted::Suspended => S3Error::new(Code::AccessDenied, "The account is suspended. Ask the operator."),
+            NotAdmitted::TooFast => Code::SlowDown.into(),
+            NotAdmitted::Unavailable => ObjectError::Unavailable(refusal.to_string()).into(),
+        }
+    }
 }
 
 #[cfg(test)]

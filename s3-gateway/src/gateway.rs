@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use client::kms::KeyService;
 use client::object::Objects;
+use client::tenants::tenant::Tenant;
 use http::HeaderValue;
 use platform::Platform;
 use platform::connection_limiter::ConnectionLimiter;
+use platform::fair_budget::{FairBudget, Holder, Portion};
 use platform::shared::Shared;
 use platform::stop::Stop;
-use rpc::budget::{Budget, Share};
 use s3_client::dates;
 use types::ids::RequestId;
 
@@ -57,7 +58,7 @@ pub struct Gateway {
     pub host_id: String,
     request_prefix: u64,
     request_count: Cell<u64>,
-    body_memory: Budget,
+    body_memory: FairBudget,
     date: RefCell<(Option<u64>, HeaderValue)>,
 }
 
@@ -77,7 +78,7 @@ impl Gateway {
             stop,
             is_ready: Shared::new(true),
             is_cut_off: Shared::default(),
-            body_memory: Budget::new(config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) as usize),
+            body_memory: FairBudget::new(config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) as usize),
             config,
             md5_queue: Md5Queue::default(),
             metrics: Shared::default(),
@@ -109,6 +110,12 @@ impl Gateway {
         }
     }
 
+    /// The account of this name. The empty name stands for anonymous clients.
+    pub fn tenant(&self, account: &str) -> Arc<Tenant> {
+        let tenants = self.objects.meta().tenants();
+        if account.is_empty() { tenants.anonymous() } else { tenants.account(account) }
+    }
+
     /// The readiness that health checks report.
     pub fn can_serve(&self) -> bool {
         self.is_ready.get() && !self.is_cut_off.get()
@@ -135,25 +142,25 @@ impl Gateway {
     }
 
     /// Sets memory aside for a body of `len` bytes on its way in, until the guard is dropped.
-    pub fn reserve_incoming(&self, len: u64) -> S3Result<Share> {
+    pub fn reserve_incoming(&self, holder: Holder, len: u64) -> S3Result<Portion> {
         // A small body is in memory at most twice: as received, and packed with others.
-        self.reserve(len.saturating_mul(2).min(BODY_IN_MAX))
+        self.reserve(holder, len.saturating_mul(2).min(BODY_IN_MAX))
     }
 
     /// Sets memory aside for a body of `len` bytes on its way out, until the guard is dropped.
-    pub fn reserve_outgoing(&self, len: u64) -> S3Result<Share> {
-        self.reserve(len.min(BODY_OUT_MAX))
+    pub fn reserve_outgoing(&self, holder: Holder, len: u64) -> S3Result<Portion> {
+        self.reserve(holder, len.min(BODY_OUT_MAX))
     }
 
     /// The budget itself, for a body whose size in memory is not known beforehand.
-    pub fn body_memory(&self) -> Budget {
+    pub fn body_memory(&self) -> FairBudget {
         self.body_memory.clone()
     }
 
-    fn reserve(&self, bytes: u64) -> S3Result<Share> {
-        let Some(share) = self.body_memory.take(bytes as usize) else {
+    fn reserve(&self, holder: Holder, bytes: u64) -> S3Result<Portion> {
+        let Some(share) = self.body_memory.try_take(holder, bytes as usize) else {
             // Evict a paused download, so that its memory is free when the client retries.
-            self.limiter.end_a_pause();
+            self.limiter.end_a_pause(self.body_memory.largest_holder());
             return Err(Code::SlowDown.into());
         };
         Ok(share)

@@ -32,6 +32,7 @@ pub mod iam;
 
 pub mod access_log;
 pub mod gateway;
+pub mod meter;
 pub mod metrics;
 
 pub mod accounts;

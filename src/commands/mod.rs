@@ -52,6 +52,7 @@ use self::bench::flags::BenchCommand;
 use self::bucket::class::ClassCommand;
 use self::bucket::flags::BucketCommand;
 use self::bucket::usage::QuotaCommand;
+use self::bucket::usage_report::UsageCommand;
 use self::cluster::durability::DurabilityArgs;
 use self::cluster::flags::ClusterCommand;
 use self::config::ConfigCommand;
@@ -62,6 +63,7 @@ use self::doctor::flags::DoctorArgs;
 use self::export::ExportCommand;
 use self::fs::flags::FsCommand;
 use self::fs::mount::MountArgs;
+use self::iam::account::AccountCommand;
 use self::iam::flags::{InAccount, PolicyCommand, UserCommand};
 use self::iam::key::KeyCommand;
 use self::job::JobCommand;
@@ -113,7 +115,16 @@ pub enum Command {
     #[command(subcommand)]
     Object(ObjectCommand),
     /// Show what buckets and accounts store, and their quotas
-    Usage(ReadArgs),
+    #[command(args_conflicts_with_subcommands = true)]
+    Usage {
+        #[command(subcommand)]
+        command: Option<UsageCommand>,
+        #[command(flatten)]
+        args: ReadArgs,
+    },
+    /// Suspend a tenant's account, or resume it
+    #[command(subcommand)]
+    Account(AccountCommand),
     /// Limit what a bucket or an account may store
     #[command(subcommand)]
     Quota(QuotaCommand),
@@ -264,7 +275,11 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),
         Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
         Command::Object(command) => with_platform(|platform| object::run(platform, command)),
-        Command::Usage(args) => with_platform(|platform| bucket::usage::show(platform, args)),
+        Command::Account(command) => with_platform(|platform| iam::account::run(platform, command)),
+        Command::Usage { command: Some(UsageCommand::Report(args)), .. } => {
+            with_platform(|platform| bucket::usage_report::run(platform, args))
+        }
+        Command::Usage { command: None, args } => with_platform(|platform| bucket::usage::show(platform, args)),
         Command::Quota(command) => with_platform(|platform| bucket::usage::quota(platform, command)),
         Command::Class(command) => with_platform(|platform| bucket::class::run(platform, command)),
         Command::Migrate(args) => with_platform(|platform| migration::run(platform, *args)),

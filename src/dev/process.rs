@@ -120,6 +120,7 @@ async fn serve_gateways(
         "" => None,
         address => Some(SitePort { listener: listen(platform, address).await?, address: address.to_owned() }),
     };
+    let usage_reports = gateways::meter_accounts(meta, &[]);
     let site = second_site::start(&stack, "s3", port).await;
     let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
     let mut gateway = s3_gateway::config::Config::default();
@@ -150,6 +151,9 @@ async fn serve_gateways(
         nvme: None,
         nfs: None,
         has_plain_names: true,
+        usage_reports: usage_reports.clone(),
+        is_private: false,
+        metrics_token: None,
         others: Vec::new(),
         monitor: Rc::clone(&monitor),
     };
@@ -170,6 +174,7 @@ async fn serve_gateways(
     });
     platform::signal::wait_for_stop().await;
     gateways::finish(platform, &stop).await;
+    gateways::commit_last_counts(platform, &usage_reports).await;
     monitor.save().await;
     if !registries.close(Duration::from_secs(10)).await {
         tracing::warn!("volumes were not detached in time; the next owner takes them over");

@@ -78,6 +78,10 @@ pub struct ServerArgs {
     /// Serve only exports over NBD and NFS, and no volume or tree by its plain name
     #[arg(long, env = "BIXI_EXPORTS_ONLY")]
     pub exports_only: bool,
+    /// Keep the names of accounts, buckets and volumes out of /metrics, and the paths of disks from tenants. A scraper that sends
+    /// the value of BIXI_METRICS_TOKEN as a bearer token gets all metrics
+    #[arg(long, env = "BIXI_ADMIN_PRIVATE")]
+    pub admin_private: bool,
     /// File with the root encryption key, which wraps the keys of volumes and objects (one line of 64 hex digits; created if this
     /// start creates the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]

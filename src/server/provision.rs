@@ -22,6 +22,7 @@ use types::names::BucketName;
 
 const ACCESS_KEY: &str = "BIXI_ROOT_ACCESS_KEY";
 const SECRET_KEY: &str = "BIXI_ROOT_SECRET_KEY";
+const METRICS_TOKEN: &str = "BIXI_METRICS_TOKEN";
 /// The lower bounds are MinIO's, so that its users keep their keys.
 const ACCESS_KEY_LEN: RangeInclusive<usize> = 3..=128;
 const SECRET_KEY_LEN: RangeInclusive<usize> = 8..=256;
@@ -32,6 +33,7 @@ const FILE_LEN_MAX: u64 = 4096;
 pub struct Provision {
     root: Option<Credentials>,
     buckets: Vec<BucketName>,
+    pub metrics_token: Option<Secret<String>>,
 }
 
 impl Provision {
@@ -44,7 +46,19 @@ impl Provision {
         };
         let names = buckets.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
         let buckets = names.map(BucketName::new).collect::<Result<_, _>>();
-        Ok(Provision { root, buckets: buckets.map_err(|error| Failure::usage(format!("--bucket: {error}")))? })
+        let metrics_token = variable(METRICS_TOKEN)?;
+        let is_usable =
+            |token: &str| SECRET_KEY_LEN.contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic());
+        if metrics_token.as_ref().is_some_and(|token| !is_usable(token.expose())) {
+            return Err(Failure::usage(format!(
+                "{METRICS_TOKEN} must have 8 to 256 printable ASCII characters, and no space"
+            )));
+        }
+        Ok(Provision {
+            root,
+            metrics_token,
+            buckets: buckets.map_err(|error| Failure::usage(format!("--bucket: {error}")))?,
+        })
     }
 
     /// The root user's key, if the operator has given it.

@@ -104,10 +104,10 @@ def test_the_sentences_and_their_numbers_are_those_of_the_api(server, tab):
 
 def test_values_are_written_as_the_command_line_writes_them(server, tab):
     examples = json.loads((ROOT / "lib/i18n/examples.json").read_text())
-    catalog = {kind: dict.fromkeys(("en", "zh"), f"{{value:{kind}}}") for kind, *_ in examples}
+    catalog = {kind: f"{{value:{kind}}}" for kind, *_ in examples}
     overview = api(server, "/v1/overview")
     overview["full"]["details"] = [{"code": kind, "values": {"value": value}, "text": ""} for kind, value, *_ in examples]
-    tab.page.route("**/sentences.json", lambda route: route.fulfill(json=route.fetch().json() | catalog))
+    tab.page.route("**/sentences.*.json", lambda route: route.fulfill(json=route.fetch().json() | catalog))
     tab.page.route("**/v1/overview", lambda route: route.fulfill(json=overview))
     tab.page.clock.set_fixed_time(1)
     tab.page.reload()

@@ -22,15 +22,15 @@ class Session:
         return self.raw.send(method, path, sign=False, **{"headers": self.headers, **more})
 
 
-def test_all_files_are_served_under_the_policy_and_compress_to_80_kb(server):
-    session, total = Session(server), 0
+def test_all_files_are_served_under_the_policy_and_those_of_one_language_compress_to_80_kb(server):
+    session, sizes = Session(server), {}
     for path in re.findall(r'\("(/[^"]*)"', (ROOT / "admin/console/src/lib.rs").read_text()):
         answer = session.send("GET", path, headers={})
         policy = answer.headers["content-security-policy"]
         assert answer.status == 200 and "default-src 'none'; script-src 'self'" in policy and "unsafe" not in policy
         assert session.send("GET", path, headers={"if-none-match": answer.headers["etag"]}).status == 304
-        total += len(gzip.compress(answer.body))
-    assert 0 < total <= 80_000
+        sizes[path] = len(gzip.compress(answer.body))
+    assert 0 < sum(sizes.values()) - min(size for path, size in sizes.items() if "sentences" in path) <= 80_000
 
 
 def test_every_sentence_that_the_page_names_exists_in_both_languages():

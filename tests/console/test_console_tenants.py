@@ -49,3 +49,23 @@ def test_an_export_is_made_used_and_deleted(server, tab):
     tab.press("Delete", tab.row("exported"))
     tab.confirm("Delete")
     assert guest.socket.recv(1) == b""
+
+
+def test_a_tenant_is_suspended_and_resumed_and_sees_its_own_usage_over_time(server, tab, tmp_path):
+    anna, bob = new_account(server), new_account(server)
+    for tenant in (anna, bob):
+        tenant.s3.create_bucket(Bucket=tenant.name)
+        tenant.s3.put_object(Bucket=tenant.name, Key="key", Body=bytes(3 << 20))
+    tab.go("access/accounts")
+    for verb, status in (("Suspend", 403), ("Resume", 200)):
+        tab.press(verb, tab.row(anna.name))
+        tab.confirm(verb)
+        assert anna.raw.send("GET", "/").status == status
+    tab.follow("Usage")
+    expect(tab.row(bob.name)).to_contain_text("MiB")
+    tab.press("Sign out")
+    tab.sign_in({"access_key": anna.access.access_key, "secret_key": anna.access.secret_key})
+    tab.follow("Usage")
+    expect(tab.main.get_by_role("img", name=re.compile(r"Written.*highest 3(\.0)?\sMiB"))).to_be_visible()
+    expect(tab.main).not_to_contain_text(bob.name)
+    tab.page.screenshot(path=tmp_path / "usage.png")

@@ -681,6 +681,29 @@ def check_compressed(running):
     harness.wait_for("they are counted", lambda: running.status().get("space", {}).get("saved_bytes", 0) > 4 << 20)
 
 
+# Since this level accounts have rate limits and a ledger, and volumes know their claims.
+TENANT_LIMITS = 32
+
+
+def fill_limits(running):
+    tell(running, "key", "create", "--user", "limited")
+    tell(running, "quota", "set", "--account", "limited", "--requests", "77")
+    tell(running, "volume", "create", "limited/claimed", "--size", "1m")
+    tell(running, "volume", "claim", "limited/claimed", "--namespace", "shop", "--handle", "00000000000000ab/limited/1:5")
+    tell(running, "account", "suspend", "limited")
+    running.client().head_bucket(Bucket="compressed")
+    check_limits(running)
+
+
+def check_limits(running):
+    root = Caller(running, identities.Principal(running.access, "limited"))
+    assert (root.usage()["quota_requests"], root.usage()["suspended"]) == (77, True)
+    volume = root.bixi("volume", "claim", "limited/claimed")["items"][0]["spec"]
+    assert (volume["claimRef"]["namespace"], volume["csi"]["volumeHandle"]) == ("shop", "00000000000000ab/limited/1:5")
+    lines = root.bixi("usage", "report", "--from", "2027-01-01", "--by", "resource")["lines"]
+    assert [line["bytes_in"] for line in lines if line["resource"] == "compressed"] == [3 << 20]
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -719,6 +742,8 @@ if __name__ == "__main__":
             fill_sick_parts(running)
         if running.status()["upgrade"]["level"] >= COMPRESSION:
             fill_compressed(running)
+        if running.status()["upgrade"]["level"] >= TENANT_LIMITS:
+            fill_limits(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

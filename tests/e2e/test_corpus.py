@@ -64,5 +64,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_sick_parts(server)
             if level >= make_store.COMPRESSION:
                 make_store.check_compressed(server)
+            if level >= make_store.TENANT_LIMITS:
+                make_store.check_limits(server)
         finally:
             assert server.stop() == 0

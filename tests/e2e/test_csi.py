@@ -83,7 +83,7 @@ def test_bad_requests_are_named_and_make_nothing(server, anna, csi):
     ):
         refusal = csi.refusal("CreateVolume", **sent)
         assert refusal[0] == code and word in refusal[1], (sent, refusal)
-    assert anna.volumes() == [] and {csi.refusal(method)[0] for method in ("NodeGetInfo", "ListVolumes")} == {"UNIMPLEMENTED"}
+    assert anna.volumes() == [] and {csi.refusal(method)[0] for method in ("NodeGetInfo", "ControllerGetVolume")} == {"UNIMPLEMENTED"}
     for method in ("DeleteVolume", "DeleteSnapshot", "CreateSnapshot", "ControllerPublishVolume", "ControllerExpandVolume"):
         assert csi.refusal(method)[0] == "INVALID_ARGUMENT", method
 

@@ -156,3 +156,50 @@ def test_a_fenced_node_lets_go_of_its_mount_and_gets_the_volume_again(node):
         node("NodeStageVolume", **(staging := node.staging(volume_id, capability()) | {"staging_target_path": place}))
         assert guest.run(f"cat '{place}/file'") == "kept"
         node.release(staging)
+
+
+def test_a_file_system_with_an_error_is_reported_and_checked_before_the_next_pod(node):
+    volume_id, guest = node.controller.create(unique("claim"), SIZE), node.guest
+    usage = capability() | {"mount": {"fs_type": "ext4", "mount_flags": ["errors=remount-ro"]}}
+    staging, target = node.staging(volume_id, usage), f"/mnt/{unique('pod')}"
+
+    def statistics() -> dict:
+        return node("NodeGetVolumeStats", volume_id=volume_id, volume_path=target)
+
+    node("NodeStageVolume", **staging)
+    node("NodePublishVolume", **for_pod(staging, target))
+    for case in ("replaced", "unrepaired", "expanded"):
+        guest.run(f"echo {case} >{target}/file; sync; echo test >/sys/fs/ext4/$(ls /sys/fs/ext4 | grep nvme)/trigger_fs_error; sleep 1")
+        assert statistics()["volume_condition"]["abnormal"]
+        assert node.refusal("NodePublishVolume", **for_pod(staging, f"{target}-beside"))[0] == "FAILED_PRECONDITION"
+        node("NodeUnpublishVolume", volume_id=volume_id, target_path=target)
+        if case == "unrepaired":
+            guest.write("/usr/local/bin/e2fsck", "#!/bin/sh\nrm $0; exit 4")
+            guest.run("chmod +x /usr/local/bin/e2fsck")
+            assert "e2fsck -f" in node.refusal("NodePublishVolume", **for_pod(staging, target))[1]
+        if case == "expanded":
+            node("NodeUnstageVolume", **only(staging, "volume_id", "staging_target_path"))
+            guest.run(f"rmdir '{staging['staging_target_path']}'")
+            node.controller("ControllerExpandVolume", volume_id=volume_id, capacity_range={"required_bytes": 2 * SIZE})
+            node("NodeStageVolume", **staging)
+        node("NodePublishVolume", **for_pod(staging, target))
+        assert guest.run(f"touch {target}/new; cat {target}/file") == case and "abnormal" not in statistics()["volume_condition"]
+    assert statistics()["usage"][0]["total"] > 1.5 * SIZE
+    node("NodeUnpublishVolume", volume_id=volume_id, target_path=target)
+    node.release(staging)
+
+
+def test_read_only_protects_a_raw_volume_from_one_pod_while_another_writes(node):
+    usage, guest = capability(None), node.guest
+    staging = node.staging(volume_id := node.controller.create(unique("claim"), SIZE, usage), usage)
+    node("NodeStageVolume", **staging)
+    node("NodePublishVolume", **for_pod(staging, "/mnt/reader", readonly=1))
+    node("NodePublishVolume", **for_pod(staging, "/mnt/writer"))
+    for text in ("first", "later"):
+        guest.run(f"echo {text} | dd of=/mnt/writer conv=fsync")
+        assert all(guest.attempt(script)[0] for script in ("echo lost | dd of=/mnt/reader conv=fsync", "blkdiscard -f /mnt/reader"))
+        assert guest.run("dd if=/mnt/reader iflag=direct count=1 status=none | head -c 5") == text
+    for pod in ("reader", "writer"):
+        node("NodeUnpublishVolume", volume_id=volume_id, target_path=f"/mnt/{pod}")
+    node.release(staging)
+    assert guest.run("losetup -a") == ""

@@ -1,6 +1,7 @@
 """The manifests of deploy/kubernetes on a real API server, and the driver's pod under a real kubelet."""
 
 import contextlib
+import copy
 import pathlib
 import re
 
@@ -9,11 +10,12 @@ import yaml
 
 from csi import Controller, capability, key_file
 from guest.host import from_guest, needs_host
-from harness import wait_for
+from harness import free_port, wait_for
 from identities import new_account
 from kubernetes_cluster import IMAGE, NODE, PATIENCE, ControlPlane, needs_kubernetes, node_of, registrar
 from machines import MIB, joined
 from nvme import NvmeMachine
+from sites import start_site
 from tenants import Caller
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, needs_kubernetes, needs_host, pytest.mark.timeout(1800)]
@@ -31,7 +33,8 @@ READER = """set -e
 for n in $(seq {}); do
   seq $n 2000 | cmp - /data/$n
   test $(dd if=/dev/raw skip=$n count=1 status=none | head -n 1) = $n
-done"""
+done
+echo more | dd of=/data/more conv=fsync"""
 
 
 class Sidecars:
@@ -113,52 +116,65 @@ def pod_on_claims(name: str, script: str) -> dict:
     return pod(name, {"hostNetwork": True, "restartPolicy": "Never", "containers": [container], "volumes": volumes})
 
 
-def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_path):
-    manifests = [one for file in sorted(MANIFESTS.rglob("*.yaml")) for one in yaml.safe_load_all(file.read_text())]
-    with contextlib.ExitStack() as stack:
-        nodes = stack.enter_context(joined([NvmeMachine(tmp_path, name) for name in "abc"]))
-        anna = Caller(nodes[0], new_account(nodes[0]))
-        api = stack.enter_context(ControlPlane(tmp_path / "kubernetes"))
-        api.start()
-        for described in manifests:
-            api.create(described)
-        key = {"stringData": {"credentials": key_file(anna, "csi-node").read_text()}}
-        api.create(
-            {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bixi-csi-node", "namespace": "kube-system"}} | key
-        )
-        sidecars = Sidecars(api, stack.enter_context(Controller(anna, tmp_path, "--allow", "127.0.0.0/8")))
-        guest = stack.enter_context(node_of(api, tmp_path / "guest"))
+class Pods:
+    """Kubernetes with the driver, two claims, and a pod that writes to them."""
 
-        driver = driver_pod(next(one for one in manifests if one["kind"] == "DaemonSet"), nodes[0].admin)
-        driver_path = api.create(driver)
-        sidecars.wait_for(
-            "the driver listens", lambda: guest.attempt(f"test -S /var/lib/kubelet/plugins/{DRIVER}/csi.sock")[0] == 0
-        )
-        stack.enter_context(registrar(guest, DRIVER))
+    def __init__(self, stack: contextlib.ExitStack, folder: pathlib.Path, owner: Caller):
+        self.manifests = [one for file in sorted(MANIFESTS.rglob("*.yaml")) for one in yaml.safe_load_all(file.read_text())]
+        self.api = api = stack.enter_context(ControlPlane(folder / "kubernetes"))
+        api.start()
+        for described in self.manifests:
+            api.create(described)
+        key = {"stringData": {"credentials": key_file(owner, "csi-node").read_text()}}
+        api.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bixi-csi-node", "namespace": "kube-system"}} | key)
+        self.sidecars = sidecars = Sidecars(api, stack.enter_context(Controller(owner, folder, "--allow", "127.0.0.0/8")))
+        self.guest = stack.enter_context(node_of(api, folder / "guest"))
+        self.start_driver(owner.server)
+        sidecars.wait_for("the driver is ready", lambda: any(one["ready"] for one in self.status(self.driver).get("containerStatuses", [])))
+        stack.enter_context(registrar(self.guest, DRIVER))
         sidecars.wait_for("it is registered", lambda: api("GET", f"{STORAGE}/csinodes/{NODE}")["spec"]["drivers"])
         sidecars.claim("data", "Filesystem")
         sidecars.claim("raw", "Block")
-        writer = api.create(pod_on_claims("writer", WRITER))
+        self.writer = api.create(pod_on_claims("writer", WRITER))
 
-        def phase(path: str) -> str:
-            found = api("GET", path)["status"]["phase"]
-            assert found != "Failed", guest.run("tail /var/log/pods/*/*/*.log")
-            return found
+    def start_driver(self, server) -> None:
+        daemon_set = next(one for one in self.manifests if one["kind"] == "DaemonSet")
+        self.driver = self.api.create(driver_pod(copy.deepcopy(daemon_set), server.admin))
 
-        def written() -> int:
-            return max(map(int, re.findall(r"wrote (\d+)", guest.attempt("tail /var/log/pods/*/writer/0.log")[1])), default=0)
+    def status(self, path: str) -> dict:
+        found = self.api("GET", path)["status"]
+        assert found["phase"] != "Failed", self.guest.run("tail /var/log/pods/*/*/*.log")
+        return found
 
-        def goes_on() -> None:
-            before = written()
-            sidecars.wait_for("the pod writes", lambda: phase(writer) == "Running" and written() >= before + 5)
+    def written(self) -> int:
+        return max(map(int, re.findall(r"wrote (\d+)", self.guest.attempt("tail /var/log/pods/*/writer/0.log")[1])), default=0)
 
-        goes_on()
-        api.delete(driver_path)
-        goes_on()
-        api.create(driver)
+    def goes_on(self) -> None:
+        before = self.written()
+        self.sidecars.wait_for("the pod writes", lambda: self.status(self.writer)["phase"] == "Running" and self.written() >= before + 5)
+
+    def end_writer(self) -> None:
+        self.api.delete(self.writer)
+        self.sidecars.wait_for("the volumes are detached", lambda: not self.api("GET", f"{STORAGE}/volumeattachments")["items"])
+
+    def read_back(self, count: int) -> None:
+        reader = self.api.create(pod_on_claims("reader", READER.format(count)))
+        self.sidecars.wait_for("another pod has read it all", lambda: self.status(reader)["phase"] == "Succeeded")
+
+
+def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_path):
+    with contextlib.ExitStack() as stack:
+        nodes = stack.enter_context(joined([NvmeMachine(tmp_path, name) for name in "abc"]))
+        anna = Caller(nodes[0], new_account(nodes[0]))
+        pods = Pods(stack, tmp_path, anna)
+        api, sidecars, guest = pods.api, pods.sidecars, pods.guest
+        pods.goes_on()
+        api.delete(pods.driver)
+        pods.goes_on()
+        pods.start_driver(nodes[0])
         for node in nodes:
             node.kill()
-            goes_on()
+            pods.goes_on()
             node.start()
             nodes[0].wait_whole()
             sidecars.wait_for("all paths are back", lambda: guest.run("cat /sys/class/nvme/*/state").split() == ["live"] * 6)
@@ -167,12 +183,31 @@ def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_pa
             "the claim has grown", lambda: api("GET", claim)["status"]["capacity"]["storage"] in ("256Mi", str(256 * MIB))
         )
         assert int(guest.run("stat -f -c %b /var/lib/kubelet/pods/*/volumes/*csi/data/mount")) * 4096 > 200 * MIB
-        goes_on()
+        pods.goes_on()
 
-        count = written()
-        api.delete(writer)
-        sidecars.wait_for("the volumes are detached", lambda: not api("GET", f"{STORAGE}/volumeattachments")["items"])
+        count = pods.written()
+        pods.end_writer()
         assert anna.bixi("export", "list")["exports"] == [] and guest.run("ls /sys/class/nvme") == ""
-        reader = api.create(pod_on_claims("reader", READER.format(count)))
-        sidecars.wait_for("another pod has read it all", lambda: phase(reader) == "Succeeded")
+        pods.read_back(count)
         guest.check(guest.lines())
+
+
+def test_a_pod_runs_on_its_claims_before_and_after_a_site_failover(tmp_path):
+    with contextlib.ExitStack() as stack:
+        east, west = sites = [start_site(tmp_path, name, "--nvme-addr", f"127.0.0.1:{free_port()}") for name in ("east", "west")]
+        for site in sites:
+            stack.callback(site.server.kill)
+        anna = Caller(east.server, new_account(east.server))
+        pods = Pods(stack, tmp_path, anna)
+        pods.goes_on()
+        count = pods.written()
+        west.follow(east)
+        west.catch_up("accounts", f"{anna.name}/data", f"{anna.name}/raw")
+
+        east.server.kill()
+        west.bixi("site", "failover", "--yes")
+        pods.sidecars.controller.move_to(west.server)
+        pods.api.delete(pods.driver)
+        pods.start_driver(west.server)
+        pods.end_writer()
+        pods.read_back(count)

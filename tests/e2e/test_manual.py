@@ -756,7 +756,7 @@ def test_operating_one_server(lab, pages):
 
 
 @pytest.mark.long
-@follows(*(f"docs/use/{name}.md" for name in ["access", "encryption", "events", "iam", "lifecycle", "quotas", "s3", "versions"]))
+@follows(*(f"docs/use/{name}.md" for name in ["access", "encryption", "events", "iam", "lifecycle", "quotas", "billing", "s3", "versions"]))
 def test_using_objects(lab, pages):
     a = lab.machine()
     dirs = " ".join(f"/disk{number}" for number in range(1, 12))
@@ -770,7 +770,7 @@ def test_using_objects(lab, pages):
     version = json.loads(a.run("aws s3api put-object --bucket photos --key cat.jpg --body report.pdf"))["VersionId"]
     a.run(*pages["versions"].all(ID=version))
     # Events come last, because their webhook does not exist.
-    for name in ("s3", "access", "iam", "encryption", "lifecycle", "quotas", "events"):
+    for name in ("s3", "access", "iam", "encryption", "lifecycle", "quotas", "billing", "events"):
         a.run(*pages[name].all())
 
 

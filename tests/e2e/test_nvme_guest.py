@@ -205,3 +205,34 @@ def test_the_printed_lines_work_with_chap_digests_and_nfs_on_a_newer_kernel(tmp_
         anna.bixi("export", "delete", made["id"])
         assert "Stale" in guest.run("touch /mnt/late", 1)
         assert anna.principal.s3.get_object(Bucket=tree, Key="home/ann/copy")["Body"].read() == b"note"
+
+
+def test_a_persistent_volume_is_back_after_a_reboot_and_nvme_cli_gets_true_answers(tmp_path):
+    with NvmeMachine(tmp_path) as server, Host(tmp_path / "guest") as guest:
+        server.start()
+        anna = tenant_in(guest, server)
+        anna.bixi("volume", "create", "db", "--size", "64M")
+        guest.run("mkdir -p /etc/systemd/system")
+        connected = connect(guest, "db", "--persistent")
+        device = connected["device"]
+        guest.run(f"yes kept | dd of={device} bs=64k count=160 iflag=fullblock oflag=direct")
+        smart, namespace = (json.loads(guest.run(f"nvme {page} {device} -o json")) for page in ("smart-log", "id-ns"))
+        assert [int(smart[name]) for name in ("host_write_commands", "data_units_written")] == [160, 21]
+        assert namespace["nuse"] * 512 == 10 << 20
+        guest.run(f"for feature in 1 2 4 5 7 10 11 15; do nvme get-feature {device} -f $feature; done")
+        nqn = anna.bixi("export", "show", connected["export"], "--secret")["nvme"]["nqn"]
+        discover = f"nvme discover -t tcp -a 10.0.2.2 -s {server.nvme.split(':')[1]}"
+        assert nqn not in guest.run(discover) and nqn in guest.run(f"{discover} --hostnqn {nqn}")
+
+        # The guest has no systemd, so the unit's command runs as that would run it, after the kernel has lost its paths.
+        unit = "/etc/systemd/system/remote-fs.target.wants/bixi-connect-*"
+        boot = f"nvme disconnect-all; eval env -i $(sed -n s/^ExecStart=//p {unit})"
+        assert guest.run(f"head -c 4 $({boot} 2>/dev/null)") == "kept"
+        guest.run("nvme disconnect-all")
+        anna.bixi("export", "delete", anna.bixi("export", "list")["exports"][0]["id"], "--yes")
+        server.wait_detached()
+        anna.bixi("volume", "rename", "db", "former")
+        anna.bixi("volume", "create", "db", "--size", "64M")
+        assert "another volume" in guest.run(boot, 4)
+        guest.run("bixi volume disconnect db")
+        assert guest.run("find /etc/systemd/system -name 'bixi*'; ls /etc/bixi/volumes") == ""

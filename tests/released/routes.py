@@ -62,6 +62,7 @@ def keys_and_buckets(call: Recorder, s3):
     key = call("POST /v1/keys", {"user": "user"})
     call("POST /v1/keys", {"usr": "user"}, "error of a misspelt key")
     call("GET /v1/keys")
+    call("POST /v1/accounts/suspension", {"account": "user", "suspended": True, "dry_run": True})
     call("POST /v1/kms/keys", {"name": "key", "action": "create"})
     call("GET /v1/kms/keys")
     call("DELETE /v1/keys/{access_key}", access_key=key["access_key"])
@@ -71,6 +72,7 @@ def keys_and_buckets(call: Recorder, s3):
     call("GET /v1/uploads")
     call("POST /v1/quota", {"bucket": "bucket", "bytes": MIB})
     call("GET /v1/usage")
+    call("POST /v1/usage/report", {"from_ms": 0, "to_ms": 1})
     call("POST /v1/migrate", {"bucket": "bucket", "url": "tape"}, "error of a bad source")
     call("GET /v1/migrate/following")
     call.with_dry_run("POST /v1/migrate/unfollow", {"bucket": "bucket"})
@@ -127,6 +129,9 @@ def volume_groups(call: Recorder):
         call("GET /v1/volumes/groups")
         call("POST /v1/volumes/groups/snapshot", {"name": "group", "snapshot": "one"})
         call("POST /v1/volumes/groups/delete", {"name": "group"})
+    call("POST /v1/volumes/provisioned", {})
+    call("POST /v1/volumes/capacity", {})
+    call("POST /v1/volumes/claim", {"name": "member", "claim": "default/member"})
 
 
 def sites(folder: pathlib.Path) -> dict:

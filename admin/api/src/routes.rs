@@ -11,7 +11,9 @@ use crate::{
     usage,
 };
 use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, space, status};
-use crate::{exports, tree_mounts, tree_paths, trees, volume_data, volume_groups, volume_trash, volumes};
+use crate::{
+    exports, ledger, tree_mounts, tree_paths, trees, volume_claims, volume_data, volume_groups, volume_trash, volumes,
+};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -174,6 +176,10 @@ routes! {
     Root POST "/v1/usage/check" usage::CheckObjects => 200 usage::ObjectCheck;
     /// Set the quota of a bucket or an account.
     Root POST "/v1/quota" usage::SetQuota => 200 usage::QuotaUsage;
+    /// Sum up what accounts have stored and transferred.
+    Policy[GET_USAGE] POST "/v1/usage/report" ledger::ReadLedger => 200 ledger::LedgerSums;
+    /// Suspend an account, or resume it.
+    Root POST "/v1/accounts/suspension" usage::SuspendAccount => 200 usage::AccountState;
     /// Copy a bucket from another S3 store, or ask how far that is.
     Root POST "/v1/migrate" migration::MigrateBucket => 200 migration::MigrationProgress;
     /// List the buckets that follow another S3 store.
@@ -395,6 +401,12 @@ routes! {
     Policy["bixi:GetVolume"] POST "/v1/volumes/find" volumes::FindVolume => 200 volumes::FoundVolume;
     /// Note the first use of a provisioned volume.
     Policy["bixi:FormatVolume"] POST "/v1/volumes/format" volumes::NoteFormat => 200 volumes::Volume;
+    /// Record the claim of a volume.
+    Policy["bixi:CreateVolume"] POST "/v1/volumes/claim" volume_claims::NoteClaim => 200 volumes::FoundVolume;
+    /// List a page of the provisioned volumes, with their snapshots.
+    Policy["bixi:GetVolume"] POST "/v1/volumes/provisioned" volume_claims::ListProvisioned => 200 volume_claims::ProvisionedPage;
+    /// Show the room for new volumes.
+    Policy["bixi:CreateVolume"] POST "/v1/volumes/capacity" volume_claims::GetVolumeCapacity => 200 volume_claims::VolumeCapacity;
     /// Resize a volume.
     Policy["bixi:ResizeVolume"] POST "/v1/volumes/resize" volumes::ResizeVolume => 200 volumes::Volume;
     /// Rename a volume.

@@ -23,6 +23,9 @@ pub struct UsageReport {
     /// What the disks hold. Only for the root account, and once every node has measured it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub space: Option<crate::space::Space>,
+    /// The limits that new accounts get, if there are any. Only for the root account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_quota: Option<Totals>,
 }
 
 /// What is stored, and its limits.
@@ -41,6 +44,12 @@ pub struct Totals {
     pub quota_bytes: u64,
     /// The limit of current and noncurrent versions together; 0 = none.
     pub quota_objects: u64,
+    /// An account's limit of requests a second. Absent if there is none.
+    #[serde(default, skip_serializing_if = "crate::is_zero")]
+    pub quota_requests: u64,
+    /// An account's limit of bytes a second, in and out together. Absent if there is none.
+    #[serde(default, skip_serializing_if = "crate::is_zero")]
+    pub quota_bandwidth: u64,
 }
 
 /// The usage of a bucket.
@@ -77,6 +86,9 @@ pub struct AccountUsage {
     pub snapshot_bytes: u64,
     /// What `quota_bytes` is compared with: the sum of all these for a tenant, `bytes` for the root account.
     pub quota_used_bytes: Option<u64>,
+    /// It is suspended. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
 }
 
 /// The limits of a bucket or an account, and how much of them is used.
@@ -104,6 +116,15 @@ pub struct SetQuota {
     pub objects: Option<u64>,
     /// Change nothing.
     pub dry_run: bool,
+    /// For an account: the most requests a second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<u64>,
+    /// For an account: the most bytes a second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<u64>,
+    /// In place of a bucket or an account: set the limits that new accounts get.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub default: bool,
 }
 
 /// Starts the check of reference counts and usage, or asks for its result.
@@ -131,4 +152,27 @@ pub struct ObjectCheck {
     /// The first 100 of them, as `BUCKET/KEY`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<String>,
+}
+
+/// Suspends an account or resumes it. A suspension is answered when no node serves the account any more.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SuspendAccount {
+    /// A tenant.
+    pub account: String,
+    /// False resumes it.
+    pub suspended: bool,
+    /// Change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Whether an account is served.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AccountState {
+    /// Its name.
+    pub account: String,
+    /// Its keys, users, sessions and exports are refused.
+    pub suspended: bool,
 }

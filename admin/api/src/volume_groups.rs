@@ -65,4 +65,7 @@ pub struct TakeGroupSnapshot {
     /// Check, and change nothing.
     #[serde(default)]
     pub dry_run: bool,
+    /// In place of a group, whose name is then empty: any volumes of one account.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }

@@ -84,6 +84,23 @@ pub struct Provisioning {
     pub request: String,
     /// Whether a host may make a file system on it.
     pub format: Format,
+    /// Its claim in Kubernetes, as `NAMESPACE/NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim: Option<String>,
+    /// What its class says about the trash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trash: Option<TrashTerms>,
+}
+
+/// How the trash treats a provisioned volume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrashTerms {
+    /// For how long it is kept; null for the server's default.
+    pub keep_seconds: Option<u64>,
+    /// It is purged early if a volume of its account needs the quota.
+    #[serde(default)]
+    pub purge_for_quota: bool,
 }
 
 /// Whether a provisioned volume is still unused, is being formatted, or may hold data.
@@ -117,8 +134,8 @@ pub struct NoteFormat {
 pub struct FindVolume {
     /// Its name, or its id, which also finds it in the trash.
     pub name: String,
-    /// The request is refused unless this is the cluster's id. This ensures that `NoSuchVolume` is not the result of
-    /// asking the wrong cluster.
+    /// The cluster that has given out the id. The request is refused unless that is this one, or one whose volumes this one has
+    /// taken over. This ensures that `NoSuchVolume` is not the result of asking the wrong cluster.
     pub cluster: Option<String>,
     /// The request is refused unless the caller can see this account's volumes. This ensures that `NoSuchVolume` is not
     /// the result of using the wrong key.
@@ -140,6 +157,19 @@ pub struct FoundVolume {
     pub snapshots: Vec<Snapshot>,
     /// The exports of it and of its snapshots that have a holder.
     pub held_exports: Vec<Export>,
+    /// The ids that it has had in the clusters from which it was mirrored or restored, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<Alias>,
+}
+
+/// The id of a volume or snapshot in some cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Alias {
+    /// The cluster's id, 16 hexadecimal digits.
+    pub cluster: String,
+    /// A volume's `PARTITION:NUMBER`, and for a snapshot `@NUMBER` after it.
+    pub id: String,
 }
 
 /// The rate limits of a volume.
@@ -152,6 +182,9 @@ pub struct RateLimits {
     pub bytes: u64,
     /// Seconds for which unused allowance accumulates.
     pub burst_s: u32,
+    /// The operator has set limits, which others can only tighten. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub set_by_operator: bool,
 }
 
 /// Requests one volume with its space usage and snapshots.
@@ -198,6 +231,9 @@ pub struct Snapshot {
     pub clones: u32,
     /// Its index is stored.
     pub ready: bool,
+    /// Its ids at the sites that it was mirrored from, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<Alias>,
 }
 
 /// A snapshot with its space usage.
@@ -239,6 +275,9 @@ pub struct CreateVolume {
     /// Its data is never compressed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_compression: bool,
+    /// Only with `provisioning_request`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trash: Option<TrashTerms>,
 }
 
 /// Resizes a volume.
@@ -337,6 +376,9 @@ pub struct CloneVolume {
     /// For a provisioner: a summary of its request, of at most 1,024 bytes, which the volume keeps. It marks the volume as new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provisioning_request: Option<String>,
+    /// Only with `provisioning_request`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trash: Option<TrashTerms>,
 }
 
 /// Makes a clone copy the data that it still reads from its snapshot.

@@ -10,5 +10,6 @@ pub static FILES: &[(&str, &str, &[u8])] = &[
     ("/console/app.css", "text/css; charset=utf-8", include_bytes!("../dist/app.css")),
     ("/console/icon.svg", "image/svg+xml", include_bytes!("../dist/icon.svg")),
     ("/console/licenses.txt", "text/plain; charset=utf-8", include_bytes!("../dist/licenses.txt")),
-    ("/console/sentences.json", "application/json", include_bytes!("../dist/sentences.json")),
+    ("/console/sentences.en.json", "application/json", include_bytes!("../dist/sentences.en.json")),
+    ("/console/sentences.zh.json", "application/json", include_bytes!("../dist/sentences.zh.json")),
 ];

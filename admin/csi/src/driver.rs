@@ -6,14 +6,14 @@ use bytes::Bytes;
 use types::network::Network;
 
 use super::cluster::Cluster;
-use super::ids::{NodeId, VolumeId};
+use super::ids::{NodeId, VolumeId, group_snapshot};
 use super::metrics::Metrics;
 use super::under_way::UnderWay;
-use super::{node, publishing, snapshots, staging, volumes};
+use super::{group_snapshots, listing, node, publishing, snapshots, staging, volumes};
 use crate::protocol::calls::{Call, Service, frame};
 use crate::protocol::messages::{
-    Capabilities, Capability, Empty, Id, Number, PluginInfo, ProbeResponse, controller_capability, node_capability,
-    plugin_capability,
+    Capabilities, Capability, Empty, Id, Number, PluginInfo, ProbeResponse, controller_capability, group_capability,
+    node_capability, plugin_capability,
 };
 use crate::protocol::status::{Code, Status};
 
@@ -24,9 +24,18 @@ const CONTROLLER: &[i32] = &[
     controller_capability::CLONE_VOLUME,
     controller_capability::PUBLISH_READONLY,
     controller_capability::EXPAND_VOLUME,
+    controller_capability::LIST_VOLUMES,
+    controller_capability::LIST_VOLUMES_PUBLISHED_NODES,
+    controller_capability::LIST_SNAPSHOTS,
+    controller_capability::GET_CAPACITY,
+    controller_capability::MODIFY_VOLUME,
 ];
-const NODE: &[i32] =
-    &[node_capability::STAGE_UNSTAGE_VOLUME, node_capability::GET_VOLUME_STATS, node_capability::EXPAND_VOLUME];
+const NODE: &[i32] = &[
+    node_capability::STAGE_UNSTAGE_VOLUME,
+    node_capability::GET_VOLUME_STATS,
+    node_capability::EXPAND_VOLUME,
+    node_capability::VOLUME_CONDITION,
+];
 
 pub enum Role {
     Controller { allow: Vec<Network> },
@@ -71,7 +80,9 @@ impl Driver {
         let cluster = &self.cluster;
         let done = |()| frame(Empty {});
         let (allow, node_id) = match (&self.role, call.service()) {
-            (Role::Controller { allow }, Service::Controller | Service::Identity) => (&allow[..], String::new()),
+            (Role::Controller { allow }, Service::Controller | Service::GroupController | Service::Identity) => {
+                (&allow[..], String::new())
+            }
             (Role::Node(id), Service::Node | Service::Identity) => (&[][..], id.to_string()),
             (_, service) => return Err(Code::Unimplemented.because(format!("this process has no {service:?} service"))),
         };
@@ -80,7 +91,8 @@ impl Driver {
                 Ok(frame(PluginInfo { name: self.name.clone(), vendor_version: env!("CARGO_PKG_VERSION").into() }))
             }
             Call::GetPluginCapabilities(_) => {
-                let mut all = capabilities(&[plugin_capability::CONTROLLER_SERVICE]);
+                let mut all =
+                    capabilities(&[plugin_capability::CONTROLLER_SERVICE, plugin_capability::GROUP_CONTROLLER_SERVICE]);
                 let volume_expansion = Some(Number { value: plugin_capability::ONLINE_EXPANSION });
                 all.capabilities.push(Capability { service: None, volume_expansion });
                 Ok(frame(all))
@@ -97,6 +109,14 @@ impl Driver {
             Call::ControllerUnpublishVolume(request) => publishing::unpublish(cluster, request).await.map(done),
             Call::CreateSnapshot(request) => snapshots::create(cluster, request).await.map(frame),
             Call::DeleteSnapshot(request) => snapshots::delete(cluster, &request.id).await.map(done),
+            Call::ListVolumes(request) => listing::volumes(cluster, request).await.map(frame),
+            Call::ListSnapshots(request) => listing::snapshots(cluster, request).await.map(frame),
+            Call::GetCapacity(request) => volumes::capacity(cluster, request).await.map(frame),
+            Call::ControllerModifyVolume(request) => volumes::modify(cluster, request).await.map(done),
+            Call::GroupControllerGetCapabilities(_) => Ok(frame(capabilities(&[group_capability::GROUP_SNAPSHOTS]))),
+            Call::CreateVolumeGroupSnapshot(request) => group_snapshots::create(cluster, request).await.map(frame),
+            Call::DeleteVolumeGroupSnapshot(request) => group_snapshots::delete(cluster, request).await.map(done),
+            Call::GetVolumeGroupSnapshot(request) => group_snapshots::get(cluster, request).await.map(frame),
             Call::NodeGetCapabilities(_) => Ok(frame(capabilities(NODE))),
             Call::NodeGetInfo(_) => Ok(frame(Id { id: node_id })),
             Call::NodeStageVolume(request) => staging::stage(cluster, request).await.map(done),
@@ -125,6 +145,9 @@ fn subject_of(call: &Call) -> Option<String> {
         Call::ControllerPublishVolume(request) => Some(request.volume_id.clone()),
         Call::ControllerUnpublishVolume(request) => Some(request.volume_id.clone()),
         Call::ControllerExpandVolume(request) => Some(request.volume_id.clone()),
+        Call::ControllerModifyVolume(request) => Some(request.volume_id.clone()),
+        Call::CreateVolumeGroupSnapshot(request) => Some(group_snapshot(&request.name)),
+        Call::DeleteVolumeGroupSnapshot(request) => Some(request.group_snapshot_id.clone()),
         Call::NodeStageVolume(request) => on_node(&request.volume_id),
         Call::NodePublishVolume(request) => on_node(&request.volume_id),
         Call::NodeUnstageVolume(request) | Call::NodeUnpublishVolume(request) => on_node(&request.volume_id),

@@ -1,4 +1,4 @@
-//! Recognizes, makes and grows file systems. All of it may block.
+//! Recognizes, makes, checks and grows file systems. All of it may block.
 
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
@@ -82,10 +82,43 @@ impl FileSystem {
         }
     }
 
+    /// Repairs what is safe to repair in a file system that is not mounted. That takes long only after an error. XFS has no such
+    /// step: it replays its log and checks itself when it is mounted.
+    pub fn check(self, device: &Path) -> Result<(), Status> {
+        const CORRECTED: std::ops::RangeInclusive<i32> = 1..=3;
+        const LEFT_UNCORRECTED: std::ops::RangeInclusive<i32> = 4..=7;
+        if self == FileSystem::Xfs {
+            return Ok(());
+        }
+        let output = Command::new("e2fsck").arg("-p").arg(device).stdin(Stdio::null()).output();
+        let output = output.map_err(|error| Code::Internal.because(format!("cannot run e2fsck: {error}")))?;
+        let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        match output.status.code() {
+            Some(0) => {}
+            Some(code) if CORRECTED.contains(&code) => {
+                tracing::warn!(device = %device.display(), report, "a file system was repaired")
+            }
+            Some(code) if LEFT_UNCORRECTED.contains(&code) => return Err(self.needs_repair(device, &report)),
+            // It is mounted in another namespace, or has a feature that only the kernel knows.
+            _ => tracing::warn!(device = %device.display(), report, "a file system could not be checked"),
+        }
+        Ok(())
+    }
+
+    fn needs_repair(self, device: &Path, report: &str) -> Status {
+        let program = if self == FileSystem::Xfs { "xfs_repair" } else { "e2fsck -f" };
+        let device = device.display();
+        Code::FailedPrecondition.because(format!(
+            "the file system is damaged; take a snapshot, and run {program} {device} on this node: {report:.600}"
+        ))
+    }
+
     pub fn mount(self, device: &Path, place: &Path, mut flags: Vec<String>) -> Result<(), Status> {
         // A clone has the UUID of its source, which may be mounted here too.
         flags.insert(0, if self == FileSystem::Xfs { "nouuid" } else { "defaults" }.to_owned());
-        run("mount", &["-t", self.name(), "-o", &flags.join(",")], &[device, place])
+        run("mount", &["-t", self.name(), "-o", &flags.join(",")], &[device, place]).map_err(|status| {
+            if status.message.contains("needs cleaning") { self.needs_repair(device, &status.message) } else { status }
+        })
     }
 
     /// Grows a mounted file system to the size of its device, if it is smaller.

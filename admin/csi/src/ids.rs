@@ -5,13 +5,14 @@
 //! ```
 //!
 //! Numbers outlive a rename and are never given out twice. With cluster and account, a driver that has a wrong address or key
-//! does not take a volume for gone.
+//! does not take a volume for gone. A mirrored or restored volume has other numbers, and is found by those of its source too.
 
 use std::fmt;
 
-use admin_api::volumes::{FindVolume, FoundVolume};
+use admin_api::volumes::{Alias, FindVolume, FoundVolume, Snapshot};
 use block_gateway::nvme::names;
 use cli::failure::Failure;
+use cli::nvme_host::sysfs::{self, Subsystem};
 use crypto::hash::{hex_decode, hex_encode, sha256};
 use proto::export::VolumeTarget;
 use types::ids::ClusterId;
@@ -26,7 +27,7 @@ const HOST_NQN_PREFIX: &str = "nqn.2026-12.bixi:csi:";
 const HASHED_PREFIX: &str = "csi-";
 const HASH_DIGITS: usize = 40;
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct VolumeId {
     cluster: ClusterId,
     account: String,
@@ -65,14 +66,29 @@ impl VolumeId {
         VolumeId::parse(required("volume_id", text)?).ok_or_else(|| no_volume(text))
     }
 
+    /// The id that the orchestrator has got for a volume: that in the cluster where it was made.
     pub fn of(found: &FoundVolume) -> Result<VolumeId, Status> {
-        let text =
-            format!("{}/{}/{}", found.cluster, found.volume.account, found.volume.id.as_deref().unwrap_or_default());
-        VolumeId::parse(&text).ok_or_else(|| Code::Internal.because("the server has not sent the volume's id"))
+        VolumeId::all_of(found).next().ok_or_else(|| Code::Internal.because("the server has not sent the volume's id"))
     }
 
-    /// Returns the volume's id in the form that the admin API takes.
-    pub fn in_cluster(&self) -> String {
+    /// All ids of a volume, oldest first.
+    fn all_of(found: &FoundVolume) -> impl Iterator<Item = VolumeId> {
+        let own = Alias { cluster: found.cluster.clone(), id: local_id(found) };
+        let all = found.aliases.iter().cloned().chain([own]);
+        all.filter_map(|Alias { cluster, id }| VolumeId::parse(&format!("{cluster}/{}/{id}", found.volume.account)))
+    }
+
+    /// The kernel's connections to the volume. At another site its device has another serial number.
+    pub fn subsystems(&self) -> Vec<Subsystem> {
+        let host_nqn = self.host_nqn();
+        let serial = self.serial();
+        let mut all = sysfs::subsystems();
+        all.retain(|one| one.serial == serial || one.controllers.iter().any(|path| path.host_nqn == host_nqn));
+        all
+    }
+
+    /// Without its cluster, this may name another volume. Requests take [`local_id`].
+    fn in_cluster(&self) -> String {
         admin_server::handlers::trash::id(self.number)
     }
 
@@ -94,6 +110,25 @@ pub struct SnapshotId {
 }
 
 impl SnapshotId {
+    /// Its id at the site where it was taken.
+    pub fn of(volume: &FoundVolume, snapshot: &Snapshot) -> Result<SnapshotId, Status> {
+        SnapshotId::all_of(volume, snapshot)
+            .next()
+            .ok_or_else(|| Code::Internal.because("the server has not sent the snapshot's id"))
+    }
+
+    pub fn names(&self, volume: &FoundVolume, snapshot: &Snapshot) -> bool {
+        SnapshotId::all_of(volume, snapshot).any(|id| id.volume == self.volume && id.number == self.number)
+    }
+
+    fn all_of<'a>(volume: &'a FoundVolume, snapshot: &'a Snapshot) -> impl Iterator<Item = SnapshotId> {
+        let own = snapshot
+            .number
+            .map(|number| Alias { cluster: volume.cluster.clone(), id: format!("{}@{number}", local_id(volume)) });
+        let all = snapshot.aliases.iter().cloned().chain(own);
+        all.filter_map(|Alias { cluster, id }| SnapshotId::parse(&format!("{cluster}/{}/{id}", volume.volume.account)))
+    }
+
     pub fn parse(text: &str) -> Option<SnapshotId> {
         let (volume, number) = text.split_once('@')?;
         Some(SnapshotId { volume: VolumeId::parse(volume)?, number: number.parse().ok()? })
@@ -123,6 +158,20 @@ impl NodeId {
         Ok(id)
     }
 
+    /// Adds as many of these addresses as fit.
+    #[must_use]
+    pub fn with_more(mut self, more: impl IntoIterator<Item = Network>) -> NodeId {
+        for address in more {
+            let text = address.to_string();
+            if self.to_string().len() + text.len() < NODE_ID_LEN_MAX
+                && self.addresses.iter().all(|own| own.to_string() != text)
+            {
+                self.addresses.push(address);
+            }
+        }
+        self
+    }
+
     pub fn parse(text: &str) -> Option<NodeId> {
         let (name, addresses) = text.rsplit_once('@')?;
         NodeId::new(name.to_owned(), addresses.split(',').map(str::parse).collect::<Result<_, _>>().ok()?).ok()
@@ -137,7 +186,8 @@ impl fmt::Display for NodeId {
 
 /// The name in Bixi of a volume or snapshot: the orchestrator's own, or a hash of it if that is not allowed.
 pub fn stored_name(name: &str) -> Result<String, Status> {
-    let is_allowed = VolumeName::new(required("name", name)?).is_ok() && !is_interim_snapshot(name);
+    let is_allowed =
+        VolumeName::new(required("name", name)?).is_ok() && !is_interim_snapshot(name) && !is_group_snapshot(name);
     Ok(if is_allowed { name.to_owned() } else { format!("{HASHED_PREFIX}{}", hash(name)) })
 }
 
@@ -147,7 +197,25 @@ pub fn interim_snapshot(clone: &str) -> String {
 }
 
 pub fn is_interim_snapshot(name: &str) -> bool {
-    let digits = name.strip_prefix(HASHED_PREFIX).and_then(|rest| rest.strip_prefix("clone-"));
+    is_hashed(name, "clone-")
+}
+
+/// The id of a group snapshot, which is also the name of the snapshot of each member.
+pub fn group_snapshot(name: &str) -> String {
+    format!("{HASHED_PREFIX}group-{}", hash(name))
+}
+
+pub fn is_group_snapshot(name: &str) -> bool {
+    is_hashed(name, "group-")
+}
+
+/// The id by which the cluster that has found a volume takes it in requests.
+pub fn local_id(found: &FoundVolume) -> String {
+    found.volume.id.clone().unwrap_or_default()
+}
+
+fn is_hashed(name: &str, kind: &str) -> bool {
+    let digits = name.strip_prefix(HASHED_PREFIX).and_then(|rest| rest.strip_prefix(kind));
     digits.is_some_and(|digits| digits.len() == HASH_DIGITS && hex_decode(digits).is_some())
 }
 

@@ -10,9 +10,14 @@
 
 mod capability;
 mod cluster;
+mod condition;
 mod driver;
 mod file_systems;
-mod ids;
+mod group_snapshots;
+pub mod ids;
+mod interfaces;
+mod keys;
+mod listing;
 mod metrics;
 mod mounts;
 mod node;
@@ -20,6 +25,8 @@ mod parameters;
 mod path_repair;
 pub mod protocol;
 mod publishing;
+mod read_only_view;
+mod secrets;
 mod snapshots;
 mod staging;
 mod under_way;
@@ -57,9 +64,14 @@ pub enum CsiCommand {
         /// This machine's address, as the nodes of Bixi see it. May be repeated
         #[arg(long, value_name = "CIDR", env = "BIXI_CSI_FROM", value_delimiter = ',', required = true)]
         from: Vec<Network>,
+        /// Also admit the addresses that this machine's interfaces have at the start, from which it reaches pods
+        #[arg(long)]
+        from_interfaces: bool,
         #[command(flatten)]
         common: CommonArgs,
     },
+    /// In a pod: make the Secrets with the cluster's root key and the driver's keys, unless they exist
+    Keys(keys::KeysArgs),
 }
 
 #[derive(Args)]
@@ -85,11 +97,15 @@ fn driver_name(text: &str) -> Result<String, &'static str> {
     is_valid.then(|| text.to_owned()).ok_or("expected a domain name of at most 63 characters, like csi.bixi")
 }
 
-/// Runs until SIGINT or SIGTERM.
+/// The driver runs until SIGINT or SIGTERM.
 pub async fn run(platform: Platform, command: CsiCommand) -> Result<(), Failure> {
     let (role, args) = match command {
         CsiCommand::Controller { allow, common } => (Role::Controller { allow }, common),
-        CsiCommand::Node { name, from, common } => (Role::Node(NodeId::new(name, from)?), common),
+        CsiCommand::Node { name, from, from_interfaces, common } => {
+            let more = if from_interfaces { interfaces::own_addresses() } else { Vec::new() };
+            (Role::Node(NodeId::new(name, from)?.with_more(more)), common)
+        }
+        CsiCommand::Keys(args) => return keys::run(&platform, args).await,
     };
     let path = args.endpoint.strip_prefix("unix://").or(args.endpoint.strip_prefix("unix:")).unwrap_or(&args.endpoint);
     if path.is_empty() || path.contains("://") {

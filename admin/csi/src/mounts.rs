@@ -8,6 +8,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::ids::required;
+use super::read_only_view::ReadOnlyView;
 use crate::protocol::status::{Code, Status};
 
 /// What is mounted at a place.
@@ -17,11 +18,20 @@ pub struct Mounted {
     pub is_device: bool,
     pub is_read_only: bool,
     pub file_system: String,
+    /// The file system itself takes no writes, whatever this mount allows.
+    pub refuses_writes: bool,
+    /// The file system is mounted at another place too.
+    pub is_shared: bool,
 }
 
 impl Mounted {
     pub fn is_of(&self, device: &Path) -> bool {
         std::fs::metadata(device).is_ok_and(|found| found.rdev() == self.device)
+            || self.view().is_some_and(|view| view.is_of(device))
+    }
+
+    pub fn view(&self) -> Option<ReadOnlyView> {
+        ReadOnlyView::with_number(self.device).filter(|_| self.is_device)
     }
 
     /// Whether it is the file system of a block device that the kernel has removed.
@@ -49,8 +59,8 @@ pub fn at(place: &Path) -> Result<Option<Mounted>, Status> {
     let wanted = Vec::from_iter(place.as_os_str().as_bytes().iter().flat_map(escape));
     // The last matching line is the topmost mount. If the source of a mount was deleted, the kernel adds a suffix to
     // its root field, but not to its mount point.
-    let line =
-        table.rsplit(|byte| *byte == b'\n').find(|line| line.split(|byte| *byte == b' ').nth(4) == Some(&wanted));
+    let lines = || table.rsplit(|byte| *byte == b'\n');
+    let line = lines().find(|line| field_of(line, 4) == Some(&wanted));
     let Some(line) = line.map(String::from_utf8_lossy) else { return Ok(None) };
     let fields = Vec::from_iter(line.split(' '));
     let numbers = fields[2]
@@ -61,6 +71,11 @@ pub fn at(place: &Path) -> Result<Option<Mounted>, Status> {
         device: bound.as_ref().map(MetadataExt::rdev).or(numbers).unwrap_or_default(),
         is_device: bound.is_some(),
         is_read_only: fields.get(5).is_some_and(|options| options.split(',').any(|option| option == "ro")),
+        refuses_writes: fields.last().is_some_and(|options| {
+            options.split(',').any(|option| ["ro", "emergency_ro", "shutdown"].contains(&option))
+        }),
+        is_shared: lines()
+            .any(|other| field_of(other, 2) == Some(fields[2].as_bytes()) && field_of(other, 4) != Some(&wanted)),
         file_system: fields.iter().skip_while(|field| **field != "-").nth(1).copied().unwrap_or_default().to_owned(),
     }))
 }
@@ -132,6 +147,10 @@ pub fn space(place: &Path) -> Result<libc::statvfs, Status> {
 pub fn failed(what: &str, place: &Path) -> impl Fn(io::Error) -> Status + use<> {
     let text = format!("cannot {what} {}", place.display());
     move |error| Code::Internal.because(format!("{text}: {error}"))
+}
+
+fn field_of(line: &[u8], index: usize) -> Option<&[u8]> {
+    line.split(|byte| *byte == b' ').nth(index)
 }
 
 fn checked(result: i64) -> io::Result<i64> {

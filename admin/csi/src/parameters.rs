@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::volumes::TrashTerms;
 use crypto::suite::Suite;
+use types::period::parse_period;
 use types::redundancy::Redundancy;
 use types::size::parse_size;
 use types::volume::SIZE_MAX;
@@ -15,6 +17,7 @@ use crate::protocol::status::{Code, Status};
 pub const CHAP: &str = "chap";
 /// Kubernetes adds such parameters by itself.
 const RESERVED_PREFIX: &str = "csi.storage.k8s.io/";
+const KNOWN: &str = "redundancy, encryption, iops, bandwidth, chap, trash and purgeForQuota";
 const SIZE_DEFAULT: u64 = 1 << 30;
 const SIZE_STEP: u64 = 4096;
 
@@ -27,6 +30,7 @@ pub struct Parameters {
     pub iops: u64,
     pub bytes_per_second: u64,
     pub requires_chap: bool,
+    pub trash: Option<TrashTerms>,
 }
 
 impl Parameters {
@@ -41,18 +45,47 @@ impl Parameters {
                 "iops" => all.iops = value.parse().map_err(|why| invalid(&why))?,
                 "bandwidth" => all.bytes_per_second = parse_size(value).map_err(|why| invalid(&why))?,
                 CHAP => all.requires_chap = value.parse().map_err(|why| invalid(&why))?,
-                _ => return Err(invalid(&"it is unknown; there are redundancy, encryption, iops, bandwidth and chap")),
+                "trash" => {
+                    let seconds =
+                        if value.trim_end_matches(['s', 'm', 'h', 'd']) == "0" { Ok(0) } else { parse_period(value) };
+                    all.trash.get_or_insert_default().keep_seconds = Some(seconds.map_err(|why| invalid(&why))?);
+                }
+                "purgeForQuota" => {
+                    all.trash.get_or_insert_default().purge_for_quota = value.parse().map_err(|why| invalid(&why))?
+                }
+                _ => return Err(invalid(&format!("it is unknown; there are {KNOWN}"))),
             }
         }
         Ok(all)
     }
 
+    /// Applies the parameters of a VolumeAttributesClass.
+    pub fn changed_by(mut self, given: &BTreeMap<String, String>) -> Result<Parameters, Status> {
+        for (name, _) in own(given) {
+            match name.as_str() {
+                "iops" => self.iops = Parameters::parse(given)?.iops,
+                "bandwidth" => self.bytes_per_second = Parameters::parse(given)?.bytes_per_second,
+                _ => {
+                    return Err(Code::InvalidArgument
+                        .because(format!("parameter {name:.100}: only iops and bandwidth are mutable")));
+                }
+            }
+        }
+        Ok(self)
+    }
+
     /// Returns a summary that is identical for equivalent requests. It is stored with the volume, so its format must
     /// never change.
     pub fn summary(&self, source: &str) -> String {
-        let Parameters { redundancy, cipher, iops, bytes_per_second, requires_chap } = self;
+        let Parameters { redundancy, cipher, iops, bytes_per_second, requires_chap, trash } = self;
+        let trash = trash.map_or_else(String::new, |TrashTerms { keep_seconds, purge_for_quota }| {
+            format!(
+                " trash={} purge={purge_for_quota}",
+                keep_seconds.map(|seconds| seconds.to_string()).unwrap_or_default()
+            )
+        });
         format!(
-            "redundancy={redundancy} encryption={cipher} iops={iops} bandwidth={bytes_per_second} chap={requires_chap} source={source}"
+            "redundancy={redundancy} encryption={cipher} iops={iops} bandwidth={bytes_per_second} chap={requires_chap} source={source}{trash}"
         )
     }
 }
@@ -60,6 +93,12 @@ impl Parameters {
 /// Returns the parameters that are meant for the driver, without those that Kubernetes adds.
 pub fn own(given: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
     given.iter().filter(|(name, _)| !name.starts_with(RESERVED_PREFIX))
+}
+
+/// `NAMESPACE/NAME`, which Kubernetes adds if its provisioner has `--extra-create-metadata`.
+pub fn claim_of(given: &BTreeMap<String, String>) -> Option<String> {
+    let [namespace, name] = ["pvc/namespace", "pvc/name"].map(|key| given.get(&format!("{RESERVED_PREFIX}{key}")));
+    Some(format!("{}/{}", namespace?, name?))
 }
 
 /// The sizes that a request accepts, in bytes.

@@ -41,16 +41,17 @@ impl PathRepair {
             return Ok(());
         };
         // This does not wait for a running call on the volume, since that call may be blocked by exactly these fenced
-        // paths.
-        drop_fenced(&self.cluster, &id).await?;
+        // paths. A path that works proves that its export exists, whatever the admin API of another site may answer.
+        if !subsystem.is_served() {
+            drop_fenced(&self.cluster, &id).await?;
+        }
         if sysfs::of_export(&subsystem.export).is_none() {
             return Ok(());
         }
         let export = self.cluster.call(&RevealExport { export: subsystem.export.clone() }).await?;
         let ports = paths::probe(platform, paths::nvme_of(&export)?, access).await?;
         // It may have been unstaged meanwhile.
-        let Some(_work) =
-            self.under_way.begin(&subsystem.serial).filter(|_| sysfs::of_export(&subsystem.export).is_some())
+        let Some(_work) = self.under_way.begin(&id.serial()).filter(|_| sysfs::of_export(&subsystem.export).is_some())
         else {
             return Ok(());
         };

@@ -7,14 +7,16 @@ use std::path::Path;
 
 use admin_api::exports::RevealExport;
 use admin_api::volumes::{Format, NoteFormat};
-use cli::nvme_host::{obstacles, paths, sysfs};
+use cli::nvme_host::{obstacles, paths};
 
 use super::capability::{Mount, Usage};
 use super::cluster::Cluster;
+use super::condition::{self, Damage};
 use super::file_systems::{Content, FileSystem};
-use super::ids::{VolumeId, required};
+use super::ids::{VolumeId, local_id, required};
 use super::mounts::{self, failed};
 use super::publishing::{EXPORT, has_export, node_exports};
+use super::read_only_view::ReadOnlyView;
 use crate::protocol::messages::{NodeStage, VolumeAtPath};
 use crate::protocol::status::{Code, Status};
 
@@ -22,6 +24,7 @@ use crate::protocol::status::{Code, Status};
 struct Connected<'a> {
     cluster: &'a Cluster,
     id: &'a VolumeId,
+    local_id: String,
     device: &'a Path,
     format: Format,
     is_read_only: bool,
@@ -52,6 +55,7 @@ pub async fn stage(cluster: &Cluster, request: NodeStage) -> Result<(), Status> 
     let volume = Connected {
         cluster,
         id,
+        local_id: local_id(&found),
         device: &paths::device(&cluster.platform, &export.id).await?,
         format: found.volume.provisioning.map_or(Format::Done, |provisioning| provisioning.format),
         is_read_only: export.read_only || usage.is_read_only,
@@ -80,7 +84,12 @@ impl Connected<'_> {
         let place = place.to_owned();
         let is_protected = self.is_read_only;
         let mount = move || {
-            if mounted.is_none() {
+            if mounted.is_some() {
+                condition::recover(&device, &place, &flags)?;
+            } else {
+                if !is_read_only {
+                    file_system.check(&device)?;
+                }
                 std::fs::create_dir_all(&place).map_err(failed("make", &place))?;
                 // A clone of a volume in use has a journal to replay, which a read-only device does not allow.
                 let without_journal = [&flags[..], &["norecovery".to_owned()]].concat();
@@ -90,7 +99,8 @@ impl Connected<'_> {
                 }
             }
             // A clone may be larger than its source, and a volume may have grown while it was not in use.
-            if is_read_only { Ok(()) } else { file_system.grow(&device, &place) }
+            let is_damaged = mounts::at(&place)?.is_some_and(|mounted| Damage::of(&mounted, &device, &place).is_some());
+            if is_read_only || is_damaged { Ok(()) } else { file_system.grow(&device, &place) }
         };
         self.cluster.on_own_thread(mount).await
     }
@@ -111,7 +121,7 @@ impl Connected<'_> {
             Content::NoSignature if self.is_read_only => return refuse("has no file system, and is read-only"),
             Content::NoSignature => {}
         }
-        self.cluster.call(&NoteFormat { name: self.id.in_cluster(), done: false }).await?;
+        self.cluster.call(&NoteFormat { name: self.local_id.clone(), done: false }).await?;
         let file_system = wanted.unwrap_or_default();
         tracing::info!(volume = %self.id, file_system = file_system.name(), "a new volume is formatted");
         self.cluster.on_own_thread(move || file_system.make(&device)).await.map(|()| file_system)
@@ -121,7 +131,7 @@ impl Connected<'_> {
         if self.format == Format::Done || self.is_read_only {
             return Ok(());
         }
-        self.cluster.call(&NoteFormat { name: self.id.in_cluster(), done: true }).await.map(drop)
+        self.cluster.call(&NoteFormat { name: self.local_id.clone(), done: true }).await.map(drop)
     }
 }
 
@@ -129,13 +139,18 @@ pub async fn unstage(cluster: &Cluster, request: VolumeAtPath) -> Result<(), Sta
     let place = mounts::place("staging_target_path", &request.path)?;
     let Some(id) = &VolumeId::parse(required("volume_id", &request.volume_id)?) else { return Ok(()) };
     // An unmount would wait forever to write to a fenced export, so such exports are disconnected first.
-    if sysfs::of_serial(&id.serial()).iter().any(|subsystem| !subsystem.is_served()) {
+    if id.subsystems().iter().any(|subsystem| !subsystem.is_served()) {
         drop_fenced(cluster, id).await?;
     }
-    let serial = id.serial();
+    let id = id.clone();
     let disconnect = move || {
         mounts::unmount(&place)?;
-        for subsystem in sysfs::of_serial(&serial) {
+        condition::forget_recovery(&place);
+        for subsystem in id.subsystems() {
+            // A crash may have left some behind.
+            for view in subsystem.device.iter().flat_map(|device| ReadOnlyView::all_of(device)) {
+                view.remove().map_err(failed("remove", &view.device))?;
+            }
             subsystem.flush_unused()?;
             subsystem.disconnect()?;
         }
@@ -146,7 +161,7 @@ pub async fn unstage(cluster: &Cluster, request: VolumeAtPath) -> Result<(), Sta
 
 /// Disconnects the volume's exports that have been deleted. Requests that are waiting on them fail with I/O errors.
 pub async fn drop_fenced(cluster: &Cluster, id: &VolumeId) -> Result<(), Status> {
-    for subsystem in sysfs::of_serial(&id.serial()) {
+    for subsystem in id.subsystems() {
         if !has_export(cluster, id, &subsystem.export).await? {
             tracing::warn!(volume = %id, export = subsystem.export, "this node was fenced; its unwritten changes are dropped");
             cluster.on_own_thread(move || Ok(subsystem.disconnect()?)).await?;

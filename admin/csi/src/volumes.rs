@@ -1,18 +1,20 @@
-//! The controller's calls that create, expand and delete volumes.
+//! The controller's calls that create, change and delete volumes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::volume_claims::{GetVolumeCapacity, NoteClaim};
 use admin_api::volume_trash::DeleteVolume;
 use admin_api::volumes::{self as api, CloneVolume, FoundVolume, ResizeVolume, SetRateLimits, Snapshot, TakeSnapshot};
 
 use super::capability::Usage;
 use super::cluster::Cluster;
-use super::ids::{SnapshotId, VolumeId, interim_snapshot, is_interim_snapshot, required, stored_name};
-use super::parameters::{CHAP, Capacity, Parameters};
+use super::ids::{SnapshotId, VolumeId, interim_snapshot, is_interim_snapshot, local_id, required, stored_name};
+use super::parameters::{CHAP, Capacity, Parameters, claim_of};
 use super::snapshots;
 use crate::protocol::messages::{
-    Confirmed, ContentSource, ControllerExpand, CreateVolume, CreatedVolume, Expanded, Validate, Validated, Volume,
+    AvailableCapacity, Confirmed, ContentSource, ControllerExpand, CreateVolume, CreatedVolume, Expanded, GetCapacity,
+    ModifyVolume, Validate, Validated, Volume,
 };
 use crate::protocol::status::{Code, Status};
 
@@ -42,15 +44,10 @@ impl Order {
         let name = stored_name(&request.name)?;
         let capacity = Capacity::of(request.capacity_range.as_ref())?;
         let size_min = Usage::check_all(&request.volume_capabilities)?;
-        if let Some(name) = request.mutable_parameters.keys().next() {
-            return Err(
-                Code::InvalidArgument.because(format!("parameter {name:.100}: there are no mutable parameters"))
-            );
-        }
         if request.accessibility_requirements.as_ref().is_some_and(|topology| !topology.requisite.is_empty()) {
             return Err(Code::InvalidArgument.because("volumes have no topology; leave accessibility_requirements out"));
         }
-        let parameters = Parameters::parse(&request.parameters)?;
+        let parameters = Parameters::parse(&request.parameters)?.changed_by(&request.mutable_parameters)?;
         let source = match &request.content_source {
             Some(ContentSource { snapshot: Some(snapshot), volume: None }) => {
                 Source::Snapshot(SnapshotId::parse(&snapshot.id).ok_or_else(|| snapshots::not_found(&snapshot.id))?)
@@ -83,6 +80,7 @@ impl Order {
                     redundancy: self.parameters.redundancy.clone(),
                     cipher: self.parameters.cipher.clone(),
                     provisioning_request: Some(self.summary()),
+                    trash: self.parameters.trash,
                     no_compression: false,
                 };
                 cluster.call(&create).await.map(drop)
@@ -90,7 +88,7 @@ impl Order {
             Source::Snapshot(id) => {
                 let (source, snapshot) = snapshots::find(cluster, id).await?.ok_or_else(|| snapshots::not_found(id))?;
                 self.require_cipher_of(&source)?;
-                self.make_clone(cluster, &id.volume, snapshot).await
+                self.make_clone(cluster, &source, snapshot).await
             }
             Source::Volume(id) => {
                 let source = cluster.existing(id).await?;
@@ -101,8 +99,8 @@ impl Order {
                 // first.
                 self.drop_interim_snapshot(cluster).await?;
                 let snapshot =
-                    cluster.call(&TakeSnapshot { name: source.volume.name, snapshot, unique: false }).await?;
-                self.make_clone(cluster, id, snapshot).await
+                    cluster.call(&TakeSnapshot { name: source.volume.name.clone(), snapshot, unique: false }).await?;
+                self.make_clone(cluster, &source, snapshot).await
             }
         }
     }
@@ -117,20 +115,22 @@ impl Order {
             .because(format!("parameter encryption: a clone has that of its source, which is {present}")))
     }
 
-    async fn make_clone(&self, cluster: &Cluster, source: &VolumeId, snapshot: Snapshot) -> Result<(), Status> {
+    async fn make_clone(&self, cluster: &Cluster, source: &FoundVolume, snapshot: Snapshot) -> Result<(), Status> {
         let clone = CloneVolume {
-            from: source.in_cluster(),
+            from: local_id(source),
             snapshot: snapshot.name,
             name: self.name.clone(),
             size: self.capacity.size(snapshot.size)?,
             redundancy: self.parameters.redundancy.clone(),
             provisioning_request: Some(self.summary()),
+            trash: self.parameters.trash,
         };
         cluster.call(&clone).await.map(drop)
     }
 
     async fn drop_interim_snapshot(&self, cluster: &Cluster) -> Result<(), Status> {
         let Source::Volume(source) = &self.source else { return Ok(()) };
+        let Some(source) = &cluster.find(source).await? else { return Ok(()) };
         snapshots::delete_named(cluster, source, &interim_snapshot(&self.name)).await
     }
 }
@@ -154,6 +154,14 @@ pub async fn create(cluster: &Cluster, request: CreateVolume) -> Result<CreatedV
     if iops > 0 || bytes > 0 {
         cluster.call(&SetRateLimits { name: order.name, iops, bytes, burst_s: 1 }).await?;
     }
+    if let Some(claim) = claim_of(&request.parameters) {
+        match cluster.call(&NoteClaim { name: local_id(&found), claim, alias: None }).await {
+            Err(status) if status.code == Code::Unavailable => return Err(status),
+            // A cluster of an older release keeps no claims.
+            Err(status) => tracing::warn!(why = status.message, "the volume does not show its claim"),
+            Ok(_) => {}
+        }
+    }
     let volume = Volume {
         capacity_bytes: found.volume.size as i64,
         volume_id: VolumeId::of(&found)?.to_string(),
@@ -170,9 +178,9 @@ pub async fn delete(cluster: &Cluster, id: &str) -> Result<(), Status> {
     let deadline = clock.now() + DETACH_PATIENCE;
     while let Some(found) = cluster.find(id).await?.filter(|found| !found.in_trash) {
         for snapshot in found.snapshots.iter().filter(|snapshot| is_interim_snapshot(&snapshot.name)) {
-            snapshots::delete_named(cluster, id, &snapshot.name).await?;
+            snapshots::delete_named(cluster, &found, &snapshot.name).await?;
         }
-        let request = DeleteVolume { name: id.in_cluster(), keep_for_snapshots: true, ..DeleteVolume::default() };
+        let request = DeleteVolume { name: local_id(&found), keep_for_snapshots: true, ..DeleteVolume::default() };
         let may_pass =
             |code| [Code::FailedPrecondition, Code::NotFound].contains(&code) && found.held_exports.is_empty();
         match cluster.delete(request).await {
@@ -199,6 +207,28 @@ pub async fn expand(cluster: &Cluster, request: ControllerExpand) -> Result<Expa
     // Node expansion is required for a raw block device too, because the node's call waits until its kernel sees the
     // new size.
     Ok(Expanded { capacity_bytes: volume.size as i64, node_expansion_required: true })
+}
+
+/// A limit that is not given stays.
+pub async fn modify(cluster: &Cluster, request: ModifyVolume) -> Result<(), Status> {
+    required("volume_id", &request.volume_id)?;
+    Parameters::default().changed_by(&request.mutable_parameters)?;
+    let api::Volume { name, qos, .. } = cluster.existing(&VolumeId::required(&request.volume_id)?).await?.volume;
+    let present = Parameters { iops: qos.iops, bytes_per_second: qos.bytes, ..Parameters::default() };
+    let Parameters { iops, bytes_per_second: bytes, .. } = present.changed_by(&request.mutable_parameters)?;
+    cluster.call(&SetRateLimits { name, iops, bytes, burst_s: qos.burst_s.max(1) }).await.map(drop)
+}
+
+pub async fn capacity(cluster: &Cluster, request: GetCapacity) -> Result<AvailableCapacity, Status> {
+    let redundancy = Parameters::parse(&request.parameters)?.redundancy;
+    // The provisioner of Kubernetes sends a capability without an access mode.
+    let mut stated =
+        request.volume_capabilities.iter().filter(|one| one.access_mode.as_ref().is_some_and(|mode| mode.value != 0));
+    if stated.any(|capability| Usage::of(Some(capability)).is_err()) {
+        return Ok(AvailableCapacity { bytes: 0 });
+    }
+    let bytes = cluster.call(&GetVolumeCapacity { redundancy }).await?.available_bytes;
+    Ok(AvailableCapacity { bytes: bytes.try_into().unwrap_or(i64::MAX) })
 }
 
 pub async fn validate(cluster: &Cluster, request: Validate) -> Result<Validated, Status> {

@@ -4,6 +4,7 @@
 //! and `metrics` writes it for Prometheus.
 
 pub mod handlers;
+pub mod ledger;
 pub mod listener;
 pub mod metrics;
 pub mod monitor;

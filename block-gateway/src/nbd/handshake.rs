@@ -9,7 +9,7 @@ use client::volume::VolumeError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::wire::{self, Headers, export_flag, handshake, info, option, rep};
-use crate::exports::{Exports, Opened};
+use crate::exports::{Exports, Opened, Restrictions};
 
 /// The metadata context for allocation.
 pub(super) const ALLOCATION: &str = "base:allocation";
@@ -308,10 +308,11 @@ where
     }
 
     /// `may_choose`: a block status request may name a subset of contexts, because some are or may still be selected.
-    fn flags(&self, is_read_only: bool, may_choose: bool) -> u16 {
+    fn flags(&self, restrictions: Restrictions, may_choose: bool) -> u16 {
         use export_flag::*;
-        let mut flags = HAS_FLAGS | SEND_FLUSH | SEND_FUA | SEND_CACHE | CAN_MULTI_CONN;
-        flags |= if is_read_only { READ_ONLY } else { SEND_TRIM | SEND_WRITE_ZEROES | SEND_FAST_ZERO };
+        let mut flags = HAS_FLAGS | SEND_FLUSH | SEND_FUA | SEND_CACHE;
+        flags |= if restrictions.has_one_connection { 0 } else { CAN_MULTI_CONN };
+        flags |= if restrictions.is_read_only { READ_ONLY } else { SEND_TRIM | SEND_WRITE_ZEROES | SEND_FAST_ZERO };
         if self.headers >= Headers::Structured {
             flags |= SEND_DF;
         }
@@ -346,13 +347,13 @@ where
         };
         let exports = self.exports;
         let had = async {
-            let is_read_only = exports.is_read_only(&name).await?;
+            let restrictions = exports.restrictions(&name).await?;
             match option {
-                option::GO => exports.open(&name).await.map(|export| (export.size(), is_read_only, Some(export))),
-                _ => exports.size_of(&name).await.map(|size| (size, is_read_only, None)),
+                option::GO => exports.open(&name).await.map(|export| (export.size(), restrictions, Some(export))),
+                _ => exports.size_of(&name).await.map(|size| (size, restrictions, None)),
             }
         };
-        let (size, is_read_only, export) = match had.await {
+        let (size, restrictions, export) = match had.await {
             Ok(had) => had,
             Err(error) => {
                 self.answer(option, refusal(&error), error.to_string().as_bytes()).await?;
@@ -366,7 +367,7 @@ where
         let sizes = [wire::BLOCK_MIN, wire::BLOCK_BEST, wire::PAYLOAD_MAX as u32].map(u32::to_be_bytes).concat();
         self.answer(option, rep::INFO, &[&info::BLOCK_SIZE.to_be_bytes()[..], &sizes].concat()).await?;
         let has_contexts = self.contexts_of.as_ref() == Some(&name) && !self.contexts.is_empty();
-        let flags = self.flags(is_read_only, option == option::INFO || has_contexts);
+        let flags = self.flags(restrictions, option == option::INFO || has_contexts);
         let export_info = [&info::EXPORT.to_be_bytes()[..], &size.to_be_bytes(), &flags.to_be_bytes()].concat();
         self.answer(option, rep::INFO, &export_info).await?;
         self.answer(option, rep::ACK, &[]).await?;
@@ -379,8 +380,8 @@ where
         let Ok(name) = self.meant(name.to_owned()).await else { return Ok(None) };
         let name = name.as_str();
         let exports = self.exports;
-        let opening = async { Ok::<_, VolumeError>((exports.is_read_only(name).await?, exports.open(name).await?)) };
-        let (is_read_only, export) = match opening.await {
+        let opening = async { Ok::<_, VolumeError>((exports.restrictions(name).await?, exports.open(name).await?)) };
+        let (restrictions, export) = match opening.await {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::info!(export = types::export::public_part(name), %error, "a client was turned away");
@@ -388,7 +389,7 @@ where
             }
         };
         let mut reply = export.size().to_be_bytes().to_vec();
-        reply.extend_from_slice(&self.flags(is_read_only, false).to_be_bytes());
+        reply.extend_from_slice(&self.flags(restrictions, false).to_be_bytes());
         if !self.greeted.no_zeroes {
             reply.extend_from_slice(&[0; 124]);
         }

@@ -1,9 +1,11 @@
 //! Accepts clients.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use client::tenants::registry::Tenants;
 use platform::Platform;
 use platform::connection_limiter::Permit;
 use platform::net::{Listener, Stream};
@@ -53,7 +55,7 @@ async fn accept(
     stop: Stop,
 ) {
     let serve = |stream: Stream, permit: Permit| {
-        let exports = Catalog::new(registries.clone(), client_address(&stream), "nbd");
+        let exports = Catalog::new(registries.clone(), client_address(&stream), "nbd", &permit);
         let platform = platform.clone();
         let only = only.clone();
         let tls = tls.clone();
@@ -95,13 +97,14 @@ async fn serve_client(
     };
     let Some((stream, Agreed { export, terms })) = agreed? else { return Ok(()) };
     permit.works();
+    let (meter, _connection) = exports.charged.take().expect("the catalog has opened the device");
     match export {
-        Opened::Here(export) => transmission::run(platform, stream, export, terms, stop).await,
+        Opened::Here(export) => transmission::run(platform, stream, export, terms, meter, stop).await,
         Opened::Elsewhere(export) => {
             let stream = stream.detach()?;
             let stop = stop.clone();
             let serve = async move |platform, export| {
-                transmission::run(&platform, stream.attach()?, export, terms, &stop).await
+                transmission::run(&platform, stream.attach()?, export, terms, meter, &stop).await
             };
             export.serve(platform, serve).await
         }
@@ -118,7 +121,8 @@ where
 {
     match in_time(platform, agree(stream, exports, only)).await? {
         Some((stream, Agreed { export: Opened::Here(export), terms })) => {
-            transmission::run(platform, stream, export, terms, &Stop::default()).await
+            let meter = Arc::new(Tenants::default()).volume_meter(only.unwrap_or_default());
+            transmission::run(platform, stream, export, terms, meter, &Stop::default()).await
         }
         Some(_) => Err(io::Error::new(io::ErrorKind::Unsupported, "the export is on another reactor")),
         None => Ok(()),

@@ -1,8 +1,8 @@
 //! The transmission phase: requests run concurrently, their replies go out as they are ready.
 //!
 //! A change is durable before its reply, so a flush covers what was replied before it, on every connection. Bytes under
-//! way are bounded for each connection: a request holds its share from before its payload is read until its reply is
-//! written, so the server stops reading from a client that does not read its replies.
+//! way are bounded for each connection and each account: a request holds its share from before its payload is read until its
+//! reply is written, so the server stops reading from a client that does not read its replies.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::tenants::registry::HostMeter;
+use client::tenants::tenant::MeteredRequest;
 use client::volume::VolumeError;
 use platform::Platform;
 use platform::buffer::Buffer;
@@ -35,6 +37,8 @@ const READ_LEN: usize = 64 << 10;
 const RUNS_MAX: usize = 64 << 10;
 /// How long outstanding replies are still sent after the client has ended its session.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// A request that has waited this long for memory is dropped with its connection. Its client may have sent it again elsewhere.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(25);
 /// How long a client is given to close its end when the process is about to end.
 const LAST_BYTES: Duration = Duration::from_secs(1);
 
@@ -42,6 +46,8 @@ struct Connection {
     device: Rc<dyn Device>,
     headers: Headers,
     contexts: Vec<Context>,
+    /// Begun when a request was not admitted.
+    hang_up: Stop,
 }
 
 /// A metadata context: what block status reports about a range.
@@ -114,7 +120,14 @@ impl From<VolumeError> for Refusal {
 /// Serves requests until the client ends the session or breaks the protocol, or until shutdown. At shutdown the
 /// requests already received are completed and the connection is closed. Refusing them with ESHUTDOWN would be simpler,
 /// but QEMU reports that to its guest as a disk error, whereas it reconnects after a close.
-pub(super) async fn run<S>(platform: &Platform, stream: S, export: Export, terms: Terms, stop: &Stop) -> io::Result<()>
+pub(super) async fn run<S>(
+    platform: &Platform,
+    stream: S,
+    export: Export,
+    terms: Terms,
+    meter: HostMeter,
+    stop: &Stop,
+) -> io::Result<()>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
 {
@@ -127,18 +140,23 @@ where
     for name in &terms.contexts {
         contexts.push(Context::of(&*export.device, name).await);
     }
-    let connection = Rc::new(Connection { device: Rc::clone(&export.device), headers: terms.headers, contexts });
+    let connection = Rc::new(Connection {
+        device: Rc::clone(&export.device),
+        headers: terms.headers,
+        contexts,
+        hang_up: Stop::default(),
+    });
     let budget = Arc::new(Semaphore::new(BUDGET_KIB as usize));
     let slots = Arc::new(Semaphore::new(REQUESTS_MAX));
     let changes = Rc::new(Changes::default());
     let mut head = vec![0; terms.headers.request_len()];
-    let mut disconnected = export.device.disconnected();
+    let mut disconnected = Box::pin(disconnected(Rc::clone(&connection), &meter));
     let ended = loop {
         let read = tokio::select! {
             biased;
             // Buffered requests arrived before the shutdown and are still served.
             () = stop.begun(), if reader.buffer().is_empty() => break Ok(()),
-            () = &mut disconnected => break Ok(()),
+            _ = &mut disconnected => break Ok(()),
             read = reader.read_exact(&mut head) => read,
         };
         match read {
@@ -153,15 +171,27 @@ where
         if request.cmd == cmd::DISC {
             break Ok(());
         }
-        // The semaphore is never closed, so this does not fail.
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { break Ok(()) };
-        let Ok(room) = Arc::clone(&budget).acquire_many_owned(share_kib(&request)).await else { break Ok(()) };
-        let payload = match payload(&mut reader, &request, terms.headers).await {
-            Ok(Some(payload)) => payload,
-            Ok(None) => {
+        let metered = meter.begin(platform.clock());
+        let receiving = async {
+            let slot = Arc::clone(&slots).acquire_owned().await.map_err(io::Error::other)?;
+            let room = Arc::clone(&budget).acquire_many_owned(share_kib(&request)).await.map_err(io::Error::other)?;
+            let memory = platform.clock().timeout(MEMORY_PATIENCE, meter.memory(room.num_permits() << 10)).await;
+            let memory = memory.map_err(|_| {
+                io::Error::new(io::ErrorKind::TimedOut, "the clients of its account do not read their replies")
+            })?;
+            Ok(((slot, room, memory), payload(&mut reader, &request, terms.headers).await?))
+        };
+        let received = tokio::select! {
+            biased;
+            received = receiving => received,
+            _ = &mut disconnected => break Ok(()),
+        };
+        let (shares, payload) = match received {
+            Ok((shares, Some(payload))) => (shares, payload),
+            Ok((shares, None)) => {
                 let text = "more bytes than a request has";
                 let frames = vec![Bytes::from(wire::plain_reply(terms.headers, &request, errno::EINVAL, text))];
-                let _ = send.send(PendingReply { frames, shares: (slot, room) });
+                let _ = send.send(PendingReply { frames, shares });
                 // The next request could be found only by reading the whole payload.
                 break Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
@@ -172,10 +202,10 @@ where
         let is_change = matches!(request.cmd, cmd::WRITE | cmd::TRIM | cmd::WRITE_ZEROES);
         let underway = is_change.then(|| InFlightChange::begin(&changes));
         platform.tasks().spawn(async move {
-            let frames = connection.reply(&request, payload).await;
+            let frames = connection.reply(&request, payload, metered).await;
             drop(underway);
             // The send fails only if the client has disconnected, which ends the reply writer.
-            let _ = send.send(PendingReply { frames, shares: (slot, room) });
+            let _ = send.send(PendingReply { frames, shares });
         });
     };
     if changes.count.get() > 0 {
@@ -202,6 +232,15 @@ where
         let _ = platform.clock().timeout(LAST_BYTES, unread).await;
     }
     ended.and(written)
+}
+
+async fn disconnected(connection: Rc<Connection>, meter: &HostMeter) {
+    tokio::select! {
+        biased;
+        _ = connection.device.disconnected() => {}
+        () = meter.tenant.suspended() => {}
+        () = connection.hang_up.begun() => {}
+    }
 }
 
 /// What a request holds of its connection's budget: about what it, or its reply, takes of memory.
@@ -237,8 +276,15 @@ async fn payload<R: tokio::io::AsyncRead + Unpin>(
 }
 
 impl Connection {
-    async fn reply(&self, request: &Request, payload: Bytes) -> Vec<Bytes> {
-        match self.carry_out(request, payload).await {
+    async fn reply(&self, request: &Request, payload: Bytes, mut metered: MeteredRequest) -> Vec<Bytes> {
+        let checked = self.check(request);
+        let len_of = |command| if checked.is_ok() && request.cmd == command { request.len } else { 0 };
+        let admitted = metered.admit_transfer(len_of(cmd::WRITE), len_of(cmd::READ)).await;
+        let reply = match admitted.inspect_err(|_| self.hang_up.begin()).map_err(|_| Refusal::HangUp).and(checked) {
+            Ok(()) => self.carry_out(request, payload).await,
+            Err(refusal) => Err(refusal),
+        };
+        match reply.inspect_err(|_| metered.set_transferred(0, 0)) {
             Ok(frames) => frames,
             Err(Refusal::HangUp) => Vec::new(),
             Err(Refusal::Error(number, text)) => {
@@ -255,7 +301,6 @@ impl Connection {
     }
 
     async fn carry_out(&self, request: &Request, payload: Bytes) -> Reply {
-        self.check(request)?;
         let device = &self.device;
         let offset = request.offset;
         let len = request.len;

@@ -147,6 +147,7 @@ impl Status {
     pub const TOO_MANY_EVENT_REQUESTS: Status = Status(0x105 | DO_NOT_RETRY);
     pub const INVALID_LOG_PAGE: Status = Status(0x109 | DO_NOT_RETRY);
     pub const NOT_SAVEABLE: Status = Status(0x10d | DO_NOT_RETRY);
+    pub const NOT_CHANGEABLE: Status = Status(0x10e | DO_NOT_RETRY);
     pub const INCOMPATIBLE_FORMAT: Status = Status(0x180 | DO_NOT_RETRY);
     pub const CONTROLLER_BUSY: Status = Status(0x181);
     pub const INVALID_CONNECT: Status = Status(0x182 | DO_NOT_RETRY);
@@ -180,6 +181,15 @@ impl Completion {
 
     pub fn with_data(data: impl Into<Bytes>) -> Completion {
         Completion { data: data.into(), ..Completion::DONE }
+    }
+
+    /// Fills the host's buffer, which must have `len` bytes, with `data` and zeroes.
+    pub(super) fn filling(command: &Command, len: usize, mut data: Vec<u8>) -> Result<Completion, Status> {
+        if command.data_len() != len {
+            return Err(Status::INVALID_DATA_LEN);
+        }
+        data.resize(len, 0);
+        Ok(Completion::with_data(data))
     }
 
     /// Refuses a Connect command for the field at this offset of its data.
@@ -236,6 +246,7 @@ pub struct Connect {
     /// The NQNs. That of the subsystem is secret.
     pub subsystem: String,
     pub host: String,
+    pub host_id: [u8; 16],
 }
 
 impl Connect {
@@ -271,12 +282,14 @@ impl Connect {
             keep_alive: Duration::from_millis(command.word(12).into()),
             subsystem: name(SUBSYSTEM_OFFSET)?,
             host: name(HOST_OFFSET)?,
+            host_id: std::array::from_fn(|index| data[index]),
         })
     }
 
     /// The command's words from 10 on, and its data.
     pub fn encode(&self) -> ([u32; 3], Vec<u8>) {
         let mut data = vec![0; CONNECT_DATA_LEN];
+        put(&mut data, 0, &self.host_id);
         put(&mut data, CONTROLLER_OFFSET, &self.controller.to_le_bytes());
         put(&mut data, SUBSYSTEM_OFFSET, self.subsystem.as_bytes());
         put(&mut data, HOST_OFFSET, self.host.as_bytes());

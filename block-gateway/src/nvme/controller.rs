@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::exports::connections::Connection;
+use client::tenants::registry::HostMeter;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
@@ -21,9 +22,10 @@ use proto::export::{ExportRow, NvmePath, VolumeTarget};
 use tokio::sync::Notify;
 use types::ids::ClusterId;
 
-use super::command::Connect;
+use super::command::{Connect, IO_QUEUES_MAX};
 use super::configuration::Configuration;
 use super::events::{Events, Notice};
+use super::health::Counters;
 use crate::lease::{DrainGuard, Lease};
 
 /// The keep-alive timeout for a host that asks for none. Without it a dead host would keep the volume from moving to
@@ -39,6 +41,9 @@ pub(super) struct Subsystem {
     pub target: VolumeTarget,
     /// The name of the volume or snapshot.
     pub name: String,
+    /// Its allocated bytes, as of its last checkpoint.
+    pub used: u64,
+    pub meter: HostMeter,
 }
 
 pub(super) struct Controller {
@@ -49,6 +54,9 @@ pub(super) struct Controller {
     pub connect: Connect,
     pub events: Events,
     pub keep_alive: Cell<Duration>,
+    pub counters: Cell<Counters>,
+    /// The number of I/O queues that the host has asked for.
+    pub queue_count: Cell<u16>,
     /// A command has arrived since the last check.
     pub is_heard: Cell<bool>,
     /// Signalled once the node has tried to attach the volume for this controller.
@@ -100,6 +108,8 @@ impl Controller {
             keep_alive: Cell::new(connect.keep_alive),
             connect,
             events: Events::default(),
+            counters: Cell::default(),
+            queue_count: Cell::new(IO_QUEUES_MAX),
             configuration: Cell::default(),
             reset_count: Cell::new(0),
             is_resetting: Cell::new(false),
@@ -120,7 +130,13 @@ impl Controller {
     /// Whether both controllers are paths of the same host to the same export, so that the host fails over between
     /// them.
     pub(super) fn is_path_beside(&self, other: &Controller) -> bool {
-        self.subsystem.export.id == other.subsystem.export.id && self.connect.host == other.connect.host
+        self.subsystem.export.id == other.subsystem.export.id
+            && (self.is_for_one_host() || self.connect.host == other.connect.host)
+    }
+
+    /// Then each of its queues is connected at most once after a reset, so that no intruder can add one.
+    pub(super) fn is_for_one_host(&self) -> bool {
+        !self.subsystem.export.holder.is_empty()
     }
 
     pub(super) fn configuration(&self) -> Configuration {
@@ -236,7 +252,7 @@ impl Controller {
     /// `None` unless the controller is enabled, and while a deleted queue or an earlier one of that number could still write.
     pub(super) fn take_queue_number(self: &Rc<Controller>, queue: u16) -> Option<QueueNumber> {
         let is_ready = self.configuration().takes_commands() && !self.is_resetting.get();
-        let is_free = is_ready && self.queues.borrow_mut().insert(queue);
+        let is_free = is_ready && queue <= self.queue_count.get() && self.queues.borrow_mut().insert(queue);
         is_free.then(|| QueueNumber { controller: Rc::clone(self), queue, reset_count: self.reset_count.get() })
     }
 
@@ -274,7 +290,7 @@ impl QueueNumber {
 
 impl Drop for QueueNumber {
     fn drop(&mut self) {
-        if !self.is_deleted() {
+        if !self.is_deleted() && !self.controller.is_for_one_host() {
             self.controller.queues.borrow_mut().remove(&self.queue);
         }
     }

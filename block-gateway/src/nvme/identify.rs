@@ -47,8 +47,10 @@ pub(super) fn controller(controller: &Controller) -> Vec<u8> {
 pub(super) fn namespace(controller: &Controller) -> Vec<u8> {
     let mut page = vec![0; LEN];
     let subsystem = &controller.subsystem;
-    put(&mut page, 0, &(controller.size() / BLOCK_SIZE).to_le_bytes().repeat(3)); // NSZE, NCAP, NUSE
-    page[24] = 0b1_0010; // NSFEAT: it has atomic and preferred sizes
+    put(&mut page, 0, &(controller.size() / BLOCK_SIZE).to_le_bytes().repeat(2)); // NSZE, NCAP
+    let used = controller.lease().and_then(|lease| Some(lease.volume()?.attachment.volume().used()));
+    put(&mut page, 16, &(used.unwrap_or(subsystem.used).min(controller.size()) / BLOCK_SIZE).to_le_bytes()); // NUSE
+    page[24] = 0b1_0011; // NSFEAT: it is thin, and has atomic and preferred sizes
     page[30] = 1; // NMIC: shared by controllers
     page[33] = 0b1001; // DLFEAT: deallocated blocks read as zeroes, and Write Zeroes deallocates
     // NAWUN, NAWUPF, NABSN, NABSPF; NPWG, NPWA, NPDG, NPDA, NOWS
@@ -80,10 +82,4 @@ pub(super) fn path_state(controller: &Controller, lists_namespaces: bool) -> Vec
     page[32] = if is_optimized { OPTIMIZED } else { INACCESSIBLE };
     page.extend(NAMESPACE.to_le_bytes().into_iter().filter(|_| lists_namespaces));
     page
-}
-
-/// The health log page: room temperature, and all spare capacity left.
-pub(super) fn health() -> Vec<u8> {
-    const KELVIN: u16 = 293;
-    [&[0][..], &KELVIN.to_le_bytes(), &[100]].concat()
 }

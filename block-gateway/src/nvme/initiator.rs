@@ -49,8 +49,15 @@ impl HostPath {
         const ENABLED: u32 = 0x0046_0001;
         let subsystem = subsystem.to_owned();
         let host = host.to_owned();
-        let connect =
-            Connect { queue: 0, queue_size: QUEUE_SIZE_MAX, controller: u16::MAX, keep_alive, subsystem, host };
+        let connect = Connect {
+            queue: 0,
+            queue_size: QUEUE_SIZE_MAX,
+            controller: u16::MAX,
+            keep_alive,
+            subsystem,
+            host,
+            host_id: [0; 16],
+        };
         let (mut admin, controller) = HostQueue::connect(platform, address, &connect).await?;
         admin
             .call(command(opcode::FABRICS, fabrics::SET_PROPERTY.into(), &[0, CONFIGURATION, ENABLED], 0), &[])

@@ -1,7 +1,7 @@
 //! A connected queue: its commands run concurrently, and their completions go out as they are ready.
 //!
-//! Reading never waits for memory, since the data that would free some comes on the same connection. Instead the number of commands
-//! is bounded, and with it the data inside them. Other data is asked for, and a read begins, only when the budget has room.
+//! Data is asked for, and a read begins, only when the budgets of the queue and of its account have room. Reading never waits for those,
+//! since the data that would free them comes on the same connection. Data inside commands has a budget of its own.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
+use platform::fair_budget::Portion;
 use platform::net::Stream;
+use platform::stop::Stop;
 use tokio::io::{BufReader, ReadHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -23,6 +25,7 @@ use super::pdu::{Header, IN_CAPSULE_MAX, Transfer, kind, violation};
 use crate::replies::{PendingReply, send_replies};
 
 const BUDGET_BYTES: usize = 8 << 20;
+const ADMIN_BUDGET_BYTES: usize = 4 * admin::LOG_LEN_MAX;
 /// The most commands in progress on one queue. It is twice the queue size, because a host may reuse an entry before the
 /// socket write that carries its completion has returned.
 const COMMANDS_MAX: usize = 2 * QUEUE_SIZE_MAX as usize;
@@ -36,6 +39,7 @@ type Reader = BufReader<ReadHalf<Stream>>;
 struct Shares {
     _entry: Rc<()>,
     budget: Option<OwnedSemaphorePermit>,
+    memory: Option<Portion>,
 }
 
 struct Queue {
@@ -50,6 +54,7 @@ struct Queue {
     /// The data that was asked for, by tag.
     awaited: RefCell<BTreeMap<u16, AwaitedData>>,
     last_tag: Cell<u16>,
+    ended: Stop,
 }
 
 struct AwaitedData {
@@ -71,7 +76,8 @@ pub(super) async fn run(
     responder: Responder,
 ) -> io::Result<()> {
     let (reader, writer) = tokio::io::split(stream);
-    let reader = BufReader::with_capacity(if number.is_some() { IO_READ_LEN } else { ADMIN_READ_LEN }, reader);
+    let is_for_io = number.is_some();
+    let reader = BufReader::with_capacity(if is_for_io { IO_READ_LEN } else { ADMIN_READ_LEN }, reader);
     let (replies, to_send) = mpsc::unbounded_channel();
     let writing = controller.platform.tasks().spawn(send_replies(writer, to_send));
     let queue = Rc::new(Queue {
@@ -80,9 +86,10 @@ pub(super) async fn run(
         responder: Cell::new(responder),
         replies,
         entries: Rc::default(),
-        budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
+        budget: Arc::new(Semaphore::new(if is_for_io { BUDGET_BYTES } else { ADMIN_BUDGET_BYTES })),
         awaited: RefCell::default(),
         last_tag: Cell::new(0),
+        ended: Stop::default(),
     });
     let ended = tokio::select! {
         biased;
@@ -91,6 +98,7 @@ pub(super) async fn run(
     };
     // Commands that have not reached the volume end here.
     queue.budget.close();
+    queue.ended.begin();
     queue.awaited.take();
     writing.abort();
     ended.or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error) })
@@ -107,16 +115,31 @@ impl Queue {
                 kind::COMMAND if Rc::strong_count(&self.entries) > COMMANDS_MAX => {
                     return Err(violation("a queue has overflowed"));
                 }
-                kind::COMMAND if header.data_len == 0 => self.begin(Command(header.fields), Ok(Bytes::new())),
-                kind::COMMAND => {
-                    let mut data = Buffer::stale(header.data_len);
-                    let is_intact = framing.read_data(&mut reader, &mut data).await?;
-                    self.begin(Command(header.fields), intact(data, is_intact));
-                }
+                kind::COMMAND => self.receive_command(&header, &mut reader).await?,
                 kind::DATA_FROM_HOST => self.receive_data(&header, &mut reader).await?,
                 _ => return Err(violation("a host has sent a controller's PDU")),
             }
         }
+    }
+
+    async fn receive_command(self: &Rc<Queue>, header: &Header, reader: &mut Reader) -> io::Result<()> {
+        let command = Command(header.fields);
+        let mut shares = Shares { _entry: Rc::clone(&self.entries), budget: None, memory: None };
+        let mut data = Ok(Bytes::new());
+        if self.number.is_none() {
+            // An admin queue waits only for its own host, and so do the keep-alives on it.
+            let reply_len = command.data_len().min(admin::LOG_LEN_MAX);
+            shares.budget = Arc::clone(&self.budget).acquire_many_owned(reply_len as u32).await.ok();
+        } else if header.data_len > 0 {
+            shares.memory = Some(self.controller.subsystem.meter.unasked_memory(header.data_len).await);
+        }
+        if header.data_len > 0 {
+            let mut buffer = Buffer::stale(header.data_len);
+            let is_intact = self.responder.get().framing.read_data(reader, &mut buffer).await?;
+            data = intact(buffer, is_intact);
+        }
+        self.begin(command, data, shares);
+        Ok(())
     }
 
     async fn receive_data(&self, header: &Header, reader: &mut Reader) -> io::Result<()> {
@@ -139,9 +162,8 @@ impl Queue {
     }
 
     /// `data` is what came inside the command.
-    fn begin(self: &Rc<Queue>, command: Command, data: Result<Bytes, Status>) {
+    fn begin(self: &Rc<Queue>, command: Command, data: Result<Bytes, Status>, mut shares: Shares) {
         self.responder.set(self.responder.get().after_command());
-        let mut shares = Shares { _entry: Rc::clone(&self.entries), budget: None };
         let data = match data.and_then(|data| command.check_common(data.len()).map(|()| data)) {
             Ok(data) => data,
             Err(status) => return self.complete(command.id(), status.into(), Some(shares)),
@@ -197,17 +219,35 @@ impl Queue {
     ) -> Result<Completion, Status> {
         let len = command.data_len();
         let must_ask = request.needs_data() && data.is_empty();
-        if must_ask || matches!(request, BlockRequest::Read(_)) {
-            let share = Arc::clone(&self.budget).acquire_many_owned(len as u32).await;
-            shares.budget = Some(share.map_err(|_| Status::PATH_ERROR)?);
-        }
+        let meter = &self.controller.subsystem.meter;
+        let mut metered = meter.begin(self.controller.platform.clock());
+        let bytes_in = if matches!(request, BlockRequest::Write(_)) { len as u64 } else { 0 };
+        let bytes_out = if matches!(request, BlockRequest::Read(_)) { len as u64 } else { 0 };
+        let admission = async {
+            metered.admit_transfer(bytes_in, bytes_out).await.ok()?;
+            metered.set_transferred(0, 0);
+            if must_ask || bytes_out > 0 {
+                shares.budget = Some(Arc::clone(&self.budget).acquire_many_owned(len as u32).await.ok()?);
+                shares.memory = Some(meter.memory(len).await);
+            }
+            Some(())
+        };
+        let admitted = tokio::select! {
+            biased;
+            admitted = admission => admitted,
+            () = self.ended.begun() => None,
+        };
+        admitted.filter(|()| !must_ask || !self.ended.is_begun()).ok_or(Status::PATH_ERROR)?;
         if must_ask {
             data = self.ask_for_data(command.id(), len).await.unwrap_or(Err(Status::PATH_ERROR))?;
         }
         if request.needs_data() && data.len() != len {
             return Err(Status::INVALID_DATA_LEN);
         }
-        block::perform(&self.controller, request, data, || self.is_deleted()).await
+        let result = block::perform(&self.controller, request, data, || self.is_deleted()).await;
+        let status = result.as_ref().map_or_else(|status| *status, |completion| completion.status);
+        self.controller.counters.update(|counters| counters.after(status, bytes_in, bytes_out));
+        result.inspect(|_| metered.set_transferred(bytes_in, bytes_out))
     }
 
     fn ask_for_data(&self, command_id: u16, len: usize) -> oneshot::Receiver<Result<Bytes, Status>> {

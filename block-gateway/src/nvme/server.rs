@@ -5,19 +5,21 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
+use client::volume::{self, VolumeError};
 use platform::Platform;
 use platform::connection_limiter::Permit;
 use platform::net::{Listener, Stream};
 use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use proto::ask;
+use proto::export::VolumeTarget;
 use tokio::sync::OnceCell;
 
 use super::arbiter::{Arbiters, IDS_OF_NODE};
-use super::command::{Completion, Connect, SUBSYSTEM_OFFSET};
+use super::command::{Completion, Connect, SUBSYSTEM_OFFSET, Status};
 use super::controller::Subsystem;
-use super::names;
 use super::session::{self, Admitted, Handshake};
+use super::{discovery, names};
 use crate::listening::{self, UNNAMED, client_address};
 use crate::registries::{Registries, home_of};
 
@@ -63,7 +65,11 @@ impl Server {
             () = permit.evicted() => None,
             admitted = self.platform().clock().timeout(UNNAMED, self.handshake(stream)) => admitted.unwrap_or(Ok(None))?,
         };
-        let Some((handshake, admitted)) = admitted else { return Ok(()) };
+        let Some((mut handshake, admitted)) = admitted else { return Ok(()) };
+        let Some(_connection) = permit.busy_connections.try_take(admitted.subsystem.meter.tenant.holder, 1) else {
+            tracing::debug!(account = admitted.subsystem.export.account, "an account has too many NVMe connections");
+            return handshake.complete(admitted.command_id, Status::CONTROLLER_BUSY.into()).await;
+        };
         permit.works();
         let home = &self.arbiters[home_of(&admitted.subsystem.name, self.arbiters.len())];
         if let Some(arbiters) = home.local(self.platform()) {
@@ -78,7 +84,8 @@ impl Server {
         home.call(self.platform(), serve).await.map_err(io::Error::other)?
     }
 
-    /// `None` if the host was refused. Without a leader the connection is only closed, since a host gives up after a refusal.
+    /// `None` if the host was refused. Without a leader, or while the account is suspended, the connection is only closed,
+    /// since a host gives up after a refusal.
     async fn handshake(&self, stream: Stream) -> io::Result<Option<(Handshake, Admitted)>> {
         let client = client_address(&stream);
         let mut handshake = Handshake::greet(stream).await?;
@@ -87,6 +94,11 @@ impl Server {
             Err(refusal) => refusal,
             Ok(connect) => {
                 (handshake.responder.queue, handshake.responder.size) = (connect.queue, connect.queue_size);
+                if connect.subsystem == discovery::NQN && connect.queue == 0 {
+                    return discovery::serve(&self.registries, handshake, command.id(), &connect, client)
+                        .await
+                        .map(|()| None);
+                }
                 match self.admit(command.id(), connect, client).await? {
                     Some(admitted) => return Ok(Some((handshake, admitted))),
                     None => Completion::invalid_connect_data(SUBSYSTEM_OFFSET),
@@ -101,16 +113,28 @@ impl Server {
         let Some(wire_name) = names::wire_name(&connect.subsystem) else { return Ok(None) };
         let Some(found) = exports.admit(wire_name, client).await.map_err(io::Error::other)? else { return Ok(None) };
         let Some(target) = found.row.volume() else { return Ok(None) };
+        let meter = self.registries.meta().tenants().volume_meter(&found.name);
+        meter.tenant.require_active(self.platform().clock()).await.map_err(io::Error::other)?;
         let mut chap_key = None;
         if found.row.requires_chap {
             let key = exports.chap_key(found.row.id).await.map_err(io::Error::other)?;
             chap_key = Some(key.ok_or_else(|| io::Error::other("the cluster has no sealing key"))?);
         }
-        let size = self.registries.first.size_of(&found.name).await.map_err(io::Error::other)?;
+        let (size, used) = self.size_and_used(&found.name, target).await.map_err(io::Error::other)?;
         let first_id = *self.first_id.get_or_try_init(|| self.find_first_id()).await?;
         let cluster = self.registries.meta().peers().cluster();
-        let subsystem = Subsystem { cluster, export: found.row, target, name: found.name };
+        let subsystem = Subsystem { cluster, export: found.row, target, name: found.name, used, meter };
         Ok(Some(Admitted { command_id, connect, subsystem, size, client, chap_key, first_id }))
+    }
+
+    async fn size_and_used(&self, name: &str, target: VolumeTarget) -> Result<(u64, u64), VolumeError> {
+        let meta = self.registries.meta();
+        let size = self.registries.first.size_of(name).await?;
+        if target.snapshot == 0 {
+            return Ok((size, volume::named(meta, name).await?.used));
+        }
+        let snapshots = volume::snapshots(meta, target.volume()).await?;
+        Ok((size, snapshots.iter().find(|one| one.number == target.snapshot).map_or(0, |one| one.used)))
     }
 
     /// Computes the first controller id of this node. A host refuses two controllers with the same id, so each node has

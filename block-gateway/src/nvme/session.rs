@@ -20,6 +20,7 @@ use super::controller::{Controller, Subsystem};
 use super::pdu::{Framing, GREETING_LEN, kind, violation};
 use super::queue;
 use crate::listening::UNNAMED;
+use crate::one_host;
 
 /// The most data inside a Fabrics command.
 const DATA_MAX: usize = 8 << 10;
@@ -160,10 +161,15 @@ async fn serve_admin_queue(
     stop: &Stop,
 ) -> io::Result<()> {
     let platform = arbiters.registry.meta().platform();
-    let Some(id) = arbiters.free_id(&admitted.subsystem, &admitted.connect.host, admitted.first_id) else {
+    let export = &admitted.subsystem.export;
+    let is_free =
+        one_host::require_no_other_host(&arbiters.registry, export, Some(&admitted.connect.host)).await.is_ok();
+    let Some(id) = arbiters.free_id(&admitted.subsystem, &admitted.connect.host, admitted.first_id).filter(|_| is_free)
+    else {
         return handshake.complete(admitted.command_id, Status::CONTROLLER_BUSY.into()).await;
     };
     let (command_id, accepted) = handshake.accept(platform, &admitted, id).await?;
+    one_host::require_unused_here(&arbiters.registry, export).map_err(io::Error::other)?;
     let report = arbiters.registry.connections().add(admitted.subsystem.export.id, admitted.client, "nvme");
     let controller = arbiters.add(id, admitted.subsystem, admitted.connect);
     controller.set_size(admitted.size);
@@ -179,6 +185,7 @@ async fn serve_admin_queue(
             biased;
             () = stop.begun() => "this node stops",
             () = report.revoked() => "its export is deleted",
+            () = controller.subsystem.meter.tenant.suspended() => "its account is suspended",
             () = async { waited().await; controller.silent().await } => "its host is silent",
         };
         controller.close(why);

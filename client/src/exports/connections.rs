@@ -69,6 +69,11 @@ impl Connections {
         connection
     }
 
+    /// Whether this reactor has a connection through the export.
+    pub fn has_any(&self, export: u64) -> bool {
+        self.0.open.borrow().iter().filter_map(Weak::upgrade).any(|connection| connection.export == export)
+    }
+
     /// Reports where this node serves NVMe/TCP, or with `None` that it has stopped.
     pub fn announce(&self, address: Option<String>) {
         self.0.nvme_port.replace(address.map(|address| NvmePort { node: self.0.node.clone(), address }));

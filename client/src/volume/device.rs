@@ -260,6 +260,11 @@ impl Volume {
         all(waits).await
     }
 
+    /// The bytes that are allocated now.
+    pub fn used(&self) -> u64 {
+        self.0.map.index.borrow().used()
+    }
+
     /// Waits until the volume's limits let a request through.
     async fn throttle(&self, bytes: u64) {
         let clock = self.0.platform.clock();

@@ -36,11 +36,11 @@ mod stored;
 mod write_path;
 mod writes;
 
-pub use admin::numbered::{NumberedVolume, delete_snapshot_in_trash, note_format, numbered, with_snapshot};
+pub use admin::numbered::{NumberedVolume, delete_snapshot_in_trash, note_claim, note_format, numbered, with_snapshot};
 pub use admin::trash::{discard, discard_keeping_snapshots, discarded, has_trash, purge, restore};
 pub use admin::{
-    NO_REVISION, VolumeOptions, chunks, clone, clone_of, create, delete, delete_snapshot, flatten, list, named,
-    named_with_paths, rename, set_qos, snapshots,
+    NO_REVISION, VolumeOptions, change_qos, chunks, clone, clone_of, create, delete, delete_snapshot, flatten, list,
+    named, named_with_paths, rename, set_qos, snapshots,
 };
 pub use config::{CHUNK_LEN, MaintenanceConfig};
 pub use context::VolumeContext;

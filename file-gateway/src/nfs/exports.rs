@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::exports::ExportClient;
@@ -13,7 +14,7 @@ use client::exports::connections::Connections;
 use client::meta::MetaClient;
 use lru::LruCache;
 use nfs3_types::nfs3::nfsstat3;
-use proto::export::{DirectoryTarget, ExportRow, Selection};
+use proto::export::{DirectoryTarget, ExportRow, ListedExport, Selection};
 use proto::query::AskAll;
 use proto::tree::errno::Errno;
 
@@ -37,6 +38,8 @@ pub(super) struct Export {
     /// The exported directory. Its inode number is out of date after a restore.
     pub target: DirectoryTarget,
     pub key: HandleKey,
+    /// The name of its bucket.
+    pub name: Arc<str>,
 }
 
 impl Export {
@@ -64,8 +67,11 @@ impl Exports {
         let listed = listed.filter(|listed| listed.path.is_some() && !listed.name.is_empty()).ok_or(Errno::NotFound)?;
         let key = self.key(listed.row.id).await?;
         let target = listed.row.directory();
-        let export = key.zip(target).map(|(key, target)| Export { row: listed.row, target, key });
+        let export =
+            key.zip(target).map(|(key, target)| Export { row: listed.row, target, key, name: listed.name.into() });
         let export = export.filter(|export| export.admits(peer)).ok_or(Errno::NotFound)?;
+        let tenant = self.meta.tenants().account(&export.row.account);
+        tenant.require_active(self.meta.platform().clock()).await.map_err(|_| Errno::NotFound)?;
         peer.note_use(export.row.id, &self.connections);
         self.forget(export.row.id);
         Ok(export.key.encode(FileId { bucket: export.target.bucket(), inode: export.target.inode }))
@@ -106,8 +112,8 @@ impl Exports {
     async fn try_load(&self, id: u64, handle: &[u8]) -> Result<Rc<Export>> {
         let key = self.key(id).await?.filter(|key| key.decode(handle).is_some());
         let key = key.ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
-        let row = self.client.get(id).await.map_err(errno)?.ok_or(Errno::Stale)?.row;
-        let export = Rc::new(Export { target: row.directory().ok_or(Errno::Stale)?, row, key });
+        let ListedExport { row, name, .. } = self.client.get(id).await.map_err(errno)?.ok_or(Errno::Stale)?;
+        let export = Rc::new(Export { target: row.directory().ok_or(Errno::Stale)?, row, key, name: name.into() });
         self.cached.borrow_mut().put(id, Rc::clone(&export));
         Ok(export)
     }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::error::ObjectError;
@@ -37,11 +38,21 @@ pub(super) struct OpenTrees {
     active: RefCell<BTreeMap<BucketId, (Rc<OpenTree>, Instant)>>,
     /// Held while a mount starts or stops: a process may have only one for each bucket.
     changing: Mutex<()>,
+    /// The names of the trees that have been used without an export.
+    names: RefCell<BTreeMap<BucketId, Arc<str>>>,
 }
 
 impl OpenTrees {
     pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls, plain_names: PlainNames) -> OpenTrees {
-        OpenTrees { meta, objects, stalls, plain_names, active: RefCell::default(), changing: Mutex::new(()) }
+        OpenTrees {
+            meta,
+            objects,
+            stalls,
+            plain_names,
+            active: RefCell::default(),
+            changing: Mutex::new(()),
+            names: RefCell::default(),
+        }
     }
 
     /// `/BUCKET` for each tree bucket that is served.
@@ -66,6 +77,16 @@ impl OpenTrees {
         }
         let found = self.tree(bucket).resolve(parts.next().unwrap_or_default()).await?.attributes;
         mode::is_directory(found.mode).then_some(FileId { bucket, inode: found.inode }).ok_or(Errno::NotDirectory)
+    }
+
+    /// The name of a tree, for the ledger. It is empty if the tree is gone, or if no leader answers.
+    pub async fn name(&self, bucket: BucketId) -> Arc<str> {
+        if let Some(name) = self.names.borrow().get(&bucket) {
+            return Arc::clone(name);
+        }
+        let Ok(all) = self.objects.list_buckets(None).await else { return Arc::default() };
+        let name = all.into_iter().find(|one| one.id == bucket).unwrap_or_default().name;
+        Arc::clone(self.names.borrow_mut().entry(bucket).or_insert(name.into()))
     }
 
     /// Returns the open tree of a bucket, and starts its mount if necessary. The caller must have checked that the

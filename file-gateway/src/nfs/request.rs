@@ -84,6 +84,25 @@ impl Request {
         })
     }
 
+    /// The bytes of a file that it writes, and the most that it reads.
+    pub(super) fn transfer(&self) -> (u64, u64) {
+        match self {
+            Request::Write { data, .. } => (data.len() as u64, 0),
+            Request::Read { len, .. } => (0, (*len).into()),
+            _ => (0, 0),
+        }
+    }
+
+    /// The most bytes of its results, if they can be large.
+    pub(super) fn results_len(&self) -> usize {
+        match self {
+            Request::Read { len, .. }
+            | Request::List { len_max: len, .. }
+            | Request::ListWithAttributes { len_max: len, .. } => *len as usize,
+            _ => 0,
+        }
+    }
+
     /// Whether running it a second time could fail, or undo a later call.
     pub(super) fn is_change(&self) -> bool {
         matches!(

@@ -11,6 +11,7 @@ use client::meta::MetaClient;
 use client::object::Objects;
 use platform::Platform;
 use platform::connection_limiter::ConnectionLimiter;
+use platform::fair_budget::FairBudget;
 use platform::net::Listener;
 use platform::stop::Stop;
 use tokio::sync::Semaphore;
@@ -25,7 +26,7 @@ use super::reply_cache::ReplyCache;
 use super::service::Service;
 
 /// The most connections, if file descriptors allow. Each may hold one record that is not admitted yet.
-pub const CONNECTIONS_MAX: usize = 256;
+pub const CONNECTIONS_MAX: usize = 1024;
 /// Calls of all connections that run or wait for their reply to be sent.
 const CALLS_MAX: u32 = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -42,10 +43,20 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     let stalls = Stalls::new(platform.clock().clone());
     let stall_check = platform.spawn_worker(stalls.clone());
     let exports = Exports::new(&meta, &config.node);
+    let tenants = Arc::clone(meta.tenants());
+    let call_shares = FairBudget::new(CALLS_MAX as usize);
     let trees = Rc::new(OpenTrees::new(meta, objects, stalls.clone(), config.plain_names.clone()));
     let expiry = platform.spawn_worker(Expiry(Rc::clone(&trees)));
-    let service =
-        Rc::new(Service { config, key, exports, trees, replies: ReplyCache::new(platform.clock().clone()), stalls });
+    let service = Rc::new(Service {
+        config,
+        key,
+        exports,
+        trees,
+        replies: ReplyCache::new(platform.clock().clone()),
+        stalls,
+        tenants,
+        call_shares,
+    });
     let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
     tokio::select! {
         biased;

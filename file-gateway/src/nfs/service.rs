@@ -1,18 +1,24 @@
 //! From a call to its results: the MOUNT protocol, and what all procedures of NFS have in common.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use client::file::stalls::{StallCount, Stalls};
+use client::tenants::registry::{HostMeter, Tenants};
+use client::tenants::tenant::Resource;
 use nfs3_types::mount::{dirpath, export_node, fhandle3, mountlist, mountres3_ok};
 use nfs3_types::nfs3::nfsstat3;
 use nfs3_types::rpc::auth_flavor;
 use nfs3_types::xdr_codec::List;
+use platform::fair_budget::FairBudget;
 use proto::export::Squash;
+use proto::ledger::ResourceKind;
 use proto::tree::change::Caller;
 use proto::tree::errno::Errno;
 use types::export::is_wire_name;
+use types::names::ROOT_ACCOUNT;
 
 use super::call::{ANONYMOUS, Call, Procedure};
 use super::config::{Config, PlainNames};
@@ -33,9 +39,31 @@ pub(super) struct Service {
     pub trees: Rc<OpenTrees>,
     pub replies: ReplyCache,
     pub stalls: Stalls,
+    pub tenants: Arc<Tenants>,
+    /// The calls that run or wait for their reply to be sent, by account.
+    pub call_shares: FairBudget,
 }
 
 impl Service {
+    /// What a call is charged to. One without a valid handle is charged to no account.
+    pub async fn meter(&self, peer: &Peer, handle: Option<&[u8]>) -> HostMeter {
+        let of_tree = |account: &str, name| {
+            self.tenants.meter(self.tenants.account(account), Resource { kind: ResourceKind::Bucket, name })
+        };
+        let meter = match handle.map(|handle| (handle, handles::export_of(handle))) {
+            Some((handle, Some(id))) => {
+                let admitted = self.exports.admit(id, handle, peer).await.ok();
+                admitted.map(|(export, _)| of_tree(&export.row.account, Arc::clone(&export.name)))
+            }
+            Some((handle, None)) => match self.admit_plain(peer, handle) {
+                Ok(file) => Some(of_tree(ROOT_ACCOUNT, self.trees.name(file.bucket).await)),
+                Err(_) => None,
+            },
+            None => None,
+        };
+        meter.unwrap_or_else(|| self.tenants.meter(self.tenants.anonymous(), Resource::default()))
+    }
+
     /// The encoded results of a call. `None` if the gateway has stalled since `stalls_before`: the call gets no reply.
     pub async fn serve(&self, peer: &Peer, xid: u32, call: Call, stalls_before: StallCount) -> Option<Bytes> {
         Some(match call.procedure {

@@ -20,6 +20,7 @@ pub fn messages(input: &mut Input) {
     pdus(input);
     block_commands(input);
     let connect = Connect {
+        host_id: [7; 16],
         queue: 1,
         queue_size: 32,
         controller: 7,

@@ -1,8 +1,10 @@
-//! Limits the connections of a gateway. At the limit, the one that has waited longest for its client is evicted.
+//! Limits the connections of a gateway. At the limit, one that waits for its client is evicted: the oldest of the
+//! owner that has the most connections.
 //!
 //! Idle connections cost a client nothing, so they must not lock others out. A connection that is being served, or is
 //! authenticated, keeps its permit.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +13,11 @@ use futures_util::future::{Either, select};
 use tokio::sync::Notify;
 
 use crate::clock::Instant;
+use crate::fair_budget::{FairBudget, Holder};
 use crate::shared::Shared;
+
+/// A tenant may have three quarters of the connections that others leave, since a few are enough for the next one.
+const TENANT_FACTOR: usize = 3;
 
 /// The permits of a listener, shared by the reactors that serve it. Cheap to clone.
 #[derive(Clone)]
@@ -20,6 +26,7 @@ pub struct ConnectionLimiter(Shared<LimiterState>);
 struct LimiterState {
     most: usize,
     entered: u64,
+    busy_connections: FairBudget,
     permits: BTreeMap<u64, Arc<Taken>>,
 }
 
@@ -27,6 +34,7 @@ struct Taken {
     /// `None` while the client is being served.
     waiting: Shared<Option<Waiting>>,
     evicted: Notify,
+    owner: Shared<Holder>,
 }
 
 #[derive(Clone, Copy)]
@@ -41,12 +49,19 @@ pub struct Permit {
     limiter: ConnectionLimiter,
     number: u64,
     taken: Arc<Taken>,
+    /// The listener's connections that cannot be evicted. One takes a unit of this once its owner is known.
+    pub busy_connections: FairBudget,
 }
 
 impl ConnectionLimiter {
     /// With this many permits.
     pub fn new(most: usize) -> ConnectionLimiter {
-        ConnectionLimiter(Shared::new(LimiterState { most, entered: 0, permits: BTreeMap::new() }))
+        ConnectionLimiter(Shared::new(LimiterState {
+            most,
+            entered: 0,
+            busy_connections: FairBudget::with_factor(most, TENANT_FACTOR),
+            permits: BTreeMap::new(),
+        }))
     }
 
     /// Permits in use.
@@ -57,32 +72,40 @@ impl ConnectionLimiter {
     /// A permit for a connection that waits for its client from `now` on; `None` if all others are busy.
     pub fn enter(&self, now: Instant) -> Option<Permit> {
         let state = &mut *self.0.lock();
-        if state.permits.len() >= state.most && !state.evict_oldest(|_| true) {
+        if state.permits.len() >= state.most && !state.evict_oldest(None, |_| true) {
             return None;
         }
         state.entered += 1;
         let waiting = Shared::new(Some(Waiting { since: now, is_paused: false }));
-        let taken = Arc::new(Taken { waiting, evicted: Notify::new() });
+        let taken = Arc::new(Taken { waiting, evicted: Notify::new(), owner: Shared::default() });
         state.permits.insert(state.entered, Arc::clone(&taken));
-        Some(Permit { limiter: self.clone(), number: state.entered, taken })
+        Some(Permit {
+            limiter: self.clone(),
+            number: state.entered,
+            taken,
+            busy_connections: state.busy_connections.clone(),
+        })
     }
 
-    /// Evicts the connection whose client has stopped reading a response for the longest time, because its memory is
-    /// needed.
-    pub fn end_a_pause(&self) {
-        self.0.lock().evict_oldest(|waiting| waiting.is_paused);
+    /// Evicts that connection of an owner whose client has paused for the longest time, because its memory is needed.
+    pub fn end_a_pause(&self, owner: Holder) {
+        self.0.lock().evict_oldest(Some(owner), |waiting| waiting.is_paused);
     }
 }
 
 impl LimiterState {
-    /// Evicts the connection that has waited longest among those that `may_go`; false if none does.
-    fn evict_oldest(&mut self, may_go: impl Fn(&Waiting) -> bool) -> bool {
-        let waiting = self
-            .permits
-            .iter()
-            .filter_map(|(number, taken)| Some((taken.waiting.lock().filter(&may_go)?.since, *number)));
+    /// Evicts one of the connections that `may_go`; false if none does.
+    fn evict_oldest(&mut self, only_of: Option<Holder>, may_go: impl Fn(&Waiting) -> bool) -> bool {
+        let mut counts = BTreeMap::<Holder, usize>::new();
+        self.permits.values().for_each(|taken| *counts.entry(taken.owner.get()).or_default() += 1);
+        let count_of = |owner: Holder| counts.get(&owner).copied().unwrap_or(0);
+        let waiting = self.permits.iter().filter_map(|(number, taken)| {
+            let since = taken.waiting.lock().filter(&may_go)?.since;
+            let owner = taken.owner.get();
+            only_of.is_none_or(|wanted| wanted == owner).then_some((Reverse(count_of(owner)), since, *number))
+        });
         // Free the permit at once, because many connections may be accepted before the evicted one's task runs again.
-        let evicted = waiting.min().and_then(|(_, number)| self.permits.remove(&number));
+        let evicted = waiting.min().and_then(|(.., number)| self.permits.remove(&number));
         evicted.inspect(|taken| taken.evicted.notify_one()).is_some()
     }
 }
@@ -96,6 +119,10 @@ impl Permit {
     /// The client has stopped reading its response at `now`.
     pub fn pauses(&self, now: Instant) {
         *self.taken.waiting.lock() = Some(Waiting { since: now, is_paused: true });
+    }
+
+    pub fn belongs_to(&self, owner: Holder) {
+        self.taken.owner.set(owner);
     }
 
     /// The client is being served.
@@ -134,6 +161,7 @@ mod tests {
 
     use super::ConnectionLimiter;
     use crate::clock::Instant;
+    use crate::fair_budget::Holder;
 
     #[test]
     fn the_one_that_waited_longest_goes_and_the_busy_stay() {
@@ -160,11 +188,25 @@ mod tests {
         busy.works();
         later.pauses(Instant(6));
         paused.pauses(Instant(5));
-        limiter.end_a_pause();
+        limiter.end_a_pause(Holder::Unknown);
         let is_gone = |permit: &super::Permit| permit.evicted().now_or_never().is_some();
         assert_eq!([&idle, &paused, &later, &busy].map(is_gone), [false, true, false, false]);
         later.works();
-        limiter.end_a_pause();
+        limiter.end_a_pause(Holder::Unknown);
         assert!(!is_gone(&later));
+    }
+
+    #[test]
+    fn owner_with_the_most_connections_loses_one_first() {
+        let limiter = ConnectionLimiter::new(3);
+        let permits = [0, 1, 2].map(|time| limiter.enter(Instant(time)).unwrap());
+        permits.iter().zip([7, 8, 8].map(Holder::Tenant)).for_each(|(permit, owner)| permit.belongs_to(owner));
+        permits[0].pauses(Instant(0));
+        limiter.end_a_pause(Holder::Tenant(8));
+        let _new = limiter.enter(Instant(3));
+        assert_eq!(
+            permits.each_ref().map(|permit| limiter.0.lock().permits.contains_key(&permit.number)),
+            [true, false, true]
+        );
     }
 }

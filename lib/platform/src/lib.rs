@@ -19,6 +19,7 @@ pub mod buffer;
 pub mod clock;
 pub mod connection_limiter;
 pub mod disk;
+pub mod fair_budget;
 pub mod fault;
 pub mod hardware;
 pub mod injected;

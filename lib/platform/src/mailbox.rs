@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
 
 /// A closure for the receiving reactor to run. It gets that reactor's `Platform` as `dyn Any`, because `Platform` is
 /// built on this module.
@@ -30,7 +31,10 @@ pub(crate) struct Mailbox {
 struct MessageQueue {
     messages: Vec<Message>,
     receiver: Option<Waker>,
-    is_thread_running: bool,
+    /// `None` while the thread is parked, and for a simulated reactor.
+    running_since: Option<Instant>,
+    /// For how long the thread has run before that.
+    busy: Duration,
     is_closed: bool,
 }
 
@@ -44,11 +48,15 @@ impl Mailbox {
             return;
         }
         queue.messages.push(message);
-        if queue.is_thread_running { self.is_wake_due.store(true, Ordering::Relaxed) } else { wake(queue) }
+        if queue.running_since.is_some() { self.is_wake_due.store(true, Ordering::Relaxed) } else { wake(queue) }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.lock().messages.len()
+    }
+
+    pub(crate) fn busy_time(&self) -> Duration {
+        self.lock().busy_time()
     }
 
     pub(crate) fn close(&self) {
@@ -61,6 +69,12 @@ impl Mailbox {
 
     fn lock(&self) -> MutexGuard<'_, MessageQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl MessageQueue {
+    fn busy_time(&self) -> Duration {
+        self.busy + self.running_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 
@@ -110,7 +124,8 @@ pub(crate) fn after_poll() {
 pub(crate) fn before_park() {
     with_own(|mailbox| {
         let mut queue = mailbox.lock();
-        queue.is_thread_running = false;
+        queue.busy = queue.busy_time();
+        queue.running_since = None;
         if !queue.messages.is_empty() {
             wake(queue);
         }
@@ -119,7 +134,7 @@ pub(crate) fn before_park() {
 
 /// Called by the runtime.
 pub(crate) fn after_unpark() {
-    with_own(|mailbox| mailbox.lock().is_thread_running = true);
+    with_own(|mailbox| mailbox.lock().running_since = Some(Instant::now()));
 }
 
 fn with_own(look: impl FnOnce(&Mailbox)) {

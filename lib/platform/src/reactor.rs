@@ -72,6 +72,11 @@ impl Reactor {
         self.0.len()
     }
 
+    /// For how long its thread has not been waiting for work. A simulated reactor is never busy.
+    pub fn busy_time(&self) -> std::time::Duration {
+        self.0.busy_time()
+    }
+
     /// Takes no more messages. The thread of a started reactor then drops its tasks and ends.
     pub fn end(&self) {
         self.0.close();

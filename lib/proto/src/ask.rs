@@ -11,6 +11,7 @@ use crate::bucket_snapshot::{AskBucketSnapshots, AskDiff, CloneRow, DiffPage, Sn
 use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::event::{AskEvents, EventQueueRow, EventRow};
 use crate::export::{AskExports, ExportTotals, ListedExport, NvmePort, ReportConnections};
+use crate::ledger::{AskLedger, LedgerPage};
 use crate::members::{self, AskSafety, PlanView};
 use crate::meta::ChunkEntry;
 use crate::operations::Ask;
@@ -26,11 +27,12 @@ use crate::sealing::SealingRow;
 use crate::site::query::SiteView;
 use crate::site::questions::AskSite;
 use crate::space::{AskReclaim, AskToCompact, ReclaimView};
+use crate::tenant::{Allowance, AskSuspension, ReportDemand};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
 use crate::volume::{
-    AskNumbered, AskSnapshots, AskVolumeChunks, AskVolumes, AskWatch, SnapshotRow, VolumeChunk, VolumeRow,
+    AskAlias, AskNumbered, AskSnapshots, AskVolumeChunks, AskVolumes, AskWatch, SnapshotRow, VolumeChunk, VolumeRow,
 };
 
 /// A query that knows the type of its answer.
@@ -156,6 +158,9 @@ single_answers! {
     ExportConnections(ReportConnections) -> deleted_exports: Vec<u64>;
     CountExports -> export_totals: Option<ExportTotals>;
     NvmePorts -> nvme_ports: Vec<NvmePort>;
+    Allowances(ReportDemand) -> allowances: Vec<Allowance>;
+    IsInForce(AskSuspension) -> is_in_force: bool;
+    Ledger(AskLedger) -> ledger: Option<LedgerPage>;
     // The numbers of the volumes that have a snapshot of this name.
     SnapshotsNamed(AskBucket) -> volume_numbers: Vec<u64>;
     Account(AskAccount) -> account: Option<AccountPage>;
@@ -191,6 +196,8 @@ single_answers! {
 struct_answers! {
     /// At most one of the lists has a row.
     NumberedVolume(AskNumbered) -> VolumeOrTrashed { volumes: Vec<VolumeRow>, trashed_volumes: Vec<TrashedVolumeRow> }
+    /// The volumes that have the alias, those in the trash last, and whether any volume has come from the alias's cluster.
+    AliasedVolume(AskAlias) -> AliasView { volume_numbers: Vec<u64>, is_cluster_known: bool }
     Bucket(AskBucket) -> BucketView { bucket: Option<BucketRow>, settings: Vec<SettingEntry>, is_site_own: bool }
     /// An object, its blobs in the order of its body, and the chunks that those name, each once. A file of a tree has
     /// its first pieces in `tree` in place of `blobs`. A data key comes only on request.
@@ -358,6 +365,14 @@ pub struct View {
     health: Option<Box<HealthView>>,
     #[prost(bool, tag = "121")]
     is_site_own: bool,
+    #[prost(message, repeated, tag = "140")]
+    allowances: Vec<Allowance>,
+    #[prost(bool, tag = "141")]
+    is_in_force: bool,
+    #[prost(message, optional, boxed, tag = "142")]
+    ledger: Option<Box<LedgerPage>>,
+    #[prost(bool, tag = "143")]
+    is_cluster_known: bool,
 }
 
 impl View {

@@ -86,6 +86,14 @@ pub struct Quota {
     /// Current and old versions together.
     #[prost(uint64, tag = "2")]
     pub objects: u64,
+    /// This and the rest are only for accounts, since feature level 32.
+    #[prost(uint64, tag = "3")]
+    pub requests_per_s: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes_per_s: u64,
+    /// Only [`crate::tenant::SuspendAccount`] changes it.
+    #[prost(bool, tag = "5")]
+    pub is_suspended: bool,
 }
 
 /// The usage of a flat bucket, of the unfinished uploads of a tree, or of the flat buckets of an account that has a quota.

@@ -36,10 +36,12 @@
 //! | 28 | a seal without a shard to spare keeps the other shards as bad ones; a disk can be slow by design; repair's share of the disks' time is a setting |
 //! | 29 | a chunk whose unacknowledged end has lost its only shards is shortened |
 //! | 30 | aged chunks are compressed; sessions record the level that their program knows |
+//! | 31 | sectors of the Raft log have stamps; every mount reserves locks; buckets are indexed by account |
+//! | 32 | accounts have rate limits and can be suspended; usage has a ledger; volumes keep their claims and their ids in other clusters |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 31;
+pub const CURRENT: u64 = 32;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -169,5 +171,11 @@ pub const RECALLABLE_LOCKS: u64 = 31;
 pub const WRITES_WITH_ATTRIBUTES: u64 = 31;
 /// From this level on buckets are indexed by their accounts.
 pub const OWNED_BUCKETS: u64 = 31;
+/// From this level on accounts have rate limits and can be suspended, and the operator's limits of a volume bind its tenant.
+pub const TENANT_LIMITS: u64 = 32;
+/// From this level on what accounts store and transfer is recorded by the hour.
+pub const LEDGER: u64 = 32;
+/// From this level on a volume keeps its claim, its class's terms for the trash, and its ids in other clusters.
+pub const PORTABLE_CLAIMS: u64 = 32;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

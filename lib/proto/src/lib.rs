@@ -4,6 +4,7 @@
 //! for foreign bytes and never panic.
 
 pub mod account;
+pub mod alias;
 pub mod ask;
 pub mod background;
 pub mod backup;
@@ -28,6 +29,7 @@ pub mod frame;
 pub mod incarnation;
 pub mod keys;
 pub mod leader_time;
+pub mod ledger;
 pub mod level;
 pub mod lifecycle;
 pub mod listing_fields;
@@ -54,6 +56,7 @@ pub mod service;
 pub mod site;
 pub mod snapshot_request;
 pub mod space;
+pub mod tenant;
 pub mod trash;
 pub mod tree;
 mod typed_ids;

@@ -20,7 +20,7 @@ use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
-use crate::{export, remote, root_key, sealing, site, snapshot_request, space, trash, version, volume};
+use crate::{export, ledger, remote, root_key, sealing, site, snapshot_request, space, tenant, trash, version, volume};
 
 operations! {
     /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
@@ -128,7 +128,7 @@ operations! {
         UpdateObject(version::UpdateObject) = 94 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
             Bucket(body.target.bucket());
         Transition(version::Transition) = 96 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket());
-        SetQuota(bucket::SetQuota) = 92 as body => level::S3_SETTINGS, GATEWAY, ALWAYS, effects_of_quota(body);
+        SetQuota(bucket::SetQuota) = 92 as body => level_of_quota(body), GATEWAY, ALWAYS, effects_of_quota(body);
         SetClass(class::SetClass) = 97 as body
             => if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
@@ -193,6 +193,7 @@ operations! {
         FlattenVolume(volume::FlattenVolume) = 77 as body => level::FLATTEN, AND_HOSTS, ALWAYS, VolumeNamed(&body.name);
         NoteHeldBytes(volume::NoteHeldBytes) = 78 => level::TENANTS, GATEWAY, ALWAYS, NoDataset;
         NoteFormat(volume::NoteFormat) = 79 as body => level::PROVISIONING, GATEWAY, ALWAYS, Volume(body.volume());
+        NoteClaim(volume::NoteClaim) = 162 as body => level::PORTABLE_CLAIMS, GATEWAY, ALWAYS, Volume(body.volume());
         RequestSnapshots(snapshot_request::RequestSnapshots) = 160 as body => level::SITES,
             if matches!(body.step, Some(RequestStep::Confirm(_))) { AND_HOSTS } else { GATEWAY }, ALWAYS,
             if matches!(body.step, Some(RequestStep::Name(_))) { Changes::Volumes(&body.volumes) } else { NoDataset };
@@ -209,6 +210,14 @@ operations! {
         DeleteExport(export::NamedExport) = 141 => level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
         CloseExports(export::CloseExports) = 142 => level::EXPORTS, AND_HOSTS, ALWAYS, NoDataset;
         MoveExport(export::MoveExport) = 143 => level::EXPORTS, GATEWAY, ALWAYS, NoDataset;
+        // Tenants and their ledger.
+        SuspendAccount(tenant::SuspendAccount) = 190 as body => level::TENANT_LIMITS, GATEWAY, ALWAYS,
+            Accounts.mirroring(Mirrored::AccountQuota(&body.account));
+        AddTraffic(ledger::AddTraffic) = 191 => level::LEDGER, GATEWAY, GROWS, NoDataset;
+        AddStorage(ledger::AddStorage) = 192 => level::LEDGER, LEADER, GROWS, NoDataset;
+        CloseHour(ledger::NamedHour) = 193 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
+        DropHour(ledger::NamedHour) = 194 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
+
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
             => body.level(), MOUNTS, body.change.as_ref().is_some_and(Change::grows),
@@ -289,6 +298,10 @@ operations! {
         NvmePorts(AskAll) = 83 => level::EXPORTS, GATEWAY;
         NumberedVolume(volume::AskNumbered) = 84 => level::PROVISIONING, GATEWAY;
         SnapshotsNamed(query::AskBucket) = 85 => level::PROVISIONING, GATEWAY;
+        AliasedVolume(volume::AskAlias) = 86 => level::PORTABLE_CLAIMS, GATEWAY;
+        Allowances(tenant::ReportDemand) = 130 => level::TENANT_LIMITS, GATEWAY;
+        IsInForce(tenant::AskSuspension) = 131 => level::TENANT_LIMITS, GATEWAY;
+        Ledger(ledger::AskLedger) = 132 => level::LEDGER, GATEWAY;
         // Some answers hold unencrypted keys.
         Site(Box<site::questions::AskSite>) = 100 => level::SITES, GATEWAY;
         Remote(Box<remote::questions::AskRemote>) = 110 => level::REMOTES, GATEWAY;
@@ -329,6 +342,11 @@ fn changes_of_tree(body: &change::ChangeTree) -> Changes<'_> {
         Some(Change::Join(_) | Change::ReturnDelegations(_) | Change::NoteSaved(_)) => NoDataset,
         _ => Bucket(body.bucket()),
     }
+}
+
+fn level_of_quota(body: &bucket::SetQuota) -> u64 {
+    let has_rates = body.quota.requests_per_s != 0 || body.quota.bytes_per_s != 0;
+    if has_rates || body.account == tenant::NEW_ACCOUNTS { level::TENANT_LIMITS } else { level::S3_SETTINGS }
 }
 
 fn effects_of_quota(body: &bucket::SetQuota) -> Effects<'_> {

@@ -102,6 +102,7 @@ typed_ids! {
     tree::rows::SnapshotRow { tick: Tick }
     version::VersionRef { bucket: BucketId }
     version::CopyObject { bucket: BucketId }
+    volume::NoteClaim { volume: VolumeId }
     volume::NoteFormat { volume: VolumeId }
     volume::AskNumbered { volume: VolumeId }
     volume::NoteHeldBytes { volume: VolumeId }

@@ -305,6 +305,7 @@ fn golden_bytes_of_volume_rows() {
 #[test]
 fn golden_bytes_of_snapshot_rows() {
     let snapshot = SnapshotRow {
+        aliases: Vec::new(),
         number: 1,
         name: "s".into(),
         sequence: 500,
@@ -332,7 +333,7 @@ fn golden_bytes_of_snapshot_rows() {
         clean: true,
         wanted: vec!["w".into()],
         base: Some(Base { volume: 1, snapshot: 2, name: "p@s".into() }),
-        qos: Some(Qos { iops: 1, bytes: 2, burst_s: 3 }),
+        qos: Some(Qos { iops: 1, bytes: 2, burst_s: 3, ceiling: None }),
         snapshots_made: 8,
         parked: true,
         ..VolumeRow::default()

@@ -39,6 +39,11 @@ fn rows_are_pinned() {
     let retention = Retention { mode, until_ms: 5, until_clock_ms: 6, ..Retention::default() };
     assert_bytes(&proto::encode(&LockRow { retention, legal_hold: Some(false) }), "0a06 080210052006 1000");
     let usage = Usage { bytes: 1, objects: 2, old_versions: 3, delete_markers: 4 };
-    let row = UsageRow { usage, quota: Quota { bytes: 5, objects: 6 }, is_counted: true, ..UsageRow::default() };
+    let row = UsageRow {
+        usage,
+        quota: Quota { bytes: 5, objects: 6, ..Quota::default() },
+        is_counted: true,
+        ..UsageRow::default()
+    };
     assert_bytes(&proto::encode(&row), "0a08 0801100218032004 1204 08051006 1801");
 }

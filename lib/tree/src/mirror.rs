@@ -51,7 +51,7 @@ pub fn user_snapshots(tree: &Tree<'_>) -> Result<Vec<UserSnapshot>> {
             created_ms: row.created_ms,
             is_automatic: row.is_automatic,
             local: row.tick.into(),
-            size: 0,
+            ..UserSnapshot::default()
         })
         .collect())
 }

@@ -79,7 +79,6 @@ fn count_with(
             snapshot_bytes: total(|part| part.snapshot_bytes),
         };
     };
-    let is_wanted = |account: &str| only.is_none_or(|only| only == account);
     for entry in buckets {
         let is_tree = entry.bucket.kind() == BucketKind::Tree;
         if is_tree || entry.bucket.has_history {
@@ -90,9 +89,21 @@ fn count_with(
             add(&entry.bucket.owner, AccountStorage { tree_bytes, snapshot_bytes, ..AccountStorage::default() });
         }
     }
-    let mut add_volume = |VolumeRow { name, size, snapshot_bytes, .. }: VolumeRow| {
-        if is_wanted(account_of(&name)) {
-            add(account_of(&name), AccountStorage { volume_bytes: size, snapshot_bytes, ..AccountStorage::default() });
+    for_each_charged_volume(txn, only, |VolumeRow { name, size, snapshot_bytes, .. }| {
+        add(account_of(&name), AccountStorage { volume_bytes: size, snapshot_bytes, ..AccountStorage::default() });
+    })?;
+    Ok(all)
+}
+
+/// Visits the volumes of one account or of all. A deleted one that clones still need has the size 0.
+pub(crate) fn for_each_charged_volume(
+    txn: &Txn<'_>,
+    only: Option<&str>,
+    mut visit: impl FnMut(VolumeRow),
+) -> Result<(), StoreFault> {
+    let mut add_volume = |row: VolumeRow| {
+        if only.is_none_or(|only| only == account_of(&row.name)) {
+            visit(row);
         }
     };
     let volumes = keys::volume(&only.map(|account| in_account(account, "")).unwrap_or_default());
@@ -106,8 +117,7 @@ fn count_with(
             add_volume(VolumeRow { size: 0, ..row });
         }
         Ok(())
-    })?;
-    Ok(all)
+    })
 }
 
 /// Every bucket with its usage row. Clones and restores count from their first page, and buckets in the trash until they are purged.

@@ -25,6 +25,7 @@ mod exports;
 mod history;
 pub(crate) mod imports;
 mod kms;
+pub(crate) mod ledger;
 pub(crate) mod lifecycle;
 mod locks;
 mod objects;
@@ -329,6 +330,12 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::DeleteSnapshot(body) => snapshots::delete(txn, env, body)?.into(),
         Body::CloneVolume(body) => snapshots::clone(txn, env, body)?.into(),
         Body::RollBack(body) => snapshots::roll_back(txn, env, body)?.into(),
+        Body::SuspendAccount(body) => usage::suspend(txn, env, body)?.into(),
+        Body::AddTraffic(body) => ledger::add_traffic(txn, env, body)?.into(),
+        Body::AddStorage(body) => ledger::add_storage(txn, env, body)?.into(),
+        Body::CloseHour(body) => ledger::close_hour(txn, env, body)?.into(),
+        Body::DropHour(body) => ledger::drop_hour(txn, env, body)?.into(),
+        Body::NoteClaim(body) => volumes::note_claim(txn, env, body)?.into(),
         Body::SetQos(body) => volumes::set_qos(txn, env, body)?.into(),
         Body::RenameVolume(body) => volumes::rename(txn, env, body)?.into(),
         Body::WantSize(body) => volumes::want_size(txn, env, body)?.into(),

@@ -138,6 +138,7 @@ pub(super) fn freeze(
         held: None,
         pin: if name.is_empty() { Pin::Sending } else { Pin::Unpinned }.into(),
         backups: 0,
+        aliases: Vec::new(),
     };
     txn.put(keys::snapshot(row.id(), snapshot.number), &snapshot);
     Ok(snapshot)
@@ -339,7 +340,10 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied
     }
     account_quotas::charge_volume(txn, &body.name, 0, size)?;
     let provisioning = checked_provisioning(env, body.provisioning.as_ref())?;
-    let row = VolumeRow { name: body.name.clone(), size, redundancy, provisioning, ..VolumeRow::default() };
+    // Otherwise a tenant could escape the operator's limits by a clone.
+    let is_tenants_own = split_account(&parent.name).0.is_some_and(|account| account == account_of(&body.name));
+    let qos = parent.qos.and_then(|qos| qos.ceiling).filter(|_| is_tenants_own).map(Into::into);
+    let row = VolumeRow { name: body.name.clone(), size, redundancy, provisioning, qos, ..VolumeRow::default() };
     make_clone(txn, env, &parent, snapshot, row)
 }
 

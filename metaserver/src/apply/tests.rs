@@ -482,6 +482,7 @@ mod bucket_snapshots;
 mod counters;
 mod disks;
 mod imports;
+mod ledger;
 mod pages;
 mod sites;
 mod tenants;

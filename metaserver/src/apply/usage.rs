@@ -1,11 +1,13 @@
-//! The quotas of buckets, and the first count of buckets that are older than the usage table.
+//! The commands that set quotas and suspend accounts, and the first count of buckets that are older than the usage table.
 
-use proto::bucket::{CountUsage, SetQuota, Usage, UsageRow};
+use proto::bucket::{CountUsage, Quota, SetQuota, Usage, UsageRow};
 use proto::keys::{self, table};
 use proto::outcome::Progress;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, ObjectRow, PartRow, TrashRow};
+use proto::tenant::{NEW_ACCOUNTS, SuspendAccount};
 use types::ids::BucketId;
+use types::names::ROOT_ACCOUNT;
 
 use super::account_storage;
 use super::bucket_rows::{BucketRows, StoredVersion};
@@ -26,7 +28,20 @@ pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, body: &SetQuota) -> Applie
         txn.put(keys::usage(body.bucket()), &UsageRow { quota: body.quota, ..row });
         return Ok(());
     }
-    account_storage::set_quota(txn, env, &body.account, body.quota)
+    let is_suspended = quota_of(txn, &body.account)?.is_suspended;
+    account_storage::set_quota(txn, env, &body.account, Quota { is_suspended, ..body.quota })
+}
+
+pub(super) fn suspend(txn: &mut Txn<'_>, env: &Env, body: &SuspendAccount) -> Applied {
+    if ["", ROOT_ACCOUNT, NEW_ACCOUNTS].contains(&body.account.as_str()) {
+        return refuse(Refusal::Malformed, "only a tenant's account can be suspended");
+    }
+    let quota = Quota { is_suspended: body.is_suspended, ..quota_of(txn, &body.account)? };
+    account_storage::set_quota(txn, env, &body.account, quota)
+}
+
+pub(crate) fn quota_of(txn: &Txn<'_>, account: &str) -> Result<Quota, StoreFault> {
+    Ok(txn.get::<UsageRow>(&keys::account_usage(account))?.unwrap_or_default().quota)
 }
 
 pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied<Progress> {

@@ -86,7 +86,7 @@ pub(super) fn save_in_place(txn: &mut Txn<'_>, env: &Env, volume: &mut VolumeRow
 
 /// What a new volume stores of its provisioner's request.
 pub(super) fn checked_provisioning(env: &Env, given: Option<&Provisioning>) -> Applied<Option<Provisioning>> {
-    if given.is_some_and(|given| given.request.len() > PROVISIONING_REQUEST_LEN_MAX) {
+    if given.is_some_and(|given| given.request.len().max(given.claim.len()) > PROVISIONING_REQUEST_LEN_MAX) {
         let text = format!("a provisioner's request has at most {PROVISIONING_REQUEST_LEN_MAX} bytes");
         return refuse(Refusal::Malformed, text);
     }

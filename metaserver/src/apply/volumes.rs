@@ -11,8 +11,9 @@ use proto::outcome::{Outcome, PageDone};
 use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow, SessionRow};
 use proto::volume::{
-    AskVolumes, AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, NoteFormat, PurgeVolume,
-    RenameVolume, ResizeVolume, SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
+    AskVolumes, AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, Format, NoteClaim, NoteFormat,
+    Provisioning, PurgeVolume, Qos, RenameVolume, ResizeVolume, SetQos, TakeChunks, VolumeChunkRow, VolumeRow,
+    WantSize,
 };
 use types::ids::{ChunkId, Partition, SessionId, VolumeId};
 use types::volume::{SIZE_MAX, account_of};
@@ -54,6 +55,16 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
     txn.put(keys::volume(&row.name), &row);
     txn.put_bytes(keys::volume_number(env.partition, VolumeId(id)), row.name.clone().into_bytes());
     Ok(row)
+}
+
+/// A volume that no provisioner has made may hold data, so it is never formatted.
+pub(super) fn note_claim(txn: &mut Txn<'_>, env: &Env, body: &NoteClaim) -> Applied {
+    let mut row = numbered(txn, env, body.volume())?;
+    let present = row.provisioning.unwrap_or(Provisioning { format: Format::Done.into(), ..Provisioning::default() });
+    row.provisioning = checked_provisioning(env, Some(&Provisioning { claim: body.claim.clone(), ..present }))?;
+    row.aliases = body.alias.into_iter().fold(row.aliases, proto::alias::with_first);
+    save(txn, env, &mut row);
+    Ok(())
 }
 
 pub(super) fn note_format(txn: &mut Txn<'_>, env: &Env, body: &NoteFormat) -> Applied<VolumeRow> {
@@ -168,7 +179,13 @@ pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Appli
 
 pub(super) fn set_qos(txn: &mut Txn<'_>, env: &Env, body: &SetQos) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
-    row.qos = body.qos;
+    row.qos = match row.qos.and_then(|qos| qos.ceiling).filter(|_| body.keeps_ceiling) {
+        None => body.qos,
+        Some(ceiling) if ceiling.allows(body.qos.unwrap_or_default()) => {
+            body.qos.map(|qos| Qos { ceiling: Some(ceiling), ..qos })
+        }
+        Some(_) => return refuse(Refusal::VolumeBusy, "the operator has set tighter limits"),
+    };
     save(txn, env, &mut row);
     Ok(row)
 }

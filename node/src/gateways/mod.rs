@@ -22,11 +22,13 @@ use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
 use client::object::Objects;
+use client::usage_reports::UsageReports;
 use client::volume::{
     MaintenanceConfig, VolumeContext, start_detach_retries, start_idle_maintenance, start_snapshot_meter,
 };
 use platform::Platform;
 use platform::net::Listener;
+use platform::reactor::Reactor;
 use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use platform::tls::ServerTls;
@@ -92,6 +94,19 @@ pub fn objects(
 ) -> Objects {
     let config = BlobConfig::new(policy, replicas);
     Objects::new(meta.clone(), chunks.writer.clone(), chunks.reader.clone(), row, config)
+}
+
+/// Makes the limits of accounts bind on this reactor and the `others`, and counts their requests.
+pub fn meter_accounts(meta: &MetaClient, others: &[Reactor]) -> UsageReports {
+    let reactors = [meta.platform().reactor()].into_iter().chain(others).cloned().collect();
+    UsageReports::start(meta, reactors, (memory::shares().bodies / 2) as usize)
+}
+
+/// Commits the last counts of a process that stops. They are lost if the other nodes have stopped first.
+pub async fn commit_last_counts(platform: &Platform, reports: &UsageReports) {
+    if !matches!(platform.clock().timeout(LAST_COUNTS, reports.commit_traffic()).await, Ok(Ok(()))) {
+        tracing::info!("the requests of the last minute are not in the ledger");
+    }
 }
 
 /// The volume registry of one reactor; `owner` names this process to others.
@@ -168,7 +183,8 @@ pub fn spawn_nvme(
     stop: &Stop,
 ) -> String {
     let address = listener.local_addr();
-    let connections_max = descriptors::nvme_connections(nvme::server::CONNECTIONS_MAX, limits.nbd);
+    let wanted = nvme::server::CONNECTIONS_MAX.min(memory::shares().connections.saturating_mul(2));
+    let connections_max = descriptors::nvme_connections(wanted, limits.nbd);
     let serving = nvme::server::serve(listener, public_address, registries.clone(), connections_max, stop.clone());
     registries.meta().platform().tasks().spawn(serving);
     address
@@ -215,6 +231,8 @@ pub async fn spawn_s3(
     Ok(gateway)
 }
 
+/// How long a stop waits for the commit of its counts.
+const LAST_COUNTS: Duration = Duration::from_millis(500);
 /// The grace period for requests in flight at shutdown.
 const LAST_REQUESTS: Duration = Duration::from_secs(25);
 

@@ -111,11 +111,12 @@ impl ClientStack {
         let peers = self.meta.peers().share();
         let name = self.meta.name().to_owned();
         let addresses = self.meta.addresses();
+        let tenants = self.meta.tenants().clone();
         let cache = self.chunks.reader.cache().clone();
         let make_objects = self.objects.for_other_reactor();
         let first = Remote::new(self.meta.platform(), self.meta.clone());
         let build = move |platform: &Platform| {
-            let meta = MetaClient::new(peers.on(platform), &name, addresses);
+            let meta = MetaClient::with_tenants(peers.on(platform), &name, addresses, tenants);
             meta.peers().register_local(&address, handler.at_home(platform));
             let chunks = ChunkLayer::with_cache(&meta, cache);
             let objects = make_objects(meta.clone(), chunks.writer.clone(), chunks.reader.clone());

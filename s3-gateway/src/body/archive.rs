@@ -6,7 +6,7 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use rpc::budget::{Budget, Share};
+use platform::fair_budget::{FairBudget, Holder, Portion};
 
 use crate::errors::{Code, S3Error, S3Result};
 
@@ -23,14 +23,15 @@ const SNAPPY: &[u8] = b"\xff\x06\0\0sNaPpY";
 /// The bytes of an archive so far.
 pub struct ArchiveBuffer {
     bytes: Vec<u8>,
-    budget: Budget,
-    shares: Vec<Share>,
+    budget: FairBudget,
+    holder: Holder,
+    shares: Vec<Portion>,
 }
 
 pub struct Archive {
     /// Its files and directories, in their order. Links and devices are left out.
     pub members: Vec<Member>,
-    _shares: Vec<Share>,
+    _shares: Vec<Portion>,
 }
 
 pub struct Member {
@@ -42,8 +43,8 @@ pub struct Member {
 }
 
 impl ArchiveBuffer {
-    pub fn new(budget: Budget) -> ArchiveBuffer {
-        ArchiveBuffer { bytes: Vec::new(), budget, shares: Vec::new() }
+    pub fn new(budget: FairBudget, holder: Holder) -> ArchiveBuffer {
+        ArchiveBuffer { bytes: Vec::new(), budget, holder, shares: Vec::new() }
     }
 
     pub fn push(&mut self, piece: &[u8]) -> S3Result<()> {
@@ -52,7 +53,7 @@ impl ArchiveBuffer {
             return Err(too_large());
         }
         while self.shares.len() * STEP < len {
-            self.shares.push(self.budget.take(STEP).ok_or(Code::SlowDown)?);
+            self.shares.push(self.budget.try_take(self.holder, STEP).ok_or(Code::SlowDown)?);
         }
         self.bytes.extend_from_slice(piece);
         Ok(())
@@ -60,7 +61,7 @@ impl ArchiveBuffer {
 
     /// Decompresses and parses the archive, which takes too long for a reactor.
     pub fn finish(self) -> S3Result<Archive> {
-        let ArchiveBuffer { bytes, budget, mut shares } = self.decompressed()?;
+        let ArchiveBuffer { bytes, budget, holder, mut shares } = self.decompressed()?;
         let bytes = Bytes::from(bytes);
         let mut members = Vec::new();
         for entry in tar::Archive::new(&bytes[..]).entries().map_err(unreadable)? {
@@ -70,7 +71,7 @@ impl ArchiveBuffer {
             }
             let records =
                 member.records.iter().map(|record @ (name, value)| size_of_val(record) + name.len() + value.len());
-            shares.push(budget.take(member.path.len() + records.sum::<usize>()).ok_or(Code::SlowDown)?);
+            shares.push(budget.try_take(holder, member.path.len() + records.sum::<usize>()).ok_or(Code::SlowDown)?);
             members.push(member);
         }
         Ok(Archive { members, _shares: shares })
@@ -78,9 +79,9 @@ impl ArchiveBuffer {
 
     fn decompressed(self) -> S3Result<ArchiveBuffer> {
         if self.bytes.starts_with(GZIP) {
-            ArchiveBuffer::new(self.budget).filled(flate2::read::MultiGzDecoder::new(&self.bytes[..]))
+            ArchiveBuffer::new(self.budget, self.holder).filled(flate2::read::MultiGzDecoder::new(&self.bytes[..]))
         } else if self.bytes.starts_with(SNAPPY) {
-            ArchiveBuffer::new(self.budget).filled(snap::read::FrameDecoder::new(&self.bytes[..]))
+            ArchiveBuffer::new(self.budget, self.holder).filled(snap::read::FrameDecoder::new(&self.bytes[..]))
         } else {
             Ok(self)
         }
@@ -132,7 +133,7 @@ fn unreadable(_: io::Error) -> S3Error {
 mod tests {
     use std::io::Write;
 
-    use rpc::budget::Budget;
+    use platform::fair_budget::{FairBudget, Holder};
 
     use super::{Archive, ArchiveBuffer};
     use crate::errors::Code;
@@ -145,8 +146,8 @@ mod tests {
         builder.into_inner().unwrap()
     }
 
-    fn read(bytes: &[u8], budget: &Budget) -> Result<Archive, Code> {
-        let mut buffer = ArchiveBuffer::new(budget.clone());
+    fn read(bytes: &[u8], budget: &FairBudget) -> Result<Archive, Code> {
+        let mut buffer = ArchiveBuffer::new(budget.clone(), Holder::Operator);
         buffer.push(bytes).and_then(|()| buffer.finish()).map_err(|error| error.code)
     }
 
@@ -155,8 +156,8 @@ mod tests {
         let mut encoder = snap::write::FrameEncoder::new(Vec::new());
         encoder.write_all(&packed(&vec![7; 300_000])).unwrap();
         let compressed = encoder.into_inner().unwrap();
-        assert_eq!(read(&compressed, &Budget::new(200_000)).err(), Some(Code::SlowDown));
-        let budget = Budget::new(500_000);
+        assert_eq!(read(&compressed, &FairBudget::new(200_000)).err(), Some(Code::SlowDown));
+        let budget = FairBudget::new(500_000);
         assert_eq!(read(&compressed, &budget).unwrap().members[0].content, vec![7; 300_000]);
         assert_eq!(budget.used(), 0);
     }
@@ -165,7 +166,8 @@ mod tests {
     fn a_cut_archive_never_yields_part_of_a_file() {
         let whole = packed(&[7; 600]);
         for len in 0..whole.len() {
-            let members = read(&whole[..len], &Budget::new(1 << 20)).map(|archive| archive.members).unwrap_or_default();
+            let members =
+                read(&whole[..len], &FairBudget::new(1 << 20)).map(|archive| archive.members).unwrap_or_default();
             assert!(members.iter().all(|member| member.content.len() == 600), "{len}");
         }
     }

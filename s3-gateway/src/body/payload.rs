@@ -129,15 +129,22 @@ impl Payload {
         self.signed_sha256.as_deref()
     }
 
+    /// The decoded bytes so far.
+    pub fn received(&self) -> u64 {
+        self.len - self.left
+    }
+
     /// Trailing headers, names in lower case; complete after `next` gave `None`.
     pub fn trailers(&self) -> &[(String, String)] {
         &self.trailers
     }
 
     pub async fn next(&mut self) -> S3Result<Option<Bytes>> {
+        std::future::poll_fn(|context| self.incoming.meter.poll_turn(context)).await?;
         loop {
             if let Some(piece) = self.ready.pop_front() {
                 let len = piece.len() as u64;
+                self.incoming.meter.with(|request| request.transfer(len, 0));
                 self.left = self.left.checked_sub(len).ok_or_else(|| self.incomplete(self.len - self.left + len))?;
                 return Ok(Some(piece));
             }

@@ -14,12 +14,15 @@ use http::{HeaderValue, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
+use crate::meter::RequestMeter;
+
 /// The bytes that a client sends after the head.
 pub struct RequestBody {
     incoming: Incoming,
     /// `Incoming` reports its end only if its length was declared.
     is_ended: bool,
     is_abandoned: Rc<Cell<bool>>,
+    pub meter: RequestMeter,
 }
 
 /// Outlives a [`RequestBody`], to tell whether it was read to its end.
@@ -35,7 +38,7 @@ impl RequestBody {
 
 impl From<Incoming> for RequestBody {
     fn from(incoming: Incoming) -> RequestBody {
-        RequestBody { incoming, is_ended: false, is_abandoned: Rc::default() }
+        RequestBody { incoming, is_ended: false, is_abandoned: Rc::default(), meter: RequestMeter::default() }
     }
 }
 

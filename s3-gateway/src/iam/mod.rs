@@ -104,7 +104,9 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     let clock = gateway.platform.clock();
     let patience = gateway.config.body_timeout();
     let len = decoded_len(&parts.headers, &SignedPayload::Unsigned)?.unwrap_or(0);
-    let _reservation = gateway.reserve_incoming(len)?;
+    let meter = body.meter.clone();
+    meter.admit(gateway.tenant("")).await?;
+    let _reservation = gateway.reserve_incoming(meter.holder(), len.min(BODY_LEN_MAX as u64))?;
     let reading = Payload::form(&gateway.platform, body, len, patience).collect(BODY_LEN_MAX, Code::ValidationError);
     let (body, _) = clock.timeout(patience, reading).await.map_err(|_| Code::RequestTimeout)??;
     let parameters = Parameters::parse(parts.uri.query().unwrap_or(""), &body)?;
@@ -126,6 +128,7 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
         let hash = hex_encode(&sha256(&body));
         request.identity =
             gateway.verifier.authenticate_query(parts, &hash, request.now_ms, &gateway.directory).await?.identity;
+        meter.admit(gateway.tenant(&request.identity.user)).await?;
         request.refresh_identity().await?;
     }
     Ok(request)

@@ -97,6 +97,7 @@ async fn assume_role(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<(
 async fn assume_with_web_identity(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<()> {
     let wanted = RoleRequest::read(request).await?;
     let holder = WebIdentity::verify(request, &wanted.account).await?;
+    request.gateway.tenant(&wanted.account.row.name).require_active(request.gateway.platform.clock()).await?;
     let caller = Caller::Federated(holder.provider.arn.clone());
     let tags = holder.session_tags()?;
     let role = wanted.authorize(&caller, "sts:AssumeRoleWithWebIdentity", &holder.trust_keys(), &tags)?;

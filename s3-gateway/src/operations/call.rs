@@ -7,12 +7,13 @@ use std::rc::Rc;
 use client::object::api::{BucketInfo, WriteConditions};
 use client::object::metadata::ObjectMeta;
 use http::request::Parts;
+use platform::fair_budget::{Holder, Portion};
 use policy::principal::AccountId;
+use proto::lock::{DAY_MS, LockMode};
 use proto::migration::Imported;
 use proto::remote::replication::REPLICATION_HEADER;
-use rpc::budget::Share;
 use s3_client::xml::read::{self, Element, Limits};
-use types::names::{BucketName, ObjectKey};
+use types::names::{BucketName, ObjectKey, ROOT_ACCOUNT};
 
 use crate::access_log::record::LoggedDeletion;
 use crate::accounts::peer::Peer;
@@ -25,6 +26,7 @@ use crate::body::request_body::RequestBody;
 use crate::config::Dialect;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
+use crate::meter::RequestMeter;
 use crate::protocol::minio;
 use crate::protocol::target::RequestTarget;
 
@@ -38,7 +40,8 @@ pub struct Call {
     /// Its body until a handler takes it.
     pub incoming: Option<RequestBody>,
     /// Memory set aside for the body.
-    pub reservation: Option<Share>,
+    pub reservation: Option<Portion>,
+    pub meter: RequestMeter,
     /// What a DeleteObjects has done, for the access log.
     pub deletions: Vec<LoggedDeletion>,
 }
@@ -55,7 +58,17 @@ impl Call {
         let gateway = gateway.clone();
         let parts = Rc::new(parts);
         let need = Rc::new(need);
-        Call { gateway, parts, target, caller, need, incoming: None, reservation: None, deletions: Vec::new() }
+        Call {
+            gateway,
+            parts,
+            target,
+            caller,
+            need,
+            incoming: None,
+            reservation: None,
+            meter: RequestMeter::default(),
+            deletions: Vec::new(),
+        }
     }
 
     /// Gives access to the required permissions, for a handler that finds condition keys in the body before it opens
@@ -91,6 +104,18 @@ impl Call {
         let is_console = self.parts.extensions.get::<SessionKey>().is_some();
         let is_replication = self.parts.headers.contains_key(REPLICATION_HEADER);
         if is_console || is_replication { Dialect::Aws } else { self.gateway.config.compatibility }
+    }
+
+    /// Refuses a lock by which a tenant would bind the operator for longer than the configuration allows.
+    pub fn require_lockable_for(&self, mode: LockMode, lasts_ms: u64) -> S3Result<()> {
+        let binds = mode == LockMode::Compliance && self.caller.identity.user != ROOT_ACCOUNT && !self.is_import();
+        match self.gateway.config.tenant_compliance_max_days {
+            Some(days) if binds && lasts_ms > days.saturating_mul(DAY_MS) => {
+                let why = format!("The operator allows a retention in compliance mode for at most {days} days.");
+                Err(S3Error::new(Code::InvalidRetentionPeriod, why))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub fn peer(&self) -> Peer {
@@ -141,12 +166,12 @@ impl Call {
 
     /// `bucket`, if the caller has these rights there. Cached policies may allow it.
     pub async fn authorize(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
-        self.authorizer(bucket, need).open().await
+        self.charged(self.authorizer(bucket, need).open().await?).await
     }
 
     /// Like `authorize`, but with the bucket's current settings and the caller's current rights instead of cached ones.
     pub async fn authorize_current(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
-        self.authorizer(bucket, need).open_current().await
+        self.charged(self.authorizer(bucket, need).open_current().await?).await
     }
 
     /// Checks a request that is about no existing bucket: it lists buckets, or creates the one with this name.
@@ -159,12 +184,27 @@ impl Call {
         self.authorizer(bucket.clone(), self.need.clone()).allows(need, Some(object))
     }
 
+    /// Charges an anonymous request to the owner of the bucket that has allowed it.
+    async fn charged(&self, bucket: BucketInfo) -> S3Result<BucketInfo> {
+        if self.meter.holder() == Holder::Unknown {
+            Box::pin(self.meter.admit(self.gateway.tenant(&bucket.owner))).await?;
+        }
+        if bucket.owner != self.caller.identity.user && self.target.bucket.as_deref() == Some(bucket.name.as_str()) {
+            self.meter.name_bucket(&bucket.name);
+        }
+        Ok(bucket)
+    }
+
     fn authorizer(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> RequestAuthorizer {
         RequestAuthorizer::new(&self.gateway, &self.parts, &self.caller, bucket, need)
     }
 
     async fn own_bucket(&self) -> S3Result<BucketInfo> {
-        self.find_bucket(&self.bucket_name()?, self.header("x-amz-expected-bucket-owner")?).await
+        let bucket = self.find_bucket(&self.bucket_name()?, self.header("x-amz-expected-bucket-owner")?).await?;
+        if bucket.owner == self.caller.identity.user {
+            self.meter.name_bucket(&bucket.name);
+        }
+        Ok(bucket)
     }
 
     /// Looks a bucket up and checks its expected owner, which may be given as an account name or an account id.
@@ -204,7 +244,7 @@ impl Call {
         let incoming = self.incoming.take().ok_or_else(|| S3Error::from(Code::InternalError))?;
         let idle = self.gateway.config.body_timeout();
         let payload = Payload::new(&self.gateway.platform, incoming, &self.parts.headers, signed, len, idle)?;
-        self.reservation = Some(self.gateway.reserve_incoming(len)?);
+        self.reservation = Some(self.gateway.reserve_incoming(self.meter.holder(), len)?);
         let received = &mut self.gateway.metrics.lock().received_bytes;
         *received = received.saturating_add(len);
         Ok(payload)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use client::blob::reader::BlobReader;
 use futures_util::stream::{self, Stream};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use rpc::budget::Share;
+use platform::fair_budget::Portion;
 use s3_client::xml::write::Writer;
 use telemetry::audit::trail::PendingRecord;
 use types::ids::RequestId;
@@ -37,7 +37,7 @@ pub type DelayedDocument = Pin<Box<dyn Stream<Item = Bytes>>>;
 /// The bytes of an object as hyper asks for them.
 pub struct ObjectStream {
     #[expect(dead_code, reason = "memory is set aside while it lives")]
-    reservation: Share,
+    reservation: Portion,
     pub(crate) pieces: Pin<Box<dyn Stream<Item = Result<Bytes, BodyAborted>>>>,
     pub(crate) left: u64,
 }
@@ -104,7 +104,7 @@ impl Reply {
 
 impl ObjectStream {
     /// `first` has been read already; `left` counts it and all that follow.
-    pub fn new(first: Bytes, reader: BlobReader, left: u64, reservation: Share) -> ObjectStream {
+    pub fn new(first: Bytes, reader: BlobReader, left: u64, reservation: Portion) -> ObjectStream {
         let rest = stream::unfold(Some(reader), |reader| async move {
             let mut reader = reader?;
             match reader.next().await {

@@ -32,6 +32,8 @@ use super::watch::{Tracked, Watch, WatchedStream};
 use crate::accounts::peer::Peer;
 use crate::body::request_body::RequestBody;
 use crate::gateway::Gateway;
+use crate::meter::RequestMeter;
+use crate::protocol::operation::Operation;
 use crate::protocol::reply::{Reply, ReplyBody};
 
 /// The longest head, and the largest single read of a body, in bytes.
@@ -46,6 +48,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LINGER_MAX: usize = 4 << 20;
 /// The longest time for which bytes after such an unparsable head are discarded.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+/// So many bytes of a listing take about as much work as a small request.
+const DOCUMENT_BYTES_AS_REQUEST: u64 = 4 << 10;
 /// At shutdown, a keep-alive client has this long to send one more request, whose response closes the connection.
 /// Closing between requests could cut off one in transit.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
@@ -135,7 +139,13 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
     let _ = gateway.platform.clock().timeout(LINGER_TIMEOUT, rest).await;
 }
 
-pub async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<RequestBody>) -> Response<OutgoingBody> {
+pub async fn answer(
+    gateway: Rc<Gateway>,
+    watch: Rc<Watch>,
+    mut request: Request<RequestBody>,
+) -> Response<OutgoingBody> {
+    let meter = RequestMeter::new(gateway.platform.clock(), &watch.permit);
+    request.body_mut().meter = meter.clone();
     let request_id = gateway.next_request_id();
     let mut tracked = Tracked::start(&gateway, &watch, request_id, &request);
     let is_head = request.method() == Method::HEAD;
@@ -157,11 +167,25 @@ pub async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Req
     if unasked || outcome.is_unasked || gateway.stop.is_begun() {
         reply.headers.insert(hyper::header::CONNECTION, hyper::header::HeaderValue::from_static("close"));
     }
-    finish(&gateway, reply, request_id, tracked)
+    match &reply.body {
+        // An error is sent at once, also to a suspended account.
+        _ if !reply.status.is_success() => meter.end(),
+        ReplyBody::Whole(document) if outcome.operation != Operation::GetObject.name() => {
+            meter.with(|request| request.add_work(document.len() as u64 / DOCUMENT_BYTES_AS_REQUEST));
+        }
+        _ => {}
+    }
+    finish(&gateway, reply, request_id, tracked, meter)
 }
 
-fn finish(gateway: &Gateway, reply: Reply, request_id: RequestId, tracked: Tracked) -> Response<OutgoingBody> {
-    let mut response = Response::new(OutgoingBody { body: reply.body, tracked });
+fn finish(
+    gateway: &Gateway,
+    reply: Reply,
+    request_id: RequestId,
+    tracked: Tracked,
+    meter: RequestMeter,
+) -> Response<OutgoingBody> {
+    let mut response = Response::new(OutgoingBody::new(reply.body, tracked, meter));
     *response.status_mut() = reply.status;
     *response.headers_mut() = reply.headers;
     let headers = response.headers_mut();

@@ -51,7 +51,9 @@ pub(super) async fn post(
     if len > BODY_MAX + FORM_LEN_MAX {
         return Err(Code::EntityTooLarge.into());
     }
-    let held_for_fields = gateway.reserve_incoming(len.min(form::FIELDS_LEN_MAX as u64))?;
+    let meter = progress.meter.clone();
+    meter.admit(gateway.tenant("")).await?;
+    let held_for_fields = gateway.reserve_incoming(meter.holder(), len.min(form::FIELDS_LEN_MAX as u64))?;
     let body = progress.incoming.take().ok_or(Code::InternalError)?;
     let idle = gateway.config.body_timeout();
     let mut payload = Payload::form(&gateway.platform, body, len, idle);
@@ -86,7 +88,9 @@ pub(super) async fn post(
     let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, &gateway.directory).await?;
     progress.identify(&caller);
     drop(held_for_fields);
-    let reservation = gateway.reserve_incoming(len)?;
+    meter.admit(gateway.tenant(&caller.identity.user)).await?;
+    meter.with(|request| request.transfer(payload.received(), 0));
+    let reservation = gateway.reserve_incoming(meter.holder(), len)?;
     let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned();
     // From here on the form stands for the headers of a PUT.
     let sent = std::mem::replace(&mut parts.headers, as_headers(&fields)?);
@@ -103,7 +107,7 @@ pub(super) async fn post(
     headers::refuse_unimplemented(&parts.headers)?;
     misplaced::refuse(Operation::PutObject, &parts, &target)?;
     let need = permissions::of_request(Operation::PutObject, &target, &parts.headers, now_ms);
-    let mut call = Call { reservation: Some(reservation), ..Call::new(gateway, parts, target, caller, need) };
+    let mut call = Call { reservation: Some(reservation), meter, ..Call::new(gateway, parts, target, caller, need) };
     let upload = Upload { payload, reader, first };
     post::object(&mut call, upload, policy.as_ref(), &fields, &host)
         .await

@@ -7,6 +7,7 @@ use crate::access_log::record::AccessRecord;
 use crate::authentication::Authenticated;
 use crate::body::request_body::RequestBody;
 use crate::errors::S3Result;
+use crate::meter::RequestMeter;
 use crate::operations::call::Call;
 use crate::operations::object::copy;
 use crate::protocol::reply::Reply;
@@ -18,6 +19,7 @@ pub(super) struct Progress {
     pub incoming: Option<RequestBody>,
     pub cors: Option<http::HeaderMap>,
     pub audit: AuditNote,
+    pub meter: RequestMeter,
     pub record: Option<Box<AccessRecord>>,
 }
 

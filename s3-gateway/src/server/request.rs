@@ -53,6 +53,7 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
         operation: "Unknown",
         resource: parts.uri.path().to_owned(),
         access_key: None,
+        meter: incoming.meter.clone(),
         incoming: Some(incoming),
         cors: None,
         audit: AuditNote::of(&parts),
@@ -134,6 +135,7 @@ async fn try_handle(
     let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
     let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
     progress.identify(&caller);
+    progress.meter.admit(gateway.tenant(&caller.identity.user)).await?;
     if let Some(reply) = other_apis::refuse_s3_control(&parts, &progress.audit, request_id) {
         return Ok(reply);
     }
@@ -150,6 +152,7 @@ async fn try_handle(
     honoured.inspect_err(|_| progress.resource = target.resource())?;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
     let mut call = Call::new(gateway, parts, target, caller, need);
+    call.meter = progress.meter.clone();
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
         progress.note_copy_source(&call);
         Box::pin(copy::state_source(&mut call)).await;

@@ -43,7 +43,7 @@ pub struct Watch {
     stalled: Cell<Option<Instant>>,
     /// It has stalled long enough to be evictable.
     is_paused: Cell<bool>,
-    pub permit: Permit,
+    pub permit: Rc<Permit>,
 }
 
 impl Watch {
@@ -54,7 +54,7 @@ impl Watch {
             since: Cell::new(now),
             stalled: Cell::new(None),
             is_paused: Cell::new(false),
-            permit,
+            permit: Rc::new(permit),
         }
     }
 

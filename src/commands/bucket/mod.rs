@@ -6,6 +6,7 @@ pub mod flags;
 pub mod snapshots;
 pub mod trash;
 pub mod usage;
+pub mod usage_report;
 
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use types::size::format_size;
 /// `bixi quota`.
 #[derive(Subcommand)]
 pub enum QuotaCommand {
-    /// Limit what a bucket or an account may store; a limit that is not given stays
+    /// Limit what a bucket or an account may store, and an account's rates; a limit that is not given stays
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
@@ -23,6 +23,12 @@ pub enum QuotaCommand {
         /// The most objects, old versions included (0: no limit)
         #[arg(long, value_name = "N", group = "limit")]
         objects: Option<u64>,
+        /// For an account: the most requests a second, on all nodes and protocols together (0: no limit)
+        #[arg(long, value_name = "N", group = "limit", conflicts_with = "bucket")]
+        requests: Option<u64>,
+        /// For an account: the most bytes a second, in and out together (0: no limit)
+        #[arg(long, value_name = "SIZE", group = "limit", conflicts_with = "bucket", value_parser = types::size::parse_size)]
+        bandwidth: Option<u64>,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -45,6 +51,9 @@ pub struct QuotaHolder {
     /// The account, with all its buckets and volumes; of the root account only the flat buckets
     #[arg(long, value_name = "NAME")]
     pub account: Option<String>,
+    /// The accounts that are made from now on
+    #[arg(long)]
+    pub default: bool,
 }
 
 /// Runs `bixi usage`.
@@ -64,18 +73,40 @@ pub async fn show(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let mut rows: Vec<_> = report.accounts.iter().flat_map(account_rows).chain(buckets).collect();
     rows.sort_by(|left, right| left[0].cmp(&right[0]));
     let mut text = table(&["ACCOUNT", "BUCKET", "USED", "OBJECTS", "OLD VERSIONS", "QUOTA"], &rows);
+    text.extend(report.default_quota.map(|quota| format!("\nNew accounts get this quota: {}\n", limits(&quota))));
     text.extend(report.space.map(|space| format!("\n{}", crate::commands::cluster::space::as_table(&space))));
     print_bytes(text.as_bytes())
 }
 
 /// Runs `bixi quota`.
 pub async fn quota(platform: Platform, command: QuotaCommand) -> Result<(), Failure> {
-    let (of, bytes, objects, change) = match command {
-        QuotaCommand::Set { of, bytes, objects, change } => (of, bytes, objects, change),
-        QuotaCommand::Clear { of, change } => (of, Some(0), Some(0), change),
+    let (of, wanted, change) = match command {
+        QuotaCommand::Set { of, bytes, objects, requests, bandwidth, change } => {
+            (of, Some(SetQuota { bytes, objects, requests, bandwidth, ..SetQuota::default() }), change)
+        }
+        QuotaCommand::Clear { of, change } => (of, None, change),
     };
-    let request = SetQuota { bucket: of.bucket, account: of.account, bytes, objects, dry_run: change.dry_run };
-    let found = Admin::new(&platform, &change.access)?.call(&request).await?.body;
+    let admin = Admin::new(&platform, &change.access)?;
+    let clears = wanted.is_none();
+    let mut request = SetQuota {
+        bucket: of.bucket,
+        account: of.account,
+        default: of.default,
+        dry_run: true,
+        ..wanted.unwrap_or_default()
+    };
+    if clears {
+        // Older servers know no rates, so only those that are set are named.
+        let present = admin.call(&request).await?.body.totals;
+        [request.requests, request.bandwidth] =
+            [present.quota_requests, present.quota_bandwidth].map(|rate| (rate > 0).then_some(0));
+        [request.bytes, request.objects] = [Some(0); 2];
+    }
+    request.dry_run = change.dry_run;
+    let found = admin.call(&request).await?.body;
+    if request.default {
+        return print_change(&change, &format!("quota of new accounts: {}", limits(&found.totals)), &found);
+    }
     let used = format_size(found.quota_used_bytes.unwrap_or(found.totals.bytes));
     let name = request.bucket.or(request.account).unwrap_or_default();
     print_change(&change, &format!("quota of {name}: {}; {used} used", limits(&found.totals)), &found)
@@ -83,7 +114,7 @@ pub async fn quota(platform: Platform, command: QuotaCommand) -> Result<(), Fail
 
 /// A row for each service that the account uses. The limits stand beside the sum that they are compared with.
 fn account_rows(entry: &AccountUsage) -> Vec<Vec<String>> {
-    let AccountUsage { account, totals, tree_bytes, volume_bytes, snapshot_bytes, quota_used_bytes } = entry;
+    let AccountUsage { account, totals, tree_bytes, volume_bytes, snapshot_bytes, quota_used_bytes, suspended } = entry;
     let size_row = |what: &str, bytes: u64| {
         vec![account.clone(), what.to_owned(), format_size(bytes), "-".to_owned(), "-".to_owned(), "-".to_owned()]
     };
@@ -94,6 +125,9 @@ fn account_rows(entry: &AccountUsage) -> Vec<Vec<String>> {
         ],
         None => vec![row(account, "(all flat buckets)".into(), totals)],
     };
+    if *suspended {
+        rows[0][1] += " (suspended)";
+    }
     let others =
         [("(all trees)", tree_bytes), ("(all volumes)", volume_bytes), ("(only in snapshots)", snapshot_bytes)];
     rows.extend(others.into_iter().filter(|(_, bytes)| **bytes > 0).map(|(what, bytes)| size_row(what, *bytes)));
@@ -112,10 +146,12 @@ fn row(account: &str, bucket: String, totals: &Totals) -> Vec<String> {
 }
 
 fn limits(totals: &Totals) -> String {
-    match (totals.quota_bytes, totals.quota_objects) {
-        (0, 0) => "none".into(),
-        (bytes, 0) => format_size(bytes),
-        (0, objects) => format!("{objects} objects"),
-        (bytes, objects) => format!("{}, {objects} objects", format_size(bytes)),
-    }
+    let all = [
+        (totals.quota_bytes, format_size(totals.quota_bytes)),
+        (totals.quota_objects, format!("{} objects", totals.quota_objects)),
+        (totals.quota_requests, format!("{} requests/s", totals.quota_requests)),
+        (totals.quota_bandwidth, format!("{}/s", format_size(totals.quota_bandwidth))),
+    ];
+    let set = Vec::from_iter(all.into_iter().filter(|(limit, _)| *limit > 0).map(|(_, text)| text));
+    if set.is_empty() { "none".into() } else { set.join(", ") }
 }

@@ -1,5 +1,6 @@
 //! `bixi key`, `user` and `policy`.
 
+pub mod account;
 pub mod flags;
 pub mod key;
 pub mod policy;

@@ -130,8 +130,15 @@ async fn make_clone(
         Some(DatasetKind::Volume) => {
             let from = dataset.name.clone();
             let snapshot = state.snapshot.clone();
-            let request =
-                CloneVolume { from, snapshot, name, size: 0, redundancy: String::new(), provisioning_request: None };
+            let request = CloneVolume {
+                from,
+                snapshot,
+                name,
+                size: 0,
+                redundancy: String::new(),
+                provisioning_request: None,
+                trash: None,
+            };
             let clone = admin.call(&request).await?.body;
             print_result(change.output, &clone, &format!("cloned {source} to {}", clone.name))
         }

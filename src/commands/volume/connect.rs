@@ -22,6 +22,7 @@ use types::ids::ClusterId;
 use types::volume::{parse_id, split_snapshot, without_snapshot};
 
 use super::flags::{ConnectArgs, DisconnectArgs};
+use super::persistence::{self, Persistence};
 use crate::host;
 
 /// How long to wait for the cluster to notice that a host has disconnected. A node keeps a volume attached for a second
@@ -32,6 +33,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// A volume or snapshot, and what this machine has of it.
 struct Presence {
     found: FoundVolume,
+    serial: String,
     /// The export that was made for this machine.
     export: Option<Export>,
     subsystems: Vec<Subsystem>,
@@ -54,8 +56,8 @@ impl Presence {
                 && export.volume.as_deref().and_then(snapshot_of) == snapshot_of(name)
         };
         let export = found.held_exports.iter().find(is_own).cloned();
-        let subsystems = sysfs::of_serial(&names::serial(ClusterId(cluster), VolumeTarget { volume, snapshot }));
-        Ok(Presence { found, export, subsystems })
+        let serial = names::serial(ClusterId(cluster), VolumeTarget { volume, snapshot });
+        Ok(Presence { found, export, subsystems: sysfs::of_serial(&serial), serial })
     }
 
     /// The export, if the kernel is connected to it.
@@ -88,12 +90,28 @@ impl Presence {
 
 pub async fn connect(platform: &Platform, args: &ConnectArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &args.change.access)?;
+    let persistence = args.persistent.then(|| Persistence::prepare(args)).transpose()?;
     let holder = holder(platform).await;
     let presence = Presence::find(&admin, &args.name, &holder).await?;
+    if let Some(expected) = args.serial.as_ref().filter(|expected| **expected != presence.serial) {
+        let name = &args.name;
+        return Err(Failure::conflict(format!(
+            "{name} is now another volume than {expected}; disconnect it, and connect the one that you want"
+        )));
+    }
     let (export, device) = match presence.connected() {
         Some(export) => (export.id.clone(), repair(platform, &admin, args, export).await?),
         None => connect_anew(platform, &admin, args, &holder).await?,
     };
+    if let Some(persistence) = persistence {
+        if args.change.dry_run {
+            return end_dry_run(args.change.output, &format!("{} would be connected at each boot", args.name));
+        }
+        let unit = persistence.install(args, &presence.serial)?;
+        eprintln!(
+            "bixi: note: {unit} connects it at each boot; in fstab, name its file system by UUID, with _netdev,nofail"
+        );
+    }
     let controllers = sysfs::of_export(&export).map(|subsystem| subsystem.controllers).unwrap_or_default();
     let live = Vec::from_iter(controllers.iter().filter(|one| one.is_live).filter_map(|one| one.address));
     if live.len() < PATHS {
@@ -194,13 +212,20 @@ pub async fn disconnect(
         return drop_device(platform, Path::new(name), *force, change).await;
     }
     let admin = Admin::new(platform, &change.access)?;
-    let Presence { export, subsystems, .. } = Presence::find(&admin, name, &holder(platform).await).await?;
+    let presence = Presence::find(&admin, name, &holder(platform).await).await;
+    for serial in persistence::made_for(name, change).iter().filter(|_| !change.dry_run) {
+        if presence.as_ref().map_or_else(Failure::is_not_found, |presence| presence.serial != *serial) {
+            persistence::remove(serial)?;
+            eprintln!("bixi: note: the unit for a former volume of this name is removed");
+        }
+    }
+    let Presence { export, subsystems, serial, .. } = presence?;
     // An export that has clients but no path from this machine belongs to another machine of the same name.
     let export =
         export.filter(|export| export.connections.is_empty() || subsystems.iter().any(|one| one.export == export.id));
     let id = export.map(|export| export.id);
     let result = json!({ "schema": 1, "name": name, "export": id });
-    if id.is_none() && subsystems.is_empty() {
+    if id.is_none() && subsystems.is_empty() && !persistence::exists(&serial) {
         return print_result(change.output, &result, &format!("{name} is not connected to this machine"));
     }
     if change.dry_run {
@@ -214,6 +239,7 @@ pub async fn disconnect(
         }
         on_own_thread(platform, move || subsystem.flush_unused()).await?;
     }
+    persistence::remove(&serial)?;
     remove(platform, &admin, subsystems, id.as_deref()).await?;
     print_result(change.output, &result, &format!("disconnected {name}"))
 }
@@ -233,6 +259,7 @@ async fn drop_device(platform: &Platform, device: &Path, force: bool, change: &C
         return end_dry_run(change.output, &format!("{shown} would be disconnected"));
     }
     let export = subsystem.export.clone();
+    persistence::remove(&subsystem.serial)?;
     on_own_thread(platform, move || subsystem.disconnect()).await?;
     let text = format!("disconnected {shown}; bixi export delete {export} removes its export");
     print_result(change.output, &json!({ "schema": 1, "name": device, "export": export }), &text)

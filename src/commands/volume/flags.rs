@@ -189,6 +189,8 @@ pub enum VolumeCommand {
     Attach(AttachArgs),
     /// Make a volume a block device of this machine, by NVMe/TCP to three nodes; prints the device. Needs root
     Connect(ConnectArgs),
+    /// Make a volume a claim in Kubernetes: prints the manifests for kubectl apply
+    Claim(ClaimArgs),
     /// Remove the block device of `connect`, and its export
     Disconnect(DisconnectArgs),
     /// Write a snapshot to a file, or what has changed since an earlier one
@@ -220,9 +222,42 @@ pub struct ConnectArgs {
     /// Authenticate by DH-HMAC-CHAP too, which the kernel must support
     #[arg(long)]
     pub chap: bool,
+    /// Connect it again at each boot, by a unit of systemd that keeps a copy of the credentials; disconnect ends that
+    #[arg(long)]
+    pub persistent: bool,
+    /// Refuse a volume whose device would have another serial number, because the name has passed to it
+    #[arg(long)]
+    pub serial: Option<String>,
     /// This machine's addresses as the nodes see them; by default found by connecting. May be repeated
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     pub from: Vec<Network>,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// `bixi volume claim`.
+#[derive(Args, Clone, Debug)]
+pub struct ClaimArgs {
+    /// The volume, which must belong to the CSI driver's account
+    pub name: String,
+    /// The claim's name; by default the one that the volume has had, or else the volume's own
+    #[arg(long, value_name = "NAME")]
+    pub claim: Option<String>,
+    /// The claim's namespace; by default the one that the volume has had, or else `default`
+    #[arg(long, value_name = "NAME")]
+    pub namespace: Option<String>,
+    /// Pods get a raw block device; otherwise the volume must hold ext4 or XFS
+    #[arg(long)]
+    pub block: bool,
+    /// The claim's StorageClass, which must allow expansion for the claim to grow
+    #[arg(long, value_name = "NAME", default_value = "bixi-block")]
+    pub storage_class: String,
+    /// The CSI driver's name
+    #[arg(long, value_name = "NAME", default_value = "csi.bixi")]
+    pub driver_name: String,
+    /// The volumeHandle of a PersistentVolume whose volume is gone; this volume takes its place
+    #[arg(long, value_name = "HANDLE")]
+    pub handle: Option<String>,
     #[command(flatten)]
     pub change: ChangeArgs,
 }

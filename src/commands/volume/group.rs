@@ -64,8 +64,12 @@ pub async fn run(platform: &Platform, command: GroupCommand) -> Result<(), Failu
         GroupCommand::Snapshot { snapshot, change } => {
             let (name, snapshot) =
                 snapshot.split_once('@').ok_or_else(|| Failure::usage("name the snapshot as GROUP@SNAPSHOT"))?;
-            let request =
-                TakeGroupSnapshot { name: name.to_owned(), snapshot: snapshot.to_owned(), dry_run: change.dry_run };
+            let request = TakeGroupSnapshot {
+                name: name.to_owned(),
+                volumes: Vec::new(),
+                snapshot: snapshot.to_owned(),
+                dry_run: change.dry_run,
+            };
             let group = Admin::new(platform, &change.access)?.call(&request).await?.body;
             report(&change, &group, ["take", "took"], &format!("snapshot {} of group", printable(snapshot)))
         }

@@ -408,6 +408,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
                 redundancy,
                 cipher: cipher.to_owned(),
                 provisioning_request: None,
+                trash: None,
                 no_compression: false,
             })
             .await?;

@@ -6,6 +6,8 @@ pub mod connect;
 pub mod flags;
 mod group;
 pub mod image;
+mod manifests;
+mod persistence;
 pub mod trash;
 
 use admin_api::routes::Request;
@@ -47,6 +49,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
                         redundancy,
                         cipher: cipher.to_owned(),
                         provisioning_request: None,
+                        trash: None,
                         no_compression,
                     };
                     print_usage(
@@ -127,6 +130,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
             change_volume(&platform, &request, &[Check::Volume(&name)], "detached", &text, &change).await.map(drop)
         }
         VolumeCommand::Attach(args) => attach::run(&platform, &args).await,
+        VolumeCommand::Claim(args) => manifests::run(&platform, args).await,
         VolumeCommand::Connect(args) => connect::connect(&platform, &args).await,
         VolumeCommand::Disconnect(args) => connect::disconnect(&platform, &args).await,
         VolumeCommand::Export(args) => image::export(&platform, &args).await,
@@ -171,6 +175,7 @@ async fn clone(
         size,
         redundancy: redundancy.to_owned(),
         provisioning_request: None,
+        trash: None,
     };
     let checks = [Check::Snapshot(volume, snapshot), Check::Free(name)];
     print_usage(
@@ -286,8 +291,9 @@ async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
     if args.output == Output::Json {
         return print_json(&found.json);
     }
+    let has_claims = found.volumes.iter().any(|one| claim_of(one).is_some());
     let rows = found.volumes.iter().map(|one| {
-        vec![
+        let cells = [
             one.name.clone(),
             format_size(one.size),
             format_size(one.used),
@@ -296,11 +302,17 @@ async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
             or_dash(&one.attached_by),
             or_dash(&one.cloned_from),
             iso8601(one.created_ms),
-        ]
+        ];
+        cells.into_iter().chain(has_claims.then(|| or_dash(&claim_of(one)))).collect()
     });
     let rows: Vec<Vec<String>> = rows.collect();
-    let heads = ["VOLUME", "SIZE", "USED", "REDUNDANCY", "ENCRYPTION", "ATTACHED BY", "CLONED FROM", "CREATED"];
+    let mut heads = vec!["VOLUME", "SIZE", "USED", "REDUNDANCY", "ENCRYPTION", "ATTACHED BY", "CLONED FROM", "CREATED"];
+    heads.extend(has_claims.then_some("CLAIM"));
     print_bytes(table(&heads, &rows).as_bytes())
+}
+
+fn claim_of(volume: &Volume) -> Option<String> {
+    volume.provisioning.as_ref()?.claim.clone()
 }
 
 async fn status(platform: &Platform, name: &str, args: &ReadArgs) -> Result<(), Failure> {
@@ -322,6 +334,7 @@ async fn status(platform: &Platform, name: &str, args: &ReadArgs) -> Result<(), 
     print_line(&format!("attached by  {}", or_dash(&volume.attached_by)))?;
     print_line(&format!("cloned from  {}", base(volume)))?;
     print_line(&format!("limits       {}", limits(volume.qos.iops, volume.qos.bytes, volume.qos.burst_s)))?;
+    claim_of(volume).iter().try_for_each(|claim| print_line(&format!("claim        {claim}")))?;
     print_line(&format!("created      {}", iso8601(volume.created_ms)))?;
     client_setup::for_volume(volume).iter().try_for_each(|line| print_line(line))?;
     let rows = found.snapshots.iter().map(|SnapshotUsage { snapshot: one, unique }| {

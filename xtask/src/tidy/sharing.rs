@@ -17,6 +17,8 @@ const PLACES: &[&str] = &[
     "chunkserver/src/service.rs",
     "client/src/chunk/cache.rs",
     "client/src/lookups.rs",
+    "client/src/tenants/registry.rs",
+    "client/src/tenants/tenant.rs",
     "s3-gateway/src/body/hashing.rs",
     "s3-gateway/src/gateway.rs",
     "s3-gateway/src/accounts/directory.rs",

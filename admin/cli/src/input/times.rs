@@ -20,7 +20,12 @@ impl Moment {
 }
 
 pub fn moment(text: &str) -> Result<Moment, &'static str> {
-    let found = parse_rfc3339(text.trim()).map(Moment::UnixMs).or_else(|| period_ms(text).ok().map(Moment::AgoMs));
+    // The parser would take 30 February for a day of March.
+    let is_real_day = |day: &str| parse_rfc3339(day).is_some_and(|ms| s3_client::dates::iso8601(ms).starts_with(day));
+    let found = parse_rfc3339(text.trim())
+        .filter(|_| text.trim().get(..10).is_some_and(is_real_day))
+        .map(Moment::UnixMs)
+        .or_else(|| period_ms(text).ok().map(Moment::AgoMs));
     found.ok_or(
         "expected a time with its zone, like 2026-03-01T10:40:00Z or 2026-03-01T18:40:00+08:00, or a period, like 2h",
     )

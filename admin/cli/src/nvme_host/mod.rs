@@ -20,7 +20,7 @@ pub fn obstacles() -> Vec<&'static str> {
     if is_root && !has_module() {
         let _ = Command::new("modprobe").arg("nvme-tcp").output();
     }
-    let has_multipath = sysfs::attribute(Path::new("/sys/module/nvme_core/parameters"), "multipath") == "Y";
+    let has_multipath = has_multipath(|name| sysfs::attribute(Path::new("/sys/module/nvme_core/parameters"), name));
     let checks = [
         (is_root, "it needs root: use sudo"),
         (has_module(), "the kernel module nvme-tcp is not loaded: install it, and run modprobe nvme-tcp"),
@@ -38,4 +38,32 @@ pub async fn on_own_thread<T: Send + 'static>(
     let started = platform.blocking_pool().start_thread("bixi-device", move || _ = send.send(work()));
     started.map_err(|error| Failure::caused("cannot start a thread", &error))?;
     result.await.expect("a panic on that thread ends the process")
+}
+
+/// Judges by the parameters of `nvme_core`. Where multipath cannot be switched off, as in RHEL 10, only `iopolicy` shows it. If not
+/// even `io_timeout` can be read, nothing speaks against trying.
+fn has_multipath(parameter: impl Fn(&str) -> String) -> bool {
+    match parameter("multipath").as_str() {
+        "" => !parameter("iopolicy").is_empty() || parameter("io_timeout").is_empty(),
+        value => value != "N",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn multipath_is_recognized_without_its_parameter() {
+        for (multipath, iopolicy, expected) in
+            [("Y", "numa", true), ("N", "numa", false), ("", "numa", true), ("", "", false)]
+        {
+            let parameter = |name: &str| match name {
+                "multipath" => multipath.to_owned(),
+                "iopolicy" => iopolicy.to_owned(),
+                _ => "30".to_owned(),
+            };
+            assert_eq!(has_multipath(parameter), expected, "{multipath:?} and {iopolicy:?}");
+        }
+    }
 }

@@ -175,6 +175,18 @@ export interface AccountUsage {
   snapshot_bytes: number;
   quota_used_bytes: number;
   quota_bytes: number;
+  quota_requests?: number;
+  quota_bandwidth?: number;
+  suspended?: boolean;
+}
+
+export type Consumption = Record<"byte_hours" | "requests" | "bytes_in" | "bytes_out", number>;
+
+export interface UsageLine extends Consumption {
+  time_ms: number | null;
+  account: string;
+  kind: "bucket" | "volume" | "account" | null;
+  resource: string | null;
 }
 
 export interface Trashed {
@@ -185,7 +197,7 @@ export interface Trashed {
 
 export interface Volume {
   /** Only if a provisioner has made it. */
-  provisioning?: object;
+  provisioning?: { claim?: string | null };
   name: string;
   account: string;
   size: number;

@@ -1,13 +1,22 @@
 import { Choice } from "../components/Fields";
 import { language, theme } from "../state/preferences";
-import { t } from "../text/sentences";
+import { loadSentences, t } from "../text/sentences";
+
+const chosenLanguage = {
+  get value() {
+    return language.value;
+  },
+  set value(wanted) {
+    void loadSentences(wanted);
+  },
+};
 
 export function Preferences() {
   return (
     <div class="preferences">
       <Choice
         label={t("language")}
-        model={language}
+        model={chosenLanguage}
         options={[
           ["en", "English"],
           ["zh", "中文"],

@@ -1,4 +1,4 @@
-// The seven pages, in the order of the menu.
+// The pages, in the order of the menu.
 
 import type { ComponentType } from "preact";
 import { AccessPage } from "../pages/access/AccessPage";
@@ -7,6 +7,7 @@ import { FilesPage } from "../pages/files/FilesPage";
 import { MachinesPage } from "../pages/machines/MachinesPage";
 import { ObjectsPage } from "../pages/objects/ObjectsPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
+import { UsagePage } from "../pages/usage/UsagePage";
 import { VolumesPage } from "../pages/volumes/VolumesPage";
 import { may } from "../state/connection";
 import { route } from "../state/route";
@@ -26,6 +27,7 @@ export const PAGES: Page[] = [
   { name: "machines", View: MachinesPage, isAllowed: () => may("GET /v1/machines") },
   { name: "access", View: AccessPage, isAllowed: () => may("GET /v1/access") },
   { name: "activity", View: ActivityPage, isAllowed: () => may("POST /v1/events") || may("POST /v1/audit") },
+  { name: "usage", View: UsagePage, isAllowed: () => may("POST /v1/usage/report") },
 ];
 
 export function currentPage(): Page | undefined {

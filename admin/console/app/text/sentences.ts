@@ -1,20 +1,23 @@
 // The catalog of sentences, which the server shares with the command line. The console's own begin with `ui.`.
 
+import { signal } from "@preact/signals";
 import type { Sentence } from "../api/types";
 import { language } from "../state/preferences";
 import { format } from "./format";
 
-const catalog: Record<string, { en: string; zh: string }> = {};
+const catalog = signal<Record<string, string>>({});
 
-export async function loadSentences() {
-  Object.assign(catalog, await (await fetch("/console/sentences.json")).json());
+/** Only the reader's language is loaded. It changes once its sentences are there. */
+export async function loadSentences(wanted = language.value) {
+  catalog.value = (await (await fetch(`/console/sentences.${wanted}.json`)).json()) as Record<string, string>;
+  language.value = wanted;
 }
 
 /** A sentence of the server in the reader's language. One that the catalog lacks stays English. */
 export function say({ code, values = {}, text }: Sentence): string {
   const fill = (_: string, name: string, kind = "text") =>
     kind === "sentence" ? say(values[name] as Sentence) : format(kind, values[name]);
-  return catalog[code]?.[language.value].replace(/\{(\w+)(?::([^}]+))?\}/g, fill) ?? text;
+  return catalog.value[code]?.replace(/\{(\w+)(?::([^}]+))?\}/g, fill) ?? text;
 }
 
 /** One of the console's own sentences. */
@@ -23,5 +26,5 @@ export function t(key: string, values?: Record<string, unknown>): string {
 }
 
 export function hasSentence(key: string): boolean {
-  return `ui.${key}` in catalog;
+  return `ui.${key}` in catalog.value;
 }

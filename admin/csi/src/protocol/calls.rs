@@ -47,6 +47,7 @@ macro_rules! calls {
 pub enum Service {
     Identity,
     Controller,
+    GroupController,
     Node,
 }
 
@@ -63,6 +64,14 @@ calls! {
     Controller / ControllerExpandVolume(ControllerExpand),
     Controller / CreateSnapshot(CreateSnapshot),
     Controller / DeleteSnapshot(Id),
+    Controller / ListVolumes(ListRequest),
+    Controller / ListSnapshots(ListRequest),
+    Controller / GetCapacity(GetCapacity),
+    Controller / ControllerModifyVolume(ModifyVolume),
+    GroupController / GroupControllerGetCapabilities(Empty),
+    GroupController / CreateVolumeGroupSnapshot(CreateGroupSnapshot),
+    GroupController / DeleteVolumeGroupSnapshot(NamedGroupSnapshot),
+    GroupController / GetVolumeGroupSnapshot(NamedGroupSnapshot),
     Node / NodeGetCapabilities(Empty),
     Node / NodeGetInfo(Empty),
     Node / NodeStageVolume(NodeStage),

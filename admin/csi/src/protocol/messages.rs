@@ -17,22 +17,33 @@ pub mod access_mode {
 
 pub mod plugin_capability {
     pub const CONTROLLER_SERVICE: i32 = 1;
+    pub const GROUP_CONTROLLER_SERVICE: i32 = 3;
     pub const ONLINE_EXPANSION: i32 = 1;
 }
 
 pub mod controller_capability {
     pub const CREATE_DELETE_VOLUME: i32 = 1;
     pub const PUBLISH_UNPUBLISH_VOLUME: i32 = 2;
+    pub const LIST_VOLUMES: i32 = 3;
+    pub const GET_CAPACITY: i32 = 4;
     pub const CREATE_DELETE_SNAPSHOT: i32 = 5;
+    pub const LIST_SNAPSHOTS: i32 = 6;
     pub const CLONE_VOLUME: i32 = 7;
     pub const PUBLISH_READONLY: i32 = 8;
     pub const EXPAND_VOLUME: i32 = 9;
+    pub const LIST_VOLUMES_PUBLISHED_NODES: i32 = 10;
+    pub const MODIFY_VOLUME: i32 = 14;
+}
+
+pub mod group_capability {
+    pub const GROUP_SNAPSHOTS: i32 = 1;
 }
 
 pub mod node_capability {
     pub const STAGE_UNSTAGE_VOLUME: i32 = 1;
     pub const GET_VOLUME_STATS: i32 = 2;
     pub const EXPAND_VOLUME: i32 = 3;
+    pub const VOLUME_CONDITION: i32 = 4;
 }
 
 pub mod unit {
@@ -256,6 +267,8 @@ pub struct Snapshot {
     pub creation_time: Option<Timestamp>,
     #[prost(bool, tag = "5")]
     pub ready_to_use: bool,
+    #[prost(string, tag = "6")]
+    pub group_snapshot_id: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -322,6 +335,8 @@ pub struct VolumeAtPath {
 pub struct VolumeStats {
     #[prost(message, repeated, tag = "1")]
     pub usage: Vec<Usage>,
+    #[prost(message, optional, tag = "2")]
+    pub volume_condition: Option<VolumeCondition>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -347,4 +362,115 @@ pub struct NodeExpand {
     pub capacity_range: Option<CapacityRange>,
     #[prost(string, tag = "4")]
     pub staging_target_path: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct VolumeCondition {
+    #[prost(bool, tag = "1")]
+    pub abnormal: bool,
+    #[prost(string, tag = "2")]
+    pub message: String,
+}
+
+/// The request for a list of volumes or of snapshots.
+#[derive(Clone, PartialEq, Message)]
+pub struct ListRequest {
+    /// 0 means all.
+    #[prost(int32, tag = "1")]
+    pub max_entries: i32,
+    #[prost(string, tag = "2")]
+    pub starting_token: String,
+    /// This and the next only for snapshots.
+    #[prost(string, tag = "3")]
+    pub source_volume_id: String,
+    #[prost(string, tag = "4")]
+    pub snapshot_id: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ListedVolumes {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: Vec<ListedVolume>,
+    #[prost(string, tag = "2")]
+    pub next_token: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ListedVolume {
+    #[prost(message, optional, tag = "1")]
+    pub volume: Option<Volume>,
+    #[prost(message, optional, tag = "2")]
+    pub status: Option<PublishedNodes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct PublishedNodes {
+    #[prost(string, repeated, tag = "1")]
+    pub node_ids: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ListedSnapshots {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: Vec<CreatedSnapshot>,
+    #[prost(string, tag = "2")]
+    pub next_token: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct GetCapacity {
+    #[prost(message, repeated, tag = "1")]
+    pub volume_capabilities: Vec<VolumeCapability>,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub parameters: BTreeMap<String, String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct AvailableCapacity {
+    #[prost(int64, tag = "1")]
+    pub bytes: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ModifyVolume {
+    #[prost(string, tag = "1")]
+    pub volume_id: String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub mutable_parameters: BTreeMap<String, String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct CreateGroupSnapshot {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, repeated, tag = "2")]
+    pub source_volume_ids: Vec<String>,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub parameters: BTreeMap<String, String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct NamedGroupSnapshot {
+    #[prost(string, tag = "1")]
+    pub group_snapshot_id: String,
+    #[prost(string, repeated, tag = "2")]
+    pub snapshot_ids: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct FoundGroupSnapshot {
+    #[prost(message, optional, tag = "1")]
+    pub group_snapshot: Option<GroupSnapshot>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct GroupSnapshot {
+    #[prost(string, tag = "1")]
+    pub group_snapshot_id: String,
+    #[prost(message, repeated, tag = "2")]
+    pub snapshots: Vec<Snapshot>,
+    #[prost(message, optional, tag = "3")]
+    pub creation_time: Option<Timestamp>,
+    #[prost(bool, tag = "4")]
+    pub ready_to_use: bool,
 }

@@ -42,6 +42,7 @@ impl Handle<CreateKey> for AdminCall {
                 format!("this name has the account id of {}; take another", twin.user),
             ));
         }
+        self.give_default_quota(&user).await?;
         let key = self.objects().accounts().create_access_key(&user).await.map_err(object_error)?;
         Ok(CreatedKey { user: key.user, access_key: key.access_key, secret_key: key.secret_key.expose().clone() })
     }

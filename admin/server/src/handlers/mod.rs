@@ -17,6 +17,7 @@ mod exports;
 mod jobs;
 mod keys;
 mod kms;
+mod ledger;
 mod maintenance;
 mod metadata;
 mod migration;
@@ -33,12 +34,15 @@ mod site_roles;
 mod site_status;
 mod space;
 mod status;
+mod suspension;
 mod tree_mounts;
 mod tree_paths;
 mod trees;
 mod usage;
+mod volume_claims;
 mod volume_data;
 mod volume_groups;
+mod volume_limits;
 mod volume_trash;
 mod volumes;
 
@@ -59,6 +63,8 @@ use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
+use client::usage_reports::UsageReports;
+use crypto::secret::Secret;
 use http::HeaderMap;
 use mirror::context::SiteContext;
 use node::gateways::credentials::CredentialsFiles;
@@ -80,6 +86,7 @@ use telemetry::audit_log::readers::LogReaders;
 use super::metrics::process::ReactorReport;
 use super::monitor::Monitor;
 use super::monitor::reporter::{Reporter, ServerParts};
+use crate::ledger::archive::LedgerArchive;
 use crate::listener::api::{AdminApi, Admitted, Dispatch};
 use crate::listener::console::Console;
 use crate::listener::tls::AdminTls;
@@ -114,6 +121,11 @@ pub struct AdminParts {
     pub monitor: Rc<Monitor>,
     pub site: Rc<SiteContext>,
     pub drill_port: DrillPort,
+    pub usage_reports: UsageReports,
+    /// Only the operator learns the names of tenants and of what they own, and the paths of disks.
+    pub is_private: bool,
+    /// The bearer token with which a scraper gets all metrics although the port is private.
+    pub metrics_token: Option<Secret<String>>,
     /// The client stacks of reactors 1 and up.
     pub others: Vec<Remote<ClientStack>>,
 }
@@ -129,6 +141,7 @@ impl AdminParts {
         self.spawn_reporter(listener.local_addr());
         platform.spawn_worker(self.credentials.clone());
         platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
+        platform.spawn_worker(LedgerArchive::new(objects));
         let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
         ::remotes::leasing::start(&backups, ::remotes::remote::times::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());

@@ -40,6 +40,7 @@ impl Handle<GetOverview> for AdminCall {
         if !self.caller.is_root {
             overview.site = None;
             overview.space = None;
+            overview.safe.details.retain(|_| !self.parts.is_private);
             overview.full.details.retain(|detail| !capacity::is_for_operators(detail));
             (overview.findings, overview.work, overview.slowest_disk, overview.fast.details) = Default::default();
         }

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use admin_api::body::Text;
-use admin_api::error::ApiResult;
+use admin_api::error::{ApiError, ApiResult};
 use admin_api::process::{GetLiveness, GetMetrics, GetReadiness, ListTasks, Readiness, Task, TaskList};
 use admin_api::routes::Handle;
+use crypto::hash::constant_time_eq;
 use futures_util::future::{join_all, join3};
 use node::gateways::reactors::ClientStack;
 
 use super::AdminCall;
-use crate::metrics::cluster;
 use crate::metrics::process::{self, ReactorReport};
 use crate::metrics::text::Page;
+use crate::metrics::{cluster, private};
 
 /// The longest that a metrics scrape waits for a leader, because its other metrics matter most during an outage.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,10 +49,12 @@ impl Handle<ListTasks> for AdminCall {
 impl Handle<GetMetrics> for AdminCall {
     async fn handle(&self, _: GetMetrics) -> ApiResult<Text> {
         let clock = self.meta().platform().clock();
+        let shows_names = self.may_see_all_metrics()?;
         let monitor = &self.parts.monitor;
         let observed = clock.timeout(SCRAPE_TIMEOUT, monitor.current());
         let exports = clock.timeout(SCRAPE_TIMEOUT, self.exports().totals());
-        let (_, usage, exports) = join3(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report()), exports).await;
+        let usage = async { if shows_names { self.usage_report().await.ok() } else { None } };
+        let (_, usage, exports) = join3(observed, clock.timeout(SCRAPE_TIMEOUT, usage), exports).await;
         let stores = self.parts.stores.statuses(self.meta().platform());
         let volumes = self.registries().counts();
         let (reactors, stores, volumes) = join3(self.reactor_reports(), stores, volumes).await;
@@ -61,7 +64,7 @@ impl Handle<GetMetrics> for AdminCall {
         process::write_stores(&mut page, &stores);
         process::write_volumes(&mut page, &volumes);
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
-        if let Ok(Ok(usage)) = usage {
+        if let Ok(Some(usage)) = usage {
             cluster::write_usage(&mut page, usage);
         }
         if let Ok(Ok(totals)) = exports {
@@ -69,11 +72,22 @@ impl Handle<GetMetrics> for AdminCall {
         }
         let assessor = monitor.last().await.borrow();
         cluster::write(&mut page, &assessor.overview(self.now_ms()), assessor.survey());
-        Ok(Text(page.0))
+        Ok(Text(if shows_names { page.0 } else { private::without_names(&page.0) }))
     }
 }
 
 impl AdminCall {
+    /// A wrong token is an error, so that a scraper does not lose series unnoticed.
+    fn may_see_all_metrics(&self) -> ApiResult<bool> {
+        let given =
+            self.headers.get(http::header::AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        match given.zip(self.parts.metrics_token.as_ref()).filter(|_| self.parts.is_private) {
+            None => Ok(!self.parts.is_private),
+            Some((given, token)) if constant_time_eq(given, token.expose().as_bytes()) => Ok(true),
+            Some(_) => Err(ApiError::new(403, "AccessDenied", "this is not the server's BIXI_METRICS_TOKEN")),
+        }
+    }
+
     /// A reactor that hangs appears with its last report, so that sums of counters do not fall.
     async fn reactor_reports(&self) -> Vec<ReactorReport> {
         let platform = self.meta().platform();

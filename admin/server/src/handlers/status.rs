@@ -37,7 +37,7 @@ impl Handle<GetStatus> for AdminCall {
             .map(|entry| describe_disk(entry, &view, self.now_ms()))
             .collect();
         let has_chunks = view.healthy + view.crowded + view.degraded + view.lost > 0;
-        Ok(Status {
+        let status = Status {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: format!("{:016x}", meta.peers().cluster().0),
@@ -80,8 +80,17 @@ impl Handle<GetStatus> for AdminCall {
             space: self.space().await,
             compression: self.caller.is_root.then(|| super::space::describe_compression(cluster.compression(), &view)),
             disks,
-        })
+        };
+        Ok(if self.parts.is_private && !self.caller.is_root { without_places(status) } else { status })
     }
+}
+
+/// On a single machine, failure domains and the leader are named after directories too.
+fn without_places(mut status: Status) -> Status {
+    status.disks.iter_mut().for_each(|disk| (disk.path, disk.domain) = Default::default());
+    status.meta.backups.iter_mut().flatten().for_each(|backup| backup.place.clear());
+    status.meta.leader.clear();
+    status
 }
 
 fn metadata_status(view: &StatusView, incarnation: u64) -> MetadataStatus {

@@ -9,7 +9,12 @@ use admin_api::volume_data::{DATA_MAX, MapVolume, ReadVolume, VolumeMap, WriteVo
 use admin_api::volumes::NamedVolume;
 use block_gateway::device::Device;
 use block_gateway::forward::connect::connect;
+use client::tenants::registry::HostMeter;
+use client::tenants::tenant::Resource;
 use client::volume::VolumeError;
+use proto::ledger::ResourceKind;
+use s3_gateway::errors::S3Error;
+use types::volume::without_snapshot;
 
 use super::AdminCall;
 use super::errors::volume_error;
@@ -28,25 +33,55 @@ impl Handle<ReadVolume> for AdminCall {
         if len > DATA_MAX {
             return Err(ApiError::invalid(format!("at most {DATA_MAX} bytes at once")));
         }
-        Ok(Binary(self.with_device(&name, async move |device| device.read(start, len).await).await?))
+        let memory = self.meter(&name)?.memory(len as usize).await;
+        let reading = self.with_device(&name, async move |device| device.read(start, len).await);
+        Ok(Binary(memory.tie_to(self.metered(&name, 0, len, reading).await?)))
     }
 }
 
 impl Handle<ZeroVolume> for AdminCall {
     async fn handle(&self, ZeroVolume { name, start, len }: ZeroVolume) -> ApiResult<NamedVolume> {
-        self.with_device(&name, async move |device| device.clear(start, len).await).await?;
+        self.metered(&name, 0, 0, self.with_device(&name, async move |device| device.clear(start, len).await)).await?;
         Ok(NamedVolume { name })
     }
 }
 
 impl Handle<WriteVolume> for AdminCall {
     async fn handle(&self, WriteVolume { name, start, data }: WriteVolume) -> ApiResult<NamedVolume> {
-        self.with_device(&name, async move |device| device.write(start, data).await).await?;
+        let len = data.len() as u64;
+        self.metered(&name, len, 0, self.with_device(&name, async move |device| device.write(start, data).await))
+            .await?;
         Ok(NamedVolume { name })
     }
 }
 
 impl AdminCall {
+    /// What the operator reads or writes in a tenant's volume is charged to the root account.
+    fn meter(&self, name: &str) -> ApiResult<HostMeter> {
+        let resource = Resource {
+            kind: ResourceKind::Volume,
+            name: self.shown_name(without_snapshot(&self.volume(name)?)).into(),
+        };
+        let tenants = self.meta().tenants();
+        Ok(tenants.meter(tenants.account(self.own_account()), resource))
+    }
+
+    async fn metered<T>(
+        &self,
+        name: &str,
+        bytes_in: u64,
+        bytes_out: u64,
+        work: impl Future<Output = ApiResult<T>>,
+    ) -> ApiResult<T> {
+        let mut request = self.meter(name)?.begin(self.meta().platform().clock());
+        request.admit_transfer(bytes_in, bytes_out).await.map_err(S3Error::from)?;
+        work.await.inspect_err(|_| {
+            request.set_transferred(0, 0);
+            // The volume may not exist, and a client must not make any number of lines in the ledger.
+            request.resource = Resource::default();
+        })
+    }
+
     /// Runs `work` on the volume's reactor while the volume is attached, if the caller may do the route's action on it.
     async fn with_device<T, F>(
         &self,

@@ -1,6 +1,6 @@
 //! Handlers for groups of volumes. A group belongs to the account of its volumes, and an action on it needs that action on each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
@@ -9,7 +9,8 @@ use admin_api::volume_groups::{
 };
 use client::volume;
 use proto::level;
-use types::volume::account_of;
+use proto::snapshot_request::GROUP_MAX;
+use types::volume::{account_of, in_account};
 
 use super::AdminCall;
 use super::errors::volume_error;
@@ -62,8 +63,15 @@ impl Handle<DeleteVolumeGroup> for AdminCall {
 }
 
 impl Handle<TakeGroupSnapshot> for AdminCall {
-    async fn handle(&self, TakeGroupSnapshot { name, snapshot, dry_run }: TakeGroupSnapshot) -> ApiResult<VolumeGroup> {
-        let (group, volumes) = self.group(&name).await?;
+    async fn handle(
+        &self,
+        TakeGroupSnapshot { name, snapshot, dry_run, volumes }: TakeGroupSnapshot,
+    ) -> ApiResult<VolumeGroup> {
+        let (group, volumes) = match (name.is_empty(), volumes.is_empty()) {
+            (_, true) => self.group(&name).await?,
+            (true, false) => (in_account(self.own_account(), ""), self.members(&volumes).await?),
+            (false, false) => return Err(ApiError::invalid("name either a group or volumes")),
+        };
         if !dry_run {
             volume::snapshot_group(self.parts.site.volumes(), &volumes, &snapshot).await.map_err(volume_error)?;
         }
@@ -84,6 +92,21 @@ impl AdminCall {
         }
         volumes.iter().try_for_each(|name| self.require(self.action(), &volume_arn(name)))?;
         Ok((group, volumes))
+    }
+
+    /// The stored names of volumes that get a snapshot together without being a group.
+    async fn members(&self, given: &[String]) -> ApiResult<Vec<String>> {
+        let names = given.iter().map(|name| self.volume(name)).collect::<ApiResult<BTreeSet<String>>>()?;
+        if names.len() > GROUP_MAX || BTreeSet::from_iter(names.iter().map(|name| account_of(name))).len() > 1 {
+            return Err(ApiError::invalid(format!(
+                "at most {GROUP_MAX} volumes of one account get a snapshot together"
+            )));
+        }
+        self.require_level(level::SITES).await?;
+        for name in &names {
+            volume::named(self.meta(), name).await.map_err(volume_error)?;
+        }
+        Ok(names.into_iter().collect())
     }
 
     fn describe_group(&self, group: &str, volumes: &[String]) -> VolumeGroup {

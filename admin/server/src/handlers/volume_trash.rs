@@ -10,7 +10,7 @@ use admin_api::volume_trash::{
     DeleteVolume, DeleteVolumePreview, DeletedVolume, ListVolumeTrash, PurgeVolume, RestoreVolume, RestoredVolume,
     TrashedVolume, TrashedVolumeUsage, VolumeTrash,
 };
-use client::volume;
+use client::volume::{self, VolumeError};
 use proto::level;
 use proto::trash::TrashedVolumeRow;
 use types::volume::{account_of, parse_id, split_snapshot};
@@ -38,11 +38,17 @@ impl Handle<DeleteVolume> for AdminCall {
                 (!found.is_in_trash).then_some(found.row.name).ok_or_else(deleted)?
             }
         };
+        let of_class = match volume::named(meta, &name).await {
+            // The checks below report a missing volume.
+            Err(VolumeError::NotFound(_)) => None,
+            row => row.map_err(volume_error)?.provisioning.and_then(|provisioning| provisioning.trash_s),
+        };
+        let usual_keep = of_class.map_or(self.parts.trash_keep, Duration::from_secs);
         let keep = match request.keep_days {
-            None => self.parts.trash_keep,
+            None => usual_keep,
             Some(days) => keep_time(days).ok_or_else(|| ApiError::invalid("a volume is kept for 0 to 36525 days"))?,
         };
-        if keep < self.parts.trash_keep {
+        if keep < usual_keep {
             self.require(PURGE_VOLUME, &volume_arn(&name))?;
         }
         let has_trash = volume::has_trash(meta).await.map_err(volume_error)?;
@@ -77,6 +83,12 @@ impl Handle<DeleteVolume> for AdminCall {
             };
             let row = row.map_err(volume_error)?;
             tracing::info!(volume = %name, id = %id(row.volume.id), "a volume went to the trash");
+            // The quota is free when the request is answered, and not only when the leader has looked at the trash.
+            if keep.is_zero()
+                && volume::snapshots(meta, row.volume.id()).await.is_ok_and(|all| all.iter().all(|one| one.hidden))
+            {
+                _ = volume::purge(meta, row.volume.id()).await;
+            }
             return Ok(Outcome::Done(DeletedVolume::Kept(self.describe_trashed(&row))));
         }
         volume::delete(meta, &name).await.map_err(volume_error)?;

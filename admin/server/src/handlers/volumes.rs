@@ -9,7 +9,7 @@ use admin_api::routes::{Handle, READ_VOLUME};
 use admin_api::volumes::{
     self as api, CloneVolume, CreateVolume, DetachVolume, DetachedVolume, FlattenVolume, GetVolume, HostCredentials,
     IssueHostCredentials, ListVolumes, NamedVolume, RateLimits, RenameVolume, ResizeVolume, RollBackVolume,
-    RolledBackVolume, SetRateLimits, Snapshot, SnapshotUsage, TakeSnapshot, Volume, VolumeList, VolumeStatus,
+    RolledBackVolume, Snapshot, SnapshotUsage, TakeSnapshot, Volume, VolumeList, VolumeStatus,
 };
 use client::meta::MetaClient;
 use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK};
@@ -17,11 +17,10 @@ use crypto::suite::Suite;
 use proto::ask;
 use proto::query::AskChunks;
 use proto::roles::Roles;
-use proto::rows::{ChunkState, DiskState};
+use proto::rows::ChunkState;
 use proto::volume::{Format, Provisioning, Qos, SnapshotRow, VolumeChunk, VolumeRow};
 use types::ids::Partition;
 use types::names::ROOT_ACCOUNT;
-use types::redundancy::{BadRedundancy, Redundancy};
 use types::volume::account_of;
 
 use super::AdminCall;
@@ -100,7 +99,7 @@ impl Handle<CreateVolume> for AdminCall {
         let policy = if request.redundancy.is_empty() {
             cluster.redundancy.policy().ok_or_else(|| ApiError::conflict("the cluster's redundancy is unknown here"))?
         } else {
-            can_hold(meta, policy_of(&request.redundancy)?).await?
+            self.chosen_redundancy(&request.redundancy).await?
         };
         // Volumes are spread over partitions, so that they need not all have one leader.
         let partition = meta.platform().random().below(u64::from(cluster.partitions.max(1)));
@@ -109,11 +108,16 @@ impl Handle<CreateVolume> for AdminCall {
             name => Some(name.parse::<Suite>().map_err(|error| ApiError::invalid(error.to_string()))?),
         };
         let partition = Partition(partition as u16);
-        let provisioning = self.provisioning(request.provisioning_request).await?;
-        let options = volume::VolumeOptions { cipher, provisioning, stays_plain: request.no_compression };
-        let row = volume::create(meta, &name, in_sectors(request.size), policy, partition, options)
-            .await
-            .map_err(volume_error)?;
+        let provisioning = self.provisioning(request.provisioning_request, request.trash).await?;
+        let options = || volume::VolumeOptions {
+            cipher,
+            provisioning: provisioning.clone(),
+            stays_plain: request.no_compression,
+        };
+        let size = in_sectors(request.size);
+        let row = self
+            .making_room(&name, size, async || volume::create(meta, &name, size, policy, partition, options()).await)
+            .await?;
         Ok(self.describe_with_endpoint(&row))
     }
 }
@@ -123,13 +127,11 @@ impl Handle<CloneVolume> for AdminCall {
         let meta = self.meta();
         let source = self.find_volume(READ_VOLUME, &request.from).await?;
         let name = self.new_volume(&request.name).await?;
-        let policy = if request.redundancy.is_empty() {
-            None
-        } else {
-            Some(can_hold(meta, policy_of(&request.redundancy)?).await?)
-        };
+        let policy =
+            if request.redundancy.is_empty() { None } else { Some(self.chosen_redundancy(&request.redundancy).await?) };
         let of = volume::snapshots(meta, source.row.id()).await;
         let of = of.map_err(volume_error)?.into_iter().find(|row| !row.hidden && row.name == request.snapshot);
+        let size = in_sectors(request.size).max(of.as_ref().map_or(0, |of| of.size));
         if let Some(of) = of.filter(|of| request.size != 0 && request.size < of.size) {
             let text = format!("the snapshot has {} bytes, a clone cannot have {}", of.size, request.size);
             return Err(ApiError::invalid(text));
@@ -141,10 +143,11 @@ impl Handle<CloneVolume> for AdminCall {
             size: in_sectors(request.size),
             redundancy: policy.map(Into::into),
             trashed: if source.is_in_trash { source.row.id } else { 0 },
-            provisioning: self.provisioning(request.provisioning_request).await?,
+            provisioning: self.provisioning(request.provisioning_request, request.trash).await?,
         };
-        let made = volume::clone_of(meta, source.row.id, body).await;
-        Ok(self.describe_with_endpoint(&made.map_err(volume_error)?))
+        let made =
+            self.making_room(&body.name, size, async || volume::clone_of(meta, source.row.id, body.clone()).await);
+        Ok(self.describe_with_endpoint(&made.await?))
     }
 }
 
@@ -152,9 +155,11 @@ impl Handle<ResizeVolume> for AdminCall {
     async fn handle(&self, ResizeVolume { name, size, discard }: ResizeVolume) -> ApiResult<Volume> {
         let name = self.volume(&name)?;
         let size = in_sectors(size);
-        let resized =
-            self.registries().on(&name, async move |registry, name| registry.resize(&name, size, discard).await);
-        Ok(self.describe(&resized.await.map_err(volume_error)?))
+        let growth = size.saturating_sub(volume::named(self.meta(), &name).await.map_err(volume_error)?.size);
+        let resize = async || {
+            self.registries().on(&name, async move |registry, name| registry.resize(&name, size, discard).await).await
+        };
+        Ok(self.describe(&self.making_room(&name, growth, resize).await?))
     }
 }
 
@@ -215,13 +220,6 @@ impl Handle<FlattenVolume> for AdminCall {
     }
 }
 
-impl Handle<SetRateLimits> for AdminCall {
-    async fn handle(&self, SetRateLimits { name, iops, bytes, burst_s }: SetRateLimits) -> ApiResult<Volume> {
-        let qos = (iops > 0 || bytes > 0).then_some(Qos { iops, bytes, burst_s });
-        Ok(self.describe(&volume::set_qos(self.meta(), &self.volume(&name)?, qos).await.map_err(volume_error)?))
-    }
-}
-
 impl Handle<IssueHostCredentials> for AdminCall {
     async fn handle(&self, request: IssueHostCredentials) -> ApiResult<HostCredentials> {
         self.require_direct().await?;
@@ -236,7 +234,7 @@ impl Handle<IssueHostCredentials> for AdminCall {
 
 impl AdminCall {
     pub(super) fn describe(&self, row: &VolumeRow) -> Volume {
-        let Qos { iops, bytes, burst_s } = row.qos.unwrap_or_default();
+        let Qos { iops, bytes, burst_s, ceiling } = row.qos.unwrap_or_default();
         let cipher = row.encryption.as_ref().map(|how| Suite::of_number(how.suite).map_or("unknown", Suite::name));
         Volume {
             id: Some(id(row.id)),
@@ -253,7 +251,7 @@ impl AdminCall {
             flattening: row.is_flattening,
             encryption: cipher.map(str::to_owned),
             no_compression: row.stays_plain,
-            qos: RateLimits { iops, bytes, burst_s },
+            qos: RateLimits { iops, bytes, burst_s, set_by_operator: ceiling.is_some() },
             provisioning: row.provisioning.as_ref().map(describe_provisioning),
             ..Volume::default()
         }
@@ -284,23 +282,6 @@ impl AdminCall {
             tracing::debug!(volume = name, %error, "snapshots were not measured");
         }
     }
-}
-
-fn policy_of(text: &str) -> ApiResult<Redundancy> {
-    text.parse::<Redundancy>().map_err(|error: BadRedundancy| ApiError::invalid(error.to_string()))
-}
-
-/// Refuses a redundancy that would not survive one disk failure with the present number of disks.
-async fn can_hold(meta: &MetaClient, policy: Redundancy) -> ApiResult<Redundancy> {
-    let disks = meta.query(ask::Disks).await.map_err(unavailable)?;
-    let disks = disks.iter().filter(|disk| !disk.row.removed && disk.row.state() == DiskState::In).count();
-    if policy.parity() == 0 || policy.losses_on(disks) > 0 {
-        return Ok(policy);
-    }
-    let needed = policy.shards().div_ceil(policy.parity());
-    Err(ApiError::conflict(format!(
-        "{policy} takes {needed} disks or more, and there are {disks}: losing one would lose data"
-    )))
 }
 
 /// The space that a volume's chunks take, in bytes.
@@ -370,6 +351,14 @@ pub(super) fn describe_snapshot(row: &SnapshotRow) -> Snapshot {
         created_ms: row.created_ms,
         clones: row.clones,
         ready: row.ready,
+        aliases: row
+            .aliases
+            .iter()
+            .map(|one| api::Alias {
+                cluster: format!("{:016x}", one.cluster),
+                id: format!("{}@{}", super::trash::id(one.number), one.snapshot),
+            })
+            .collect(),
     }
 }
 
@@ -379,5 +368,11 @@ pub(super) fn describe_provisioning(provisioning: &Provisioning) -> api::Provisi
         Format::Begun => api::Format::Begun,
         Format::Done => api::Format::Done,
     };
-    api::Provisioning { request: provisioning.request.clone(), format }
+    let trash = api::TrashTerms { keep_seconds: provisioning.trash_s, purge_for_quota: provisioning.yields_to_quota };
+    api::Provisioning {
+        request: provisioning.request.clone(),
+        format,
+        claim: Some(provisioning.claim.clone()).filter(|claim| !claim.is_empty()),
+        trash: Some(trash).filter(|trash| *trash != api::TrashTerms::default()),
+    }
 }

@@ -12,6 +12,7 @@ use futures_util::future::LocalBoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Limited};
+use platform::fair_budget::Holder;
 use s3_gateway::accounts::peer::Peer;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::authentication::Verifier;
@@ -19,9 +20,11 @@ use s3_gateway::body::payload::SignedPayload;
 use s3_gateway::body::request_body::RequestBody;
 use s3_gateway::errors::{Code, S3Error};
 use s3_gateway::gateway::Gateway;
+use s3_gateway::meter::RequestMeter;
 use s3_gateway::server::watch::Watch;
 use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
+use types::names::ROOT_ACCOUNT;
 
 use super::console::Console;
 use super::recording::{self, RecentPolls};
@@ -30,6 +33,8 @@ use super::tls::AdminTls;
 use super::{files, forward, permissions, session};
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+/// For the shares of tenants, a call of a route counts as this many small S3 requests.
+const WORK_AS_REQUESTS: u64 = 8;
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Executes a request that its sender may make, with its body.
@@ -79,7 +84,8 @@ impl AdminApi {
         needs_tls: bool,
     ) -> AdminResponse {
         watch.permit.works();
-        let (parts, incoming) = request.into_parts();
+        let (parts, mut incoming) = request.into_parts();
+        incoming.meter = RequestMeter::new(self.gateway.platform.clock(), &watch.permit);
         let id = self.gateway.next_request_id();
         let result = if needs_tls && !parts.uri.path().starts_with("/health/") {
             Err(ApiError::new(403, "TlsRequired", "this port requires TLS; give its address as https://HOST:PORT"))
@@ -157,6 +163,8 @@ impl AdminApi {
         // The gateway's copy of an account may be seconds old, and a right that was taken away must be gone at once.
         let identity = self.gateway.directory.refresh(&identity).await.map_err(S3Error::from)?;
         let identity = identity.ok_or_else(|| S3Error::from(Code::InvalidAccessKeyId))?;
+        let meter = incoming.meter.clone();
+        let holder = self.admit(parts, &identity, &meter).await?;
         let found = Route::find(parts.method.as_str(), parts.uri.path());
         let roles = self.gateway.config.audit.roles.as_ref();
         let permitted = found.ok_or_else(|| ApiError::not_found(NO_ROUTE)).and_then(|(route, parameters)| {
@@ -164,7 +172,8 @@ impl AdminApi {
         });
         let len_max = permitted.as_ref().map_or(BODY_MAX, |(route, ..)| route.body_max);
         let is_tenant = permitted.as_ref().is_ok_and(|(.., caller)| !caller.is_root);
-        let _memory = if is_tenant && len_max > BODY_MAX { Some(self.reserve(parts, len_max).await?) } else { None };
+        let _memory =
+            if is_tenant && len_max > BODY_MAX { Some(self.reserve(parts, holder, len_max).await?) } else { None };
         let body = self.read_body(incoming, len_max).await?;
         signed.map_or(Ok(()), |signed| check_body(&body, &signed))?;
         // A route with parameters in its path has no JSON body; a volume's data must not be recorded.
@@ -174,6 +183,19 @@ impl AdminApi {
         let (route, parameters, caller) = permitted?;
         permissions::keep_mirrored_keys_out(self.gateway.objects.meta(), &caller, route).await?;
         (self.dispatch)(Admitted::new(route, parameters, caller, parts), body).await
+    }
+
+    /// Refuses a suspended account, and makes a tenant's request wait for its turn. The operator never waits.
+    async fn admit(&self, parts: &Parts, identity: &Identity, meter: &RequestMeter) -> ApiResult<Holder> {
+        let has_role =
+            self.gateway.config.audit.roles.as_ref().is_some_and(|roles| roles.of(&identity.access_key).is_some());
+        if identity.user == ROOT_ACCOUNT || has_role {
+            return Ok(Holder::Operator);
+        }
+        self.console.keys.require_active(parts, identity).await?;
+        meter.admit(self.gateway.objects.meta().tenants().administration_of(&identity.user)).await?;
+        meter.with(|request| request.add_work(WORK_AS_REQUESTS));
+        Ok(self.gateway.tenant(&identity.user).holder)
     }
 
     /// The sender and, unless it has a session, what its signature says about the body.
@@ -192,13 +214,13 @@ impl AdminApi {
     }
 
     /// Tenants' writes to volumes share the memory for bodies with S3. They wait for it, since an import does not retry.
-    async fn reserve(&self, parts: &Parts, len_max: usize) -> ApiResult<impl Sized + use<>> {
+    async fn reserve(&self, parts: &Parts, holder: Holder, len_max: usize) -> ApiResult<impl Sized + use<>> {
         let announced = parts.headers.get("content-length").and_then(|value| value.to_str().ok()?.parse().ok());
         let len = announced.unwrap_or(len_max).min(len_max);
         let clock = self.gateway.platform.clock();
         let deadline = clock.now() + BODY_TIMEOUT;
         loop {
-            match self.gateway.reserve_incoming(len as u64) {
+            match self.gateway.reserve_incoming(holder, len as u64) {
                 Err(_) if clock.now() < deadline => clock.sleep(MEMORY_PAUSE).await,
                 reserved => return Ok(reserved?),
             }

@@ -64,6 +64,7 @@ impl Console {
         let now_ms = self.gateway.platform.clock().unix_ms();
         let credential =
             verifier.authenticate_sign_in(parts, now_ms, async |id| self.keys.credential(parts, id).await).await?;
+        self.keys.require_active(parts, &credential.identity).await?;
         let (session, cookie) = self.sessions.begin(parts, credential);
         let mut document = self.describe(&session);
         document["token"] = session.token.into();

@@ -13,7 +13,7 @@ use client::accounts::keys::AccessKey;
 use client::error::ObjectError;
 use http::request::Parts;
 use lru::LruCache;
-use s3_gateway::accounts::sender::Credential;
+use s3_gateway::accounts::sender::{Credential, Identity};
 use s3_gateway::errors::S3Result;
 use s3_gateway::gateway::Gateway;
 
@@ -65,6 +65,16 @@ impl KnownKeys {
             Some(key) => Ok(key.into()),
             None => self.gateway.directory.credential(id, None).await,
         }
+    }
+
+    /// Fails if the sender's account is suspended. A key with an administrator's role is not affected.
+    pub async fn require_active(&self, parts: &Parts, identity: &Identity) -> S3Result<()> {
+        if self.gateway.config.audit.roles.as_ref().is_some_and(|roles| roles.of(&identity.access_key).is_some()) {
+            return Ok(());
+        }
+        let tenant = self.gateway.tenant(&identity.user);
+        let lookup = async { Ok(tenant.require_active(self.gateway.platform.clock()).await) };
+        Ok(self.or_remembered(parts, Some(Ok(())), lookup).await??)
     }
 
     async fn look_up(&self, id: &str) -> Result<Option<AccessKey>, ObjectError> {

@@ -126,6 +126,7 @@ impl Sessions {
             return Err(revoked());
         }
         s3_gateway::audit::note_sender(&AuditNote::of(parts), &credential.identity);
+        self.keys.require_active(parts, &credential.identity).await?;
         Ok(Session { credential, id: ticket.id(), token: ticket.token })
     }
 

@@ -213,8 +213,14 @@ pub async fn rename(meta: &MetaClient, name: &str, to: &str) -> Result<(), Volum
 /// # Errors No such volume or snapshot.
 #[boxed(?Send)]
 pub async fn set_qos(meta: &MetaClient, name: &str, qos: Option<Qos>) -> Result<VolumeRow, VolumeError> {
-    let row = named(meta, name).await?;
-    let body = Body::SetQos(SetQos { name: name.into(), qos });
+    change_qos(meta, SetQos { name: name.into(), qos, keeps_ceiling: false }).await
+}
+
+/// Fails with `Busy` if it is to keep a ceiling that does not allow the limits.
+#[boxed(?Send)]
+pub async fn change_qos(meta: &MetaClient, change: SetQos) -> Result<VolumeRow, VolumeError> {
+    let row = named(meta, &change.name).await?;
+    let body = Body::SetQos(change);
     let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
     outcome
         .volume

@@ -5,7 +5,7 @@ use proto::ask;
 use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::query::AskBucket;
-use proto::volume::{AskNumbered, DeleteSnapshot, Format, NoteFormat, VolumeRow};
+use proto::volume::{AskNumbered, DeleteSnapshot, Format, NoteClaim, NoteFormat, VolumeRow};
 use types::ids::VolumeId;
 
 use crate::meta::MetaClient;
@@ -48,4 +48,10 @@ pub async fn note_format(meta: &MetaClient, volume: VolumeId, format: Format) ->
 pub async fn delete_snapshot_in_trash(meta: &MetaClient, volume: VolumeId, snapshot: &str) -> Result<(), VolumeError> {
     let body = DeleteSnapshot { name: String::new(), snapshot: snapshot.into(), trashed: volume.0 };
     meta.command(partition_of(volume), Body::DeleteSnapshot(body)).await.map(drop).map_err(meta_error)
+}
+
+/// It needs feature level 32.
+#[boxed(?Send)]
+pub async fn note_claim(meta: &MetaClient, claim: NoteClaim) -> Result<(), VolumeError> {
+    meta.command(partition_of(claim.volume), Body::NoteClaim(claim)).await.map(drop).map_err(meta_error)
 }

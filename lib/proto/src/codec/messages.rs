@@ -5,8 +5,8 @@ use prost::Message;
 use super::buffers::{Sink, Source};
 use crate::error::CodecError;
 use crate::{
-    Encodable, account, ask, backup, bucket, bucket_copy, bucket_snapshot, disk, encryption, event, export, lifecycle,
-    lock, migration, operations, outcome, plans, remote, rows, sealing, service, site, trash, tree, volume,
+    Encodable, account, ask, backup, bucket, bucket_copy, bucket_snapshot, disk, encryption, event, export, ledger,
+    lifecycle, lock, migration, operations, outcome, plans, remote, rows, sealing, service, site, trash, tree, volume,
     volume_index,
 };
 
@@ -58,6 +58,10 @@ encodable! {
     event::EventRow,
     event::Notifications,
     export::ExportRow,
+    ledger::HourRow,
+    ledger::LedgerHead,
+    ledger::LedgerLine,
+    ledger::ReporterRow,
     lifecycle::Lifecycle,
     lifecycle::LifecycleScanRow,
     lock::DefaultRetention,

@@ -72,11 +72,16 @@
 //! | name of a blob, of an attempt | `8b` or `8c` remote u64, name u64 | TierEntry |
 //! | name to delete | `8d` remote u64, name u64 | FreedName |
 //! | end of a local copy | `8e` remote u64, cluster clock u64, partition u64, blob u64 | TierEntry |
+//! | the ledger's head | `49 00` | LedgerHead |
+//! | hour of the ledger | `49 01` hour u64 | HourRow |
+//! | line of the ledger | `49 02` hour u64, account escaped, kind u8, resource escaped, class u32 | LedgerLine |
+//! | process that adds to the ledger | `49 03` reporter u64 | ReporterRow |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
 //! keeps the order and lets something follow.
 
+pub mod ledger;
 pub mod remotes;
 pub mod table;
 

@@ -5,6 +5,7 @@ use prost::bytes::Bytes;
 
 use super::rows::{DatasetKind, UserSnapshot};
 pub use super::source::Source;
+use crate::alias::Alias;
 use crate::blob_name::BlobRange;
 use crate::bucket::Quota;
 use crate::rows::BucketOrigin;
@@ -68,6 +69,9 @@ pub struct VolumeDescription {
     /// Present for a clone whose base is a named snapshot of another dataset.
     #[prost(message, optional, tag = "6")]
     pub clone_base: Option<CloneBase>,
+    /// They include its id in the cluster that describes it. Since feature level 32.
+    #[prost(message, repeated, tag = "7")]
+    pub aliases: Vec<Alias>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -5,6 +5,7 @@ use prost::{Enumeration, Message};
 use types::ids::DatasetId;
 
 pub use super::snapshots::{HistoryPeriod, MirrorSnapshotRow, SnapshotName};
+use crate::alias::Alias;
 use crate::bucket::Quota;
 use crate::volume::Qos;
 
@@ -399,6 +400,9 @@ pub struct UserSnapshot {
     /// For a volume: its size in this snapshot.
     #[prost(uint64, tag = "5")]
     pub size: u64,
+    /// For a volume: its numbers at both sites. Since feature level 32.
+    #[prost(message, repeated, tag = "6")]
+    pub aliases: Vec<Alias>,
 }
 
 impl UserSnapshot {

@@ -4,6 +4,7 @@ use prost::{Enumeration, Message};
 use types::volume::split_account;
 
 use super::rows::{Encryption, Format, Held, Provisioning, Qos, VolumeRow, WantedSize};
+use crate::alias::Alias;
 use crate::rows::{ExtentRow, RedundancyRow};
 use crate::snapshot_request::OwnerProgress;
 
@@ -52,6 +53,27 @@ impl VolumeFilter {
 pub struct AskNumbered {
     #[prost(uint64, tag = "1")]
     pub volume: u64,
+}
+
+/// Asks for an account's volume by an id that it had before it was mirrored or restored, also in the trash.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskAlias {
+    #[prost(string, tag = "1")]
+    pub account: String,
+    #[prost(message, required, tag = "2")]
+    pub alias: Alias,
+}
+
+/// Records which claim a volume belongs to.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NoteClaim {
+    #[prost(uint64, tag = "1")]
+    pub volume: u64,
+    #[prost(string, tag = "2")]
+    pub claim: String,
+    /// The id in the claim's handle, if the volume is to be found by another one than its own.
+    #[prost(message, optional, tag = "3")]
+    pub alias: Option<Alias>,
 }
 
 /// Stores a measurement of a snapshot.
@@ -332,6 +354,9 @@ pub struct SetQos {
     pub name: String,
     #[prost(message, optional, tag = "2")]
     pub qos: Option<Qos>,
+    /// It is not from the operator, so it is refused unless [`Qos::ceiling`] allows it. Since feature level 32.
+    #[prost(bool, tag = "3")]
+    pub keeps_ceiling: bool,
 }
 
 /// Renames a detached volume.

@@ -2,6 +2,7 @@
 
 use prost::{Enumeration, Message};
 
+use crate::alias::Alias;
 use crate::leader_time::LeaderTime;
 use crate::node_paths::NodePaths;
 use crate::rows::{ExtentRow, RedundancyRow};
@@ -146,6 +147,9 @@ pub struct VolumeRow {
     /// Its chunks are never compressed. Since feature level 30.
     #[prost(bool, tag = "45")]
     pub stays_plain: bool,
+    /// Oldest first; empty if it has never been a copy. Since feature level 32.
+    #[prost(message, repeated, tag = "46")]
+    pub aliases: Vec<Alias>,
 }
 
 /// What a provisioner keeps with a volume, so that it needs no state of its own.
@@ -156,6 +160,15 @@ pub struct Provisioning {
     pub request: String,
     #[prost(enumeration = "Format", tag = "2")]
     pub format: i32,
+    /// `NAMESPACE/NAME`. This and the rest since feature level 32.
+    #[prost(string, tag = "3")]
+    pub claim: String,
+    /// For how long the trash keeps it; absent for the server's default.
+    #[prost(uint64, optional, tag = "4")]
+    pub trash_s: Option<u64>,
+    /// It is purged from the trash when a volume of its account needs the quota.
+    #[prost(bool, tag = "5")]
+    pub yields_to_quota: bool,
 }
 
 pub const PROVISIONING_REQUEST_LEN_MAX: usize = 1024;
@@ -262,6 +275,33 @@ pub struct Qos {
     /// Seconds of unused rate that may be saved for a burst; 0 = one.
     #[prost(uint32, tag = "3")]
     pub burst_s: u32,
+    /// Present if the operator has set limits. Since feature level 32.
+    #[prost(message, optional, tag = "4")]
+    pub ceiling: Option<QosCeiling>,
+}
+
+/// The limits that the operator has set. Others may set tighter ones.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct QosCeiling {
+    #[prost(uint64, tag = "1")]
+    pub iops: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint32, tag = "3")]
+    pub burst_s: u32,
+}
+
+impl QosCeiling {
+    pub fn allows(self, qos: Qos) -> bool {
+        let is_within = |limit: u64, ceiling: u64| ceiling == 0 || (1..=ceiling).contains(&limit);
+        is_within(qos.iops, self.iops) && is_within(qos.bytes, self.bytes) && qos.burst_s <= self.burst_s.max(1)
+    }
+}
+
+impl From<QosCeiling> for Qos {
+    fn from(ceiling: QosCeiling) -> Qos {
+        Qos { iops: ceiling.iops, bytes: ceiling.bytes, burst_s: ceiling.burst_s, ceiling: Some(ceiling) }
+    }
 }
 
 /// A volume as it was: its index after all records up to `sequence`.
@@ -315,6 +355,9 @@ pub struct SnapshotRow {
     /// Backups that keep it although it is hidden. Since feature level 22.
     #[prost(uint32, tag = "17")]
     pub backups: u32,
+    /// Its numbers at the other site. Since feature level 32.
+    #[prost(message, repeated, tag = "18")]
+    pub aliases: Vec<Alias>,
 }
 
 /// What a mirror needs a snapshot for.

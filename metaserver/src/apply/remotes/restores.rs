@@ -190,7 +190,14 @@ fn create_volume(
         provisioning: described.provisioning,
         stays_plain: false,
     };
-    let mut volume = VolumeRow { created_ms: description.created_ms, ..volumes::create(txn, env, &new)? };
+    let mut aliases = proto::alias::bounded(&described.aliases);
+    // A claim stays with its volume if that has only been renamed.
+    for alias in aliases.clone().iter().filter(|alias| alias.cluster == cluster.cluster) {
+        if datasets::find_volume(txn, VolumeId(alias.number))?.is_some_and(|found| !found.is_in_trash) {
+            aliases.clear();
+        }
+    }
+    let mut volume = VolumeRow { created_ms: description.created_ms, aliases, ..volumes::create(txn, env, &new)? };
     volume_rows::save(txn, env, &mut volume);
     Ok(volume.id)
 }

@@ -1,5 +1,6 @@
 //! The buckets and volumes of a standby: they are made, follow their description, and outlive their deletion in the trash.
 
+use proto::alias;
 use proto::bucket::UsageRow;
 use proto::keys::{self, BlobHolder, Counter};
 use proto::outcome::Progress;
@@ -63,6 +64,18 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, body: &
     Ok(dataset)
 }
 
+/// Gives the snapshots that were received without their aliases those that the primary lists.
+fn alias_snapshots(txn: &mut Txn<'_>, volume: &VolumeRow, described: &Description) -> Applied {
+    for mut own in snapshots::of(txn, volume.id())?.into_iter().filter(|own| !own.hidden && own.aliases.is_empty()) {
+        let same = described.user_snapshots.iter().find(|one| one.created_ms == own.created_ms && one.name == own.name);
+        if let Some(same) = same.filter(|same| !same.aliases.is_empty()) {
+            own.aliases = alias::bounded(&same.aliases);
+            txn.put(keys::snapshot(volume.id(), own.number), &own);
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn describe(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, described: &Description) -> Applied {
     if described.kind != dataset.kind {
         return refuse(Refusal::Malformed, "the dataset is of another kind");
@@ -75,8 +88,10 @@ pub(super) fn describe(txn: &mut Txn<'_>, env: &Env, dataset: &mut DatasetRow, d
             let qos = volume.qos;
             let group = volume.group.clone();
             let provisioning = volume_rows::checked_provisioning(env, volume.provisioning.as_ref())?;
-            let mut row = VolumeRow { qos, group, provisioning, ..datasets::volume(txn, dataset)? };
+            let aliases = alias::bounded(&volume.aliases);
+            let mut row = VolumeRow { qos, group, provisioning, aliases, ..datasets::volume(txn, dataset)? };
             volume_rows::save(txn, env, &mut row);
+            alias_snapshots(txn, &row, described)?;
         }
         (DatasetKind::Bucket | DatasetKind::Tree, Some(bucket), _) => {
             give_name(txn, env, dataset, &described.name)?;

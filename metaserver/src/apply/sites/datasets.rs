@@ -1,6 +1,7 @@
 //! Finds the row of a dataset, and the bucket or volume behind it.
 
 use platform::injected::InjectedBug;
+use proto::alias::{self, Alias};
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::{BucketRow, ClusterRow, TrashRow};
@@ -148,8 +149,10 @@ pub(super) fn in_tree<T>(
 /// Oldest first.
 pub(crate) fn snapshots_of_volume(txn: &Txn<'_>, volume: VolumeId) -> Result<Vec<UserSnapshot>, StoreFault> {
     let named = snapshots::of(txn, volume)?.into_iter().filter(|row| !row.hidden);
+    let cluster: ClusterRow = txn.get(&keys::cluster())?.unwrap_or_default();
     Ok(named
         .map(|row| UserSnapshot {
+            aliases: with_own_id(&cluster, row.aliases, volume, row.number),
             name: row.name,
             created_ms: row.created_ms,
             local: row.number,
@@ -157,6 +160,16 @@ pub(crate) fn snapshots_of_volume(txn: &Txn<'_>, volume: VolumeId) -> Result<Vec
             is_automatic: false,
         })
         .collect())
+}
+
+/// The ids by which a copy of this cluster's volume or snapshot is to be found.
+pub(crate) fn with_own_id(cluster: &ClusterRow, aliases: Vec<Alias>, volume: VolumeId, snapshot: u64) -> Vec<Alias> {
+    let has_level = cluster.feature_level >= proto::level::PORTABLE_CLAIMS;
+    if has_level {
+        alias::with(aliases, Alias { cluster: cluster.cluster, number: volume.0, snapshot })
+    } else {
+        aliases
+    }
 }
 
 pub(super) fn user_snapshots(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow) -> Applied<Vec<UserSnapshot>> {

@@ -263,7 +263,8 @@ fn keep_of_volume(
     of_user: Option<&UserSnapshot>,
 ) -> Applied<u64> {
     let mut volume = datasets::volume(txn, dataset)?;
-    let snapshot = snapshot_requests::finish(txn, &mut volume, request)?;
+    let mut snapshot = snapshot_requests::finish(txn, &mut volume, request)?;
+    snapshot.aliases = of_user.map(|user| proto::alias::bounded(&user.aliases)).unwrap_or_default();
     let number = snapshot.number;
     volume_rows::save(txn, env, &mut volume);
     match of_user.map(|user| snapshot_requests::give_name(txn, &volume, snapshot, &user.name, user.created_ms)) {

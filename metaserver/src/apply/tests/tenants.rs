@@ -23,7 +23,7 @@ pub(super) const TENANT: &str = "u";
 
 impl World {
     pub(super) fn limit(&mut self, account: &str, bytes: u64) {
-        let quota = Quota { bytes, objects: 0 };
+        let quota = Quota { bytes, ..Quota::default() };
         self.succeed(Body::SetQuota(SetQuota { bucket: 0, account: account.into(), quota }));
     }
 

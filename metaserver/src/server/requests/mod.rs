@@ -1,5 +1,7 @@
 //! Requests to a metaserver: this file dispatches them, and each kind has a file of its own.
 
+mod aliases;
+mod allowances;
 mod as_of;
 mod attempts;
 mod bucket_snapshots;

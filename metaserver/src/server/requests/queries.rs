@@ -16,12 +16,14 @@ use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
 use proto::rows::ClusterRow;
 use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
+use proto::tenant::{Allowance, ReportDemand};
 use proto::tree::delegation::AskDelegation;
 use proto::tree::errno::Errno;
 use proto::tree::mounts::{LockInfo, MountsView};
 use proto::tree::query::{AskTree, Question, TreeView};
 use types::ids::{BucketId, SessionId};
 
+use super::allowances::{Demands, REPORT_KEPT};
 use super::checks::Checks;
 use super::drained::unless_backup_lacks_drain;
 use super::events::EventLeases;
@@ -37,11 +39,12 @@ use super::trash::list_trash;
 use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::{VolumeWatch, numbered, with_snapshot};
-use super::{as_of, bucket_snapshots, lookups, trees, usage};
+use super::{aliases, as_of, bucket_snapshots, lookups, trees, usage};
 use crate::apply::sessions::{self, SessionState};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
-use crate::apply::{accounts, settings, snapshots, volumes};
+use crate::apply::usage::quota_of;
+use crate::apply::{accounts, ledger, settings, snapshots, volumes};
 use crate::server::context::{REVOCATION_ROUNDS_MAX, files_keep_changing};
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
@@ -58,6 +61,7 @@ pub(crate) struct Queries {
     exports: ExportQueries,
     sites: SiteQueries,
     health: RefCell<HealthReports>,
+    demands: RefCell<Demands>,
 }
 
 impl Queries {
@@ -78,6 +82,7 @@ impl Queries {
             exports: ExportQueries::default(),
             sites: SiteQueries::new(&parts.context, volume_watch, keyring),
             health: RefCell::default(),
+            demands: RefCell::default(),
         }
     }
 
@@ -249,11 +254,32 @@ impl Queries {
                 ask::ExportConnections::view(Box::pin(self.exports.receive(context, report)).await?)
             }
             Ask::NvmePorts(_) => ask::NvmePorts::view(Box::pin(self.exports.nvme_ports(context)).await),
+            Ask::Allowances(report) => ask::Allowances::view(self.allowances(txn, report)?),
+            Ask::IsInForce(ask) => {
+                let now = context.platform.clock().now();
+                let is_new_leader = now < context.replica.elected_at() + REPORT_KEPT;
+                ask::IsInForce::view(
+                    !is_new_leader && self.demands.borrow().all_agree(&ask.account, ask.is_suspended, now),
+                )
+            }
+            Ask::Ledger(ask) => ask::Ledger::view(Some(context.read_tables(move |txn| ledger::page(txn, &ask)).await?)),
+            Ask::AliasedVolume(ask) => {
+                ask::AliasedVolume::view(context.read_tables(move |txn| aliases::find(txn, &ask)).await?)
+            }
             Ask::NumberedVolume(ask) => ask::NumberedVolume::view(numbered(txn, ask.volume())?),
             Ask::SnapshotsNamed(ask) => ask::SnapshotsNamed::view(Box::pin(with_snapshot(context, ask.name)).await?),
             Ask::CountExports(_) => ask::CountExports::view(Some(Box::pin(self.exports.count(context)).await?)),
             Ask::Tree(ask) => Box::pin(self.answer_mount(ask, generations)).await?,
         })
+    }
+
+    fn allowances(&self, txn: &Txn<'_>, report: ReportDemand) -> Result<Vec<Allowance>, StoreFault> {
+        let now = self.parts.context.platform.clock().now();
+        let allowances = report.accounts.into_iter().map(|demand| {
+            let quota = quota_of(txn, &demand.account)?;
+            Ok(self.demands.borrow_mut().answer(report.reporter, demand, quota, now))
+        });
+        allowances.collect()
     }
 
     /// Answers a query about a flat bucket, a blob or chunks.

@@ -320,6 +320,7 @@ async fn stream(
             piece => piece?.ok_or_else(short)?,
         };
         left = left.checked_sub(piece.len() as u64).ok_or_else(short)?;
+        call.meter.pace(0, piece.len() as u64).await?;
         default.update(&piece);
         pipeline.update(&piece).await?;
         writer.write(piece).await?;

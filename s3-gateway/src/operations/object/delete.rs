@@ -58,6 +58,7 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     for one in &mut wanted {
         leading_slashes::resolve(&call.gateway, &bucket.name, &mut one.key).await?;
     }
+    call.meter.with(|request| request.add_work(wanted.len() as u64));
     let shared = &*call;
     let bucket = &bucket;
     let results: Vec<(Wanted, S3Result<Option<String>>)> = futures_util::stream::iter(wanted)

@@ -260,7 +260,7 @@ async fn body(call: &Call, info: &ObjectInfo, range: std::ops::Range<u64>) -> S3
     if len == 0 {
         return Ok(ReplyBody::Empty);
     }
-    let reservation = call.gateway.reserve_outgoing(len)?;
+    let reservation = call.gateway.reserve_outgoing(call.meter.holder(), len)?;
     let short = || S3Error::new(Code::InternalError, "The object is shorter than its size");
     let mut reader = call.gateway.objects.open(info, range);
     let first = reader.next().await?.ok_or_else(short)?;
@@ -280,5 +280,6 @@ async fn body(call: &Call, info: &ObjectInfo, range: std::ops::Range<u64>) -> S3
     if whole.len() as u64 != len {
         return Err(short());
     }
-    Ok(ReplyBody::Whole(whole))
+    // The bytes stay in the connection for as long as the client does not read them.
+    Ok(ReplyBody::Whole(reservation.tie_to(whole)))
 }

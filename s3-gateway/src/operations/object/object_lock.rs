@@ -47,7 +47,7 @@ pub async fn put_retention(call: &mut Call) -> S3Result<Reply> {
         ..until(call, "RetainUntilDate", root.read("RetainUntilDate", dates::parse_rfc3339)?)?
     };
     require(wanted.is_set() == (wanted.until_ms > 0 || wanted.event_hold.is_some()))?;
-    check_event_hold(&wanted)?;
+    check_periods(call, &wanted)?;
     let update =
         ObjectUpdate { retention: Some(wanted), bypass_governance: asks_to_bypass(call)?, ..ObjectUpdate::default() };
     versioning::update(call, &bucket, update).await
@@ -90,7 +90,7 @@ pub async fn requested(call: &Call) -> S3Result<Option<LockRow>> {
         let missing = if retention.is_set() { UNTIL } else { MODE };
         return Err(invalid_argument(missing, "", format!("{UNTIL} and {MODE} must both be supplied")));
     }
-    check_event_hold(&retention)?;
+    check_periods(call, &retention)?;
     let legal_hold = headers::parsed(given, LEGAL_HOLD, read_switch)?;
     lockable_bucket(call).await?;
     Ok(Some(LockRow { retention, legal_hold }))
@@ -124,7 +124,11 @@ fn until(call: &Call, name: &str, until_ms: Option<u64>) -> S3Result<Retention> 
     }
 }
 
-fn check_event_hold(wanted: &Retention) -> S3Result<()> {
+fn check_periods(call: &Call, wanted: &Retention) -> S3Result<()> {
+    call.require_lockable_for(
+        wanted.mode(),
+        wanted.lasts_ms.max(wanted.event_period.map_or(0, |period| period.as_ms())),
+    )?;
     if wanted.event_hold() == wanted.event_period.is_some() {
         return Ok(());
     }

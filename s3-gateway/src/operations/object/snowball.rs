@@ -45,7 +45,7 @@ pub async fn unpack(call: &mut Call) -> S3Result<Reply> {
     let expected = receive::expected(&call.parts.headers)?;
     let mut payload = call.payload()?;
     let Gateway { platform, md5_queue, .. } = &*call.gateway;
-    let mut buffer = ArchiveBuffer::new(call.gateway.body_memory());
+    let mut buffer = ArchiveBuffer::new(call.gateway.body_memory(), call.meter.holder());
     let etag = receive::into_memory(platform, md5_queue, &mut payload, &expected, |piece| buffer.push(piece)).await?;
     let archive = platform.blocking_pool().run(move || buffer.finish()).await?;
     store_all(call, &archive.members).await?;
@@ -117,6 +117,7 @@ fn key_of(call: &Call, member: &Member) -> S3Result<Option<ObjectKey>> {
 
 async fn store(of_archive: &Call, key: &ObjectKey, member: &Member) -> S3Result<()> {
     let call = call_for(of_archive, key, member)?;
+    of_archive.meter.pace(1, 0).await?;
     let Gateway { platform, md5_queue, objects, .. } = &*call.gateway;
     let bucket = call.bucket().await?;
     let mut meta = write::requested_meta(&call, &bucket).await?;

@@ -47,6 +47,9 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let root = call.document(CONFIGURATION, &DOCUMENT).await?;
     require(root.allow(&["ObjectLockEnabled", "Rule"], &[])?.required("ObjectLockEnabled")?.text.trim() == "Enabled")?;
     let default = root.child("Rule").map(read_default).transpose()?.unwrap_or_default();
+    for period in default.period.into_iter().chain(default.event_hold) {
+        call.require_lockable_for(default.mode(), period.as_ms())?;
+    }
     call.gateway.objects.configure(bucket, vec![entry(&default)]).await?;
     Ok(Reply::ok())
 }

@@ -24,7 +24,8 @@ pub async fn tell(site: Rc<Site>) {
     for block in 0..ROUNDS {
         let cuts_owner_off = block == ROUNDS - 1;
         // A limit keeps writes waiting in the owner.
-        let limit = (!cuts_owner_off && site.draw.chance(0.4)).then_some(Qos { iops: 40, bytes: 0, burst_s: 1 });
+        let limit =
+            (!cuts_owner_off && site.draw.chance(0.4)).then_some(Qos { iops: 40, burst_s: 1, ..Qos::default() });
         volume::set_qos(&site.meta, VOLUME, limit).await.expect("a leader");
         let (export, name) = site.export().await;
         let sent = Rc::new(Cell::new(0));

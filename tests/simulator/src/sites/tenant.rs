@@ -32,7 +32,8 @@ const FIRST_WRITE: u64 = 1 << 32;
 
 pub async fn set_up(site: &SiteContext) -> Fallible<()> {
     let bucket = site.objects.create_bucket(&BucketName::new(BUCKET)?, ACCOUNT).await?;
-    let quota = SetQuota { bucket: 0, account: ACCOUNT.into(), quota: Quota { bytes: QUOTA_BYTES, objects: 0 } };
+    let quota =
+        SetQuota { bucket: 0, account: ACCOUNT.into(), quota: Quota { bytes: QUOTA_BYTES, ..Default::default() } };
     site.volumes.meta.command(Partition(0), Body::SetQuota(quota)).await?;
     let current = vec![LifecycleAction { days: 8, ..LifecycleAction::default() }];
     let rule = LifecycleRule { prefix: EXPIRING_PREFIX.into(), current, ..LifecycleRule::default() };

@@ -14,6 +14,7 @@ import { bytes, GIB } from "../../text/format";
 import { t } from "../../text/sentences";
 import { sh } from "../../text/shell";
 
+const MIB = 2 ** 20;
 const EMPTY = { bytes: 0, tree_bytes: 0, volume_bytes: 0, snapshot_bytes: 0, quota_used_bytes: 0, quota_bytes: 0 };
 
 /** What each account holds in all three services, and its quota. */
@@ -22,7 +23,17 @@ export function AccountsPage() {
   const query = useAdmin("GET /v1/usage");
   const withKeys = useAdmin("GET /v1/access").data?.keys.map(({ user }) => user) ?? [];
   const columns: Column<AccountUsage>[] = [
-    { title: t("accounts.account"), cell: (row) => <Name of={row.account} /> },
+    {
+      title: t("accounts.account"),
+      cell: (row) => (
+        <>
+          <a href={href("usage", row.account)}>
+            <Name of={row.account} />
+          </a>{" "}
+          {row.suspended && <small>{t("accounts.suspended")}</small>}
+        </>
+      ),
+    },
     { title: t("page.objects"), kind: "number optional", cell: (row) => bytes(row.bytes) },
     { title: t("page.files"), kind: "number optional", cell: (row) => bytes(row.tree_bytes) },
     { title: t("page.volumes"), kind: "number optional", cell: (row) => bytes(row.volume_bytes) },
@@ -32,9 +43,17 @@ export function AccountsPage() {
     {
       cell: (row) =>
         may("POST /v1/quota") && (
-          <DialogButton look="quiet" label={t("access.change")}>
-            <SetQuota {...row} />
-          </DialogButton>
+          <>
+            {" "}
+            <DialogButton look="quiet" label={t("access.change")}>
+              <SetQuota {...row} />
+            </DialogButton>
+            {row.account !== "root" && (
+              <DialogButton look="quiet" label={row.suspended ? t("accounts.resume") : t("accounts.suspend")}>
+                <Suspend {...row} />
+              </DialogButton>
+            )}
+          </>
         ),
     },
   ];
@@ -73,18 +92,44 @@ function withEmpty(accounts: AccountUsage[], names: string[]): AccountUsage[] {
   return [...all.values()].sort((one, other) => one.account.localeCompare(other.account));
 }
 
-function SetQuota({ account, quota_bytes }: AccountUsage) {
+function SetQuota({ account, quota_bytes, quota_requests = 0, quota_bandwidth = 0 }: AccountUsage) {
+  const rate = useSignal(String(quota_requests));
+  const mib = useSignal(String(quota_bandwidth / MIB));
+  const requests = Number(rate.value);
+  const bandwidth = Math.ceil(Number(mib.value) * MIB);
   const gib = useSignal(String(quota_bytes / GIB));
   const limit = Math.ceil(Number(gib.value) * GIB);
   return (
     <ChangeDialog
       title={t("quota")}
       consequence={t("files.limit.about")}
-      command={sh`bixi quota set --account ${account} --bytes ${limit % GIB ? limit : `${limit / GIB}G`}`}
+      command={sh`bixi quota set --account ${account} --bytes ${limit % GIB ? limit : `${limit / GIB}G`} --requests ${requests} --bandwidth ${bandwidth}`}
       confirm={t("save")}
-      run={() => admin("POST /v1/quota", { account, bytes: limit })}
+      run={() => admin("POST /v1/quota", { account, bytes: limit, requests, bandwidth })}
     >
       <Field label={t("size_gib")} hint={t("files.limit.hint")} model={gib} type="number" min={0} step="any" />
+      <Field label={t("accounts.requests")} hint={t("files.limit.hint")} model={rate} type="number" min={0} />
+      <Field
+        label={t("accounts.bandwidth")}
+        hint={t("files.limit.hint")}
+        model={mib}
+        type="number"
+        min={0}
+        step="any"
+      />
     </ChangeDialog>
+  );
+}
+
+function Suspend({ account, suspended }: AccountUsage) {
+  const verb = suspended ? "resume" : "suspend";
+  return (
+    <ChangeDialog
+      title={t(`accounts.${verb}`)}
+      consequence={t(`accounts.${verb}.about`, { account })}
+      command={sh`bixi account ${verb} ${account}`}
+      confirm={t(`accounts.${verb}`)}
+      run={() => admin("POST /v1/accounts/suspension", { account, suspended: !suspended })}
+    />
   );
 }

@@ -51,6 +51,7 @@ export function VolumeDetail({ name }: { name: string }) {
               {volume.attached_by ? t("volumes.attached", { ...volume }) : t("volumes.detached")}
             </p>
             {volume.provisioning && <p>{t("volumes.provisioned")}</p>}
+            {volume.provisioning?.claim && <p>{t("volumes.claim", volume.provisioning)}</p>}
             <Section title={t("volumes.attach")}>
               {overview.value?.addresses.nvme && (
                 <Command label={t("volumes.connect")} line={sh`sudo bixi volume connect ${name}`} />

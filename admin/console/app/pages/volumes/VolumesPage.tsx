@@ -27,10 +27,18 @@ function VolumeList() {
   const columns: Column<Volume>[] = [
     {
       title: t("volume"),
-      cell: ({ name }) => (
-        <a href={href("volumes", name)}>
-          <Name of={name} />
-        </a>
+      cell: ({ name, provisioning }) => (
+        <>
+          <a href={href("volumes", name)}>
+            <Name of={name} />
+          </a>
+          {provisioning?.claim && (
+            <small>
+              {" "}
+              <Name of={provisioning.claim} />
+            </small>
+          )}
+        </>
       ),
     },
     { title: t("used"), kind: "number", cell: (row) => bytes(row.used) },
@@ -55,7 +63,7 @@ function VolumeList() {
       <Loaded query={query}>
         {({ volumes }) => (
           <Table
-            rows={volumes.filter((row) => matches(row.name, filter))}
+            rows={volumes.filter((row) => matches(`${row.name} ${row.provisioning?.claim ?? ""}`, filter))}
             rowKey={(row) => row.name}
             columns={columns}
             empty={volumes.length ? undefined : t("volumes.none")}

@@ -2,7 +2,7 @@
 
 use proto::bucket::UsageRow;
 use proto::keys::{self, table};
-use proto::rows::BucketRow;
+use proto::rows::{BucketRow, ClusterRow};
 use proto::site::content::{BucketDescription, CloneBase, Description, VolumeDescription};
 use proto::site::query::DatasetView;
 use proto::site::questions::{DatasetPage, FoundDataset};
@@ -127,7 +127,8 @@ fn of_volume(
     Ok(DatasetView {
         is_deleted: is_in_trash,
         unchanged_ms: unchanged.map(|(_, (_, age_ms))| age_ms),
-        revision: volume.revision,
+        // A higher feature level can add to the description, which the standby fetches when this number changes.
+        revision: volume.revision + txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().feature_level,
         attached_by: if volumes::is_attached(txn, &volume)? { volume.owner.clone() } else { String::new() },
         is_open: !volume.is_closed(),
         has_live_owner: volumes::is_held(txn, &volume)?,
@@ -179,9 +180,10 @@ pub(in crate::server::requests) fn describe_volume(txn: &Txn<'_>, volume: Volume
             datasets::snapshots_of_volume(txn, base.volume())?.into_iter().find(|one| one.local == base.snapshot);
         clone_base = snapshot.map(|snapshot| CloneBase { dataset: parent.id, snapshot });
     }
-    let VolumeRow { id, name, created_ms, size, encryption, qos, provisioning, group, used, .. } = volume;
+    let VolumeRow { id, name, created_ms, size, encryption, qos, provisioning, group, used, aliases, .. } = volume;
+    let aliases = datasets::with_own_id(&txn.get(&keys::cluster())?.unwrap_or_default(), aliases, VolumeId(id), 0);
     let described =
-        VolumeDescription { size, is_encrypted: encryption.is_some(), qos, provisioning, group, clone_base };
+        VolumeDescription { size, is_encrypted: encryption.is_some(), qos, provisioning, group, clone_base, aliases };
     let user_snapshots = datasets::snapshots_of_volume(txn, VolumeId(id))?;
     Ok((Description { name, created_ms, user_snapshots, volume: Some(described), ..Description::default() }, used))
 }

@@ -168,6 +168,7 @@ async fn give_new_name(
     if let Some(volume) = &mut manifest.description.volume {
         volume.group.clear();
         volume.provisioning = None;
+        volume.aliases.clear();
     }
     let Some(described) = manifest.description.bucket.as_ref().filter(|_| backup.kind.is_bucket()) else {
         return Ok(None);

@@ -1,0 +1,150 @@
+//! Decides how much each account may use of a busy process. No IO, no clock.
+//!
+//! All accounts get the same quantum in each round, as in deficit round robin. But a round has a fixed length, so an account with
+//! few connections keeps its turn while its clients read their answers. The quantum falls while the process is busy and such an
+//! account lags behind, and rises otherwise, until it holds no account back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use platform::fair_budget::Holder;
+
+pub(super) const ROUND: Duration = Duration::from_millis(20);
+/// Costs are in bytes, and a request counts as this many.
+pub(super) const REQUEST_COST: u64 = 64 << 10;
+/// The process is busy if one of its reactors has worked for this part of a round.
+const BUSY: f64 = 0.75;
+/// An account lags behind if it gets less than this part of what the leading one gets.
+const LAGGING: f64 = 0.9;
+const DECREASE: f64 = 0.85;
+const INCREASE: f64 = 1.04;
+/// The weight of the last round in an account's mean rate.
+const SMOOTHING: f64 = 0.3;
+/// The smallest share, in requests a second for each reactor. The process may be busy with work that no account has caused.
+const SHARE_MIN: f64 = 100.0;
+/// For the same reason, the shares of all accounts together are at least this part of what the fastest one had without any.
+const PART_MIN: f64 = 0.1;
+/// An account that has used nothing for so many rounds does not count, even if it has a stalled request.
+const IDLE_ROUNDS: u32 = 100;
+
+/// What an account has done in one round.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Activity {
+    pub cost: u64,
+    /// The cost so far of its requests that have not ended.
+    pub load: u64,
+    /// Its share has held a request back.
+    pub is_held: bool,
+    /// Its own limits have.
+    pub is_limited: bool,
+}
+
+#[derive(Default)]
+pub(super) struct FairShare {
+    accounts: BTreeMap<Holder, ActiveAccount>,
+    cost_per_s: Option<f64>,
+    /// The rate of the fastest account when none was last held back.
+    unheld_cost_per_s: f64,
+}
+
+#[derive(Default)]
+struct ActiveAccount {
+    last: Activity,
+    mean_cost_per_s: f64,
+    idle_rounds: u32,
+}
+
+impl FairShare {
+    pub(super) fn note(&mut self, account: Holder, activity: Activity, round: Duration) {
+        let is_active = activity.cost > 0 || activity.is_held;
+        if is_active || self.accounts.contains_key(&account) {
+            let known = self.accounts.entry(account).or_default();
+            known.last = activity;
+            known.mean_cost_per_s += SMOOTHING * (activity.cost as f64 / round.as_secs_f64() - known.mean_cost_per_s);
+            if is_active {
+                known.idle_rounds = 0;
+            }
+        }
+    }
+
+    pub(super) fn has_rivals(&self) -> bool {
+        self.accounts.len() > 1
+    }
+
+    /// Returns the cost a second that each account may use next. `utilizations` has a number from 0 to 1 for each reactor.
+    pub(super) fn end_round(&mut self, utilizations: &[f64]) -> Option<u64> {
+        self.accounts.values_mut().for_each(|account| account.idle_rounds += 1);
+        self.accounts.retain(|_, account| account.idle_rounds < IDLE_ROUNDS);
+        let all = || self.accounts.values();
+        let held_load = all().filter(|account| account.last.is_held).map(|account| account.last.load).max();
+        let fastest = all().map(|account| account.mean_cost_per_s).fold(0.0, f64::max);
+        let leading =
+            self.cost_per_s.map_or(fastest, |share| if held_load.is_some() { share } else { share.min(fastest) });
+        // An account that lags although it has the most under way sends dear requests, and must not slow the others further.
+        let lags = |ActiveAccount { last, mean_cost_per_s, .. }: &ActiveAccount| {
+            let wants_more = !last.is_limited && (last.load > 0 || last.cost >= 2 * REQUEST_COST);
+            wants_more && *mean_cost_per_s < LAGGING * leading && held_load.is_none_or(|load| last.load < load)
+        };
+        let is_busy = utilizations.iter().any(|utilization| *utilization >= BUSY);
+        let is_any_lagging = all().any(lags);
+        if held_load.is_none() {
+            self.unheld_cost_per_s = fastest;
+        }
+        let share_min = (SHARE_MIN * REQUEST_COST as f64 * utilizations.len() as f64)
+            .max(PART_MIN * self.unheld_cost_per_s / self.accounts.len() as f64);
+        self.cost_per_s = if !self.has_rivals() {
+            None
+        } else if is_busy && is_any_lagging {
+            Some((leading * DECREASE).max(share_min))
+        } else {
+            self.cost_per_s.map(|share| share * INCREASE).filter(|share| held_load.is_some() || *share < 2.0 * fastest)
+        };
+        self.cost_per_s.map(|share| share as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CAPACITY: f64 = 10_000.0;
+
+    /// The mean rates of two accounts with these numbers of connections, whose clients want at most these rates.
+    fn rates(connections: [u64; 2], wanted: [f64; 2]) -> [f64; 2] {
+        let mut fair = FairShare::default();
+        let mut share = f64::MAX;
+        let mut means = [0.0; 2];
+        for _ in 0..500 {
+            let asked = wanted.map(|rate| rate.min(share));
+            let by_connections =
+                |own: usize| CAPACITY * connections[own] as f64 / connections.iter().sum::<u64>() as f64;
+            let got = [0, 1].map(|own| asked[own].min(by_connections(own).max(CAPACITY - asked[1 - own])));
+            for own in 0..2 {
+                let cost = (got[own] * ROUND.as_secs_f64()) as u64 * REQUEST_COST;
+                let load = connections[own] * REQUEST_COST;
+                fair.note(
+                    Holder::Tenant(own as u64),
+                    Activity { cost, load, is_held: got[own] >= share, is_limited: false },
+                    ROUND,
+                );
+                means[own] += got[own] / 500.0;
+            }
+            share =
+                fair.end_round(&[(got[0] + got[1]) / CAPACITY]).map_or(f64::MAX, |cost| (cost / REQUEST_COST) as f64);
+        }
+        means
+    }
+
+    #[test]
+    fn few_connections_get_their_half_of_a_busy_process() {
+        let [few, many] = rates([4, 256], [CAPACITY; 2]);
+        assert!(few > 0.42 * CAPACITY && many > 0.42 * CAPACITY, "{few} and {many}");
+    }
+
+    #[test]
+    fn modest_account_leaves_the_rest_to_others() {
+        assert!(rates([1, 256], [100.0, CAPACITY])[1] > 0.65 * CAPACITY);
+        assert!(rates([1, 256], [0.0, CAPACITY])[1] > 0.99 * CAPACITY);
+        assert!(rates([1, 256], [100.0, 5000.0])[1] > 4999.0, "the process is not busy");
+    }
+}
