@@ -5,7 +5,7 @@ set -euo pipefail
 here=$(dirname "$0")
 target=${1:-$here/../kubernetes}
 mkdir -p "$target/csi"
-for file in services.yaml statefulset.yaml csi/{driver,rights,controller,node}.yaml; do
+for file in services.yaml statefulset.yaml network-policy.yaml csi/{driver,rights,controller,node}.yaml; do
   {
     echo "# Written by deploy/helm/render.sh from the chart."
     helm template bixi "$here/bixi" --namespace kube-system --show-only "templates/$file" \

@@ -27,6 +27,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      imagePullSecrets: []
       terminationGracePeriodSeconds: 50
       securityContext:
         runAsNonRoot: true
@@ -42,7 +43,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.31.0
+          image: bixi:0.32.0
           args:
             - server
             - /data
@@ -63,6 +64,7 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
             - {name: BIXI_REDUNDANCY, value: "copies:3"}
+            - {name: BIXI_ADMIN_PRIVATE, value: "true"}
           envFrom:
             - secretRef: {name: bixi-root}
           ports:
@@ -70,6 +72,16 @@ spec:
             - {name: admin, containerPort: 9001}
             - {name: internal, containerPort: 7100}
             - {name: nvme, containerPort: 4420}
+          # A new pod may wait long for the others, and an old one reads its disk first.
+          startupProbe:
+            httpGet: {path: /health/live, port: admin}
+            periodSeconds: 2
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /health/live, port: admin}
+            timeoutSeconds: 10
+            periodSeconds: 20
+            failureThreshold: 6
           readinessProbe:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 2

@@ -1,7 +1,13 @@
+# The names of all objects begin with this NAME. By default it is RELEASE-bixi, but `bixi` for the release of that name and for one that
+# a former chart has installed. Set it if a tool runs `helm template` for you, since that cannot look at what is installed.
+name: ""
+
 image:
   repository: bixi
   # By default the chart's version.
   tag: ""
+# The names of Secrets, for all pods.
+imagePullSecrets: []
 
 cluster:
   enabled: true
@@ -12,32 +18,68 @@ cluster:
   # Of each pod. The class must not be one of this driver.
   storage: 100Gi
   storageClassName: ""
-  # It has BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY.
-  rootSecret: bixi-root
+  # It has BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY. By default NAME-root.
+  rootSecret: ""
+  # A Secret with tls.crt, tls.key and ca.crt, for NAME.NAMESPACE.svc. The admin port and S3 then take only TLS.
+  tlsSecret: ""
+  # Metrics name no tenant unless the scraper sends the `token` of metricsSecret, and the status shows a tenant no machine.
+  adminPrivate: true
+  metricsSecret: ""
+  # The pods that use claims depend on these, so give them a higher priority than those have.
+  priorityClassName: ""
+  # Further variables of `bixi server`.
+  env: {}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 2Gi}
 
+# A job makes the Secrets of the root key and of the driver, unless they exist. It needs `cluster`.
+keys:
+  enabled: true
+  # The account of the keys that it makes for the driver, which owns the volumes of claims.
+  account: kubernetes
+
+networkPolicy:
+  enabled: true
+  # The networks from which machines reach pods. If given, no other address reaches the NVMe port.
+  nodeNetworks: []
+  # Who reaches the internal port beside the cluster's pods, for `bixi mount`: peers as a NetworkPolicy writes them.
+  directHosts: []
+  # Ports that all may reach beside S3 and the admin port, such as that for a second site.
+  openPorts: []
+
 csi:
   enabled: true
-  driverName: csi.bixi
+  # By default csi.NAME.
+  driverName: ""
   # By default the cluster of this release.
   adminAddress: ""
   # A ConfigMap with ca.crt, if adminAddress is https:// with an authority of your own.
   authorityConfigMap: ""
-  # Each has the key of a user with the policy of that name, as `credentials`.
-  controllerSecret: bixi-csi-controller
-  nodeSecret: bixi-csi-node
-  # Networks that exports admit beside their node's own address. A node reaches pods from an address in the network of pods, so
-  # narrow this to that network. For a cluster outside Kubernetes make it empty.
-  allow: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16]
+  # Each has the key of a user with the policy of that name, as `credentials`. By default NAME-csi-controller and NAME-csi-node.
+  controllerSecret: ""
+  nodeSecret: ""
+  # Networks that exports admit beside the addresses of their machine, for machines that connect through NAT. Never name that of pods.
+  allow: []
   kubeletDirectory: /var/lib/kubelet
   storageClass:
-    name: bixi-block
+    # By default NAME-block.
+    name: ""
     parameters:
       csi.storage.k8s.io/fstype: ext4
   # A class for snapshots. It needs the snapshot controller of Kubernetes with its resource definitions.
   snapshots: false
+  # Also one for group snapshots, which that controller must have turned on.
+  groupSnapshots: false
+  # Claims change their limits by a VolumeAttributesClass. The API server must serve that in storage.k8s.io/v1beta1.
+  attributesClasses: false
+  controllerPriorityClassName: system-cluster-critical
+  nodePriorityClassName: system-node-critical
+  # Of the driver. It has no limit, since checking a large file system takes much memory.
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+  sidecarResources:
+    requests: {cpu: 10m, memory: 32Mi}
   # Required: the host of the Kubernetes project's image registry, or of your mirror of it.
   sidecarRegistry: ""
   sidecars:

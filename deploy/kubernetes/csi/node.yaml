@@ -16,6 +16,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       automountServiceAccountToken: false
       enableServiceLinks: false
+      imagePullSecrets: []
       priorityClassName: system-node-critical
       nodeSelector: {kubernetes.io/os: linux}
       tolerations:
@@ -23,8 +24,8 @@ spec:
       securityContext: {runAsUser: 0}
       containers:
         - name: bixi
-          image: bixi:0.31.0
-          args: [csi, node, --driver-name=csi.bixi]
+          image: bixi:0.32.0
+          args: [csi, node, --driver-name=csi.bixi, --from-interfaces]
           env:
             - name: BIXI_CSI_NODE
               valueFrom:
@@ -32,8 +33,17 @@ spec:
             - name: BIXI_CSI_FROM
               valueFrom:
                 fieldRef: {fieldPath: status.hostIP}
-            - {name: BIXI_ADMIN_ADDR, value: "bixi.default.svc:9001"}
             - {name: BIXI_CREDENTIALS, value: /key/credentials}
+            - {name: BIXI_ADMIN_ADDR, value: "bixi.default.svc:9001"}
+          # A port would be one of the machine, which two releases cannot share.
+          readinessProbe:
+            exec: {command: [test, -S, /csi/csi.sock]}
+            timeoutSeconds: 10
+          livenessProbe:
+            exec: {command: [test, -S, /csi/csi.sock]}
+            timeoutSeconds: 10
+            periodSeconds: 60
+          resources: {"requests":{"cpu":"10m","memory":"64Mi"}}
           securityContext: {privileged: true}
           volumeMounts:
             - {name: socket, mountPath: /csi}
@@ -47,6 +57,7 @@ spec:
           args:
             - --csi-address=/csi/csi.sock
             - --kubelet-registration-path=/var/lib/kubelet/plugins/csi.bixi/csi.sock
+          resources: {"requests":{"cpu":"10m","memory":"32Mi"}}
           # With SELinux, only a privileged container reaches the socket of another one.
           securityContext: {privileged: true}
           volumeMounts:

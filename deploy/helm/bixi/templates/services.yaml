@@ -1,11 +1,12 @@
 {{- if .Values.cluster.enabled }}
+{{- $name := include "bixi.name" . }}
 # For clients: S3 and the console of the pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: bixi
+  name: {{ $name }}
 spec:
-  selector: {app.kubernetes.io/name: bixi}
+  selector: {app.kubernetes.io/name: {{ $name }}}
   # A session of the console stays with one pod.
   sessionAffinity: ClientIP
   ports:
@@ -16,11 +17,11 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: bixi-nodes
+  name: {{ $name }}-nodes
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: bixi}
+  selector: {app.kubernetes.io/name: {{ $name }}}
   ports:
     - {name: internal, port: 7100, targetPort: internal}
 {{- range until (int .Values.cluster.replicas) }}
@@ -29,10 +30,10 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: bixi-{{ . }}-nvme
+  name: {{ $name }}-{{ . }}-nvme
 spec:
   publishNotReadyAddresses: true
-  selector: {statefulset.kubernetes.io/pod-name: bixi-{{ . }}}
+  selector: {statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}}
   ports:
     - {name: nvme, port: 4420, targetPort: nvme}
 {{- end }}

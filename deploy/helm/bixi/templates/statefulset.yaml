@@ -1,24 +1,29 @@
 {{- if .Values.cluster.enabled }}
+{{- $name := include "bixi.name" . }}
 {{- if lt (int .Values.cluster.replicas) 3 }}{{ fail "cluster.replicas must be 3 or more" }}{{ end }}
-# Nodes with one disk each. docs/start/containers.md says how to make the image and the secret `bixi-root`.
+# Nodes with one disk each. docs/start/containers.md says how to make the image and the secret `{{ include "bixi.rootSecret" . }}`.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: bixi
+  name: {{ $name }}
 spec:
-  serviceName: bixi-nodes
+  serviceName: {{ $name }}-nodes
   replicas: {{ .Values.cluster.replicas }}
   # The first start needs three pods at once, and after a stop of all pods none is ready until two run.
   podManagementPolicy: Parallel
   minReadySeconds: 30
   selector:
-    matchLabels: {app.kubernetes.io/name: bixi}
+    matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: bixi}
+      labels: {app.kubernetes.io/name: {{ $name }}}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      {{- include "bixi.pullSecrets" . | nindent 6 }}
+      {{- with .Values.cluster.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
       terminationGracePeriodSeconds: 50
       securityContext:
         runAsNonRoot: true
@@ -31,7 +36,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app.kubernetes.io/name: bixi}
+                matchLabels: {app.kubernetes.io/name: {{ $name }}}
       containers:
         - name: bixi
           image: {{ include "bixi.image" . }}
@@ -39,10 +44,18 @@ spec:
             - server
             - /data
             - --name=$(POD)
-            - --internal-addr=$(POD).bixi-nodes:7100
-            - --join=bixi:9001
-            - --founders=bixi-0,bixi-1,bixi-2
-            - --peers=bixi-nodes:7100
+            - --internal-addr=$(POD).{{ $name }}-nodes:7100
+            {{- if .Values.cluster.tlsSecret }}
+            - --join={{ include "bixi.adminAddress" . }}
+            - --admin-addr=0.0.0.0:9001
+            - --admin-tls=required
+            - --tls-cert=/tls/tls.crt
+            - --tls-key=/tls/tls.key
+            {{- else }}
+            - --join={{ $name }}:9001
+            {{- end }}
+            - --founders={{ $name }}-0,{{ $name }}-1,{{ $name }}-2
+            - --peers={{ $name }}-nodes:7100
             - --nvme-addr=0.0.0.0:4420
             - --nvme-public-addr=$(POD)-nvme.$(NAMESPACE).svc:4420
             # Time for the Service to stop sending new connections.
@@ -57,13 +70,39 @@ spec:
             {{- with .Values.cluster.redundancy }}
             - {name: BIXI_REDUNDANCY, value: {{ quote . }}}
             {{- end }}
+            {{- if .Values.cluster.adminPrivate }}
+            - {name: BIXI_ADMIN_PRIVATE, value: "true"}
+            {{- end }}
+            {{- with .Values.cluster.metricsSecret }}
+            - name: BIXI_METRICS_TOKEN
+              valueFrom:
+                secretKeyRef: {name: {{ . }}, key: token}
+            {{- end }}
+            {{- if .Values.cluster.tlsSecret }}
+            # For joining, and for commands that are run in the pod.
+            - {name: BIXI_ADMIN_ADDR, value: {{ include "bixi.adminAddress" . | quote }}}
+            - {name: BIXI_CA_FILE, value: /tls/ca.crt}
+            {{- end }}
+            {{- range $variable, $value := .Values.cluster.env }}
+            - {name: {{ $variable }}, value: {{ quote $value }}}
+            {{- end }}
           envFrom:
-            - secretRef: {name: {{ .Values.cluster.rootSecret }}}
+            - secretRef: {name: {{ include "bixi.rootSecret" . }}}
           ports:
             - {name: s3, containerPort: 9000}
             - {name: admin, containerPort: 9001}
             - {name: internal, containerPort: 7100}
             - {name: nvme, containerPort: 4420}
+          # A new pod may wait long for the others, and an old one reads its disk first.
+          startupProbe:
+            httpGet: {path: /health/live, port: admin}
+            periodSeconds: 2
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /health/live, port: admin}
+            timeoutSeconds: 10
+            periodSeconds: 20
+            failureThreshold: 6
           readinessProbe:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 2
@@ -75,6 +114,11 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+      {{- with .Values.cluster.tlsSecret }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+      volumes:
+        - {name: tls, secret: {secretName: {{ . }}, defaultMode: 0440}}
+      {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -89,9 +133,9 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: bixi
+  name: {{ $name }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: bixi}
+    matchLabels: {app.kubernetes.io/name: {{ $name }}}
 {{- end }}

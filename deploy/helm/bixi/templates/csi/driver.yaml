@@ -1,8 +1,9 @@
 {{- if .Values.csi.enabled }}
+{{- $driver := include "bixi.csi.driver" . }}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
-  name: {{ .Values.csi.driverName }}
+  name: {{ $driver }}
 spec:
   attachRequired: true
   fsGroupPolicy: File
@@ -10,8 +11,8 @@ spec:
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
-  name: {{ .Values.csi.storageClass.name }}
-provisioner: {{ .Values.csi.driverName }}
+  name: {{ include "bixi.csi.class" . }}
+provisioner: {{ $driver }}
 allowVolumeExpansion: true
 # Deleted files give their space back.
 mountOptions: [discard]
