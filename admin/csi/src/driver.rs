@@ -60,7 +60,11 @@ impl Driver {
         let subject = subject_of(&call);
         let clock = self.cluster.platform.clock();
         let began = clock.now();
-        let outcome = match subject.as_deref().map(|subject| self.under_way.begin(subject)) {
+        let work = match &subject {
+            Some(subject) => Some(self.under_way.begin_call(clock, subject).await),
+            None => None,
+        };
+        let outcome = match work {
             Some(None) => Err(Code::Aborted.because("another call for it is under way")),
             _only_call => self.dispatch(call).await,
         };

@@ -51,7 +51,8 @@ impl PathRepair {
         let export = self.cluster.call(&RevealExport { export: subsystem.export.clone() }).await?;
         let ports = paths::probe(platform, paths::nvme_of(&export)?, access).await?;
         // It may have been unstaged meanwhile.
-        let Some(_work) = self.under_way.begin(&id.serial()).filter(|_| sysfs::of_export(&subsystem.export).is_some())
+        let Some(_work) =
+            self.under_way.begin_repair(&id.serial()).filter(|_| sysfs::of_export(&subsystem.export).is_some())
         else {
             return Ok(());
         };
