@@ -164,7 +164,6 @@ pub struct FoundVolume {
 
 /// The id of a volume or snapshot in some cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct Alias {
     /// The cluster's id, 16 hexadecimal digits.
     pub cluster: String,

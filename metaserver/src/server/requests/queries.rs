@@ -297,6 +297,7 @@ impl Queries {
         // Checking before and after the lookup is enough, because generations only rise and a bucket that has lost rows
         // never returns.
         if let Some(refusal) = lookups::refusal(&Txn::new(context.replica.store()), &query)? {
+            drop(found);
             // A replica that has dropped its state meanwhile must not say that the bucket is gone.
             Box::pin(context.replica.read_barrier()).await?;
             return Ok(refusal);
