@@ -11,7 +11,7 @@
 #   make quick    the quick build of the program, incremental and not optimised, at $(CARGO_TARGET_DIR)/quick/release/bixi
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, SPACE=1 with compaction and compression on full disks
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, NFS=1 with NFS clients that change their gateway, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, SPACE=1 with compaction and compression on full disks
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, and writes docs/internals/injected-bugs.md
@@ -22,6 +22,7 @@
 #   make bench    what this machine reaches
 #   make compare  S3 and files beside the peers on PATH, the last release and fio, in turns; with ARGS, S3 alone and no release
 #   make compare-files  everyday programs on a mount, beside MooseFS and the local disk
+#   make compare-nfs  Linux's NFS client in a guest, with versions 3 and 4.2, beside nfs-ganesha if it is installed
 #   make compare-volumes  volumes beside Ceph RBD if it is installed, the last release and fio
 #   make compare-space  raw bytes for each stored byte, beside MinIO, and the cost of reading compressed data (as root)
 #   make compare-sick  latencies with a sick disk, machine or link, beside MinIO (as root); ARGS="--rows slow-disk --seconds 20"
@@ -95,7 +96,7 @@ LIST :=
 PYTEST := PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(abspath $(CARGO_TARGET_DIR))/python" "$(VENV)/bin/pytest" -c tests/pytest.ini
 BY_FILE := --dist loadfile --no-loadscope-reorder
 WORKLOADS = $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) \
-            $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(SITES),--sites) $(if $(REMOTES),--remotes) \
+            $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(NFS),--nfs) $(if $(SITES),--sites) $(if $(REMOTES),--remotes) \
             $(if $(SPACE),--space)
 
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
@@ -108,7 +109,7 @@ counters: PACKAGES += valgrind
 test e2e: PACKAGES += $(TEST_PACKAGES)
 clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-volumes compare-sick compare-space compare-sites compare-backups
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -449,6 +450,9 @@ compare: setup build venv
 	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))
 	"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" "$${beside[@]}" $(or $(ARGS),--write)
 	$(if $(ARGS),,$(MAKE) --no-print-directory compare-files)
+
+compare-nfs: setup build venv guest clients
+	PYTHONPATH=tests "$(VENV)/bin/python" benches/compare_nfs.py $(or $(ARGS),--write)
 
 compare-files: setup build venv
 	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))

@@ -8,7 +8,9 @@ use admin_api::volumes::{HostCredentials, IssueHostCredentials};
 use admin_server::monitor::reporter::Reporter;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
+use cli::nvme_host::sysfs;
 use client::meta::MetaClient;
+use crypto::hash::{hex_encode, sha256};
 use node::membership::heartbeat::Heartbeat;
 use node::membership::service::cluster_of;
 use platform::Platform;
@@ -88,6 +90,12 @@ pub async fn name(platform: &Platform) -> String {
     )]
     let read = platform.blocking_pool().run(|| std::fs::read_to_string("/proc/sys/kernel/hostname")).await;
     read.map_or_else(|_| "host".to_owned(), |name| name.trim().to_owned())
+}
+
+/// This machine's name. Machines share names, so a hash of its id is added.
+pub async fn holder(platform: &Platform) -> String {
+    let id = sysfs::attribute("/etc".as_ref(), "machine-id");
+    format!("{} ({})", name(platform).await, hex_encode(&sha256(format!("bixi {id}").as_bytes())[..4]))
 }
 
 /// Fetches the host's credentials. For a standalone server it also returns that server's address.

@@ -189,7 +189,8 @@ async fn start_gateways(
     audit_log::start(platform, &config.audit).map_err(NodeError::new)?;
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
     notify.spawn(meta, &gateway.config);
-    let registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
+    let mut registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
+    registries.trail = gateway.config.audit.trail.clone();
     if let Some(service) = &storage.node_service {
         service.volumes.get_or_init(|| registries.forwarded_calls(memory::shares().calls / 4));
     }
@@ -201,13 +202,12 @@ async fn start_gateways(
         let public = args.nvme_public_addr.clone().unwrap_or_else(|| as_reached(listener.local_addr(), node));
         gateways::spawn_nvme(listener, public, &registries, limits, &stop)
     });
-    let nfs_commands =
-        listeners.nfs.as_ref().filter(|_| !args.exports_only).map(nfs::mount_commands).unwrap_or_default();
-    let nfs = listeners.nfs.as_ref().map(|listener| listener.local_addr());
+    let nfs = args.nfs.nfs_public_addr.clone().or_else(|| listeners.nfs.as_ref().map(|listener| listener.local_addr()));
+    let nfs_commands = nfs.as_deref().filter(|_| !args.exports_only).map(nfs::mount_commands).unwrap_or_default();
     if let Some(listener) = listeners.nfs {
         let access_keys = gateway.config.audit.roles.iter().flat_map(|roles| roles.system_keys()).cloned().collect();
         let plain_names = if args.exports_only { PlainNames::Off } else { PlainNames::OfOperator { access_keys } };
-        let config = args.nfs.config(limits.nfs, plain_names, &node.naming.node);
+        let config = args.nfs.config(limits.nfs, plain_names, &node.naming.node, &registries.trail);
         nfs::spawn(listener, meta, &objects, &node.cluster.1, config, &stop);
     }
     let admin_tls = certificate.admin.clone();

@@ -8,6 +8,7 @@ use client::volume::VolumeError;
 use platform::connection_limiter::Permit;
 use platform::fair_budget::{FairBudget, Portion};
 use proto::export::ListedExport;
+use telemetry::audit::attachment::{Attachment, Host};
 use types::export::is_wire_name;
 use types::volume::{split_snapshot, without_snapshot};
 
@@ -24,8 +25,8 @@ pub(crate) struct Catalog {
     protocol: &'static str,
     has_named_any: Cell<bool>,
     busy_connections: FairBudget,
-    /// For the device that was opened last: what it is charged to, and its unit of `busy_connections`.
-    pub charged: Cell<Option<(HostMeter, Portion)>>,
+    /// For the device that was opened last: what it is charged to, its unit of `busy_connections`, and its record in the audit log.
+    pub charged: Cell<Option<(HostMeter, Portion, Attachment)>>,
 }
 
 impl Catalog {
@@ -47,6 +48,16 @@ impl Catalog {
         self.has_named_any.get()
     }
 
+    fn host(&self) -> Host<'_> {
+        Host {
+            trail: &self.registries.trail,
+            platform: self.registries.meta().platform(),
+            protocol: self.protocol,
+            address: self.client,
+            name: "",
+        }
+    }
+
     /// Resolves the name that a client asks for to a volume or snapshot, and to its export if it is an export's secret
     /// name. A name that is not served gets the same error as a name that does not exist.
     async fn resolve(&self, name: &str) -> Result<(String, Option<ListedExport>), VolumeError> {
@@ -62,6 +73,9 @@ impl Catalog {
                     .require_active(meta.platform().clock())
                     .await
                     .map_err(|why| VolumeError::Unavailable(why.to_string()))?;
+            }
+            if of_volume.is_none() {
+                self.host().refuse(name);
             }
             of_volume.map(|export| (export.name.clone(), Some(export))).ok_or_else(VolumeError::no_export)
         } else if self.registries.plain_names.include(name) {
@@ -101,7 +115,8 @@ impl Exports for Catalog {
         Box::pin(async move {
             let (volume, export) = self.resolve(name).await?;
             let reach = self.registries.reach;
-            let admission = export.map(|export| Admission { export, client: self.client, protocol: self.protocol });
+            let admission =
+                export.clone().map(|export| Admission { export, client: self.client, protocol: self.protocol });
             let open = async move |registry: Registry, volume: String| match admission {
                 Some(admission) => exported::open(&registry, admission).await,
                 None => open_plain(&registry, &volume, reach).await,
@@ -111,7 +126,13 @@ impl Exports for Catalog {
             let connection = connection
                 .ok_or_else(|| VolumeError::Busy("the account has too many connections to this node".into()))?;
             let opened = self.registries.open(&volume, open).await?;
-            self.charged.set(Some((meter, connection)));
+            let attachment =
+                export.map_or_else(|| self.host().attach_plain(&volume), |export| self.host().attach_export(&export));
+            self.charged.set(Some((
+                meter,
+                connection,
+                attachment.map_err(|why| VolumeError::Unavailable(why.to_string()))?,
+            )));
             Ok(opened)
         })
     }

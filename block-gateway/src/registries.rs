@@ -5,6 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -15,6 +16,7 @@ use futures_util::future::join_all;
 use platform::reactor::remote::Remote;
 use proto::service::{Request, class, code};
 use rpc::call::{Call, Handler, Reply};
+use telemetry::audit::trail::Trail;
 use types::ids::VolumeId;
 use types::volume::without_snapshot;
 
@@ -37,6 +39,8 @@ pub struct Registries {
     pub(crate) reach: Reach,
     pub(crate) plain_names: PlainNames,
     exports: ExportClient,
+    /// The audit log, for the protocols that are started afterwards.
+    pub trail: Arc<Trail>,
 }
 
 /// Which volumes a process serves.
@@ -54,7 +58,14 @@ impl Registries {
         let own = Remote::new(first.meta().platform(), first.clone());
         let all = std::iter::once(own).chain(others).collect();
         let exports = ExportClient::new(first.meta());
-        Registries { first, all, reach: Reach::Cluster, plain_names: PlainNames::OfRootAccount, exports }
+        Registries {
+            first,
+            all,
+            reach: Reach::Cluster,
+            plain_names: PlainNames::OfRootAccount,
+            exports,
+            trail: Arc::default(),
+        }
     }
 
     /// The same volumes for a protocol that serves none of them by its plain name.

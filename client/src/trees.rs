@@ -15,7 +15,8 @@ use proto::outcome::QueueApplied;
 use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{
-    Action, AfterWrite, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName, Write,
+    Action, AfterWrite, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SetXattr,
+    SnapshotName, Write,
 };
 use proto::tree::delegation::{ApplyQueued, RevokeAll};
 use proto::tree::errno::Errno;
@@ -230,6 +231,12 @@ impl TreeClient {
         self.complete(self.fence(None), Body::ManageTree(ManageTree { bucket: self.bucket.0, action: Some(action) }))
             .await
             .map(drop)
+    }
+
+    /// Sets or removes an extended attribute, without a mount.
+    #[boxed(?Send)]
+    pub async fn set_xattr(&self, set: SetXattr) -> Result<()> {
+        self.change(&Caller::default(), Change::SetXattr(set)).await.map(drop)
     }
 
     /// Switches `.snap` off or on. The error is no errno, so that it can name the feature level that the cluster lacks.

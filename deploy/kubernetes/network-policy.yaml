@@ -14,4 +14,4 @@ spec:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: bixi}
     # A policy can name the machines only by their addresses. Each export admits only those of one machine in any case.
-    - ports: [{port: 4420}]
+    - ports: [{port: 4420}, {port: 2049}]

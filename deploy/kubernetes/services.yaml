@@ -12,6 +12,17 @@ spec:
     - {name: s3, port: 9000, targetPort: s3}
     - {name: admin, port: 9001, targetPort: admin}
 ---
+# All pods are one NFS server. A machine stays with one pod until that fails, and keeps its locks when it moves to another.
+apiVersion: v1
+kind: Service
+metadata:
+  name: bixi-nfs
+spec:
+  selector: {app.kubernetes.io/name: bixi}
+  sessionAffinity: ClientIP
+  ports:
+    - {name: nfs, port: 2049, targetPort: nfs}
+---
 # A stable name for each pod. Pods need each other to become ready, so the names exist before that.
 apiVersion: v1
 kind: Service

@@ -43,7 +43,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.32.0
+          image: bixi:0.33.0
           args:
             - server
             - /data
@@ -54,6 +54,8 @@ spec:
             - --peers=bixi-nodes:7100
             - --nvme-addr=0.0.0.0:4420
             - --nvme-public-addr=$(POD)-nvme.$(NAMESPACE).svc:4420
+            - --nfs-addr=0.0.0.0:2049
+            - --exports-only
             # Time for the Service to stop sending new connections.
             - --stop-delay=5
           env:
@@ -63,6 +65,7 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            - {name: BIXI_NFS_PUBLIC_ADDR, value: "bixi-nfs.$(NAMESPACE).svc:2049"}
             - {name: BIXI_REDUNDANCY, value: "copies:3"}
             - {name: BIXI_ADMIN_PRIVATE, value: "true"}
           envFrom:
@@ -72,6 +75,7 @@ spec:
             - {name: admin, containerPort: 9001}
             - {name: internal, containerPort: 7100}
             - {name: nvme, containerPort: 4420}
+            - {name: nfs, containerPort: 2049}
           # A new pod may wait long for the others, and an old one reads its disk first.
           startupProbe:
             httpGet: {path: /health/live, port: admin}

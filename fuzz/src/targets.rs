@@ -64,6 +64,7 @@ pub fn all() -> Vec<FuzzTarget> {
         target("nvme", "PDUs, commands and authentication messages of NVMe/TCP hosts", nvme::messages),
         target("csi", "requests of orchestrators", csi_calls::requests),
         target("nfs", "calls of NFS and MOUNT, and file handles", nfs::calls),
+        target("nfs4", "COMPOUND calls of NFS version 4, and the attributes in them", nfs::compounds),
         target("journal", "records of volumes", volumes::journal),
         target("volume-index", "roots and pages of volumes' indexes", volumes::index),
         target("image", "qcow2 images written, made up, damaged", images::image),

@@ -77,7 +77,10 @@ impl Form {
             ("join", _) => Form::AdminApi,
             ("s3_url", _) => Form::S3Url,
             ("admin_addr" | "s3_addr" | "nbd_addr" | "nbd" | "metrics_addr", _) => Form::AddressOrSocket,
-            ("internal_addr" | "nvme_public_addr" | "site_public_addr" | "contact" | "peers", _) => Form::PublicAddress,
+            (
+                "internal_addr" | "nvme_public_addr" | "nfs_public_addr" | "site_public_addr" | "contact" | "peers",
+                _,
+            ) => Form::PublicAddress,
             (_, "HOST:PORT") => Form::Address,
             ("keep_days", _) => Form::DaysForServer,
             (_, "DAYS") => Form::Days,

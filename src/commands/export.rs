@@ -181,6 +181,11 @@ fn with_client_lines(ExportAccess { export, name, nbd, nvme, nfs, .. }: &ExportA
     lines.extend(nbd.as_ref().map(|nbd| nbd_lines(&nbd.address, nbd.tls, name, export.read_only, access)));
     if let Some(nfs) = nfs {
         let (host, port) = reachable(nfs, access);
+        lines.push(format!(
+            "  sudo mount -t nfs {}{host}:/{name} PLACE",
+            cli::nfs_host::options_flag(port, export.read_only)
+        ));
+        lines.push("\nWith NFS version 3, which has no locks between machines:\n".to_owned());
         let mode = if export.read_only { ",ro" } else { "" };
         lines.push(format!(
             "  sudo mount -t nfs -o vers=3,tcp,port={port},mountport={port},nolock,noacl{mode} {host}:/{name} PLACE"

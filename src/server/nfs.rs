@@ -1,6 +1,7 @@
 //! `--nfs-addr`: its flags, its start, and its lines in the banner.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use clap::Args;
 use client::meta::MetaClient;
@@ -10,14 +11,18 @@ use file_gateway::nfs::handles::HandleKey;
 use file_gateway::nfs::server;
 use platform::net::Listener;
 use platform::stop::Stop;
+use telemetry::audit::trail::Trail;
 use types::network::Network;
 
 /// The flags of `bixi server` for NFS.
 #[derive(Args, Clone, Debug)]
 pub struct NfsArgs {
-    /// Serve exports, and the root account's tree buckets as /BUCKET, over NFSv3 at this address; off by default
+    /// Serve exports, and the root account's tree buckets as /BUCKET, over NFS 3, 4.1 and 4.2 at this address; off by default
     #[arg(long, value_name = "IP:PORT", env = "BIXI_NFS_ADDR")]
     pub nfs_addr: Option<SocketAddr>,
+    /// Where clients reach NFS, if not at --nfs-addr: an address that moves between the nodes, or a Service
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_NFS_PUBLIC_ADDR", requires = "nfs_addr")]
+    pub nfs_public_addr: Option<String>,
     /// Serve /BUCKET to NFS clients of this network, and trust the user ids they send. May be repeated [default: loopback]
     #[arg(long, value_name = "CIDR", requires = "nfs_addr", value_delimiter = ',')]
     pub nfs_allow: Vec<Network>,
@@ -28,13 +33,14 @@ pub struct NfsArgs {
 
 impl NfsArgs {
     /// The gateway's settings.
-    pub fn config(&self, connections_max: usize, plain_names: PlainNames, node: &str) -> Config {
+    pub fn config(&self, connections_max: usize, plain_names: PlainNames, node: &str, trail: &Arc<Trail>) -> Config {
         Config {
             allowed: self.nfs_allow.clone(),
             squashes_root: !self.nfs_no_root_squash,
             connections_max,
             plain_names,
             node: node.to_owned(),
+            trail: Arc::clone(trail),
         }
     }
 }
@@ -51,14 +57,15 @@ pub fn spawn(listener: Listener, meta: &MetaClient, objects: &Objects, secret: &
 }
 
 /// The commands that mount an export.
-pub fn mount_commands(listener: &Listener) -> String {
-    let address = listener.local_addr();
+pub fn mount_commands(address: &str) -> String {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let host = if matches!(host, "0.0.0.0" | "[::]") { "HOST" } else { host };
     let command = format!("sudo mount -t nfs -o vers=3,tcp,port={port},mountport={port}");
     format!(
         "\nMount a tree bucket by NFS:\n\
+         \n  sudo mount -t nfs {}{host}:/BUCKET PLACE  # with locks between clients\
          \n  {command},nolock,noacl {host}:/BUCKET PLACE  # Linux\
-         \n  {command},locallocks {host}:/BUCKET PLACE  # macOS\n"
+         \n  {command},locallocks {host}:/BUCKET PLACE  # macOS\n",
+        cli::nfs_host::options_flag(port, false)
     )
 }

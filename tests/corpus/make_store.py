@@ -17,6 +17,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 import harness  # noqa: E402
 import identities  # noqa: E402
 import nfs  # noqa: E402
+import nfs4  # noqa: E402
 import remotes  # noqa: E402
 import sites  # noqa: E402
 from buckets import refused  # noqa: E402
@@ -704,6 +705,28 @@ def check_limits(running):
     assert [line["bytes_in"] for line in lines if line["resource"] == "compressed"] == [3 << 20]
 
 
+# Since this level NFS clients have rows, and trees are provisioned for claims.
+NFS4 = 33
+CLAIMED = "csi-" + "0" * 32
+
+
+def nfs4_file(running, owner: str) -> nfs4.File:
+    session = nfs4.Session(running, owner, uid=1000)
+    return session.open(session.mount(CLAIMED), "file")
+
+
+def fill_nfs4(running):
+    Admin(running)("trees/provisioned/create", {"bucket": CLAIMED, "bytes": MIB, "request": "request"})
+    nfs4_file(running, "holder").lock().write(b"locked")
+
+
+def check_nfs4(running):
+    """It must run within a lease of the server's start."""
+    assert [tree["request"] for tree in Admin(running)("trees/provisioned/list", {})["trees"]] == ["request"]
+    assert nfs.status(nfs4_file(running, "rival").lock) == "DENIED"
+    assert nfs4_file(running, "holder").lock().read() == b"locked"
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -744,6 +767,8 @@ if __name__ == "__main__":
             fill_compressed(running)
         if running.status()["upgrade"]["level"] >= TENANT_LIMITS:
             fill_limits(running)
+        if running.status()["upgrade"]["level"] >= NFS4:
+            fill_nfs4(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -11,6 +11,10 @@ import pytest
 
 import harness
 from identities import new_account
+from nbd import Nbd
+from nfs import Client, NfsServer, status
+from nfs4 import Session
+from nvme import Controller
 from raw import Raw
 from tenants import Caller
 
@@ -245,3 +249,35 @@ def test_a_key_with_two_roles_is_refused(server, tmp_path):
     (tmp_path / "bixi.toml").write_text('[audit.roles]\nsystem = ["A"]\nsecurity = ["B"]\naudit = ["A"]\n')
     done = server.command("config", "check", tmp_path / "bixi.toml", text=True)
     assert done.returncode == 1 and "has two roles" in done.stderr
+
+
+@pytest.mark.long
+def test_hosts_are_recorded_when_they_attach_and_leave_and_their_secrets_are_not(tmp_path):
+    nbd, nvme = (f"127.0.0.1:{harness.free_port()}" for _ in range(2))
+    with NfsServer(tmp_path, "--audit-dir", str(tmp_path / "audit"), "--nbd-addr", nbd, "--nvme-addr", nvme, dirs=1) as server:
+        anna = Caller(server, new_account(server))
+        anna.bixi("volume", "create", "disk", "--size", "1M")
+        bixi(server, "bucket", "create", "plain", "--kind", "tree")
+        volume = anna.bixi("export", "create", "--volume", "disk", "--from", "127.0.0.1")
+        tree = anna.bixi("export", "create", "--tree", bucket := anna.new_tree(), "--from", "127.0.0.2", "--any-port")
+        Nbd(nbd).go(volume["name"]).disconnect()
+        Controller(nvme, volume["nvme"]["nqn"]).close()
+        for kind in Client, Session:
+            kind(server, source="127.0.0.2").mount(tree["name"])
+        Session(server).mount("plain")
+        assert status(Session(server).mount, tree["name"]) == "NOENT"
+
+        def text() -> str:
+            return "".join(file.read_text() for file in files(tmp_path / "audit"))
+
+        harness.wait_for("all is recorded", lambda: (text().count(":Attach"), text().count(":Detach")) == (6, 5))
+        attached = [json.loads(line) for line in text().splitlines() if ":Attach" in line]
+        assert [(one["action"], one.get("account", ""), one.get("resource", ""), one["source"], one["status"]) for one in attached] == [
+            ("nbd:Attach", anna.name, f"{anna.name}/disk", "127.0.0.1", 200),
+            ("nvme:Attach", anna.name, f"{anna.name}/disk", "127.0.0.1", 200),
+            *[("nfs:Attach", anna.name, bucket, "127.0.0.2", 200)] * 2,
+            ("nfs:Attach", "root", "plain", "127.0.0.1", 200),
+            ("nfs:Attach", "", "", "127.0.0.1", 403),
+        ]
+        assert attached[3]["details"] == {"export": [tree["id"]], "host": ["test"]} and attached[3]["principal"] == tree["created_by"]
+        assert not any(one["name"].partition("~")[2] in text() for one in (volume, tree))

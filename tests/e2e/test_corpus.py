@@ -27,6 +27,8 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
     for _ in range(2):
         server.start()
         try:
+            if level >= make_store.NFS4:
+                make_store.check_nfs4(server)
             make_store.check(server.client())
             if level >= make_store.LATER:
                 make_store.check_later(server)

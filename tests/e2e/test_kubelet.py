@@ -8,12 +8,13 @@ import re
 import pytest
 import yaml
 
-from csi import Controller, capability, key_file
+from csi import MANY_WRITERS, Controller, capability, key_file
 from guest.host import from_guest, needs_host
 from harness import free_port, wait_for
 from identities import new_account
 from kubernetes_cluster import IMAGE, NODE, PATIENCE, ControlPlane, needs_kubernetes, node_of, registrar
 from machines import MIB, joined
+from nfs4 import MovingAddress, NfsMachine
 from nvme import NvmeMachine
 from sites import start_site
 from tenants import Caller
@@ -35,6 +36,13 @@ for n in $(seq {}); do
   test $(dd if=/dev/raw skip=$n count=1 status=none | head -n 1) = $n
 done
 echo more | dd of=/data/more conv=fsync"""
+COUNTER = """set -e; n=0; exec 9>>/data/lock
+until [ -e /data/stop ]; do
+  flock 9
+  echo $(($(cat /data/count) + 1)) | dd of=/data/count conv=notrunc status=none
+  flock -u 9
+  n=$((n + 1)); echo wrote $n; sleep 0.1
+done"""
 
 
 class Sidecars:
@@ -51,9 +59,18 @@ class Sidecars:
         shared = {"accessModes": ["ReadWriteOnce"], "volumeMode": mode, "storageClassName": "bixi-block"}
         source = {"driver": DRIVER, "volumeHandle": volume_id, "fsType": file_system}
         volume = {"capacity": size, "csi": source, "mountOptions": storage_class["mountOptions"]}
+        self.bind(name, shared, volume)
+
+    def shared_claim(self, name: str) -> None:
+        usage, parameters = capability("", MANY_WRITERS), self.api("GET", f"{STORAGE}/storageclasses/bixi-files")["parameters"]
+        self.volumes[name] = volume_id, _ = self.controller.create(name, 64 * MIB, usage, parameters=parameters), usage
+        volume = {"capacity": {"storage": "64Mi"}, "csi": {"driver": DRIVER, "volumeHandle": volume_id}}
+        self.bind(name, {"accessModes": ["ReadWriteMany"], "storageClassName": "bixi-files"}, volume)
+
+    def bind(self, name: str, shared: dict, volume: dict) -> None:
         for kind, spec in (
             ("PersistentVolume", volume),
-            ("PersistentVolumeClaim", {"resources": {"requests": size}, "volumeName": name}),
+            ("PersistentVolumeClaim", {"resources": {"requests": volume["capacity"]}, "volumeName": name}),
         ):
             self.api.create({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": shared | spec})
 
@@ -69,7 +86,8 @@ class Sidecars:
                 self.api("PATCH", path, {"metadata": {"finalizers": None}})
             elif not one["status"]["attached"]:
                 self.api("PATCH", path, {"metadata": {"finalizers": ["test/attacher"]}})
-                context = self.controller.publish(volume_id, node_id, usage)
+                # The guest is behind NAT.
+                context = self.controller.publish(volume_id, node_id, usage, volume_context={"anyPort": "true"})
                 self.api("PATCH", f"{path}/status", {"status": {"attached": True, "attachmentMetadata": context}})
 
     def expand(self, name: str, size: int) -> str:
@@ -117,7 +135,7 @@ def pod_on_claims(name: str, script: str) -> dict:
 
 
 class Pods:
-    """Kubernetes with the driver, two claims, and a pod that writes to them."""
+    """Kubernetes with the driver, and pods that write to claims."""
 
     def __init__(self, stack: contextlib.ExitStack, folder: pathlib.Path, owner: Caller):
         self.manifests = [one for file in sorted(MANIFESTS.rglob("*.yaml")) for one in yaml.safe_load_all(file.read_text())]
@@ -133,9 +151,11 @@ class Pods:
         sidecars.wait_for("the driver is ready", lambda: any(one["ready"] for one in self.status(self.driver).get("containerStatuses", [])))
         stack.enter_context(registrar(self.guest, DRIVER))
         sidecars.wait_for("it is registered", lambda: api("GET", f"{STORAGE}/csinodes/{NODE}")["spec"]["drivers"])
-        sidecars.claim("data", "Filesystem")
-        sidecars.claim("raw", "Block")
-        self.writer = api.create(pod_on_claims("writer", WRITER))
+
+    def start_writer(self) -> None:
+        self.sidecars.claim("data", "Filesystem")
+        self.sidecars.claim("raw", "Block")
+        self.writer = self.api.create(pod_on_claims("writer", WRITER))
 
     def start_driver(self, server) -> None:
         daemon_set = next(one for one in self.manifests if one["kind"] == "DaemonSet")
@@ -146,8 +166,8 @@ class Pods:
         assert found["phase"] != "Failed", self.guest.run("tail /var/log/pods/*/*/*.log")
         return found
 
-    def written(self) -> int:
-        return max(map(int, re.findall(r"wrote (\d+)", self.guest.attempt("tail /var/log/pods/*/writer/0.log")[1])), default=0)
+    def written(self, name: str = "writer") -> int:
+        return max(map(int, re.findall(r"wrote (\d+)", self.guest.attempt(f"tail /var/log/pods/*/{name}/0.log")[1])), default=0)
 
     def goes_on(self) -> None:
         before = self.written()
@@ -167,6 +187,7 @@ def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_pa
         nodes = stack.enter_context(joined([NvmeMachine(tmp_path, name) for name in "abc"]))
         anna = Caller(nodes[0], new_account(nodes[0]))
         pods = Pods(stack, tmp_path, anna)
+        pods.start_writer()
         api, sidecars, guest = pods.api, pods.sidecars, pods.guest
         pods.goes_on()
         api.delete(pods.driver)
@@ -199,6 +220,7 @@ def test_a_pod_runs_on_its_claims_before_and_after_a_site_failover(tmp_path):
             stack.callback(site.server.kill)
         anna = Caller(east.server, new_account(east.server))
         pods = Pods(stack, tmp_path, anna)
+        pods.start_writer()
         pods.goes_on()
         count = pods.written()
         west.follow(east)
@@ -211,3 +233,42 @@ def test_a_pod_runs_on_its_claims_before_and_after_a_site_failover(tmp_path):
         pods.start_driver(west.server)
         pods.end_writer()
         pods.read_back(count)
+
+
+def test_two_pods_count_under_a_lock_on_one_claim_through_restarts_of_the_driver_and_of_every_node(tmp_path):
+    def counter(name: str) -> dict:
+        mounts = [{"name": folder, "mountPath": f"/{folder}"} for folder in ("data", "usr", "lib", "lib64")]
+        container = {"name": name, "image": IMAGE, "command": ["/busybox/sh", "-c", f"PATH=$PATH:/usr/bin; {COUNTER}"], "volumeMounts": mounts}
+        volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "shared"}}]
+        volumes += [{"name": one["name"], "hostPath": {"path": one["mountPath"]}} for one in mounts[1:]]
+        user = {"runAsUser": 1000, "fsGroup": 2000}
+        return pod(name, {"hostNetwork": True, "restartPolicy": "Never", "containers": [container], "volumes": volumes, "securityContext": user})
+
+    def both_go_on() -> None:
+        goals = {name: pods.written(name) + 5 for name in paths}
+        pods.sidecars.wait_for("both count", lambda: all(pods.status(paths[name]) and pods.written(name) >= goals[name] for name in paths))
+
+    with contextlib.ExitStack() as stack:
+        address = stack.enter_context(MovingAddress())
+        nodes = stack.enter_context(joined([NfsMachine(tmp_path, name, f"--nfs-public-addr=127.0.0.1:{address.nfs_port}") for name in "abc"]))
+        address.move_to(nodes[0])
+        anna = Caller(nodes[0], new_account(nodes[0]))
+        pods, s3 = Pods(stack, tmp_path, anna), anna.principal.client("s3")
+        pods.sidecars.shared_claim("shared")
+        bucket = s3.list_buckets()["Buckets"][0]["Name"]
+        s3.put_object(Bucket=bucket, Key="count", Body=b"0")
+        paths = {name: pods.api.create(counter(name)) for name in ("one", "two")}
+        both_go_on()
+        pods.api.delete(pods.driver)
+        both_go_on()
+        pods.start_driver(nodes[0])
+        for node, successor in zip(nodes, nodes[1:] + nodes[:1], strict=True):
+            node.kill()
+            address.move_to(successor)
+            both_go_on()
+            node.start()
+            nodes[0].wait_whole()
+        s3.put_object(Bucket=bucket, Key="stop", Body=b"")
+        pods.sidecars.wait_for("both have ended", lambda: all(pods.status(path)["phase"] == "Succeeded" for path in paths.values()))
+        assert int(s3.get_object(Bucket=bucket, Key="count")["Body"].read()) == sum(map(pods.written, paths))
+        pods.sidecars.wait_for("the claim is detached", lambda: anna.bixi("export", "list")["exports"] == [])

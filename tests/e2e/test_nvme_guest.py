@@ -229,7 +229,7 @@ def test_a_persistent_volume_is_back_after_a_reboot_and_nvme_cli_gets_true_answe
         boot = f"nvme disconnect-all; eval env -i $(sed -n s/^ExecStart=//p {unit})"
         assert guest.run(f"head -c 4 $({boot} 2>/dev/null)") == "kept"
         guest.run("nvme disconnect-all")
-        anna.bixi("export", "delete", anna.bixi("export", "list")["exports"][0]["id"], "--yes")
+        anna.bixi("export", "delete", anna.bixi("export", "list")["exports"][0]["id"])
         server.wait_detached()
         anna.bixi("volume", "rename", "db", "former")
         anna.bixi("volume", "create", "db", "--size", "64M")

@@ -3,6 +3,7 @@
 import json
 import pathlib
 import subprocess
+import uuid
 
 import pytest
 
@@ -18,7 +19,7 @@ OPERATIONS = {f"{method.upper()} {path}": one for path, methods in OPENAPI["path
 MIB = 1 << 20
 NOT_FOUND, DENIED = 3, 5
 SECRET = b"canary, ".ljust(4096)
-CREATING = {"POST /v1/volumes", "POST /v1/trees"}
+CREATING = {"POST /v1/volumes", "POST /v1/trees", "POST /v1/trees/provisioned/create"}
 DIRECT = {"POST /v1/trees/credentials", "POST /v1/volumes/door"}
 
 
@@ -67,7 +68,11 @@ def request(route: str, values: dict) -> tuple:
         return route, {"name": values["name"], "volumes": [values["name"]]}
     if route == "POST /v1/exports":
         return route, {"volume": values["name"], "from": ["127.0.0.1"]}
-    return route, {name: values.get(name, "text") if kind == "string" else 4096 for name, kind in fields.items()}
+    if route == "POST /v1/usage/report":
+        return route, {"from_ms": 0, "account": values["account"]}
+    if route == "POST /v1/trees/provisioned/create":
+        return route, {"bucket": values["claimed"], "bytes": 4096, "request": ""}
+    return route, {name: values.get(name, "text") if kind == "string" else kind == "boolean" or 4096 for name, kind in fields.items()}
 
 
 def furnish(owner: Caller) -> dict:
@@ -81,7 +86,9 @@ def furnish(owner: Caller) -> dict:
     owner.principal.s3.put_object(Bucket=tree, Key="dir/file", Body=SECRET)
     owner.bixi("fs", "snapshots", tree, "--take", "one")
     export = owner.bixi("export", "create", "--tree", f"{tree}/dir", "--from", "127.0.0.1")["id"]
-    return {"export": export, "name": volume, "from": volume, "volume": trashed, "bucket": tree, "snapshot": "one", "path": "dir"}
+    others = {"account": owner.name, "claimed": f"csi-{uuid.uuid4().hex}", "claim": "shop/db"}
+    assert owner.send(*request("POST /v1/trees/provisioned/create", others)).status == 200
+    return others | {"export": export, "name": volume, "from": volume, "volume": trashed, "bucket": tree, "snapshot": "one", "path": "dir"}
 
 
 def state(owner: Caller, names: dict) -> list:
@@ -120,7 +127,7 @@ def test_no_route_reaches_what_another_account_owns(owner, root, anna, bob):
                     assert answer.status == 404 or (route, answer.status) == ("POST /v1/volumes/clone", 403), (sent, answer)
                 elif answer.status == 200:
                     assert not [
-                        word for word in (names["name"], names["volume"], names["bucket"]) if word in answer.body.decode()
+                        word for word in (names["name"], names["volume"], names["bucket"], names["claimed"]) if word in answer.body.decode()
                     ]
                 assert b"canary" not in answer.body
     assert state(owner, names) == before and bob.volumes() == []

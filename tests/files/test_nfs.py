@@ -216,7 +216,7 @@ def test_cut_and_nested_calls_change_nothing(nfs, root):
     assert nfs.exchange(nfs.record(Op.LOOKUP, root, 2**32 - 1)) == GARBAGE_ARGS
     assert nfs.exchange(nfs.record(Op.WRITE, file, u64(0), 5, 2, b"data")) == GARBAGE_ARGS
     assert nfs.exchange(nfs.record(0, program=100021)) == xdr(0, 0, 0, 1)
-    assert nfs.exchange(nfs.record(0, version=4)) == xdr(0, 0, 0, 2, 3, 3)
+    assert nfs.exchange(nfs.record(0, version=5)) == xdr(0, 0, 0, 2, 3, 4)
     assert nfs.exchange(nfs.record(22)) == xdr(0, 0, 0, 3)
     assert nfs.read(file) == b""
     nfs.socket.sendall(xdr(7) + write[:7])

@@ -13,7 +13,7 @@ import pytest
 from guest import host_packages, machine, prepare
 from harness import free_port, program
 
-MODULES = ["virtio_pci", "virtio_net", "virtio_blk", "crc32c_generic", "ext4", "xfs", "overlay", "loop", "nfsv3", "nvme_tcp"]
+MODULES = ["virtio_pci", "virtio_net", "virtio_blk", "crc32c_generic", "ext4", "xfs", "overlay", "loop", "nfsv3", "nfsv4", "nvme_tcp"]
 GATEWAY, SHELL_PORT = "10.0.2.2", 23
 
 needs_host = pytest.mark.skipif(
@@ -37,6 +37,8 @@ def install_program(root: pathlib.Path, path: str) -> None:
 
 
 class Host(machine.Machine):
+    tools = staticmethod(host_packages.tools)
+
     def __init__(self, folder: pathlib.Path, ports=(), programs=(), files: dict | None = None, has_newer_kernel: bool = False):
         """`ports` of the guest are reached at `self.forwarded`. `files` are copied into its root directory, by their names there."""
         folder.mkdir(parents=True)
@@ -60,7 +62,7 @@ class Host(machine.Machine):
         self.image.unlink()
 
     def write_root(self, root: pathlib.Path, programs: list, files: dict) -> None:
-        subprocess.run(["cp", "-a", host_packages.tools(), root], check=True)
+        subprocess.run(["cp", "-a", self.tools(), root], check=True)
         for folder in ("busybox", "dev", "proc", "sys", "tmp", "run", "mnt", "root", "lib/modules"):
             (root / folder).mkdir(exist_ok=True)
         shutil.copy(prepare.system() / "bin/busybox", root / "busybox")
@@ -131,3 +133,12 @@ class Host(machine.Machine):
     def sign_in(self, admin: str, credentials: pathlib.Path) -> None:
         self.write("/root/credentials", credentials.read_text())
         self.write("/etc/profile.bixi", f"export BIXI_ADMIN_ADDR={from_guest(admin)} BIXI_CREDENTIALS=/root/credentials")
+
+
+class FileHost(Host):
+    """It has mount.nfs, git, SQLite and Python in place of the container runtime."""
+
+    tools = staticmethod(host_packages.file_tools)
+
+    def mount(self, port: int, name: str, place: str, *options: str) -> None:
+        self.run(f"mkdir -p {place}; mount -t nfs -o {','.join([f'port={port}', *options])} {GATEWAY}:/{name} {place}")

@@ -13,19 +13,25 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 from guest import prepare
 
 PACKAGES = ["containerd", "runc", "socat", "nvme-cli", "mount", "util-linux", "e2fsprogs", "xfsprogs"]
+# For a guest that works with files instead.
+FILE_PACKAGES = ["nfs-common", "netbase", "mount", "util-linux", "git", "sqlite3", "attr", "tar", "coreutils", "libgcc-s1"]
 
 
 def tools() -> pathlib.Path:
     return prepare.HOME / f"host-{prepare.key(PACKAGES)}"
 
 
+def file_tools() -> pathlib.Path:
+    return prepare.HOME / f"host-{prepare.key(FILE_PACKAGES)}"
+
+
 def newer_kernel() -> pathlib.Path:
     return prepare.HOME / "kernel-backports"
 
 
-def fill_tools(root: pathlib.Path) -> None:
+def fill_tools(root: pathlib.Path, packages: list[str] = PACKAGES) -> None:
     apt, options = prepare.own_apt("bookworm")
-    prepare.tell("apt-get", *options, "-q", "-y", "--download-only", "install", *PACKAGES)
+    prepare.tell("apt-get", *options, "-q", "-y", "--download-only", "install", *packages)
     prepare.unpack(apt, root)
 
 
@@ -47,7 +53,7 @@ def fill_kernel(root: pathlib.Path) -> None:
 def make() -> None:
     with open(prepare.HOME / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for target, fill in ((tools(), fill_tools), (newer_kernel(), fill_kernel)):
+        for target, fill in ((tools(), fill_tools), (file_tools(), lambda root: fill_tools(root, FILE_PACKAGES)), (newer_kernel(), fill_kernel)):
             if not target.exists():
                 print(f"guest: making {target}", flush=True)
                 part = prepare.HOME / "part"

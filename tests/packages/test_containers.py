@@ -79,6 +79,7 @@ class StatefulSet:
         arguments = " ".join(described["args"]).replace(":7100", f":{free_port()}").replace("$(NAMESPACE)", "default")
         for number in range(spec["replicas"] + 1):
             own = arguments.replace("$(POD)", f"bixi-{number}").replace("0.0.0.0:4420", f"127.0.0.1:{free_port()}")
+            own = own.replace("0.0.0.0:2049", f"127.0.0.1:{free_port()}")
             command = [
                 "unshare",
                 "--mount",

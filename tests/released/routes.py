@@ -102,6 +102,10 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/remove", {"bucket": "tree", "path": "file", "dry_run": True})
     call("POST /v1/trees/mounts", {"bucket": "tree"})
     call("POST /v1/trees/locks", {"bucket": "tree"})
+    claimed = "csi-" + "0" * 32
+    call("POST /v1/trees/provisioned/create", {"bucket": claimed, "bytes": MIB, "request": ""})
+    call("POST /v1/trees/provisioned/change", {"bucket": claimed, "take_snapshot": "csi-one"})
+    call("POST /v1/trees/provisioned/list", {})
     call("POST /v1/trees/mounts/evict", {"bucket": "tree", "mount": 0}, "error of an unknown mount")
     call("POST /v1/trees/mounts/acknowledge", {"bucket": "tree", "ids": []})
 

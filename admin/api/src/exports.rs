@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::body::request_without_body;
 
 /// Creates an export. It has either a `volume` or a `bucket`.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateExport {
     /// A volume, or `VOLUME@SNAPSHOT`.
@@ -31,10 +31,10 @@ pub struct CreateExport {
     /// For a volume: clients use NVMe/TCP and prove a second secret by DH-HMAC-CHAP.
     #[serde(default)]
     pub chap: bool,
-    /// For a volume: the one machine that the export is meant for (its holder). A volume has at most one export for
+    /// The one machine that the export is meant for (its holder). A volume or directory has at most one export for
     /// each holder.
     pub holder: Option<String>,
-    /// If `holder` is set: no other holder may have an export of the same volume at the same time.
+    /// If `holder` is set: no other holder may have an export of the same volume or directory at the same time.
     #[serde(default)]
     pub exclusive: bool,
     /// Only check the request. The response then has no `id` and no `name`.
@@ -79,9 +79,9 @@ pub struct Export {
     pub any_port: bool,
     /// Clients use NVMe/TCP with DH-HMAC-CHAP.
     pub chap: bool,
-    /// The machine that `bixi volume connect` or the CSI driver has made it for.
+    /// The machine that `bixi volume connect`, `bixi mount` or the CSI driver has made it for.
     pub holder: Option<String>,
-    /// No other holder can have the volume.
+    /// No other holder can have the volume or directory.
     pub exclusive: bool,
     /// Creation time, Unix milliseconds.
     pub created_ms: u64,

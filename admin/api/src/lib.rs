@@ -26,6 +26,7 @@ pub mod metadata;
 pub mod migration;
 pub mod overview;
 pub mod process;
+pub mod provisioned_trees;
 pub mod remotes;
 pub mod replication;
 pub mod rights;

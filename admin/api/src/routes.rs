@@ -12,7 +12,8 @@ use crate::{
 };
 use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, space, status};
 use crate::{
-    exports, ledger, tree_mounts, tree_paths, trees, volume_claims, volume_data, volume_groups, volume_trash, volumes,
+    exports, ledger, provisioned_trees, tree_mounts, tree_paths, trees, volume_claims, volume_data, volume_groups,
+    volume_trash, volumes,
 };
 
 /// The region that admin requests are signed for, whatever S3's region is.
@@ -390,6 +391,15 @@ routes! {
     Root POST "/v1/trees/mounts/acknowledge" tree_mounts::AcknowledgeSavedChanges => 200 tree_mounts::MountList;
     /// Issue credentials with which a host mounts trees.
     Policy[CONNECT_DIRECT] POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
+    /// Makes the tree of a shared claim.
+    Policy["bixi:ProvisionTree"] POST "/v1/trees/provisioned/create" provisioned_trees::ProvisionTree
+        => 200 provisioned_trees::ProvisionedTree;
+    /// Lists the trees of shared claims.
+    Policy["bixi:ProvisionTree"] POST "/v1/trees/provisioned/list" provisioned_trees::ListProvisionedTrees
+        => 200 provisioned_trees::ProvisionedTrees;
+    /// Grows or deletes the tree of a shared claim, or takes or deletes a snapshot of it.
+    Policy["bixi:ProvisionTree"] POST "/v1/trees/provisioned/change" provisioned_trees::ChangeProvisionedTree
+        => 200 provisioned_trees::ProvisionedTree;
 
     /// List volumes.
     Policy["bixi:ListVolumes"] GET "/v1/volumes" volumes::ListVolumes => 200 volumes::VolumeList;

@@ -106,6 +106,8 @@ pub struct TreeTotals {
     pub snapshot_keep: u32,
     /// `.snap` is switched off: mounts, NFS and S3 do not reach the snapshots.
     pub snapshots_hidden: bool,
+    /// `NAMESPACE/NAME` of the claim that it was made for.
+    pub claim: Option<String>,
 }
 
 /// Starts the consistency check of a tree bucket, or asks for its result.

@@ -95,6 +95,7 @@ pub struct Provisioning {
 /// How the trash treats a provisioned volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 pub struct TrashTerms {
     /// For how long it is kept; null for the server's default.
     pub keep_seconds: Option<u64>,

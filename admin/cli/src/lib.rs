@@ -1,10 +1,11 @@
 //! What the commands of `bixi` share. Each module imports only those after it.
 //!
-//! - `nvme_host`: this machine's kernel as a client of volumes;
+//! - `nfs_host`, `nvme_host`: this machine's kernel as a client of trees and of volumes;
 //! - `clients`: calls of a running server;
 //! - `input`, `output`: the user's files and terminal;
 //! - `flags`, `failure`: the flags that many commands have, and exit codes.
 
+pub mod nfs_host;
 pub mod nvme_host;
 
 pub mod clients;

@@ -1,7 +1,7 @@
 //! How a workload wants to use a volume.
 
 use super::file_systems::FileSystem;
-use crate::protocol::messages::{VolumeCapability, access_mode};
+use crate::protocol::messages::{Empty, VolumeCapability, access_mode};
 use crate::protocol::status::{Code, Status};
 
 #[derive(Clone)]
@@ -44,7 +44,7 @@ impl Usage {
                 if !is_read_only && !is_for_one_node {
                     let name = file_system.unwrap_or_default().name();
                     return Err(invalid(format!(
-                        "{name} cannot be shared with a writer on another node; only a raw block volume can"
+                        "{name} cannot be shared with a writer on another node; use a class with type: files, or a raw block volume"
                     )));
                 }
                 Some(Mount { file_system, flags: mount.mount_flags.clone() })
@@ -52,6 +52,21 @@ impl Usage {
             _ => return Err(invalid("volume_capability needs either block or mount".into())),
         };
         Ok(Usage { mount, is_read_only, is_for_one_node })
+    }
+
+    /// For a shared claim. The type of file system is ignored, since orchestrators fill in a default.
+    pub fn of_tree(capability: Option<&VolumeCapability>) -> Result<Usage, Status> {
+        let as_device = capability.map(|one| VolumeCapability {
+            block: Some(Empty {}),
+            mount: None,
+            access_mode: one.access_mode.clone(),
+        });
+        let modes = Usage::of(as_device.as_ref())?;
+        let mount = capability.filter(|one| one.block.is_none()).and_then(|one| one.mount.as_ref());
+        let mount = mount.ok_or_else(|| {
+            Code::InvalidArgument.because("a shared claim is a file system, and cannot be a raw block volume")
+        })?;
+        Ok(Usage { mount: Some(Mount { file_system: None, flags: mount.mount_flags.clone() }), ..modes })
     }
 
     /// Validates all capabilities, and returns the smallest volume size that their file systems need.

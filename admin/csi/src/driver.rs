@@ -8,8 +8,9 @@ use types::network::Network;
 use super::cluster::Cluster;
 use super::ids::{NodeId, VolumeId, group_snapshot};
 use super::metrics::Metrics;
+use super::tree_id::TreeId;
 use super::under_way::UnderWay;
-use super::{group_snapshots, listing, node, publishing, snapshots, staging, volumes};
+use super::{group_snapshots, listing, node, publishing, snapshots, staging, trees, volumes};
 use crate::protocol::calls::{Call, Service, frame};
 use crate::protocol::messages::{
     Capabilities, Capability, Empty, Id, Number, PluginInfo, ProbeResponse, controller_capability, group_capability,
@@ -57,6 +58,7 @@ impl Driver {
 
     pub async fn handle(self: Rc<Driver>, call: Call) -> Result<Bytes, Status> {
         let method = call.method();
+        let is_change = !matches!(call, Call::NodeGetVolumeStats(_));
         let subject = subject_of(&call);
         let clock = self.cluster.platform.clock();
         let began = clock.now();
@@ -74,8 +76,8 @@ impl Driver {
             (Err(status), subject) => {
                 tracing::warn!(method, ?subject, ?code, why = ?status.message, "a call has failed")
             }
-            (Ok(_), Some(subject)) => tracing::info!(method, ?subject, "a call is done"),
-            (Ok(_), None) => {}
+            (Ok(_), Some(subject)) if is_change => tracing::info!(method, ?subject, "a call is done"),
+            (Ok(_), _) => {}
         }
         outcome
     }
@@ -90,6 +92,9 @@ impl Driver {
             (Role::Node(id), Service::Node | Service::Identity) => (&[][..], id.to_string()),
             (_, service) => return Err(Code::Unimplemented.because(format!("this process has no {service:?} service"))),
         };
+        if let Some(answer) = trees::answer(cluster, &call).await {
+            return answer;
+        }
         match call {
             Call::GetPluginInfo(_) => {
                 Ok(frame(PluginInfo { name: self.name.clone(), vendor_version: env!("CARGO_PKG_VERSION").into() }))
@@ -141,11 +146,17 @@ fn capabilities(values: &[i32]) -> Capabilities {
 /// Returns the volume or snapshot that a call works on, which no other call may work on at the same time. Calls to a
 /// node identify a volume by its serial number.
 fn subject_of(call: &Call) -> Option<String> {
-    let on_node = |id: &str| VolumeId::parse(id).map(|id| id.serial());
+    let on_node = |id: &str| VolumeId::parse(id).map(|id| id.serial()).or(TreeId::parse(id).map(|id| id.bucket));
     match call {
         Call::CreateVolume(request) => Some(format!("volume {}", request.name)),
+        Call::CreateSnapshot(request) if TreeId::parse(&request.source_volume_id).is_some() => {
+            Some(request.source_volume_id.clone())
+        }
         Call::CreateSnapshot(request) => Some(format!("snapshot {}", request.name)),
-        Call::DeleteVolume(request) | Call::DeleteSnapshot(request) => Some(request.id.clone()),
+        // The last of a tree's deletions moves it to the trash, so they must not overlap.
+        Call::DeleteVolume(request) | Call::DeleteSnapshot(request) => {
+            Some(TreeId::of_snapshot(&request.id).map_or(request.id.clone(), |(tree, _)| tree.to_string()))
+        }
         Call::ControllerPublishVolume(request) => Some(request.volume_id.clone()),
         Call::ControllerUnpublishVolume(request) => Some(request.volume_id.clone()),
         Call::ControllerExpandVolume(request) => Some(request.volume_id.clone()),
@@ -156,6 +167,8 @@ fn subject_of(call: &Call) -> Option<String> {
         Call::NodePublishVolume(request) => on_node(&request.volume_id),
         Call::NodeUnstageVolume(request) | Call::NodeUnpublishVolume(request) => on_node(&request.volume_id),
         Call::NodeExpandVolume(request) => on_node(&request.volume_id),
+        // Each of these takes a thread for as long as the NFS server is away.
+        Call::NodeGetVolumeStats(request) => TreeId::parse(&request.volume_id).map(|_| request.path.clone()),
         _ => None,
     }
 }

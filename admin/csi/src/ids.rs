@@ -219,7 +219,7 @@ fn is_hashed(name: &str, kind: &str) -> bool {
     digits.is_some_and(|digits| digits.len() == HASH_DIGITS && hex_decode(digits).is_some())
 }
 
-fn hash(name: &str) -> String {
+pub fn hash(name: &str) -> String {
     hex_encode(&sha256(name.as_bytes())[..HASH_DIGITS / 2])
 }
 

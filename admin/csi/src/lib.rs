@@ -29,6 +29,8 @@ mod read_only_view;
 mod secrets;
 mod snapshots;
 mod staging;
+mod tree_id;
+mod trees;
 mod under_way;
 mod volumes;
 

@@ -1,13 +1,16 @@
 //! Lists of volumes and snapshots. A token is the position of the next entry, so it stays valid while others come and go.
 
+use admin_api::provisioned_trees::{ListProvisionedTrees, NAME_PREFIX, ProvisionedTree};
 use admin_api::volume_claims::ListProvisioned;
 use admin_api::volumes::FoundVolume;
 use types::volume::parse_id;
 
 use super::cluster::Cluster;
 use super::ids::{SnapshotId, VolumeId, is_interim_snapshot, local_id};
-use super::publishing::node_exports;
+use super::publishing::{is_of_a_node, node_exports};
 use super::snapshots;
+use super::tree_id::TreeId;
+use super::trees::controller as trees;
 use crate::protocol::messages::{
     CreatedSnapshot, ListRequest, ListedSnapshots, ListedVolume, ListedVolumes, PublishedNodes, Volume,
 };
@@ -19,7 +22,7 @@ const ENTRIES_MAX: usize = 10_000;
 /// The entries of one volume, each with a number that rises.
 type Numbered<T> = Result<Vec<(u64, T)>, Status>;
 
-/// One page of a list. Its tokens are `VOLUME@NUMBER`.
+/// One page of a list. Its tokens are `VOLUME@NUMBER`, and after all volumes `TREE@NUMBER`.
 struct ListPage<T> {
     first_volume: String,
     first_number: u64,
@@ -42,6 +45,17 @@ pub async fn volumes(cluster: &Cluster, request: ListRequest) -> Result<ListedVo
     };
     let mut page = ListPage::of(&request)?;
     page.fill(cluster, describe).await?;
+    let describe_tree = |tree: &ProvisionedTree| {
+        let node_ids = tree
+            .held_exports
+            .iter()
+            .filter(|export| is_of_a_node(export))
+            .filter_map(|export| export.holder.clone())
+            .collect();
+        let entry = ListedVolume { volume: Some(trees::describe(tree)), status: Some(PublishedNodes { node_ids }) };
+        Vec::from_iter((!tree.deleted).then_some((0, entry)))
+    };
+    page.fill_with_trees(cluster, describe_tree).await?;
     Ok(ListedVolumes { entries: page.entries, next_token: page.next_token })
 }
 
@@ -55,10 +69,25 @@ pub async fn snapshots(cluster: &Cluster, request: ListRequest) -> Result<Listed
             .collect()
     };
     let mut page = ListPage::of(&request)?;
+    let describe_tree = |tree: &ProvisionedTree| {
+        let matches = |wanted: &str, id: &str| wanted.is_empty() || wanted == id;
+        let all = tree.snapshots.iter().map(|one| (one.number, trees::describe_snapshot(tree, one)));
+        Vec::from_iter(all.filter(|(_, entry)| {
+            entry.snapshot.iter().all(|one| {
+                matches(&request.snapshot_id, &one.snapshot_id)
+                    && matches(&request.source_volume_id, &one.source_volume_id)
+            })
+        }))
+    };
     if request.snapshot_id.is_empty() && request.source_volume_id.is_empty() {
         page.fill(cluster, describe).await?;
+        page.fill_with_trees(cluster, describe_tree).await?;
+    } else if let Some(id) =
+        TreeId::of_snapshot(&request.snapshot_id).map(|(id, _)| id).or(TreeId::parse(&request.source_volume_id))
+    {
+        page.add(&id.bucket, id.find(cluster).await?.iter().flat_map(describe_tree).collect());
     } else if let Some(found) = selected(cluster, &request).await? {
-        page.add(&found, describe(&found)?);
+        page.add(&local_id(&found), describe(&found)?);
     }
     Ok(ListedSnapshots { entries: page.entries, next_token: page.next_token })
 }
@@ -87,7 +116,10 @@ impl<T> ListPage<T> {
             Ok(len) => len.min(ENTRIES_MAX),
             Err(_) => return Err(Code::InvalidArgument.because("max_entries is negative")),
         };
-        let position = request.starting_token.split_once('@').filter(|(volume, _)| parse_id(volume).is_some());
+        let position = request
+            .starting_token
+            .split_once('@')
+            .filter(|(volume, _)| parse_id(volume).is_some() || volume.starts_with(NAME_PREFIX));
         let (first_volume, first_number) = match position.map(|(volume, number)| (volume, number.parse())) {
             Some((volume, Ok(number))) => (volume.to_owned(), number),
             _ if request.starting_token.is_empty() => Default::default(),
@@ -97,11 +129,14 @@ impl<T> ListPage<T> {
     }
 
     async fn fill(&mut self, cluster: &Cluster, describe: impl Fn(&FoundVolume) -> Numbered<T>) -> Result<(), Status> {
+        if self.first_volume.starts_with(NAME_PREFIX) {
+            return Ok(());
+        }
         let mut from = Some(self.first_volume.clone()).filter(|id| !id.is_empty());
         loop {
             let page = cluster.call(&ListProvisioned { from, snapshot: None }).await?;
             for found in &page.volumes {
-                self.add(found, describe(found)?);
+                self.add(&local_id(found), describe(found)?);
             }
             from = page.next;
             if from.is_none() || !self.next_token.is_empty() {
@@ -110,8 +145,26 @@ impl<T> ListPage<T> {
         }
     }
 
-    fn add(&mut self, found: &FoundVolume, entries: Vec<(u64, T)>) {
-        let volume = local_id(found);
+    async fn fill_with_trees(
+        &mut self,
+        cluster: &Cluster,
+        describe: impl Fn(&ProvisionedTree) -> Vec<(u64, T)>,
+    ) -> Result<(), Status> {
+        let mut from =
+            Some(if self.first_volume.starts_with(NAME_PREFIX) { self.first_volume.clone() } else { String::new() });
+        while from.is_some() && self.next_token.is_empty() {
+            let page = match cluster.call(&ListProvisionedTrees { from, only: None }).await {
+                // A server of an older release has no shared claims, and neither has a key whose policy is only for volumes.
+                Err(status) if matches!(status.code, Code::NotFound | Code::PermissionDenied) => return Ok(()),
+                page => page?,
+            };
+            page.trees.iter().for_each(|tree| self.add(&tree.bucket, describe(tree)));
+            from = page.next;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, volume: &str, entries: Vec<(u64, T)>) {
         for (number, entry) in
             entries.into_iter().filter(|(number, _)| volume != self.first_volume || *number >= self.first_number)
         {

@@ -18,6 +18,8 @@ pub struct Mounted {
     pub is_device: bool,
     pub is_read_only: bool,
     pub file_system: String,
+    /// The id of the export, if it is one that is mounted by NFS.
+    pub export: Option<String>,
     /// The file system itself takes no writes, whatever this mount allows.
     pub refuses_writes: bool,
     /// The file system is mounted at another place too.
@@ -66,10 +68,17 @@ pub fn at(place: &Path) -> Result<Option<Mounted>, Status> {
     let numbers = fields[2]
         .split_once(':')
         .and_then(|(major, minor)| Some(libc::makedev(major.parse().ok()?, minor.parse().ok()?)));
-    let bound = std::fs::metadata(place).ok().filter(|found| found.file_type().is_block_device());
+    let export = cli::nfs_host::export_in(&line);
+    // A look at an NFS mount would wait for its server.
+    let bound = export
+        .is_none()
+        .then(|| std::fs::metadata(place).ok())
+        .flatten()
+        .filter(|found| found.file_type().is_block_device());
     Ok(Some(Mounted {
         device: bound.as_ref().map(MetadataExt::rdev).or(numbers).unwrap_or_default(),
         is_device: bound.is_some(),
+        export,
         is_read_only: fields.get(5).is_some_and(|options| options.split(',').any(|option| option == "ro")),
         refuses_writes: fields.last().is_some_and(|options| {
             options.split(',').any(|option| ["ro", "emergency_ro", "shutdown"].contains(&option))

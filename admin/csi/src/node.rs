@@ -89,12 +89,6 @@ pub fn statistics(request: VolumeAtPath) -> Result<VolumeStats, Status> {
             .then(|| "no path to the volume works, so its requests wait; see bixi status".to_owned())
     };
     let volume_condition = condition_of(damage.clone().or_else(without_path));
-    let usage = |unit, total: u64, free: u64, available: u64| message::Usage {
-        total: total as i64,
-        used: total.saturating_sub(free) as i64,
-        available: available as i64,
-        unit,
-    };
     if mounted.is_device {
         let size = subsystem.size().unwrap_or_default();
         return Ok(VolumeStats { usage: vec![usage(unit::BYTES, size, size, 0)], volume_condition });
@@ -103,15 +97,13 @@ pub fn statistics(request: VolumeAtPath) -> Result<VolumeStats, Status> {
         (Err(_), Some(damage)) => return unmeasured(&damage),
         (space, _) => space?,
     };
+    Ok(VolumeStats { volume_condition, usage: usage_of(&space) })
+}
+
+pub fn usage_of(space: &libc::statvfs) -> Vec<message::Usage> {
     let [total, free, available] =
         [space.f_blocks, space.f_bfree, space.f_bavail].map(|blocks| blocks * space.f_frsize);
-    Ok(VolumeStats {
-        volume_condition,
-        usage: vec![
-            usage(unit::BYTES, total, free, available),
-            usage(unit::INODES, space.f_files, space.f_ffree, space.f_ffree),
-        ],
-    })
+    vec![usage(unit::BYTES, total, free, available), usage(unit::INODES, space.f_files, space.f_ffree, space.f_ffree)]
 }
 
 pub async fn expand(cluster: &Cluster, request: NodeExpand) -> Result<Expanded, Status> {
@@ -152,6 +144,10 @@ pub async fn expand(cluster: &Cluster, request: NodeExpand) -> Result<Expanded, 
         view.follow_size().map_err(failed("grow", &view.device))?;
     }
     Ok(Expanded { capacity_bytes: size as i64, node_expansion_required: false })
+}
+
+fn usage(unit: i32, total: u64, free: u64, available: u64) -> message::Usage {
+    message::Usage { total: total as i64, used: total.saturating_sub(free) as i64, available: available as i64, unit }
 }
 
 fn condition_of(trouble: Option<String>) -> Option<VolumeCondition> {

@@ -9,15 +9,19 @@ use types::redundancy::Redundancy;
 use types::size::parse_size;
 use types::volume::SIZE_MAX;
 
-use crate::protocol::messages::CapacityRange;
+use crate::protocol::messages::{CapacityRange, CreateVolume};
 use crate::protocol::status::{Code, Status};
 
 /// The name of the `chap` parameter. It is also a key in the volume's context, which is all that ControllerPublish
 /// learns about the StorageClass.
 pub const CHAP: &str = "chap";
+/// Likewise, for a shared claim.
+pub const ANY_PORT: &str = "anyPort";
+const TYPE: &str = "type";
+const FILES: &str = "files";
 /// Kubernetes adds such parameters by itself.
 const RESERVED_PREFIX: &str = "csi.storage.k8s.io/";
-const KNOWN: &str = "redundancy, encryption, iops, bandwidth, chap, trash and purgeForQuota";
+const KNOWN: &str = "type, redundancy, encryption, iops, bandwidth, chap, trash and purgeForQuota";
 const SIZE_DEFAULT: u64 = 1 << 30;
 const SIZE_STEP: u64 = 4096;
 
@@ -40,15 +44,16 @@ impl Parameters {
             let invalid =
                 |why: &dyn std::fmt::Display| Code::InvalidArgument.because(format!("parameter {name:.100}: {why}"));
             match name.as_str() {
+                TYPE if value == "block" => {}
+                TYPE => return Err(invalid(&"expected block or files")),
                 "redundancy" => all.redundancy = value.parse::<Redundancy>().map_err(|why| invalid(&why))?.to_string(),
                 "encryption" => all.cipher = value.parse::<Suite>().map_err(|why| invalid(&why))?.name().to_owned(),
                 "iops" => all.iops = value.parse().map_err(|why| invalid(&why))?,
                 "bandwidth" => all.bytes_per_second = parse_size(value).map_err(|why| invalid(&why))?,
                 CHAP => all.requires_chap = value.parse().map_err(|why| invalid(&why))?,
                 "trash" => {
-                    let seconds =
-                        if value.trim_end_matches(['s', 'm', 'h', 'd']) == "0" { Ok(0) } else { parse_period(value) };
-                    all.trash.get_or_insert_default().keep_seconds = Some(seconds.map_err(|why| invalid(&why))?);
+                    all.trash.get_or_insert_default().keep_seconds =
+                        Some(trash_seconds(value).map_err(|why| invalid(&why))?);
                 }
                 "purgeForQuota" => {
                     all.trash.get_or_insert_default().purge_for_quota = value.parse().map_err(|why| invalid(&why))?
@@ -88,6 +93,54 @@ impl Parameters {
             "redundancy={redundancy} encryption={cipher} iops={iops} bandwidth={bytes_per_second} chap={requires_chap} source={source}{trash}"
         )
     }
+}
+
+/// The parameters of a class with `type: files`.
+#[derive(Default)]
+pub struct TreeParameters {
+    pub takes_any_port: bool,
+    pub keep_seconds: Option<u64>,
+}
+
+impl TreeParameters {
+    pub fn parse(given: &BTreeMap<String, String>) -> Result<TreeParameters, Status> {
+        let mut all = TreeParameters::default();
+        for (name, value) in own(given) {
+            let invalid =
+                |why: &dyn std::fmt::Display| Code::InvalidArgument.because(format!("parameter {name:.100}: {why}"));
+            match name.as_str() {
+                TYPE if value == FILES => {}
+                ANY_PORT => all.takes_any_port = value.parse().map_err(|why| invalid(&why))?,
+                "trash" => all.keep_seconds = Some(trash_seconds(value).map_err(|why| invalid(&why))?),
+                _ => return Err(invalid(&"a class with type: files has only anyPort and trash")),
+            }
+        }
+        Ok(all)
+    }
+
+    /// See [`Parameters::summary`].
+    pub fn summary(&self, source: &str) -> String {
+        format!(
+            "anyPort={} trash={} source={source}",
+            self.takes_any_port,
+            self.keep_seconds.map(|seconds| seconds.to_string()).unwrap_or_default()
+        )
+    }
+}
+
+pub fn is_for_files(given: &BTreeMap<String, String>) -> bool {
+    given.get(TYPE).is_some_and(|value| value == FILES)
+}
+
+pub fn require_no_topology(request: &CreateVolume) -> Result<(), Status> {
+    if request.accessibility_requirements.as_ref().is_some_and(|topology| !topology.requisite.is_empty()) {
+        return Err(Code::InvalidArgument.because("volumes have no topology; leave accessibility_requirements out"));
+    }
+    Ok(())
+}
+
+fn trash_seconds(text: &str) -> Result<u64, impl std::fmt::Display> {
+    if text.trim_end_matches(['s', 'm', 'h', 'd']) == "0" { Ok(0) } else { parse_period(text) }
 }
 
 /// Returns the parameters that are meant for the driver, without those that Kubernetes adds.

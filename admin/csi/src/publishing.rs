@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::exports::{CreateExport, DeleteExport, Export};
+use admin_api::exports::{CreateExport, DeleteExport, Export, Squash};
 use admin_api::volumes::FoundVolume;
 use types::network::Network;
 
 use super::capability::Usage;
 use super::cluster::Cluster;
-use super::ids::{NodeId, VolumeId, required};
-use super::parameters::CHAP;
+use super::ids::{NodeId, VolumeId, no_volume, required};
+use super::parameters::{ANY_PORT, CHAP};
+use super::tree_id::TreeId;
 use crate::protocol::messages::{ControllerPublish, ControllerUnpublish, Published};
 use crate::protocol::status::{Code, Status};
 
@@ -18,36 +19,79 @@ use crate::protocol::status::{Code, Status};
 /// users, so it holds no secret.
 pub const EXPORT: &str = "export";
 
+/// What is published.
+enum ClaimId {
+    Volume(VolumeId),
+    Tree(TreeId),
+}
+
+impl ClaimId {
+    fn parse(id: &str) -> Option<ClaimId> {
+        TreeId::parse(id).map(ClaimId::Tree).or_else(|| VolumeId::parse(id).map(ClaimId::Volume))
+    }
+
+    /// The part of a new export that depends on the kind of claim.
+    async fn export(&self, cluster: &Cluster, context: &BTreeMap<String, String>) -> Result<CreateExport, Status> {
+        let switch = |name: &str| {
+            let value = context.get(name).map_or(Ok(false), |value| value.parse());
+            value.map_err(|why| Code::InvalidArgument.because(format!("volume attribute {name}: {why}")))
+        };
+        Ok(match self {
+            ClaimId::Volume(id) => CreateExport {
+                chap: switch(CHAP)?,
+                volume: Some(cluster.existing(id).await?.volume.name),
+                ..CreateExport::default()
+            },
+            // The kubelet sets the group of a claim's files as root.
+            ClaimId::Tree(id) => CreateExport {
+                any_port: switch(ANY_PORT)?,
+                bucket: Some(id.existing(cluster).await?.bucket),
+                squash: Some(Squash::None),
+                ..CreateExport::default()
+            },
+        })
+    }
+
+    /// Those that are closing too.
+    async fn node_exports(&self, cluster: &Cluster) -> Result<Vec<Export>, Status> {
+        Ok(match self {
+            ClaimId::Volume(id) => cluster.find(id).await?.iter().flat_map(node_exports).collect(),
+            ClaimId::Tree(id) => {
+                id.find(cluster).await?.into_iter().flat_map(|tree| tree.held_exports).filter(is_of_a_node).collect()
+            }
+        })
+    }
+}
+
 pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Network]) -> Result<Published, Status> {
     let holder = required("node_id", &request.node_id)?;
-    let usage = Usage::of(request.volume_capability.as_ref())?;
-    let id = &VolumeId::required(&request.volume_id)?;
+    let id = required("volume_id", &request.volume_id)?;
+    let capability = request.volume_capability.as_ref();
+    let usage = if TreeId::parse(id).is_some() { Usage::of_tree(capability)? } else { Usage::of(capability)? };
+    let target = &ClaimId::parse(id).ok_or_else(|| no_volume(id))?;
     let node =
         NodeId::parse(holder).ok_or_else(|| Code::NotFound.because(format!("there is no node {holder:.256}")))?;
-    let chap = request.volume_context.get(CHAP).map_or(Ok(false), |value| value.parse());
-    let chap = chap.map_err(|why| Code::InvalidArgument.because(format!("volume attribute {CHAP}: {why}")))?;
-    let found = cluster.existing(id).await?;
     let wanted = CreateExport {
-        volume: Some(found.volume.name.clone()),
         from: node.addresses.iter().chain(allow).map(Network::to_string).collect(),
         read_only: request.readonly || usage.is_read_only,
-        chap,
         holder: Some(holder.to_owned()),
         exclusive: usage.is_for_one_node,
-        ..CreateExport::default()
+        ..target.export(cluster, &request.volume_context).await?
     };
-    let own = |found: &FoundVolume| node_exports(found).into_iter().find(|export| is_of(export, &node.name));
-    let export = match own(&found) {
+    let own = |all: Vec<Export>| all.into_iter().find(|export| is_of(export, &node.name));
+    let export = match own(target.node_exports(cluster).await?) {
         // An export that was made for the node's former addresses is kept only while it has connections.
         Some(export) if !export.closing && (export.holder == wanted.holder || !export.connections.is_empty()) => export,
         former => {
             if let Some(export) = former {
-                delete(cluster, id, &export.id).await?;
+                delete(cluster, target, &export.id).await?;
             }
             match cluster.call(&wanted).await {
                 Ok(made) => made.export,
                 // An earlier request, from a driver that was killed, may have created the export already.
-                Err(status) => own(&cluster.existing(id).await?).filter(|export| !export.closing).ok_or(status)?,
+                Err(status) => {
+                    own(target.node_exports(cluster).await?).filter(|export| !export.closing).ok_or(status)?
+                }
             }
         }
     };
@@ -61,11 +105,11 @@ pub async fn publish(cluster: &Cluster, request: ControllerPublish, allow: &[Net
 
 /// Deletes the node's exports of the volume, and returns once the node cannot write to it any more.
 pub async fn unpublish(cluster: &Cluster, request: ControllerUnpublish) -> Result<(), Status> {
-    let Some(id) = &VolumeId::parse(required("volume_id", &request.volume_id)?) else { return Ok(()) };
+    let Some(target) = &ClaimId::parse(required("volume_id", &request.volume_id)?) else { return Ok(()) };
     let name = request.node_id.rsplit_once('@').map_or(request.node_id.as_str(), |(name, _)| name);
-    for export in cluster.find(id).await?.iter().flat_map(node_exports) {
+    for export in target.node_exports(cluster).await? {
         if request.node_id.is_empty() || is_of(&export, name) {
-            delete(cluster, id, &export.id).await?;
+            delete(cluster, target, &export.id).await?;
         }
     }
     Ok(())
@@ -76,9 +120,9 @@ fn is_of(export: &Export, node_name: &str) -> bool {
     export.holder.as_deref().and_then(NodeId::parse).is_some_and(|node| node.name == node_name)
 }
 
-async fn delete(cluster: &Cluster, volume: &VolumeId, export: &str) -> Result<(), Status> {
+async fn delete(cluster: &Cluster, target: &ClaimId, export: &str) -> Result<(), Status> {
     match cluster.call(&DeleteExport { export: export.to_owned(), dry_run: false }).await {
-        Err(status) if has_export(cluster, volume, export).await? => Err(status),
+        Err(status) if target.node_exports(cluster).await?.iter().any(|held| held.id == export) => Err(status),
         _ => Ok(()),
     }
 }
@@ -90,12 +134,10 @@ pub async fn has_export(cluster: &Cluster, volume: &VolumeId, export: &str) -> R
 
 /// The exports that a driver has made of the volume.
 pub fn node_exports(found: &FoundVolume) -> Vec<Export> {
-    let is_of_node = |export: &&Export| export.holder.as_deref().and_then(NodeId::parse).is_some();
-    found
-        .held_exports
-        .iter()
-        .filter(is_of_node)
-        .filter(|export| export.volume.as_ref() == Some(&found.volume.name))
-        .cloned()
-        .collect()
+    let is_wanted = |export: &&Export| is_of_a_node(export) && export.volume.as_ref() == Some(&found.volume.name);
+    found.held_exports.iter().filter(is_wanted).cloned().collect()
+}
+
+pub fn is_of_a_node(export: &Export) -> bool {
+    export.holder.as_deref().and_then(NodeId::parse).is_some()
 }

@@ -38,16 +38,18 @@ pub async fn create(cluster: &Cluster, request: CreateSnapshot) -> Result<Create
 }
 
 pub fn describe(volume: &FoundVolume, snapshot: &api::Snapshot) -> Result<Snapshot, Status> {
-    let seconds = (snapshot.created_ms / 1000) as i64;
-    let nanos = (snapshot.created_ms % 1000 * 1_000_000) as i32;
     Ok(Snapshot {
         size_bytes: snapshot.size as i64,
         snapshot_id: SnapshotId::of(volume, snapshot)?.to_string(),
         source_volume_id: VolumeId::of(volume)?.to_string(),
-        creation_time: Some(Timestamp { seconds, nanos }),
+        creation_time: Some(timestamp(snapshot.created_ms)),
         ready_to_use: true,
         group_snapshot_id: if is_group_snapshot(&snapshot.name) { snapshot.name.clone() } else { String::new() },
     })
+}
+
+pub fn timestamp(unix_ms: u64) -> Timestamp {
+    Timestamp { seconds: (unix_ms / 1000) as i64, nanos: (unix_ms % 1000 * 1_000_000) as i32 }
 }
 
 pub fn require_no_parameters(given: &BTreeMap<String, String>) -> Result<(), Status> {

@@ -10,8 +10,9 @@ use admin_api::volumes::{self as api, CloneVolume, FoundVolume, ResizeVolume, Se
 use super::capability::Usage;
 use super::cluster::Cluster;
 use super::ids::{SnapshotId, VolumeId, interim_snapshot, is_interim_snapshot, local_id, required, stored_name};
-use super::parameters::{CHAP, Capacity, Parameters, claim_of};
+use super::parameters::{CHAP, Capacity, Parameters, claim_of, require_no_topology};
 use super::snapshots;
+use super::tree_id::TreeId;
 use crate::protocol::messages::{
     AvailableCapacity, Confirmed, ContentSource, ControllerExpand, CreateVolume, CreatedVolume, Expanded, GetCapacity,
     ModifyVolume, Validate, Validated, Volume,
@@ -44,11 +45,14 @@ impl Order {
         let name = stored_name(&request.name)?;
         let capacity = Capacity::of(request.capacity_range.as_ref())?;
         let size_min = Usage::check_all(&request.volume_capabilities)?;
-        if request.accessibility_requirements.as_ref().is_some_and(|topology| !topology.requisite.is_empty()) {
-            return Err(Code::InvalidArgument.because("volumes have no topology; leave accessibility_requirements out"));
-        }
+        require_no_topology(request)?;
         let parameters = Parameters::parse(&request.parameters)?.changed_by(&request.mutable_parameters)?;
         let source = match &request.content_source {
+            Some(ContentSource { snapshot: Some(named), .. } | ContentSource { volume: Some(named), .. })
+                if TreeId::parse(&named.id).is_some() || TreeId::of_snapshot(&named.id).is_some() =>
+            {
+                return Err(Code::InvalidArgument.because("a block claim cannot be made from a shared claim"));
+            }
             Some(ContentSource { snapshot: Some(snapshot), volume: None }) => {
                 Source::Snapshot(SnapshotId::parse(&snapshot.id).ok_or_else(|| snapshots::not_found(&snapshot.id))?)
             }

@@ -97,7 +97,7 @@ async fn serve_client(
     };
     let Some((stream, Agreed { export, terms })) = agreed? else { return Ok(()) };
     permit.works();
-    let (meter, _connection) = exports.charged.take().expect("the catalog has opened the device");
+    let (meter, _connection, _attachment) = exports.charged.take().expect("the catalog has opened the device");
     match export {
         Opened::Here(export) => transmission::run(platform, stream, export, terms, meter, stop).await,
         Opened::Elsewhere(export) => {

@@ -13,6 +13,7 @@ use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use proto::ask;
 use proto::export::VolumeTarget;
+use telemetry::audit::attachment::Host;
 use tokio::sync::OnceCell;
 
 use super::arbiter::{Arbiters, IDS_OF_NODE};
@@ -111,7 +112,17 @@ impl Server {
     async fn admit(&self, command_id: u16, connect: Connect, client: IpAddr) -> io::Result<Option<Admitted>> {
         let exports = self.registries.exports();
         let Some(wire_name) = names::wire_name(&connect.subsystem) else { return Ok(None) };
-        let Some(found) = exports.admit(wire_name, client).await.map_err(io::Error::other)? else { return Ok(None) };
+        let Some(found) = exports.admit(wire_name, client).await.map_err(io::Error::other)? else {
+            Host {
+                trail: &self.registries.trail,
+                platform: self.platform(),
+                protocol: "nvme",
+                address: client,
+                name: &connect.host,
+            }
+            .refuse(wire_name);
+            return Ok(None);
+        };
         let Some(target) = found.row.volume() else { return Ok(None) };
         let meter = self.registries.meta().tenants().volume_meter(&found.name);
         meter.tenant.require_active(self.platform().clock()).await.map_err(io::Error::other)?;
@@ -124,7 +135,16 @@ impl Server {
         let first_id = *self.first_id.get_or_try_init(|| self.find_first_id()).await?;
         let cluster = self.registries.meta().peers().cluster();
         let subsystem = Subsystem { cluster, export: found.row, target, name: found.name, used, meter };
-        Ok(Some(Admitted { command_id, connect, subsystem, size, client, chap_key, first_id }))
+        Ok(Some(Admitted {
+            command_id,
+            connect,
+            subsystem,
+            size,
+            client,
+            chap_key,
+            first_id,
+            trail: self.registries.trail.clone(),
+        }))
     }
 
     async fn size_and_used(&self, name: &str, target: VolumeTarget) -> Result<(u64, u64), VolumeError> {

@@ -5,12 +5,16 @@
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crypto::secret::Secret;
 use platform::Platform;
 use platform::net::Stream;
 use platform::stop::Stop;
+use proto::export::ListedExport;
+use telemetry::audit::attachment::Host;
+use telemetry::audit::trail::Trail;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::arbiter::Arbiters;
@@ -18,7 +22,7 @@ use super::chap::{Authentication, Verdict};
 use super::command::{CONTROLLER_OFFSET, Command, Completion, Connect, QUEUE_SIZE_MAX, Responder, Status, fabrics};
 use super::controller::{Controller, Subsystem};
 use super::pdu::{Framing, GREETING_LEN, kind, violation};
-use super::queue;
+use super::{names, queue};
 use crate::listening::UNNAMED;
 use crate::one_host;
 
@@ -47,6 +51,13 @@ pub(super) struct Admitted {
     pub chap_key: Option<Secret<[u8; 32]>>,
     /// The lowest controller id of this node.
     pub first_id: u16,
+    pub trail: Arc<Trail>,
+}
+
+impl Admitted {
+    fn host<'a>(&'a self, platform: &'a Platform) -> Host<'a> {
+        Host { trail: &self.trail, platform, protocol: "nvme", address: self.client, name: &self.connect.host }
+    }
 }
 
 impl Handshake {
@@ -162,14 +173,18 @@ async fn serve_admin_queue(
 ) -> io::Result<()> {
     let platform = arbiters.registry.meta().platform();
     let export = &admitted.subsystem.export;
+    let refuse = || admitted.host(platform).refuse(names::wire_name(&admitted.connect.subsystem).unwrap_or_default());
     let is_free =
         one_host::require_no_other_host(&arbiters.registry, export, Some(&admitted.connect.host)).await.is_ok();
     let Some(id) = arbiters.free_id(&admitted.subsystem, &admitted.connect.host, admitted.first_id).filter(|_| is_free)
     else {
+        refuse();
         return handshake.complete(admitted.command_id, Status::CONTROLLER_BUSY.into()).await;
     };
-    let (command_id, accepted) = handshake.accept(platform, &admitted, id).await?;
+    let (command_id, accepted) = handshake.accept(platform, &admitted, id).await.inspect_err(|_| refuse())?;
     one_host::require_unused_here(&arbiters.registry, export).map_err(io::Error::other)?;
+    let listed = ListedExport { row: export.clone(), name: admitted.subsystem.name.clone(), ..ListedExport::default() };
+    let _attachment = admitted.host(platform).attach_export(&listed).map_err(io::Error::other)?;
     let report = arbiters.registry.connections().add(admitted.subsystem.export.id, admitted.client, "nvme");
     let controller = arbiters.add(id, admitted.subsystem, admitted.connect);
     controller.set_size(admitted.size);

@@ -40,6 +40,12 @@ impl ExportClient {
         ExportClient { meta: meta.clone(), accounts: Accounts::new(meta, &level, &ChangeCount::default()), level }
     }
 
+    /// Whether the cluster has the feature level for NFS version 4.
+    #[boxed(?Send)]
+    pub async fn has_nfs4(&self) -> Result<bool, ObjectError> {
+        self.level.has(level::NFS4).await
+    }
+
     /// A key that only gateways have; `None` below the feature level of exports.
     #[boxed(?Send)]
     pub async fn key(&self, purpose: &str) -> Result<Option<Secret<[u8; 32]>>, ObjectError> {

@@ -12,7 +12,7 @@ use crate::trees::{Result, TreeClient, classify};
 const INODES_FREE: u64 = 1 << 31;
 
 /// Used and free space of a mounted directory.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Space {
     pub used_bytes: u64,
     pub free_bytes: u64,

@@ -5,7 +5,8 @@
 //! were written before the failure was known with it, so that the file does not go on behind a gap.
 //! Under a write delegation a batch goes into the mount's queue instead, and counts as finished at once. With write-back,
 //! apply decides on writes whose session has ended, and a batch that fails after its writes were confirmed is saved aside.
-//! A mount that watches for [stalls](super::stalls) also abandons the batches that were begun before one.
+//! A mount that watches for [stalls](super::stalls) also abandons the batches that were begun before one, unless the
+//! generation of their NFS client fences them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use platform::tasks::{TaskHandle, yield_now};
+use proto::nfs::NfsCaller;
 use proto::tree::change::{AfterWrite, Caller, Change, Changed, Run, Transition, Write};
 use proto::tree::delegation::QueuedChange;
 use proto::tree::errno::Errno;
@@ -78,6 +80,7 @@ struct Terms {
     uid: u32,
     /// The export through which all of the writes came; 0 if there is none.
     export: u64,
+    nfs: Option<NfsCaller>,
     /// The process's session when the batch was begun.
     session: u64,
     /// A change that goes with the first attempt to commit the batch, and the call that waits for its outcome.
@@ -86,7 +89,7 @@ struct Terms {
 
 impl Terms {
     fn caller(&self) -> Caller {
-        Caller { uid: self.uid, is_checked: self.uid != 0, export: self.export, ..Caller::default() }
+        Caller { uid: self.uid, is_checked: self.uid != 0, export: self.export, nfs: self.nfs, ..Caller::default() }
     }
 }
 
@@ -201,7 +204,7 @@ impl WriteBehind {
 
     pub fn add(
         self: &Rc<Self>,
-        &Caller { uid, export, .. }: &Caller,
+        &Caller { uid, export, nfs, .. }: &Caller,
         position: Position,
         data: Bytes,
         budget: OwnedSemaphorePermit,
@@ -216,7 +219,7 @@ impl WriteBehind {
         let stalls_before = self.context.stalls.as_ref().map(Stalls::count).unwrap_or_default();
         let fits = |batch: &Gathering| {
             batch.dirty.accepts(position)
-                && batch.terms.export == export
+                && (batch.terms.export, batch.terms.nfs) == (export, nfs)
                 && (batch.terms.lock_session, batch.terms.failures_before) == (lock_session, failures_before)
                 && (batch.terms.stalls_before, batch.terms.discards_before) == (stalls_before, discards_before)
         };
@@ -241,6 +244,7 @@ impl WriteBehind {
                     stalls_before,
                     uid,
                     export,
+                    nfs,
                     session: self.context.tree.meta().session(),
                     after_write: Cell::new(None),
                 },
@@ -265,7 +269,7 @@ impl WriteBehind {
         let earlier = self.sent_count.replace(self.sent_count.get() + 1);
         self.context.platform().tasks().spawn(async move {
             let committing = this.commit(&runs, &terms, earlier);
-            let result = match &this.context.stalls {
+            let result = match this.context.stalls.as_ref().filter(|_| terms.nfs.is_none()) {
                 Some(stalls) => stalls.unless_stalled(terms.stalls_before, committing).await,
                 None => Some(committing.await),
             };
@@ -385,6 +389,10 @@ impl WriteBehind {
         lost.or((self.failures().count != terms.failures_before).then_some(self.failures().last))
     }
 
+    fn is_fenced_at_gateway(&self, errno: Errno) -> bool {
+        errno == Errno::Stale && self.context.stalls.is_some()
+    }
+
     fn send_later(self: &Rc<Self>) -> TaskHandle<()> {
         let this = Rc::clone(self);
         self.context.platform().tasks().spawn(async move {
@@ -410,7 +418,8 @@ impl WriteBehind {
                 // The pins keep the chunks from being released before the command is applied.
                 Ok((runs, _pins)) => {
                     self.wait_for(earlier).await;
-                    if let Some(errno) = self.failure_since(terms) {
+                    // At a gateway, a batch that was fenced is another client's, and this one does not depend on it.
+                    if let Some(errno) = self.failure_since(terms).filter(|errno| !self.is_fenced_at_gateway(*errno)) {
                         return Err(errno);
                     }
                     let is_late = session != terms.session && tree.has_joined(session) && self.is_owed(earlier);
@@ -482,7 +491,9 @@ impl WriteBehind {
                     }
                 }
                 self.failures.set(Failures { count: self.failures().count + 1, last: errno });
-                self.unreported.set(Some(errno));
+                if !self.is_fenced_at_gateway(errno) {
+                    self.unreported.set(Some(errno));
+                }
                 self.context.write_verifier.update(|verifier| verifier.wrapping_add(1));
             }
         }

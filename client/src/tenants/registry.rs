@@ -61,7 +61,7 @@ impl Tenants {
         self.find("", false)
     }
 
-    /// An account's requests to the admin API. They have a share of their own, so that they never wait behind its data.
+    /// An account's requests to the admin API, and the renewals of its leases. They have a share of their own, so that they never wait behind its data.
     pub fn administration_of(&self, account: &str) -> Arc<Tenant> {
         self.find(&format!("{account}/admin"), false)
     }
@@ -128,6 +128,10 @@ impl Tenants {
 impl HostMeter {
     pub fn begin(&self, clock: &Clock) -> MeteredRequest {
         self.tenant.begin(clock, self.resource.clone())
+    }
+
+    pub fn is_same(&self, other: &HostMeter) -> bool {
+        Arc::ptr_eq(&self.tenant, &other.tenant) && self.resource == other.resource
     }
 
     /// Waits for the memory of a request or of its reply.

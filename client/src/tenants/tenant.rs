@@ -43,7 +43,7 @@ pub struct Tenant {
     pub(crate) name: String,
     pub holder: Holder,
     /// Otherwise it is a group of requests that has only a share: no limits, and no lines in the ledger.
-    pub(crate) is_account: bool,
+    pub is_account: bool,
     pub(super) gate: Shared<Gate>,
     traffic: Shared<BTreeMap<Resource, Amounts>>,
     allowance_changed: Notify,

@@ -41,7 +41,7 @@ keys:
 
 networkPolicy:
   enabled: true
-  # The networks from which machines reach pods. If given, no other address reaches the NVMe port.
+  # The networks from which machines reach pods. If given, no other address reaches the ports of NVMe and NFS.
   nodeNetworks: []
   # Who reaches the internal port beside the cluster's pods, for `bixi mount`: peers as a NetworkPolicy writes them.
   directHosts: []
@@ -67,6 +67,11 @@ csi:
     name: ""
     parameters:
       csi.storage.k8s.io/fstype: ext4
+  # The class of shared claims, for ReadWriteMany.
+  filesClass:
+    # By default NAME-files.
+    name: ""
+    parameters: {}
   # A class for snapshots. It needs the snapshot controller of Kubernetes with its resource definitions.
   snapshots: false
   # Also one for group snapshots, which that controller must have turned on.

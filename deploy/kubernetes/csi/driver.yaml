@@ -11,6 +11,15 @@ parameters:
   csi.storage.k8s.io/fstype: "ext4"
 ---
 apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: bixi-files
+provisioner: csi.bixi
+allowVolumeExpansion: true
+parameters:
+  type: files
+---
+apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
   name: csi.bixi

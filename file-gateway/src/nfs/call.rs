@@ -6,19 +6,20 @@ use nfs3_types::nfs3::{self, NFS_PROGRAM};
 use nfs3_types::rpc::{RPC_VERSION_2, accept_stat, auth_flavor, auth_stat, msg_type, reject_stat, reply_stat};
 use proto::tree::change::Caller;
 
+use super::credentials::Credentials;
 use super::request::Request;
+use super::v4::compound::Compound;
 use super::xdr::{self, Reader};
 
-/// The user and group of callers without credentials, and of a squashed root.
-pub(super) const ANONYMOUS: u32 = 65_534;
-const AUTH_LEN_MAX: usize = 400;
-const MACHINE_NAME_LEN_MAX: usize = 255;
-const GROUPS_MAX: u32 = 16;
+const VERSION_4: u32 = 4;
 
 #[derive(Debug)]
 pub struct Call {
     /// The user and groups that the client claims in its credentials.
     pub caller: Caller,
+    /// What the client calls itself.
+    pub machine: Bytes,
+    pub version: u32,
     pub procedure: Procedure,
     /// The encoded arguments, by which a retransmission is recognised.
     pub arguments: Bytes,
@@ -33,12 +34,34 @@ pub enum Procedure {
     /// The DUMP procedure of the MOUNT protocol, which lists the clients.
     ListClients,
     ListExports,
-    /// A procedure of NFS, with the handle that is its first argument.
+    /// A procedure of NFS version 3, with the handle that is its first argument.
     File {
         number: NFS_PROGRAM,
         handle: Bytes,
         request: Box<Request>,
     },
+    /// The one procedure of version 4.
+    Compound(Compound),
+}
+
+impl Procedure {
+    /// The bytes of files that it writes, and the most that it reads.
+    pub(super) fn transfer(&self) -> (u64, u64) {
+        match self {
+            Procedure::File { request, .. } => request.transfer(),
+            Procedure::Compound(compound) => compound.transfer(),
+            _ => (0, 0),
+        }
+    }
+
+    /// The most bytes of its results, if they can be large.
+    pub(super) fn results_len(&self) -> usize {
+        match self {
+            Procedure::File { request, .. } => request.results_len(),
+            Procedure::Compound(compound) => compound.results_len(),
+            _ => 0,
+        }
+    }
 }
 
 /// Why a call does not reach a procedure.
@@ -47,7 +70,7 @@ pub enum Rejection {
     RpcVersion,
     Credentials,
     Program,
-    ProgramVersion,
+    ProgramVersion { highest: u32 },
     Procedure,
     Arguments,
 }
@@ -71,7 +94,7 @@ pub(super) fn reply_header(xid: u32, rejection: Option<Rejection>) -> Vec<u8> {
         Some(Rejection::RpcVersion) => denied(reject_stat::RPC_MISMATCH, &[RPC_VERSION_2; 2]),
         Some(Rejection::Credentials) => denied(reject_stat::AUTH_ERROR, &[auth_stat::AUTH_BADCRED as u32]),
         Some(Rejection::Program) => accepted(accept_stat::PROG_UNAVAIL, &[]),
-        Some(Rejection::ProgramVersion) => accepted(accept_stat::PROG_MISMATCH, &[nfs3::VERSION; 2]),
+        Some(Rejection::ProgramVersion { highest }) => accepted(accept_stat::PROG_MISMATCH, &[nfs3::VERSION, highest]),
         Some(Rejection::Procedure) => accepted(accept_stat::PROC_UNAVAIL, &[]),
         Some(Rejection::Arguments) => accepted(accept_stat::GARBAGE_ARGS, &[]),
     };
@@ -86,38 +109,21 @@ fn decode_body(mut reader: Reader) -> Result<Call, Rejection> {
     let program = word()?;
     let version = word()?;
     let number = word()?;
-    let caller = credentials(&mut reader).ok_or(Rejection::Credentials)?;
+    let Credentials { caller, machine } = Credentials::of_call(&mut reader).ok_or(Rejection::Credentials)?;
     let arguments = reader.0.clone();
     let procedure = match (program, version) {
         (nfs3::PROGRAM, nfs3::VERSION) => of_nfs(number.try_into().map_err(|_| Rejection::Procedure)?, &mut reader),
         (mount::PROGRAM, mount::VERSION) => of_mount(number.try_into().map_err(|_| Rejection::Procedure)?, &mut reader),
-        (nfs3::PROGRAM | mount::PROGRAM, _) => return Err(Rejection::ProgramVersion),
+        (nfs3::PROGRAM, VERSION_4) => match number {
+            0 => Some(Procedure::Nothing),
+            1 => Compound::decode(&mut reader).map(Procedure::Compound),
+            _ => return Err(Rejection::Procedure),
+        },
+        (nfs3::PROGRAM, _) => return Err(Rejection::ProgramVersion { highest: VERSION_4 }),
+        (mount::PROGRAM, _) => return Err(Rejection::ProgramVersion { highest: mount::VERSION }),
         _ => return Err(Rejection::Program),
     };
-    Ok(Call { caller, procedure: procedure.ok_or(Rejection::Arguments)?, arguments })
-}
-
-fn credentials(reader: &mut Reader) -> Option<Caller> {
-    let flavor = reader.fixed()?;
-    let mut body = Reader(reader.opaque(AUTH_LEN_MAX)?);
-    let _verifier = (reader.word()?, reader.opaque(AUTH_LEN_MAX)?);
-    match flavor {
-        auth_flavor::AUTH_NULL => Some(Caller { uid: ANONYMOUS, gid: ANONYMOUS, ..Caller::default() }),
-        auth_flavor::AUTH_UNIX => {
-            let _stamp = body.word()?;
-            let _machine = body.opaque(MACHINE_NAME_LEN_MAX)?;
-            let uid = body.word()?;
-            let gid = body.word()?;
-            let count = body.word().filter(|count| *count <= GROUPS_MAX)?;
-            Some(Caller {
-                uid,
-                gid,
-                groups: (0..count).map(|_| body.word()).collect::<Option<_>>()?,
-                ..Caller::default()
-            })
-        }
-        auth_flavor::AUTH_SHORT | auth_flavor::AUTH_DES => None,
-    }
+    Ok(Call { caller, machine, version, procedure: procedure.ok_or(Rejection::Arguments)?, arguments })
 }
 
 fn of_nfs(number: NFS_PROGRAM, reader: &mut Reader) -> Option<Procedure> {

@@ -1,10 +1,12 @@
 //! Which clients are served, and with which rights.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use telemetry::audit::trail::Trail;
 use types::network::Network;
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Config {
     /// The networks whose clients may use plain names; empty = loopback only.
     pub allowed: Vec<Network>,
@@ -14,6 +16,7 @@ pub struct Config {
     pub plain_names: PlainNames,
     /// The name of this node, for the list of an export's connections.
     pub node: String,
+    pub trail: Arc<Trail>,
 }
 
 /// Which trees clients mount as `/BUCKET`. Such a client has shown no key.

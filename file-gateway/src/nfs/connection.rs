@@ -1,6 +1,7 @@
 //! One TCP connection: records in (RFC 5531, section 11), replies out in the order in which they are ready.
 //!
-//! Each call is a task that outlives the connection, so that a retransmission finds its results. A stall ends both.
+//! Each call is a task that outlives the connection, so that a retransmission finds its results. A stall ends the connection
+//! and the calls of version 3.
 
 use std::io;
 use std::rc::Rc;
@@ -10,8 +11,6 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use client::file::stalls::StallCount;
 use client::tenants::registry::HostMeter;
-use client::tenants::tenant::MeteredRequest;
-use nfs3_types::nfs3::{nfsstat3, post_op_attr};
 use nfs3_types::rpc::fragment_header;
 use platform::Platform;
 use platform::clock::Instant;
@@ -23,14 +22,11 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call::{self, Call, Procedure, Rejection};
-use super::errors::Status;
+use super::metering::MeteredCall;
 use super::peer::Peer;
-use super::request::{IO_LEN_MAX, Request};
+use super::request::RECORD_LEN_MAX;
 use super::service::Service;
-use super::xdr::Reader;
 
-/// The largest write with its headers.
-const RECORD_LEN_MAX: usize = IO_LEN_MAX as usize + 4096;
 const SHORT_RECORD_LEN: usize = 16 << 10;
 const FRAGMENTS_MAX: usize = 1024;
 /// Calls of one connection in flight. Beyond that it is not read.
@@ -63,14 +59,14 @@ struct Reply {
 struct ReceivedCall {
     xid: u32,
     call: Result<Call, Rejection>,
-    metered: MeteredRequest,
+    metered: MeteredCall,
     memory: Portion,
     deadline: Instant,
 }
 
 impl Connection {
     pub async fn run(&self, stream: Stream) -> io::Result<()> {
-        if !self.peer.may_use_plain_names && !self.service.exports.are_any().await {
+        if !self.peer.may_use_plain_names && !self.service.admission.exports.are_any().await {
             tracing::warn!(
                 peer = stream.peer_addr(),
                 "an NFS client was refused: --nfs-allow does not name its address"
@@ -92,9 +88,9 @@ impl Connection {
     }
 
     async fn stays_unnamed(&self) {
-        if !self.service.serves_plain_names(&self.peer) {
+        if !self.service.admission.serves_plain_names(&self.peer) {
             self.platform.clock().sleep(UNNAMED).await;
-            if !self.peer.has_used_export() {
+            if !self.peer.is_known.get() {
                 return;
             }
         }
@@ -103,28 +99,34 @@ impl Connection {
 
     async fn receive(&self, mut reader: BufReader<ReadHalf<Stream>>, replies: Sender<Option<Reply>>) -> io::Result<()> {
         let clock = self.platform.clock();
-        let mut meter = self.service.meter(&self.peer, None).await;
+        let mut last_known = self.service.anonymous_meter();
         while let Ok(slot) = replies.clone().reserve_owned().await {
             reader.fill_buf().await?;
-            let (record, _buffer) =
-                clock.timeout(SEND_TIMEOUT, read_record(&mut reader, &meter)).await.map_err(io::Error::other)??;
+            let (record, _buffer) = clock
+                .timeout(SEND_TIMEOUT, read_record(&mut reader, &last_known))
+                .await
+                .map_err(io::Error::other)??;
             let record_len = record.len();
             let (xid, call) = call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
             self.permit.waits(self.platform.clock().now());
-            let (handle, request) = match &call {
-                Ok(Call { procedure: Procedure::File { handle, request, .. }, .. }) => {
-                    (Some(&handle[..]), Some(&**request))
-                }
-                _ => (None, None),
-            };
-            meter = self.service.meter(&self.peer, handle).await;
-            if handle.is_some() {
-                self.permit.belongs_to(meter.tenant.holder);
+            let procedure = call.as_ref().ok().map(|call| &call.procedure);
+            if matches!(procedure, Some(Procedure::Compound(compound)) if compound.is_too_long) {
+                return Err(io::Error::other("a COMPOUND has too many operations"));
             }
-            let memory = meter.memory(record_len + request.map_or(0, Request::results_len));
+            let known = match &call {
+                Ok(call) => self.service.receive(&self.peer, call).await,
+                Err(_) => None,
+            };
+            if let Some(known) = known.as_ref().filter(|known| known.tenant.is_account || !last_known.tenant.is_account)
+            {
+                self.permit.belongs_to(known.tenant.holder);
+                last_known = known.clone();
+            }
+            let meter = known.unwrap_or_else(|| self.service.anonymous_meter());
+            let memory = meter.memory(record_len + procedure.map_or(0, Procedure::results_len));
             let received = ReceivedCall {
                 deadline: clock.now() + BEGIN_PATIENCE,
-                metered: meter.begin(clock),
+                metered: MeteredCall::begin(clock, meter.clone(), procedure.map_or((0, 0), Procedure::transfer)),
                 memory: clock.timeout(BEGIN_PATIENCE, memory).await.map_err(io::Error::other)?,
                 xid,
                 call,
@@ -150,34 +152,22 @@ impl Connection {
         let all_calls = Arc::clone(&self.all_calls);
         let stalls_before = self.stalls_before;
         async move {
-            let (number, (bytes_in, bytes_out)) = match &call {
-                Ok(Call { procedure: Procedure::File { number, request, .. }, .. }) => {
-                    (Some(*number), request.transfer())
-                }
-                _ => (None, (0, 0)),
-            };
             let turn = async {
-                let is_refused = metered.admit_transfer(bytes_in, bytes_out).await.is_err();
-                metered.set_transferred(0, 0);
+                metered.wait_for_turn().await;
                 let share = service.call_shares.take(metered.holder(), 1).await;
-                Some((is_refused, share, all_calls.acquire_owned().await.ok()?))
+                Some((share, all_calls.acquire_owned().await.ok()?))
             };
-            let (is_refused, share, admission) = tokio::select! {
-                            biased;
-                            turn = turn => turn?,
-                            () = replies.closed() => return None,
-            () = platform.clock().sleep_until(deadline) => return None,
-                        };
+            let (share, admission) = tokio::select! {
+                biased;
+                turn = turn => turn?,
+                () = replies.closed() => return None,
+                () = platform.clock().sleep_until(deadline) => return None,
+            };
             let _timer = platform.meters().files.start(platform.clock());
-            let (rejection, results) = match (call, number.filter(|_| is_refused)) {
-                // The client keeps its unwritten data, and tries again until the account is resumed.
-                (_, Some(number)) => (None, Status(nfsstat3::NFS3ERR_JUKEBOX).encode(number).into()),
-                (Ok(call), None) => (None, service.serve(&peer, xid, call, stalls_before).await?),
-                (Err(rejection), None) => (Some(rejection), Bytes::new()),
+            let (rejection, results) = match async { service.check_version(call?).await }.await {
+                Ok(call) => (None, service.serve(&peer, xid, call, &mut metered, stalls_before).await?),
+                Err(rejection) => (Some(rejection), Bytes::new()),
             };
-            if let Some(bytes_read) = bytes_read(&results, bytes_out) {
-                metered.set_transferred(bytes_in, bytes_read);
-            }
             Some(Reply {
                 header: call::reply_header(xid, rejection),
                 results,
@@ -204,17 +194,6 @@ impl Connection {
         }
         Ok(())
     }
-}
-
-/// The bytes of a file in the results of a call that has asked for so many. `None` if the call has failed.
-fn bytes_read(results: &Bytes, asked: u64) -> Option<u64> {
-    let mut reader = Reader(results.clone());
-    reader.word().filter(|status| *status == nfsstat3::NFS3_OK as u32)?;
-    if asked == 0 {
-        return Some(0);
-    }
-    reader.fixed::<post_op_attr>()?;
-    reader.word().map(u64::from)
 }
 
 /// Its account is not known yet, so a long record takes memory of the account of the call before it.

@@ -8,7 +8,6 @@ use proto::tree::rows::{Attributes, Time};
 use tree::mode;
 
 pub(super) fn attributes(file_system: u64, attributes: &Attributes) -> fattr3 {
-    let device = attributes.device;
     fattr3 {
         type_: kind(attributes.mode),
         mode: attributes.mode & mode::PERMISSIONS,
@@ -17,7 +16,7 @@ pub(super) fn attributes(file_system: u64, attributes: &Attributes) -> fattr3 {
         gid: attributes.gid,
         size: attributes.size,
         used: attributes.stored_bytes,
-        rdev: specdata3 { specdata1: (device >> 8) & 0xfff, specdata2: (device & 0xff) | (device >> 20 << 8) },
+        rdev: device_numbers(attributes.device),
         fsid: file_system,
         fileid: attributes.inode,
         atime: nfs_time(attributes.accessed),
@@ -34,10 +33,12 @@ pub(super) fn device(numbers: &specdata3) -> Result<u32, Errno> {
     fits.then_some((minor & 0xff) | (major << 8) | (minor >> 8 << 20)).ok_or(Errno::Invalid)
 }
 
-/// Fails for values that no file can have. A mode may include a file type, which some clients send along.
-pub(super) fn set_attributes(inode: u64, new: &sattr3) -> Result<SetAttributes, Errno> {
-    let set = SetAttributes {
-        inode,
+pub(super) fn device_numbers(device: u32) -> specdata3 {
+    specdata3 { specdata1: (device >> 8) & 0xfff, specdata2: (device & 0xff) | (device >> 20 << 8) }
+}
+
+pub(super) fn set_attributes(new: &sattr3) -> Result<SetAttributes, Errno> {
+    validated(SetAttributes {
         mode: option(new.mode),
         uid: option(new.uid),
         gid: option(new.gid),
@@ -52,8 +53,12 @@ pub(super) fn set_attributes(inode: u64, new: &sattr3) -> Result<SetAttributes, 
             set_mtime::SET_TO_SERVER_TIME => Some(NewTime { time: None }),
             set_mtime::SET_TO_CLIENT_TIME(new) => Some(NewTime { time: Some(time(new)) }),
         },
-        if_changed: None,
-    };
+        ..SetAttributes::default()
+    })
+}
+
+/// Fails for values that no file can have. A mode may include a file type, which some clients send along.
+pub(super) fn validated(set: SetAttributes) -> Result<SetAttributes, Errno> {
     let mut times = [set.accessed, set.modified].into_iter().filter_map(|new| new?.time);
     let is_valid = set.mode.is_none_or(|new| new & !(mode::KIND | mode::PERMISSIONS) == 0)
         && ![set.uid, set.gid].contains(&Some(u32::MAX))
@@ -76,7 +81,7 @@ pub(super) fn nfs_time(time: Time) -> nfstime3 {
     nfstime3 { seconds: time.seconds.clamp(0, u32::MAX.into()) as u32, nseconds: time.nanos }
 }
 
-fn kind(mode: u32) -> ftype3 {
+pub(super) fn kind(mode: u32) -> ftype3 {
     match mode & mode::KIND {
         mode::DIRECTORY => ftype3::NF3DIR,
         mode::SYMLINK => ftype3::NF3LNK,

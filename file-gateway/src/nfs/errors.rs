@@ -3,6 +3,7 @@
 use nfs3_types::mount::mountstat3;
 use nfs3_types::nfs3::{NFS_PROGRAM, nfsstat3};
 use proto::tree::errno::Errno;
+use telemetry::audit::trail::LogFailing;
 
 use super::xdr;
 
@@ -67,6 +68,12 @@ impl From<Errno> for Status {
             Errno::Stale => nfsstat3::NFS3ERR_STALE,
             Errno::Quota => nfsstat3::NFS3ERR_DQUOT,
         })
+    }
+}
+
+impl From<LogFailing> for Status {
+    fn from(_: LogFailing) -> Status {
+        Status(nfsstat3::NFS3ERR_JUKEBOX)
     }
 }
 

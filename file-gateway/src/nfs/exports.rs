@@ -14,7 +14,7 @@ use client::exports::connections::Connections;
 use client::meta::MetaClient;
 use lru::LruCache;
 use nfs3_types::nfs3::nfsstat3;
-use proto::export::{DirectoryTarget, ExportRow, ListedExport, Selection};
+use proto::export::{DirectoryTarget, ListedExport, Selection};
 use proto::query::AskAll;
 use proto::tree::errno::Errno;
 
@@ -34,17 +34,21 @@ pub(super) struct Exports {
 }
 
 pub(super) struct Export {
-    pub row: ExportRow,
+    pub listed: ListedExport,
     /// The exported directory. Its inode number is out of date after a restore.
     pub target: DirectoryTarget,
-    pub key: HandleKey,
+    pub key: Rc<HandleKey>,
     /// The name of its bucket.
     pub name: Arc<str>,
 }
 
 impl Export {
+    fn new(listed: ListedExport, key: HandleKey) -> Option<Export> {
+        Some(Export { target: listed.row.directory()?, key: Rc::new(key), name: listed.name.as_str().into(), listed })
+    }
+
     fn admits(&self, peer: &Peer) -> bool {
-        self.row.admits(peer.address) && (peer.has_privileged_port || self.target.takes_any_port)
+        self.listed.row.admits(peer.address) && (peer.origin.has_privileged_port || self.target.takes_any_port)
     }
 }
 
@@ -61,19 +65,16 @@ impl Exports {
         self.client.page(Some(Selection::AnyDirectory(AskAll {})), 0).await.is_ok_and(|page| !page.is_empty())
     }
 
+    /// While no leader answers, this is not known, and a client that has mounted with version 4 must not be turned away.
+    pub async fn lacks_version_4(&self) -> bool {
+        matches!(self.client.has_nfs4().await, Ok(false))
+    }
+
     /// The handle of the root of the export that has this secret name.
     pub async fn mount(&self, name: &str, peer: &Peer) -> client::trees::Result<Vec<u8>> {
-        let listed = self.client.admit(name, peer.address).await.map_err(errno)?;
-        let listed = listed.filter(|listed| listed.path.is_some() && !listed.name.is_empty()).ok_or(Errno::NotFound)?;
-        let key = self.key(listed.row.id).await?;
-        let target = listed.row.directory();
-        let export =
-            key.zip(target).map(|(key, target)| Export { row: listed.row, target, key, name: listed.name.into() });
-        let export = export.filter(|export| export.admits(peer)).ok_or(Errno::NotFound)?;
-        let tenant = self.meta.tenants().account(&export.row.account);
-        tenant.require_active(self.meta.platform().clock()).await.map_err(|_| Errno::NotFound)?;
-        peer.note_use(export.row.id, &self.connections);
-        self.forget(export.row.id);
+        let export = self.find(name, peer).await?.ok_or(Errno::NotFound).inspect_err(|_| peer.host().refuse(name))?;
+        peer.note_use(&export.listed, &self.connections).map_err(|_| Errno::Io)?;
+        self.forget(export.listed.row.id);
         Ok(export.key.encode(FileId { bucket: export.target.bucket(), inode: export.target.inode }))
     }
 
@@ -88,8 +89,19 @@ impl Exports {
         if !export.admits(peer) {
             return Err(Errno::Stale.into());
         }
-        peer.note_use(id, &self.connections);
+        peer.note_use(&export.listed, &self.connections)?;
         Ok((export, file))
+    }
+
+    async fn find(&self, name: &str, peer: &Peer) -> client::trees::Result<Option<Export>> {
+        let listed = self.client.admit(name, peer.address).await.map_err(errno)?;
+        let Some(listed) = listed.filter(|listed| listed.path.is_some() && !listed.name.is_empty()) else {
+            return Ok(None);
+        };
+        let tenant = self.meta.tenants().account(&listed.row.account);
+        let is_active = tenant.require_active(self.meta.platform().clock()).await.is_ok();
+        let export = self.key(listed.row.id).await?.and_then(|key| Export::new(listed, key));
+        Ok(export.filter(|export| is_active && export.admits(peer)))
     }
 
     /// Drops an export from the cache, so that the next call reads its row again. Its root may have been replaced by a
@@ -112,8 +124,8 @@ impl Exports {
     async fn try_load(&self, id: u64, handle: &[u8]) -> Result<Rc<Export>> {
         let key = self.key(id).await?.filter(|key| key.decode(handle).is_some());
         let key = key.ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
-        let ListedExport { row, name, .. } = self.client.get(id).await.map_err(errno)?.ok_or(Errno::Stale)?;
-        let export = Rc::new(Export { target: row.directory().ok_or(Errno::Stale)?, row, key, name: name.into() });
+        let listed = self.client.get(id).await.map_err(errno)?;
+        let export = Rc::new(listed.and_then(|listed| Export::new(listed, key)).ok_or(Errno::Stale)?);
         self.cached.borrow_mut().put(id, Rc::clone(&export));
         Ok(export)
     }

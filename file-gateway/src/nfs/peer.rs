@@ -1,36 +1,82 @@
-//! The other end of a connection.
+//! The other end of a connection, and the record of what it uses.
 
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use client::exports::connections::{Connection, Connections};
+use platform::Platform;
+use proto::export::ListedExport;
+use proto::nfs::NfsOrigin;
+use telemetry::audit::attachment::{Attachment, Host};
+use telemetry::audit::trail::{LogFailing, Trail};
+use types::ids::BucketId;
+
+use super::config::Config;
 
 /// Only root can send from a port below this.
 const UNPRIVILEGED_PORT: u16 = 1024;
+const PROTOCOL: &str = "nfs";
 
 pub(super) struct Peer {
     pub address: IpAddr,
-    pub has_privileged_port: bool,
+    pub origin: NfsOrigin,
     /// Whether `--nfs-allow` names the client. If not, it can only use exports.
     pub may_use_plain_names: bool,
-    /// By id, the exports that have admitted it.
-    used: RefCell<BTreeMap<u64, Rc<Connection>>>,
+    /// An export has admitted it, or its client of version 4 on an earlier connection.
+    pub is_known: Cell<bool>,
+    /// What it calls itself in its credentials.
+    name: OnceCell<String>,
+    exports: RefCell<BTreeMap<u64, (Rc<Connection>, Attachment)>>,
+    plain_trees: RefCell<BTreeMap<BucketId, Attachment>>,
+    platform: Platform,
+    trail: Arc<Trail>,
 }
 
 impl Peer {
-    pub fn new(source: SocketAddr, is_allowed: impl FnOnce(IpAddr) -> bool) -> Peer {
+    pub fn new(platform: &Platform, source: SocketAddr, config: &Config) -> Peer {
         let address = source.ip().to_canonical();
-        let has_privileged_port = source.port() < UNPRIVILEGED_PORT;
-        Peer { address, has_privileged_port, may_use_plain_names: is_allowed(address), used: RefCell::default() }
+        Peer {
+            address,
+            origin: NfsOrigin { address: address.to_string(), has_privileged_port: source.port() < UNPRIVILEGED_PORT },
+            may_use_plain_names: config.allows(address),
+            is_known: Cell::new(false),
+            name: OnceCell::new(),
+            exports: RefCell::default(),
+            plain_trees: RefCell::default(),
+            platform: platform.clone(),
+            trail: Arc::clone(&config.trail),
+        }
     }
 
-    pub fn note_use(&self, export: u64, connections: &Connections) {
-        self.used.borrow_mut().entry(export).or_insert_with(|| connections.add(export, self.address, "nfs"));
+    pub fn note_name(&self, name: &[u8]) {
+        if !name.is_empty() {
+            self.name.get_or_init(|| String::from_utf8_lossy(name).into_owned());
+        }
     }
 
-    pub fn has_used_export(&self) -> bool {
-        !self.used.borrow().is_empty()
+    pub fn note_use(&self, export: &ListedExport, connections: &Connections) -> Result<(), LogFailing> {
+        if let Entry::Vacant(entry) = self.exports.borrow_mut().entry(export.row.id) {
+            let attachment = self.host().attach_export(export)?;
+            entry.insert((connections.add(export.row.id, self.address, PROTOCOL), attachment));
+            self.is_known.set(true);
+        }
+        Ok(())
+    }
+
+    pub fn note_plain_use(&self, bucket: BucketId, name: &str) -> Result<(), LogFailing> {
+        if let Entry::Vacant(entry) = self.plain_trees.borrow_mut().entry(bucket) {
+            entry.insert(self.host().attach_plain(name)?);
+        }
+        Ok(())
+    }
+
+    /// The client as the audit log shows it.
+    pub fn host(&self) -> Host<'_> {
+        let name = self.name.get().map_or("", String::as_str);
+        Host { trail: &self.trail, platform: &self.platform, protocol: PROTOCOL, address: self.address, name }
     }
 }

@@ -1,4 +1,4 @@
-//! The arguments of the NFS procedures, after the handle with which each begins.
+//! The arguments of the procedures of NFS version 3, after the handle with which each begins.
 
 use bytes::Bytes;
 use nfs3_types::nfs3::{NFS_PROGRAM, NFS3_FHSIZE, createhow3, mknoddata3, sattr3, sattrguard3, stable_how};
@@ -7,8 +7,10 @@ use super::xdr::Reader;
 
 /// The most bytes of one READ, WRITE or page of a directory.
 pub const IO_LEN_MAX: u32 = 1 << 20;
+/// The largest write with its headers.
+pub(super) const RECORD_LEN_MAX: usize = IO_LEN_MAX as usize + 4096;
 /// Longer names and link targets are not decoded. The tree refuses shorter ones already, with a proper status.
-const TEXT_LEN_MAX: usize = 8192;
+pub(super) const TEXT_LEN_MAX: usize = 8192;
 
 /// An operation on a file or directory.
 #[derive(Debug)]

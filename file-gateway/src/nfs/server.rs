@@ -16,6 +16,7 @@ use platform::net::Listener;
 use platform::stop::Stop;
 use tokio::sync::Semaphore;
 
+use super::admission::Admission;
 use super::config::Config;
 use super::connection::Connection;
 use super::exports::Exports;
@@ -24,6 +25,8 @@ use super::open_trees::{Expiry, OpenTrees};
 use super::peer::Peer;
 use super::reply_cache::ReplyCache;
 use super::service::Service;
+use super::v4::clients::{Clients, LeaseRenewal};
+use super::v4::service::CompoundService;
 
 /// The most connections, if file descriptors allow. Each may hold one record that is not admitted yet.
 pub const CONNECTIONS_MAX: usize = 1024;
@@ -45,18 +48,14 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     let exports = Exports::new(&meta, &config.node);
     let tenants = Arc::clone(meta.tenants());
     let call_shares = FairBudget::new(CALLS_MAX as usize);
+    let clients = Rc::new(Clients::new(&meta));
+    let renewal = platform.spawn_worker(LeaseRenewal(Rc::clone(&clients)));
     let trees = Rc::new(OpenTrees::new(meta, objects, stalls.clone(), config.plain_names.clone()));
     let expiry = platform.spawn_worker(Expiry(Rc::clone(&trees)));
-    let service = Rc::new(Service {
-        config,
-        key,
-        exports,
-        trees,
-        replies: ReplyCache::new(platform.clock().clone()),
-        stalls,
-        tenants,
-        call_shares,
-    });
+    let admission = Rc::new(Admission { config, key: Rc::new(key), exports, trees, tenants });
+    let compounds = CompoundService::new(&platform, Rc::clone(&admission), clients);
+    let replies = ReplyCache::new(platform.clock().clone());
+    let service = Rc::new(Service { admission, compounds, replies, stalls, call_shares });
     let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
     tokio::select! {
         biased;
@@ -66,8 +65,9 @@ pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: 
     // The semaphore is fair: no call that arrives from now on is admitted.
     let _all_calls = calls.acquire_many(CALLS_MAX).await;
     calls.close();
-    service.trees.stop_idle(Duration::ZERO).await;
+    service.admission.trees.stop_idle(Duration::ZERO).await;
     expiry.abort();
+    renewal.abort();
     stall_check.abort();
 }
 
@@ -79,7 +79,7 @@ struct Limiters {
 }
 
 async fn listen(platform: &Platform, listener: Listener, service: &Rc<Service>, calls: &Arc<Semaphore>) {
-    let most = service.config.connections_max;
+    let most = service.admission.config.connections_max;
     let stalls = &service.stalls;
     let limiters = Limiters { allowed: ConnectionLimiter::new(most), others: ConnectionLimiter::new(most) };
     loop {
@@ -114,8 +114,9 @@ async fn accept(
                 continue;
             }
         };
-        let Ok(source) = stream.peer_addr().parse::<SocketAddr>() else { continue };
-        let peer = Rc::new(Peer::new(source, |address| service.config.allows(address)));
+        // A peer without an IP address is in no network but `0.0.0.0/0`.
+        let source = stream.peer_addr().parse().unwrap_or(SocketAddr::from(([0; 4], u16::MAX)));
+        let peer = Rc::new(Peer::new(platform, source, &service.admission.config));
         let limiter = if peer.may_use_plain_names { &limiters.allowed } else { &limiters.others };
         // At the limit, the connection that has been silent longest is closed. Its client connects again when it needs to.
         let Some(permit) = limiter.enter(platform.clock().now()) else { continue };

@@ -3,6 +3,9 @@
 use file_gateway::nfs::call::{self, Procedure};
 use file_gateway::nfs::handles::{FileId, HandleKey};
 use file_gateway::nfs::request::{IO_LEN_MAX, Request};
+use file_gateway::nfs::v4::arguments::{Creation, NewNode, Open, Operation};
+use file_gateway::nfs::v4::opcode;
+use file_gateway::nfs::v4::session::OPERATIONS_MAX;
 use types::ids::BucketId;
 
 use crate::input::Input;
@@ -32,4 +35,54 @@ pub fn calls(input: &mut Input) {
     if let Request::Read { len, .. } | Request::List { len_max: len, .. } = *request {
         assert!(len <= IO_LEN_MAX);
     }
+}
+
+/// Operations with arbitrary arguments. Each gets just the words that it reads, so that the next one is reached.
+pub fn compounds(input: &mut Input) {
+    const COUNT_INDEX: usize = 12;
+    let mut words = vec![1, 0, 2, 100_003, 4, 1, 0, 0, 0, 0, 0, 1 + input.below(2) as u32, 0];
+    let encode = |words: &[u32]| Vec::from_iter(words.iter().flat_map(|word| word.to_be_bytes()));
+    for _ in 0..input.below(6) {
+        words[COUNT_INDEX] += 1;
+        if input.once_in(4) {
+            let value_count = input.below(8) as u32;
+            let bits = [0x10, 0x41_0032, 0x2_0000].map(|writable| writable & input.any() as u32 & input.any() as u32);
+            words.extend([opcode::SETATTR, 0, 0, 0, 0, 3].into_iter().chain(bits).chain([4 * value_count]));
+        } else {
+            words.push(input.below(78) as u32);
+        }
+        for _ in 0..32 {
+            if check_compound(encode(&words)) {
+                break;
+            }
+            words.push(if input.once_in(12) { input.number() as u32 } else { input.below(5) as u32 / 2 });
+        }
+    }
+    let mut record = encode(&words);
+    input.damage(&mut record);
+    check_compound(record);
+}
+
+/// Returns whether all of its operations are accepted.
+fn check_compound(record: Vec<u8>) -> bool {
+    let record_len = record.len() as u64;
+    let Some((_, Ok(call::Call { procedure: Procedure::Compound(compound), .. }))) = call::decode(record.into()) else {
+        return false;
+    };
+    let (written, read) = compound.transfer();
+    assert!(compound.operations.len() <= OPERATIONS_MAX as usize && written < record_len);
+    assert!(read as usize <= compound.results_len() && compound.results_len() <= IO_LEN_MAX as usize);
+    for (index, (_, operation)) in compound.operations.iter().enumerate() {
+        match operation {
+            Operation::SetAttributes { new: initial, .. }
+            | Operation::Create(NewNode { initial, .. })
+            | Operation::Open(Open { creation: Some(Creation { initial, .. }), .. }) => {
+                let new = initial.parse().unwrap_or_default();
+                assert!(new.set.mode <= Some(0o7777) && new.masked_bits <= 0o777 && new.set.uid != Some(u32::MAX));
+            }
+            Operation::Refused(_) => assert_eq!(index + 1, compound.operations.len()),
+            _ => {}
+        }
+    }
+    !matches!(compound.operations.last(), Some((_, Operation::Refused(_))))
 }

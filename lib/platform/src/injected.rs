@@ -177,6 +177,8 @@ mistakes! {
     ExportWritesNotAwaited = "export-writes-not-awaited",
     /// A deleted export ends as soon as its volume has a new epoch, before the old owner's chunks are sealed.
     ExportEndsWithEpoch = "export-ends-with-epoch",
+    /// A call of an NFS client is carried out although the client has since begun a session at another gateway.
+    NfsGenerationUnchecked = "nfs-generation-unchecked",
     /// An NVMe controller stays open when its node loses the volume, and serves again when the node gets it back.
     ControllerOutlivesOwnership = "controller-outlives-ownership",
     /// A host's new NVMe controller becomes optimized while its former one is still open.

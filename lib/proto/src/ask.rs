@@ -14,6 +14,7 @@ use crate::export::{AskExports, ExportTotals, ListedExport, NvmePort, ReportConn
 use crate::ledger::{AskLedger, LedgerPage};
 use crate::members::{self, AskSafety, PlanView};
 use crate::meta::ChunkEntry;
+use crate::nfs::{AskNfsClients, NfsClientRow, NfsOwner};
 use crate::operations::Ask;
 use crate::query::health::{AskHealth, HealthView, ProcessReport};
 use crate::query::{
@@ -161,6 +162,8 @@ single_answers! {
     Allowances(ReportDemand) -> allowances: Vec<Allowance>;
     IsInForce(AskSuspension) -> is_in_force: bool;
     Ledger(AskLedger) -> ledger: Option<LedgerPage>;
+    NfsClients(AskNfsClients) -> nfs_clients: Vec<NfsClientRow>;
+    NfsClientOf(NfsOwner) -> nfs_clients: Vec<NfsClientRow>;
     // The numbers of the volumes that have a snapshot of this name.
     SnapshotsNamed(AskBucket) -> volume_numbers: Vec<u64>;
     Account(AskAccount) -> account: Option<AccountPage>;
@@ -373,6 +376,8 @@ pub struct View {
     ledger: Option<Box<LedgerPage>>,
     #[prost(bool, tag = "143")]
     is_cluster_known: bool,
+    #[prost(message, repeated, tag = "144")]
+    nfs_clients: Vec<NfsClientRow>,
 }
 
 impl View {

@@ -37,6 +37,7 @@ pub mod lock;
 pub mod members;
 pub mod meta;
 pub mod migration;
+pub mod nfs;
 pub mod node_paths;
 pub mod operations;
 pub mod outcome;

@@ -20,7 +20,9 @@ use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
-use crate::{export, ledger, remote, root_key, sealing, site, snapshot_request, space, tenant, trash, version, volume};
+use crate::{
+    export, ledger, nfs, remote, root_key, sealing, site, snapshot_request, space, tenant, trash, version, volume,
+};
 
 operations! {
     /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
@@ -218,6 +220,13 @@ operations! {
         CloseHour(ledger::NamedHour) = 193 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
         DropHour(ledger::NamedHour) = 194 => level::LEDGER, GATEWAY, ALWAYS, NoDataset;
 
+        // Clients of NFS version 4.
+        RegisterNfsClient(nfs::NfsClientRow) = 200 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
+        BeginNfsSession(nfs::BeginNfsSession) = 201 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
+        EndNfsClient(nfs::NamedNfsClient) = 202 => level::NFS4, GATEWAY, ALWAYS, NoDataset;
+        ExpireNfsLocks(nfs::NamedNfsClient) = 203 => level::NFS4, LEADER, ALWAYS, NoDataset;
+        RecountNfsLocks(nfs::RecountNfsLocks) = 204 => level::NFS4, LEADER, ALWAYS, NoDataset;
+
         // Trees.
         ChangeTree(change::ChangeTree) = 80 as body
             => body.level(), MOUNTS, body.change.as_ref().is_some_and(Change::grows),
@@ -302,6 +311,8 @@ operations! {
         Allowances(tenant::ReportDemand) = 130 => level::TENANT_LIMITS, GATEWAY;
         IsInForce(tenant::AskSuspension) = 131 => level::TENANT_LIMITS, GATEWAY;
         Ledger(ledger::AskLedger) = 132 => level::LEDGER, GATEWAY;
+        NfsClients(nfs::AskNfsClients) = 133 => level::NFS4, GATEWAY;
+        NfsClientOf(nfs::NfsOwner) = 134 => level::NFS4, GATEWAY;
         // Some answers hold unencrypted keys.
         Site(Box<site::questions::AskSite>) = 100 => level::SITES, GATEWAY;
         Remote(Box<remote::questions::AskRemote>) = 110 => level::REMOTES, GATEWAY;

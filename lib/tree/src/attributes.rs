@@ -20,8 +20,9 @@ pub(crate) fn set(tree: &mut Tree<'_>, caller: &Caller, set: &SetAttributes) -> 
     if !is_partial {
         assign(caller, &mut inode.node.attributes, set);
     }
-    // An exclusive create by NFS brings its mode only now. As for any create, a default ACL limits it.
+    // An exclusive create by NFS version 3 brings its mode only now. As for any create, a default ACL limits it.
     if inode.node.verifier.is_some()
+        && caller.nfs.is_none()
         && !caller.is_checked
         && set.mode.is_some()
         && let Some(parent) = Inode::try_load(tree, inode.parent)?

@@ -97,7 +97,7 @@ pub fn database_of(journal: &Dentry) -> Option<Dentry> {
 /// Every such change drops the locks of ended sessions from the row. For the session 0 it checks nothing.
 pub fn require_unchanged_since(tree: &Tree<'_>, ended_session: u64, change: &Change) -> Result<()> {
     let is_unchanged = |inode: u64| -> Result<bool> {
-        let row = tree.get::<LocksRow>(LIVE, &keys::of(keys::LOCKS, &[inode]))?.unwrap_or_default();
+        let row = tree.get::<LocksRow>(LIVE, &key_of(inode))?.unwrap_or_default();
         Ok(row.locks.iter().any(|lock| lock.session == ended_session))
     };
     let at = match change {
@@ -151,17 +151,23 @@ pub fn describe(tree: &Tree<'_>, inode: u64, locks: Vec<Lock>) -> Result<Vec<Loc
     locks.into_iter().map(describe_one).collect()
 }
 
+/// The key of a file's locks within its tree.
+pub fn key_of(inode: u64) -> Vec<u8> {
+    keys::of(keys::LOCKS, &[inode])
+}
+
 fn save(tree: &mut Tree<'_>, inode: u64, locks: Vec<Lock>) -> Result<()> {
-    let key = keys::of(keys::LOCKS, &[inode]);
+    let key = key_of(inode);
     if locks.is_empty() { tree.delete(&key) } else { tree.put(&key, &LocksRow { locks }) }
 }
 
 /// The locks of live sessions on a file.
 pub fn held(tree: &Tree<'_>, inode: u64) -> Result<Vec<Lock>> {
-    let row = tree.get::<LocksRow>(LIVE, &keys::of(keys::LOCKS, &[inode]))?.unwrap_or_default();
+    let row = tree.get::<LocksRow>(LIVE, &key_of(inode))?.unwrap_or_default();
     let mut live = Vec::new();
-    for locks in row.locks.chunk_by(|one, next| one.session == next.session) {
-        if tree.rows.is_session_alive(locks[0].session)? {
+    for locks in row.locks.chunk_by(|one, next| (one.session, one.export) == (next.session, next.export)) {
+        let Lock { session, export, .. } = locks[0];
+        if tree.rows.is_session_alive(session)? && (export == 0 || tree.rows.has_export(export)?) {
             live.extend(locks);
         }
     }
@@ -169,7 +175,7 @@ pub fn held(tree: &Tree<'_>, inode: u64) -> Result<Vec<Lock>> {
 }
 
 fn has_same_owner(one: &Lock, other: &Lock) -> bool {
-    (one.session, one.owner, one.is_flock) == (other.session, other.owner, other.is_flock)
+    (one.session, one.export, one.owner, one.is_flock) == (other.session, other.export, other.owner, other.is_flock)
 }
 
 fn excludes(held: &Lock, wanted: &Lock) -> bool {
@@ -178,7 +184,7 @@ fn excludes(held: &Lock, wanted: &Lock) -> bool {
     }
     let kinds = (held.kind(), wanted.kind());
     matches!(kinds, (_, LockKind::Exclusive) | (LockKind::Exclusive, LockKind::Shared))
-        && held.is_flock == wanted.is_flock
+        && (held.is_flock == wanted.is_flock || held.is_of_nfs() || wanted.is_of_nfs())
         && !has_same_owner(held, wanted)
         && held.first <= wanted.last
         && wanted.first <= held.last

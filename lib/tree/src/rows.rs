@@ -68,6 +68,10 @@ pub trait Rows {
     fn feature_level(&self) -> u64;
     /// Whether a session has begun and not ended.
     fn is_session_alive(&self, session: u64) -> Result<bool>;
+    /// Whether an export has not been deleted.
+    fn has_export(&self, _export: u64) -> Result<bool> {
+        Ok(true)
+    }
     /// The name under which a session was registered; empty once it is forgotten.
     fn session_name(&self, _session: u64) -> Result<String> {
         Ok(String::new())

@@ -3,7 +3,7 @@
 //! Each directory that an operation names must be below the root at that moment, or `..` would lead out of one that was
 //! moved away. A file is not checked, because a client that knows its inode number is treated as having it open.
 
-use proto::tree::change::{Caller, Change, Dentry};
+use proto::tree::change::{Caller, Change, Dentry, SetLock};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, AskMap, AskXattr, Question, TreeView};
 
@@ -21,6 +21,9 @@ pub fn check_change(tree: &Tree<'_>, root: u64, change: &Change) -> Result<()> {
         Change::Rename(rename) => vec![rename.from.parent, rename.to.parent],
         Change::SetAttributes(set) => vec![set.inode],
         Change::Write(write) => vec![write.inode],
+        Change::Allocate(allocate) => vec![allocate.inode],
+        Change::SetXattr(set) => crate::xattrs::require_room_in_export(tree, set).map(|()| vec![set.inode])?,
+        Change::SetLock(set) => vec![set.inode],
         _ => return Err(Errno::Unsupported.into()),
     };
     named.into_iter().try_for_each(|inode| require_below(tree, root, inode))
@@ -33,6 +36,8 @@ pub fn answer(tree: &Tree<'_>, root: u64, caller: &Caller, question: &Question) 
         | Question::List(AskEntries { inode, .. })
         | Question::Stat(AskInode { inode })
         | Question::Open(AskInode { inode })
+        | Question::XattrNames(AskInode { inode })
+        | Question::TestLock(SetLock { inode, .. })
         | Question::Map(AskMap { inode, .. })
         | Question::Xattr(AskXattr { inode, .. }) => *inode,
         _ => return Err(Errno::Unsupported.into()),

@@ -18,6 +18,10 @@ const LEN_MAX: usize = 64 << 10;
 /// Attributes that one scan holds in memory.
 const PAGE: usize = 64;
 
+/// What the attributes of one file may take if they are set through an export, and what each counts besides its value.
+const EXPORTED_BYTES_MAX: usize = 128 << 10;
+const ROW_BYTES: usize = 256;
+
 /// Whether a file can have an attribute of this name.
 pub fn is_supported(name: &[u8]) -> bool {
     let has_namespace = ["user.", "trusted.", "security."].iter().any(|prefix| name.starts_with(prefix.as_bytes()));
@@ -71,6 +75,18 @@ pub(crate) fn set(tree: &mut Tree<'_>, set: &SetXattr) -> Result<Inode> {
     inode.make_explicit();
     inode.save(tree)?;
     Ok(inode)
+}
+
+/// Attributes are metadata, which no quota counts, so a tenant gets only so much of it for each file.
+pub(crate) fn require_room_in_export(tree: &Tree<'_>, set: &SetXattr) -> Result<()> {
+    let Some(value) = &set.value else { return Ok(()) };
+    let inode = Inode::load_live(tree, set.inode)?;
+    let mut bytes = ROW_BYTES + value.len();
+    for name in names(tree, &inode)?.into_iter().filter(|name| *name != set.name) {
+        bytes += ROW_BYTES + get(tree, &inode, &name)?.map_or(0, |value| value.len());
+        require(bytes <= EXPORTED_BYTES_MAX, Errno::NoSpace)?;
+    }
+    Ok(())
 }
 
 /// The caller saves the inode.

@@ -12,6 +12,11 @@ pub struct Network {
 }
 
 impl Network {
+    /// Its address, if it has just one.
+    pub fn only_address(self) -> Option<IpAddr> {
+        (self.prefix_len == if self.address.is_ipv4() { 32 } else { 128 }).then_some(self.address)
+    }
+
     pub fn contains(self, address: IpAddr) -> bool {
         let common_len = match (self.address, address) {
             (IpAddr::V4(ours), IpAddr::V4(theirs)) => (ours.to_bits() ^ theirs.to_bits()).leading_zeros(),

@@ -7,7 +7,7 @@ use proto::export::{
     CloseExports, CreateExport, ExportRow, HOLDER_LEN_MAX, MoveExport, NETWORKS_MAX, NamedExport, OF_VOLUME_MAX,
     Target, VolumeTarget,
 };
-use proto::keys;
+use proto::keys::{self, ExportIndex};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::tree::errno::Errno;
@@ -22,6 +22,9 @@ use super::export_rows::{erase, finish_closing, numbered, store};
 use super::txn::Txn;
 use super::volume_rows;
 use super::{bucket_lookup, trees};
+
+/// An export with a holder is compared with all others of its tree.
+const HELD_OF_TREE_MAX: usize = 8192;
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Applied {
     let mut row = ExportRow { created_ms: env.now_ms, is_closing: false, ..body.row.clone() };
@@ -50,6 +53,17 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateExport) -> Appli
                 return refuse(Refusal::NoBucket, "no such tree bucket");
             }
             require_directory(txn, env, target.bucket(), target.inode)?;
+            if !row.holder.is_empty() {
+                let others =
+                    txn.scan_prefix(&keys::exports_under(ExportIndex::Bucket, target.bucket), HELD_OF_TREE_MAX)?;
+                if others.len() == HELD_OF_TREE_MAX {
+                    return refuse(
+                        Refusal::VolumeBusy,
+                        format!("the tree has {HELD_OF_TREE_MAX} exports, and takes no more with a holder"),
+                    );
+                }
+                require_room_for_holder(txn, others.iter().filter_map(|(key, _)| keys::last_u64(key)), &row)?;
+            }
         }
         None => return refuse(Refusal::Malformed, "it exports nothing"),
     }
@@ -67,7 +81,7 @@ fn add_to_volume(txn: &mut Txn<'_>, env: &Env, row: &ExportRow, target: VolumeTa
         return refuse(Refusal::VolumeBusy, format!("a volume has at most {OF_VOLUME_MAX} exports"));
     }
     if !row.holder.is_empty() {
-        require_room_for_holder(txn, &volume, row)?;
+        require_room_for_holder(txn, volume.exports.iter().chain(&volume.closing_exports).copied(), row)?;
     }
     volume.exports.push(row.id);
     volume_rows::save(txn, env, &mut volume);
@@ -75,12 +89,13 @@ fn add_to_volume(txn: &mut Txn<'_>, env: &Env, row: &ExportRow, target: VolumeTa
 }
 
 /// A closing export counts too, since its holder may still write.
-fn require_room_for_holder(txn: &Txn<'_>, volume: &VolumeRow, new: &ExportRow) -> Applied {
-    for id in volume.exports.iter().chain(&volume.closing_exports) {
-        let other = numbered(txn, *id)?;
-        let is_rival = !other.holder.is_empty() && other.target == new.target;
+fn require_room_for_holder(txn: &Txn<'_>, others: impl Iterator<Item = u64>, new: &ExportRow) -> Applied {
+    let exported = |row: &ExportRow| (row.volume(), row.directory().map(|target| target.inode));
+    for id in others {
+        let other = numbered(txn, id)?;
+        let is_rival = !other.holder.is_empty() && exported(&other) == exported(new);
         if is_rival && (other.holder == new.holder || other.is_exclusive || new.is_exclusive) {
-            let text = format!("it is exported to {}; bixi export delete {} ends that", other.holder, format_id(*id));
+            let text = format!("it is exported to {}; bixi export delete {} ends that", other.holder, format_id(id));
             return refuse(Refusal::VolumeBusy, text);
         }
     }

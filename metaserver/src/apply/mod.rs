@@ -28,6 +28,7 @@ mod kms;
 pub(crate) mod ledger;
 pub(crate) mod lifecycle;
 mod locks;
+pub(crate) mod nfs_clients;
 mod objects;
 pub mod recovery;
 mod references;
@@ -335,6 +336,11 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::AddStorage(body) => ledger::add_storage(txn, env, body)?.into(),
         Body::CloseHour(body) => ledger::close_hour(txn, env, body)?.into(),
         Body::DropHour(body) => ledger::drop_hour(txn, env, body)?.into(),
+        Body::RegisterNfsClient(row) => nfs_clients::register(txn, row)?.into(),
+        Body::BeginNfsSession(body) => nfs_clients::begin_session(txn, body)?.into(),
+        Body::EndNfsClient(body) => nfs_clients::end(txn, body)?.into(),
+        Body::ExpireNfsLocks(body) => nfs_clients::expire_locks(txn, body)?.into(),
+        Body::RecountNfsLocks(body) => nfs_clients::recount_locks(txn, body)?.into(),
         Body::NoteClaim(body) => volumes::note_claim(txn, env, body)?.into(),
         Body::SetQos(body) => volumes::set_qos(txn, env, body)?.into(),
         Body::RenameVolume(body) => volumes::rename(txn, env, body)?.into(),

@@ -7,6 +7,7 @@ use platform::injected::{InjectedBug, InjectedBugs};
 use proto::backup::{BackupRow, ForgetBackup};
 use proto::keys::{self, Counter, table};
 use proto::meta::EndSession;
+use proto::nfs::NamedNfsClient;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, ChunkRow, ChunkState, ClockRow, ClusterRow, CounterRow, DiskRow, SessionRow, TrashRow};
 use proto::trash::TrashedVolumeRow;
@@ -17,7 +18,7 @@ use types::ids::{BucketId, ChunkId, Partition, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
-use super::{sessions, trees};
+use super::{nfs_clients, sessions, trees};
 use crate::store::{StateStore, StoreFault};
 
 /// Each recovery skips this many numbers. The step for disks is small, because operators have to type disk numbers.
@@ -70,6 +71,10 @@ impl NewIncarnation<'_> {
         self.change_each(table::SESSION, |txn, key, value| match SessionRow::from_bytes(value)?.ended {
             true => Ok(()),
             false => sessions::end(txn, &self.env(BucketId(0)), &EndSession { session: number_in(key) }),
+        })?;
+        self.change_each(table::NFS, |txn, key, _| match key.starts_with(&keys::nfs::CLIENTS) {
+            true => nfs_clients::end(txn, &NamedNfsClient { id: number_in(key) }),
+            false => Ok(()),
         })?;
         self.change_each(table::OPEN_CHUNK, |txn, key, _| self.raise_chunk_epoch(txn, ChunkId(number_in(key))))?;
         self.change_each(table::VOLUME, |txn, key, value| {

@@ -4,6 +4,7 @@ use platform::injected::InjectedBug;
 use proto::bucket::UsageRow;
 use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
+use proto::nfs::FIRST_HOLDER;
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BucketKind, ExtentRow, SessionRow};
 use proto::tree::rows::Totals;
@@ -75,13 +76,24 @@ impl Rows for TreeRows<'_, '_> {
     }
 
     fn is_session_alive(&self, session: u64) -> tree::rows::Result<bool> {
+        if session >= FIRST_HOLDER {
+            return Ok(self.txn.get_bytes(&keys::nfs::holder(session))?.is_some());
+        }
         match live_session(self.txn, SessionId(session)) {
             Err(Stop::Fault(fault)) => Err(fault.into()),
             checked => Ok(checked.is_ok()),
         }
     }
 
+    fn has_export(&self, export: u64) -> tree::rows::Result<bool> {
+        Ok(self.txn.get_bytes(&keys::export(export))?.is_some())
+    }
+
     fn session_name(&self, session: u64) -> tree::rows::Result<String> {
+        if session >= FIRST_HOLDER {
+            return Ok(String::from_utf8_lossy(&self.txn.get_bytes(&keys::nfs::holder(session))?.unwrap_or_default())
+                .into_owned());
+        }
         Ok(self.txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(session)))?.unwrap_or_default().name)
     }
 

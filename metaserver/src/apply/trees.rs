@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use platform::injected::InjectedBug;
 use proto::meta::EndSession;
+use proto::nfs::LockedFile;
 use proto::outcome::{Progress, QueueApplied};
 use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BodyRow};
@@ -21,7 +22,7 @@ use super::context::{Applied, Env, Stop, refuse};
 use super::sessions::{self, SessionState};
 use super::tree_rows::TreeRows;
 use super::txn::Txn;
-use super::{export_rows, references};
+use super::{export_rows, nfs_clients, references};
 use crate::store::{FrozenState, StoreFault};
 
 /// Rows of each kind that one command of background work handles.
@@ -102,15 +103,18 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
     let operation = if has_transitions { operations::change_with_transitions } else { operations::change };
     let root = match body.caller.export {
         0 => None,
-        export => Some(export_rows::root_of(txn, export, body.bucket(), true)?),
+        export => Some(export_rows::root_of(txn, export, body.bucket(), !matches!(change, Change::SetLock(_)))?),
     };
-    run(txn, env, body.bucket(), |tree| {
+    if !nfs_clients::is_current(txn, body.caller.nfs)? {
+        return Err(Refusal::Tree(Errno::Stale).into());
+    }
+    let changed = run(txn, env, body.bucket(), |tree| {
         if let Some(root) = root {
             subtree::check_change(tree, root?, change)?;
         }
         locks::require_unchanged_since(tree, body.lost_lock_session, change)?;
         tree::queued::require_version(tree, body.if_version, change)?;
-        let changed = operation(tree, env.session.0, &body.caller, change)?;
+        let changed = operation(tree, body.lock_holder(env.session.0), &body.caller, change)?;
         match (body.after_write.as_deref(), change) {
             (None, _) => Ok(changed),
             (Some(AfterWrite { caller, set }), Change::Write(write))
@@ -122,7 +126,13 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
             }
             (Some(_), _) => Err(Errno::Invalid.into()),
         }
-    })
+    })?;
+    if let (Some(caller), Change::SetLock(set)) = (body.caller.nfs, change) {
+        let file =
+            LockedFile { holder: set.lock.session, export: set.lock.export, bucket: body.bucket, inode: set.inode };
+        nfs_clients::note_locks(txn, caller, file)?;
+    }
+    Ok(changed)
 }
 
 pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> Applied<QueueApplied> {

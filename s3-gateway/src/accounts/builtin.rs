@@ -35,6 +35,7 @@ const CSI_CONTROLLER: &[&str] = &[
     "bixi:DeleteVolume",
     "bixi:TakeSnapshot",
     "bixi:DeleteSnapshot",
+    "bixi:ProvisionTree",
     "bixi:CreateExport",
     "bixi:DeleteExport",
 ];

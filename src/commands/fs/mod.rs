@@ -6,6 +6,7 @@ mod holders;
 mod local_rescue;
 pub mod mount;
 mod mount_place;
+mod nfs_mount;
 pub mod tree;
 
 use admin_api::routes::NO_ROUTE;

@@ -1,4 +1,4 @@
-//! `bixi mount`: serves a tree bucket to this machine's kernel by FUSE.
+//! `bixi mount`: serves a tree bucket to this machine's kernel by FUSE, or with a tenant's key mounts it by NFS.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, FromArgMatches};
-use cli::failure::Failure;
+use cli::failure::{Failure, NOT_PERMITTED};
 use cli::flags::Access;
 use cli::output::print_line;
 use client::trees::FOR_EVER;
@@ -25,6 +25,7 @@ use platform::stop::Stop;
 use proto::tree::errno::Errno;
 
 use super::mount_place;
+use super::nfs_mount::NfsMount;
 use super::tree::{Tree, failure, split};
 
 /// `bixi mount NAME[/DIR] PLACE`.
@@ -39,9 +40,13 @@ pub struct MountArgs {
     /// Separated by commas: ro, sync, allow_other (the default for root), noallow_other, noexec, suid, dev,
     /// writeback (many small files are made much faster, and are durable only after fsync or a second), remount, context=LABEL,
     /// cache=SIZE (for names and attributes; 128M, 0 = none), strict (the kernel keeps no names), timeout=SECONDS (until a call fails with EIO; 120, 0 = never), admin=HOST:PORT, credentials=FILE, log=FILE (with
-    /// --daemon the system's log by default), saveto=DIR (for changes that the tree does not take; /var/tmp), and the usual words of fstab
+    /// --daemon the system's log by default), saveto=DIR (for changes that the tree does not take; /var/tmp),
+    /// nfs=HOST:PORT (with a tenant's key, which mounts by NFS: not the address that the server names), and the usual words of fstab
     #[arg(short, long, value_delimiter = ',')]
     pub options: Vec<String>,
+    /// The same as -o ro
+    #[arg(long)]
+    pub read_only: bool,
     /// Return when it is mounted, and serve in the background
     #[arg(long)]
     pub daemon: bool,
@@ -158,6 +163,7 @@ struct Settings {
     is_remount: bool,
     is_detached: bool,
     log: Option<PathBuf>,
+    nfs_address: Option<String>,
     rescue_directory: Option<PathBuf>,
 }
 
@@ -177,9 +183,11 @@ impl Settings {
             is_remount: args.options.iter().any(|option| option == "remount"),
             is_detached: args.detached,
             log: None,
+            nfs_address: None,
             rescue_directory: None,
         };
         join_quoted(&args.options).iter().try_for_each(|option| settings.apply(option))?;
+        settings.fuse.read_only |= args.read_only;
         // A remount with `sync` concerns only writes.
         let is_sync = settings.fuse.sync && !settings.is_remount;
         if settings.writes_back && (settings.cache_bytes == 0 || is_sync || settings.is_dirsync) {
@@ -220,7 +228,7 @@ impl Settings {
             {
                 return Err(Failure::usage(format!("-o {option}: give a label, and close its quotes")));
             }
-            ("admin" | "credentials" | "log", Some("")) => {
+            ("admin" | "credentials" | "log" | "nfs", Some("")) => {
                 return Err(Failure::usage(format!("-o {option}: give a value")));
             }
             // Like mount(8), this drops the SELinux label options on a machine where the kernel would refuse them.
@@ -234,6 +242,7 @@ impl Settings {
             }
             ("admin", Some(address)) => self.access.admin_addr = address.to_owned(),
             ("credentials", Some(file)) => self.access.credentials = file.into(),
+            ("nfs", Some(address)) => self.nfs_address = Some(address.to_owned()),
             ("log", Some(file)) => self.log = Some(file.into()),
             ("saveto", Some(directory)) => {
                 let directory = Path::new(directory);
@@ -293,9 +302,15 @@ fn join_quoted(parts: &[String]) -> Vec<String> {
 }
 
 async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> Result<(), Failure> {
-    let Settings { fuse, access, timeout, cache_bytes, writes_back, is_detached, rescue_directory, .. } = settings;
-    let (bucket, path) = split(&fuse.source);
-    let mut tree = Tree::connect(&platform, &access, bucket, timeout).await?;
+    let mut tree =
+        match Tree::connect(&platform, &settings.access, split(&settings.fuse.source).0, settings.timeout).await {
+            Err(refusal) if refusal.exit_code == NOT_PERMITTED => {
+                return serve_by_nfs(&platform, &settings, log, refusal).await;
+            }
+            tree => tree?,
+        };
+    let Settings { fuse, cache_bytes, writes_back, is_detached, rescue_directory, .. } = settings;
+    let (_, path) = split(&fuse.source);
     if writes_back {
         tree.client = tree.client.with_write_back(cache_bytes);
     } else if cache_bytes > 0 {
@@ -320,13 +335,7 @@ async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> 
     let served = match Session::start(&platform, Rc::clone(&mount), options, exit.clone()).await {
         Ok(session) => {
             drop(starting);
-            // A closed standard output is no reason to stop serving.
-            let _ = print_line(&format!("mounted {subject}"));
-            match &log {
-                Some(log) if is_detached => detach(log),
-                Some(log) => log_into(log),
-                None => {}
-            }
+            announce(&subject, log.as_ref(), is_detached);
             select(pin!(signal), pin!(session.ended())).await;
             session.stop().await.map_err(|error| Failure::caused(&format!("cannot unmount {subject}"), &error))
         }
@@ -345,6 +354,49 @@ async fn serve(platform: Platform, settings: Settings, log: Option<OwnedFd>) -> 
     exit.begin();
     exit.finished().await;
     finished.and(served)
+}
+
+/// `refusal` says why the key may not connect directly.
+async fn serve_by_nfs(
+    platform: &Platform,
+    settings: &Settings,
+    log: Option<OwnedFd>,
+    refusal: Failure,
+) -> Result<(), Failure> {
+    let wanted = &settings.fuse;
+    let mount = match NfsMount::plan(platform, &settings.access, wanted, settings.nfs_address.as_deref()).await {
+        Err(why) if why.message != refusal.message && (why.is_conflict() || why.exit_code == NOT_PERMITTED) => {
+            return Err(Failure {
+                message: format!("it cannot be mounted by NFS ({}), nor directly: {}", why.message, refusal.message),
+                ..refusal
+            });
+        }
+        planned => planned?,
+    };
+    let has_own_timeout = ![TIMEOUT, FOR_EVER].contains(&settings.timeout);
+    if settings.writes_back || settings.cache_bytes != CACHE_BYTES || has_own_timeout || !wanted.allow_other {
+        return Err(Failure::usage(
+            "this key mounts by NFS, which has no -o writeback, cache, timeout or noallow_other",
+        ));
+    }
+    let signal = platform.tasks().spawn(platform::signal::wait_for_stop());
+    let starting = mount_place::lock(platform, &wanted.place).await;
+    mount_place::require_free(&wanted.place)?;
+    let export = mount.start().await?;
+    drop(starting);
+    announce(&format!("{} on {} by NFS", wanted.source, wanted.place.display()), log.as_ref(), settings.is_detached);
+    select(pin!(signal), pin!(mount.ended(&export))).await;
+    mount.stop(&export).await
+}
+
+fn announce(subject: &str, log: Option<&OwnedFd>, is_detached: bool) {
+    // A closed standard output is no reason to stop serving.
+    let _ = print_line(&format!("mounted {subject}"));
+    match log {
+        Some(log) if is_detached => detach(log),
+        Some(log) => log_into(log),
+        None => {}
+    }
 }
 
 /// Runs this command again in the background, and waits for the line that it prints when it has mounted.

@@ -18,7 +18,9 @@ pub fn resolve(place: &Path) -> Result<PathBuf, Failure> {
     let subject = format!("cannot mount on {}", place.display());
     place.canonicalize().and_then(|place| place.read_dir().map(|_| place)).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure::not_found(format!("{subject}: there is no such directory")),
-        io::ErrorKind::NotConnected => Failure::conflict(format!("{subject}: a dead mount is there; umount it first")),
+        io::ErrorKind::NotConnected | io::ErrorKind::StaleNetworkFileHandle => {
+            Failure::conflict(format!("{subject}: a dead mount is there; umount it first"))
+        }
         _ => Failure::caused(&subject, &error),
     })
 }
@@ -27,9 +29,7 @@ pub fn resolve(place: &Path) -> Result<PathBuf, Failure> {
 pub fn mounted_tree(place: &Path) -> io::Result<Option<String>> {
     let device = place.metadata()?.dev();
     let device = format!("{}:{}", libc::major(device), libc::minor(device));
-    let escaped = ['\\', ' ', '\t', '\n'].into_iter().fold(place.to_string_lossy().into_owned(), |text, letter| {
-        text.replace(letter, &format!("\\{:03o}", letter as u32))
-    });
+    let escaped = escaped(place);
     let source = |line: &str| {
         let (mount, file_system) = line.split_once(" - fuse.bixi ")?;
         let [_, _, own_device, _, own_place, ..] = mount.split(' ').collect::<Vec<_>>()[..] else { return None };
@@ -38,10 +38,21 @@ pub fn mounted_tree(place: &Path) -> io::Result<Option<String>> {
     Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).lines().find_map(source))
 }
 
+/// The id of the export that is mounted on a real path by NFS, unless another mount hides it.
+pub fn mounted_export(place: &Path) -> Option<String> {
+    let table = std::fs::read("/proc/self/mountinfo").ok()?;
+    let escaped = escaped(place);
+    String::from_utf8_lossy(&table)
+        .lines()
+        .rfind(|line| line.split(' ').nth(4) == Some(&escaped))
+        .and_then(cli::nfs_host::export_in)
+}
+
 /// Fails if a tree is mounted there: a second mount would hide it, and `umount` would end only one of them.
 pub fn require_free(place: &Path) -> Result<(), Failure> {
     // A machine without `/proc` can mount all the same.
-    let Ok(Some(source)) = mounted_tree(place) else { return Ok(()) };
+    let export = mounted_export(place).map(|id| format!("the export {id}"));
+    let Some(source) = export.or_else(|| mounted_tree(place).ok()?) else { return Ok(()) };
     Err(Failure::conflict(format!(
         "cannot mount on {}: {source} is already mounted there; umount it first",
         place.display()
@@ -56,4 +67,11 @@ pub async fn lock(platform: &Platform, place: &Path) -> Option<File> {
         platform.clock().sleep(LOCK_PAUSE).await;
     }
     Some(directory)
+}
+
+/// A path as the kernel's table writes it.
+fn escaped(place: &Path) -> String {
+    ['\\', ' ', '\t', '\n'].into_iter().fold(place.to_string_lossy().into_owned(), |text, letter| {
+        text.replace(letter, &format!("\\{:03o}", letter as u32))
+    })
 }

@@ -14,7 +14,6 @@ use cli::nvme_host::paths::{self, PATHS, nvme_of};
 use cli::nvme_host::sysfs::{self, Subsystem};
 use cli::nvme_host::{obstacles, on_own_thread};
 use cli::output::{end_dry_run, print_result};
-use crypto::hash::{hex_encode, sha256};
 use platform::Platform;
 use proto::export::VolumeTarget;
 use serde_json::json;
@@ -91,7 +90,7 @@ impl Presence {
 pub async fn connect(platform: &Platform, args: &ConnectArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &args.change.access)?;
     let persistence = args.persistent.then(|| Persistence::prepare(args)).transpose()?;
-    let holder = holder(platform).await;
+    let holder = host::holder(platform).await;
     let presence = Presence::find(&admin, &args.name, &holder).await?;
     if let Some(expected) = args.serial.as_ref().filter(|expected| **expected != presence.serial) {
         let name = &args.name;
@@ -212,7 +211,7 @@ pub async fn disconnect(
         return drop_device(platform, Path::new(name), *force, change).await;
     }
     let admin = Admin::new(platform, &change.access)?;
-    let presence = Presence::find(&admin, name, &holder(platform).await).await;
+    let presence = Presence::find(&admin, name, &host::holder(platform).await).await;
     for serial in persistence::made_for(name, change).iter().filter(|_| !change.dry_run) {
         if presence.as_ref().map_or_else(Failure::is_not_found, |presence| presence.serial != *serial) {
             persistence::remove(serial)?;
@@ -276,10 +275,4 @@ async fn remove(
         Some(id) => admin.call(&DeleteExport { export: id.to_owned(), dry_run: false }).await.map(drop),
         None => Ok(()),
     }
-}
-
-/// This machine's name. Machines share names, so a hash of its id is added.
-async fn holder(platform: &Platform) -> String {
-    let id = sysfs::attribute(Path::new("/etc"), "machine-id");
-    format!("{} ({})", host::name(platform).await, hex_encode(&sha256(format!("bixi {id}").as_bytes())[..4]))
 }

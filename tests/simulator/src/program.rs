@@ -70,6 +70,9 @@ struct Args {
     /// Run hosts instead, which use a volume by NVMe/TCP and NBD while its nodes fail and its exports are deleted.
     #[arg(long)]
     hosts: bool,
+    /// Run clients of NFS 4.1 instead, which send their calls to another gateway while the first is stalled.
+    #[arg(long)]
+    nfs: bool,
     /// Run two paired sites instead, whose operators switch over, fail over and rejoin.
     #[arg(long)]
     sites: bool,
@@ -135,6 +138,7 @@ impl Args {
             nodes: self.nodes,
             recovery: self.recovery,
             hosts: self.hosts,
+            nfs: self.nfs,
             sites: self.sites,
             remotes: self.remotes,
             space: self.space,
@@ -151,6 +155,7 @@ impl Args {
             (self.nodes, " NODES=1"),
             (self.recovery, " RECOVERY=1"),
             (self.hosts, " HOSTS=1"),
+            (self.nfs, " NFS=1"),
             (self.sites, " SITES=1"),
             (self.remotes, " REMOTES=1"),
             (self.space, " SPACE=1"),

@@ -53,6 +53,8 @@ pub struct Options {
     pub recovery: bool,
     /// Run hosts that use a volume through failing nodes (`hosts`) instead.
     pub hosts: bool,
+    /// Run NFS clients that share files through failing nodes instead.
+    pub nfs: bool,
     /// Run two paired sites (`sites`) instead.
     pub sites: bool,
     /// Run a cluster with backups and replicas in an S3 store (`remotes`) instead.
@@ -75,7 +77,8 @@ impl Options {
             files: work.files,
             versions: work.versions,
             recovery: Options::injected(bug).has_recovery(),
-            hosts: Story::of_bug(bug).is_some(),
+            hosts: matches!(Story::of_bug(bug), Some(Story::Multipath | Story::Fencing)),
+            nfs: matches!(Story::of_bug(bug), Some(Story::SharedFiles)),
             sites: crate::sites::expose(bug),
             remotes: crate::remotes::expose(bug),
             space: SpaceStory::of_bug(bug).is_some(),
@@ -94,7 +97,12 @@ impl Options {
 }
 
 pub fn run(seed: u64, options: &Options) -> Report {
-    if let Some(story) = options.profile.and_then(Story::of_bug).or(options.hosts.then(|| Story::of_seed(seed))) {
+    if let Some(story) = options
+        .profile
+        .and_then(Story::of_bug)
+        .or(options.hosts.then(|| Story::of_seed(seed)))
+        .or(options.nfs.then_some(Story::SharedFiles))
+    {
         return crate::hosts::run(seed, story, &options.injected, options.trace_events);
     }
     if let Some(story) = options.profile.and_then(SealStory::of_bug) {

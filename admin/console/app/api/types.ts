@@ -212,6 +212,7 @@ export interface VolumeStatus extends Volume {
 }
 
 export interface Tree {
+  claim: string | null;
   bucket: string;
   account: string;
   bytes: number;

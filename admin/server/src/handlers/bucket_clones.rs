@@ -104,7 +104,7 @@ impl AdminCall {
         self.require_level(level::BUCKET_SNAPSHOTS).await.map(|()| source)
     }
 
-    async fn clone_named(&self, name: &str) -> ApiResult<Option<CloneRow>> {
+    pub(super) async fn clone_named(&self, name: &str) -> ApiResult<Option<CloneRow>> {
         Ok(self.objects().clones().await.map_err(meta_error)?.into_iter().find(|row| row.bucket.name == name))
     }
 
@@ -137,7 +137,7 @@ impl AdminCall {
         }
     }
 
-    async fn bucket_if_any(&self, name: &str) -> ApiResult<Option<BucketInfo>> {
+    pub(super) async fn bucket_if_any(&self, name: &str) -> ApiResult<Option<BucketInfo>> {
         let Ok(valid) = bucket_name(name) else { return Ok(None) };
         self.objects().forget_bucket(name);
         match self.objects().bucket(&valid).await {

@@ -43,7 +43,9 @@ impl Handle<RestoreBucket> for AdminCall {
             return Ok(Outcome::Preview(RestorePreview { id, name: rename.new.to_owned(), policies }));
         }
         let restored = self.objects().restore_bucket_with(number.0, Some(&name), settings.clone().unwrap_or_default());
-        let BucketInfo { owner, .. } = restored.await.map_err(|error| refused(error, rename.new))?;
+        let restored = restored.await.map_err(|error| refused(error, rename.new))?;
+        self.undelete_claim(&restored).await?;
+        let BucketInfo { owner, .. } = restored;
         let by = &self.caller;
         tracing::info!(target: LOG, user = %by.user, access_key = %by.access_key, bucket = %was, %id,
             name = %rename.new, "a bucket was restored from the trash");

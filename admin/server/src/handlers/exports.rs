@@ -50,7 +50,14 @@ impl Handle<api::CreateExport> for AdminCall {
         }
         if request.dry_run {
             let export = Export { id: String::new(), ..self.describe_export(&planned) };
-            return Ok(ExportAccess { export, nvme, caller_address: self.caller_address(), ..ExportAccess::default() });
+            let nfs = self.parts.nfs.clone().filter(|_| request.bucket.is_some());
+            return Ok(ExportAccess {
+                export,
+                nvme,
+                nfs,
+                caller_address: self.caller_address(),
+                ..ExportAccess::default()
+            });
         }
         let create = CreateExport { row: planned.row, lifetime_ms: request.expires_seconds.unwrap_or(0) * 1000 };
         let id = self.exports().create(number, create).await.map_err(export_error)?;
@@ -106,12 +113,7 @@ impl AdminCall {
         if request.squash.is_some() || request.any_port || !request.path.is_empty() {
             return Err(ApiError::invalid("only the export of a directory has a path, squash or any_port"));
         }
-        let holder = request.holder.clone().unwrap_or_default();
-        if holder.len() > HOLDER_LEN_MAX || holder.contains(char::is_control) || request.exclusive && holder.is_empty()
-        {
-            let text = format!("a holder is one line of up to {HOLDER_LEN_MAX} bytes, and an exclusive export has one");
-            return Err(ApiError::invalid(text));
-        }
+        let holder = holder_of(request)?;
         let missing = || volume_error(VolumeError::no_volume(without_snapshot(given)));
         let name = self.stored_name(given).ok_or_else(missing)?;
         let is_read_only = request.read_only || split_snapshot(&name).is_some();
@@ -132,8 +134,8 @@ impl AdminCall {
 
     /// Prepares the export of a directory. The result includes the bucket's number.
     async fn plan_directory_export(&self, name: &str, request: &api::CreateExport) -> ApiResult<(u64, ListedExport)> {
-        if request.chap || request.holder.is_some() || request.exclusive {
-            return Err(ApiError::invalid("only the export of a volume has chap, a holder or exclusive"));
+        if request.chap {
+            return Err(ApiError::invalid("only the export of a volume has chap"));
         }
         let path = request.path.trim_matches('/');
         let is_read_only = request.read_only;
@@ -157,7 +159,18 @@ impl AdminCall {
             DirectoryTarget { bucket: bucket.0, inode, squash: squash.into(), takes_any_port: request.any_port };
         let account = tree.bucket.owner.clone();
         let target = Some(Target::Directory(target));
-        let row = ExportRow { account, target, is_read_only, ..ExportRow::default() };
+        let holder = holder_of(request)?;
+        if !holder.is_empty() {
+            self.require_level(level::NFS4).await?;
+        }
+        let row = ExportRow {
+            account,
+            target,
+            is_read_only,
+            holder,
+            is_exclusive: request.exclusive,
+            ..ExportRow::default()
+        };
         Ok((bucket.0, ListedExport { row, name: name.to_owned(), path: Some(path.into()), connections: Vec::new() }))
     }
 
@@ -247,6 +260,15 @@ impl AdminCall {
                 .collect(),
         }
     }
+}
+
+fn holder_of(request: &api::CreateExport) -> ApiResult<String> {
+    let holder = request.holder.clone().unwrap_or_default();
+    if holder.len() > HOLDER_LEN_MAX || holder.contains(char::is_control) || request.exclusive && holder.is_empty() {
+        let text = format!("a holder is one line of up to {HOLDER_LEN_MAX} bytes, and an exclusive export has one");
+        return Err(ApiError::invalid(text));
+    }
+    Ok(holder)
 }
 
 fn networks(given: &[String]) -> ApiResult<Vec<String>> {

@@ -27,6 +27,7 @@ use super::AdminCall;
 use super::buckets::bucket_name;
 use super::errors::{meta_error, object_error};
 use super::resources::bucket_arn;
+use super::tree_notes::TreeNote;
 
 /// How long the status of a tree waits for a leader.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -113,8 +114,7 @@ impl Handle<CheckTree> for AdminCall {
 impl Handle<SetTreeQuota> for AdminCall {
     async fn handle(&self, SetTreeQuota { bucket, bytes }: SetTreeQuota) -> ApiResult<TreeTotals> {
         let tree = self.tree(&bucket).await?;
-        let quota = Quota { bytes, ..tree.root_quota().await.map_err(tree_error(&bucket))? };
-        tree.client.manage(Action::SetQuota(SetQuota { inode: ROOT, quota })).await.map_err(tree_error(&bucket))?;
+        tree.set_quota(bytes).await?;
         tree.totals().await
     }
 }
@@ -173,6 +173,16 @@ impl TreeBucket {
         self.read_totals().await.map_err(tree_error(&self.bucket.name))
     }
 
+    pub(super) async fn set_quota(&self, bytes: u64) -> ApiResult<()> {
+        let failed = tree_error(&self.bucket.name);
+        let quota = Quota { bytes, ..self.root_quota().await.map_err(&failed)? };
+        self.client.manage(Action::SetQuota(SetQuota { inode: ROOT, quota })).await.map(drop).map_err(failed)
+    }
+
+    pub(super) async fn note(&self) -> ApiResult<Option<TreeNote>> {
+        TreeNote::read(&self.client, &self.bucket.name).await.map_err(tree_error(&self.bucket.name))
+    }
+
     async fn root_quota(&self) -> Result<Quota, Errno> {
         Ok(self.client.resolve(b"").await?.directory.ok_or(Errno::NotDirectory)?.quota)
     }
@@ -201,6 +211,7 @@ impl TreeBucket {
             snapshot_every_ms: status.schedule.every_ms,
             snapshot_keep: status.schedule.keep,
             snapshots_hidden: status.hides_snapshots,
+            claim: TreeNote::read(&self.client, &self.bucket.name).await?.and_then(|note| note.claim),
         })
     }
 }

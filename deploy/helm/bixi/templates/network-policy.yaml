@@ -18,7 +18,7 @@ spec:
         - {{ toJson . }}
         {{- end }}
     # A policy can name the machines only by their addresses. Each export admits only those of one machine in any case.
-    - ports: [{port: 4420}]
+    - ports: [{port: 4420}, {port: 2049}]
       {{- with .Values.networkPolicy.nodeNetworks }}
       from:
         {{- range . }}

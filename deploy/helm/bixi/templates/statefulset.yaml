@@ -58,6 +58,10 @@ spec:
             - --peers={{ $name }}-nodes:7100
             - --nvme-addr=0.0.0.0:4420
             - --nvme-public-addr=$(POD)-nvme.$(NAMESPACE).svc:4420
+            {{- if not (.Values.cluster.env).BIXI_NFS_ADDR }}
+            - --nfs-addr=0.0.0.0:2049
+            - {{ if (.Values.cluster.env).BIXI_NBD_ADDR }}--nfs-allow=0.0.0.0/32{{ else }}--exports-only{{ end }}
+            {{- end }}
             # Time for the Service to stop sending new connections.
             - --stop-delay=5
           env:
@@ -67,6 +71,9 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            {{- if not (.Values.cluster.env).BIXI_NFS_PUBLIC_ADDR }}
+            - {name: BIXI_NFS_PUBLIC_ADDR, value: "{{ $name }}-nfs.$(NAMESPACE).svc:2049"}
+            {{- end }}
             {{- with .Values.cluster.redundancy }}
             - {name: BIXI_REDUNDANCY, value: {{ quote . }}}
             {{- end }}
@@ -93,6 +100,7 @@ spec:
             - {name: admin, containerPort: 9001}
             - {name: internal, containerPort: 7100}
             - {name: nvme, containerPort: 4420}
+            - {name: nfs, containerPort: {{ (.Values.cluster.env).BIXI_NFS_ADDR | default ":2049" | splitList ":" | last }}}
           # A new pod may wait long for the others, and an old one reads its disk first.
           startupProbe:
             httpGet: {path: /health/live, port: admin}

@@ -6,8 +6,9 @@ use nfs3_types::nfs3::{
 use nfs3_types::xdr_codec::{BoundedList, List, Pack};
 use proto::tree::query::{AskEntries, Entry, TreeView};
 
-use super::{Operation, linked};
+use super::Operation;
 use crate::nfs::errors::{Result, Status};
+use crate::nfs::served_file::linked;
 use crate::nfs::xdr;
 
 /// The bytes of a reply around its list: status, the directory's attributes, verifier and end flag.
@@ -18,8 +19,8 @@ const FULL_ENTRY_LEN: u32 = ENTRY_LEN + 88 + 44;
 
 impl Operation<'_> {
     pub(super) async fn list(&self, after: u64, len_max: u32) -> Result<Vec<u8>> {
-        let ask = AskEntries { inode: self.file.inode, after, max: len_max / ENTRY_LEN, with_attributes: false };
-        let page = self.tree.mount.list(&self.caller, ask).await?;
+        let ask = AskEntries { inode: self.file.id.inode, after, max: len_max / ENTRY_LEN, with_attributes: false };
+        let page = self.file.tree.mount.list(&self.file.caller, ask).await?;
         let dir_attributes = self.post_op(&linked(page.attributes)?);
         let (entries, eof) = fit(&page, len_max, |entry| entry3 {
             fileid: entry.inode,
@@ -31,8 +32,8 @@ impl Operation<'_> {
     }
 
     pub(super) async fn list_with_attributes(&self, after: u64, len_max: u32) -> Result<Vec<u8>> {
-        let ask = AskEntries { inode: self.file.inode, after, max: len_max / FULL_ENTRY_LEN, with_attributes: true };
-        let page = self.tree.mount.list(&self.caller, ask).await?;
+        let ask = AskEntries { inode: self.file.id.inode, after, max: len_max / FULL_ENTRY_LEN, with_attributes: true };
+        let page = self.file.tree.mount.list(&self.file.caller, ask).await?;
         let dir_attributes = self.post_op(&linked(page.attributes)?);
         let (entries, eof) = fit(&page, len_max, |entry| entryplus3 {
             fileid: entry.inode,

@@ -1,4 +1,4 @@
-//! The procedures of NFS. Each returns its encoded results.
+//! The procedures of NFS version 3. Each returns its encoded results.
 //!
 //! Changes carry the attributes before and after them. Other optional attributes are sent only where they are current and cost no further query; otherwise the client asks.
 
@@ -8,35 +8,25 @@ mod listing;
 mod names;
 
 use nfs3_types::nfs3::{Nfs3Option, nfs_fh3, post_op_attr, wcc_attr, wcc_data};
-use proto::tree::change::{Caller, Change, Changed, Dentry, Transition};
-use proto::tree::errno::Errno;
-use proto::tree::query::{AskInode, Question, TreeView};
+use proto::tree::change::{Dentry, Transition};
 use proto::tree::rows::Attributes;
 
 use super::convert;
 use super::errors::Result;
-use super::exports::Export;
-use super::handles::{FileId, HandleKey};
-use super::open_tree::OpenTree;
 use super::request::Request;
+use super::served_file::ServedFile;
 
-/// One call: the caller, and the file that its first handle names.
+/// One call, with the file that its first handle names.
 pub(super) struct Operation<'a> {
-    pub tree: &'a OpenTree,
-    /// The export that the call came through; `None` if the tree was mounted by its plain name.
-    pub export: Option<&'a Export>,
-    pub key: &'a HandleKey,
-    pub caller: Caller,
-    pub file: FileId,
+    pub file: &'a ServedFile,
 }
 
 impl Operation<'_> {
     pub async fn run(&self, request: Request) -> Result<Vec<u8>> {
-        if request.is_change() && self.is_read_only() {
-            self.committed().await?;
-            return Err(Errno::ReadOnly.into());
+        if request.is_change() {
+            self.file.require_writable_export().await?;
         }
-        let at = |name| Dentry { parent: self.file.inode, name };
+        let at = |name| Dentry { parent: self.file.id.inode, name };
         match request {
             Request::GetAttributes => self.get_attributes().await,
             Request::SetAttributes { new, guard } => self.set_attributes(&new, guard).await,
@@ -63,34 +53,8 @@ impl Operation<'_> {
         }
     }
 
-    /// The file's attributes after the writes that are under way.
-    async fn current(&self) -> Result<Attributes> {
-        linked(self.tree.mount.attributes_for(&self.caller, self.file.inode).await?)
-    }
-
-    /// The file without the writes that are under way. Its size and times must not reach the client.
-    async fn committed(&self) -> Result<TreeView> {
-        let view =
-            self.tree.mount.tree().ask_for(&self.caller, Question::Stat(AskInode { inode: self.file.inode })).await?;
-        linked(view.attributes).map(|_| view)
-    }
-
-    fn is_read_only(&self) -> bool {
-        self.export.is_some_and(|export| export.row.is_read_only)
-    }
-
-    /// The file system id. Each export has its own, because a client would otherwise share its cache and the `ro`
-    /// option between exports.
-    fn file_system(&self) -> u64 {
-        self.export.map_or(self.file.bucket.0, |export| export.row.id)
-    }
-
     fn handle(&self, inode: u64) -> nfs_fh3 {
-        nfs_fh3 { data: self.key.encode(FileId { inode, ..self.file }).into() }
-    }
-
-    async fn change(&self, change: Change) -> Result<Changed> {
-        Ok(self.tree.mount.change(&self.caller, change).await?)
+        nfs_fh3 { data: self.file.handle_of(inode).into() }
     }
 
     /// A client keeps its cache if the attributes before a change are those that it has.
@@ -105,11 +69,6 @@ impl Operation<'_> {
     }
 
     fn post_op(&self, attributes: &Attributes) -> post_op_attr {
-        Nfs3Option::Some(convert::attributes(self.file_system(), attributes))
+        Nfs3Option::Some(convert::attributes(self.file.file_system(), attributes))
     }
-}
-
-/// Fails for a file that has no name left. Such a file is gone for NFS, although it is purged only later.
-fn linked(attributes: Attributes) -> Result<Attributes> {
-    if attributes.links == 0 { Err(Errno::Stale.into()) } else { Ok(attributes) }
 }

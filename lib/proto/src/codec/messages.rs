@@ -6,8 +6,8 @@ use super::buffers::{Sink, Source};
 use crate::error::CodecError;
 use crate::{
     Encodable, account, ask, backup, bucket, bucket_copy, bucket_snapshot, disk, encryption, event, export, ledger,
-    lifecycle, lock, migration, operations, outcome, plans, remote, rows, sealing, service, site, trash, tree, volume,
-    volume_index,
+    lifecycle, lock, migration, nfs, operations, outcome, plans, remote, rows, sealing, service, site, trash, tree,
+    volume, volume_index,
 };
 
 macro_rules! encodable {
@@ -62,6 +62,9 @@ encodable! {
     ledger::LedgerHead,
     ledger::LedgerLine,
     ledger::ReporterRow,
+    nfs::LockedFileRow,
+    nfs::NfsAccountRow,
+    nfs::NfsClientRow,
     lifecycle::Lifecycle,
     lifecycle::LifecycleScanRow,
     lock::DefaultRetention,

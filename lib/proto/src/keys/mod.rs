@@ -76,12 +76,18 @@
 //! | hour of the ledger | `49 01` hour u64 | HourRow |
 //! | line of the ledger | `49 02` hour u64, account escaped, kind u8, resource escaped, class u32 | LedgerLine |
 //! | process that adds to the ledger | `49 03` reporter u64 | ReporterRow |
+//! | NFS client | `4a 00` id u64 | NfsClientRow |
+//! | live holder of NFS locks | `4a 01` holder u64 | its address, as text |
+//! | NFS state of an account | `4a 02` account | NfsAccountRow |
+//! | file with NFS locks | `4a 03` holder u64, export u64, bucket u64, inode u64 | LockedFileRow |
+//! | last holder of NFS locks | `4a 04` | CounterRow |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
 //! keeps the order and lets something follow.
 
 pub mod ledger;
+pub mod nfs;
 pub mod remotes;
 pub mod table;
 

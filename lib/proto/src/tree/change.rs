@@ -7,6 +7,7 @@ use super::mounts::{DelegatedUnits, Join, SavedChanges};
 use super::rows::{Attributes, Lock, MountRow, Quota, Schedule, Time};
 use crate::level;
 use crate::meta::NewBody;
+use crate::nfs::NfsCaller;
 
 /// The user on whose behalf an operation runs. The default is root.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -24,6 +25,9 @@ pub struct Caller {
     /// Above 0: the export through which it came, which must exist and bounds what it reaches.
     #[prost(uint64, tag = "5")]
     pub export: u64,
+    /// Since feature level 33.
+    #[prost(message, optional, tag = "6")]
+    pub nfs: Option<NfsCaller>,
 }
 
 /// One operation of a mount.
@@ -60,9 +64,18 @@ pub struct AfterWrite {
 }
 
 impl ChangeTree {
+    /// The session that holds the lock of this change, if the command came in `session`. An NFS client holds its own locks.
+    pub fn lock_holder(&self, session: u64) -> u64 {
+        match (&self.change, self.caller.nfs) {
+            (Some(Change::SetLock(set)), Some(_)) => set.lock.session,
+            _ => session,
+        }
+    }
+
     /// The feature level since which the cluster knows it.
     pub fn level(&self) -> u64 {
         let own = if self.after_write.is_some() { level::WRITES_WITH_ATTRIBUTES } else { level::TREES };
+        let own = if self.caller.nfs.is_some() { level::NFS4 } else { own };
         self.change.as_ref().map_or(own, |change| change.level().max(own))
     }
 }

@@ -353,6 +353,16 @@ pub struct Lock {
     /// The reservation belongs to no delegation, and its mount asks the leader for recalls. Since feature level 31.
     #[prost(bool, tag = "9")]
     pub is_recallable: bool,
+    /// Above 0: the export through which an NFS client took it, and with which it ends. Since feature level 33.
+    #[prost(uint64, tag = "10")]
+    pub export: u64,
+}
+
+impl Lock {
+    /// NFS does not tell `flock` from `fcntl`, so such a lock conflicts with both.
+    pub fn is_of_nfs(&self) -> bool {
+        self.session >= crate::nfs::FIRST_HOLDER
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -12,3 +12,5 @@
 pub mod config;
 pub mod note;
 pub mod trail;
+
+pub mod attachment;

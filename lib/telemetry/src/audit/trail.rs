@@ -81,6 +81,14 @@ impl Trail {
         }
     }
 
+    pub(super) fn is_behind(&self) -> bool {
+        self.queue().len() > BACKLOG_MAX
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+    }
+
     /// Waits until the records queued so far are durable.
     pub async fn flushed(&self) {
         let queued = *self.queued.borrow();
@@ -116,8 +124,7 @@ impl PendingRecord {
         let mut is_change = false;
         self.note.edit(|record| (record.status, is_change) = (status, !record.read_only));
         drop(self);
-        let is_behind = trail.queue().len() > BACKLOG_MAX;
-        if is_change || is_behind {
+        if is_change || trail.is_behind() {
             trail.flushed().await;
         }
     }

@@ -123,6 +123,16 @@ impl Liveness {
         Some(now.saturating_since(since))
     }
 
+    /// How long a holder of NFS locks has been silent. Without a report, that is counted from the first such question.
+    pub fn holder_silence(&mut self, holder: u64, now: Instant) -> Duration {
+        now.saturating_since(*self.sessions.entry(holder).or_insert(now))
+    }
+
+    /// Forgets the holders that have been silent for this long. Their clients have ended.
+    pub fn forget_holders(&mut self, silence: Duration, now: Instant) {
+        self.sessions.retain(|session, heard| *session < proto::nfs::FIRST_HOLDER || now < *heard + silence);
+    }
+
     /// Records the reports of disks. Returns those of the disks that were removed.
     pub fn record_disks(&mut self, reports: Vec<DiskReport>, known: &BTreeMap<u64, DiskRow>, now: Instant) -> Vec<u64> {
         let mut removed = Vec::new();

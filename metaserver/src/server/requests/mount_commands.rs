@@ -16,7 +16,7 @@ pub(super) async fn propose(context: &Context, command: Box<Command>) -> Result<
     let session = command.session;
     let unlock = Lock { session, ..Lock::default() };
     let set = match &body.change {
-        Some(Change::SetLock(set)) => SetLock { lock: Lock { session, ..set.lock }, ..*set },
+        Some(Change::SetLock(set)) => SetLock { lock: Lock { session: body.lock_holder(session), ..set.lock }, ..*set },
         Some(Change::ReserveLocks(reserve)) => SetLock {
             inode: reserve.inode,
             lock: Lock {

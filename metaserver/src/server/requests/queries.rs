@@ -10,6 +10,7 @@ use proto::account::Generations;
 use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
 use proto::level;
+use proto::nfs::{AskNfsClients, NfsCaller, NfsClientRow};
 use proto::operations::{Ask, Query};
 use proto::query::health::AskHealth;
 use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
@@ -44,7 +45,7 @@ use crate::apply::sessions::{self, SessionState};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::usage::quota_of;
-use crate::apply::{accounts, ledger, settings, snapshots, volumes};
+use crate::apply::{accounts, ledger, nfs_clients, settings, snapshots, volumes};
 use crate::server::context::{REVOCATION_ROUNDS_MAX, files_keep_changing};
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;
@@ -254,6 +255,8 @@ impl Queries {
                 ask::ExportConnections::view(Box::pin(self.exports.receive(context, report)).await?)
             }
             Ask::NvmePorts(_) => ask::NvmePorts::view(Box::pin(self.exports.nvme_ports(context)).await),
+            Ask::NfsClients(ask) => ask::NfsClients::view(Box::pin(self.nfs_clients(ask)).await?),
+            Ask::NfsClientOf(owner) => ask::NfsClientOf::view(Vec::from_iter(nfs_clients::of_owner(txn, &owner)?)),
             Ask::Allowances(report) => ask::Allowances::view(self.allowances(txn, report)?),
             Ask::IsInForce(ask) => {
                 let now = context.platform.clock().now();
@@ -271,6 +274,17 @@ impl Queries {
             Ask::CountExports(_) => ask::CountExports::view(Some(Box::pin(self.exports.count(context)).await?)),
             Ask::Tree(ask) => Box::pin(self.answer_mount(ask, generations)).await?,
         })
+    }
+
+    async fn nfs_clients(&self, AskNfsClients { ids, renews }: AskNfsClients) -> Result<Vec<NfsClientRow>, StoreFault> {
+        let context = &self.parts.context;
+        let rows: Vec<NfsClientRow> = context
+            .read_tables(move |txn| ids.iter().filter_map(|id| txn.get(&keys::nfs::client(*id)).transpose()).collect())
+            .await?;
+        for row in rows.iter().filter(|_| renews) {
+            context.liveness.borrow_mut().record_session(row.holder, context.platform.clock().now());
+        }
+        Ok(rows)
     }
 
     fn allowances(&self, txn: &Txn<'_>, report: ReportDemand) -> Result<Vec<Allowance>, StoreFault> {
@@ -342,6 +356,7 @@ impl Queries {
                 mounts: leases.flush_mounts(bucket, ask.session).await?,
                 ..MountsView::default()
             }),
+            _ if !self.is_current(ask.caller.nfs)? => TreeView::failed(Errno::Stale),
             Some(Question::AwaitLock(wanted)) => match context.lock_queues.wait(bucket, wanted).await {
                 true => TreeView::default(),
                 false => TreeView::failed(Errno::WouldBlock),
@@ -363,6 +378,12 @@ impl Queries {
             }
         };
         Ok(ask::Tree::view(TreeAnswer { tree: Some(Box::new(view)), chunks: Vec::new() }))
+    }
+
+    fn is_current(&self, caller: Option<NfsCaller>) -> Result<bool, StoreFault> {
+        let context = &self.parts.context;
+        Ok(context.platform.injected(InjectedBug::NfsGenerationUnchecked)
+            || nfs_clients::is_current(&Txn::new(context.replica.store()), caller)?)
     }
 
     async fn lock_recalls(&self, bucket: BucketId, session: SessionId) -> Result<TreeView, StoreFault> {

@@ -1,8 +1,10 @@
-//! Seeds of hosts that use one volume through three failing nodes. A seed tells one of two stories: [`multipath`] or [`fencing`].
+//! Seeds of hosts that work through three failing nodes: on one volume ([`multipath`] or [`fencing`]), or on a tree (`shared_files`).
 
 pub mod fencing;
 pub mod multipath;
 pub mod nbd_guest;
+mod nfs_client;
+mod shared_files;
 pub mod site;
 
 use std::rc::Rc;
@@ -23,16 +25,18 @@ const LIMIT: Duration = Duration::from_secs(900);
 pub enum Story {
     Multipath,
     Fencing,
+    SharedFiles,
 }
 
 impl Story {
-    /// Returns the scenario that exposes an injected bug, if either of the two does.
+    /// Returns the scenario that exposes an injected bug, if one of these does.
     pub fn of_bug(bug: InjectedBug) -> Option<Story> {
         match bug {
             InjectedBug::ControllerOutlivesOwnership
             | InjectedBug::FormerControllerIgnored
             | InjectedBug::HandOverWithoutReplay => Some(Story::Multipath),
             InjectedBug::ExportWritesNotAwaited | InjectedBug::ExportEndsWithEpoch => Some(Story::Fencing),
+            InjectedBug::NfsGenerationUnchecked => Some(Story::SharedFiles),
             _ => None,
         }
     }
@@ -61,6 +65,7 @@ pub fn run(seed: u64, story: Story, injected: &[InjectedBug], trace_events: usiz
         match story {
             Story::Multipath => multipath::tell(site).await,
             Story::Fencing => fencing::tell(site).await,
+            Story::SharedFiles => shared_files::tell(site).await,
         }
     };
     if let Err(error) = simulation.run(telling, LIMIT) {

@@ -1,8 +1,9 @@
-//! Three nodes that serve one volume by NBD and NVMe/TCP, and their faults. The storage below them meets none.
+//! Three nodes that serve one volume by NBD and NVMe/TCP, or also a tree by NFS, and their faults. The storage below them meets none.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use block_gateway::export_fencing::ExportFencing;
@@ -12,13 +13,17 @@ use block_gateway::{nbd, nvme};
 use client::exports::ExportClient;
 use client::meta::MetaClient;
 use client::volume;
+use file_gateway::nfs::config::{Config, PlainNames};
+use file_gateway::nfs::handles::HandleKey;
+use node::membership::heartbeat::Heartbeat;
 use platform::Platform;
 use platform::stop::Stop;
-use proto::export::{CreateExport, ExportRow, Target, VolumeTarget};
+use proto::export::{CreateExport, DirectoryTarget, ExportRow, Squash, Target, VolumeTarget};
 use proto::operations::Body;
-use proto::rows::DiskRow;
+use proto::rows::{BucketKind, DiskRow};
 use proto::verdict::{SickParts, Sickness, Verdict};
 use types::ids::Partition;
+use types::names::BucketName;
 use types::redundancy::Redundancy;
 
 use super::nbd_guest::Guest;
@@ -30,6 +35,7 @@ use crate::nodes::client::layers;
 pub const NODES: [&str; 3] = ["a", "b", "c"];
 pub const VOLUME: &str = "vm";
 pub const NVME_PORT: u16 = 4420;
+pub const NFS_PORT: u16 = 2049;
 /// 10 Mbit/s.
 const SLOW_BYTES_PER_S: u64 = 1_250_000;
 
@@ -40,6 +46,7 @@ pub struct Site {
     pub meta: MetaClient,
     pub draw: Draw,
     stops: RefCell<BTreeMap<&'static str, Stop>>,
+    serves_nfs: Cell<bool>,
     slow_nodes: Rc<RefCell<BTreeSet<String>>>,
 }
 
@@ -86,6 +93,7 @@ impl Site {
             draw: Draw::new(seed),
             stops: RefCell::default(),
             slow_nodes: Rc::default(),
+            serves_nfs: Cell::new(false),
         });
         for (store, name) in (1..).zip(NODES) {
             // Nodes find each other by their disks.
@@ -126,7 +134,44 @@ impl Site {
             platform.clock().sleep(Duration::from_millis(50)).await;
             registries.close(Duration::from_secs(8)).await;
         });
+        if self.serves_nfs.get() {
+            self.start_nfs(name);
+        }
         self.sleep(Duration::from_millis(10)).await;
+    }
+
+    /// Makes a tree, which all nodes serve by NFS from now on. Returns the secret name of its export.
+    pub async fn serve_tree(&self) -> String {
+        self.serves_nfs.set(true);
+        NODES.into_iter().for_each(|name| self.start_nfs(name));
+        let objects = layers(&self.cluster, &self.driver, "operator", &self.cluster.row(), 0).objects;
+        let name = BucketName::new("shared").expect("a valid name");
+        objects.create_bucket_of_kind(&name, "root", BucketKind::Tree).await.expect("a tree");
+        let bucket = objects.bucket(&name).await.expect("its row").id.0;
+        let target =
+            DirectoryTarget { bucket, inode: tree::inode::ROOT, squash: Squash::None.into(), takes_any_port: true };
+        self.export_of(bucket, Target::Directory(target)).await.1
+    }
+
+    fn start_nfs(&self, name: &'static str) {
+        let platform = self.cluster.simulation.node(name);
+        let cluster = self.cluster.clone();
+        let stop = self.stops.borrow()[name].clone();
+        platform.tasks().clone().spawn(async move {
+            let own = layers(&cluster, &platform, &format!("{name}-nfs"), &cluster.row(), 0);
+            platform.spawn_worker(Heartbeat::without_disks(own.meta.clone()));
+            let listener = platform.net().listen(&format!("{name}:{NFS_PORT}")).await.expect("a free port");
+            let config = Config {
+                allowed: Vec::new(),
+                squashes_root: true,
+                connections_max: 100,
+                plain_names: PlainNames::Off,
+                node: name.into(),
+                trail: Arc::default(),
+            };
+            file_gateway::nfs::server::serve(listener, own.meta, own.objects, HandleKey::new(&[0; 32]), config, stop)
+                .await;
+        });
     }
 
     pub fn begin_to_stop(&self, name: &str) -> Stop {
@@ -172,7 +217,7 @@ impl Site {
         }
     }
 
-    async fn suffer_fault_of(&self, name: &'static str) {
+    pub async fn suffer_fault_of(&self, name: &'static str) {
         use Fault::{CutFromAll, CutFromMetadata, CutFromNodes, Kill, Pause, Stop};
         let lasts = self.draw.millis(100, *self.draw.pick(&[3000, 15_000]));
         let fault = *self.draw.pick(&[Stop, Kill, Pause, Pause, CutFromNodes, CutFromMetadata, CutFromAll]);
@@ -207,13 +252,19 @@ impl Site {
 
     /// Creates an export of the volume, and returns its id and its secret name.
     pub async fn export(&self) -> (u64, String) {
-        let exports = ExportClient::new(&self.meta);
         let volume = volume::named(&self.meta, VOLUME).await.expect("its row").id;
-        let account = "root".into();
-        let networks = vec!["0.0.0.0/0".into()];
-        let target = Some(Target::Volume(VolumeTarget { volume, snapshot: 0 }));
-        let row = ExportRow { account, networks, target, ..ExportRow::default() };
-        let id = exports.create(volume, CreateExport { row, lifetime_ms: 0 }).await.expect("an export");
+        self.export_of(volume, Target::Volume(VolumeTarget { volume, snapshot: 0 })).await
+    }
+
+    async fn export_of(&self, number: u64, target: Target) -> (u64, String) {
+        let exports = ExportClient::new(&self.meta);
+        let row = ExportRow {
+            account: "root".into(),
+            networks: vec!["0.0.0.0/0".into()],
+            target: Some(target),
+            ..ExportRow::default()
+        };
+        let id = exports.create(number, CreateExport { row, lifetime_ms: 0 }).await.expect("an export");
         (id, exports.wire_name(id).await.expect("a leader").expect("the feature level"))
     }
 

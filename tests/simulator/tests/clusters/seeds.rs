@@ -69,6 +69,15 @@ fn hosts_read_what_they_wrote_and_deleted_exports_are_fenced() {
 }
 
 #[test]
+fn nfs_clients_count_under_a_lock_only_because_of_their_generations() {
+    let options = Options { nfs: true, ..Options::default() };
+    let reports: Vec<Report> = (0..20).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().all(|report| report.operations > 100 && report.faults > 0));
+    assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
+    is_found(InjectedBug::NfsGenerationUnchecked, 20);
+}
+
+#[test]
 fn injected_bugs_of_nvme_controllers_are_found() {
     is_found(InjectedBug::ControllerOutlivesOwnership, 40);
     is_found(InjectedBug::FormerControllerIgnored, 20);

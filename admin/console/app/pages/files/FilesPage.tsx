@@ -37,7 +37,7 @@ function TreeList() {
       </Heading>
       <Loaded query={query}>
         {({ trees }) => {
-          const shown = trees.filter((tree) => matches(tree.bucket, filter));
+          const shown = trees.filter((tree) => matches(`${tree.bucket} ${tree.claim ?? ""}`, filter));
           if (!shown.length) return <p class="empty">{trees.length ? t("no_match") : t("files.none")}</p>;
           return (
             <>
@@ -86,6 +86,7 @@ function SharedFolder({ tree }: { tree: Tree }) {
       <p>
         {tree.quota_bytes ? t("files.usage_limited", figures) : t("files.usage", figures)} {t("files.counts", figures)}
       </p>
+      {tree.claim && <p>{t("volumes.claim", { claim: tree.claim })}</p>}
       <MountLines {...tree} />
     </Section>
   );
@@ -94,10 +95,11 @@ function SharedFolder({ tree }: { tree: Tree }) {
 function MountLines({ bucket, account }: Tree) {
   const place = `mnt/${bucket}`;
   const address = overview.value?.addresses.nfs;
-  const label = may("POST /v1/trees/credentials") ? t("files.mount") : t("on_trusted_host");
+  // A key that may not connect directly mounts by NFS, which needs root.
+  const mount = may("POST /v1/trees/credentials") ? "bixi mount" : "sudo -E bixi mount";
   return (
     <>
-      <Command label={label} line={sh`mkdir -p ${place} && bixi mount ${bucket} ${place} --daemon`} />
+      <Command label={t("files.mount")} line={sh`mkdir -p ${place} && ` + mount + sh` ${bucket} ${place} --daemon`} />
       {account === "root" && address && <NfsLine address={address} name={bucket} place={place} />}
     </>
   );

@@ -20,4 +20,16 @@ parameters:
   {{- range $name, $value := .Values.csi.storageClass.parameters }}
   {{ $name }}: {{ quote $value }}
   {{- end }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ (.Values.csi.filesClass).name | default (printf "%s-files" (include "bixi.name" .)) }}
+provisioner: {{ $driver }}
+allowVolumeExpansion: true
+parameters:
+  type: files
+  {{- range $name, $value := (.Values.csi.filesClass).parameters }}
+  {{ $name }}: {{ quote $value }}
+  {{- end }}
 {{- end }}

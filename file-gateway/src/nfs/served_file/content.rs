@@ -1,0 +1,76 @@
+//! Reads and writes.
+//!
+//! Every WRITE is committed before its reply, also an UNSTABLE one. A write that waited in this gateway after its reply could be
+//! committed over newer ones, once the client has moved to another gateway.
+
+use bytes::Bytes;
+use client::file::dirty::Position;
+use client::trees::Result;
+use proto::tree::change::Transition;
+use proto::tree::errno::Errno;
+use proto::tree::query::TreeView;
+use proto::tree::rows::Attributes;
+use tree::{access, mode};
+
+use super::ServedFile;
+
+pub(in crate::nfs) struct ReadData {
+    pub data: Bytes,
+    pub is_at_end: bool,
+    pub attributes: Attributes,
+}
+
+impl ServedFile {
+    pub async fn read_link(&self) -> Result<TreeView> {
+        let link = self.committed().await?;
+        if link.attributes.mode & mode::KIND == mode::SYMLINK { Ok(link) } else { Err(Errno::Invalid) }
+    }
+
+    pub async fn read(&self, offset: u64, len: u32) -> Result<ReadData> {
+        // Opened first, so that the attributes invalidate what was read ahead.
+        let file = self.tree.open(self.id.inode).await?;
+        let attributes = self.current().await?;
+        // A client has to read a program in order to execute it.
+        self.require_any(&attributes, &[access::READ, access::EXECUTE]).await?;
+        let data = file.read(offset, len as usize).await?;
+        let is_at_end = data.len() < len as usize || offset.saturating_add(data.len() as u64) >= attributes.size;
+        Ok(ReadData { data, is_at_end, attributes })
+    }
+
+    pub async fn write(&self, offset: u64, data: &Bytes) -> Result<Option<Transition>> {
+        const STALE_RETRIES: u32 = 32;
+        let attributes = self.committed().await?.attributes;
+        let mut retries = 0;
+        self.require_any(&attributes, &[access::WRITE]).await?;
+        if !data.is_empty() {
+            self.tree.mount.clear_set_id(&self.caller, attributes).await?;
+        }
+        loop {
+            let file = self.tree.open(self.id.inode).await?;
+            let written = file.write_together(&self.caller, Position::At(offset), data.clone()).await;
+            // After an error, close the file, so that the next write starts with a fresh handle that has no pending
+            // failure.
+            match written.inspect_err(|_| self.tree.close(self.id.inode)) {
+                // The write may have seen the failure of one of a deleted export or of an earlier session, so retry it.
+                Err(Errno::Stale) if retries < STALE_RETRIES && self.committed().await.is_ok() => retries += 1,
+                written => return written,
+            }
+        }
+    }
+
+    /// Requires a regular file and one of these permissions. The owner always passes: it may have opened the file before the mode
+    /// changed (RFC 1813, section 4.4).
+    pub async fn require_any(&self, attributes: &Attributes, permissions: &[u32]) -> Result<()> {
+        match attributes.mode & mode::KIND {
+            mode::FILE => {}
+            mode::DIRECTORY => return Err(Errno::IsDirectory),
+            _ => return Err(Errno::Invalid),
+        }
+        for wanted in permissions {
+            if access::owns(&self.caller, attributes) || self.permits(attributes, *wanted).await? {
+                return Ok(());
+            }
+        }
+        Err(Errno::Access)
+    }
+}

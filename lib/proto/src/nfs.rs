@@ -1,0 +1,166 @@
+//! The clients of NFS version 4, which all gateways share (docs/decisions/nfs4.md). Since feature level 33.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use prost::Message;
+
+/// A client's locks end when no gateway has reported it for this long.
+pub const LEASE: Duration = Duration::from_secs(90);
+/// After this much silence the client itself is forgotten.
+pub const REMEMBERED: Duration = Duration::from_secs(900);
+pub const CLIENTS_OF_ACCOUNT_MAX: u64 = 4096;
+pub const LOCKS_OF_ACCOUNT_MAX: u64 = 100_000;
+/// In a lock, a client stands where a mount has its session. No session has a number from this one on.
+pub const FIRST_HOLDER: u64 = 1 << 52;
+/// The most clients or files in one message.
+pub const PAGE: usize = 1024;
+
+/// Where a client calls from. A client cannot be used from another origin, since its owner string is no secret.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NfsOrigin {
+    #[prost(string, tag = "1")]
+    pub address: String,
+    #[prost(bool, tag = "2")]
+    pub has_privileged_port: bool,
+}
+
+/// What a client keeps through its restarts.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NfsOwner {
+    #[prost(message, required, tag = "1")]
+    pub origin: NfsOrigin,
+    /// The SHA-256 of its origin and its owner string.
+    #[prost(bytes = "vec", tag = "2")]
+    pub digest: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NfsClientRow {
+    /// A random one of [`NfsOwner::ids`].
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, required, tag = "2")]
+    pub owner: NfsOwner,
+    /// It changes when the client restarts.
+    #[prost(uint64, tag = "3")]
+    pub verifier: u64,
+    /// Of its last CREATE_SESSION.
+    #[prost(uint32, tag = "4")]
+    pub sequence: u32,
+    /// Rises with each session, and when its locks expire.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
+    /// The generation with which its present session began.
+    #[prost(uint64, tag = "6")]
+    pub session_generation: u64,
+    /// The number that its locks have. They end when it gets another one.
+    #[prost(uint64, tag = "7")]
+    pub holder: u64,
+    #[prost(uint64, tag = "8")]
+    pub expiry_count: u64,
+    #[prost(bool, tag = "9")]
+    pub may_hold_locks: bool,
+    /// Of the first export that it used.
+    #[prost(string, tag = "10")]
+    pub account: String,
+    /// If that export is for one machine: its addresses, from which the client may call too.
+    #[prost(string, repeated, tag = "11")]
+    pub other_addresses: Vec<String>,
+}
+
+/// The client on whose behalf an operation runs. The operation fails with ESTALE unless this is its generation.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NfsCaller {
+    #[prost(uint64, tag = "1")]
+    pub client: u64,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+}
+
+/// What an account's clients hold.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NfsAccountRow {
+    #[prost(uint64, tag = "1")]
+    pub nfs_clients: u64,
+    #[prost(uint64, tag = "2")]
+    pub nfs_locks: u64,
+}
+
+/// A file on which a client has had locks through an export; 0 stands for a plain name.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LockedFile {
+    #[prost(uint64, tag = "1")]
+    pub holder: u64,
+    #[prost(uint64, tag = "2")]
+    pub export: u64,
+    #[prost(uint64, tag = "3")]
+    pub bucket: u64,
+    #[prost(uint64, tag = "4")]
+    pub inode: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LockedFileRow {
+    #[prost(message, required, tag = "1")]
+    pub file: LockedFile,
+    #[prost(string, tag = "2")]
+    pub account: String,
+    #[prost(uint64, tag = "3")]
+    pub range_count: u64,
+}
+
+/// Fails unless the sequence is the client's last one or the next.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct BeginNfsSession {
+    #[prost(uint64, tag = "1")]
+    pub client: u64,
+    #[prost(uint32, tag = "2")]
+    pub sequence: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NamedNfsClient {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}
+
+/// Brings the count of locks up to date for files whose locks have ended without a release.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RecountNfsLocks {
+    #[prost(message, repeated, tag = "1")]
+    pub files: Vec<LockedFile>,
+}
+
+/// The answer has the rows of those that exist.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskNfsClients {
+    #[prost(uint64, repeated, tag = "1")]
+    pub ids: Vec<u64>,
+    /// A gateway has heard from them.
+    #[prost(bool, tag = "2")]
+    pub renews: bool,
+}
+
+impl NfsOwner {
+    /// The ids that its client can have. They begin like the digest, so that one table finds a client by both.
+    pub fn ids(&self) -> RangeInclusive<u64> {
+        let first = u64::from(self.digest.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))) << 32;
+        first..=first | u64::from(u32::MAX)
+    }
+}
+
+impl NfsClientRow {
+    pub fn admits(&self, origin: &NfsOrigin) -> bool {
+        let own = &self.owner.origin;
+        (origin.has_privileged_port || !own.has_privileged_port)
+            && (origin.address == own.address || self.other_addresses.contains(&origin.address))
+    }
+
+    /// The row after a CREATE_SESSION. One that is repeated raises the generation again, since its first session is at another gateway.
+    pub fn with_session(&self, sequence: u32) -> Option<NfsClientRow> {
+        let generation = self.generation + 1;
+        let is_in_order = sequence == self.sequence.wrapping_add(1) || sequence == self.sequence && self.generation > 0;
+        is_in_order.then(|| NfsClientRow { sequence, generation, session_generation: generation, ..self.clone() })
+    }
+}
