@@ -451,8 +451,10 @@ compare: setup build venv
 	"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" "$${beside[@]}" $(or $(ARGS),--write)
 	$(if $(ARGS),,$(MAKE) --no-print-directory compare-files)
 
+# nfs-ganesha takes no address to listen on unless the machine has one outside 127.0.0.0/8.
 compare-nfs: setup build venv guest clients
-	PYTHONPATH=tests "$(VENV)/bin/python" benches/compare_nfs.py $(or $(ARGS),--write)
+	@PYTHONPATH=tests BIXI_TEST_PROGRAM="$(BIN)" unshare --net sh -c 'ip link set lo up && ip address add 192.0.2.1/32 dev lo && exec "$$@"' sh \
+	  "$(VENV)/bin/python" benches/compare_nfs.py $(or $(ARGS),--write)
 
 compare-files: setup build venv
 	@$(if $(ARGS),beside=(),$(BESIDE_RELEASE))

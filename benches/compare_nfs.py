@@ -22,7 +22,7 @@ from guest.host import FileHost
 from harness import free_port, wait_for
 from nfs import NfsServer
 
-PREPARE = """mount -t tmpfs none /tmp; cd /tmp; head -c 8M /dev/urandom >part; for n in $(seq 16); do cat part; done >large
+PREPARE = """mount -t tmpfs none /tmp; cd /tmp; head -c 8388608 /dev/urandom >part; for n in $(seq 16); do cat part; done >large
 for n in $(seq 10); do mkdir -p source/$n; head -c 400000 part | split -b 4000 - source/$n/; done; tar cf source.tar source"""
 WORK = {
     "write 128 MiB": "dd if=/tmp/large of=large bs=1M conv=fsync",
@@ -32,7 +32,7 @@ WORK = {
 GANESHA = """
 NFS_CORE_PARAM {{ NFS_Port = {port}; Bind_addr = 127.0.0.1; Protocols = 4; Enable_UDP = false; Enable_NLM = false; Enable_RQUOTA = false;
                   Plugins_Dir = "{plugins}"; }}
-NFSV4 {{ Graceless = true; Only_Numeric_Owners = true; RecoveryRoot = "{folder}/state"; }}
+NFSV4 {{ Graceless = true; UseGetpwnam = true; Only_Numeric_Owners = true; RecoveryRoot = "{folder}/state"; }}
 NFS_KRB5 {{ Active_krb5 = false; }}
 EXPORT {{ Export_Id = 1; Path = "{folder}/files"; Pseudo = /files; Access_Type = RW; Squash = None; SecType = sys; FSAL {{ Name = VFS; }} }}
 """

@@ -127,7 +127,7 @@ def archive(files: dict, links: dict | None = None) -> bytes:
 
 def busybox_image() -> bytes:
     """As `docker save` writes it. Its command suits a pod's sandbox."""
-    layer = archive({"busybox/busybox": (prepare.system() / "bin/busybox").read_bytes()}, {"busybox/sh": "busybox"})
+    layer = archive({"busybox/busybox": (prepare.system() / "bin/busybox").read_bytes()}, {"busybox/sh": "busybox", "busybox/test": "busybox"})
     config = {
         "architecture": "amd64",
         "os": "linux",

@@ -160,7 +160,7 @@ def check_later(running):
     encrypted = {
         row["name"]: row["encryption"] for row in json.loads(tell(running, "volume", "list", "--output", "json"))["volumes"]
     }
-    later = ("gone", "anna/disk", "claim", "member", "saved-volume", "restored-", "compressed-volume")
+    later = ("gone", "anna/disk", "claim", "member", "saved-volume", "restored-", "compressed-volume", "limited/")
     encrypted = {name: cipher for name, cipher in encrypted.items() if not name.startswith(later)}
     assert encrypted == {"copy": None, "disk": None, "secret": "aes-256-xts"}
     client = running.client()

@@ -2,12 +2,14 @@
 
 import os
 import random
+import resource
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from mounts import Tree
 from nfs import EXCLUSIVE, LAST_FRAGMENT, MOUNT, UNCHECKED, UNSTABLE, Client, NfsServer, Op, sattr, status, u64, xdr
+from nfs4 import Session
 
 MIB = 1 << 20
 SUCCESS, GARBAGE_ARGS, BAD_CREDENTIALS = xdr(0, 0, 0, 0), xdr(0, 0, 0, 4), xdr(1, 1, 1)
@@ -43,6 +45,16 @@ def test_trees_and_their_directories_are_exported(server, tree, nfs, root):
     _, total, free, *_ = nfs.call(Op.FSSTAT, root)
     assert total >= free > 0
     assert server.log.read_text().count(f"mountport={server.nfs_port}") == 2
+
+
+def test_the_same_port_serves_version_4_with_locks_between_clients(server, tree, nfs):
+    one, other = (session.open(session.mount(tree.name), "file") for session in (Session(server), Session(server)))
+    locked = one.lock()
+    one.session.move_to(server)
+    locked.write(b"shared")
+    assert status(other.lock) == "DENIED"
+    locked.unlock()
+    assert other.lock().read() == nfs.read(other.handle) == b"shared"
 
 
 def test_unstable_writes_show_in_attributes_and_reads(nfs, root):
@@ -232,7 +244,8 @@ def test_records_calls_and_connections_are_bounded(server, nfs, root):
         nfs.send(nfs.record(Op.GETATTR, root))
     assert all(nfs.receive().startswith(SUCCESS) for _ in range(300))
     idle = []
-    for _ in range(260):
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    for _ in range(1030):
         idle.append(Client(server))
         idle[-1].rpc(Op.NULL)
     assert idle[0].receive() == b"" and idle[-1].stat(root)

@@ -7,12 +7,13 @@ import time
 
 import pytest
 
-from harness import wait_for
+from harness import free_port, wait_for
 from identities import new_account
 from machines import MIB, joined
 from mounts import errno_of, tree_of_old_store
 from nfs import Client, NfsServer, status, u64, xdr
 from nfs4 import ANONYMOUS, EXCLUSIVE_WAITING, MODE, OWNER, SHARED, SIZE, WHOLE_FILE, NfsMachine, Session, attributes, bitmap
+from sites import start_site
 from tenants import Caller
 
 pytestmark = pytest.mark.long
@@ -175,6 +176,43 @@ def test_an_export_confines_its_clients_and_its_deletion_ends_their_locks(nodes)
     assert (status(file.read), status(reader)) == ("DELAY", "OK")
     nodes[0].run("account", "resume", anna.name)
     assert status(file.read) == "OK"
+
+
+def test_locks_stay_out_of_snapshots_and_clones_and_come_back_from_the_trash(server, tree):
+    locked = opened(server, tree.name).lock()
+    locked.write(b"monday")
+    tree.run("fs", "snapshots", tree.name, "--take", "one")
+    tree.run("bucket", "clone", tree.name, f"{tree.name}-clone")
+    locked.write(b"friday")
+    session = Session(server)
+    frozen = session.open(session.mount(f"{tree.name}/.snap/one"), "file", access=1)
+    assert frozen.lock(SHARED).read() == opened(server, f"{tree.name}-clone").lock().read() == b"monday"
+    assert status(frozen.write, b"x") == "ROFS"
+    tree.run("bucket", "delete", tree.name, "--with-objects", "--yes")
+    assert status(locked.write, b"sunday") == "STALE"
+    tree.run("bucket", "restore", tree.name)
+    assert (locked.read(), status(opened(server, tree.name).lock)) == (b"friday", "DENIED")
+
+
+def test_a_standby_is_another_server_that_is_read_only_and_inherits_no_locks(tmp_path):
+    ports = {"east": free_port(), "west": free_port()}
+    east, west = sites = [start_site(tmp_path, name, "--nfs-addr", f"127.0.0.1:{port}") for name, port in ports.items()]
+    try:
+        east.server.nfs_port, west.server.nfs_port = ports.values()
+        east.bixi("bucket", "create", "home", "--kind", "tree")
+        locked = opened(east.server, "home").lock()
+        locked.write(b"kept")
+        west.follow(east)
+        west.catch_up("home")
+        copy = opened(west.server, "home")
+        assert (copy.read(), status(copy.write, b"x")) == (b"kept", "ROFS") and copy.session.server_name != locked.session.server_name
+        east.server.kill()
+        west.bixi("site", "failover", "--yes")
+        opened(west.server, "home").lock().write(b"west")
+        assert copy.read() == b"west"
+    finally:
+        for site in sites:
+            site.server.kill()
 
 
 def test_no_operation_passes_the_mode_of_a_file(server, tree):
