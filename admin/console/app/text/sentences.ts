@@ -7,10 +7,11 @@ import { format } from "./format";
 
 const catalog = signal<Record<string, string>>({});
 
-/** Only the reader's language is loaded. It changes once its sentences are there. */
+/** Only the reader's language is loaded. The choice is kept at once, since the page may be left before it arrives. */
 export async function loadSentences(wanted = language.value) {
-  catalog.value = (await (await fetch(`/console/sentences.${wanted}.json`)).json()) as Record<string, string>;
   language.value = wanted;
+  const loaded = (await (await fetch(`/console/sentences.${wanted}.json`)).json()) as Record<string, string>;
+  if (language.value === wanted) catalog.value = loaded;
 }
 
 /** A sentence of the server in the reader's language. One that the catalog lacks stays English. */
