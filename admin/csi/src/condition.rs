@@ -1,5 +1,6 @@
 //! Whether a mounted file system has failed, and its recovery once no pod uses it. All of it may block.
 
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use cli::nvme_host::sysfs::attribute;
@@ -23,7 +24,7 @@ impl Damage {
         let directory = Path::new("/sys/fs/ext4").join(device.file_name().filter(|_| !mounted.is_device)?);
         let has_errors = attribute(&directory, "errors_count").parse().is_ok_and(|count: u64| count > 0);
         let is_shut_down = std::fs::metadata(place).is_err_and(|error| error.raw_os_error() == Some(libc::EIO));
-        if is_shut_down || mounted.refuses_writes && !mounted.is_read_only {
+        if is_shut_down || !mounted.is_read_only && (mounted.refuses_writes || has_errors && refuses_new_file(place)) {
             Some(Damage::Stopped)
         } else {
             has_errors.then_some(Damage::Errors)
@@ -66,4 +67,10 @@ fn resume_recovery(device: &Path, place: &Path, flags: &[String]) -> Result<(), 
     file_system.check(device)?;
     file_system.mount(device, place, flags.to_vec())?;
     file_system.grow(device, place)
+}
+
+/// Some kernels stop ext4 after an error without showing it in the table of mounts. The file has no name, so it leaves nothing.
+fn refuses_new_file(place: &Path) -> bool {
+    let made = std::fs::File::options().write(true).custom_flags(libc::O_TMPFILE).open(place);
+    made.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO)))
 }
