@@ -72,7 +72,7 @@ class StatefulSet:
     def __init__(self, folder: pathlib.Path):
         spec = list(yaml.safe_load_all((DEPLOY / "kubernetes/statefulset.yaml").read_text()))[-1]["spec"]
         (described,) = spec["template"]["spec"]["containers"]
-        environment = KEYS | {one["name"]: one["value"] for one in described["env"] if "value" in one}
+        environment = KEYS | {one["name"]: one["value"].replace("$(NAMESPACE)", "default") for one in described["env"] if "value" in one}
         self.hosts, self.service_name, self.pods = folder / "hosts", spec["serviceName"], []
         (folder / "nsswitch.conf").write_text("hosts: files\n")
         script = f'mount --bind {self.hosts} /etc/hosts && mount --bind {folder}/nsswitch.conf /etc/nsswitch.conf && exec "$@"'
