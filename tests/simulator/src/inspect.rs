@@ -129,12 +129,18 @@ pub fn can_spare(cluster: &Cluster, indexes: &[usize]) -> bool {
         })
         .map(|(disk, _)| disk)
         .collect();
+    // A seal leaves a shard that did not answer in the row, marked as bad. It may lack the last append.
+    let is_known_to_be_short = |row: &ChunkRow, shard: &ShardRow| {
+        let mut stored = stores.iter().flatten().filter_map(|store| store.shard(PlacementId(shard.placement)));
+        shard.bad && stored.all(|state| state.len < row.sealed_len)
+    };
     // Enough disks must be left to write on.
     let spare = good.len() >= cluster.shape.policy.shards().min(4);
     spare
         && chunks(&leader).values().all(|row| {
             let needed = row.redundancy.policy().map_or(1, |policy| policy.needed());
-            row.shards.iter().filter(|shard| good.contains(&shard.disk)).count() >= needed
+            row.shards.iter().filter(|shard| good.contains(&shard.disk) && !is_known_to_be_short(row, shard)).count()
+                >= needed
         })
 }
 
