@@ -28,6 +28,7 @@ SHOWN_ELSEWHERE = {
     "clients/test_minio_compatibility.py": "s3.compatibility",
     "clients/test_proxies.py": "s3.trusted_proxies",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
+    "e2e/test_tenant_limits.py": "s3.tenant_compliance_max_days",
 }
 # No value is the default, and the server gets no flag but --config.
 SETTINGS = """

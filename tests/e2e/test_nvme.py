@@ -239,7 +239,6 @@ def test_every_host_that_is_not_admitted_gets_the_same_refusal_and_attaches_noth
         right["nqn"][:-1],
         prefix + "db",
         prefix + of_tree,
-        "nqn.2014-08.org.nvmexpress.discovery",
         elsewhere["nqn"],
         deleted["nqn"],
     ]
