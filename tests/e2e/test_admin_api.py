@@ -30,7 +30,7 @@ def test_only_health_and_metrics_are_public_and_an_account_cannot_operate_the_cl
     public = {"/health/live", "/health/ready", "/metrics"}
     assert admitted(sign=False) == public
     for_the_console = {"/v1/overview", "/v1/history", "/v1/buckets", "/v1/access", "/v1/access/check"}
-    for_commands = {"/v1/status", "/v1/uploads", "/v1/usage", "/v1/classes", "/v1/migrate/following"}
+    for_commands = {"/v1/status", "/v1/uploads", "/v1/usage", "/v1/usage/report", "/v1/classes", "/v1/migrate/following"}
     for_its_own = {path for _, path in routes if path.startswith(("/v1/volumes", "/v1/trees", "/v1/exports"))}
     for_its_own |= {path for _, path in routes if path.startswith(("/v1/buckets/snapshots", "/v1/buckets/diff", "/v1/buckets/clone"))}
     for_its_own.add("/v1/buckets/detach")
