@@ -194,6 +194,14 @@ impl Platform {
         }
     }
 
+    /// Lets the time pass that another thread would need in the metadata's database, which a simulation does not have.
+    pub async fn simulate_database_work(&self) {
+        if let Machine::Simulated(process) = &self.inner.machine {
+            let max_us = process.world.options.database_work_max.as_micros() as u64;
+            self.clock().sleep(std::time::Duration::from_micros(self.random().below(max_us))).await;
+        }
+    }
+
     /// Whether to corrupt computed parity: a failpoint for tests of real processes, which set `BIXI_TEST_WRONG_PARITY`.
     /// It needs debug assertions, so shipped builds do not have it.
     pub fn errs(&self) -> bool {

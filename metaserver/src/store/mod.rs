@@ -31,7 +31,6 @@ pub mod view;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use platform::Platform;
 use platform::injected::InjectedBug;
@@ -48,8 +47,6 @@ pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 /// See [`StateStore::look_up_many`].
 const ROWS_ON_REACTOR_MAX: usize = 128;
-/// The longest time that the simulator gives to work which another thread would do.
-const SIMULATED_WORK_MAX_US: u64 = 5000;
 
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
@@ -250,7 +247,7 @@ impl StateStore {
             Database::Disk(store) => platform.lookup_pool().run(self.buffer_storer(&**store)?).await,
             Database::Memory(_) => {
                 self.buffer.borrow().freeze();
-                simulate_work(platform).await;
+                platform.simulate_database_work().await;
                 self.store_buffer_here()
             }
         }
@@ -366,7 +363,7 @@ impl StateStore {
 
     /// Runs `job` in the lookup pool, so that what it reads enters the cache. It may see an older state, or not run at all.
     pub(crate) async fn warm_cache(&self, platform: &Platform, job: FrozenJob) {
-        let Database::Disk(store) = &self.database else { return simulate_work(platform).await };
+        let Database::Disk(store) = &self.database else { return platform.simulate_database_work().await };
         if let Ok(reader) = store.reader(job, ReadKind::Lookup) {
             platform.lookup_pool().run(reader).await;
         }
@@ -474,10 +471,6 @@ impl StateStore {
     fn discard_buffer(&self) {
         self.buffer.take();
     }
-}
-
-async fn simulate_work(platform: &Platform) {
-    platform.clock().sleep(Duration::from_micros(platform.random().below(SIMULATED_WORK_MAX_US))).await;
 }
 
 #[cfg(all(test, feature = "rocksdb"))]

@@ -26,6 +26,8 @@ pub struct SimOptions {
     pub disk_write: (Duration, Duration),
     /// Time of a flush or a change of names, least and most. Default 30 to 300 us.
     pub disk_flush: (Duration, Duration),
+    /// The longest time of work in the metadata's database, such as a read that misses its cache. Default 5 ms.
+    pub database_work_max: Duration,
     /// Probability that a disk operation takes 50 times as long.
     pub disk_slow: f64,
     /// Probability that a read fails.
@@ -57,6 +59,7 @@ impl Default for SimOptions {
             disk_read: (us(30), us(120)),
             disk_write: (us(30), us(120)),
             disk_flush: (us(30), us(300)),
+            database_work_max: us(5000),
             disk_slow: 0.0,
             read_fails: 0.0,
             write_fails: 0.0,

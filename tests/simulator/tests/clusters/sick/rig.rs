@@ -67,6 +67,7 @@ impl Setup {
             disk_read: narrow,
             disk_write: narrow,
             disk_flush: narrow,
+            database_work_max: narrow.1,
             trace_events: 0,
             ..SimOptions::default()
         };
