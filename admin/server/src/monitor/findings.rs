@@ -200,9 +200,10 @@ impl Evidence<'_> {
         })
     }
 
+    /// Reports replicas that lag although their machine answers. A machine that is off has its own finding.
     fn lagging_replicas(&self) -> impl Iterator<Item = Finding> {
         let lagging = self.survey.voters.iter().filter(|voter| voter.progress.lag_ms >= LAG_MAX_MS);
-        lagging.filter(|voter| !self.survey.is_off_for_maintenance(&voter.machine)).map(|voter| {
+        lagging.filter(|voter| self.survey.machines[&voter.machine]).map(|voter| {
             let machine = &voter.machine;
             let changes = voter.progress.entries_behind;
             let cause = sentence!("finding.replica_lagging.cause", machine = machine, changes = changes);

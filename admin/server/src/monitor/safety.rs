@@ -40,7 +40,8 @@ pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
     Safety {
         survives_disks,
         survives_machines,
-        disks: survey.filesystems().len() as u64,
+        // Disks that do not answer still count, as their machines do.
+        disks: survey.disks.iter().map(DiskEntry::place).collect::<BTreeSet<_>>().len() as u64,
         machines: survey.machines.len() as u64,
         must_run: survey.machines.keys().filter(is_needed).cloned().collect(),
         until_ms: rebuild.and_then(|work| work.until_ms),
@@ -73,7 +74,7 @@ fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
     let waiting = waiting(survey).filter(|_| survey.status.degraded > 0);
     let metadata = (answering < voters).then(|| sentence!("safe.metadata", answering = answering, of = voters));
     let progress = rebuild.map(|work| work.sentence.clone()).or(waiting).or(metadata);
-    let shared = (safety.disks == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
+    let shared = (survey.filesystems().len() == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
     Verdict::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)
 }
 
@@ -183,7 +184,8 @@ fn after_a_failure(survey: &Survey, safety: &Safety) -> Sentence {
 
 fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
     let Safety { survives_disks, survives_machines, .. } = *safety;
-    if safety.disks <= 1 {
+    let working_count = survey.filesystems().len() as u64;
+    if working_count <= 1 {
         let shared = (survey.working().count() > 1).then(|| shared_filesystem(survey));
         return Verdict::new(Level::Care, sentence!("safe.one_disk")).with(shared).with([sentence!("safe.add_disks")]);
     }
@@ -202,7 +204,7 @@ fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
         (true, 1) => (Level::Whole, sentence!("safe.any_machine")),
         (true, _) => (Level::Whole, sentence!("safe.any_machines", count = survives_machines)),
     };
-    let margin = sentence!("safe.margin", disks = survives_disks, of = safety.disks);
+    let margin = sentence!("safe.margin", disks = survives_disks, of = working_count);
     Verdict::new(level, sentence).with([margin]).with((survives_machines == 0).then(|| sentence!("safe.add_machines")))
 }
 

@@ -124,6 +124,19 @@ fn safety_counts_file_systems_machines_and_the_metadata() {
 }
 
 #[test]
+fn a_machine_that_is_off_is_one_finding_and_its_disks_still_count() {
+    let mut cluster = Cluster::of_three();
+    cluster.disks[2].alive = false;
+    cluster.disks[2].filesystem = 0;
+    cluster.health.replicas[2].is_answering = false;
+    cluster.health.replicas[2].lag_ms = 60_000;
+    let overview = cluster.after(0);
+    let of_cedar = overview.findings.iter().filter(|found| found.machine.as_deref() == Some("cedar"));
+    assert_eq!(Vec::from_iter(of_cedar.map(|found| found.code.as_str())), ["machine_down"]);
+    assert_eq!((overview.safety.machines, overview.safety.disks), (3, 3));
+}
+
+#[test]
 fn a_replica_without_room_for_a_snapshot_is_one_finding_that_says_how_much_to_free() {
     let mut cluster = Cluster::of_three();
     cluster.health.replicas[2].lag_ms = 60_000;
