@@ -18,7 +18,12 @@ export interface ReadRoutes {
   "GET /v1/backups": { remotes: api.RemoteBackups[] };
   "GET /v1/jobs": { jobs: api.Job[] };
   "GET /v1/replication": { buckets: api.BucketReplication[] };
-  "GET /v1/classes": { tiers?: api.Tier[] };
+  "GET /v1/classes": { classes: api.StorageClass[]; tiers?: api.Tier[] };
+  "GET /v1/status": { redundancy: string };
+  "GET /v1/site": api.Site;
+  "GET /v1/event-targets": { targets: api.Target[] };
+  "GET /v1/sign-in/groups": { groups: api.GroupMapping[] };
+  "POST /v1/buckets/snapshots": api.BucketSnapshots;
   "GET /v1/access": { keys: api.KeyAccess[] };
   "POST /v1/volumes/status": api.VolumeStatus;
   "POST /v1/safe-to-remove": api.RemovalImpact;

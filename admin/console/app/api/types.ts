@@ -16,6 +16,10 @@ export interface Session {
   routes: string[];
   s3_url: string;
   s3_region: string;
+  /** Null in the session of a key. */
+  person?: string | null;
+  /** It has `{bucket}` in place of a bucket's name. It is null without a port for websites; older servers leave it out. */
+  website_url?: string | null;
 }
 
 export interface Answer {
@@ -98,6 +102,7 @@ export interface AuditRecord {
   time: string;
   account: string;
   principal: string;
+  person?: string | null;
   source: string;
   action: string;
   resource: string;
@@ -139,6 +144,7 @@ export interface Machine {
 
 export interface RemovalImpact {
   safe: boolean;
+  reason: string;
   chunks_lost: number;
   bytes_lost: number;
   bytes_to_repair: number;
@@ -202,6 +208,8 @@ export interface Volume {
   account: string;
   size: number;
   used: number;
+  redundancy: string | null;
+  encryption: string | null;
   attached_by: string | null;
   snapshot_count?: number;
   last_snapshot_ms?: number | null;
@@ -261,9 +269,11 @@ export interface NvmeAccess {
   ports: { node: string; address: string }[];
 }
 
+export type KeepRules = Partial<Record<"last" | "hours" | "days" | "weeks" | "months" | "years", number>>;
+
 export interface RemoteBackups {
   remote: { name: string; url: string; read_only: boolean; problem: string | null };
-  plan: { every_ms: number } | null;
+  plan: { every_ms: number; keep: KeepRules } | null;
   last_complete_ms: number | null;
   overdue: boolean;
   failure: string | null;
@@ -322,4 +332,51 @@ export interface Tier {
   fetched_bytes: number;
   searching: boolean;
   problem: string | null;
+}
+
+export interface StorageClass {
+  name: string;
+  redundancy: string;
+  is_set: boolean;
+  remote?: string;
+}
+
+export interface BucketSnapshots {
+  bucket: string;
+  snapshots: { name: string; created_ms: number; bytes: number; objects: number }[];
+  every_ms: number;
+  keep: number;
+  held_bytes: number;
+  clones: { name: string; share: number }[];
+}
+
+export interface Site {
+  peer: string | null;
+  summary: Sentence[];
+  drill: { began_ms: number; s3_address: string | null } | null;
+  datasets: { role: string }[];
+}
+
+export interface DrillOutcome {
+  id: string;
+  name: string;
+  obstacle: string | null;
+  clone_name?: string | null;
+}
+
+export interface Target {
+  name: string;
+  url: string;
+  /** False for a target of the server's configuration. */
+  is_stored: boolean;
+  waiting: number;
+  dropped: number;
+}
+
+export interface GroupMapping {
+  provider: "oidc" | "ldap";
+  group: string;
+  account: string;
+  role: string;
+  is_operator: boolean;
 }

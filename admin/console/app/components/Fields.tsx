@@ -1,4 +1,4 @@
-import type { InputHTMLAttributes } from "preact";
+import type { ComponentChildren, InputHTMLAttributes } from "preact";
 import { useId } from "preact/hooks";
 import { t } from "../text/sentences";
 import { Prose } from "./Text";
@@ -8,9 +8,15 @@ interface Model<T> {
   value: T;
 }
 
-type FieldProps = { label: string; hint?: string; model?: Model<string> } & InputHTMLAttributes<HTMLInputElement>;
+type FieldProps = {
+  label: string;
+  hint?: string;
+  model?: Model<string>;
+  /** Values to offer. Others can still be typed. */
+  suggestions?: string[];
+} & InputHTMLAttributes<HTMLInputElement>;
 
-export function Field({ label, hint, model, ...input }: FieldProps) {
+export function Field({ label, hint, model, suggestions, ...input }: FieldProps) {
   const id = useId();
   return (
     <div class="field">
@@ -22,10 +28,18 @@ export function Field({ label, hint, model, ...input }: FieldProps) {
         autocapitalize="off"
         spellcheck={false}
         aria-describedby={hint && `${id}-hint`}
+        list={suggestions && `${id}-list`}
         value={model?.value}
         onInput={(event) => model && (model.value = event.currentTarget.value)}
         {...input}
       />
+      {suggestions && (
+        <datalist id={`${id}-list`}>
+          {suggestions.map((value) => (
+            <option key={value} value={value} />
+          ))}
+        </datalist>
+      )}
       {hint && (
         <small id={`${id}-hint`}>
           <Prose of={hint} />
@@ -71,6 +85,47 @@ export function Choice<T extends string>({ label, model, options, required }: Ch
 
 export function Tick(input: InputHTMLAttributes<HTMLInputElement>) {
   return <input type="checkbox" {...input} />;
+}
+
+export function Switch({ label, model }: { label: string; model: Model<boolean> }) {
+  return (
+    <label>
+      <Tick checked={model.value} onChange={() => (model.value = !model.value)} /> {label}
+    </label>
+  );
+}
+
+/** A secret of another system. The browser must not fill in the console's own. */
+export function SecretField(field: FieldProps) {
+  return <Field {...field} type="password" autocomplete="new-password" />;
+}
+
+/** Certificates in PEM, which need their line breaks. */
+export function CertificatesField({ model }: { model: Model<string> }) {
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{t("certificates")}</label>
+      <textarea
+        id={id}
+        rows={3}
+        spellcheck={false}
+        placeholder="-----BEGIN CERTIFICATE-----"
+        value={model.value}
+        onInput={(event) => (model.value = event.currentTarget.value)}
+      />
+    </div>
+  );
+}
+
+/** Folds away the fields that few people need. */
+export function MoreFields({ children }: { children: ComponentChildren }) {
+  return (
+    <details class="more">
+      <summary>{t("more_settings")}</summary>
+      <div class="stack">{children}</div>
+    </details>
+  );
 }
 
 export function Filter({ model, label = t("filter") }: { model: Model<string>; label?: string }) {

@@ -1,4 +1,6 @@
 import type { ComponentChildren } from "preact";
+import { href } from "../state/route";
+import { t } from "../text/sentences";
 
 interface HeadingProps {
   title: ComponentChildren;
@@ -12,6 +14,22 @@ export function Heading({ title, children }: HeadingProps) {
       <h1>{title}</h1>
       <div class="row">{children}</div>
     </div>
+  );
+}
+
+/** The title of a page below one of the menu. */
+export function Subheading({ page, title, children }: HeadingProps & { page: string }) {
+  return (
+    <Heading
+      title={
+        <>
+          <a href={href(page)}>{t(`page.${page}`)}</a>
+          <span class="crumb">{title}</span>
+        </>
+      }
+    >
+      {children}
+    </Heading>
   );
 }
 

@@ -8,7 +8,8 @@ import { sh } from "./shell";
 type Flags = Record<string, string | null | undefined>;
 
 /** The elements that its JSON has as lists, under their plural. */
-const LISTS = /^(CORSRule|FilterRule|Event|Allowed.*|ExposeHeader|.*Transition|.*Configuration)$/;
+const LISTS =
+  /^(CORSRule|FilterRule|Event|Allowed.*|ExposeHeader|.*Transition|(Queue|Topic|LambdaFunction)Configuration)$/;
 const RENAMED: Record<string, string> = {
   CloudFunctionConfiguration: "LambdaFunctionConfiguration",
   CloudFunction: "LambdaFunctionArn",
@@ -16,7 +17,7 @@ const RENAMED: Record<string, string> = {
   Topic: "TopicArn",
   S3Key: "Key",
 };
-const NOT_TEXT = /Days|Years|Seconds|ObjectSize|NewerNoncurrent|DeleteMarker|BucketKeyEnabled/;
+const NOT_TEXT = /Priority|Days|Years|Seconds|ObjectSize|NewerNoncurrent|DeleteMarker|BucketKeyEnabled/;
 const CONTAINERS = ["Filter", "And", "Rule", "S3Key", "TagSet", "NotificationConfiguration"];
 
 /** A flag without a value is left out. */
@@ -41,7 +42,7 @@ export function awsIam(action: string, parameters: Record<string, string>): stri
 
 /** A document of S3 in the shape that the command takes as JSON. */
 export function toAwsShape({ name: parent, text, children }: Tree): unknown {
-  if (parent === "TagSet") return children.map(toAwsShape);
+  if (parent === "TagSet" || parent === "RoutingRules") return children.map(toAwsShape);
   if (!children.length && !CONTAINERS.includes(parent)) {
     return NOT_TEXT.test(parent) && /^(0|[1-9]\d*|true|false)$/.test(text) ? JSON.parse(text) : text;
   }

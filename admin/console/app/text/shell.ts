@@ -12,6 +12,12 @@ export function chain(...commands: (string | false | undefined)[]): string {
   return commands.filter(Boolean).join(" &&\n");
 }
 
+/** The flags that are set, each with a space before it. */
+export function flags(values: Record<string, string | boolean>): string {
+  const given = Object.entries(values).filter(([, value]) => value);
+  return given.map(([flag, value]) => (typeof value === "string" ? sh` --${flag} ${value}` : ` --${flag}`)).join("");
+}
+
 function quote(word: string): string {
   if (/^[\w@%+:,./-]+$/.test(word)) return word;
   if (printable(word) === word) return `'${word.replaceAll("'", "'\\''")}'`;
