@@ -6,8 +6,71 @@ import time
 import pytest
 from playwright.sync_api import expect
 
+import harness
 from browser_tab import api, paste
+from buckets import Bucket
 from signs import Nodes
+
+
+def actions(tab, machine: str):
+    return tab.section("Machines").get_by_role("listitem").filter(has_text=machine)
+
+
+def names(server) -> list:
+    return [one["name"] for one in api(server, "/v1/machines")["machines"] if one["disks"]]
+
+
+@pytest.mark.long
+def test_a_weaker_redundancy_needs_a_confirmation_and_a_machine_is_emptied_and_removed(open_console, tmp_path):
+    with Nodes(tmp_path) as nodes:
+        tab = open_console(nodes.alder)
+        tab.follow("Machines")
+        tab.shows("New data is stored as copies:3.")
+        tab.check_appearance()
+        tab.press("Change", tab.section("Redundancy"))
+        expect(tab.dialog).not_to_contain_text("ec:4+2")
+        tab.choose("Redundancy of new data", "copies:2")
+        tab.shows("All data would survive fewer losses than now.")
+        tab.fill("Type copies:2 to confirm", "copies:2")
+        tab.check_appearance()
+        tab.confirm("Save")
+        assert api(nodes.alder, "/v1/status")["redundancy"] == "copies:2"
+
+        bucket, body = Bucket(nodes.alder.client(attempts=5)), harness.noise("kept", 1 << 20)
+        bucket.put("key", body)
+        tab.press("Remove the machine", actions(tab, "cedar"))
+        tab.shows("This leaves 2 machines in use, too few")
+        tab.press("Begin")
+        tab.fill("Type cedar to confirm", "cedar")
+        expect(tab.dialog).not_to_contain_text("--lost")
+        tab.check_appearance()
+        tab.press("Remove", tab.dialog)
+        tab.shows("Stop its server.")
+        nodes.cedar.kill()
+        harness.wait_for("it has left", lambda: names(nodes.alder) == ["alder", "birch"])
+        assert bucket.get_object(Key="key")["Body"].read() == body
+
+
+@pytest.mark.long
+def test_a_machine_that_is_gone_is_removed_unless_data_would_be_lost(open_console, tmp_path):
+    with Nodes(tmp_path) as nodes:
+        tab = open_console(nodes.alder)
+        nodes.cedar.kill()
+        nodes.admin.finding("machine_down", machine="cedar")
+        tab.follow("Machines")
+        losing = {"safe": False, "chunks_lost": 1, "reason": "1 chunk would be unreadable"}
+        tab.page.route("**/v1/safe-to-remove", lambda route: route.fulfill(json=losing))
+        tab.press("Remove the machine", actions(tab, "cedar"))
+        tab.shows("Remove it only if it will not come back.")
+        tab.fill("Type cedar to confirm", "cedar")
+        tab.press("Remove", tab.dialog)
+        tab.shows("Some data cannot be read without this machine.")
+        tab.check_appearance()
+        assert "cedar" in names(nodes.alder)
+        tab.page.unroute("**/v1/safe-to-remove")
+        tab.press("Remove", tab.dialog)
+        tab.shows("cedar is removed")
+        harness.wait_for("it has left", lambda: names(nodes.alder) == ["alder", "birch"])
 
 
 @pytest.mark.long
@@ -18,10 +81,10 @@ def test_a_machine_goes_into_maintenance_is_drained_and_is_used_again(open_conso
             return api(nodes.alder, "/v1/machines")["machines"][1]
 
         tab = open_console(nodes.alder)
-        tab.follow("birch")
+        tab.follow("Machines")
         tab.shows("The metadata is on alder, birch and cedar.")
         drawn = tab.page.locator(".machine", has_text="birch")
-        tab.press("Maintenance")
+        tab.press("Maintenance", actions(tab, "birch"))
         tab.choose("For how long", "8")
         tab.confirm("Begin")
         expect(drawn).to_contain_text("holds metadatamaintenance until")
@@ -29,12 +92,12 @@ def test_a_machine_goes_into_maintenance_is_drained_and_is_used_again(open_conso
         tab.check_appearance()
         tab.press("End the maintenance")
         expect(drawn).not_to_contain_text("maintenance")
-        tab.press("Maintenance")
+        tab.press("Maintenance", actions(tab, "birch"))
         paste(nodes.alder, tab.copy("bixi node maintenance birch --for 2h"))
         tab.confirm("Cancel")
         expect(drawn).to_contain_text("maintenance until")
 
-        tab.press("Move the data away")
+        tab.press("Move the data away", actions(tab, "birch"))
         tab.confirm("Begin")
         expect(tab.row("birch")).to_contain_text(re.compile("being emptied|empty, can be removed"))
         assert [disk["draining"] for disk in birch()["disks"]] == [True]

@@ -4,36 +4,62 @@ import type { Machine } from "../../api/types";
 import { ActionButton } from "../../components/Action";
 import { ChangeDialog, DialogButton } from "../../components/Dialog";
 import { Choice } from "../../components/Fields";
+import { Mark, Name } from "../../components/Text";
 import { duration } from "../../text/format";
 import { t } from "../../text/sentences";
 import { sh } from "../../text/shell";
+import { takesData } from "./disk";
+import { DrainMachine, RemoveMachine } from "./RemoveMachine";
 
 const HOUR_S = 3600;
 const PERIODS_H = [1, 2, 8, 24, 72, 168];
 
-/** What can be done with one machine as a whole. */
-export function MachineActions({ name: node, disks, maintenance_until_ms }: Machine) {
-  const setDraining = (draining: boolean) => admin("POST /v1/disks/drain", { node, draining });
-  const inUse = disks.filter(({ state }) => state !== "lost");
+/** What can be done with each machine as a whole. A machine that is alone has nowhere to move its data. */
+export function MachineActions({ machines, isAlone }: { machines: Machine[]; isAlone: boolean }) {
+  return (
+    <ul class="rules machines">
+      {machines.map((machine) => (
+        <li key={machine.name}>
+          <span>
+            <Mark level={machine.level} />
+            <Name of={machine.name} />
+          </span>
+          <div class="actions">
+            <Actions {...machine} isAlone={isAlone} />
+          </div>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+function Actions({ name: node, disks, maintenance_until_ms, isAlone }: Machine & { isAlone: boolean }) {
   return (
     <>
-      <DialogButton label={maintenance_until_ms ? t("maintenance.change") : t("maintenance")}>
+      <DialogButton look="quiet" label={maintenance_until_ms ? t("maintenance.change") : t("maintenance")}>
         <Maintenance node={node} />
       </DialogButton>
-      {Boolean(maintenance_until_ms) && <ActionButton label={t("maintenance.end")} run={() => maintain(node, 0)} />}
-      {inUse.some(({ draining }) => !draining) && (
-        <DialogButton label={t("disk.drain")}>
-          <ChangeDialog
-            title={t("disk.drain")}
-            consequence={t("disk.drain.about", { names: [node] })}
-            command={sh`bixi node drain ${node}`}
-            confirm={t("disk.drain.begin")}
-            run={() => setDraining(true)}
-          />
-        </DialogButton>
+      {Boolean(maintenance_until_ms) && (
+        <ActionButton look="quiet" label={t("maintenance.end")} run={() => maintain(node, 0)} />
       )}
-      {inUse.some(({ draining }) => draining) && (
-        <ActionButton label={t("disk.undrain")} run={() => setDraining(false)} />
+      {!isAlone && (
+        <>
+          {disks.some(takesData) && (
+            <DialogButton look="quiet" label={t("disk.drain")}>
+              <DrainMachine node={node} />
+            </DialogButton>
+          )}
+          {disks.some(({ draining, state }) => draining && state !== "lost") && (
+            <ActionButton
+              look="quiet"
+              label={t("disk.undrain")}
+              run={() => admin("POST /v1/disks/drain", { node, draining: false })}
+            />
+          )}
+          <DialogButton look="quiet" label={t("machines.remove")}>
+            <RemoveMachine node={node} />
+          </DialogButton>
+        </>
       )}
     </>
   );

@@ -3,14 +3,16 @@ import type { Disk } from "../../api/types";
 import { DialogButton } from "../../components/Dialog";
 import { Loaded } from "../../components/Failure";
 import { Filter, matches } from "../../components/Fields";
-import { Heading } from "../../components/Heading";
+import { Heading, Section } from "../../components/Heading";
 import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { bytes, latency, percent } from "../../text/format";
 import { t } from "../../text/sentences";
 import { AddDisk, AddMachine } from "./AddHardware";
 import { isDown, shareUsed } from "./disk";
+import { MachineActions } from "./MachineActions";
 import { Rack } from "./Rack";
+import { Redundancy } from "./Redundancy";
 import { NOTHING } from "./selection";
 import { useMachines } from "./useMachines";
 import { WhatIf } from "./WhatIf";
@@ -41,7 +43,13 @@ export function MachinesPage({ path: [name] }: { path: string[] }) {
               {t("machines.metadata", { names: machines.filter((one) => one.holds_metadata).map((one) => one.name) })}
             </p>
             <WhatIf machines={machines} selection={selection} />
-            <DiskTable disks={shown.flatMap((machine) => machine.disks)} />
+            <Section title={t("page.machines")}>
+              <MachineActions machines={shown} isAlone={machines.length === 1} />
+            </Section>
+            <Redundancy machines={machines} />
+            <Section title={t("machines.disks")}>
+              <DiskTable disks={shown.flatMap((machine) => machine.disks)} />
+            </Section>
           </>
         )}
       </Loaded>

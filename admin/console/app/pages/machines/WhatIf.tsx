@@ -9,7 +9,6 @@ import { useAdmin } from "../../state/query";
 import { say, t } from "../../text/sentences";
 import { isDown } from "./disk";
 import { DiskActions } from "./DiskActions";
-import { MachineActions } from "./MachineActions";
 import { NOTHING, type Selection } from "./selection";
 
 export function WhatIf({ machines, selection }: { machines: Machine[]; selection: Signal<Selection> }) {
@@ -21,7 +20,6 @@ export function WhatIf({ machines, selection }: { machines: Machine[]; selection
       {chosen.length + disks.length > 0 && (
         <div class="row">
           {!chosen.length && <DiskActions disks={disks} />}
-          {!disks.length && chosen.length === 1 && chosen[0] && <MachineActions {...chosen[0]} />}
           <button class="quiet" onClick={() => (selection.value = NOTHING)}>
             {t("what_if.clear")}
           </button>

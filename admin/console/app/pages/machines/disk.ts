@@ -7,3 +7,7 @@ export function isDown({ state }: Disk): boolean {
 export function shareUsed({ total_bytes, available_bytes }: Disk): number {
   return total_bytes ? Math.max(0, 1 - available_bytes / total_bytes) : 0;
 }
+
+export function takesData({ draining, state }: Disk): boolean {
+  return !draining && state !== "lost";
+}
