@@ -4,6 +4,7 @@ import { DialogButton } from "../../components/Dialog";
 import { Failure } from "../../components/Failure";
 import { Filter } from "../../components/Fields";
 import { Heading } from "../../components/Heading";
+import { may } from "../../state/connection";
 import { href } from "../../state/route";
 import { t } from "../../text/sentences";
 import { chooseFiles, useDrop, type ChosenFile } from "../../upload/choose";
@@ -32,6 +33,7 @@ export function BucketBrowser({ showsVersions, ...folder }: Folder & { showsVers
       </Heading>
       <div class="row links">
         <a href={href("objects", bucket, "", "settings")}>{t("settings")}</a>
+        {may("POST /v1/buckets/snapshots") && <a href={href("objects", bucket, "", "snapshots")}>{t("snapshots")}</a>}
         {!showsVersions && <a href={href("objects", bucket, prefix, "versions")}>{t("versions.show")}</a>}
       </div>
       <Failure action={t("upload")} error={error} />

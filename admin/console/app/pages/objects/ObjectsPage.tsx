@@ -18,11 +18,13 @@ import { SettingsPage } from "../settings/SettingsPage";
 import { BucketBrowser } from "./BucketBrowser";
 import { DeleteBucket, NewBucket, Unfollow } from "./bucketDialogs";
 import { ObjectPage } from "./ObjectPage";
+import { SnapshotsPage } from "./SnapshotsPage";
 
 /** The address has a bucket, then a folder or a key, then which view of it. */
 export function ObjectsPage({ path: [bucket, name = "", view] }: { path: string[] }) {
   const filter = useSignal("");
   if (bucket && view === "settings") return <SettingsPage bucket={bucket} />;
+  if (bucket && view === "snapshots") return <SnapshotsPage bucket={bucket} />;
   if (bucket && name && view === "object") return <ObjectPage object={{ bucket, key: name }} />;
   if (bucket) return <BucketBrowser bucket={bucket} prefix={name} showsVersions={view === "versions"} />;
   return (

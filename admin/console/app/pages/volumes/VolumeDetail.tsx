@@ -3,6 +3,7 @@ import type { VolumeStatus } from "../../api/types";
 import { ActionButton } from "../../components/Action";
 import { Command } from "../../components/Command";
 import { DialogButton } from "../../components/Dialog";
+import { Facts } from "../../components/Facts";
 import { Loaded } from "../../components/Failure";
 import { Heading, Section } from "../../components/Heading";
 import { Table } from "../../components/Table";
@@ -50,6 +51,12 @@ export function VolumeDetail({ name }: { name: string }) {
               {t("volumes.usage", { ...volume })}{" "}
               {volume.attached_by ? t("volumes.attached", { ...volume }) : t("volumes.detached")}
             </p>
+            <Facts
+              of={[
+                [t("encryption"), volume.encryption ? <Name of={volume.encryption} /> : t("option.none")],
+                [t("redundancy"), volume.redundancy ? <Name of={volume.redundancy} /> : t("redundancy.default")],
+              ]}
+            />
             {volume.provisioning && <p>{t("volumes.provisioned")}</p>}
             {volume.provisioning?.claim && <p>{t("volumes.claim", volume.provisioning)}</p>}
             <Section title={t("volumes.attach")}>

@@ -2,14 +2,15 @@ import { useSignal } from "@preact/signals";
 import { admin } from "../../api/admin";
 import type { Volume } from "../../api/types";
 import { ChangeDialog } from "../../components/Dialog";
-import { Field, TypedConfirmation } from "../../components/Fields";
+import { Choice, Field, TypedConfirmation } from "../../components/Fields";
 import { announce } from "../../components/Toast";
 import { useQuery } from "../../state/query";
 import { navigate } from "../../state/route";
 import { GIB } from "../../text/format";
 import { VOLUME_PATTERN } from "../../text/names";
+import { redundancyOptions } from "../../text/redundancy";
 import { t } from "../../text/sentences";
-import { sh } from "../../text/shell";
+import { flags, sh } from "../../text/shell";
 
 interface SnapshotName {
   /** The volume. */
@@ -20,20 +21,45 @@ interface SnapshotName {
 export function NewVolume() {
   const name = useSignal("");
   const gib = useSignal("20");
+  const cipher = useSignal("");
+  const redundancy = useSignal("");
   async function create() {
-    await admin("POST /v1/volumes", { name: name.value, size: Number(gib.value) * GIB });
+    await admin("POST /v1/volumes", {
+      name: name.value,
+      size: Number(gib.value) * GIB,
+      cipher: cipher.value,
+      redundancy: redundancy.value,
+    });
     navigate("volumes", name.value);
   }
   return (
     <ChangeDialog
       title={t("volumes.new")}
       consequence={t("volumes.new.about")}
-      command={sh`bixi volume create ${name.value || "NAME"} --size ${Number(gib.value)}G`}
+      command={
+        sh`bixi volume create ${name.value || "NAME"} --size ${Number(gib.value)}G` +
+        flags({ encrypt: cipher.value, redundancy: redundancy.value })
+      }
       confirm={t("create")}
       run={create}
     >
       <Field label={t("name")} hint={t("name_rule")} model={name} pattern={VOLUME_PATTERN} />
       <Field label={t("size_gib")} model={gib} type="number" min={1} />
+      <Choice
+        label={t("encryption")}
+        model={cipher}
+        options={[
+          ["", t("option.none")],
+          ["aes-256-xts", "AES-256-XTS"],
+          ["sm4-xts", "SM4-XTS"],
+        ]}
+      />
+      <Choice
+        label={t("redundancy")}
+        model={redundancy}
+        options={[["", t("redundancy.default")], ...redundancyOptions()]}
+      />
+      <small>{t("volumes.fixed")}</small>
     </ChangeDialog>
   );
 }
