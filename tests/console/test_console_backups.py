@@ -11,7 +11,7 @@ from remotes import REMOTE, Store
 def test_backups_are_shown_started_and_checked(server, new_server, tab, tmp_path):
     tab.go("activity")
     tab.follow("Backups")
-    tab.shows("bixi remote add")
+    tab.shows("There is no remote yet.")
 
     far = new_server(dirs=1)
     far.start()

@@ -24,6 +24,11 @@ export function AuditLog() {
       title: t("audit.who"),
       cell: (row) => (
         <>
+          {row.person && (
+            <p>
+              <Name of={row.person} />
+            </p>
+          )}
           <Name of={row.account + row.principal.replace(/^[^/]*/, "") || "–"} />
           <small>{row.source}</small>
         </>

@@ -1,11 +1,12 @@
 import { admin } from "../../api/admin";
-import type { BackupJob, RemoteBackups } from "../../api/types";
+import type { BackupJob, RemoteBackups, StorageClass } from "../../api/types";
 import { ActionButton } from "../../components/Action";
-import { Command } from "../../components/Command";
+import { DialogButton } from "../../components/Dialog";
 import { Facts, type Fact } from "../../components/Facts";
 import { Loaded } from "../../components/Failure";
-import { Heading, Section } from "../../components/Heading";
+import { Section, Subheading } from "../../components/Heading";
 import { JobBar } from "../../components/JobBar";
+import { periodName } from "../../components/PeriodChoice";
 import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
 import { may } from "../../state/connection";
@@ -13,7 +14,8 @@ import { useAdmin } from "../../state/query";
 import { href } from "../../state/route";
 import { bytes, time } from "../../text/format";
 import { t } from "../../text/sentences";
-import { sh } from "../../text/shell";
+import { RestoreBackup, SetPlan, StopBackups } from "./backupDialogs";
+import { AddRemote, FetchColdData, RemoveRemote, SendColdData } from "./remoteDialogs";
 import { Replication } from "./Replication";
 import { Tiers } from "./Tiers";
 
@@ -31,28 +33,24 @@ export function BackupsPage() {
   const replication = useAdmin("GET /v1/replication", undefined, POLL_MS);
   return (
     <>
-      <Heading
-        title={
-          <>
-            <a href={href("activity")}>{t("page.activity")}</a>
-            <span class="crumb">{t("backups")}</span>
-          </>
-        }
-      />
+      <Subheading page="activity" title={t("backups")}>
+        {may("POST /v1/remotes") && (
+          <DialogButton label={t("remote.add")}>
+            <AddRemote />
+          </DialogButton>
+        )}
+      </Subheading>
+      <p class="soft">{t("remote.about")}</p>
       <Loaded query={query}>
         {({ remotes }) =>
           remotes.length ? (
             <>
               {remotes.map((row) => (
-                <OfRemote key={row.remote.name} {...row} />
+                <OfRemote key={row.remote.name} {...row} classes={classes.data?.classes ?? []} />
               ))}
             </>
           ) : (
-            <div class="stack">
-              <p>{t("backups.none")}</p>
-              <Command line="bixi remote add offsite https://HOST/BUCKET --access-key KEY" />
-              <Command line="bixi backup set offsite" />
-            </div>
+            <p class="empty">{t("backups.none")}</p>
           )
         }
       </Loaded>
@@ -64,7 +62,9 @@ export function BackupsPage() {
   );
 }
 
-function OfRemote(row: RemoteBackups) {
+type RemoteUses = RemoteBackups & { classes: StorageClass[] };
+
+function OfRemote(row: RemoteUses) {
   const { remote, plan, jobs } = row;
   const start = (kind: string) => () => admin("POST /v1/backups/jobs", { remote: remote.name, kind });
   const tools = (
@@ -76,6 +76,12 @@ function OfRemote(row: RemoteBackups) {
         />
       )}
       {plan && <ActionButton label={t("backups.check")} run={start("check")} />}
+      {!plan && !remote.read_only && (
+        <DialogButton look="primary" label={t("backups.begin")}>
+          <SetPlan {...row} />
+        </DialogButton>
+      )}
+      {plan && <ActionButton label={t("backups.rehearse")} run={start("rehearsal")} />}
       {plan && <ActionButton look="primary" label={t("backups.run")} run={start("backup")} />}
     </>
   );
@@ -88,21 +94,56 @@ function OfRemote(row: RemoteBackups) {
   return (
     <Section title={<Name of={remote.name} />} tools={tools}>
       <Facts of={factsOf(row)} />
-      {!plan && !remote.read_only && <Command label={t("backups.begin")} line={sh`bixi backup set ${remote.name}`} />}
-      <Command label={t("backups.restore")} line={sh`bixi backup restore ${remote.name} NAME --as NEW`} />
+      <RemoteActions {...row} />
       <Table rows={[...jobs].reverse()} rowKey={(job) => job.number} columns={columns} empty={t("backups.no_jobs")} />
     </Section>
   );
 }
 
-function factsOf(backups: RemoteBackups): Fact[] {
+function RemoteActions(row: RemoteUses) {
+  const { remote, plan, classes } = row;
+  const local = classes.filter((one) => one.name !== "STANDARD" && !one.remote).map((one) => one.name);
+  return (
+    <div class="row">
+      {plan && (
+        <DialogButton label={t("backups.change")}>
+          <SetPlan {...row} />
+        </DialogButton>
+      )}
+      <DialogButton writes label={t("backups.restore")}>
+        <RestoreBackup {...row} />
+      </DialogButton>
+      {!remote.read_only && local.length > 0 && (
+        <DialogButton label={t("cold.send")}>
+          <SendColdData remote={remote.name} classes={local} />
+        </DialogButton>
+      )}
+      <DialogButton label={plan ? t("backups.stop") : t("disk.remove")}>
+        {plan ? <StopBackups remote={remote.name} /> : <RemoveRemote {...remote} />}
+      </DialogButton>
+    </div>
+  );
+}
+
+function factsOf(backups: RemoteUses): Fact[] {
   const { remote, plan, last_complete_ms, overdue, failure, damage, last_rehearsal_ms, rehearsal_failure } = backups;
   const facts: Fact[] = [[t("backups.place"), <Name of={remote.url} />]];
   if (plan) {
     const last = last_complete_ms === null ? t("backups.never") : time(last_complete_ms);
-    const every = plan.every_ms ? t("backups.every", { every: plan.every_ms / 1000 }) : t("backups.on_request");
+    const every = periodName(plan.every_ms);
     facts.push([t("backups.schedule"), every], [t("backups.last"), overdue ? t("backups.overdue", { last }) : last]);
     facts.push([t("backups.rehearsed"), last_rehearsal_ms ? time(last_rehearsal_ms) : t("backups.never")]);
+  }
+  for (const { name } of backups.classes.filter((one) => one.remote === remote.name)) {
+    facts.push([
+      t("cold"),
+      <>
+        <Name of={name} />{" "}
+        <DialogButton look="quiet" label={t("bring_back")}>
+          <FetchColdData name={name} />
+        </DialogButton>
+      </>,
+    ]);
   }
   const problems: [string, string | null][] = [
     [t("backups.down"), remote.problem],
