@@ -234,7 +234,7 @@ def test_a_key_sees_which_settings_it_may_not_read_and_a_shared_folder_has_fewer
     tab = open_console(server)
     tab.go("objects/folder//settings")
     tab.shows("A shared folder has snapshots in place of versions.")
-    expect(tab.main.locator("h2")).to_have_text(["Lifecycle", "Policy", "Web pages (CORS)", "Notifications"])
+    expect(tab.main.locator("h2")).to_have_text(["Lifecycle", "Policy", "Web pages (CORS)", "Notifications", "Website"])
     tab.press("Sign out")
     tab.sign_in(bixi(server, "user", "create", "writer", "--policy", "writeonly"))
     tab.go("objects/folder//settings")

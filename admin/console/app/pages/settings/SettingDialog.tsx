@@ -3,6 +3,7 @@ import type { Tree } from "../../api/xml";
 import { ChangeDialog } from "../../components/Dialog";
 import { Choice, Field, Tick, TypedConfirmation } from "../../components/Fields";
 import { Name } from "../../components/Text";
+import { useQuery } from "../../state/query";
 import { hasSentence, t } from "../../text/sentences";
 import { commandOf, save, type Shown } from "./change";
 import { applies, edited, unknownParts, words, type FormField } from "./form";
@@ -12,7 +13,7 @@ import { LOCK } from "./protection";
 export function SettingDialog({ shown, before }: { shown: Shown; before?: Tree }) {
   const { setting, target } = shown;
   const item = before ?? setting.rules?.blank ?? setting.blank;
-  const values = useSignal(setting.fields.map((field) => field.get(item) || firstChoice(field)));
+  const values = useSignal(setting.fields.map((field) => field.get(item) || field.initial || firstChoice(field)));
   const change = { before, after: edited(setting, item, values.value) };
   const model = (index: number) => ({
     get value() {
@@ -36,7 +37,7 @@ export function SettingDialog({ shown, before }: { shown: Shown; before?: Tree }
             applies(setting, values.value, index) && <Input key={field.label} field={field} model={model(index)} />,
         )}
       </div>
-      {unknownParts(setting, item).length > 0 && <small>{t("settings.kept")}</small>}
+      {unknownParts(setting, change.after).length > 0 && <small>{t("settings.kept")}</small>}
       {setting === LOCK && <TypedConfirmation name={target.bucket} />}
     </ChangeDialog>
   );
@@ -52,12 +53,14 @@ function firstChoice({ isRequired, options }: FormField): string {
 
 function Input({ field, model }: { field: FormField; model: { value: string } }) {
   const label = t(field.label);
+  const suggestions = useQuery(field.label, async () => field.suggest?.()).data;
   if (!field.options) {
     return (
       <Field
         label={label}
         hint={hasSentence(`${field.label}.hint`) ? t(`${field.label}.hint`) : undefined}
         model={model}
+        suggestions={suggestions}
         required={Boolean(field.isRequired)}
         {...(field.kind === "number" && { type: "number", min: 0 })}
       />

@@ -1,3 +1,4 @@
+import type { ComponentChildren } from "preact";
 import type { ObjectName } from "../../api/s3";
 import { readSetting } from "../../api/settings";
 import type { Tree } from "../../api/xml";
@@ -9,11 +10,18 @@ import { Name } from "../../components/Text";
 import { useQuery } from "../../state/query";
 import { hasSentence, t } from "../../text/sentences";
 import { commandOf, documentOf, save, type Shown } from "./change";
-import { ruleHolder, unknownParts, words, type Setting } from "./form";
+import { rulesOf, unknownParts, words, type Setting } from "./form";
 import { optionName, SettingDialog } from "./SettingDialog";
 
+interface SectionProps {
+  target: ObjectName;
+  setting: Setting;
+  /** They are shown while the setting is present. */
+  children?: ComponentChildren;
+}
+
 /** A setting as it is stored, with the buttons that change it. */
-export function SettingSection({ target, setting }: { target: ObjectName; setting: Setting }) {
+export function SettingSection({ target, setting, children }: SectionProps) {
   const query = useQuery(setting.name, () => readSetting(target, setting.name));
   const shown = query.data && { target, setting, stored: query.data };
   const tools = shown && (
@@ -24,6 +32,7 @@ export function SettingSection({ target, setting }: { target: ObjectName; settin
   return (
     <Section title={t(setting.name)} tools={tools}>
       <Loaded query={query}>{(stored) => <Contents target={target} setting={setting} stored={stored} />}</Loaded>
+      {query.data?.text && children}
     </Section>
   );
 }
@@ -31,7 +40,7 @@ export function SettingSection({ target, setting }: { target: ObjectName; settin
 function Contents(shown: Shown) {
   const { setting, stored } = shown;
   const document = documentOf(setting, stored);
-  const items = ruleHolder(setting, document).children;
+  const items = rulesOf(setting, document);
   if (!stored.text || !items.length) return <p class="soft">{t(`${setting.name}.none`)}</p>;
   if (!setting.rules)
     return (

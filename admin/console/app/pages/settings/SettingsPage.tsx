@@ -9,7 +9,9 @@ import { NOTIFICATION } from "./notification";
 import { PolicySection } from "./PolicySection";
 import { ENCRYPTION, LOCK, VERSIONING } from "./protection";
 import { QuotaSection } from "./QuotaSection";
+import { REPLICATION } from "./replication";
 import { SettingSection } from "./SettingSection";
+import { WebsiteSection } from "./WebsiteSection";
 
 /** Each setting is read by itself, so a key sees those that it may read. */
 export function SettingsPage({ bucket }: { bucket: string }) {
@@ -29,6 +31,8 @@ export function SettingsPage({ bucket }: { bucket: string }) {
       {section(LIFECYCLE)}
       <PolicySection bucket={bucket} />
       {[CORS, NOTIFICATION].map(section)}
+      {!isTree && section(REPLICATION)}
+      <WebsiteSection bucket={bucket} />
     </>
   );
 }

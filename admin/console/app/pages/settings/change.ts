@@ -5,7 +5,7 @@ import type { ObjectName } from "../../api/s3";
 import { readSetting, writeSetting, type StoredSetting } from "../../api/settings";
 import { fromXml, toXml, type Tree } from "../../api/xml";
 import { awsS3, toAwsShape } from "../../text/aws";
-import { ruleHolder, type Setting } from "./form";
+import { ruleHolder, rulesOf, type Setting } from "./form";
 
 /** A setting as the page read it. */
 export interface Shown {
@@ -51,6 +51,8 @@ function changed(setting: Setting, stored: StoredSetting, { before, after }: Cha
 }
 
 /** S3 refuses an empty document for a setting that can be deleted. */
-function isRemoved({ command: [, , remove], blank }: Setting, document: Tree): boolean {
-  return Boolean(remove) && toXml(document) === toXml(blank);
+function isRemoved(setting: Setting, document: Tree): boolean {
+  const [, , remove] = setting.command;
+  const isEmpty = setting.rules ? !rulesOf(setting, document).length : toXml(document) === toXml(setting.blank);
+  return Boolean(remove) && isEmpty;
 }

@@ -17,6 +17,10 @@ export interface FormField extends Place {
   kind?: "number" | "words";
   /** The values to choose from. A sentence `option.VALUE` names one; else it is shown as it is. */
   options?: string[];
+  /** Loads the names to offer. Others can still be typed. */
+  suggest?(): Promise<string[] | undefined>;
+  /** What the form begins with if the document has no value. */
+  initial?: string;
   isRequired?: boolean;
   /** It applies only while the last field with options before it has such a value. */
   after?: RegExp;
@@ -82,6 +86,11 @@ export function unknownParts({ fields, blank, rules }: Setting, item: Tree) {
   fields.toReversed().forEach((field) => field.set(rest, ""));
   const implied = leaves(rules?.blank ?? blank).map(String);
   return leaves(rest).filter((leaf) => !implied.includes(String(leaf)));
+}
+
+/** The rules of a document. That of replication has a `Role` beside them. */
+export function rulesOf(setting: Setting, document: Tree): Tree[] {
+  return ruleHolder(setting, document).children.filter(({ name }) => name !== "Role");
 }
 
 /** The element whose children are the rules. */

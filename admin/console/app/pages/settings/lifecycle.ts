@@ -6,7 +6,7 @@ import { at, type Place, type Setting } from "./form";
 const CLASSES = "REDUCED_REDUNDANCY STANDARD_IA INTELLIGENT_TIERING ONEZONE_IA GLACIER_IR GLACIER DEEP_ARCHIVE";
 
 /** A prefix stands in the rule, in its filter, or with other terms in the filter's `And`. */
-const PREFIX: Place = {
+export const PREFIX: Place = {
   get: (rule) => textAt(rule, "Filter/And/Prefix") || textAt(rule, "Filter/Prefix") || textAt(rule, "Prefix"),
   set(rule, prefix) {
     const terms = find(rule, "Filter/And")[0] ?? find(rule, "Filter")[0] ?? tree("Filter");

@@ -1,6 +1,9 @@
 // Which events of a bucket go to which of the operator's targets.
 
+import { admin } from "../../api/admin";
+import type { Target } from "../../api/types";
 import { find, replace, textAt, tree, type Tree } from "../../api/xml";
+import { may } from "../../state/connection";
 import { at, wordsAt, type Place, type Setting } from "./form";
 
 const EVENTS = ["ObjectCreated", "ObjectRemoved", "ObjectTagging", "LifecycleExpiration"].map((kind) => `s3:${kind}:*`);
@@ -39,9 +42,14 @@ export const NOTIFICATION: Setting = {
   rules: { blank: tree("QueueConfiguration", [tree("Event", "s3:ObjectCreated:*")]) },
   fields: [
     { label: "name", ...at("Id"), isRequired: true },
-    { label: "notification.target", ...TARGET, isRequired: true },
+    { label: "notification.target", ...TARGET, suggest: targetNames, isRequired: true },
     { label: "notification.events", ...wordsAt("Event"), options: EVENTS, isRequired: true },
     { label: "rule.prefix", ...filter("prefix") },
     { label: "rule.suffix", ...filter("suffix") },
   ],
 };
+
+async function targetNames() {
+  if (!may("GET /v1/event-targets")) return undefined;
+  return (await admin<{ targets: Target[] }>("GET /v1/event-targets")).targets.map(({ name }) => name);
+}
