@@ -53,6 +53,13 @@ export async function request(method: string, path: string, options: RequestOpti
   throw error;
 }
 
+/** Sends a request that needs no session, so that its refusal does not end one. */
+export async function anonymousRequest(method: string, path: string, options: RequestOptions): Promise<Reply> {
+  const reply = await exchange(method, path, options);
+  if (reply.status < 300) return reply;
+  throw errorOf(reply);
+}
+
 export function parseXml(text: string): Document {
   return new DOMParser().parseFromString(text, "application/xml");
 }
@@ -66,8 +73,10 @@ async function exchange(method: string, path: string, options: RequestOptions): 
   try {
     const signal = options.signal ?? (method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : undefined);
     const response = await fetch(path, { ...options, method, signal });
-    if ([502, 504].includes(response.status)) throw new Error("a proxy cannot reach the server");
     const body = await response.arrayBuffer();
+    if ([502, 504].includes(response.status) && !new TextDecoder().decode(body).includes("IDPCommunicationError")) {
+      throw new Error("a proxy cannot reach the server");
+    }
     silentSince.value = undefined;
     return {
       status: response.status,

@@ -3,7 +3,7 @@
 import { isSigningOut, session, sessionEnd } from "../state/connection";
 import { admin } from "./admin";
 import { ApiError, request, TOKEN } from "./http";
-import { signPost } from "./signature";
+import { signPost, type Credentials } from "./signature";
 import type { Session } from "./types";
 
 const PATH = "/console/session";
@@ -14,11 +14,11 @@ addEventListener("storage", ({ key, newValue }) => {
   else sessionEnd.value = "SignedOut";
 });
 
-export async function signIn(accessKey: string, secretKey: string) {
-  if (!/^[!-~]+$/.test(accessKey)) throw new ApiError("InvalidAccessKeyId");
+export async function signIn(credentials: Credentials) {
+  if (!/^[!-~]+$/.test(credentials.access_key)) throw new ApiError("InvalidAccessKeyId");
   // The server's clock dates the signature, in case the browser's is wrong.
   const now = new Date((await request("GET", "/health/live")).headers.get("date") ?? Date.now());
-  const { text } = await request("POST", PATH, { headers: signPost(PATH, accessKey, secretKey, now) });
+  const { text } = await request("POST", PATH, { headers: signPost(PATH, credentials, now) });
   const { token, ...begun } = JSON.parse(text) as Session & { token: string };
   localStorage.setItem(TOKEN, token);
   adopt(begun);
@@ -43,7 +43,12 @@ export async function signOut() {
 
 function adopt(current: Session) {
   // Another user must not find the previous one's pages and uploads.
-  if (session.value && session.value.access_key !== current.access_key) return location.reload();
+  if (session.value && userOf(session.value) !== userOf(current)) return location.reload();
   session.value = current;
   sessionEnd.value = undefined;
+}
+
+/** A person gets a new access key at each sign-in. */
+function userOf({ person, account, access_key }: Session): string {
+  return JSON.stringify(person ? [account, person] : access_key);
 }

@@ -7,11 +7,23 @@ import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils";
 
 const ALGORITHM = "AWS4-HMAC-SHA256";
 
+export interface Credentials {
+  access_key: string;
+  secret_key: string;
+  /** Only a temporary key has one. */
+  session_token?: string;
+}
+
 /** The headers that sign a POST without a body. */
-export function signPost(path: string, accessKey: string, secretKey: string, now: Date): Record<string, string> {
+export function signPost(path: string, credentials: Credentials, now: Date): Record<string, string> {
+  const { access_key: accessKey, secret_key: secretKey, session_token: token } = credentials;
   const time = now.toISOString().replace(/[-:]|\.\d+/g, "");
   const bodyHash = bytesToHex(sha256(""));
-  const headers = { "x-amz-content-sha256": bodyHash, "x-amz-date": time };
+  const headers = {
+    "x-amz-content-sha256": bodyHash,
+    "x-amz-date": time,
+    ...(token && { "x-amz-security-token": token }),
+  };
   const signed = Object.entries({ host: location.host, ...headers });
   const names = signed.map(([name]) => name).join(";");
   const canonical = ["POST", path, "", ...signed.map((pair) => pair.join(":")), "", names, bodyHash].join("\n");

@@ -17,6 +17,7 @@ import { AccountsPage } from "./AccountsPage";
 import { ChangeRights, DeleteKey, DeleteUser, NewKeyDialog } from "./dialogs";
 import { IdentityList } from "./IdentityList";
 import { IdentityPage } from "./IdentityPage";
+import { SignInGroups } from "./SignInGroups";
 
 export function AccessPage({ path: [kind, name] }: { path: string[] }) {
   if (kind === "accounts") return <AccountsPage />;
@@ -64,6 +65,7 @@ function AllAccess() {
             </p>
             <IdentityList kind="Group" />
             <IdentityList kind="Role" />
+            {may("GET /v1/sign-in/groups") && <SignInGroups />}
             {buckets?.[0] && (
               <AccessCheck
                 keys={keys.map((row) => [row.access_key, `${holderName(row)} (…${row.access_key.slice(-4)})`])}
