@@ -35,6 +35,14 @@ export default defineConfig({
   build: {
     target: "es2022",
     modulePreload: false,
-    rollupOptions: { output: { entryFileNames: "app.js", assetFileNames: "app[extname]" } },
+    rollupOptions: {
+      output: {
+        // A tab that stays open through an upgrade loads the new more.js, whose imports must keep their meaning.
+        minifyInternalExports: false,
+        entryFileNames: "app.js",
+        chunkFileNames: "[name].js",
+        assetFileNames: "app[extname]",
+      },
+    },
   },
 });

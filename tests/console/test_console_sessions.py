@@ -30,6 +30,7 @@ def test_all_files_are_served_under_the_policy_and_those_of_one_language_compres
         assert answer.status == 200 and "default-src 'none'; script-src 'self'" in policy and "unsafe" not in policy
         assert session.send("GET", path, headers={"if-none-match": answer.headers["etag"]}).status == 304
         sizes[path] = len(gzip.compress(answer.body))
+    assert sizes.pop("/console/more.js") <= 20_000, "it is loaded on demand, and has a budget of its own"
     assert 0 < sum(sizes.values()) - min(size for path, size in sizes.items() if "sentences" in path) <= 80_000
 
 

@@ -61,6 +61,14 @@ def test_a_user_sees_only_allowed_pages_and_is_told_when_a_right_or_the_key_goes
     tab.shows("Your access key was deleted or disabled.")
 
 
+def test_a_page_whose_script_does_not_arrive_says_so_and_can_be_tried_again(tab):
+    tab.page.route("**/more.js", lambda route: route.abort(), times=1)
+    tab.follow("Access")
+    tab.shows("This could not be loaded.")
+    tab.press("Try again")
+    expect(tab.button("New key")).to_be_visible()
+
+
 def test_the_questions_stand_before_the_answers_arrive(tab):
     tab.page.route("**/v1/overview", lambda route: None)
     tab.page.reload()
@@ -141,6 +149,7 @@ def test_the_what_if_answer_is_what_happens_when_the_machine_stops(file_system, 
     assert s3.get_object(Bucket="data", Key="key")["Body"].read() == body
     tab.go()
     tab.shows("keep alder and birch running")
+    tab.shows("3 machines, 3 disks")
     tab.check_appearance()
     tab.follow("birch")
     tab.shows("If birch stops now, nothing can be read or written")

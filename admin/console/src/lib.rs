@@ -7,6 +7,7 @@
 pub static FILES: &[(&str, &str, &[u8])] = &[
     ("/", "text/html; charset=utf-8", include_bytes!("../dist/index.html")),
     ("/console/app.js", "text/javascript; charset=utf-8", include_bytes!("../dist/app.js")),
+    ("/console/more.js", "text/javascript; charset=utf-8", include_bytes!("../dist/more.js")),
     ("/console/app.css", "text/css; charset=utf-8", include_bytes!("../dist/app.css")),
     ("/console/icon.svg", "image/svg+xml", include_bytes!("../dist/icon.svg")),
     ("/console/licenses.txt", "text/plain; charset=utf-8", include_bytes!("../dist/licenses.txt")),

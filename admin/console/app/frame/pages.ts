@@ -1,16 +1,14 @@
 // The pages, in the order of the menu.
 
 import type { ComponentType } from "preact";
-import { AccessPage } from "../pages/access/AccessPage";
-import { ActivityPage } from "../pages/activity/ActivityPage";
 import { FilesPage } from "../pages/files/FilesPage";
 import { MachinesPage } from "../pages/machines/MachinesPage";
 import { ObjectsPage } from "../pages/objects/ObjectsPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
-import { UsagePage } from "../pages/usage/UsagePage";
 import { VolumesPage } from "../pages/volumes/VolumesPage";
 import { may } from "../state/connection";
 import { route } from "../state/route";
+import { onDemand } from "./onDemand";
 
 export interface Page {
   name: string;
@@ -25,9 +23,13 @@ export const PAGES: Page[] = [
   { name: "volumes", View: VolumesPage, isAllowed: () => may("GET /v1/volumes") },
   { name: "files", View: FilesPage, isAllowed: () => may("GET /v1/trees") },
   { name: "machines", View: MachinesPage, isAllowed: () => may("GET /v1/machines") },
-  { name: "access", View: AccessPage, isAllowed: () => may("GET /v1/access") },
-  { name: "activity", View: ActivityPage, isAllowed: () => may("POST /v1/events") || may("POST /v1/audit") },
-  { name: "usage", View: UsagePage, isAllowed: () => may("POST /v1/usage/report") },
+  { name: "access", View: onDemand("AccessPage"), isAllowed: () => may("GET /v1/access") },
+  {
+    name: "activity",
+    View: onDemand("ActivityPage"),
+    isAllowed: () => may("POST /v1/events") || may("POST /v1/audit"),
+  },
+  { name: "usage", View: onDemand("UsagePage"), isAllowed: () => may("POST /v1/usage/report") },
 ];
 
 export function currentPage(): Page | undefined {
