@@ -182,13 +182,19 @@ async fn start_gateways(
     let admin = listeners.admin.local_addr();
     let certificate = listeners.certificate;
     config.tls = certificate.s3.clone();
-    let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
+    let scheme = if config.tls.is_some() { "https" } else { "http" };
+    let url = format!("{scheme}://{s3}");
+    config.website_url = listeners.website.as_ref().map(|listener| {
+        let domain = config.website_domains.last().map(|domain| format!(".{domain}")).unwrap_or_default();
+        format!("{scheme}://{{bucket}}{domain}:{}", listener.local_addr().rsplit(':').next().unwrap_or_default())
+    });
     let region = config.region.clone();
     let limits = gateways::connections(&mut config, admin_server::listener::CONNECTIONS_MAX);
     let stop = Stop::default();
     audit_log::start(platform, &config.audit).map_err(NodeError::new)?;
-    let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
-    notify.spawn(meta, &gateway.config);
+    let gateway =
+        gateways::spawn_s3(platform, listeners.s3, listeners.website, &objects, &others, config, &stop).await?;
+    gateways::event_delivery::spawn(&gateway, notify);
     let mut registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
     registries.trail = gateway.config.audit.trail.clone();
     if let Some(service) = &storage.node_service {

@@ -165,8 +165,7 @@ class Nodes:
         self.clock.set_ahead(0)
 
     @contextlib.contextmanager
-    def lagging_replica(self):
+    def silent_machine(self):
         with frozen(self.cedar):
-            self.admin.finding("machine_down", machine="cedar")
             self.admin("keys", {"user": "missed"}, status=201)
-            yield self.admin.finding("replica_lagging", machine="cedar")
+            yield self.admin.finding("machine_down", machine="cedar")

@@ -17,6 +17,7 @@ SOURCES = [
     "src/config/keys.rs",
     "admin/cli/src/output/log.rs",
     "s3-gateway/src/config.rs",
+    "s3-gateway/src/sign_in_config.rs",
     "lib/policy/src/acl.rs",
     "lib/telemetry/src/audit/config.rs",
 ]

@@ -255,6 +255,15 @@ groups:
           summary: Objects cannot be moved to or from a remote.
           runbook: docs/runbooks/tiering-stuck.md
 
+      - alert: BixiEventTargetDown
+        expr: max without (instance, level) (bixi_finding{code="event_target_down"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A target for events is down.
+          runbook: docs/runbooks/event-target-down.md
+
       - alert: BixiWorkerFailing
         expr: max without (instance, level) (bixi_finding{code="worker_failing"}) > 0
         for: 5m

@@ -16,6 +16,8 @@ pub mod nfs;
 
 mod nvme;
 
+mod outside_servers;
+
 mod policies;
 
 pub mod records;
@@ -65,6 +67,8 @@ pub fn all() -> Vec<FuzzTarget> {
         target("csi", "requests of orchestrators", csi_calls::requests),
         target("nfs", "calls of NFS and MOUNT, and file handles", nfs::calls),
         target("nfs4", "COMPOUND calls of NFS version 4, and the attributes in them", nfs::compounds),
+        target("ldap", "responses of directories, filters and distinguished names", outside_servers::directories),
+        target("brokers", "responses of Kafka, and the URLs of brokers", outside_servers::brokers),
         target("journal", "records of volumes", volumes::journal),
         target("volume-index", "roots and pages of volumes' indexes", volumes::index),
         target("image", "qcow2 images written, made up, damaged", images::image),

@@ -12,9 +12,11 @@ use crate::accounts::peer::Peer;
 use crate::accounts::sender::Identity;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};
+use crate::protocol::headers::{RENAME_SOURCE, WRITE_OFFSET};
 use crate::protocol::target::RequestTarget;
 
-const IAM_PARAMETERS: [&str; 13] = [
+const IAM_PARAMETERS: [&str; 14] = [
+    "LDAPUsername",
     "UserName",
     "GroupName",
     "RoleName",
@@ -51,17 +53,18 @@ pub fn note_sender(note: &AuditNote, identity: &Identity) {
             record.account.clone_from(&identity.user);
             record.access_key.clone_from(&identity.access_key);
             record.principal = identity.caller.arn();
+            record.person = identity.person().unwrap_or_default().to_owned();
         }
     });
 }
 
-/// Records the bucket, object and version of an S3 request, and the source of a copy.
+/// Records the bucket, object and version of an S3 request, the source of a copy or a rename, and the offset of an append.
 pub fn note_target(note: &AuditNote, parts: &Parts, target: &RequestTarget) {
     if !note.is_kept() {
         return;
     }
     note.resource(target.resource().trim_start_matches('/'));
-    for name in ["versionId", "x-amz-copy-source"] {
+    for name in ["versionId", "x-amz-copy-source", RENAME_SOURCE, WRITE_OFFSET] {
         let header = parts.headers.get(name).filter(|_| name.starts_with("x-amz-"));
         if let Some(value) = header.and_then(|value| value.to_str().ok()).or(target.query.get(name)) {
             note.detail(name, value);

@@ -15,6 +15,8 @@ use serde::Deserialize;
 use telemetry::audit::config::AuditConfig;
 use telemetry::trace::span::TraceSink;
 
+use crate::sign_in_config::SignInConfig;
+
 #[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
@@ -23,6 +25,12 @@ pub struct Config {
     /// Domains under which `BUCKET.DOMAIN` is a bucket (without port). Default: `localhost`, and
     /// path style always works.
     pub domains: Vec<String>,
+    /// Domains under which `BUCKET.DOMAIN` is the website of a bucket, on the port for websites. Default: `localhost`, and a
+    /// bucket that is named as its host always works.
+    pub website_domains: Vec<String>,
+    /// The address of a website, with `{bucket}` in place of its name, if their port is open.
+    #[serde(skip)]
+    pub website_url: Option<String>,
     /// Whose behaviour clients get where AWS and MinIO differ. `minio` also turns on `ignore_acls`, `accept_any_region`
     /// and `assume_role_ignores_arn`, and makes an empty `cors_allow_origins` mean every origin. Default `aws`.
     pub compatibility: Dialect,
@@ -86,6 +94,9 @@ pub struct Config {
     /// The audit log and the administrator roles, from the section `[audit]`.
     #[serde(skip)]
     pub audit: AuditConfig,
+    /// The section `[sign_in]`.
+    #[serde(skip)]
+    pub sign_in: SignInConfig,
     /// Certificate and key; plain HTTP without.
     #[serde(skip)]
     pub tls: Option<ServerTls>,
@@ -109,14 +120,22 @@ impl From<Cipher> for GcmSuite {
     }
 }
 
-/// A webhook or a file that receives events.
+/// A webhook, a broker or a file that receives events.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NotifyTarget {
     /// The URL to which each event is posted.
     pub webhook: Option<String>,
-    /// The bearer token that the webhook expects.
+    /// The URL of a NATS, AMQP or Kafka broker to which each event is published.
+    pub broker: Option<String>,
+    /// The user at the broker.
+    pub user: Option<String>,
+    /// That user's password.
+    pub password: Option<String>,
+    /// The bearer token that the webhook expects, or the token of NATS.
     pub token: Option<String>,
+    /// The certificate authorities of the webhook or broker, in PEM. Default: those of this machine.
+    pub ca_file: Option<PathBuf>,
     /// The file to which each event is appended as a line.
     pub file: Option<PathBuf>,
     /// Whose messages the receiver expects. Default: as `compatibility` in `[s3]`.
@@ -137,6 +156,8 @@ impl Default for Config {
         Config {
             region: "us-east-1".to_owned(),
             domains: vec!["localhost".to_owned()],
+            website_domains: vec!["localhost".to_owned()],
+            website_url: None,
             compatibility: Dialect::Aws,
             signature_v2: true,
             session_max_s: 604_800,
@@ -165,6 +186,7 @@ impl Default for Config {
             notify: BTreeMap::new(),
             access_log_period_s: 10,
             audit: AuditConfig::default(),
+            sign_in: SignInConfig::default(),
             tls: None,
         }
     }
@@ -174,6 +196,11 @@ impl Config {
     /// The client for URLs that users choose.
     pub fn egress(&self, platform: &Platform) -> Egress {
         Egress::new(platform, self.outbound_allow.clone(), self.outbound_tls.clone())
+    }
+
+    /// The client for the providers through which people sign in.
+    pub fn sign_in_egress(&self, platform: &Platform) -> Egress {
+        Egress::of_operator(platform, self.sign_in.tls.clone().or_else(|| self.outbound_tls.clone()))
     }
 
     /// Turns on the single settings that `compatibility` includes.
@@ -200,7 +227,7 @@ impl Config {
 
     /// Writes domains as hosts are compared: in lower case, without a port and without the dot that ends a full name.
     pub fn normalise_domains(&mut self) {
-        for domain in &mut self.domains {
+        for domain in self.domains.iter_mut().chain(&mut self.website_domains) {
             let name = domain.trim().trim_start_matches("*.").trim_matches('.').to_ascii_lowercase();
             let bare = name.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
             *domain = bare.map_or(name.as_str(), |(host, _)| host).trim_end_matches('.').to_owned();

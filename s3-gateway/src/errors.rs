@@ -71,6 +71,12 @@ codes! {
     RestoreAlreadyInProgress 409 "Object restore is already in progress";
     InvalidPartOrder 400 "The list of parts was not in ascending order. Parts must be ordered by part number.";
     InvalidPolicyDocument 400 "The content of the form does not meet the conditions specified in the policy document.";
+    InvalidWriteOffset 400 "The offset of the append is not the size of the object.";
+    TooManyParts 400 "The object has 10000 parts. Copy it onto itself to join them, and then append again.";
+    EncryptionTypeMismatch 400 "The object is encrypted in another way than the request asks for.";
+    IdempotencyParameterMismatch 400 "This client token was used for a request with other parameters.";
+    ConditionalRequestConflict 409 "Another request has changed the object meanwhile; try again.";
+    InvalidRedirectLocation 400 "A website redirect begins with /, http:// or https://, and has at most 2048 bytes.";
     InvalidRange 416 "The requested range is not satisfiable";
     InvalidRequest 400 "Invalid Request";
     InvalidRetentionPeriod 400 "The retention period must be a positive number of at most 100 years.";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use client::kms::KeyService;
 use client::object::Objects;
 use client::tenants::tenant::Tenant;
+use crypto::keys::{make_access_key, make_secret_key};
 use http::HeaderValue;
 use platform::Platform;
 use platform::connection_limiter::ConnectionLimiter;
@@ -13,6 +14,7 @@ use platform::fair_budget::{FairBudget, Holder, Portion};
 use platform::shared::Shared;
 use platform::stop::Stop;
 use s3_client::dates;
+use tokio::sync::Semaphore;
 use types::ids::RequestId;
 
 use crate::access_log::buffer::LogBuffer;
@@ -31,6 +33,7 @@ const BODY_IN_MAX: u64 = 8 << 20;
 const BODY_OUT_MAX: u64 = 6 << 20;
 /// The memory budget for all bodies, unless one is configured.
 const BUDGET_DEFAULT: u64 = 256 << 20;
+const PROVIDER_CALLS_MAX: usize = 16;
 
 /// The gateway of one reactor. [`Gateway::for_other_reactor`] names what the gateways of a process share.
 pub struct Gateway {
@@ -43,6 +46,10 @@ pub struct Gateway {
     /// Accounts, keys and sessions.
     pub directory: Directory,
     pub issuers: Issuers,
+    /// The operator's own provider, which may lie where those of accounts may not.
+    pub sign_in_issuers: Issuers,
+    /// Bounds the requests of sign-ins to their providers.
+    pub provider_calls: Semaphore,
     /// Held while an account is changed, so that this gateway's requests do not make each other retry.
     pub iam_changes: Arc<tokio::sync::Mutex<()>>,
     /// Batches MD5 across the bodies in flight.
@@ -70,6 +77,8 @@ impl Gateway {
             platform: platform.clone(),
             directory: Directory::new(&objects, platform.clock()),
             issuers: Issuers::new(config.egress(platform), platform.clock()),
+            sign_in_issuers: Issuers::new(config.sign_in_egress(platform), platform.clock()),
+            provider_calls: Semaphore::new(PROVIDER_CALLS_MAX),
             iam_changes: Arc::default(),
             key_service: Box::new(objects.kms()),
             objects,
@@ -128,6 +137,19 @@ impl Gateway {
         self.request_count.set(count.wrapping_add(1));
         // An odd multiplier walks through all 64-bit values before one comes again.
         RequestId(self.request_prefix.wrapping_add(count.wrapping_mul(0x9E37_79B9_7F4A_7C15)))
+    }
+
+    /// A new unique id or access key id.
+    pub fn new_id(&self, prefix: &str) -> String {
+        let mut random = [0; 15];
+        self.platform.random().fill(&mut random);
+        format!("{prefix}{}", &make_access_key(&random)[prefix.len()..])
+    }
+
+    pub fn new_secret(&self) -> String {
+        let mut random = [0; 30];
+        self.platform.random().fill(&mut random);
+        make_secret_key(&random)
     }
 
     /// The `Date` header of now, formatted once a second.

@@ -7,6 +7,7 @@
 //! migration       copies a bucket from another store, and reads through to it meanwhile
 //! operations      the handlers: bucket, object, multipart, settings
 //! iam             the IAM and STS APIs
+//! sign_in         OpenID Connect and LDAP, for people
 //! authorization   what each operation requires, and whether the sender has it
 //! gateway.rs      what all requests share, with access_log and metrics.rs
 //! authentication  signatures
@@ -28,7 +29,9 @@ pub mod migration;
 pub mod operations;
 
 pub mod authorization;
+pub mod event_targets;
 pub mod iam;
+pub mod sign_in;
 
 pub mod access_log;
 pub mod gateway;
@@ -44,3 +47,4 @@ pub mod body;
 pub mod config;
 pub mod errors;
 pub mod protocol;
+pub mod sign_in_config;

@@ -76,7 +76,9 @@ impl Form {
             ("admin_addr", _) if !listens => Form::AdminApi,
             ("join", _) => Form::AdminApi,
             ("s3_url", _) => Form::S3Url,
-            ("admin_addr" | "s3_addr" | "nbd_addr" | "nbd" | "metrics_addr", _) => Form::AddressOrSocket,
+            ("admin_addr" | "s3_addr" | "website_addr" | "nbd_addr" | "nbd" | "metrics_addr", _) => {
+                Form::AddressOrSocket
+            }
             (
                 "internal_addr" | "nvme_public_addr" | "nfs_public_addr" | "site_public_addr" | "contact" | "peers",
                 _,

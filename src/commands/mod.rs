@@ -18,6 +18,7 @@ mod config;
 mod debug;
 mod disk;
 mod doctor;
+mod event_target;
 mod export;
 mod fs;
 mod fsck;
@@ -28,6 +29,7 @@ mod meta;
 mod object;
 mod remote;
 mod replication;
+mod sign_in;
 mod site;
 mod status;
 mod task;
@@ -60,6 +62,7 @@ use self::debug::DebugCommand;
 use self::disk::flags::{DiskCommand, NodeArgs};
 use self::disk::safety::SafeArgs;
 use self::doctor::flags::DoctorArgs;
+use self::event_target::EventTargetCommand;
 use self::export::ExportCommand;
 use self::fs::flags::FsCommand;
 use self::fs::mount::MountArgs;
@@ -71,6 +74,8 @@ use self::kms::KmsCommand;
 use self::meta::flags::MetaCommand;
 use self::object::flags::ObjectCommand;
 use self::remote::RemoteCommand;
+use self::sign_in::SignInCommand;
+use self::sign_in::login::{self, LoginArgs};
 use self::site::flags::SiteCommand;
 use self::status::StatusArgs;
 use self::status::top::TopArgs;
@@ -148,6 +153,14 @@ pub enum Command {
     /// Manage the named keys that encrypt objects (SSE-KMS)
     #[command(subcommand)]
     Kms(KmsCommand),
+    /// Sign in by OpenID Connect or LDAP, and keep the temporary credentials for other commands
+    Login(LoginArgs),
+    /// Decide which groups of OpenID Connect or LDAP can sign in, and with which role
+    #[command(subcommand)]
+    SignIn(SignInCommand),
+    /// Manage the webhooks and brokers to which buckets can send events
+    #[command(subcommand)]
+    EventTarget(EventTargetCommand),
     /// List, add, drain, replace and remove disks
     #[command(subcommand)]
     Disk(DiskCommand),
@@ -287,6 +300,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
         Command::User(command) => with_platform(|platform| iam::user::run(platform, command)),
         Command::Policy(command) => with_platform(|platform| iam::policy::run(platform, command)),
+        Command::Login(args) => with_platform(|platform| login::run(platform, args)),
+        Command::SignIn(command) => with_platform(|platform| sign_in::run(platform, command)),
+        Command::EventTarget(command) => with_platform(|platform| event_target::run(platform, command)),
         Command::Kms(command) => with_platform(|platform| kms::run(platform, command)),
         Command::Key(command) => with_platform(|platform| iam::key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use cli::output::log::LogFormat;
+use s3_gateway::sign_in_config::SignInConfig;
 use serde::{Deserialize, Deserializer};
 use telemetry::audit::config::AuditConfig;
 
@@ -19,6 +20,8 @@ pub struct FileConfig {
     pub s3: s3_gateway::config::Config,
     /// The audit log and the administrator roles.
     pub audit: AuditConfig,
+    /// The providers through which people sign in.
+    pub sign_in: SignInConfig,
 }
 
 /// `[server]`: flags and environment win over it.

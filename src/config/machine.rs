@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use cli::failure::Failure;
 use node::directories::bootstrap::check_first_redundancy;
 use platform::text_file;
-use platform::tls::ServerTls;
+use platform::tls::{ClientTls, ServerTls};
 
 use super::keys::{ADMIN_ADDR, Fault, FileConfig, S3_ADDR, ServerSection};
 
-pub fn faults(FileConfig { server, s3, audit }: &FileConfig) -> Vec<Fault> {
+pub fn faults(FileConfig { server, s3, audit, sign_in }: &FileConfig) -> Vec<Fault> {
     let mut faults = of_dirs(server);
     faults.extend(of_addresses(server));
     faults.extend(of_certificate(server));
@@ -23,14 +23,26 @@ pub fn faults(FileConfig { server, s3, audit }: &FileConfig) -> Vec<Fault> {
         faults.push(Fault::new(&["audit", "roles"], "they need an audit log; set dir in [audit]"));
     }
     let flags = std::env::var("BIXI_NOTIFY").unwrap_or_default();
+    let of_authorities =
+        |place: &[&str], file: &Option<PathBuf>| Some(Fault::new(place, read_authorities(file.as_ref()?).err()?));
+    faults.extend(of_authorities(&["sign_in", "ca_file"], &sign_in.ca_file));
     for (name, target) in &s3.notify {
+        faults.extend(of_authorities(&["s3", "notify", name, "ca_file"], &target.ca_file));
         if let Some(file) = &target.file {
             faults.extend(appendable(file).err().map(|why| Fault::new(&["s3", "notify", name, "file"], why)));
-        } else if target.webhook.is_none() && !flags.split(',').any(|flag| flag.starts_with(&format!("{name}="))) {
-            faults.push(Fault::new(&["s3", "notify", name], "it needs either a webhook or a file"));
+        } else if target.webhook.is_none()
+            && target.broker.is_none()
+            && !flags.split(',').any(|flag| flag.starts_with(&format!("{name}=")))
+        {
+            faults.push(Fault::new(&["s3", "notify", name], "it needs either a webhook or a file, or a broker"));
         }
     }
     faults
+}
+
+pub fn read_authorities(file: &Path) -> Result<ClientTls, String> {
+    let pem = text_file::read_pem(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    ClientTls::with_roots_pem(&pem).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 fn of_dirs(server: &ServerSection) -> Vec<Fault> {

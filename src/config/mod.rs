@@ -10,7 +10,8 @@
 
 mod document;
 pub mod keys;
-mod machine;
+pub mod machine;
+mod sign_in;
 pub mod values;
 
 use std::path::{Path, PathBuf};
@@ -62,6 +63,7 @@ fn load_and_check(
     let (mut config, mut document) = Document::parse::<FileConfig>(&text);
     let mut faults = expand_paths(&mut config);
     faults.extend(values::faults(&config));
+    faults.extend(sign_in::faults(&config.sign_in));
     faults.extend(more_faults(&config));
     let shown = |line: usize, text: &str| format!("{}:{line}: {}", path.display(), printable(text));
     let mut warnings = Vec::new();
@@ -76,7 +78,7 @@ fn load_and_check(
     if message.is_empty() { Ok(Loaded { config, warnings }) } else { Err(Failure::failed(message)) }
 }
 
-fn expand_paths(FileConfig { server, s3, audit }: &mut FileConfig) -> Vec<Fault> {
+fn expand_paths(FileConfig { server, s3, audit, sign_in }: &mut FileConfig) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut expand = |place: &[&str], path: Option<&mut PathBuf>| match path {
         Some(path) if path.as_os_str().is_empty() => faults.push(Fault::new(place, "the path is empty")),
@@ -92,7 +94,9 @@ fn expand_paths(FileConfig { server, s3, audit }: &mut FileConfig) -> Vec<Fault>
     expand(&["server", "tls_cert"], server.tls_cert.as_mut());
     expand(&["server", "tls_key"], server.tls_key.as_mut());
     expand(&["audit", "dir"], audit.dir.as_mut());
+    expand(&["sign_in", "ca_file"], sign_in.ca_file.as_mut());
     for (name, target) in &mut s3.notify {
+        expand(&["s3", "notify", name, "ca_file"], target.ca_file.as_mut());
         expand(&["s3", "notify", name, "file"], target.file.as_mut());
     }
     faults.into_iter().map(|fault| fault.with(Severity::FatalIfUsed)).collect()

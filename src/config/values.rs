@@ -2,10 +2,13 @@
 
 use std::ops::RangeInclusive;
 
+use brokers::settings::BrokerSettings;
 use cli::input::addresses::{host_and_port, is_authority, is_host, is_host_name};
+use node::gateways::event_sink::login_of;
 use policy::network::Network;
 use s3_client::egress::Url;
 use s3_gateway::config::{Config, NotifyTarget};
+use s3_gateway::event_targets::check_name;
 use telemetry::trace::export::traces_url;
 use types::names::BucketName;
 use types::redundancy::Redundancy;
@@ -53,6 +56,7 @@ fn of_s3(s3: &Config) -> Vec<Fault> {
         check("memory_budget_bytes", severity, at_least(bytes, MEMORY_BUDGET_MIN_BYTES));
     }
     faults.extend(of_list(["s3", "domains"], Fatal, &s3.domains, domain));
+    faults.extend(of_list(["s3", "website_domains"], Fatal, &s3.website_domains, domain));
     faults.extend(of_list(["s3", "outbound_allow"], Fatal, &s3.outbound_allow, outbound_host));
     faults.extend(of_list(["s3", "cors_allow_origins"], Fatal, &s3.cors_allow_origins, cors_origin));
     faults.extend(s3.notify.iter().flat_map(|(name, target)| of_target(name, target)));
@@ -112,9 +116,21 @@ fn of_server(server: &ServerSection) -> Vec<Fault> {
 /// A target with neither webhook nor file may still get one from `--notify`. No message quotes a URL or a token.
 fn of_target(name: &str, target: &NotifyTarget) -> Vec<Fault> {
     let fault = |key, severity, why: &str| Some(Fault::new(&["s3", "notify", name, key], why).with(severity));
-    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
-        return vec![Fault::new(&["s3", "notify", name], "a name consists of letters, digits, '-', '_' and '.'")];
+    if let Err(why) = check_name(name) {
+        return vec![Fault::new(&["s3", "notify", name], why)];
     }
+    let has_other_place = target.webhook.is_some() || target.file.is_some();
+    let of_broker = match &target.broker {
+        Some(_) if has_other_place => fault("broker", FatalIfUsed, "a target has only one of webhook, broker and file"),
+        Some(url) => {
+            BrokerSettings::new(url, login_of(target)).err().and_then(|why| fault("broker", FatalIfUsed, &why))
+        }
+        None if has_other_place && target.user.is_some() => fault("user", Fatal, "only a broker takes a user"),
+        None if has_other_place && target.password.is_some() => {
+            fault("password", Fatal, "only a broker takes a password")
+        }
+        None => None,
+    };
     let of_place = match (&target.webhook, &target.file) {
         (Some(_), Some(_)) => fault("file", FatalIfUsed, "a target has either a webhook or a file"),
         (Some(url), None) => Url::parse(url).err().and_then(|error| fault("webhook", FatalIfUsed, &error.to_string())),
@@ -127,7 +143,7 @@ fn of_target(name: &str, target: &NotifyTarget) -> Vec<Fault> {
         (_, _, Some(token)) if token.trim().contains(char::is_control) => fault("token", Fatal, "it must be one line"),
         _ => None,
     };
-    of_place.into_iter().chain(of_token).collect()
+    of_place.into_iter().chain(of_token).chain(of_broker).collect()
 }
 
 fn of_list(

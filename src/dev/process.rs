@@ -127,7 +127,8 @@ async fn serve_gateways(
     let held = gateways::connections(&mut gateway, admin_server::listener::CONNECTIONS_MAX);
     let stop = Stop::default();
     let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registries, None, held.nbd, &stop));
-    let gateway = gateways::spawn_s3(platform, s3_listener, &objects, &[], gateway, &stop).await?;
+    let gateway = gateways::spawn_s3(platform, s3_listener, None, &objects, &[], gateway, &stop).await?;
+    gateways::event_delivery::spawn(&gateway, Default::default());
     let ready = gateway.is_ready.clone();
     ready.set(false);
     let monitor = Monitor::start(meta, directories);

@@ -26,6 +26,12 @@ pub struct ServerArgs {
     /// Where hosts reach that port, if not at --nvme-addr or at the host of --internal-addr (NAT, containers)
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_NVME_PUBLIC_ADDR", requires = "nvme_addr")]
     pub nvme_public_addr: Option<String>,
+    /// Serve the buckets that are websites at HOST:PORT; off by default
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_WEBSITE_ADDR")]
+    pub website_addr: Option<String>,
+    /// Domain under which BUCKET.DOMAIN is the website of a bucket; may be repeated
+    #[arg(long, value_name = "DOMAIN", env = "BIXI_WEBSITE_DOMAIN", value_delimiter = ',')]
+    pub website_domain: Vec<String>,
     /// Listen for a second site at HOST:PORT, over mutual TLS; off by default
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_SITE_ADDR")]
     pub site_addr: Option<String>,
@@ -96,7 +102,7 @@ pub struct ServerArgs {
     /// says otherwise
     #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = admin_server::handlers::trash::TRASH_DAYS)]
     pub trash_days: f64,
-    /// A webhook or a file to which buckets may send events, as arn:aws:sqs:::NAME. May be repeated
+    /// A webhook, a broker or a file to which buckets may send events, as arn:aws:sqs:::NAME. May be repeated
     #[arg(long, value_name = "NAME=URL|FILE", env = "BIXI_NOTIFY", value_delimiter = ',', hide_env_values = true)]
     pub notify: Vec<String>,
     /// A host or range that webhooks and identity providers may have although it is private or without TLS

@@ -1,11 +1,13 @@
 //! The first stage of startup: merges and checks the settings, and binds the ports. No directory is touched yet.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_server::listener::starting;
 use cli::failure::Failure;
 use node::NodeError;
 use node::directories::state_dir::StateDir;
+use node::gateways::event_sink::SinkSettings;
 use node::port::listen;
 use node::resources::memory;
 use node::startup::local_node::NodeConfig;
@@ -17,7 +19,7 @@ use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
 use super::flags::{S3Compatibility, ServerArgs};
-use super::notify::NotifyTargets;
+use super::notify;
 use super::provision::Provision;
 use crate::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
 use crate::config::{self, Loaded, values};
@@ -32,7 +34,7 @@ pub struct Settings {
     pub trash_keep: Duration,
     /// The root user's key and `--bucket`.
     pub provision: Provision,
-    pub notify: NotifyTargets,
+    pub notify: BTreeMap<String, SinkSettings>,
     /// What is wrong and does not keep the server from starting. It is logged once there is a log.
     pub warnings: Vec<String>,
 }
@@ -62,7 +64,9 @@ impl Settings {
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
             return Err(Failure::usage("[audit.roles] needs an audit log; set dir in [audit], or --audit-dir"));
         }
-        let notify = NotifyTargets::load(&args.notify, &mut s3)?;
+        let authorities = s3.sign_in.ca_file.as_deref().map(config::machine::read_authorities).transpose();
+        s3.sign_in.tls = authorities.map_err(|why| Failure::usage(format!("ca_file of [sign_in]: {why}")))?;
+        let notify = notify::load(&args.notify, &mut s3)?;
         let node = NodeConfig {
             dirs: args.dirs.clone(),
             internal_addr: args.internal_addr.clone(),
@@ -97,6 +101,7 @@ pub fn state_dir(dirs: &[std::path::PathBuf]) -> Option<StateDir> {
 pub struct Listeners {
     pub s3: Listener,
     pub admin: Listener,
+    pub website: Option<Listener>,
     pub nbd: Option<Listener>,
     pub nvme: Option<Listener>,
     pub nfs: Option<Listener>,
@@ -109,30 +114,23 @@ impl Listeners {
     pub async fn bind(platform: &Platform, args: &ServerArgs) -> Result<Listeners, NodeError> {
         let s3 = listen(platform, args.s3_addr.as_deref().unwrap_or(S3_ADDR), "--s3-addr").await?;
         let admin = listen(platform, args.admin_addr.as_deref().unwrap_or(ADMIN_ADDR), "--admin-addr").await?;
-        let nbd = match &args.nbd_addr {
-            Some(address) => Some(listen(platform, address, "--nbd-addr").await?),
-            None => None,
+        let optional = async |address: &Option<String>, flag: &'static str| match address {
+            Some(address) => listen(platform, address, flag).await.map(Some),
+            None => Ok(None),
         };
-        let nvme = match &args.nvme_addr {
-            Some(address) => Some(listen(platform, address, "--nvme-addr").await?),
-            None => None,
-        };
-        let nfs = match args.nfs.nfs_addr {
-            Some(address) => Some(listen(platform, &address.to_string(), "--nfs-addr").await?),
-            None => None,
-        };
-        let site = match &args.site_addr {
-            Some(address) => Some(listen(platform, address, "--site-addr").await?),
-            None => None,
-        };
-        Ok(Listeners { s3, admin, nbd, nvme, nfs, site, certificate: Certificate::load(args)? })
+        let website = optional(&args.website_addr, "--website-addr").await?;
+        let nbd = optional(&args.nbd_addr, "--nbd-addr").await?;
+        let nvme = optional(&args.nvme_addr, "--nvme-addr").await?;
+        let nfs = optional(&args.nfs.nfs_addr.map(|address| address.to_string()), "--nfs-addr").await?;
+        let site = optional(&args.site_addr, "--site-addr").await?;
+        Ok(Listeners { s3, admin, website, nbd, nvme, nfs, site, certificate: Certificate::load(args)? })
     }
 
     pub fn while_starting(&self) -> starting::Ports<'_> {
         starting::Ports {
             admin: (&self.admin, self.certificate.admin.as_ref()),
             s3: (&self.s3, self.certificate.s3.as_ref()),
-            others: self.nbd.iter().chain(&self.nvme).chain(&self.nfs).chain(&self.site).collect(),
+            others: self.nbd.iter().chain(&self.nvme).chain(&self.nfs).chain(&self.site).chain(&self.website).collect(),
         }
     }
 }
@@ -153,6 +151,9 @@ fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<()
     s3.apply_compatibility();
     for domain in &args.s3_domain {
         s3.domains.push(checked("--s3-domain", domain, values::domain)?);
+    }
+    for domain in &args.website_domain {
+        s3.website_domains.push(checked("--website-domain", domain, values::domain)?);
     }
     s3.normalise_domains();
     for host in &args.outbound_allow {
@@ -180,7 +181,7 @@ fn overrides(args: &ServerArgs, place: &[&str]) -> bool {
         ["s3", "region"] => args.s3_region.is_some(),
         ["s3", "public_url"] => args.public_url.is_some(),
         ["s3", "otlp_endpoint"] => args.otlp_endpoint.is_some(),
-        ["s3", "notify", name, "webhook" | "file" | "token"] => {
+        ["s3", "notify", name, "webhook" | "broker" | "file" | "token"] => {
             args.notify.iter().any(|flag| flag.starts_with(&format!("{name}=")))
         }
         ["audit", "dir"] => args.audit_dir.is_some(),
@@ -208,7 +209,7 @@ pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::C
     args.tls_key = args.tls_key.or(tls_key);
     args.log_format = args.log_format.or(log_format);
     args.threads = args.threads.or(threads);
-    Ok((args, s3_gateway::config::Config { audit: file.audit, ..file.s3 }, warnings))
+    Ok((args, s3_gateway::config::Config { audit: file.audit, sign_in: file.sign_in, ..file.s3 }, warnings))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ from signs import Admin, Nodes, running, words
 def test_signs_of_trouble_appear_and_go_without_a_reload(open_console, tmp_path):
     with Nodes(tmp_path) as nodes:
         page = open_console(nodes.alder).page.get_by_role("main")
-        for fault in (nodes.expiring_certificate, nodes.drifting_clock, nodes.lagging_replica):
+        for fault in (nodes.expiring_certificate, nodes.drifting_clock, nodes.silent_machine):
             with fault() as finding:
                 assert_shown(page, finding)
             # Title and cause stay among the events.

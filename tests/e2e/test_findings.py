@@ -21,7 +21,7 @@ def test_requests_to_one_node_are_counted_on_another(nodes):
     assert 'operation="ListBuckets"' not in nodes.admin.metrics()
 
 
-@pytest.mark.parametrize("fault", [Nodes.expiring_certificate, Nodes.drifting_clock, Nodes.lagging_replica])
+@pytest.mark.parametrize("fault", [Nodes.expiring_certificate, Nodes.drifting_clock, Nodes.silent_machine])
 def test_a_sign_of_trouble_has_the_same_words_everywhere_and_ends_with_its_cause(nodes, fault):
     with fault(nodes) as finding:
         assert_same_words(nodes.alder, finding)

@@ -34,6 +34,7 @@ class Recorder:
 
     def __init__(self, server: harness.Server):
         self.raw = Raw(harness.Access(server.admin, server.access.access_key, server.access.secret_key))
+        self.server = server
         self.shapes = {}
 
     def __call__(self, route: str, body=b"", case: str = "", **parameters):
@@ -58,6 +59,18 @@ class Recorder:
         self(route, body, case)
 
 
+def targets_and_groups(call: Recorder):
+    if not call("POST /v1/sign-in/check", {}):
+        return
+    call("POST /v1/event-targets", {"name": "hook", "url": "http://127.0.0.1:1/"})
+    call("GET /v1/event-targets")
+    call("POST /v1/event-targets/delete", {"name": "hook"})
+    call.server.command("sign-in", "map", "oidc", "staff", "--role", "staff", "--operator")
+    call("POST /v1/sign-in/groups", {"provider": "oidc", "group": "staff", "role": "staff"})
+    call("GET /v1/sign-in/groups")
+    call("POST /v1/sign-in/groups/delete", {"provider": "oidc", "group": "staff"})
+
+
 def keys_and_buckets(call: Recorder, s3):
     key = call("POST /v1/keys", {"user": "user"})
     call("POST /v1/keys", {"usr": "user"}, "error of a misspelt key")
@@ -65,6 +78,7 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/accounts/suspension", {"account": "user", "suspended": True, "dry_run": True})
     call("POST /v1/kms/keys", {"name": "key", "action": "create"})
     call("GET /v1/kms/keys")
+    targets_and_groups(call)
     call("DELETE /v1/keys/{access_key}", access_key=key["access_key"])
     call("DELETE /v1/keys/{access_key}", case="error of an unknown key", access_key=key["access_key"])
     s3.create_bucket(Bucket="bucket")

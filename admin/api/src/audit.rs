@@ -17,6 +17,9 @@ pub struct AuditRecord {
     pub account: String,
     /// The sender's ARN; empty unless the sender was authenticated.
     pub principal: String,
+    /// The name of the person, if the sender has signed in by OpenID Connect or LDAP.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub person: String,
     /// The key that the request named, if such a key exists.
     pub access_key: String,
     /// The IP address of the connection.

@@ -10,7 +10,9 @@ use crate::{
     audit, backups, classes, history, jobs, machines, metadata, migration, overview, remotes, replication, rights,
     usage,
 };
-use crate::{bucket_snapshots, buckets, cluster, disks, keys, kms, process, sites, space, status};
+use crate::{
+    bucket_snapshots, buckets, cluster, disks, event_targets, keys, kms, process, sign_in, sites, space, status,
+};
 use crate::{
     exports, ledger, provisioned_trees, tree_mounts, tree_paths, trees, volume_claims, volume_data, volume_groups,
     volume_trash, volumes,
@@ -263,6 +265,20 @@ routes! {
     /// Begin to restore datasets.
     Root POST "/v1/backups/restore" backups::RestoreBackups => 200 backups::StartedRestore;
 
+    /// List the groups whose members can sign in.
+    Root GET "/v1/sign-in/groups" sign_in::ListGroupMappings => 200 sign_in::GroupMappingList;
+    /// Give the members of a group a role.
+    Root POST "/v1/sign-in/groups" sign_in::PutGroupMapping => 204 NoContent;
+    /// Take a group's role away.
+    Root POST "/v1/sign-in/groups/delete" sign_in::DeleteGroupMapping => 204 NoContent;
+    /// Test the providers through which people sign in.
+    Root POST "/v1/sign-in/check" sign_in::CheckSignIn => 200 sign_in::SignInCheck;
+    /// List the targets for events.
+    Root GET "/v1/event-targets" event_targets::ListEventTargets => 200 event_targets::EventTargetList;
+    /// Store a webhook or a broker as a target for events.
+    Root POST "/v1/event-targets" event_targets::PutEventTarget => 204 NoContent;
+    /// Remove a stored target for events.
+    Root POST "/v1/event-targets/delete" event_targets::DeleteEventTarget => 204 NoContent;
     /// List KMS keys.
     Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;
     /// Create, disable, enable, rotate or delete a KMS key.

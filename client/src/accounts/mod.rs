@@ -1,6 +1,7 @@
 //! Accounts, their access keys, and console sessions. What the entities of an account mean is the gateway's business.
 
 pub mod keys;
+mod operator_settings;
 pub mod sealing;
 
 use std::cell::RefCell;

@@ -94,6 +94,10 @@ impl Body {
         Some(Body { segments, encrypted: Vec::new() })
     }
 
+    pub(crate) fn last_encrypted_part(&self) -> u32 {
+        self.encrypted.last().map_or(0, |blob| blob.part)
+    }
+
     pub(crate) fn of_extents(blob: u64, row: &BlobRow) -> Body {
         let segments = row.extents.iter().map(|row| BodySegment::Extent { extent: row.extent(), blob, base: 0 });
         Body { segments: segments.collect(), encrypted: Vec::new() }

@@ -93,6 +93,10 @@ pub struct ObjectInfo {
     pub parts: Vec<ObjectPart>,
     /// The id of the multipart upload that made it, if that is recorded.
     pub upload_id: Option<String>,
+    /// The rename that gave it its key, if that had a token.
+    pub rename: Option<Box<proto::rows::RenameToken>>,
+    /// One for each part and each append; 0 for a file.
+    pub blob_count: usize,
     /// Where the bytes are.
     pub(super) body: crate::blob::body::Body,
     /// The unwrapped key of an encrypted object, which the caller sets before it reads the bytes.

@@ -9,6 +9,7 @@ pub mod authorizer;
 mod classes;
 mod convert;
 pub mod copies;
+pub mod edits;
 mod generations;
 pub mod metadata;
 mod multipart;
@@ -83,7 +84,7 @@ fn committed(bucket: &BucketInfo, key: &ObjectKey, row: Option<Box<ObjectRow>>) 
     Ok(info_of(bucket, key.as_str(), *row, Body::default()))
 }
 
-fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> ObjectInfo {
+fn info_of(bucket: &BucketInfo, key: &str, mut row: ObjectRow, body: Body) -> ObjectInfo {
     ObjectInfo {
         number: row.version,
         key: key.to_owned(),
@@ -93,6 +94,8 @@ fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> Object
         is_latest: row.is_latest(),
         reference: VersionRef::of(bucket.id, key, &row),
         upload_id: (row.meta.upload != 0).then(|| convert::upload_id(row.meta.upload)),
+        rename: row.meta.rename.take(),
+        blob_count: row.body.blobs.len(),
         meta: convert::object_meta(row.meta),
         parts: row.parts.into_iter().map(convert::object_part).collect(),
         body,
@@ -411,7 +414,7 @@ impl Objects {
         wanted: AskObject,
     ) -> Result<ObjectInfo, ObjectError> {
         let version = wanted.version;
-        let blobs_up_to_size = Some(self.0.blobs.config().blobs_up_to_size);
+        let blobs_up_to_size = wanted.blobs_up_to_size.or(Some(self.0.blobs.config().blobs_up_to_size));
         let ask = AskObject { bucket: bucket.id.0, key: key.as_str().to_owned(), blobs_up_to_size, ..wanted };
         let view = self.query_in(bucket, ask::Object(ask)).await?;
         if view.object.as_ref().is_none_or(|row| row.delete_marker) {

@@ -107,7 +107,7 @@ impl Objects {
         Ok(source.reference.first_blob != 0
             && bucket.kind == BucketKind::Flat
             && partition_of(source.reference.bucket) == partition_of(bucket.id)
-            && source.parts.len() <= SHARED_BLOBS_MAX
+            && source.blob_count <= SHARED_BLOBS_MAX
             && source.meta.storage_class == class
             && self.has_level(level::S3_SETTINGS).await?)
     }

@@ -17,6 +17,8 @@ pub mod keys;
 
 pub mod jws;
 
+pub mod scram;
+
 pub mod seal;
 
 pub mod sealing_key;

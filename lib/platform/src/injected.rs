@@ -77,6 +77,8 @@ mistakes! {
     ApplyLooksAtClock = "apply-looks-at-clock",
     /// Conditions are decided by the leader before the command is in the log.
     ConditionBeforeLog = "condition-before-log",
+    /// A rename or an append goes ahead although its object has changed since it was read.
+    EditedObjectUnchecked = "edited-object-unchecked",
     /// The commit of a move does not look which move is pending.
     MoveNotPending = "move-not-pending",
     /// A deleted object leaves its references behind.

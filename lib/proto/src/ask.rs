@@ -16,6 +16,7 @@ use crate::members::{self, AskSafety, PlanView};
 use crate::meta::ChunkEntry;
 use crate::nfs::{AskNfsClients, NfsClientRow, NfsOwner};
 use crate::operations::Ask;
+use crate::operator_setting::{AskOperatorSettings, OperatorSetting};
 use crate::query::health::{AskHealth, HealthView, ProcessReport};
 use crate::query::{
     self, AskAccessKey, AskAll, AskBlob, AskBucket, AskChunks, AskObject, AskObjects, AskParts, AskUploads,
@@ -163,6 +164,7 @@ single_answers! {
     IsInForce(AskSuspension) -> is_in_force: bool;
     Ledger(AskLedger) -> ledger: Option<LedgerPage>;
     NfsClients(AskNfsClients) -> nfs_clients: Vec<NfsClientRow>;
+    OperatorSettings(AskOperatorSettings) -> operator_settings: Vec<OperatorSetting>;
     NfsClientOf(NfsOwner) -> nfs_clients: Vec<NfsClientRow>;
     // The numbers of the volumes that have a snapshot of this name.
     SnapshotsNamed(AskBucket) -> volume_numbers: Vec<u64>;
@@ -378,6 +380,8 @@ pub struct View {
     is_cluster_known: bool,
     #[prost(message, repeated, tag = "144")]
     nfs_clients: Vec<NfsClientRow>,
+    #[prost(message, repeated, tag = "145")]
+    operator_settings: Vec<OperatorSetting>,
 }
 
 impl View {

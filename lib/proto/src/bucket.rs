@@ -30,6 +30,8 @@ pub enum SettingKind {
     Replication = 13,
     /// A [`crate::bucket_copy::CopiedFrom`]. Since feature level 24.
     CopiedFrom = 14,
+    /// Since feature level 34.
+    Website = 15,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

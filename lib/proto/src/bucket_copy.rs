@@ -28,7 +28,7 @@ pub enum InCopy {
 impl SettingKind {
     pub fn in_copy(self) -> InCopy {
         match self {
-            Self::ObjectLock | Self::Tagging | Self::Cors | Self::Encryption => InCopy::Kept,
+            Self::ObjectLock | Self::Tagging | Self::Cors | Self::Encryption | Self::Website => InCopy::Kept,
             Self::Policy
             | Self::PolicyBindings
             | Self::Acl

@@ -135,6 +135,9 @@ pub struct AskEvents {
     /// A random number of the asking process.
     #[prost(uint64, tag = "2")]
     pub consumer: u64,
+    /// The sender wants only the length of the queue, and takes no lease. Since feature level 34.
+    #[prost(bool, tag = "3")]
+    pub only_counts: bool,
 }
 
 /// Removes delivered events.

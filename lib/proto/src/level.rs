@@ -39,10 +39,11 @@
 //! | 31 | sectors of the Raft log have stamps; every mount reserves locks; buckets are indexed by account |
 //! | 32 | accounts have rate limits and can be suspended; usage has a ledger; volumes keep their claims and their ids in other clusters |
 //! | 33 | clients of NFS version 4 and their locks; exports of directories have holders |
+//! | 34 | objects are renamed and appended to; buckets are websites; event targets and the groups for signing in are stored |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 33;
+pub const CURRENT: u64 = 34;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -180,5 +181,11 @@ pub const LEDGER: u64 = 32;
 pub const PORTABLE_CLAIMS: u64 = 32;
 /// From this level on NFS version 4 is served, and the export of a directory can be for one machine.
 pub const NFS4: u64 = 33;
+/// From this level on objects can be renamed and appended to.
+pub const OBJECT_EDITS: u64 = 34;
+/// From this level on a bucket can have a website configuration.
+pub const WEBSITES: u64 = 34;
+/// From this level on the operator can store event targets, and map groups to roles.
+pub const OPERATOR_SETTINGS: u64 = 34;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

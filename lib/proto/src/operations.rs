@@ -21,7 +21,8 @@ use crate::tree::lease::Leases;
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{
-    export, ledger, nfs, remote, root_key, sealing, site, snapshot_request, space, tenant, trash, version, volume,
+    export, ledger, nfs, object_edits, operator_setting, remote, root_key, sealing, site, snapshot_request, space,
+    tenant, trash, version, volume,
 };
 
 operations! {
@@ -127,6 +128,10 @@ operations! {
         ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS,
             Bucket(body.bucket());
         CopyObject(version::CopyObject) = 93 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.bucket());
+        RenameObject(object_edits::RenameObject) = 210 as body => level::OBJECT_EDITS, GATEWAY, GROWS,
+            Bucket(body.source.version.bucket());
+        AppendObject(object_edits::AppendObject) = 211 as body => level::OBJECT_EDITS, GATEWAY, GROWS,
+            Bucket(body.target.version.bucket());
         UpdateObject(version::UpdateObject) = 94 as body => level::S3_SETTINGS, GATEWAY, ALWAYS,
             Bucket(body.target.bucket());
         Transition(version::Transition) = 96 as body => level::S3_SETTINGS, GATEWAY, GROWS, Bucket(body.target.bucket());
@@ -135,6 +140,7 @@ operations! {
             => if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS,
             NoDataset;
         AcknowledgeEvents(event::AcknowledgeEvents) = 99 => level::S3_SETTINGS, GATEWAY, ALWAYS, NoDataset;
+        PutOperatorSetting(operator_setting::OperatorSetting) = 212 => level::OPERATOR_SETTINGS, GATEWAY, ALWAYS, NoDataset;
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
         RunLifecycle(lifecycle::RunLifecycle) = 95 as body => level::S3_SETTINGS, LEADER, ALWAYS, Bucket(body.bucket());
         StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS, NoDataset;
@@ -278,6 +284,7 @@ operations! {
         IamKey(query::AskAccessKey) = 56 => level::S3_SETTINGS, GATEWAY;
         RevokedSession(account::ConsoleSession) = 57 => level::REVOKED_SESSIONS, GATEWAY;
         AccessKeys(AskAll) = 8 => FIRST, GATEWAY;
+        OperatorSettings(operator_setting::AskOperatorSettings) = 140 => level::OPERATOR_SETTINGS, GATEWAY;
         SealingKey(AskAll) = 63 => level::TENANTS, GATEWAY;
         Chunks(query::AskChunks) = 9 => FIRST, CLIENTS;
         Disks(AskAll) = 10 => FIRST, CLIENTS;
@@ -331,6 +338,7 @@ fn level_of_bucket(body: &meta::CreateBucket) -> u64 {
 
 fn level_of_settings(settings: &[SettingEntry]) -> u64 {
     let level_of = |entry: &SettingEntry| match entry.kind() {
+        SettingKind::Website => level::WEBSITES,
         SettingKind::CopiedFrom => level::BUCKET_COPIES,
         SettingKind::PolicyBindings => level::BOUND_PRINCIPALS,
         _ => level::S3_SETTINGS,

@@ -16,5 +16,5 @@ pub use self::cluster::{
 };
 pub use self::disks::{DeviceClass, DiskRow, DiskState, ReplicaFitness, SPACE_MIN};
 pub use self::objects::{
-    BlobRef, BlobRow, BodyRow, MetaRow, ObjectRow, Pair, PartBound, PartRow, QueuedBlobRow, UploadRow,
+    BlobRef, BlobRow, BodyRow, MetaRow, ObjectRow, Pair, PartBound, PartRow, QueuedBlobRow, RenameToken, UploadRow,
 };

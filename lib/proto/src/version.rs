@@ -108,7 +108,7 @@ impl ObjectRow {
 }
 
 impl BodyRow {
-    /// Identifies the bytes, since blob numbers are never reused; 0 if there are none.
+    /// Identifies the bytes up to the first append, since blob numbers are never reused; 0 if there are none.
     pub fn first_blob(&self) -> u64 {
         self.blobs.first().map_or(0, |part| part.blob)
     }

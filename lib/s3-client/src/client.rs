@@ -4,7 +4,6 @@
 //! `retry`), and callers put failures into their own words.
 
 use std::cell::RefCell;
-use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use platform::Platform;
 use platform::tls::ClientTls;
 
 use crate::connection::{ClientError, ClientResponse, Connection, RequestBody, Traffic};
+use crate::egress::is_link_local;
 use crate::proxy::Proxy;
 use crate::signer::{Credentials, Signer, Unsigned, joined};
 use crate::uri;
@@ -240,13 +240,6 @@ impl Client {
                 return Err(ClientError::TimedOut);
             }
         }
-    }
-}
-
-fn is_link_local(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
     }
 }
 

@@ -1,14 +1,18 @@
-//! Requests that the gateway sends to URLs which its users chose.
+//! Requests that the gateway sends to URLs which its users or its operator chose.
 //!
-//! Invariants: only public addresses and those that the operator allows are reached; a name is resolved once, and the
+//! Invariants: for users, only public addresses and those that the operator allows are reached; a name is resolved once, and the
 //! address that was checked is the one connected to; redirects are not followed; time and size are bounded.
 
-use std::net::IpAddr;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use http::uri::Authority;
 use http::{StatusCode, Uri};
 use platform::Platform;
+use platform::net::Stream;
 use platform::tls::ClientTls;
 use policy::network::Network;
 
@@ -73,6 +77,12 @@ impl Url {
         &self.host
     }
 
+    /// Whether nobody else can read or change what is sent there: it has TLS, or stays on this machine.
+    pub fn is_confidential(&self) -> bool {
+        let address = self.host.trim_matches(['[', ']']).parse::<IpAddr>();
+        self.is_https || self.host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+    }
+
     /// Whether it may be fetched from `address`, to which its host resolves. `allowed` has host names, addresses and
     /// ranges; all others must be public and speak TLS.
     pub fn is_permitted(&self, address: IpAddr, allowed: &[String]) -> bool {
@@ -83,18 +93,74 @@ impl Url {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostPort {
+    /// An IPv6 address keeps its brackets.
+    host: String,
+    port: u16,
+}
+
+impl HostPort {
+    /// Reads `HOST` or `HOST:PORT`.
+    pub fn parse(text: &str, default_port: u16) -> Option<HostPort> {
+        let authority =
+            text.parse::<Authority>().ok().filter(|found| !found.host().is_empty() && !text.contains('@'))?;
+        let port = if text == authority.host() { default_port } else { authority.port_u16()? };
+        (port != 0).then(|| HostPort { host: authority.host().to_owned(), port })
+    }
+}
+
+impl fmt::Display for HostPort {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}", self.host, self.port)
+    }
+}
+
 /// Sends outbound requests, each on a connection of its own.
 #[derive(Clone)]
 pub struct Egress {
     platform: Platform,
-    allowed: Vec<String>,
+    /// `None` if the operator has chosen the destinations.
+    allowed: Option<Vec<String>>,
     tls: Option<ClientTls>,
 }
 
 impl Egress {
     /// `allowed` lists the private hosts that may be reached; `tls` has the certificate authorities.
     pub fn new(platform: &Platform, allowed: Vec<String>, tls: Option<ClientTls>) -> Egress {
-        Egress { platform: platform.clone(), allowed, tls }
+        Egress { platform: platform.clone(), allowed: Some(allowed), tls }
+    }
+
+    /// For destinations that the operator has named. Only link-local addresses are refused, where clouds keep a machine's secrets.
+    pub fn of_operator(platform: &Platform, tls: Option<ClientTls>) -> Egress {
+        Egress { platform: platform.clone(), allowed: None, tls }
+    }
+
+    pub fn platform(&self) -> &Platform {
+        &self.platform
+    }
+
+    /// Connects to a server of another protocol than HTTP, which only the operator may name. The caller bounds the time.
+    #[boxed(?Send)]
+    pub async fn open(&self, server: &HostPort) -> Result<Stream, EgressError> {
+        assert!(self.allowed.is_none(), "users choose only URLs");
+        let mut failure = ClientError::LinkLocal;
+        for address in
+            self.resolve(&server.host, server.port).await?.iter().filter(|address| !is_link_local(address.ip()))
+        {
+            match self.platform.net().connect(&address.to_string()).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = ClientError::Connect { addr: server.to_string(), why: root_cause(&error) },
+            }
+        }
+        Err(failure.into())
+    }
+
+    /// Begins TLS on a stream from [`Egress::open`].
+    #[boxed(?Send)]
+    pub async fn secure(&self, stream: Stream, server: &HostPort) -> Result<Stream, EgressError> {
+        let secured = stream.connect_tls(self.authorities()?, server.host.trim_matches(['[', ']'])).await;
+        secured.map_err(|error| EgressError::Failed(format!("no TLS with {server}: {}", root_cause(&error))))
     }
 
     /// Sends a request and reads the whole response.
@@ -121,14 +187,24 @@ impl Egress {
         self.platform.clock().timeout(TIMEOUT, exchange).await.map_err(|_| ClientError::TimedOut)?
     }
 
+    fn authorities(&self) -> Result<&ClientTls, EgressError> {
+        self.tls.as_ref().ok_or_else(|| EgressError::Failed("this machine has no certificate authorities".to_owned()))
+    }
+
+    async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, EgressError> {
+        let addresses = self.platform.net().resolve(&format!("{host}:{port}")).await;
+        addresses.map_err(|error| EgressError::Failed(format!("cannot resolve {host}: {error}")))
+    }
+
     async fn connect(&self, url: &Url) -> Result<Connection, EgressError> {
-        let no_authorities = || EgressError::Failed("this machine has no certificate authorities".to_owned());
-        let tls = url.is_https.then(|| self.tls.as_ref().ok_or_else(no_authorities)).transpose()?;
-        let addresses = self.platform.net().resolve(&format!("{}:{}", url.host, url.port)).await;
-        let addresses =
-            addresses.map_err(|error| EgressError::Failed(format!("cannot resolve {}: {error}", url.host)))?;
-        let mut failure = EgressError::Forbidden(url.authority.clone());
-        for address in addresses.iter().filter(|address| url.is_permitted(address.ip(), &self.allowed)) {
+        let tls = url.is_https.then(|| self.authorities()).transpose()?;
+        let is_permitted =
+            |ip| self.allowed.as_ref().map_or(!is_link_local(ip), |allowed| url.is_permitted(ip, allowed));
+        let mut failure = match self.allowed {
+            Some(_) => EgressError::Forbidden(url.authority.clone()),
+            None => ClientError::LinkLocal.into(),
+        };
+        for address in self.resolve(&url.host, url.port).await?.iter().filter(|address| is_permitted(address.ip())) {
             match Connection::open_as(&self.platform, &address.to_string(), &url.host, tls).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error.into(),
@@ -136,6 +212,17 @@ impl Egress {
         }
         Err(failure)
     }
+}
+
+pub(crate) fn is_link_local(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    }
+}
+
+fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 impl From<ClientError> for EgressError {

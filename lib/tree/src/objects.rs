@@ -4,8 +4,9 @@
 
 use bytes::Bytes;
 use proto::level;
-use proto::rows::{MetaRow, ObjectRow, Pair};
-use proto::tree::change::{Caller, Dentry};
+use proto::meta::NewBody;
+use proto::rows::{MetaRow, ObjectRow, Pair, RenameToken};
+use proto::tree::change::{Caller, Dentry, Rename, Run, Write};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{DentryRow, PartsRow, Piece};
 
@@ -116,14 +117,62 @@ pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
         }
         return inode.save(tree);
     }
-    // The parent is looked up by the key's path, because the inode of a file with several hard links may name another
-    // parent.
+    let at = dentry_of(tree, key)?;
+    names::unlink(tree, &at, inode)?;
+    remove_emptied(tree, at.parent)
+}
+
+/// Gives a file another key, making missing directories. It stays the same inode, so mounts that have it open notice nothing.
+pub fn rename(tree: &mut Tree<'_>, from: &str, to: &str, token: Option<Box<RenameToken>>) -> Result<()> {
+    let mut file = changeable_file(tree, from)?;
+    check_key(to)?;
+    let (path, name) = to.rsplit_once('/').unwrap_or(("", to));
+    require(!name.is_empty(), Errno::IsDirectory)?;
+    if token.is_some() || file.node.object.is_some() {
+        file.node.object.get_or_insert_default().rename = token;
+        file.save(tree)?;
+    }
+    let parent = make_directories(tree, path)?;
+    match directory::child(tree, &parent, name.as_bytes())? {
+        // POSIX would leave both names of a file with hard links.
+        Some(old) if old.number() == file.number() => return delete(tree, from),
+        Some(old) => require_replaceable(&old)?,
+        None => {}
+    }
+    let change = Rename { from: dentry_of(tree, from)?, to: Dentry::new(parent.number(), name), ..Rename::default() };
+    names::rename(tree, &Caller::default(), &change)?;
+    remove_emptied(tree, change.from.parent)?;
+    usage::enforce_quotas(tree)
+}
+
+/// Adds stored bytes at the end of a file, and returns its row without a body.
+pub fn append(tree: &mut Tree<'_>, key: &str, body: &NewBody) -> Result<ObjectRow> {
+    let inode = changeable_file(tree, key)?.number();
+    // As after any write by a stranger, the file loses its set-id bits.
+    let stranger = Caller { uid: u32::MAX, gid: u32::MAX, ..Caller::default() };
+    let file = content::write(tree, &stranger, &Write { inode, runs: vec![Run { offset: None, body: body.clone() }] })?;
+    usage::enforce_quotas(tree)?;
+    let mut row = summary(&file);
+    row.meta.user = user_metadata(tree, &file)?;
+    Ok(row)
+}
+
+fn changeable_file(tree: &Tree<'_>, key: &str) -> Result<Inode> {
+    check_key(key)?;
+    let file = resolve(tree, key)?.ok_or(Errno::Io)?;
+    require(!file.is_directory(), Errno::IsDirectory).map(|()| file)
+}
+
+/// The parent is looked up by the key's path, because the inode of a file with several hard links may name another parent.
+fn dentry_of(tree: &Tree<'_>, key: &str) -> Result<Dentry> {
     let (path, name) = key.split_at(key.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1));
-    let parent = resolve(tree, path)?.ok_or(Errno::Io)?;
-    let mut at = Dentry::new(parent.number(), name.trim_end_matches('/'));
+    Ok(Dentry::new(resolve(tree, path)?.ok_or(Errno::Io)?.number(), name.trim_end_matches('/')))
+}
+
+/// Removes a directory that has lost a key, and those above it, for as long as they were only there for that key.
+fn remove_emptied(tree: &mut Tree<'_>, mut number: u64) -> Result<()> {
     loop {
-        names::unlink(tree, &at, inode)?;
-        inode = Inode::load(tree, at.parent)?;
+        let mut inode = Inode::load(tree, number)?;
         let Some(emptied) = inode.node.directory.as_mut().filter(|directory| directory.entries == 0) else {
             return Ok(());
         };
@@ -131,7 +180,8 @@ pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
             emptied.is_emptied_by_s3 = tree.rows.feature_level() >= level::FOLDER_MARKERS;
             return if emptied.is_emptied_by_s3 { inode.save_counters(tree) } else { Ok(()) };
         }
-        at = Dentry { parent: inode.parent, name: inode.name.clone() };
+        number = inode.parent;
+        names::unlink(tree, &Dentry { parent: number, name: inode.name.clone() }, inode)?;
     }
 }
 
@@ -200,9 +250,13 @@ fn owner_of(inode: &Inode) -> Caller {
     Caller { uid: inode.node.attributes.uid, gid: inode.node.attributes.gid, ..Caller::default() }
 }
 
+fn require_replaceable(old: &Inode) -> Result<()> {
+    require(mode::is_file(old.mode()), if old.is_directory() { Errno::IsDirectory } else { Errno::Exists })
+}
+
 /// Unlinks a file, and makes one with its owner and permissions.
 fn take_place_of(tree: &mut Tree<'_>, at: &Dentry, old: Inode) -> Result<Inode> {
-    require(mode::is_file(old.mode()), if old.is_directory() { Errno::IsDirectory } else { Errno::Exists })?;
+    require_replaceable(&old)?;
     let mut file = names::allocate(tree, &owner_of(&old), mode::FILE | old.mode() & 0o777)?;
     let acl = security::get(old.node.security.as_deref(), old.mode(), security::ACCESS_ACL);
     security::set(&mut file.node, security::ACCESS_ACL, acl.as_deref())?;

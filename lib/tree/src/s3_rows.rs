@@ -89,7 +89,8 @@ pub(crate) fn count_at(tree: &mut Tree<'_>, tick: Tick, key: &[u8], version: &Ob
         if (kept.id(), kept.body.first_blob()) == (version.id(), version.body.first_blob())
             && let Some(uncounted) = tree.get::<OldRow>(store::LIVE, &entry)?.filter(|row| row.snapshot_bytes == 0)
         {
-            let row = OldRow { snapshot_bytes: tree.hold_bytes(version.size), ..uncounted };
+            // What was appended after the snapshot is not kept for it.
+            let row = OldRow { snapshot_bytes: tree.hold_bytes(kept.size), ..uncounted };
             tree.put_as_of(store::since(&old.value), &entry, &proto::encode(&row));
             return Ok(row.snapshot_bytes);
         }

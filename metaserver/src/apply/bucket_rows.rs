@@ -170,6 +170,15 @@ impl<'a, 'store> BucketRows<'a, 'store> {
         if fate == Fate::Kept { Ok(0) } else { self.releases.release(self.txn, self.env, &version.row.body) }
     }
 
+    /// Removes a version whose blobs pass to the caller, for a row under another key. For snapshots it counts as deleted.
+    pub fn take_for_other_key(&mut self, version: &StoredVersion) -> Applied {
+        if self.take_out(version)? == Fate::Kept {
+            references::share(self.txn, self.env, &version.row.body)?;
+        }
+        self.held_bytes += self.history.count_removed(self.txn, self.env, &version.place, &version.row)?;
+        Ok(())
+    }
+
     /// Removes the row of a version whose bytes stay in the bucket, under another row.
     pub fn discard_moved(&mut self, version: &StoredVersion) -> Applied {
         if self.take_out(version)? == Fate::Dropped {

@@ -6,7 +6,7 @@ use proto::meta::{CompleteUpload, DeleteObject, PutObject};
 use proto::operations::{Body, Command};
 use proto::outcome::{ObjectDeleted, Outcome};
 use proto::rows::ObjectRow;
-use proto::version::{UpdateObject, VersionRef};
+use proto::version::{NULL, UpdateObject, VersionRef};
 use proto::{keys, level};
 use types::ids::BucketId;
 
@@ -92,7 +92,14 @@ impl ObjectEvent<'_> {
 /// Queues the event of a command that has succeeded.
 pub(super) fn record(txn: &mut Txn<'_>, env: &Env, command: &Command, outcome: &Outcome) -> Result<(), StoreFault> {
     let origin = command.origin.as_deref();
-    event_of(command, outcome).map_or(Ok(()), |event| event.enqueue(txn, env, outcome.object.as_deref(), origin))
+    event_of(command, outcome).map_or(Ok(()), |event| event.enqueue(txn, env, outcome.object.as_deref(), origin))?;
+    // To a receiver, a rename is a copy and then the deletion of its source.
+    let Some(Body::RenameObject(rename)) = &command.body else { return Ok(()) };
+    let source = &rename.source.version;
+    let marker = versions::marker(txn, source.bucket(), &source.key)?;
+    let kind = if marker.is_some() { EventKind::DeleteMarker } else { EventKind::Delete };
+    let version = marker.map_or(NULL, |marker| marker.row.id());
+    ObjectEvent { kind, bucket: source.bucket(), key: &source.key, version }.enqueue(txn, env, None, origin)
 }
 
 pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applied {
@@ -124,6 +131,8 @@ fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'
             written(command.origin.as_deref().map_or(EventKind::Put, EventOrigin::created_by), body.bucket(), &body.key)
         }
         Body::CopyObject(body) => written(EventKind::Copy, body.bucket(), &body.key),
+        Body::RenameObject(body) => written(EventKind::Copy, body.source.version.bucket(), &body.key),
+        Body::AppendObject(body) => written(EventKind::Put, body.target.version.bucket(), &body.target.version.key),
         Body::CompleteUpload(body) => written(EventKind::Complete, body.bucket(), &body.key),
         Body::DeleteObject(body) if body.version.is_none() && outcome.object.is_some() => {
             written(EventKind::DeleteMarker, body.bucket(), &body.key)

@@ -116,6 +116,6 @@ fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Applied {
     Ok(())
 }
 
-fn is_following(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
+pub(super) fn is_following(txn: &Txn<'_>, bucket: BucketId) -> Result<bool, StoreFault> {
     Ok(txn.get_bytes(&keys::setting(bucket, SettingKind::Source as u8))?.is_some())
 }

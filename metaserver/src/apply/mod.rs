@@ -29,7 +29,9 @@ pub(crate) mod ledger;
 pub(crate) mod lifecycle;
 mod locks;
 pub(crate) mod nfs_clients;
+mod object_edits;
 mod objects;
+pub(crate) mod operator_settings;
 pub mod recovery;
 mod references;
 pub(crate) mod remotes;
@@ -294,6 +296,9 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
             buckets::configure(txn, env, body).and_then(|()| remotes::streams::configure(txn, env, body))?.into()
         }
         Body::CopyObject(body) => objects::copy(txn, env, body)?.into(),
+        Body::RenameObject(body) => object_edits::rename(txn, env, body)?.into(),
+        Body::AppendObject(body) => object_edits::append(txn, env, body)?.into(),
+        Body::PutOperatorSetting(body) => operator_settings::put(txn, body)?.into(),
         Body::UpdateObject(body) => objects::update(txn, env, body)?.into(),
         Body::CountUsage(body) => usage::count(txn, env, body)?.into(),
         Body::SetQuota(body) => usage::set_quota(txn, env, body)?.into(),

@@ -175,7 +175,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
 }
 
 /// Checks the key and the conditions of a write; returns the object that it replaces.
-fn replaced_by_write(
+pub(super) fn replaced_by_write(
     txn: &mut Txn<'_>,
     env: &Env,
     bucket: BucketId,

@@ -152,6 +152,8 @@ impl Context {
             Some(Body::PutObject(body)) => body.bucket,
             Some(Body::DeleteObject(body)) => body.bucket,
             Some(Body::CompleteUpload(body)) => body.bucket,
+            Some(Body::RenameObject(body)) => body.source.version.bucket,
+            Some(Body::AppendObject(body)) => body.target.version.bucket,
             Some(Body::UpdateObject(body)) => body.target.bucket,
             Some(Body::DeleteBucket(body)) => {
                 Txn::new(store).get::<BucketRow>(&keys::bucket(&body.name))?.map_or(0, |row| row.id)

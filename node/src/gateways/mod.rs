@@ -2,6 +2,8 @@
 
 pub mod credentials;
 pub mod drill_port;
+pub mod event_delivery;
+pub mod event_sink;
 pub mod reactors;
 pub mod second_site;
 pub mod tree_restore;
@@ -195,6 +197,7 @@ pub fn spawn_nvme(
 pub async fn spawn_s3(
     platform: &Platform,
     listener: Listener,
+    websites: Option<Listener>,
     objects: &Objects,
     others: &[Remote<ClientStack>],
     mut config: s3_gateway::config::Config,
@@ -220,6 +223,10 @@ pub async fn spawn_s3(
             Remote::new(stack.meta.platform(), gateway)
         };
         other_gateways.push(stack.call(platform, start).await?);
+    }
+    if let Some(listener) = websites {
+        let serving = s3_gateway::server::accept::serve_websites(gateway.clone(), other_gateways.clone(), listener);
+        platform.tasks().spawn(async { serving.await.expect("only a bug breaks the listener for websites") });
     }
     let served = gateway.clone();
     platform.tasks().spawn(async move {

@@ -105,7 +105,7 @@ pub const KNOWN_DIFFERENCES: &[KnownDifference] = &[
         id: "idle-input",
         remedy: Remedy::Compatibility,
         what: "empty headers, parameters and XML elements are refused, and so are counts out of range, lock modes \
-               in lower case, `x-amz-website-redirect-location`, `x-amz-sdk-checksum-algorithm` without its \
+               in lower case, `x-amz-sdk-checksum-algorithm` without its \
                checksum, and other headers without effect",
     },
     KnownDifference {
@@ -197,7 +197,7 @@ pub const KNOWN_DIFFERENCES: &[KnownDifference] = &[
     KnownDifference {
         id: "other-apis",
         remedy: Remedy::ChangeApplication,
-        what: "MinIO's admin API (`mc admin`), its metrics, FTP, SFTP, and STS with LDAP or certificates are \
+        what: "MinIO's admin API (`mc admin`), its metrics, FTP, SFTP, and STS with certificates are \
                missing",
     },
     KnownDifference {

@@ -38,6 +38,9 @@ pub struct MigrateArgs {
     /// Take users, groups, policies and keys from the archive of `mc admin cluster iam export`
     #[arg(long, value_name = "ZIP")]
     pub iam_export: Option<PathBuf>,
+    /// The old store takes the names of policies from an OpenID claim: give each name a role, as a group of OpenID Connect
+    #[arg(long, requires = "iam_export")]
+    pub oidc_policy_claim: bool,
     /// Take bucket policies and quotas from the archive of `mc admin cluster bucket export`
     #[arg(long, value_name = "ZIP")]
     pub bucket_export: Option<PathBuf>,

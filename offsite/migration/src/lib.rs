@@ -62,11 +62,9 @@ pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
     }
     if let Some(archive) = &users {
         let iam = Iam::find(&platform, &args.change.access, None).await?;
-        if args.check {
-            users::check(&iam, archive, &args.access_key, &migration.server, &mut migration.findings).await?;
-        } else {
-            users::import(&iam, archive, &args.access_key, &migration.server, &mut migration.findings).await?;
-        }
+        let import =
+            users::UserImport { iam: &iam, admin: &migration.admin, archive, args: &args, server: &migration.server };
+        import.run(&mut migration.findings).await?;
     }
     if args.check {
         let elsewhere = client_of_old_store(&platform, &args, check::NO_REGION)?;

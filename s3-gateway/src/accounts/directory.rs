@@ -210,7 +210,7 @@ impl Directory {
         let narrow = |account: &Account| {
             let mut identity = Identity {
                 access_key: access_key.to_owned(),
-                is_root: false,
+                is_root: token.is_of_operator(),
                 token: Some(token.clone()),
                 ..source.clone()?
             };

@@ -25,6 +25,15 @@ const KEPT: Duration = Duration::from_secs(3_600);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const ISSUERS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 const KEYS_MAX: usize = 100;
+const FIELD_LEN_MAX: usize = 2048;
+const DOCUMENT_FIELDS: [&str; 6] = [
+    "issuer",
+    "jwks_uri",
+    "authorization_endpoint",
+    "token_endpoint",
+    "userinfo_endpoint",
+    "token_endpoint_auth_methods_supported",
+];
 
 /// Keys with their ids.
 type KeySet = Vec<(String, PublicKey)>;
@@ -33,6 +42,8 @@ type KeySet = Vec<(String, PublicKey)>;
 struct Slot {
     /// The keys of the last fetch that succeeded, and its time.
     keys: RefCell<Option<(Instant, KeySet)>>,
+    /// The discovery document that has led to those keys.
+    document: RefCell<Value>,
     /// The last fetch. Locked while one is under way.
     attempt: Mutex<Option<Attempt>>,
 }
@@ -77,7 +88,7 @@ impl Issuers {
             // A request that is dropped during the fetch still counts as an attempt.
             *attempt =
                 Some(Attempt { at: self.clock.now(), result: Err("the last attempt was interrupted".to_owned()) });
-            let fetched = self.discover(issuer).await;
+            let fetched = self.discover(issuer, &slot).await;
             let at = self.clock.now();
             *attempt = Some(Attempt { at, result: fetched.map(|keys| *slot.keys.borrow_mut() = Some((at, keys))) });
         }
@@ -87,11 +98,21 @@ impl Issuers {
         }
     }
 
-    async fn discover(&self, issuer: &str) -> Result<KeySet, String> {
+    /// The issuer's discovery document, which is as recent as its keys.
+    pub async fn document(&self, issuer: &str) -> Result<Value, String> {
+        self.key(issuer, None).await?.ok_or("it has no RSA or elliptic key for signatures")?;
+        Ok(self.slots.borrow().peek(issuer).map(|slot| slot.document.borrow().clone()).unwrap_or_default())
+    }
+
+    async fn discover(&self, issuer: &str, slot: &Slot) -> Result<KeySet, String> {
         let configuration =
             self.get(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'))).await?;
         let set = self.get(configuration["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?).await?;
         let keys = set["keys"].as_array().ok_or("its key set has no keys")?;
+        // Accounts choose providers too, so what is kept of a document is bounded.
+        let is_short = |value: &Value| value.to_string().len() <= FIELD_LEN_MAX;
+        let kept = DOCUMENT_FIELDS.into_iter().filter(|name| is_short(&configuration[name]));
+        slot.document.replace(kept.map(|name| (name, configuration[name].clone())).collect());
         Ok(keys.iter().filter(|key| key["use"] != "enc").filter_map(public_key).take(KEYS_MAX).collect())
     }
 

@@ -9,6 +9,7 @@ pub mod account;
 pub mod builtin;
 pub mod entity;
 pub mod issuers;
+pub mod jwt;
 pub mod token;
 
 pub mod bindings;

@@ -37,6 +37,11 @@ pub struct Credential {
 }
 
 impl Identity {
+    /// The name of the person who has signed in, if the sender is one.
+    pub fn person(&self) -> Option<&str> {
+        Some(&self.token.as_ref()?.person.as_ref()?.name)
+    }
+
     /// The value of `aws:userid`.
     pub fn unique_id(&self) -> String {
         match (&self.caller, &self.entity) {

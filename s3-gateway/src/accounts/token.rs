@@ -24,12 +24,21 @@ pub struct Token {
     /// The keys of the session tags that pass on to the sessions which this one starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub transitive_tags: Vec<String>,
+    /// The person who has signed in for this session, or for the one that has started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<SignedInPerson>,
     pub issued_ms: u64,
     pub expires_ms: u64,
     /// Whether the token was sealed with the older key that direct hosts also hold. Such a token is accepted only for a
     /// limited time.
     #[serde(skip)]
     pub has_old_key: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct SignedInPerson {
+    pub name: String,
+    pub is_operator: bool,
 }
 
 /// The source of a session's rights.
@@ -42,6 +51,12 @@ pub enum Subject {
 }
 
 impl Token {
+    /// Whether the session has the rights of the root key. A session policy narrows it to its role, and hosts know the old key.
+    pub fn is_of_operator(&self) -> bool {
+        let is_narrowed = self.policy.is_some() || !self.policy_arns.is_empty();
+        self.person.as_ref().is_some_and(|person| person.is_operator) && !is_narrowed && !self.has_old_key
+    }
+
     /// The text that the client gets.
     pub fn seal(&self, sealer: &Sealer, access_key: &str, len_min: usize) -> String {
         let mut json = serde_json::to_vec(self).expect("a token is JSON");

@@ -68,7 +68,17 @@ pub struct Authenticated {
 /// The access key of a console session that the admin listener has checked. It is a request extension, which no
 /// client can set.
 #[derive(Clone)]
-pub struct SessionKey(pub String);
+pub struct SessionKey {
+    pub access_key: String,
+    /// The session token of a person who has signed in.
+    pub token: Option<String>,
+}
+
+/// A key with which the console may act, and its present rights.
+pub struct ConsoleCredential {
+    pub key: SessionKey,
+    pub credential: Credential,
+}
 
 /// A witness that [`verify`] has succeeded.
 struct Proof;
@@ -93,7 +103,7 @@ impl Authenticated {
         self.mechanism.is_some_and(|mechanism| mechanism.version == ALGORITHM)
     }
 
-    fn anonymous() -> Authenticated {
+    pub(crate) fn anonymous() -> Authenticated {
         Authenticated { identity: Identity::default(), payload: SignedPayload::Unsigned, mechanism: None, proof: Proof }
     }
 
@@ -143,20 +153,22 @@ impl Verifier {
         self.check(parts, authorization, credential)
     }
 
-    /// Authenticates a sign-in to the console. A temporary key is refused, because the session could outlive it.
+    /// Authenticates a sign-in to the console. Of temporary keys it takes only those of people.
     pub async fn authenticate_sign_in(
         &self,
         parts: &Parts,
         now_ms: u64,
-        lookup: impl AsyncFnOnce(&str) -> S3Result<Credential>,
-    ) -> S3Result<Credential> {
+        lookup: impl AsyncFnOnce(&SessionKey) -> S3Result<Credential>,
+    ) -> S3Result<ConsoleCredential> {
         let authorization = read_checked(parts, self.s3_endpoint(parts), now_ms)?;
-        if authorization.token.is_some() {
+        let key = SessionKey { access_key: authorization.access_key.clone(), token: authorization.token.clone() };
+        let credential = lookup(&key).await?;
+        if key.token.is_some() && credential.identity.person().is_none() {
             return Err(Code::InvalidToken.into());
         }
-        let credential = lookup(&authorization.access_key).await?;
         let secret = credential.secret.clone();
-        Ok(Credential { identity: self.check(parts, authorization, credential)?.identity, secret })
+        let identity = self.check(parts, authorization, credential)?.identity;
+        Ok(ConsoleCredential { key, credential: Credential { identity, secret } })
     }
 
     /// Readies the headers of a request for [`Self::authenticate_s3`].
@@ -243,9 +255,9 @@ impl Verifier {
 }
 
 /// Policies see a console's request as signed in a header, as its sign-in was.
-async fn of_session(SessionKey(key): &SessionKey, now_ms: u64, directory: &Directory) -> S3Result<Authenticated> {
+async fn of_session(key: &SessionKey, now_ms: u64, directory: &Directory) -> S3Result<Authenticated> {
     let mechanism = Mechanism { version: ALGORITHM, location: "REST-HEADER", signed_ms: Some(now_ms) };
-    Ok(Authenticated::signed(directory.credential(key, None).await?, mechanism))
+    Ok(Authenticated::signed(directory.credential(&key.access_key, key.token.as_deref()).await?, mechanism))
 }
 
 /// Reads an authorization and makes the checks that need no key.

@@ -12,6 +12,8 @@ use crate::protocol::{acl_request, headers, lock, tags};
 const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
 /// The right that is needed to store tags with a new object.
 pub const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
+/// The right that is needed to store grants to others with a new object.
+pub const GRANT_NEW: Right = Right::new("s3:PutObjectAcl").or_acl(Write);
 pub const TAG_NEW_BUCKET: Right = Right::new("s3:TagResource");
 
 /// What a request needs on the bucket or key in its path.
@@ -23,6 +25,7 @@ pub fn of_request(
 ) -> RequiredPermissions {
     let mut need = on_key(operation, target.key.as_deref(), target.query.get("versionId"), headers);
     match operation {
+        Operation::RenameObject => need.creates_object = Some(true),
         Operation::CreateBucket => add_for_new_bucket(&mut need, headers),
         Operation::PutObject | Operation::CopyObject | Operation::CreateMultipartUpload => {
             add_for_new_object(&mut need, operation, headers, now_ms);
@@ -121,6 +124,7 @@ fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Opti
         Operation::UpdateObjectEncryption => Right::stored("s3:UpdateObjectEncryption"),
         Operation::PutObject
         | Operation::CopyObject
+        | Operation::RenameObject
         | Operation::CreateMultipartUpload
         | Operation::UploadPart
         | Operation::UploadPartCopy
@@ -152,7 +156,7 @@ fn add_for_new_bucket(need: &mut RequiredPermissions, headers: &HeaderMap) {
 fn add_for_new_object(need: &mut RequiredPermissions, operation: Operation, headers: &HeaderMap, now_ms: u64) {
     let text = |name| headers::text(headers, name).ok().flatten();
     if acl_request::grants_to_others(headers) {
-        need.rights.push(Right::new("s3:PutObjectAcl").or_acl(Write));
+        need.rights.push(GRANT_NEW);
         need.sole_grantee = acl_request::sole_grantee(headers);
     }
     let tags = tags::requested(headers).unwrap_or_default();

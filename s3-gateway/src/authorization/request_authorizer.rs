@@ -52,11 +52,7 @@ impl RequestAuthorizer {
         bucket: BucketInfo,
         need: Rc<RequiredPermissions>,
     ) -> RequestAuthorizer {
-        let mut identity = caller.identity.clone();
-        if identity.is_root {
-            // The cluster's root acts as the root of whichever account it operates.
-            identity.caller = Caller::Root(AccountId::of(&bucket.owner));
-        }
+        let identity = acting_in(&bucket, caller.identity.clone());
         RequestAuthorizer {
             gateway: gateway.clone(),
             parts: parts.clone(),
@@ -96,7 +92,7 @@ impl RequestAuthorizer {
         let identity = gateway.directory.refresh(&caller.identity).await?.ok_or(Code::InvalidAccessKeyId)?;
         let bucket = BucketInfo { name: name.to_owned(), owner: identity.user.clone(), ..BucketInfo::default() };
         let authorizer = RequestAuthorizer::new(gateway, parts, caller, bucket, need.clone());
-        authorizer.identity.replace(identity);
+        authorizer.identity.replace(acting_in(&authorizer.bucket.borrow(), identity));
         if authorizer.allows(need, None) { Ok(()) } else { Err(Code::AccessDenied.into()) }
     }
 
@@ -155,6 +151,16 @@ impl RequestAuthorizer {
         self.bucket.replace(bucket);
         Ok(())
     }
+}
+
+/// The cluster's root acts as the root of whichever account it operates. So does an operator who has signed in, whose rights then
+/// depend on no account's entities.
+fn acting_in(bucket: &BucketInfo, mut identity: Identity) -> Identity {
+    if identity.is_root {
+        identity.caller = Caller::Root(AccountId::of(&bucket.owner));
+        identity.generation = None;
+    }
+    identity
 }
 
 impl Authorizer for RequestAuthorizer {

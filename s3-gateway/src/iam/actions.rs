@@ -166,7 +166,7 @@ fn new_entity(call: &IamCall<'_>) -> S3Result<Entity> {
         Provider => ("/", providers::name_of(call.parameters.required("Url")?)),
         _ => (call.parameters.path("Path")?.unwrap_or("/"), call.name("", kind)?),
     };
-    let id = call.request.new_id(match kind {
+    let id = call.request.gateway.new_id(match kind {
         Group => "AGPA",
         Role => "AROA",
         Policy => "ANPA",

@@ -17,8 +17,8 @@ const IMPORTED_MAX: usize = 100;
 
 pub fn create(call: &mut IamCall<'_>) -> S3Result<()> {
     within_quota("AccessKeysPerUser", call.subject.keys.len() + 1, CREATED_MAX)?;
-    let id = call.request.new_id("BX");
-    let secret = call.request.new_secret();
+    let id = call.request.gateway.new_id("BX");
+    let secret = call.request.gateway.new_secret();
     add(call, &id, &secret, None)?;
     describe(call.out.open("AccessKey"), &call.subject, &id).text("SecretAccessKey", &secret).close("AccessKey");
     Ok(())

@@ -124,7 +124,7 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     let sealer = gateway.objects.accounts().sealer().await?;
     let mut request =
         QueryRequest { gateway, parts, parameters, identity: Identity::default(), now_ms: clock.unix_ms(), sealer };
-    if request.parameters.action() != sts::UNSIGNED_ACTION {
+    if !sts::UNSIGNED_ACTIONS.contains(&request.parameters.action()) {
         let hash = hex_encode(&sha256(&body));
         request.identity =
             gateway.verifier.authenticate_query(parts, &hash, request.now_ms, &gateway.directory).await?.identity;

@@ -12,12 +12,10 @@ use super::request::QueryRequest;
 use super::session_tags::SessionTags;
 use crate::accounts::account::Account;
 use crate::accounts::entity::{Entity, Kind};
-use crate::accounts::issuers::base64url;
-use crate::errors::{Code, S3Error, S3Result};
+use crate::accounts::jwt::{Jwt, refused, strings};
+use crate::errors::S3Result;
 
 const TOKEN_LEN_MAX: usize = 20_000;
-/// How far the provider's clock may be ahead.
-const SKEW_MAX_S: f64 = 300.0;
 
 /// What a provider has stated about the holder of a token.
 pub struct WebIdentity {
@@ -31,20 +29,13 @@ impl WebIdentity {
     pub async fn verify(request: &QueryRequest<'_>, account: &Account) -> S3Result<WebIdentity> {
         request.parameters.text("WebIdentityToken", TOKEN_LEN_MAX)?;
         let token = request.parameters.required("WebIdentityToken")?.trim();
-        let (signed, header, claims, signature) =
-            split(token).ok_or_else(|| refused("The token is not a valid JWT"))?;
-        let issuer = claims["iss"].as_str().unwrap_or("");
+        let token = Jwt::parse(token)?;
+        let issuer = token.claimed_issuer();
         let provider =
             account.named(Kind::Provider, providers::name_of(issuer)).filter(|provider| provider.issuer == issuer);
         let provider =
             provider.ok_or_else(|| refused("No OpenIDConnect provider found in your account for this issuer"))?;
-        let key = request.gateway.issuers.key(&provider.issuer, header["kid"].as_str()).await;
-        let key =
-            key.map_err(|why| S3Error::new(Code::IDPCommunicationError, format!("No keys from the provider: {why}")))?;
-        if !key.is_some_and(|key| key.verifies(header["alg"].as_str().unwrap_or(""), signed.as_bytes(), &signature)) {
-            return Err(refused("The token's signature is invalid"));
-        }
-        check_time(&claims, request.now_ms as f64 / 1_000.0)?;
+        let claims = token.verify(&request.gateway.issuers, &provider.issuer, request.now_ms).await?;
         let is_client = |id: &&str| provider.client_ids.iter().any(|own| own == id);
         let audience = strings(&claims["azp"]).chain(strings(&claims["aud"])).find(is_client);
         let audience = audience.ok_or_else(|| refused("Incorrect token audience"))?.to_owned();
@@ -76,29 +67,4 @@ impl WebIdentity {
     fn key(&self, claim: &str) -> String {
         format!("{}:{claim}", self.provider.name)
     }
-}
-
-/// The signed text, the header, the claims and the signature.
-fn split(token: &str) -> Option<(&str, Value, Value, Vec<u8>)> {
-    let (signed, signature) = token.rsplit_once('.')?;
-    let (header, claims) = signed.split_once('.')?;
-    let json = |text: &str| serde_json::from_slice::<Value>(&base64url(text)?).ok();
-    Some((signed, json(header)?, json(claims)?, base64url(signature)?))
-}
-
-fn check_time(claims: &Value, now_s: f64) -> S3Result<()> {
-    match (claims["nbf"].as_f64(), claims["exp"].as_f64()) {
-        (_, None) => Err(refused("The token has no expiry")),
-        (_, Some(end_s)) if end_s <= now_s => Err(Code::ExpiredTokenException.into()),
-        (Some(start_s), _) if start_s > now_s + SKEW_MAX_S => Err(refused("The token is not valid yet")),
-        _ => Ok(()),
-    }
-}
-
-fn strings(claim: &Value) -> impl Iterator<Item = &str> {
-    claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str)
-}
-
-fn refused(why: &'static str) -> S3Error {
-    S3Error::new(Code::InvalidIdentityToken, why)
 }

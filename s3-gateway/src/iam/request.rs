@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use client::accounts::sealing::Sealer;
-use crypto::keys::{make_access_key, make_secret_key};
 use http::request::Parts;
 use policy::context::{ConditionKey, Context, Values};
 use policy::decision::Decision;
@@ -41,19 +40,6 @@ impl QueryRequest<'_> {
     pub fn context(&self) -> QueryContext<'_> {
         let global = GlobalContext::new(&self.identity, self.parts, &self.gateway.config.region, self.now_ms);
         QueryContext { global, pairs: Vec::new() }
-    }
-
-    /// A new unique id or access key id.
-    pub fn new_id(&self, prefix: &str) -> String {
-        let mut random = [0; 15];
-        self.gateway.platform.random().fill(&mut random);
-        format!("{prefix}{}", &make_access_key(&random)[prefix.len()..])
-    }
-
-    pub fn new_secret(&self) -> String {
-        let mut random = [0; 30];
-        self.gateway.platform.random().fill(&mut random);
-        make_secret_key(&random)
     }
 }
 

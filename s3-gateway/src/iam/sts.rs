@@ -8,6 +8,7 @@ use policy::decision::decide_trust;
 use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 use s3_client::xml::write::Writer;
+use telemetry::audit::note::AuditNote;
 
 use super::oidc::WebIdentity;
 use super::parameters::invalid;
@@ -15,13 +16,17 @@ use super::request::{QueryRequest, denied, enforce};
 use super::session_tags::SessionTags;
 use crate::accounts::account::Account;
 use crate::accounts::entity::{Entity, Kind};
-use crate::accounts::token::{Subject, Token};
+use crate::accounts::token::{SignedInPerson, Subject, Token};
 use crate::errors::{Code, S3Error, S3Result};
+use crate::sign_in::{directory, roles};
 
 pub const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
-/// The one action that needs no signature, because its web identity token authenticates it.
-pub const UNSIGNED_ACTION: &str = "AssumeRoleWithWebIdentity";
-pub const ACTIONS: [&str; 4] = ["GetCallerIdentity", "GetSessionToken", "AssumeRole", UNSIGNED_ACTION];
+const WITH_WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
+/// MinIO's action.
+const WITH_LDAP: &str = "AssumeRoleWithLDAPIdentity";
+/// The actions that need no signature, because a token or a password authenticates them.
+pub const UNSIGNED_ACTIONS: [&str; 2] = [WITH_WEB_IDENTITY, WITH_LDAP];
+pub const ACTIONS: [&str; 5] = ["GetCallerIdentity", "GetSessionToken", "AssumeRole", WITH_WEB_IDENTITY, WITH_LDAP];
 
 const HOUR_S: u64 = 3_600;
 const DURATION_MIN_S: u64 = 900;
@@ -49,7 +54,8 @@ pub async fn run(request: &QueryRequest<'_>) -> S3Result<Writer> {
     ])?;
     request.gateway.objects.accounts().needs_accounts().await?;
     match parameters.action() {
-        UNSIGNED_ACTION => assume_with_web_identity(request, &mut out).await?,
+        WITH_LDAP => Box::pin(assume_with_ldap(request, &mut out)).await?,
+        WITH_WEB_IDENTITY => assume_with_web_identity(request, &mut out).await?,
         "GetSessionToken" => own_session(request, duration_s(request, 12 * HOUR_S, 36 * HOUR_S)?, &mut out).await?,
         _ if names_no_role(request).await? => {
             own_session(request, duration_s(request, HOUR_S, 7 * 24 * HOUR_S)?, &mut out).await?;
@@ -103,6 +109,23 @@ async fn assume_with_web_identity(request: &QueryRequest<'_>, out: &mut Writer) 
     let role = wanted.authorize(&caller, "sts:AssumeRoleWithWebIdentity", &holder.trust_keys(), &tags)?;
     out.text("SubjectFromWebIdentityToken", &holder.subject).text("Audience", &holder.audience);
     wanted.grant(role, holder.session_keys(), tags, out.text("Provider", &holder.provider.arn))
+}
+
+/// MinIO's clients ask for up to a year, so a duration that the role does not allow is cut and not refused.
+async fn assume_with_ldap(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<()> {
+    let QueryRequest { gateway, parameters, .. } = request;
+    parameters.refuse(&["PolicyArns", "Tags"])?;
+    let policy = parameters.session_policy(POLICY_LEN_MAX)?;
+    let wanted_s = parameters.number("DurationSeconds", DURATION_MIN_S..=u32::MAX.into())?.unwrap_or(HOUR_S);
+    let given = |name| parameters.get(name).unwrap_or("");
+    let person = directory::authenticate(gateway, given("LDAPUsername"), given("LDAPPassword")).await?;
+    let role = parameters.get("RoleArn").filter(|arn| !arn.is_empty());
+    let token = roles::token(gateway, &person, role, &AuditNote::of(request.parts)).await?;
+    issue(
+        request,
+        &Token { policy, expires_ms: token.expires_ms.min(token.issued_ms + wanted_s * 1_000), ..token },
+        out,
+    )
 }
 
 /// A request for a role, which may not exist.
@@ -168,6 +191,11 @@ impl<'a> RoleRequest<'a> {
         let subject = Subject::Role { id: role.id.clone(), session_name: self.session_name.to_owned() };
         let mut token = Token { context: keys, ..new_token(self.request, &self.account, subject, duration_s)? };
         tags.store_in(&mut token);
+        // Otherwise a person who has left their group could go from role to role for ever, and without a name.
+        if let Some((name, first)) = self.request.identity.person().zip(self.request.identity.token.as_ref()) {
+            token.person = Some(SignedInPerson { name: name.to_owned(), is_operator: false });
+            token.expires_ms = token.expires_ms.min(first.expires_ms);
+        }
         issue(self.request, &token, out)
     }
 }
@@ -185,13 +213,14 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
         return Err(S3Error::new(Code::MalformedPolicyDocument, why));
     }
     Ok(Token {
-        secret: request.new_secret(),
+        secret: request.gateway.new_secret(),
         account: account.id.0,
         subject,
         policy: request.parameters.session_policy(POLICY_LEN_MAX)?,
         policy_arns: arns.into_iter().map(str::to_owned).collect(),
         context: Vec::new(),
         transitive_tags: Vec::new(),
+        person: None,
         issued_ms: request.now_ms,
         expires_ms: request.now_ms + duration_s * 1_000,
         has_old_key: false,
@@ -199,7 +228,7 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
 }
 
 fn issue(request: &QueryRequest<'_>, token: &Token, out: &mut Writer) -> S3Result<()> {
-    let access_key = request.new_id("BT");
+    let access_key = request.gateway.new_id("BT");
     let len_min = request.parameters.number("MinimumSessionTokenSize", 0..=4_096)?.unwrap_or(0) as usize;
     let sealed = token.seal(&request.sealer, &access_key, len_min);
     if sealed.len() > TOKEN_LEN_MAX {

@@ -5,7 +5,7 @@
 
 use s3_client::dates;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadConditions {
     pub matches: Option<String>,
     pub none_match: Option<String>,

@@ -25,14 +25,28 @@ pub const IMPORTED_METADATA_MAX: usize = 32 << 10;
 const CONTENT_HEADERS_MAX: usize = 8_192;
 
 /// Standard headers that are stored with an object.
-pub const STORED: [&str; 6] =
-    ["content-type", "cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
+pub const STORED: [&str; 7] = [
+    "content-type",
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "expires",
+    WEBSITE_REDIRECT,
+];
+pub const WEBSITE_REDIRECT: &str = "x-amz-website-redirect-location";
+pub const WRITE_OFFSET: &str = "x-amz-write-offset-bytes";
+pub const RENAME_SOURCE: &str = "x-amz-rename-source";
+pub const CONDITIONS: [&str; 4] = ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"];
+pub const RENAME_SOURCE_CONDITIONS: [&str; 4] = [
+    "x-amz-rename-source-if-match",
+    "x-amz-rename-source-if-none-match",
+    "x-amz-rename-source-if-modified-since",
+    "x-amz-rename-source-if-unmodified-since",
+];
 
 /// Prefixes of headers that request unimplemented features.
 const UNIMPLEMENTED: &[&str] = &[
-    "x-amz-website-redirect-location",
-    "x-amz-write-offset-bytes",
-    "x-amz-rename-source",
     "x-amz-if-match-initiated-time",
     "x-amz-source-if-",
     "x-amz-mfa",
@@ -107,6 +121,9 @@ pub fn object_meta(headers: &HeaderMap, owner: &str, rules: MetadataRules) -> S3
                 .collect();
             value = kept.join(",").trim().to_owned();
         }
+        if name == WEBSITE_REDIRECT && !super::website::is_redirect_location(&value) {
+            return Err(Code::InvalidRedirectLocation.into());
+        }
         if !value.is_empty() {
             meta.content.insert(name.to_owned(), value);
         }
@@ -118,6 +135,13 @@ pub fn object_meta(headers: &HeaderMap, owner: &str, rules: MetadataRules) -> S3
     meta.user = user_metadata(headers, rules)?;
     meta.storage_class = storage_class(headers)?;
     Ok(meta)
+}
+
+/// Whether a header asks for something that only a new object can be given.
+pub fn describes_new_object(name: &str) -> bool {
+    let beginnings =
+        ["x-amz-meta-", "x-amz-tagging", "x-amz-acl", "x-amz-grant-", "x-amz-object-lock-", WEBSITE_REDIRECT];
+    beginnings.iter().any(|beginning| name.starts_with(beginning))
 }
 
 /// The storage class a write asks for, as it is stored: empty for `STANDARD`.
@@ -238,7 +262,7 @@ pub fn set(out: &mut HeaderMap, name: &str, value: &str) {
 }
 
 pub fn read_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
-    conditions_named(headers, ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"])
+    conditions_named(headers, CONDITIONS)
 }
 
 pub fn source_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
@@ -251,7 +275,7 @@ pub fn source_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
     conditions_named(headers, names)
 }
 
-fn conditions_named(headers: &HeaderMap, names: [&'static str; 4]) -> S3Result<ReadConditions> {
+pub fn conditions_named(headers: &HeaderMap, names: [&'static str; 4]) -> S3Result<ReadConditions> {
     let [matches, none_match, modified_since, unmodified_since] = names;
     // A date that cannot be read is no condition (RFC 9110 section 13.1.3).
     let time = |name| Ok::<_, S3Error>(text(headers, name)?.and_then(dates::parse_http_date));

@@ -7,17 +7,19 @@ use http::{HeaderMap, HeaderName, Method};
 use s3_client::uri::{self, Query};
 use s3_client::xml::read::Element;
 
+use super::website::is_redirect_location;
 use super::{headers, lock};
 
 /// Headers that change nothing in a store without websites and MFA delete.
-const IDLE: [&str; 4] = [
-    "x-amz-mfa",
-    "x-amz-optional-object-attributes",
-    "x-amz-sdk-checksum-algorithm",
-    "x-amz-website-redirect-location",
-];
+const IDLE: [&str; 3] = ["x-amz-mfa", "x-amz-optional-object-attributes", "x-amz-sdk-checksum-algorithm"];
 /// Beginnings of the headers whose empty value does not mean that they are absent.
-const KEPT_EMPTY: [&str; 3] = ["x-amz-meta-", "x-amz-object-lock-", "x-amz-server-side-encryption"];
+const KEPT_EMPTY: [&str; 5] = [
+    headers::WRITE_OFFSET,
+    headers::RENAME_SOURCE,
+    "x-amz-meta-",
+    "x-amz-object-lock-",
+    "x-amz-server-side-encryption",
+];
 /// Elements that clients written in Go send with the value that stands for their absence.
 const ZERO_ELEMENTS: [(&str, &str); 4] =
     [("And", ""), ("ExcludeFolders", "false"), ("ExpiredObjectAllVersions", "false"), ("NewerNoncurrentVersions", "0")];
@@ -56,6 +58,7 @@ pub fn rewrite_headers(method: &Method, given: &mut HeaderMap) {
     let is_copy = given.contains_key("x-amz-copy-source");
     let says_nothing = |name: &str, value: &[u8]| match name {
         "x-amz-copy-source" => false,
+        headers::WEBSITE_REDIRECT => !is_redirect_location(&String::from_utf8_lossy(value)),
         "x-amz-checksum-mode" => !value.eq_ignore_ascii_case(b"enabled"),
         "x-amz-tagging-directive" if !is_copy => true,
         "x-amz-acl" | "x-amz-storage-class" if method.is_safe() => true,

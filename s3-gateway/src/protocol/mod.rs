@@ -14,5 +14,6 @@ pub mod lock;
 pub mod minio;
 pub mod range;
 pub mod tags;
+pub mod website;
 
 pub mod event_message;

@@ -52,6 +52,7 @@ operations! {
     HeadObject,
     PutObject,
     CopyObject,
+    RenameObject,
     DeleteObject,
     GetObjectAttributes,
     CreateMultipartUpload,

@@ -3,7 +3,7 @@
 /// The subresources that this gateway serves, for some method on a bucket or an object.
 const SERVED: &str = "accelerate acl attributes cors delete encryption legal-hold lifecycle location logging \
     notification object-lock ownershipControls policy policyStatus publicAccessBlock replication requestPayment \
-    restore retention tagging uploadId uploads versioning versions website";
+    renameObject restore retention tagging uploadId uploads versioning versions website";
 
 pub fn chooses_operation(name: &str) -> bool {
     SERVED.split(' ').any(|known| known == name)

@@ -43,6 +43,19 @@ impl RequestTarget {
         Ok(RequestTarget { bucket: bucket.and_then(some), key: some(key.to_owned()), query, is_in_host })
     }
 
+    /// Reads a request for a website. A host below none of the `domains` is itself the bucket's name. The query belongs to the page.
+    pub fn of_website(parts: &Parts, domains: &[String]) -> S3Result<RequestTarget> {
+        let host = host(&parts.headers)?;
+        let host = host.trim_end_matches('.');
+        let path = uri::decode_text_path(parts.uri.path()).ok_or(Code::InvalidURI)?;
+        Ok(RequestTarget {
+            bucket: Some(bucket_of_host(host, domains).unwrap_or(host).to_owned()),
+            key: path.strip_prefix('/').filter(|key| !key.is_empty()).map(str::to_owned),
+            query: Query::default(),
+            is_in_host: true,
+        })
+    }
+
     /// The address of an object of this bucket, in the style in which the client asked `host`.
     pub fn address_of(&self, scheme: &str, host: &str, bucket: &str, key: &str) -> String {
         let key = uri::encode_path(key);

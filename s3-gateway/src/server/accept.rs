@@ -9,7 +9,7 @@ use platform::net::{Listener, NetError, Stream};
 use platform::reactor::remote::Remote;
 use platform::stop::Working;
 
-use super::connection::serve_connection;
+use super::connection::{PortKind, serve_connection};
 use super::watch::Watch;
 use crate::gateway::Gateway;
 
@@ -18,6 +18,7 @@ const KEPT_CONNECTIONS: usize = 2;
 
 /// What a connection holds for as long as it is open.
 struct Admission {
+    port: PortKind,
     permit: Permit,
     working: Working,
     /// The number of clones of this `Arc` is the number of connections on the reactor.
@@ -28,6 +29,25 @@ struct Admission {
 /// if the listener breaks.
 #[boxed(?Send)]
 pub async fn serve_s3(
+    gateway: Rc<Gateway>,
+    others: Vec<Remote<Rc<Gateway>>>,
+    listener: Listener,
+) -> Result<(), NetError> {
+    serve(PortKind::S3, gateway, others, listener).await
+}
+
+/// The same for the buckets that are websites.
+#[boxed(?Send)]
+pub async fn serve_websites(
+    gateway: Rc<Gateway>,
+    others: Vec<Remote<Rc<Gateway>>>,
+    listener: Listener,
+) -> Result<(), NetError> {
+    serve(PortKind::Websites, gateway, others, listener).await
+}
+
+async fn serve(
+    port: PortKind,
     gateway: Rc<Gateway>,
     others: Vec<Remote<Rc<Gateway>>>,
     listener: Listener,
@@ -46,7 +66,7 @@ pub async fn serve_s3(
         };
         let counts: Vec<usize> = loads.iter().map(|load| Arc::strong_count(load) - 1).collect();
         let index = if stream.can_detach() { choose(&counts) } else { 0 };
-        let admission = Admission { permit, working: gateway.stop.work(), load: loads[index].clone() };
+        let admission = Admission { port, permit, working: gateway.stop.work(), load: loads[index].clone() };
         if index == 0 {
             spawn(gateway.clone(), stream, admission);
             continue;
@@ -67,12 +87,12 @@ fn choose(counts: &[usize]) -> usize {
     platform::reactor::serving(counts.len()).min_by_key(|index| counts[*index]).unwrap_or(0)
 }
 
-fn spawn(gateway: Rc<Gateway>, stream: Stream, Admission { permit, working, load }: Admission) {
+fn spawn(gateway: Rc<Gateway>, stream: Stream, Admission { port, permit, working, load }: Admission) {
     let tasks = gateway.platform.tasks().clone();
     let watch = Rc::new(Watch::new(gateway.platform.clock().now(), permit));
     tasks.spawn(async move {
         gateway.metrics.lock().connections += 1;
-        serve_connection(&gateway, stream, watch).await;
+        serve_connection(&gateway, port, stream, watch).await;
         gateway.metrics.lock().connections -= 1;
         drop((working, load));
     });

@@ -29,6 +29,7 @@ use types::ids::RequestId;
 use super::outgoing::OutgoingBody;
 use super::request;
 use super::watch::{Tracked, Watch, WatchedStream};
+use super::website::{self, ForWebsite};
 use crate::accounts::peer::Peer;
 use crate::body::request_body::RequestBody;
 use crate::gateway::Gateway;
@@ -54,7 +55,14 @@ const DOCUMENT_BYTES_AS_REQUEST: u64 = 4 << 10;
 /// Closing between requests could cut off one in transit.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
 
-pub(super) async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch>) {
+/// What a listener serves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PortKind {
+    S3,
+    Websites,
+}
+
+pub(super) async fn serve_connection(gateway: &Rc<Gateway>, port: PortKind, stream: Stream, watch: Rc<Watch>) {
     let stream = match &gateway.config.tls {
         None => stream,
         Some(tls) => {
@@ -73,6 +81,9 @@ pub(super) async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watc
     let service = service_fn(move |mut request: Request<Incoming>| {
         let client = peer.behind(&service_gateway.config.trusted_proxies, request.headers());
         request.extensions_mut().insert(client);
+        if port == PortKind::Websites {
+            request.extensions_mut().insert(ForWebsite);
+        }
         let gateway = service_gateway.clone();
         let watch = service_watch.clone();
         let (request, body) = RequestBody::watch(request);
@@ -168,6 +179,8 @@ pub async fn answer(
         reply.headers.insert(hyper::header::CONNECTION, hyper::header::HeaderValue::from_static("close"));
     }
     match &reply.body {
+        // The page of a website is an object and counts as one, also if it is the error document.
+        _ if outcome.operation == website::LABEL && reply.headers.contains_key("etag") => {}
         // An error is sent at once, also to a suspended account.
         _ if !reply.status.is_success() => meter.end(),
         ReplyBody::Whole(document) if outcome.operation != Operation::GetObject.name() => {

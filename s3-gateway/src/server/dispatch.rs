@@ -11,9 +11,10 @@ use crate::operations::bucket::{self, create, list};
 use crate::operations::call::Call;
 use crate::operations::multipart::{self, complete, parts};
 use crate::operations::object::{
-    acl, attributes, copy, delete, get, object_lock, put, restore, rewrap, snowball, tagging,
+    acl, append, attributes, copy, delete, get, object_lock, put, rename, restore, rewrap, snowball, tagging,
 };
 use crate::operations::settings;
+use crate::protocol::headers::WRITE_OFFSET;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
 use crate::protocol::target::RequestTarget;
@@ -46,6 +47,8 @@ pub(super) fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S
         Operation::ListMultipartUploads => pin_in_place(|| multipart::list_uploads(call)),
         Operation::DeleteObjects => pin_in_place(|| delete::many(call)),
         Operation::GetObject | Operation::HeadObject => pin_in_place(|| get::object(call)),
+        Operation::RenameObject => pin_in_place(|| rename::object(call)),
+        Operation::PutObject if call.parts.headers.contains_key(WRITE_OFFSET) => pin_in_place(|| append::object(call)),
         Operation::PutObject if snowball::is_asked(&call.parts.headers) => pin_in_place(|| snowball::unpack(call)),
         Operation::PutObject => pin_in_place(|| put::object(call)),
         Operation::CopyObject => pin_in_place(|| copy::object(call)),

@@ -14,7 +14,7 @@ use super::{ignored_acls, misplaced};
 use crate::authorization::permissions;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, SignedPayload, decoded_len};
-use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::errors::{Code, S3Error, S3Result, header_not_implemented, invalid_argument};
 use crate::gateway::Gateway;
 use crate::operations::call::Call;
 use crate::operations::leading_slashes;
@@ -120,6 +120,9 @@ fn as_headers(fields: &Fields) -> S3Result<HeaderMap> {
     for (name, value) in fields.iter() {
         let header = match name {
             "acl" => "x-amz-acl",
+            name if name == headers::WRITE_OFFSET || name.starts_with(headers::RENAME_SOURCE) => {
+                return Err(header_not_implemented(name));
+            }
             "tagging" => {
                 headers::set(&mut headers, "x-amz-tagging", &tags::header_of_form(value)?);
                 continue;

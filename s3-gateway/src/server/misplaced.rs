@@ -7,9 +7,11 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented, invalid_argument};
+use crate::operations::object::snowball;
+use crate::protocol::headers::{RENAME_SOURCE, RENAME_SOURCE_CONDITIONS, WRITE_OFFSET, describes_new_object};
 use crate::protocol::operation::Operation::{
     self, AbortMultipartUpload, CompleteMultipartUpload, CopyObject, CreateBucket, CreateMultipartUpload, DeleteBucket,
-    DeleteObject, GetObject, ListObjects, ListObjectsV2, PutObject, UploadPart, UploadPartCopy,
+    DeleteObject, GetObject, ListObjects, ListObjectsV2, PutObject, RenameObject, UploadPart, UploadPartCopy,
 };
 use crate::protocol::subresources::chooses_operation;
 use crate::protocol::target::RequestTarget;
@@ -27,7 +29,9 @@ const FAMILIES: [(&str, &str); 3] = [
     ),
 ];
 /// Beginnings of the headers of which a write reads only one line.
-const SINGLE: [&str; 9] = [
+const SINGLE: [&str; 11] = [
+    RENAME_SOURCE,
+    WRITE_OFFSET,
     "content-md5",
     "if-",
     "x-amz-acl",
@@ -54,8 +58,10 @@ pub(super) fn refuse(operation: Operation, parts: &Parts, target: &RequestTarget
             return Err(header_not_implemented(name));
         }
     }
-    if matches!(operation, CopyObject | UploadPartCopy) && body_len(&parts.headers).is_some_and(|len| len > 0) {
-        return Err(S3Error::new(Code::InvalidRequest, "A copy must not have a body."));
+    if matches!(operation, CopyObject | UploadPartCopy | RenameObject)
+        && body_len(&parts.headers).is_some_and(|len| len > 0)
+    {
+        return Err(S3Error::new(Code::InvalidRequest, "A copy or a rename must not have a body."));
     }
     Ok(())
 }
@@ -108,6 +114,11 @@ fn is_misplaced_parameter(
 
 fn is_misplaced_in_write(operation: Operation, name: &str, headers: &HeaderMap) -> bool {
     match name {
+        WRITE_OFFSET => operation != PutObject || snowball::is_asked(headers),
+        _ if name.starts_with(RENAME_SOURCE) => {
+            operation != RenameObject || name != RENAME_SOURCE && !RENAME_SOURCE_CONDITIONS.contains(&name)
+        }
+        _ if operation == RenameObject && is_misplaced_in_rename(name) => true,
         "content-range" => operation == PutObject && !is_whole_range(headers),
         "range" => matches!(operation, PutObject | DeleteObject),
         "x-amz-copy-source-range" => matches!(operation, PutObject | CopyObject | UploadPart),
@@ -119,6 +130,11 @@ fn is_misplaced_in_write(operation: Operation, name: &str, headers: &HeaderMap) 
             name.strip_prefix(beginning).is_some_and(|rest| members.split(' ').all(|member| member != rest))
         }),
     }
+}
+
+fn is_misplaced_in_rename(name: &str) -> bool {
+    let beginnings = ["x-amz-copy-source", "x-amz-if-", "x-amz-metadata-directive", "x-amz-storage-class"];
+    describes_new_object(name) || beginnings.iter().any(|beginning| name.starts_with(beginning))
 }
 
 fn is_minio_extension(operation: Operation, name: &str, value: &[u8]) -> bool {
@@ -135,7 +151,13 @@ fn is_minio_extension(operation: Operation, name: &str, value: &[u8]) -> bool {
 fn makes_object(operation: Operation) -> bool {
     matches!(
         operation,
-        PutObject | CopyObject | CreateMultipartUpload | UploadPart | UploadPartCopy | CompleteMultipartUpload
+        RenameObject
+            | PutObject
+            | CopyObject
+            | CreateMultipartUpload
+            | UploadPart
+            | UploadPartCopy
+            | CompleteMultipartUpload
     )
 }
 

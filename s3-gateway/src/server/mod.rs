@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! accept -> connection -> request -> route -> dispatch -> a handler
-//!                            \--> form (POST Object), iam, other_apis
+//!                            \--> form (POST Object), iam, website, other_apis
 //! ```
 
 pub mod accept;
@@ -16,6 +16,7 @@ mod form;
 mod progress;
 mod request;
 mod route;
+mod website;
 
 mod delayed;
 mod ignored_acls;

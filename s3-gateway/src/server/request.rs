@@ -11,7 +11,7 @@ use types::ids::RequestId;
 
 use super::health;
 use super::progress::Progress;
-use super::{delayed, dispatch, form, ignored_acls, minio_requests, misplaced, other_apis, route};
+use super::{delayed, dispatch, form, ignored_acls, minio_requests, misplaced, other_apis, route, website};
 use crate::access_log::record::AccessRecord;
 use crate::authentication::Authenticated;
 use crate::authorization::permissions;
@@ -49,6 +49,7 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
     // A client that waits for 100 Continue sends nothing once it has its response.
     let sends_anyway = !parts.headers.contains_key(http::header::EXPECT);
     let is_head = parts.method == Method::HEAD;
+    let is_for_website = parts.extensions.get::<website::ForWebsite>().is_some();
     let mut progress = Progress {
         operation: "Unknown",
         resource: parts.uri.path().to_owned(),
@@ -60,6 +61,7 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
         record: None,
     };
     let (pending, mut result) = match pending {
+        Ok(pending) if is_for_website => (pending, Box::pin(website::respond(gateway, parts, &mut progress)).await),
         Ok(pending) => (pending, try_handle(gateway, parts, &mut progress, request_id).await),
         Err(error) => (None, Err(error)),
     };
@@ -75,6 +77,7 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
     }
     let mut reply = match result {
         Ok(reply) => reply,
+        Err(error) if is_for_website => website::error_page(&error, request_id),
         Err(error) => {
             tracing::debug!(request = %request_id, operation, code = error.code.name(), "refused");
             let reply = Reply::error(&error, &resource, request_id, &gateway.host_id);

@@ -105,6 +105,7 @@ fn object(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Res
         Method::PUT if query.has("retention") => return Ok(Operation::PutObjectRetention),
         Method::GET if query.has("legal-hold") => return Ok(Operation::GetObjectLegalHold),
         Method::PUT if query.has("legal-hold") => return Ok(Operation::PutObjectLegalHold),
+        Method::PUT if query.has("renameObject") => return Ok(Operation::RenameObject),
         Method::POST if query.has("restore") => return Ok(Operation::RestoreObject),
         Method::PUT if query.has("encryption") => return Ok(Operation::UpdateObjectEncryption),
         _ => {}
@@ -206,7 +207,7 @@ mod tests {
             ("PUT", "/b/k?restore"),
             ("GET", "/b?inventory"),
             ("GET", "/b/k?torrent"),
-            ("PUT", "/b/k?renameObject"),
+            ("POST", "/b/k?renameObject"),
             ("DELETE", "/b?accelerate"),
             ("PUT", "/b/k?annotation"),
             ("DELETE", "/b/k?encryption"),

@@ -1,6 +1,7 @@
 //! The running server: whether it answers, its version, and its own findings, which are passed on unchanged.
 
 use admin_api::overview::Overview;
+use admin_api::sign_in::CheckSignIn;
 use admin_api::status::{GetStatus, Status};
 use cli::clients::admin::Admin;
 use cli::failure::{self, Failure};
@@ -28,6 +29,8 @@ pub struct Server {
     clock_difference_s: u64,
     overview: Option<Overview>,
     status: Option<Status>,
+    #[serde(default)]
+    sign_in_problems: Vec<String>,
 }
 
 impl Server {
@@ -53,6 +56,12 @@ impl Server {
         }
         if self.overview.as_ref().is_none_or(|overview| overview.stale_since_ms.is_none()) {
             self.status = Some(admin.call(&GetStatus).await?.body);
+            self.sign_in_problems = match admin.call(&CheckSignIn::default()).await {
+                Ok(check) => check.body.problems,
+                Err(failure) if failure.is_temporary() => vec![format!("the test has not ended: {}", failure.message)],
+                // An older server has no providers, and a key that is not the operator's may not test them.
+                Err(_) => Vec::new(),
+            };
         }
         Ok(())
     }
@@ -71,6 +80,9 @@ impl Server {
         }
         for finding in self.overview.iter().flat_map(|overview| &overview.findings) {
             found.push(finding.clone().into());
+        }
+        for problem in &self.sign_in_problems {
+            found.warning(sentence!("sign_in", problem = problem));
         }
         let Some(status) = &self.status else { return };
         if self.overview.is_none() {

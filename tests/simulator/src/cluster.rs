@@ -24,6 +24,7 @@ use types::ids::ClusterId;
 
 use crate::checkers::{Checker, Report, Violation};
 use crate::draw::Draw;
+use crate::history::edits::EditHistory;
 use crate::history::files::Files;
 use crate::history::objects::History;
 use crate::history::versions::VersionHistory;
@@ -125,6 +126,7 @@ pub struct Cluster {
     pub files: Files,
     /// The acknowledged versions of the locked bucket.
     pub versions: RefCell<VersionHistory>,
+    pub edits: RefCell<EditHistory>,
     /// Nodes that run the previous version.
     older: RefCell<BTreeSet<Node>>,
     /// The previous version's real code, if it is linked in.
@@ -170,6 +172,7 @@ impl Cluster {
             volumes: Volumes::default(),
             files: Files::default(),
             versions: RefCell::default(),
+            edits: RefCell::default(),
             states: (0..METAS).map(|_| MemoryStore::default()).collect(),
             shared_changes: SharedChanges::default(),
             started: RefCell::default(),

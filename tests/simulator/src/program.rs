@@ -58,6 +58,9 @@ struct Args {
     /// Let every client write, lock and delete versions under lifecycle rules while wall clocks jump.
     #[arg(long)]
     versions: bool,
+    /// Let every client rename and append to the same few objects.
+    #[arg(long)]
+    edits: bool,
     /// Give each process two or three reactors in every seed, not in half of them.
     #[arg(long)]
     reactors: bool,
@@ -134,6 +137,7 @@ impl Args {
             volumes: self.volumes,
             files: self.files,
             versions: self.versions,
+            edits: self.edits,
             reactors: self.reactors,
             nodes: self.nodes,
             recovery: self.recovery,
@@ -151,6 +155,7 @@ impl Args {
             (self.volumes, " VOLUMES=1"),
             (self.files, " FILES=1"),
             (self.versions, " VERSIONS=1"),
+            (self.edits, " EDITS=1"),
             (self.reactors, " REACTORS=1"),
             (self.nodes, " NODES=1"),
             (self.recovery, " RECOVERY=1"),
@@ -393,6 +398,7 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         || args.volumes
         || args.files
         || args.versions
+        || args.edits
         || args.space
         || REVISION.get().is_some();
     i32::from(!sum.failed.is_empty() || !enough)

@@ -18,7 +18,7 @@ use crate::previous::REVISION;
 use crate::seals::SealStory;
 use crate::shape::Shape;
 use crate::space::SpaceStory;
-use crate::workloads::{files, versions, volumes};
+use crate::workloads::{edits, files, versions, volumes};
 use crate::{moves, settle, situations};
 
 /// Virtual time after which a seed is given up.
@@ -45,6 +45,8 @@ pub struct Options {
     pub files: bool,
     /// Run the workload of versions, locks and lifecycle rules, and less of the others.
     pub versions: bool,
+    /// Run the workload of renames and appends, and less of the others.
+    pub edits: bool,
     /// Always give each process several reactors.
     pub reactors: bool,
     /// Run whole nodes that found and join a cluster (`membership`) instead.
@@ -76,6 +78,7 @@ impl Options {
             injected: vec![bug],
             files: work.files,
             versions: work.versions,
+            edits: work.edits,
             recovery: Options::injected(bug).has_recovery(),
             hosts: matches!(Story::of_bug(bug), Some(Story::Multipath | Story::Fencing)),
             nfs: matches!(Story::of_bug(bug), Some(Story::SharedFiles)),
@@ -140,7 +143,10 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if options.versions {
         shape.have_versions();
     }
-    if (options.files || options.versions) && !options.volumes {
+    if options.edits {
+        shape.have_edits();
+    }
+    if (options.files || options.versions || options.edits) && !options.volumes {
         (shape.work.volumes, shape.rates.owner) = (None, None);
     }
     run_in(shape, story)
@@ -226,6 +232,11 @@ async fn story(cluster: Rc<Cluster>) {
     {
         return cluster.violated(Checker::Service, format!("the locked bucket cannot be made: {error}"));
     }
+    if cluster.shape.work.edits
+        && let Err(error) = edits::create(&cluster, &layers).await
+    {
+        return cluster.violated(Checker::Service, format!("the bucket for renames cannot be made: {error}"));
+    }
     cluster.has_clients.set(true);
     for client in 0..cluster.shape.work.clients {
         cluster.boot(Node::Client(client));
@@ -248,9 +259,9 @@ async fn story(cluster: Rc<Cluster>) {
     tracing::info!("LIVENESS: the faults stop");
     cluster.log_event("the faults stop");
     clock.sleep_until(clock.now().max(cluster.simulation.slowed_until()) + CALM).await;
-    // The file and version workloads stop here, since they would only keep running without faults during the wait for
+    // The workloads of files, versions and edits stop here, since they would only keep running without faults during the wait for
     // the scrub.
-    cluster.stopping.set(cluster.shape.work.files || cluster.shape.work.versions);
+    cluster.stopping.set(cluster.shape.work.files || cluster.shape.work.versions || cluster.shape.work.edits);
     if faults.rot().await {
         // Two scrub cycles, because data may have rotted just after it was scrubbed.
         clock.sleep(cluster.shape.scrub * 2 + CALM).await;

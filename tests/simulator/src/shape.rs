@@ -119,6 +119,8 @@ pub struct Work {
     pub watch: Duration,
     /// Every client works in a bucket with versions, locks and lifecycle rules.
     pub versions: bool,
+    /// Every client renames and appends to the objects of one bucket.
+    pub edits: bool,
     /// Mean pause between two operations of a worker.
     pub think: Duration,
     /// Keys that are written again and again.
@@ -234,6 +236,7 @@ fn work(draw: &Draw) -> Work {
         loses_no_queues: false,
         watch: Duration::from_millis(150),
         versions: false,
+        edits: false,
         think,
         registers: draw.between(1, 6) as u32,
         mix: [tilt(3.0), tilt(2.0), tilt(4.0) + 0.1, tilt(1.0), tilt(0.6), tilt(2.0) + 0.3, tilt(2.0), tilt(0.5)],
@@ -482,6 +485,13 @@ impl Shape {
         self.rates.clock_jump = rate(&Draw::new(self.seed ^ 0x7665_7273), 0.8, 1, 4);
         self.clock_jump_max = Duration::from_secs(365 * 86_400);
         if !self.work.files {
+            self.reduce_other_work();
+        }
+    }
+
+    pub fn have_edits(&mut self) {
+        self.work.edits = true;
+        if !self.work.files && !self.work.versions {
             self.reduce_other_work();
         }
     }

@@ -286,6 +286,11 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
                 (work.hold, work.think) = (Duration::from_secs(12), Duration::from_millis(30));
             });
         }
+        InjectedBug::EditedObjectUnchecked => {
+            shape.have_edits();
+            shape.work.volumes = None;
+            shape.rates = Rates::default();
+        }
         InjectedBug::PeriodsByWallClock | InjectedBug::LockNotChecked => {
             shape.have_versions();
             shape.work.volumes = None;

@@ -12,7 +12,7 @@ const LAYERS: [&[&str]; 13] = [
     &["lib/proto", "lib/erasure", "lib/crypto", "admin/api", "lib/policy"],
     &["lib/platform", "lib/tree", "lib/restic"],
     &["lib/rpc", "lib/s3-client"],
-    &["client", "metaserver", "chunkserver", "lib/telemetry"],
+    &["client", "metaserver", "chunkserver", "lib/telemetry", "lib/brokers", "lib/ldap"],
     &["s3-gateway", "block-gateway", "file-gateway", "offsite/mirror", "admin/console"],
     &["offsite/remotes"],
     &["node"],

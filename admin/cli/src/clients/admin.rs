@@ -9,11 +9,13 @@ use admin_api::routes::{REGION, Request};
 use admin_api::volumes::{GetVolume, VolumeStatus};
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
+use crypto::secret::Secret;
 use platform::Platform;
 use proto::members::STILL_COUNTING;
 use s3_client::client::Client;
 use s3_client::connection::{ClientError, RequestBody};
 use s3_client::signer::{Credentials, Unsigned};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -39,6 +41,19 @@ impl Admin {
     pub fn with_credentials(platform: &Platform, access: &Access, credentials: Credentials) -> Result<Admin, Failure> {
         let endpoint = super::s3_endpoint::of_admin(access)?;
         Ok(Admin { client: Client::new(platform, endpoint, credentials, REGION, Duration::from_secs(access.timeout)) })
+    }
+
+    /// Creates a client for the paths at which people sign in, where the server looks at no signature.
+    pub fn without_key(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
+        Admin::with_credentials(platform, access, Credentials::new("none".into(), Secret::new(String::new())))
+    }
+
+    pub async fn get_public<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        Ok(Reply::parse(&self.send("GET", path, Bytes::new()).await?)?.body)
+    }
+
+    pub async fn post_public<T: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> Result<T, Failure> {
+        Ok(Reply::parse(&self.send("POST", path, admin_api::body::to_json(request).into()).await?)?.body)
     }
 
     /// Sends a request whose response is JSON.

@@ -21,11 +21,18 @@ const EXPANSIONS: [(&str, char); 5] = [("${", '}'), ("$(", ')'), ("$'", '\''), (
 /// Warnings are printed only once, because a command may read the file once for each of its clients.
 static WARNED: Once = Once::new();
 
-/// The file to read for `--credentials`: the packaged service's stands in for a default that does not exist.
+/// The file to read for `--credentials`. If the default does not exist, that of `bixi login` stands in, or else the packaged service's.
 pub fn locate(path: &Path) -> PathBuf {
     let is_missing_default = path == Path::new(CREDENTIALS_FILE) && !path.exists();
     let packaged = || Some(PackageSettings::read()?.dirs().first()?.join("credentials"));
-    is_missing_default.then(packaged).flatten().unwrap_or_else(|| path.to_owned())
+    let other = || of_login().filter(|file| file.exists()).or_else(packaged);
+    is_missing_default.then(other).flatten().unwrap_or_else(|| path.to_owned())
+}
+
+/// Where `bixi login` keeps its credentials by default.
+pub fn of_login() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("bixi/login"))
 }
 
 pub fn read(path: &Path) -> Result<Credentials, Failure> {

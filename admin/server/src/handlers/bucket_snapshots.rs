@@ -223,6 +223,7 @@ fn name_of(setting: SettingKind) -> &'static str {
         SettingKind::PublicAccessBlock => "public-access-block",
         SettingKind::Tagging => "tagging",
         SettingKind::Cors => "cors",
+        SettingKind::Website => "website",
         SettingKind::Encryption => "encryption",
         SettingKind::Logging => "logging",
         SettingKind::Notification => "notification",

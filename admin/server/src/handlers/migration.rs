@@ -88,6 +88,7 @@ impl Handle<Unfollow> for AdminCall {
 impl Handle<GetCompatibility> for AdminCall {
     async fn handle(&self, _: GetCompatibility) -> ApiResult<Compatibility> {
         let config = &self.parts.gateway.config;
+        let formats = s3_gateway::event_targets::formats(&self.parts.gateway).await.map_err(object_error)?;
         Ok(Compatibility {
             region: config.region.clone(),
             cors_allow_origins: config.cors_allow_origins.clone(),
@@ -95,11 +96,7 @@ impl Handle<GetCompatibility> for AdminCall {
             ignore_acls: config.ignore_acls,
             accept_any_region: config.accept_any_region,
             assume_role_ignores_arn: config.assume_role_ignores_arn,
-            notify_is_minio: config
-                .notify
-                .keys()
-                .map(|name| (name.clone(), config.notify_format(name) == Dialect::Minio))
-                .collect(),
+            notify_is_minio: formats.into_iter().map(|(name, format)| (name, format == Dialect::Minio)).collect(),
         })
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin_api::body::{BODY_MAX, Encoded};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::{Access, NO_ROUTE, REGION, Route};
+use admin_api::sign_in::{LDAP_PATH, METHODS_PATH, OIDC_FINISH_PATH, OIDC_START_PATH};
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use futures_util::future::LocalBoxFuture;
@@ -30,7 +31,7 @@ use super::console::Console;
 use super::recording::{self, RecentPolls};
 use super::response::{self, AdminResponse};
 use super::tls::AdminTls;
-use super::{files, forward, permissions, session};
+use super::{files, forward, permissions, session, sign_in};
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// For the shares of tenants, a call of a route counts as this many small S3 requests.
@@ -114,6 +115,9 @@ impl AdminApi {
                     (self.dispatch)(Admitted::new(route, parameters, Identity::default(), parts), Bytes::new()).await;
                 Some(result.map(response::encoded))
             }
+            None if parts.method == http::Method::GET && parts.uri.path() == METHODS_PATH => {
+                Some(Ok(sign_in::methods(&self.gateway)))
+            }
             _ => files::respond(self.console.files, parts).map(Ok),
         }
     }
@@ -154,6 +158,15 @@ impl AdminApi {
             ("GET", "/console/session") => self.console.show_session(parts).await,
             ("DELETE", "/console/session") => self.console.sign_out(parts).await,
             ("POST", "/console/link") => self.console.share(parts, self.read_body(incoming, BODY_MAX)).await,
+            ("POST", LDAP_PATH) => {
+                sign_in::by_ldap(&self.gateway, parts, &self.read_body(incoming, BODY_MAX).await?).await
+            }
+            ("POST", OIDC_START_PATH) => {
+                sign_in::start_oidc(&self.gateway, &self.read_body(incoming, BODY_MAX).await?).await
+            }
+            ("POST", OIDC_FINISH_PATH) => {
+                sign_in::finish_oidc(&self.gateway, parts, &self.read_body(incoming, BODY_MAX).await?).await
+            }
             _ => self.call_route(parts, incoming).await.map(response::encoded),
         }
     }
@@ -205,10 +218,7 @@ impl AdminApi {
         }
         let keys = &self.console.keys;
         let now_ms = self.gateway.platform.clock().unix_ms();
-        let lookup = async |id: &str, token: Option<&str>| match token {
-            Some(_) => self.gateway.directory.credential(id, token).await,
-            None => keys.credential(parts, id).await,
-        };
+        let lookup = async |id: &str, token: Option<&str>| keys.credential(parts, id, token).await;
         let signed = self.verifier.authenticate(parts, now_ms, lookup).await?;
         Ok((signed.identity, Some(signed.payload)))
     }

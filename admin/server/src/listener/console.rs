@@ -6,12 +6,13 @@ use admin_api::body::{NoContent, ResponseBody};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::{ROUTES, Route};
 use bytes::Bytes;
+use crypto::secret::Secret;
 use http::Uri;
 use http::request::Parts;
 use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
 use s3_client::uri;
 use s3_gateway::accounts::sender::Credential;
-use s3_gateway::authentication::Verifier;
+use s3_gateway::authentication::{SessionKey, Verifier};
 use s3_gateway::gateway::Gateway;
 use s3_gateway::protocol::headers;
 use serde::Deserialize;
@@ -62,10 +63,10 @@ impl Console {
     /// Exchanges a signature for a session. Only this response reveals the token.
     pub(super) async fn sign_in(&self, verifier: &Verifier, parts: &Parts) -> ApiResult<AdminResponse> {
         let now_ms = self.gateway.platform.clock().unix_ms();
-        let credential =
-            verifier.authenticate_sign_in(parts, now_ms, async |id| self.keys.credential(parts, id).await).await?;
-        self.keys.require_active(parts, &credential.identity).await?;
-        let (session, cookie) = self.sessions.begin(parts, credential);
+        let lookup = async |key: &SessionKey| self.keys.credential(parts, &key.access_key, key.token.as_deref()).await;
+        let signer = verifier.authenticate_sign_in(parts, now_ms, lookup).await?;
+        self.keys.require_active(parts, &signer.credential.identity).await?;
+        let (session, cookie) = self.sessions.begin(parts, signer);
         let mut document = self.describe(&session);
         document["token"] = session.token.into();
         let mut response = response::encoded(document.encode(200));
@@ -90,7 +91,7 @@ impl Console {
         parts: &Parts,
         body: impl Future<Output = ApiResult<Bytes>>,
     ) -> ApiResult<AdminResponse> {
-        let Credential { identity, secret } = self.sessions.check(parts).await?.credential;
+        let Session { key, credential: Credential { identity, secret }, .. } = self.sessions.check(parts).await?;
         let link: LinkRequest =
             serde_json::from_slice(&body.await?).map_err(|error| ApiError::invalid(error.to_string()))?;
         let note = AuditNote::of(parts);
@@ -98,14 +99,16 @@ impl Console {
         note.resource(&object);
         note.detail("seconds", &link.seconds.to_string());
         let (scheme, host) = link.check()?;
-        let credentials = Credentials::new(identity.access_key, secret);
+        let credentials =
+            Credentials { access_key: key.access_key, secret_key: secret, session_token: key.token.map(Secret::new) };
         let path = format!("/{}", uri::encode_path(&object));
         let now_ms = self.gateway.platform.clock().unix_ms();
         let request = Unsigned { method: "GET", path: &path, query: &[], headers: &[], payload_hash: UNSIGNED_PAYLOAD };
         let target =
             Signer::new(credentials, &self.gateway.config.region, &host).presign(&request, link.seconds, now_ms);
-        let document =
-            json!({"url": format!("{scheme}://{host}{target}"), "expires_ms": now_ms + link.seconds * 1_000});
+        // A link ends with the temporary key that has signed it.
+        let expires_ms = (now_ms + link.seconds * 1_000).min(identity.token.map_or(u64::MAX, |token| token.expires_ms));
+        let document = json!({"url": format!("{scheme}://{host}{target}"), "expires_ms": expires_ms});
         Ok(response::encoded(document.encode(200)))
     }
 
@@ -117,12 +120,14 @@ impl Console {
             |route: &&Route| permissions::authorize(config.audit.roles.as_ref(), identity, route, "").is_ok();
         let routes = ROUTES.iter().filter(may_call).map(|route| format!("{} {}", route.method, route.path));
         json!({
-            "user": identity.entity.as_ref().map_or(&identity.user, |entity| &entity.name),
+            "user": identity.person().or(identity.entity.as_ref().map(|entity| entity.name.as_str())).unwrap_or(&identity.user),
+            "person": identity.person(),
             "account": identity.user,
             "access_key": identity.access_key,
             "routes": routes.collect::<Vec<_>>(),
             "s3_url": self.s3_url,
             "s3_region": config.region,
+            "website_url": config.website_url,
         })
     }
 }

@@ -11,7 +11,6 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use http_body_util::Either;
 use s3_client::uri;
-use s3_gateway::authentication::SessionKey;
 use s3_gateway::body::request_body::RequestBody;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::server::watch::Watch;
@@ -44,7 +43,7 @@ pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
     }
     // The console's own host name must not be taken for a bucket.
     inner.headers.insert("host", HeaderValue::from_static("console"));
-    inner.extensions.insert(SessionKey(session.credential.identity.access_key));
+    inner.extensions.insert(session.key);
     Ok(inner)
 }
 

@@ -59,8 +59,11 @@ impl KnownKeys {
         }
     }
 
-    /// The credential of an account's key or an IAM user's key.
-    pub async fn credential(&self, parts: &Parts, id: &str) -> S3Result<Credential> {
+    /// The credential of an account's key, an IAM user's key or a temporary key.
+    pub async fn credential(&self, parts: &Parts, id: &str, token: Option<&str>) -> S3Result<Credential> {
+        if token.is_some() {
+            return self.gateway.directory.credential(id, token).await;
+        }
         match self.account_key(parts, id).await? {
             Some(key) => Ok(key.into()),
             None => self.gateway.directory.credential(id, None).await,

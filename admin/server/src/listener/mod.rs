@@ -5,6 +5,7 @@
 //! | `/` and the console's files | `files` | none |
 //! | `/v1/...`, health, metrics | `api` | as the route says: a signature or a session |
 //! | `/console/session`, `/console/link` | `console` | a signature to sign in, then a session |
+//! | `/console/sign-in/...` | `sign_in` | a password or a code, which a provider checks |
 //! | `/console/s3/...` | `forward` | a session |
 //!
 //! The process supplies the handlers ([`api::Dispatch`]). Invariants: a signature must be in a header and cover the
@@ -22,6 +23,7 @@ pub mod console;
 pub mod files;
 mod forward;
 mod session;
+mod sign_in;
 
 use std::convert::Infallible;
 use std::pin::pin;

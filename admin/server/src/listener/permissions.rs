@@ -14,11 +14,12 @@ use telemetry::audit::config::{Role, Roles};
 use types::names::ROOT_ACCOUNT;
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
-const OWNERS: [(&str, Role); 9] = [
+const OWNERS: [(&str, Role); 10] = [
     ("/v1/audit", Role::Audit),
     ("/v1/keys", Role::Security),
     ("/v1/access", Role::Security),
     ("/v1/kms", Role::Security),
+    ("/v1/sign-in/groups", Role::Security),
     ("/v1/cluster/authority", Role::Security),
     // A pairing hands all keys and data to another cluster.
     ("/v1/site/token", Role::Security),
@@ -35,7 +36,7 @@ pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parame
     }
     let is_account_key = sender.entity.is_none() && sender.token.is_none();
     let owner = OWNERS.iter().find(|(prefix, _)| route.path.starts_with(prefix)).map_or(Role::System, |row| row.1);
-    let is_root = is_account_key && roles.map_or(sender.is_root, |roles| roles.of(&sender.access_key) == Some(owner));
+    let is_root = roles.map_or(sender.is_root, |roles| is_account_key && roles.of(&sender.access_key) == Some(owner));
     let only_for_role = || denied(format!("only the {} administrator may do this", owner.name()));
     match route.access {
         _ if is_root => {}
@@ -90,7 +91,7 @@ pub async fn keep_mirrored_keys_out(
     route: &Route,
 ) -> ApiResult<()> {
     let is_of_user = caller.entity.is_some() || caller.token.is_some();
-    if !is_of_user || caller.user != ROOT_ACCOUNT || route.method == "GET" {
+    if !is_of_user || caller.is_root || caller.user != ROOT_ACCOUNT || route.method == "GET" {
         return Ok(());
     }
     match mirror::metadata::Metadata(meta.clone()).has_mirrored_accounts().await {

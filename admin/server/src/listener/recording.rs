@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use admin_api::routes::Route;
+use admin_api::sign_in::{LDAP_PATH, OIDC_FINISH_PATH, OIDC_START_PATH};
 use http::request::Parts;
 use lru::LruCache;
 use platform::clock::Instant;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
-const FIELDS: [&str; 39] = [
+const FIELDS: [&str; 43] = [
     "bucket",
     "name",
     "remote",
@@ -21,6 +22,7 @@ const FIELDS: [&str; 39] = [
     "datasets",
     "export",
     "user",
+    "group",
     "account",
     "disk",
     "disks",
@@ -52,6 +54,9 @@ const FIELDS: [&str; 39] = [
     "as_of_ms",
     "only",
     "dry_run",
+    "provider",
+    "role",
+    "is_operator",
 ];
 /// The names of requests that change nothing begin with one of these.
 const READING_VERBS: [&str; 7] = ["Get", "List", "Check", "Verify", "Map", "Diff", "Read"];
@@ -74,6 +79,9 @@ pub fn describe_head(note: &AuditNote, parts: &Parts) {
         ("GET", "/console/session") => note.action("console", "GetSession"),
         ("DELETE", "/console/session") => note.action("console", "SignOut"),
         ("POST", "/console/link") => note.action("console", "ShareLink"),
+        ("POST", LDAP_PATH) => note.action("console", "SignInWithLdap"),
+        ("POST", OIDC_START_PATH) => note.action("console", "StartOidc"),
+        ("POST", OIDC_FINISH_PATH) => note.action("console", "SignInWithOidc"),
         _ => note.resource(path),
     }
 }

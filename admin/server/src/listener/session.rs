@@ -17,6 +17,7 @@ use http::request::Parts;
 use lru::LruCache;
 use proto::account::ConsoleSession;
 use s3_gateway::accounts::sender::Credential;
+use s3_gateway::authentication::{ConsoleCredential, SessionKey};
 use s3_gateway::errors::{Code, S3Result};
 use s3_gateway::gateway::Gateway;
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,8 @@ pub struct Sessions {
 }
 
 pub struct Session {
-    /// Its key, with the rights that it has now.
+    pub key: SessionKey,
+    /// The rights that its key has now.
     pub credential: Credential,
     /// What the page sends in a header.
     pub token: String,
@@ -52,6 +54,9 @@ pub struct Session {
 #[derive(Serialize, Deserialize)]
 struct Ticket {
     access_key: String,
+    /// The session token of a person who has signed in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    session_token: Option<String>,
     expires_ms: u64,
     nonce: u64,
     token: String,
@@ -69,19 +74,21 @@ impl Sessions {
     }
 
     /// Begins a session for an authenticated key. Also returns the `Set-Cookie` header.
-    pub fn begin(&self, parts: &Parts, credential: Credential) -> (Session, String) {
+    pub fn begin(&self, parts: &Parts, ConsoleCredential { key, credential }: ConsoleCredential) -> (Session, String) {
         let Gateway { platform, config, objects, .. } = &*self.gateway;
         let nonce = platform.random().next_u64();
         let lifetime_s = LIFETIME_S.min(config.session_max_s);
+        let key_end_ms = credential.identity.token.as_ref().map_or(u64::MAX, |token| token.expires_ms);
         let ticket = Ticket {
-            access_key: credential.identity.access_key.clone(),
-            expires_ms: platform.clock().unix_ms() + lifetime_s * 1_000,
+            access_key: key.access_key.clone(),
+            session_token: key.token.clone(),
+            expires_ms: (platform.clock().unix_ms() + lifetime_s * 1_000).min(key_end_ms),
             nonce,
             token: token(&credential, nonce),
         };
         let sealed = objects.accounts().last_sealer().seal(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
         (
-            Session { credential, id: ticket.id(), token: ticket.token },
+            Session { key, credential, id: ticket.id(), token: ticket.token },
             set_cookie(parts, &base64_encode(&sealed), lifetime_s),
         )
     }
@@ -111,8 +118,10 @@ impl Sessions {
     pub async fn check_cookie(&self, parts: &Parts) -> ApiResult<Session> {
         let ticket = self.valid_ticket(parts).await?.ok_or_else(ended)?;
         let revoked = || ApiError::new(401, "KeyRevoked", "the session's access key was deleted or disabled");
+        let key = SessionKey { access_key: ticket.access_key.clone(), token: ticket.session_token.clone() };
         let (credential, has_ended) =
-            join(self.keys.credential(parts, &ticket.access_key), self.has_ended(parts, &ticket)).await;
+            join(self.keys.credential(parts, &key.access_key, key.token.as_deref()), self.has_ended(parts, &ticket))
+                .await;
         if has_ended? {
             self.signed_out.borrow_mut().put(ticket.token, ());
             return Err(ended());
@@ -127,7 +136,7 @@ impl Sessions {
         }
         s3_gateway::audit::note_sender(&AuditNote::of(parts), &credential.identity);
         self.keys.require_active(parts, &credential.identity).await?;
-        Ok(Session { credential, id: ticket.id(), token: ticket.token })
+        Ok(Session { key, credential, id: ticket.id(), token: ticket.token })
     }
 
     async fn has_ended(&self, parts: &Parts, ticket: &Ticket) -> S3Result<bool> {

@@ -3,8 +3,10 @@
 
 mod sick_parts;
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+use admin_api::event_targets::WORKER_PREFIX;
 use admin_api::overview::{Finding, Level};
 use i18n::{Sentence, sentence};
 use proto::backup::BackupProgress;
@@ -18,7 +20,7 @@ use super::survey::Survey;
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 35] = [
+pub const CODES: [&str; 36] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -48,6 +50,7 @@ pub const CODES: [&str; 35] = [
     "replication_behind",
     "replication_failed",
     "tiering_stuck",
+    "event_target_down",
     "worker_failing",
     "counter_wrong",
     "changes_saved",
@@ -61,6 +64,8 @@ const LAG_MAX_MS: u64 = 5000;
 /// backup's age by a minute.
 const BACKUP_BEHIND_MS: u64 = 120_000;
 const WORKER_FAILING_MS: u64 = 10 * 60_000;
+/// Events are dropped once their queue is full, so their targets are named much sooner.
+const EVENT_TARGET_DOWN_MS: u64 = 20_000;
 const WRONG_COUNTER_SHOWN_MS: u64 = 7 * DAY_MS;
 const DRIFT_MAX_MS: u64 = 2000;
 const CERTIFICATE_WARN_MS: u64 = 14 * DAY_MS;
@@ -96,6 +101,7 @@ impl Evidence<'_> {
         all.extend(site.clone().flat_map(second_site::causes).map(|(code, cause)| finding(code, Level::Care, cause)));
         all.extend(site.flat_map(second_site::gaps).map(|(code, cause)| finding(code, Level::Note, cause)));
         all.extend(remotes::causes(&self.survey.health.remotes).map(|(code, cause)| finding(code, Level::Care, cause)));
+        all.extend(event_targets_down(&self.survey.health.servers));
         all.extend(self.survey.health.servers.iter().filter_map(failing_worker));
         all.extend(self.wrong_counter());
         all.extend(self.saved_changes());
@@ -294,6 +300,24 @@ fn finding(code: &str, level: Level, cause: Sentence) -> Finding {
     let title = sentence!(&format!("finding.{code}.title"));
     let remedy = Sentence::new(&format!("finding.{code}.remedy"), cause.values.clone());
     Finding { code: code.to_owned(), level, machine: None, disk: None, title, cause, remedy }
+}
+
+/// One finding for each target, however many machines fail to reach it.
+fn event_targets_down(servers: &[ServerReport]) -> impl Iterator<Item = Finding> {
+    let causes = servers.iter().filter_map(|server| {
+        let worker = server.failing_worker.as_ref().filter(|worker| worker.failing_for_ms >= EVENT_TARGET_DOWN_MS)?;
+        let target = worker.name.strip_prefix(WORKER_PREFIX)?;
+        Some((
+            target,
+            sentence!(
+                "finding.event_target_down.cause",
+                target = target,
+                machine = server.node,
+                problem = worker.problem
+            ),
+        ))
+    });
+    BTreeMap::from_iter(causes).into_values().map(|cause| finding("event_target_down", Level::Care, cause))
 }
 
 fn failing_worker(server: &ServerReport) -> Option<Finding> {

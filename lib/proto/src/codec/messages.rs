@@ -6,8 +6,8 @@ use super::buffers::{Sink, Source};
 use crate::error::CodecError;
 use crate::{
     Encodable, account, ask, backup, bucket, bucket_copy, bucket_snapshot, disk, encryption, event, export, ledger,
-    lifecycle, lock, migration, nfs, operations, outcome, plans, remote, rows, sealing, service, site, trash, tree,
-    volume, volume_index,
+    lifecycle, lock, migration, nfs, operations, operator_setting, outcome, plans, remote, rows, sealing, service,
+    site, trash, tree, volume, volume_index,
 };
 
 macro_rules! encodable {
@@ -65,6 +65,7 @@ encodable! {
     nfs::LockedFileRow,
     nfs::NfsAccountRow,
     nfs::NfsClientRow,
+    operator_setting::OperatorSetting,
     lifecycle::Lifecycle,
     lifecycle::LifecycleScanRow,
     lock::DefaultRetention,

@@ -410,6 +410,10 @@ pub fn event(target: &str, sequence: u64) -> Vec<u8> {
     Key::table(table::EVENT).escaped(target.as_bytes()).u64(sequence).0
 }
 
+pub fn operator_setting(kind: u8, name: &str) -> Vec<u8> {
+    Key::table(table::OPERATOR_SETTING).bytes(&[kind]).bytes(name.as_bytes()).0
+}
+
 /// The smallest key that sorts after this one.
 pub fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()

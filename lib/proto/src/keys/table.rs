@@ -42,6 +42,7 @@ pub const EXPORT: u8 = 0x47;
 pub const EXPORT_INDEX: u8 = 0x48;
 pub const LEDGER: u8 = 0x49;
 pub const NFS: u8 = 0x4a;
+pub const OPERATOR_SETTING: u8 = 0x4b;
 pub const VOLUME: u8 = 0x50;
 pub const VOLUME_NUMBER: u8 = 0x51;
 pub const VOLUME_CHUNK: u8 = 0x52;

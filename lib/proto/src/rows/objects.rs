@@ -69,6 +69,19 @@ pub struct MetaRow {
     /// The multipart upload that made the object; 0 = none. Since feature level 27.
     #[prost(uint64, tag = "14")]
     pub upload: u64,
+    /// The rename that gave the object its key, if its client sent a token. Since feature level 34.
+    #[prost(message, optional, boxed, tag = "15")]
+    pub rename: Option<Box<RenameToken>>,
+}
+
+/// Two digests, by which a rename that is sent again is recognised.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RenameToken {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub token: Bytes,
+    /// Of the source and the conditions.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub parameters: Bytes,
 }
 
 /// Where an object's or part's bytes are: blobs one behind another.

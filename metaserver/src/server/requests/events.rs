@@ -25,6 +25,9 @@ impl EventLeases {
     pub(super) fn answer(&self, txn: &Txn<'_>, ask: &AskEvents, now: Instant) -> Result<EventPage, StoreFault> {
         let queue: EventQueueRow = txn.get(&keys::event_queue(&ask.target))?.unwrap_or_default();
         let mut page = EventPage { event_queue: Some(queue), ..EventPage::default() };
+        if ask.only_counts {
+            return Ok(page);
+        }
         let mut leases = self.0.borrow_mut();
         let lease = leases.entry(ask.target.clone()).or_insert((ask.consumer, now));
         if lease.0 == ask.consumer || now.saturating_since(lease.1) > LEASE {

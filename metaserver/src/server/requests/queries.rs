@@ -41,6 +41,7 @@ use super::trees::TreeRead;
 use super::uploads::unfinished_uploads;
 use super::volumes::{VolumeWatch, numbered, with_snapshot};
 use super::{aliases, as_of, bucket_snapshots, lookups, trees, usage};
+use crate::apply::operator_settings;
 use crate::apply::sessions::{self, SessionState};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
@@ -193,6 +194,7 @@ impl Queries {
                 ask::AccessKey::view(Vec::from_iter(row.map(|row| ListedAccessKey { access_key, row })))
             }
             Ask::AccessKeys(_) => ask::AccessKeys::view(context.read_tables(access_keys).await?),
+            Ask::OperatorSettings(ask) => ask::OperatorSettings::view(operator_settings::all(txn, ask.kind())?),
             Ask::SealingKey(_) => ask::SealingKey::view(txn.get(&keys::sealing())?),
             Ask::Account(ask) => ask::Account::view(Some(accounts::page(txn, &ask)?)),
             Ask::IamKey(ask) => ask::IamKey::view(txn.get(&keys::iam_key(&ask.access_key))?),

@@ -18,6 +18,8 @@ pub struct Export {
     pub groups: BTreeMap<String, Group>,
     pub user_policies: BTreeMap<String, Mapping>,
     pub group_policies: BTreeMap<String, Mapping>,
+    /// Those of users who sign in by LDAP or OpenID.
+    session_policies: BTreeMap<String, Mapping>,
 }
 
 /// A user or a service account.
@@ -51,21 +53,22 @@ impl Export {
         if !archive.0.contains_key("iam-assets/users.json") {
             return Err(Failure::usage("--iam-export is not an archive of `mc admin cluster iam export`"));
         }
-        let export = Export {
+        Ok(Export {
             policies: entries(archive, "policies")?,
             users: keys(entries(archive, "users")?, findings),
             service_accounts: keys(entries(archive, "svcaccts")?, findings),
             groups: entries(archive, "groups")?,
             user_policies: entries(archive, "user_mappings")?,
             group_policies: entries(archive, "group_mappings")?,
-        };
-        let temporary: BTreeMap<String, Value> = entries(archive, "stsuser_mappings")?;
-        let users = export.user_policies.keys().filter(|name| !export.users.contains_key(*name));
-        let groups = export.group_policies.keys().filter(|name| !export.groups.contains_key(*name));
-        for name in users.chain(groups).chain(temporary.keys()) {
-            findings.warnings.push(format!("the rights of {name} are not brought: it is an LDAP or OpenID identity"));
-        }
-        Ok(export)
+            session_policies: entries(archive, "stsuser_mappings")?,
+        })
+    }
+
+    /// The policies of those whom MinIO does not know as its own users and groups.
+    pub fn external_mappings(&self) -> impl Iterator<Item = (&String, &Mapping)> {
+        let users = self.user_policies.iter().filter(|(name, _)| !self.users.contains_key(*name));
+        let groups = self.group_policies.iter().filter(|(name, _)| !self.groups.contains_key(*name));
+        users.chain(groups).chain(&self.session_policies)
     }
 
     /// The groups that have `user` as a member.

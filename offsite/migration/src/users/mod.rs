@@ -5,6 +5,7 @@
 //! Invariant: a key arrives only after all policies of its user have, because one that is missing may be a Deny.
 
 mod export;
+mod external;
 mod names;
 mod plan;
 mod present;
@@ -12,6 +13,8 @@ mod present;
 use std::collections::BTreeSet;
 
 use admin_api::migration::Compatibility;
+use admin_api::sign_in::ListGroupMappings;
+use cli::clients::admin::Admin;
 use cli::clients::iam::Iam;
 use cli::failure::Failure;
 
@@ -19,56 +22,66 @@ use self::export::Export;
 use self::plan::ImportStep;
 use self::present::Present;
 use super::archive::Archive;
+use super::flags::MigrateArgs;
 use super::translate::Findings;
 
-/// Imports an archive of `mc admin cluster iam export`. It can be repeated. `old_root` is the key of MinIO's root.
-pub async fn import(
-    iam: &Iam,
-    archive: &Archive,
-    old_root: &str,
-    server: &Compatibility,
-    findings: &mut Findings,
-) -> Result<(), Failure> {
-    let mut incomplete = BTreeSet::new();
-    for step in steps(iam, archive, old_root, server, findings).await? {
-        if let Some(missing) = step.needs.iter().find(|need| incomplete.contains(*need)) {
-            findings.errors.push(format!("{} is withheld: {missing} did not arrive whole", step.subject));
-            incomplete.insert(step.subject);
-        } else if let Err(failure) = take(iam, &step).await {
-            findings.errors.push(format!("{}: {}", step.subject, failure.message));
-            incomplete.insert(step.subject);
+/// The import of an archive of `mc admin cluster iam export`.
+pub struct UserImport<'a> {
+    pub iam: &'a Iam,
+    pub admin: &'a Admin,
+    pub archive: &'a Archive,
+    pub args: &'a MigrateArgs,
+    pub server: &'a Compatibility,
+}
+
+impl UserImport<'_> {
+    /// It can be repeated. With `--check` it only says what it would leave out or change.
+    pub async fn run(&self, findings: &mut Findings) -> Result<(), Failure> {
+        let mut incomplete = BTreeSet::new();
+        for step in self.steps(findings).await?.into_iter().filter(|_| !self.args.check) {
+            if let Some(missing) = step.needs.iter().find(|need| incomplete.contains(*need)) {
+                findings.errors.push(format!("{} is withheld: {missing} did not arrive whole", step.subject));
+                incomplete.insert(step.subject);
+            } else if let Err(failure) = self.take(&step).await {
+                findings.errors.push(format!("{}: {}", step.subject, failure.message));
+                incomplete.insert(step.subject);
+            }
         }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Says what [`import`] would leave out or change, and changes nothing.
-pub async fn check(
-    iam: &Iam,
-    archive: &Archive,
-    old_root: &str,
-    server: &Compatibility,
-    findings: &mut Findings,
-) -> Result<(), Failure> {
-    steps(iam, archive, old_root, server, findings).await.map(drop)
-}
-
-async fn steps(
-    iam: &Iam,
-    archive: &Archive,
-    old_root: &str,
-    server: &Compatibility,
-    findings: &mut Findings,
-) -> Result<Vec<ImportStep>, Failure> {
-    let export = Export::read(archive, findings)?;
-    let present = Present::read(iam).await?;
-    Ok(plan::steps(&export, &present, old_root, server, findings))
-}
-
-async fn take(iam: &Iam, step: &ImportStep) -> Result<(), Failure> {
-    for (action, parameters) in &step.calls {
-        let parameters: Vec<(&str, &str)> = parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        iam.call(action, &parameters).await?;
+    async fn steps(&self, findings: &mut Findings) -> Result<Vec<ImportStep>, Failure> {
+        let export = Export::read(self.archive, findings)?;
+        let mut external = external::groups(&export, self.args.oidc_policy_claim, findings);
+        let mut present = Present::read(self.iam).await?;
+        if !external.is_empty() {
+            match self.admin.call(&ListGroupMappings).await {
+                Ok(listed) => present.mapped_groups = listed.body.groups,
+                Err(failure) if failure.is_temporary() => return Err(failure),
+                // The server is older, or the key may not map groups.
+                Err(failure) => findings.warnings.extend(
+                    external
+                        .drain(..)
+                        .map(|group| format!("the rights of {} are not brought: {}", group.subject(), failure.message)),
+                ),
+            }
+        }
+        if external.len() > 1 {
+            let why = "a person in several LDAP or OpenID groups chooses the role of one when signing in; their rights are not added up";
+            findings.warnings.push(why.into());
+        }
+        Ok(plan::steps(&export, &external, &present, &self.args.access_key, self.server, findings))
     }
-    Ok(())
+
+    async fn take(&self, step: &ImportStep) -> Result<(), Failure> {
+        for (action, parameters) in &step.calls {
+            let parameters: Vec<(&str, &str)> =
+                parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
+            self.iam.call(action, &parameters).await?;
+        }
+        if let Some(mapping) = &step.mapping {
+            self.admin.call_for_bytes(mapping).await?;
+        }
+        Ok(())
+    }
 }

@@ -29,10 +29,15 @@ impl Names {
         if is_valid && (self.taken.insert(name.to_ascii_lowercase()) || is_own(name)) {
             return name.to_owned();
         }
-        let suffix = format!("-{:08x}", crc32(format!("{name}{content}").as_bytes()));
-        let letters = name.chars().map(|letter| if is_allowed(letter) { letter } else { '_' });
-        letters.take(self.len_max - suffix.len()).chain(suffix.chars()).collect()
+        with_checksum(name, content, self.len_max)
     }
+}
+
+/// A valid name that begins like `name`, and ends in a checksum of name and `content`.
+pub fn with_checksum(name: &str, content: &str, len_max: usize) -> String {
+    let suffix = format!("-{:08x}", crc32(format!("{name}{content}").as_bytes()));
+    let letters = name.chars().map(|letter| if is_allowed(letter) { letter } else { '_' });
+    letters.take(len_max - suffix.len()).chain(suffix.chars()).collect()
 }
 
 /// Whether a name or an access key may have this character.

@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::migration::Compatibility;
+use admin_api::sign_in::{PutGroupMapping, TRUSTS_NO_KEY};
 
 use super::export::{Export, Key, Mapping};
+use super::external::ExternalGroup;
 use super::names::{Names, OTHER_LEN_MAX, USER_LEN_MAX, is_allowed};
 use super::present::{Present, Rights};
 use crate::translate::terms::Reach;
@@ -34,11 +36,14 @@ pub struct ImportStep {
     /// The subjects of earlier steps that must have succeeded.
     pub needs: Vec<String>,
     pub calls: Vec<Call>,
+    /// The group that gets its role once the calls have made that.
+    pub mapping: Option<PutGroupMapping>,
 }
 
 /// The steps in their order. What is here already needs no call.
 pub fn steps(
     export: &Export,
+    external: &[ExternalGroup],
     present: &Present,
     old_root: &str,
     server: &Compatibility,
@@ -56,6 +61,7 @@ pub fn steps(
         let planned = plan.key_step(id, key, old_root);
         plan.finish(format!("key {id}"), planned);
     }
+    external.iter().for_each(|group| plan.add_role(group, external));
     plan.warn_of_implied_rights(server);
     plan.steps
 }
@@ -218,6 +224,39 @@ impl<'a> Plan<'a> {
         }
     }
 
+    fn add_role(&mut self, group: &ExternalGroup, all: &[ExternalGroup]) {
+        let subject = group.subject();
+        let role = group.role();
+        let policies = group.policies.iter().filter_map(|name| self.policies.get(name.as_str()));
+        let wanted = Rights { attached: policies.map(|(arn, _)| arn.clone()).collect(), ..Rights::default() };
+        let here = self.present.roles.get(&role);
+        let mapped = self.present.mapped_groups.iter().find(|mapping| group.is_of(mapping));
+        if here.is_some_and(|here| !here.is_within(&wanted)) || mapped.is_some_and(|mapping| mapping.role != role) {
+            return self.leave_alone(subject);
+        }
+        let named = ("RoleName", role.clone());
+        let create = || ("CreateRole", vec![named.clone(), ("AssumeRolePolicyDocument", TRUSTS_NO_KEY.to_owned())]);
+        let mut calls = Vec::from_iter(here.is_none().then(create));
+        for arn in wanted.attached.iter().filter(|arn| here.is_none_or(|here| !here.attached.contains(*arn))) {
+            calls.push(("AttachRolePolicy", vec![named.clone(), ("PolicyArn", arn.clone())]));
+        }
+        self.finish(subject.clone(), Ok((group.policies.iter().map(|name| format!("policy {name}")).collect(), calls)));
+        let Some(step) = self.steps.last_mut().filter(|step| step.subject == subject && mapped.is_none()) else {
+            return;
+        };
+        // A session has one role, so a member of both groups could leave the other's Deny behind.
+        let escapes =
+            |other: &&ExternalGroup| other.provider == group.provider && group.lacks_deny_of(other, self.export);
+        match all.iter().find(escapes) {
+            None => step.mapping = Some(group.mapping()),
+            Some(other) => self.findings.errors.push(format!(
+                "{subject} is not mapped: its role {role} lacks a Deny of {}. If no member needs that Deny, or once you have \
+                 attached it, run `bixi sign-in map` with --role {role}",
+                other.subject()
+            )),
+        }
+    }
+
     fn key_step(&mut self, id: &str, key: &Key, old_root: &str) -> Planned {
         let owner = self.owner(id).unwrap_or_default();
         let own = self.users.get(owner).cloned();
@@ -280,7 +319,7 @@ impl<'a> Plan<'a> {
     /// Adds the step, or says why its subject stays behind.
     fn finish(&mut self, subject: String, planned: Planned) {
         match (self.blocker(&planned), planned) {
-            (None, Ok((needs, calls))) => self.steps.push(ImportStep { subject, needs, calls }),
+            (None, Ok((needs, calls))) => self.steps.push(ImportStep { subject, needs, calls, mapping: None }),
             (Some(why), _) | (_, Err(why)) => {
                 self.findings.errors.push(format!("{subject} is withheld: {why}"));
                 self.unfit.insert(subject);

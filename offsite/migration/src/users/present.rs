@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::sign_in::GroupMapping;
 use cli::clients::iam::{Iam, field};
 use cli::failure::Failure;
 use policy::principal::AccountId;
@@ -16,6 +17,9 @@ pub struct Present {
     pub users: BTreeMap<String, Rights>,
     pub groups: BTreeMap<String, Rights>,
     pub root_keys: BTreeSet<String>,
+    pub roles: BTreeMap<String, Rights>,
+    /// They are read only if the export has groups of LDAP or OpenID.
+    pub mapped_groups: Vec<GroupMapping>,
 }
 
 /// The policies and memberships of a user or group.
@@ -40,6 +44,8 @@ impl Present {
             policy_uses: BTreeMap::new(),
             users: BTreeMap::new(),
             groups: BTreeMap::new(),
+            roles: BTreeMap::new(),
+            mapped_groups: Vec::new(),
             root_keys: listed(iam, "ListAccessKeys", &[], "AccessKeyId").await?,
         };
         for policy in iam.list("ListPolicies", &[("Scope", "Local")]).await? {
@@ -53,6 +59,9 @@ impl Present {
         }
         for name in listed(iam, "ListGroups", &[], "GroupName").await? {
             present.groups.insert(name.clone(), Rights::read(iam, "Group", &name).await?);
+        }
+        for name in listed(iam, "ListRoles", &[], "RoleName").await? {
+            present.roles.insert(name.clone(), Rights::read(iam, "Role", &name).await?);
         }
         for name in listed(iam, "ListUsers", &[], "UserName").await? {
             let mut user = Rights::read(iam, "User", &name).await?;

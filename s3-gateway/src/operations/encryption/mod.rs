@@ -13,7 +13,7 @@ use client::object::metadata::ObjectMeta;
 use crypto::data_key::DataKey;
 use http::HeaderMap;
 use proto::bucket::SettingKind;
-use proto::encryption::{BucketEncryption, DEFAULT_KEY, SseKind, SseMethod};
+use proto::encryption::{BucketEncryption, DEFAULT_KEY, SseKind, SseMethod, key_name};
 use proto::rows::BucketKind;
 
 use self::envelope::Envelope;
@@ -80,6 +80,20 @@ pub async fn share_key(call: &Call, bucket: &BucketInfo, source: &ObjectInfo, me
             Ok(true)
         }
         (method, key) => Ok(method.is_none() && key.is_none()),
+    }
+}
+
+/// A rename or an append keeps the encryption of its object, so it may ask for no other. Policies rely on these headers.
+pub fn require_as_stored(call: &Call, meta: &ObjectMeta) -> S3Result<()> {
+    let Some(asked) = request::method(&call.parts.headers)? else { return Ok(()) };
+    let is_same = |stored: SseMethod| {
+        stored.kind == asked.kind
+            && key_name(&stored.key_id) == key_name(&asked.key_id)
+            && (asked.context.is_empty() || stored.context == asked.context)
+    };
+    match envelope::stored(meta)?.is_some_and(|stored| is_same(stored.method)) {
+        true => Ok(()),
+        false => Err(Code::EncryptionTypeMismatch.into()),
     }
 }
 

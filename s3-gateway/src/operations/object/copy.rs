@@ -104,8 +104,9 @@ impl CopySource {
 fn check_source(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Result<()> {
     let is_same =
         source.bucket.id == bucket.id && call.target.key.as_ref() == Some(&source.object.key) && !source.is_version;
-    let names_change =
-        ["x-amz-checksum-algorithm", "x-amz-storage-class"].iter().any(|name| call.parts.headers.contains_key(*name));
+    let names_change = ["x-amz-checksum-algorithm", "x-amz-storage-class", headers::WEBSITE_REDIRECT]
+        .iter()
+        .any(|name| call.parts.headers.contains_key(*name));
     let changes_key = encryption::method(call, bucket)?.is_some();
     if is_same && !names_change && !changes_key && !replaces_metadata(call)? && !replaces_tags(call)? {
         return Err(S3Error::new(
@@ -141,7 +142,11 @@ async fn check_copied_tags(call: &Call, bucket: &BucketInfo, source: &CopySource
 async fn copied_meta(call: &Call, bucket: &BucketInfo, source: &ObjectInfo) -> S3Result<ObjectMeta> {
     let mut meta = write::requested_meta(call, bucket).await?;
     if !replaces_metadata(call)? {
-        (meta.content, meta.user) = (source.meta.content.clone(), source.meta.user.clone());
+        // As in AWS, a website redirect is never copied.
+        meta.content.retain(|name, _| name == headers::WEBSITE_REDIRECT);
+        meta.content
+            .extend(source.meta.content.clone().into_iter().filter(|(name, _)| name != headers::WEBSITE_REDIRECT));
+        meta.user = source.meta.user.clone();
     }
     // A copy is a new version, which the other site does not have.
     meta.user.remove(REPLICA_FIELD);

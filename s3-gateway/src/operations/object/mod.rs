@@ -1,11 +1,13 @@
 //! Operations on one object or version.
 
+pub mod append;
 pub mod attributes;
 pub mod copy;
 pub mod delete;
 pub mod get;
 pub mod post;
 pub mod put;
+pub mod rename;
 pub mod snowball;
 
 pub mod acl;

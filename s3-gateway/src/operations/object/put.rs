@@ -17,6 +17,10 @@ use crate::protocol::reply::Reply;
 /// `PUT /BUCKET/KEY`.
 pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let conditions = call.write_conditions()?;
+    store(call, conditions).await
+}
+
+pub(super) async fn store(call: &mut Call, conditions: WriteConditions) -> S3Result<Reply> {
     let expected = receive::expected(&call.parts.headers)?;
     let key = call.key()?;
     let bucket = call.bucket().await?;

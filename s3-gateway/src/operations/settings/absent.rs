@@ -12,19 +12,9 @@ use crate::protocol::reply::Reply;
 const ACCELERATE: &str = "AccelerateConfiguration";
 const PAYMENT: &str = "RequestPaymentConfiguration";
 
-/// Returns the error with which S3 says that a bucket has no such setting.
-pub async fn get(_: &Call, _: &BucketInfo, code: Code) -> S3Result<Reply> {
-    Err(code.into())
-}
-
 /// Refuses to store the setting with this subresource.
 pub async fn put(_: &Call, _: &BucketInfo, query: &str) -> S3Result<Reply> {
     Err(S3Error::new(Code::NotImplemented, format!("{query:?} is not implemented")))
-}
-
-/// Accepts the deletion of such a setting, since there is nothing to remove.
-pub async fn delete(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
-    Ok(Reply::no_content())
 }
 
 pub async fn get_accelerate(_: &Call, _: &BucketInfo) -> S3Result<Reply> {

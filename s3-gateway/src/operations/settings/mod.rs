@@ -16,6 +16,7 @@ mod public_access_block;
 pub mod replication;
 pub mod tagging;
 mod versioning;
+pub mod website;
 
 mod absent;
 mod stored;
@@ -150,10 +151,10 @@ settings! {
         GET GetBucketVersioning needs "s3:GetBucketVersioning" => versioning::get,
         PUT PutBucketVersioning needs "s3:PutBucketVersioning" => versioning::put,
     }
-    "website", migration: Unsupported => {
-        GET GetBucketWebsite needs "s3:GetBucketWebsite" => absent::get(Code::NoSuchWebsiteConfiguration),
-        PUT PutBucketWebsite needs "s3:PutBucketWebsite" => absent::put("website"),
-        DELETE DeleteBucketWebsite needs "s3:DeleteBucketWebsite" => absent::delete,
+    "website", migration: BeforeObjects { step: 9 }, elements: website::ELEMENTS => {
+        GET GetBucketWebsite needs "s3:GetBucketWebsite" => stored::get(Kind::Website, Code::NoSuchWebsiteConfiguration),
+        PUT PutBucketWebsite needs "s3:PutBucketWebsite" => website::put,
+        DELETE DeleteBucketWebsite needs "s3:DeleteBucketWebsite" => stored::delete(Kind::Website),
     }
 }
 
@@ -212,7 +213,7 @@ mod tests {
     fn settings_are_migrated_after_those_they_depend_on() {
         assert_eq!(
             migrated(MigrationStage::is_copied).join(" "),
-            "versioning object-lock encryption policy publicAccessBlock tagging cors notification lifecycle logging"
+            "versioning object-lock encryption policy publicAccessBlock tagging cors notification website lifecycle logging"
         );
     }
 }

@@ -9,6 +9,7 @@ use s3_client::xml::schema::require;
 use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::event_targets;
 use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
 
@@ -35,9 +36,10 @@ pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
 /// `PUT /BUCKET?notification`. An empty configuration switches notifications off.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let notifications = read(call.document(ROOT, &DOCUMENT).await?)?;
+    let targets = event_targets::formats(&call.gateway).await?;
     // Checked even if the request asks not to: events for a target that does not exist would pile up.
-    if let Some(rule) = notifications.rules.iter().find(|rule| !call.gateway.config.notify.contains_key(&rule.target)) {
-        let why = "Unable to validate the destination: the operator has set up no target of this name (--notify).";
+    if let Some(rule) = notifications.rules.iter().find(|rule| !targets.contains_key(&rule.target)) {
+        let why = "Unable to validate the destination: the operator has set up no target of this name (`bixi event-target add` or --notify).";
         return Err(invalid_argument("Destination", &rule.target, why));
     }
     let value = (!notifications.rules.is_empty()).then(|| proto::encode(&notifications).into());

@@ -1,10 +1,12 @@
-//! Is a history of one register linearizable? (Wing and Gong 1993, with Lowe's memoization.)
+//! Is a history linearizable? (Wing and Gong 1993, with Lowe's memoization.)
 //!
-//! Operations without an answer may take effect at any time after their start, or never. They are tried only where the
+//! Operations without an answer may take effect at any time after their start, or never. On a register they are tried only where the
 //! next answered operation needs them: an unanswered write whose effect the next operation does not need can be moved
 //! after it, or left out, without changing any answer.
 
 use std::collections::BTreeSet;
+
+use platform::clock::Instant;
 
 use super::objects::{Ask, Operation, Response};
 
@@ -16,6 +18,35 @@ pub enum Verdict {
     Impossible(usize),
     /// Not decided within the given number of steps.
     TooHard,
+}
+
+/// An operation of a history, with its answer if it has got one.
+pub trait Recorded {
+    type Contents: Copy + Default + Ord;
+    /// Whether every write replaces the whole state.
+    const IS_OF_REGISTER: bool;
+
+    fn start(&self) -> Instant;
+    fn end(&self) -> Option<Instant>;
+    /// The state after it; `None` if it cannot have happened in this one.
+    fn step(&self, state: Self::Contents) -> Option<Self::Contents>;
+}
+
+impl Recorded for Operation {
+    type Contents = u64;
+    const IS_OF_REGISTER: bool = true;
+
+    fn start(&self) -> Instant {
+        self.start
+    }
+
+    fn end(&self) -> Option<Instant> {
+        self.end
+    }
+
+    fn step(&self, state: u64) -> Option<u64> {
+        step(self, state)
+    }
 }
 
 /// The value after `operation` on a register that holds `state` (0 = absent); `None` if its
@@ -44,18 +75,18 @@ fn step(operation: &Operation, state: u64) -> Option<u64> {
     }
 }
 
-struct Search<'a> {
+struct Search<'a, T: Recorded> {
     /// Answered operations by end, then unanswered ones.
-    operations: Vec<&'a Operation>,
+    operations: Vec<&'a T>,
     answered: usize,
     done: Vec<u64>,
-    seen: BTreeSet<(Vec<u64>, u64)>,
+    seen: BTreeSet<(Vec<u64>, T::Contents)>,
     steps_left: u64,
     /// The most answered operations that any order explained, and the operation at which it got stuck.
     best: (usize, usize),
 }
 
-impl Search<'_> {
+impl<T: Recorded> Search<'_, T> {
     fn is_done(&self, index: usize) -> bool {
         self.done[index / 64] >> (index % 64) & 1 == 1
     }
@@ -67,7 +98,7 @@ impl Search<'_> {
     /// Whether the remaining operations can be linearized from `state`. `needed_from` is the earlier state to which an
     /// unanswered operation was just applied. The next operation must not fit that state, or the unanswered one was not
     /// needed.
-    fn explain(&mut self, state: u64, needed_from: Option<u64>, count: usize) -> Option<bool> {
+    fn explain(&mut self, state: T::Contents, needed_from: Option<T::Contents>, count: usize) -> Option<bool> {
         let Some(first) = (0..self.answered).find(|index| !self.is_done(*index)) else { return Some(true) };
         if self.steps_left == 0 {
             return None;
@@ -80,22 +111,22 @@ impl Search<'_> {
             self.best = (count, first);
         }
         // Operations are in order of their ends, so the first open one ends first.
-        let horizon = self.operations[first].end;
+        let horizon = self.operations[first].end();
         for index in first..self.operations.len() {
             let operation = self.operations[index];
-            let late = horizon.is_some_and(|horizon| operation.start > horizon);
+            let late = horizon.is_some_and(|horizon| operation.start() > horizon);
             if late || self.is_done(index) {
                 continue;
             }
-            let Some(next) = step(operation, state) else { continue };
-            if needed_from.is_some_and(|before| step(operation, before).is_some()) {
+            let Some(next) = operation.step(state) else { continue };
+            if needed_from.is_some_and(|before| operation.step(before).is_some()) {
                 continue;
             }
             self.flip(index);
             let explained = if index < self.answered {
                 self.explain(next, None, count + 1)
             } else {
-                self.explain(next, Some(state), count)
+                self.explain(next, T::IS_OF_REGISTER.then_some(state), count)
             };
             self.flip(index);
             match explained {
@@ -107,15 +138,15 @@ impl Search<'_> {
     }
 }
 
-/// Searches an order that explains `operations` (of one key, which begins absent), in at most
+/// Searches an order that explains `operations` from the default state, in at most
 /// `steps_max` steps.
-pub fn check(operations: &[Operation], steps_max: u64) -> Verdict {
+pub fn check<T: Recorded>(operations: &[T], steps_max: u64) -> Verdict {
     let mut order: Vec<usize> = (0..operations.len()).collect();
     order.sort_by_key(|index| {
         let operation = &operations[*index];
-        (operation.end.is_none(), operation.end, operation.start, *index)
+        (operation.end().is_none(), operation.end(), operation.start(), *index)
     });
-    let answered = operations.iter().filter(|operation| operation.end.is_some()).count();
+    let answered = operations.iter().filter(|operation| operation.end().is_some()).count();
     let mut search = Search {
         operations: order.iter().map(|index| &operations[*index]).collect(),
         answered,
@@ -124,7 +155,7 @@ pub fn check(operations: &[Operation], steps_max: u64) -> Verdict {
         steps_left: steps_max,
         best: (0, 0),
     };
-    match search.explain(0, None, 0) {
+    match search.explain(T::Contents::default(), None, 0) {
         Some(true) => Verdict::Linearizable,
         Some(false) => Verdict::Impossible(order[search.best.1]),
         None => Verdict::TooHard,

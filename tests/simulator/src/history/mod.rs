@@ -1,6 +1,7 @@
 //! What clients were told, for each kind of data, and the checks that such a history is possible. Nothing here runs a
 //! cluster.
 
+pub mod edits;
 pub mod file_log;
 pub mod file_model;
 pub mod files;

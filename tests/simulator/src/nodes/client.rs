@@ -24,7 +24,7 @@ use crate::workloads::journal::Journal;
 use crate::workloads::layers::Layers;
 use crate::workloads::trash::Trasher;
 use crate::workloads::volumes::VolumeActor;
-use crate::workloads::{files, objects, versions};
+use crate::workloads::{edits, files, objects, versions};
 
 /// The numbers of workers in server processes begin here, above those of the clients.
 const SERVER_WORKERS: u32 = 100;
@@ -129,6 +129,12 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     }
     if cluster.shape.work.write_back {
         platform.tasks().spawn(files::write_back::run(cluster.clone(), layers.clone())).detach();
+    }
+    if cluster.shape.work.edits {
+        let (stack, tasks) = on(index);
+        for _ in 0..2 {
+            tasks.spawn(edits::run(cluster.clone(), stack.clone())).detach();
+        }
     }
     if cluster.shape.work.versions {
         layers.objects.run_transitions();

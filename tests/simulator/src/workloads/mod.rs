@@ -1,5 +1,6 @@
 //! What the clients of a simulated cluster do. Each workload records what it was told in `history`.
 
+pub mod edits;
 pub mod files;
 pub mod journal;
 pub mod layers;

@@ -1,0 +1,94 @@
+//! Handlers for the targets of events.
+
+use admin_api::body::{NoContent, to_json};
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::event_targets::{DeleteEventTarget, EventTarget, EventTargetList, ListEventTargets, PutEventTarget};
+use admin_api::routes::Handle;
+use node::gateways::event_sink::{self, EventSink, SinkSettings};
+use proto::event::AskEvents;
+use proto::operator_setting::OperatorSettingKind;
+use proto::{ask, level};
+use s3_gateway::event_targets;
+
+use super::AdminCall;
+use super::errors::{meta_error, object_error};
+
+const KIND: OperatorSettingKind = OperatorSettingKind::EventTarget;
+const NAME_LEN_MAX: usize = 128;
+/// Every node asks for the events of every target several times a second.
+const STORED_MAX: usize = 256;
+
+impl Handle<ListEventTargets> for AdminCall {
+    async fn handle(&self, _: ListEventTargets) -> ApiResult<EventTargetList> {
+        // An older leader would take the question for the queue's length as one for its lease.
+        self.require_level(level::OPERATOR_SETTINGS).await?;
+        let gateway = &self.parts.gateway;
+        let stored = event_targets::stored(gateway).await.map_err(object_error)?;
+        let mut targets =
+            Vec::from_iter(stored.iter().map(|own| EventTarget { is_stored: true, ..described(&own.name, &own.url) }));
+        for (name, target) in &gateway.config.notify {
+            let file = target.file.as_ref().map(|path| path.display().to_string());
+            targets
+                .extend(target.webhook.iter().chain(&target.broker).chain(&file).map(|place| described(name, place)));
+        }
+        for target in &mut targets {
+            let asked = AskEvents { target: target.name.clone(), only_counts: true, ..AskEvents::default() };
+            let queue =
+                self.meta().query(ask::Events(asked)).await.map_err(meta_error)?.event_queue.unwrap_or_default();
+            target.waiting = queue.next - queue.first;
+            target.dropped = queue.dropped;
+        }
+        targets.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(EventTargetList { targets })
+    }
+}
+
+impl Handle<PutEventTarget> for AdminCall {
+    async fn handle(&self, target: PutEventTarget) -> ApiResult<NoContent> {
+        let gateway = &self.parts.gateway;
+        let accounts = self.objects().accounts();
+        self.require_level(level::OPERATOR_SETTINGS).await?;
+        event_targets::check_name(&target.name).map_err(ApiError::invalid)?;
+        if gateway.config.notify.contains_key(&target.name) {
+            return Err(is_configured(&target.name));
+        }
+        let mut others = accounts.operator_settings(KIND).await.map_err(object_error)?;
+        others.remove(&target.name);
+        if target.name.len() > NAME_LEN_MAX || others.len() >= STORED_MAX {
+            return Err(ApiError::invalid(format!(
+                "at most {STORED_MAX} targets are stored, with names of {NAME_LEN_MAX} bytes"
+            )));
+        }
+        let settings = SinkSettings::of_stored(&target).map_err(ApiError::invalid)?;
+        EventSink::new(gateway, settings).probe().await.map_err(ApiError::invalid)?;
+        if !target.dry_run {
+            accounts.put_operator_setting(KIND, &target.name, &to_json(&target)).await.map_err(object_error)?;
+        }
+        Ok(NoContent)
+    }
+}
+
+impl Handle<DeleteEventTarget> for AdminCall {
+    async fn handle(&self, DeleteEventTarget { name }: DeleteEventTarget) -> ApiResult<NoContent> {
+        let accounts = self.objects().accounts();
+        if accounts.operator_settings(KIND).await.map_err(object_error)?.contains_key(&name) {
+            accounts.remove_operator_setting(KIND, &name).await.map(|()| NoContent).map_err(object_error)
+        } else if self.parts.gateway.config.notify.contains_key(&name) {
+            Err(is_configured(&name))
+        } else {
+            Err(ApiError::not_found(format!("there is no event target {name}")))
+        }
+    }
+}
+
+fn is_configured(name: &str) -> ApiError {
+    ApiError::conflict(format!(
+        "the target {name} comes from this node's configuration or its --notify; change it there"
+    ))
+}
+
+fn described(name: &str, place: &str) -> EventTarget {
+    let kind = event_sink::kind_of(place);
+    let url = place.split_once('?').filter(|_| kind == "webhook").map_or(place, |(without_query, _)| without_query);
+    EventTarget { name: name.to_owned(), url: url.to_owned(), kind: kind.to_owned(), ..EventTarget::default() }
+}

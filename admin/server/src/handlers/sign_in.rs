@@ -1,0 +1,89 @@
+//! Handlers for the groups of those who sign in, and the test of their providers.
+
+use admin_api::body::NoContent;
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::routes::Handle;
+use admin_api::sign_in::{
+    CheckSignIn, DeleteGroupMapping, GroupMapping, GroupMappingList, ListGroupMappings, PutGroupMapping, SignInCheck,
+    SignInProvider,
+};
+use futures_util::future::{OptionFuture, join};
+use proto::level;
+use s3_gateway::gateway::Gateway;
+use s3_gateway::sign_in::roles::RoleOffer;
+use s3_gateway::sign_in::{code_flow, directory, groups};
+
+use super::AdminCall;
+
+impl Handle<ListGroupMappings> for AdminCall {
+    async fn handle(&self, _: ListGroupMappings) -> ApiResult<GroupMappingList> {
+        Ok(GroupMappingList { groups: groups::all(&self.parts.gateway).await? })
+    }
+}
+
+impl Handle<PutGroupMapping> for AdminCall {
+    async fn handle(&self, request: PutGroupMapping) -> ApiResult<NoContent> {
+        let PutGroupMapping { provider, group, account, role, is_operator } = request;
+        self.require_level(level::OPERATOR_SETTINGS).await?;
+        if is_operator && self.parts.gateway.config.audit.roles.is_some() {
+            return Err(ApiError::conflict(
+                "with [audit.roles], only the keys that are named there operate the cluster",
+            ));
+        }
+        let account = account.unwrap_or_else(|| self.caller.user.clone());
+        groups::put(&self.parts.gateway, GroupMapping { provider, group, account, role, is_operator }).await?;
+        Ok(NoContent)
+    }
+}
+
+impl Handle<DeleteGroupMapping> for AdminCall {
+    async fn handle(&self, DeleteGroupMapping { provider, group }: DeleteGroupMapping) -> ApiResult<NoContent> {
+        groups::remove(&self.parts.gateway, provider, &group).await?;
+        Ok(NoContent)
+    }
+}
+
+impl Handle<CheckSignIn> for AdminCall {
+    async fn handle(&self, CheckSignIn { user }: CheckSignIn) -> ApiResult<SignInCheck> {
+        let gateway = &self.parts.gateway;
+        let config = &gateway.config.sign_in;
+        if user.is_some() && config.ldap.is_none() {
+            return Err(ApiError::invalid("only an LDAP directory can be asked for a user, and this server has none"));
+        }
+        let of_oidc = OptionFuture::from(config.oidc.as_ref().map(|oidc| code_flow::check(gateway, oidc)));
+        let of_ldap =
+            OptionFuture::from(config.ldap.as_ref().map(|ldap| directory::check(gateway, ldap, user.as_deref())));
+        let (of_oidc, of_ldap) = join(of_oidc, of_ldap).await;
+        let mut check = SignInCheck::default();
+        if let Some(Ok(Some(person))) = &of_ldap {
+            check.groups = person.groups.iter().cloned().collect();
+            check.roles = RoleOffer::new(gateway, person).await?.names();
+            check.problems.extend(check.roles.is_empty().then(|| format!("no group of {} has a role", person.name)));
+        }
+        for (provider, result) in
+            [(SignInProvider::Oidc, of_oidc), (SignInProvider::Ldap, of_ldap.map(|found| found.map(drop)))]
+        {
+            let Some(result) = result else { continue };
+            check.providers.push(provider);
+            check.problems.extend(result.err().map(|why| format!("[sign_in.{provider}] {why}")));
+            check.problems.extend(problems_of_groups(gateway, provider).await?);
+        }
+        Ok(check)
+    }
+}
+
+async fn problems_of_groups(gateway: &Gateway, provider: SignInProvider) -> ApiResult<Vec<String>> {
+    let mut mappings = groups::all(gateway).await?;
+    mappings.retain(|mapping| mapping.provider == provider);
+    if mappings.is_empty() {
+        return Ok(vec![format!("no {provider} group has a role yet; give one with `bixi sign-in map {provider}`")]);
+    }
+    let mut problems = Vec::new();
+    for mapping @ GroupMapping { group, account, role, .. } in &mappings {
+        if groups::role_of(gateway, mapping).await?.is_none() {
+            problems
+                .push(format!("the {provider} group {group} has the role {account}/{role}, which has been deleted"));
+        }
+    }
+    Ok(problems)
+}

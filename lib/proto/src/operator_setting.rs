@@ -1,0 +1,33 @@
+//! Named settings that the operator makes for all gateways of one site. They exist since feature level 34.
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
+
+/// The most bytes of all settings of one kind, with their names. They are read in one piece.
+pub const KIND_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum OperatorSettingKind {
+    /// A webhook or a broker that receives events.
+    EventTarget = 0,
+    /// The role of those who sign in as members of a group.
+    GroupMapping = 1,
+}
+
+/// A row, and the command that stores it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OperatorSetting {
+    #[prost(enumeration = "OperatorSettingKind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The gateway's JSON, sealed because it may hold a password. An empty value removes the setting.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sealed_value: Bytes,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskOperatorSettings {
+    #[prost(enumeration = "OperatorSettingKind", tag = "1")]
+    pub kind: i32,
+}

@@ -1,0 +1,63 @@
+//! A JSON Web Token of an OpenID Connect provider.
+
+use serde_json::Value;
+
+use super::issuers::{Issuers, base64url};
+use crate::errors::{Code, S3Error, S3Result};
+
+/// How far the provider's clock may be ahead.
+const SKEW_MAX_S: f64 = 300.0;
+
+/// A token whose claims are not verified yet.
+pub struct Jwt<'a> {
+    signed: &'a str,
+    header: Value,
+    claims: Value,
+    signature: Vec<u8>,
+}
+
+impl<'a> Jwt<'a> {
+    pub fn parse(token: &'a str) -> S3Result<Jwt<'a>> {
+        let split = || {
+            let (signed, signature) = token.rsplit_once('.')?;
+            let (header, claims) = signed.split_once('.')?;
+            let json = |text: &str| serde_json::from_slice::<Value>(&base64url(text)?).ok();
+            Some(Jwt { signed, header: json(header)?, claims: json(claims)?, signature: base64url(signature)? })
+        };
+        split().ok_or_else(|| refused("The token is not a valid JWT"))
+    }
+
+    pub fn claimed_issuer(&self) -> &str {
+        self.claims["iss"].as_str().unwrap_or("")
+    }
+
+    /// Returns the claims, if `issuer` has signed them and they are valid now. The caller checks the audience.
+    pub async fn verify(self, issuers: &Issuers, issuer: &str, now_ms: u64) -> S3Result<Value> {
+        if self.claimed_issuer() != issuer {
+            return Err(refused("The token is of another issuer"));
+        }
+        let key = issuers.key(issuer, self.header["kid"].as_str()).await;
+        let key =
+            key.map_err(|why| S3Error::new(Code::IDPCommunicationError, format!("No keys from the provider: {why}")))?;
+        let algorithm = self.header["alg"].as_str().unwrap_or("");
+        if !key.is_some_and(|key| key.verifies(algorithm, self.signed.as_bytes(), &self.signature)) {
+            return Err(refused("The token's signature is invalid"));
+        }
+        let now_s = now_ms as f64 / 1_000.0;
+        match (self.claims["nbf"].as_f64(), self.claims["exp"].as_f64()) {
+            (_, None) => Err(refused("The token has no expiry")),
+            (_, Some(end_s)) if end_s <= now_s => Err(Code::ExpiredTokenException.into()),
+            (Some(start_s), _) if start_s > now_s + SKEW_MAX_S => Err(refused("The token is not valid yet")),
+            _ => Ok(self.claims),
+        }
+    }
+}
+
+/// The values of a claim that is a string or a list of strings.
+pub fn strings(claim: &Value) -> impl Iterator<Item = &str> {
+    claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str)
+}
+
+pub fn refused(why: &'static str) -> S3Error {
+    S3Error::new(Code::InvalidIdentityToken, why)
+}

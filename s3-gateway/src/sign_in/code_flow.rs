@@ -1,0 +1,245 @@
+//! Signing in by OpenID Connect's authorization code flow, with PKCE.
+//!
+//! The state of a flow travels sealed with the page or the command that has started it, so any node can finish it, and a code that
+//! reaches another browser is worth nothing. Invariant: an ID token is taken only from the provider itself, and only with the nonce of
+//! this flow.
+
+use admin_api::sign_in::{FinishOidc, OidcStarted, SignInProvider};
+use async_recursion::async_recursion as boxed;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use crypto::hash::{base64_decode, base64_encode, constant_time_eq, hex_encode, sha256};
+use proto::account::ConsoleSession;
+use s3_client::egress::Url;
+use s3_client::uri;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::person::{Person, ask_provider, configured, provider_failed};
+use crate::accounts::issuers::Issuers;
+use crate::accounts::jwt::{Jwt, refused, strings};
+use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Gateway;
+use crate::sign_in_config::OidcConfig;
+
+/// No access key id has a line feed, so a flow cannot be taken for a secret key.
+const SEAL_CONTEXT: &str = "code flow\n";
+/// How long a person may stay at the provider.
+const LIFETIME_MS: u64 = 10 * 60_000;
+
+#[derive(Serialize, Deserialize)]
+struct CodeFlow {
+    state: String,
+    nonce: String,
+    verifier: String,
+    redirect_uri: String,
+    expires_ms: u64,
+    number: u64,
+}
+
+/// The provider, with what its discovery document says.
+struct OidcProvider<'a> {
+    gateway: &'a Gateway,
+    config: &'a OidcConfig,
+    document: Value,
+}
+
+#[boxed(?Send)]
+pub async fn start(gateway: &Gateway, redirect_uri: &str) -> S3Result<OidcStarted> {
+    let config = configured(gateway.config.sign_in.oidc.as_ref(), SignInProvider::Oidc)?;
+    if !may_return_to(config, redirect_uri) {
+        let why = "This address is not among the console_urls of [sign_in.oidc], so no sign-in may return to it.";
+        return Err(S3Error::new(Code::AccessDenied, why));
+    }
+    let provider = OidcProvider::discover(gateway, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
+    let endpoint = provider.endpoint("authorization_endpoint").map_err(provider_failed)?;
+    let flow = CodeFlow::draw(gateway, redirect_uri);
+    let scopes = config.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid");
+    let query = form(&[
+        ("response_type", "code"),
+        ("client_id", &config.client_id),
+        ("redirect_uri", redirect_uri),
+        ("scope", &Vec::from_iter(["openid"].into_iter().chain(scopes)).join(" ")),
+        ("state", &flow.state),
+        ("nonce", &flow.nonce),
+        ("code_challenge", &URL_SAFE_NO_PAD.encode(sha256(flow.verifier.as_bytes()))),
+        ("code_challenge_method", "S256"),
+    ]);
+    let sealed =
+        gateway.objects.accounts().sealer().await?.seal(SEAL_CONTEXT, admin_api::body::to_json(&flow).as_bytes());
+    let separator = if endpoint.contains('?') { '&' } else { '?' };
+    Ok(OidcStarted { url: format!("{endpoint}{separator}{query}"), flow: base64_encode(&sealed) })
+}
+
+#[boxed(?Send)]
+pub async fn finish(gateway: &Gateway, request: &FinishOidc) -> S3Result<Person> {
+    let config = configured(gateway.config.sign_in.oidc.as_ref(), SignInProvider::Oidc)?;
+    let flow = CodeFlow::open(gateway, request).await?;
+    let flow = flow.ok_or_else(|| {
+        refused("This sign-in has expired, was used already, or was not started here. Start it again.")
+    })?;
+    let provider = OidcProvider::discover(gateway, config, &gateway.sign_in_issuers).await.map_err(provider_failed)?;
+    let tokens = provider.redeem(&flow, &request.code).await.map_err(provider_failed)?;
+    let id_token =
+        tokens["id_token"].as_str().ok_or_else(|| refused("The provider has refused the code. Start again."))?;
+    let now_ms = gateway.platform.clock().unix_ms();
+    let claims = Jwt::parse(id_token)?.verify(&gateway.sign_in_issuers, &config.issuer, now_ms).await?;
+    let is_ours = |client: &str| client == config.client_id;
+    if !strings(&claims["aud"]).any(is_ours) || !strings(&claims["azp"]).all(is_ours) || claims["nonce"] != flow.nonce {
+        return Err(refused("The token was issued for another client or another sign-in"));
+    }
+    // A provider takes each code once. This holds also for one that does not.
+    gateway.objects.accounts().revoke_session(flow.id()).await?;
+    provider.person(&claims, tokens["access_token"].as_str()).await
+}
+
+/// Tries all that needs no person, and says what fails first.
+#[boxed(?Send)]
+pub async fn check(gateway: &Gateway, config: &OidcConfig) -> Result<(), String> {
+    let uncached = Issuers::new(gateway.config.sign_in_egress(&gateway.platform), gateway.platform.clock());
+    let provider = OidcProvider::discover(gateway, config, &uncached).await?;
+    provider.endpoint("authorization_endpoint")?;
+    // A provider checks the client before the code, so a made-up code tests the client's secret.
+    let flow = CodeFlow::draw(gateway, config.console_urls.first().map_or("http://127.0.0.1/", String::as_str));
+    provider.redeem(&flow, &flow.state).await.map(drop)
+}
+
+impl CodeFlow {
+    fn draw(gateway: &Gateway, redirect_uri: &str) -> CodeFlow {
+        let random = gateway.platform.random();
+        let text = || {
+            let mut bytes = [0; 32];
+            random.fill(&mut bytes);
+            hex_encode(&bytes)
+        };
+        let expires_ms = gateway.platform.clock().unix_ms() + LIFETIME_MS;
+        let redirect_uri = redirect_uri.to_owned();
+        CodeFlow { state: text(), nonce: text(), verifier: text(), redirect_uri, expires_ms, number: random.next_u64() }
+    }
+
+    /// The flow that a request continues, if that may still be finished.
+    async fn open(gateway: &Gateway, request: &FinishOidc) -> S3Result<Option<CodeFlow>> {
+        let accounts = gateway.objects.accounts();
+        let opened = accounts.open_secret(SEAL_CONTEXT, &base64_decode(&request.flow).unwrap_or_default()).await?;
+        let json = opened.filter(|opened| !opened.has_old_key).map(|opened| opened.text);
+        let Some(flow) = json.and_then(|json| serde_json::from_str::<CodeFlow>(json.expose()).ok()) else {
+            return Ok(None);
+        };
+        let is_valid = constant_time_eq(flow.state.as_bytes(), request.state.as_bytes())
+            && gateway.platform.clock().unix_ms() < flow.expires_ms
+            && !accounts.is_revoked(flow.id()).await?;
+        Ok(is_valid.then_some(flow))
+    }
+
+    /// A finished flow is remembered as a console session that has signed out is.
+    fn id(&self) -> ConsoleSession {
+        ConsoleSession { expires_ms: self.expires_ms, nonce: self.number }
+    }
+}
+
+impl<'a> OidcProvider<'a> {
+    async fn discover(
+        gateway: &'a Gateway,
+        config: &'a OidcConfig,
+        issuers: &Issuers,
+    ) -> Result<OidcProvider<'a>, String> {
+        let document = issuers.document(&config.issuer).await.map_err(|why| format!("issuer: {why}"))?;
+        if document["issuer"] != config.issuer {
+            return Err(format!("issuer: the provider calls itself {}", document["issuer"]));
+        }
+        let provider = OidcProvider { gateway, config, document };
+        provider.endpoint("jwks_uri")?;
+        Ok(provider)
+    }
+
+    fn endpoint(&self, name: &str) -> Result<&str, String> {
+        let url = self.document[name].as_str().filter(|url| Url::parse(url).is_ok_and(|url| url.is_confidential()));
+        url.ok_or_else(|| format!("issuer: the provider names no {name} with https"))
+    }
+
+    /// Returns the provider's answer, which has no tokens if it refuses the code.
+    async fn redeem(&self, flow: &CodeFlow, code: &str) -> Result<Value, String> {
+        let client_id = self.config.client_id.as_str();
+        let mut fields = vec![
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &flow.redirect_uri),
+            ("code_verifier", &flow.verifier),
+        ];
+        let mut headers = vec![("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
+        let methods = &self.document["token_endpoint_auth_methods_supported"];
+        match &self.config.client_secret {
+            Some(secret) if methods.is_null() || strings(methods).any(|method| method == "client_secret_basic") => {
+                let pair = format!("{}:{}", uri::encode(client_id), uri::encode(secret));
+                headers.push(("authorization".to_owned(), format!("Basic {}", base64_encode(pair.as_bytes()))));
+            }
+            Some(secret) => fields.extend([("client_id", client_id), ("client_secret", secret)]),
+            None => fields.push(("client_id", client_id)),
+        }
+        let answer = self.fetch("POST", "token_endpoint", &headers, form(&fields)).await?;
+        match answer["error"].as_str() {
+            Some("invalid_client" | "unauthorized_client") => {
+                Err("client_id and client_secret: the provider refuses them".into())
+            }
+            _ => Ok(answer),
+        }
+    }
+
+    /// Some providers tell names and groups only at their userinfo endpoint.
+    async fn person(&self, claims: &Value, access_token: Option<&str>) -> S3Result<Person> {
+        let OidcConfig { name_claim, groups_claim, .. } = self.config;
+        let subject = claims["sub"].as_str().ok_or_else(|| refused("The token has no subject"))?;
+        let is_complete = [name_claim, groups_claim].iter().all(|name| claim(claims, name).is_some());
+        let mut more = Value::Null;
+        if let Some(token) = access_token.filter(|_| !is_complete && self.document["userinfo_endpoint"].is_string()) {
+            let bearer = [("authorization".to_owned(), format!("Bearer {token}"))];
+            more = self.fetch("GET", "userinfo_endpoint", &bearer, String::new()).await.map_err(provider_failed)?;
+        }
+        let stated = |name| claim(claims, name).or(claim(&more, name).filter(|_| more["sub"] == subject));
+        let listed = stated(groups_claim).into_iter().flat_map(strings);
+        let groups = match groups_claim.as_str() {
+            // MinIO's claim has several names in one string. In any other claim a comma is a part of a name.
+            "policy" => listed.flat_map(|names| names.split(',')).map(|name| name.trim().to_owned()).collect(),
+            _ => listed.map(str::to_owned).collect(),
+        };
+        let name = stated(name_claim).and_then(Value::as_str).unwrap_or(subject).to_owned();
+        Ok(Person { provider: SignInProvider::Oidc, name, own_entry: None, groups })
+    }
+
+    async fn fetch(
+        &self,
+        method: &str,
+        endpoint: &str,
+        headers: &[(String, String)],
+        body: String,
+    ) -> Result<Value, String> {
+        let url = Url::parse(self.endpoint(endpoint)?).map_err(|error| error.to_string())?;
+        let egress = self.gateway.config.sign_in_egress(&self.gateway.platform);
+        let asking = async {
+            let (status, body) =
+                egress.fetch(method, &url, headers, body.into()).await.map_err(|error| error.to_string())?;
+            serde_json::from_slice(&body)
+                .ok()
+                .filter(|_| !status.is_server_error())
+                .ok_or(format!("it answered {status}"))
+        };
+        ask_provider(self.gateway, asking).await.map_err(|why| format!("the provider's {endpoint}: {why}"))
+    }
+}
+
+/// Besides the console there is `bixi login`, which listens on the person's own machine (RFC 8252).
+fn may_return_to(config: &OidcConfig, redirect_uri: &str) -> bool {
+    let Some(origin) = redirect_uri.strip_suffix('/') else { return false };
+    let is_port = |text: &str| text.parse::<u16>().is_ok_and(|port| port.to_string() == text);
+    origin.strip_prefix("http://127.0.0.1:").is_some_and(is_port)
+        || config.console_urls.iter().any(|url| url.trim_end_matches('/').eq_ignore_ascii_case(origin))
+}
+
+/// The name of a claim may itself have dots, as a URL has.
+fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    claims.get(name).or_else(|| name.split('.').try_fold(claims, Value::get))
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}={}", uri::encode(value)))).join("&")
+}

@@ -1,0 +1,110 @@
+//! Signing in by LDAP: find the user's entry and groups, and then bind as that entry with the password.
+
+use std::collections::BTreeSet;
+
+use admin_api::sign_in::SignInProvider;
+use async_recursion::async_recursion as boxed;
+use ldap::connection::{DirectoryUrl, LdapConnection, LdapError, NO_ATTRIBUTE};
+use ldap::filter::{Placeholders, SearchFilter};
+use ldap::names::normalise;
+
+use super::person::{NAME_LEN_MAX, Person, ask_provider, configured, provider_failed};
+use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Gateway;
+use crate::sign_in_config::LdapConfig;
+
+const PASSWORD_LEN_MAX: usize = 4096;
+
+/// A connection that may search. Its errors begin with the key of the configuration that they are about.
+struct DirectorySearch<'a> {
+    config: &'a LdapConfig,
+    connection: LdapConnection,
+}
+
+struct FoundUser {
+    /// As the directory spells it.
+    dn: String,
+    person: Person,
+}
+
+/// An unknown name and a wrong password get the same answer.
+#[boxed(?Send)]
+pub async fn authenticate(gateway: &Gateway, user: &str, password: &str) -> S3Result<Person> {
+    let config = configured(gateway.config.sign_in.ldap.as_ref(), SignInProvider::Ldap)?;
+    let wrong = || S3Error::new(Code::AccessDenied, "The user name or the password is wrong.");
+    if !(1..=NAME_LEN_MAX).contains(&user.len())
+        || !(1..=PASSWORD_LEN_MAX).contains(&password.len())
+        || user.contains(char::is_control)
+    {
+        return Err(wrong());
+    }
+    let asking = async {
+        let mut search = DirectorySearch::open(gateway, config).await?;
+        let Some(FoundUser { dn, person }) = search.find(user).await? else { return Ok(None) };
+        match search.connection.bind(&dn, password).await {
+            Ok(()) => Ok(Some(person)),
+            // Directories have several codes for an account that is locked or has no password.
+            Err(LdapError::WrongPassword | LdapError::Refused { .. }) => Ok(None),
+            Err(error) => Err(format!("url: {error}")),
+        }
+    };
+    ask_provider(gateway, asking).await.map_err(provider_failed)?.ok_or_else(wrong)
+}
+
+/// Tries all that needs no user's password, and says what fails first. With `user`, it returns what the directory says about them.
+#[boxed(?Send)]
+pub async fn check(gateway: &Gateway, config: &LdapConfig, user: Option<&str>) -> Result<Option<Person>, String> {
+    let asking = async {
+        let mut search = DirectorySearch::open(gateway, config).await?;
+        search.connection.require_entry(&config.user_base).await.map_err(about("user_base"))?;
+        if let Some(base) = &config.group_base {
+            search.connection.require_entry(base).await.map_err(about("group_base"))?;
+        }
+        let Some(user) = user else { return Ok(None) };
+        Ok(Some(search.find(user).await?.ok_or("user_filter: it finds no entry for this user")?.person))
+    };
+    ask_provider(gateway, asking).await
+}
+
+impl<'a> DirectorySearch<'a> {
+    async fn open(gateway: &Gateway, config: &'a LdapConfig) -> Result<DirectorySearch<'a>, String> {
+        let url = DirectoryUrl::parse(&config.url).ok_or("url: it is not valid")?;
+        let egress = gateway.config.sign_in_egress(&gateway.platform);
+        let mut connection = LdapConnection::open(&egress, &url).await.map_err(about("url"))?;
+        if let Some(dn) = &config.bind_dn {
+            connection
+                .bind(dn, config.bind_password.as_deref().unwrap_or(""))
+                .await
+                .map_err(about("bind_dn and bind_password"))?;
+        }
+        Ok(DirectorySearch { config, connection })
+    }
+
+    async fn find(&mut self, user: &str) -> Result<Option<FoundUser>, String> {
+        let LdapConfig { user_base, user_filter, name_attribute, .. } = self.config;
+        let filter =
+            SearchFilter::new(user_filter, Placeholders { user, dn: "" }).ok_or("user_filter: it is not valid")?;
+        let mut entries =
+            self.connection.search(user_base, filter, name_attribute).await.map_err(about("user_base"))?;
+        let Some(entry) = entries.pop() else { return Ok(None) };
+        if !entries.is_empty() {
+            return Err("user_filter: it finds several entries for one user".into());
+        }
+        // Directories ignore case and spaces, so the name that was typed is only one of many spellings.
+        let name = entry.value.ok_or_else(|| format!("name_attribute: the user's entry has no {name_attribute}"))?;
+        let groups = self.groups(Placeholders { user: &name, dn: &entry.dn }).await?;
+        let person = Person { provider: SignInProvider::Ldap, name, own_entry: normalise(&entry.dn), groups };
+        Ok(Some(FoundUser { dn: entry.dn, person }))
+    }
+
+    async fn groups(&mut self, member: Placeholders<'_>) -> Result<BTreeSet<String>, String> {
+        let Some(base) = &self.config.group_base else { return Ok(BTreeSet::new()) };
+        let filter = SearchFilter::new(&self.config.group_filter, member).ok_or("group_filter: it is not valid")?;
+        let entries = self.connection.search(base, filter, NO_ATTRIBUTE).await.map_err(about("group_base"))?;
+        Ok(entries.iter().filter_map(|entry| normalise(&entry.dn)).collect())
+    }
+}
+
+fn about(key: &str) -> impl FnOnce(LdapError) -> String {
+    move |error| format!("{key}: {error}")
+}

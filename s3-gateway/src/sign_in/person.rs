@@ -1,0 +1,44 @@
+//! What a provider says about a person, and what both kinds of provider share.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin_api::sign_in::SignInProvider;
+
+use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Gateway;
+
+pub(super) const NAME_LEN_MAX: usize = 256;
+/// The time for all of one sign-in's requests to its provider.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct Person {
+    pub provider: SignInProvider,
+    pub name: String,
+    /// The person's own entry in a directory. It can be mapped like a group, and its role is then the default.
+    pub own_entry: Option<String>,
+    pub groups: BTreeSet<String>,
+}
+
+/// Asks a provider. Anybody can cause that, so only a few such requests run at once.
+pub(super) async fn ask_provider<T>(
+    gateway: &Gateway,
+    asking: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    let in_turn = async {
+        let _permit = gateway.provider_calls.acquire().await;
+        asking.await
+    };
+    gateway.platform.clock().timeout(TIMEOUT, in_turn).await.map_err(|_| "it has not answered in time")?
+}
+
+/// The cause names servers and entries, so it goes to the log and not to a stranger.
+pub(super) fn provider_failed(why: String) -> S3Error {
+    tracing::warn!(why, "a provider for signing in does not work");
+    S3Error::new(Code::IDPCommunicationError, "The provider could not be asked. `bixi doctor` tells the operator why.")
+}
+
+pub(super) fn configured<T>(config: Option<&T>, provider: SignInProvider) -> S3Result<&T> {
+    config
+        .ok_or_else(|| S3Error::new(Code::InvalidRequest, format!("This server has no section [sign_in.{provider}].")))
+}
