@@ -30,11 +30,10 @@ while true; do
   echo $n | dd of=/dev/raw seek=$n conv=sync,fsync status=none
   echo wrote $n
 done"""
-READER = """set -e
-for n in $(seq {}); do
-  seq $n 2000 | cmp - /data/$n
-  test $(dd if=/dev/raw skip=$n count=1 status=none | head -n 1) = $n
-done
+# It starts only a few programs however much was written, because an emulated guest takes long for each.
+READER = """set -e; count={}; cd /data
+test "$(cat $(seq $count) | md5sum)" = "$(seq $count | awk '{{ for (n = $1; n <= 2000; n++) print n }}' | md5sum)"
+test "$(dd if=/dev/raw skip=1 count=$count status=none | tr -d '\\000')" = "$(seq $count)"
 echo more | dd of=/data/more conv=fsync"""
 COUNTER = """set -e; n=0; exec 9>>/data/lock
 until [ -e /data/stop ]; do
@@ -179,7 +178,8 @@ class Pods:
 
     def read_back(self, count: int) -> None:
         reader = self.api.create(pod_on_claims("reader", READER.format(count)))
-        self.sidecars.wait_for("another pod has read it all", lambda: self.status(reader)["phase"] == "Succeeded")
+        self.sidecars.wait_for("another pod has read it all", lambda: self.status(reader)["phase"] in ("Succeeded", "Failed"))
+        assert self.status(reader)["phase"] == "Succeeded", self.status(reader)
 
 
 def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_path):

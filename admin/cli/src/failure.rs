@@ -162,6 +162,7 @@ pub fn advice_for(code: &str) -> &'static str {
         "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
             "; are these the credentials of this server? See --credentials"
         }
+        "ExpiredToken" => "; get new credentials, for instance by `bixi login`",
         "RequestTimeTooSkewed" => "; set this machine's clock",
         "BucketNotEmpty" => {
             "; remove its objects first (bixi object rm --recursive), or delete it --with-objects, into the trash"

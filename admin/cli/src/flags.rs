@@ -24,7 +24,7 @@ pub struct Access {
     /// Where the server's admin API is; https://HOST:PORT for TLS
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR", default_value = "127.0.0.1:9001")]
     pub admin_addr: String,
-    /// File with access_key= and secret_key= lines; if the default is missing, that of `bixi login` or of the installed service
+    /// File with access_key= and secret_key= lines; if the default is missing, that of the installed service or of `bixi login`
     #[arg(long, value_name = "FILE", env = "BIXI_CREDENTIALS", default_value = CREDENTIALS_FILE)]
     pub credentials: PathBuf,
     /// Where S3 is, for commands that speak it, if not at the admin API's host: behind a proxy, or a container's port

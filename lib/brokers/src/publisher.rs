@@ -21,6 +21,9 @@ pub struct Publisher {
     egress: Egress,
     settings: BrokerSettings,
     open: Option<OpenBroker>,
+    /// A failed batch is sent again whole. A broker that takes only its beginning would never get further, so after a failure batches
+    /// begin with one message and double.
+    batch_len_max: usize,
 }
 
 enum OpenBroker {
@@ -31,7 +34,7 @@ enum OpenBroker {
 
 impl Publisher {
     pub fn new(egress: Egress, settings: BrokerSettings) -> Publisher {
-        Publisher { egress, settings, open: None }
+        Publisher { egress, settings, open: None, batch_len_max: 1 }
     }
 
     /// Checks that one of the servers accepts the credentials, and leaves no connection open.
@@ -56,7 +59,8 @@ impl Publisher {
             Some(open) => open,
             None => self.connect().await?,
         };
-        let batch = first_batch(messages);
+        let len_max = std::mem::replace(&mut self.batch_len_max, 1);
+        let batch = first_batch(messages.take(len_max));
         let sending = async {
             match &mut open {
                 OpenBroker::Nats(connection) => connection.publish(&batch).await,
@@ -67,6 +71,7 @@ impl Publisher {
         let sent = self.egress.platform().clock().timeout(PUBLISH_TIMEOUT, sending).await;
         sent.unwrap_or(Err(BrokerError::TimedOut)).inspect_err(|_| self.settings.servers.rotate_left(1))?;
         self.open = Some(open);
+        self.batch_len_max = len_max.max(2 * batch.len());
         Ok(batch.len())
     }
 

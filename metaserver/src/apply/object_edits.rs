@@ -6,7 +6,7 @@ use proto::object_edits::{AppendObject, BLOBS_MAX, RenameObject, SeenObject};
 use proto::refusal::Refusal;
 use proto::remote::replication::REPLICA_FIELD;
 use proto::rows::{BucketKind, BucketRow, MetaRow, ObjectRow, Versioning};
-use proto::version::SHARED_BLOBS_MAX;
+use proto::version::{NULL, SHARED_BLOBS_MAX};
 
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::buckets::bucket_row;
@@ -30,13 +30,18 @@ pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameObject) -> Appli
     if source.row.meta.lock.is_some_and(|lock| lock.protects(env.clock_ms, false)) {
         return refuse(Refusal::Locked, "the version is locked");
     }
-    let mut row = source.row.clone();
+    let mut row = as_written_here(&source);
     row.meta =
         MetaRow { encryption: body.encryption.clone(), rename: body.token.clone(), lock: None, upload: 0, ..row.meta };
     // The other site lacks the object under its new key.
     row.meta.user.retain(|pair| pair.name != REPLICA_FIELD);
     let renamed = BucketRows::change(txn, env, &bucket, |rows| {
         if bucket.versioning() == Versioning::Unversioned {
+            // Caches and tools that synchronise would miss a change that takes a key's time back.
+            if replaced.as_ref().is_some_and(|old| old.modified_ms >= row.modified_ms) {
+                row.modified_ms = env.now_ms;
+                row.clock_ms = env.clock_ms;
+            }
             rows.take_for_other_key(&source)?;
             return versions::push(rows, &body.key, row, replaced.map(|old| *old));
         }
@@ -64,7 +69,7 @@ pub(super) fn append(txn: &mut Txn<'_>, env: &Env, body: &AppendObject) -> Appli
     if old.row.body.blobs.len() >= BLOBS_MAX || body.body.encryption.is_none() != old.row.meta.encryption.is_empty() {
         return refuse(Refusal::Malformed, "too many blobs, or bytes that are encrypted otherwise than their object");
     }
-    let mut row = old.row.clone();
+    let mut row = as_written_here(&old);
     row.body.blobs.extend(references::take(txn, env, &body.body)?.blobs);
     row.size += body.body.plain_len();
     // The first blob stays, so only the time tells a `VersionRef` that the bytes have changed.
@@ -77,6 +82,11 @@ pub(super) fn append(txn: &mut Txn<'_>, env: &Env, body: &AppendObject) -> Appli
     }
     BucketRows::change(txn, env, &bucket, |rows| rows.rewrite(old, |version| version.row = row.clone()))?;
     Ok(brief_outcome(row))
+}
+
+/// An imported row has a number by which a later migration would take it for its own copy, and replace it.
+fn as_written_here(version: &StoredVersion) -> ObjectRow {
+    ObjectRow { version: NULL, is_suspended: false, ..version.row.clone() }
 }
 
 /// While a bucket follows another store, the objects that count may still lie there.

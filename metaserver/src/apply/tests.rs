@@ -483,6 +483,7 @@ mod counters;
 mod disks;
 mod imports;
 mod ledger;
+mod nfs_clients;
 mod pages;
 mod sites;
 mod tenants;

@@ -17,8 +17,9 @@ use crate::accounts::peer::Peer;
 use crate::errors::Code;
 use crate::protocol::target::RequestTarget;
 
-/// Query parameters with which a reader of the log could repeat the request or decrypt its object.
-const SECRETS: [&str; 3] = ["signature", "security-token", "customer-key"];
+/// Query parameters with which a reader of the log could repeat the request, sign in, or decrypt its object.
+const SECRETS: [&str; 6] =
+    ["password", "identitytoken", "secretaccesskey", "signature", "security-token", "customer-key"];
 /// Bytes of a field that the client chose.
 const FIELD_LEN_MAX: usize = 4096;
 
@@ -204,8 +205,7 @@ impl AccessRecord {
     fn request_line(&self) -> String {
         let mut line = format!("{} {}", self.parts.method, self.parts.uri.path());
         for (index, (name, value)) in self.target.query.pairs().iter().enumerate() {
-            let is_secret = SECRETS.iter().any(|secret| name.to_ascii_lowercase().ends_with(secret));
-            let value = if is_secret { "XXXX".into() } else { uri::encode(value) };
+            let value = if is_secret(name) { "XXXX".into() } else { uri::encode(value) };
             line += &format!("{}{}={value}", if index == 0 { '?' } else { '&' }, uri::encode(name));
         }
         format!("{line} {:?}", self.parts.version)
@@ -225,6 +225,20 @@ impl AccessRecord {
             .map(|_| ("SigV4", "AuthHeader"))
             .or(in_query.map(|(_, version)| (version, "QueryString")))
     }
+}
+
+/// A request's target as it was sent, but for the values of its secret parameters.
+pub fn without_secrets(target: &http::Uri) -> String {
+    let Some(query) = target.query() else { return target.to_string() };
+    let shown = |pair: &str| match pair.split_once('=') {
+        Some((name, _)) if uri::decode_text_query(name).is_none_or(|name| is_secret(&name)) => format!("{name}=XXXX"),
+        _ => pair.to_owned(),
+    };
+    format!("{}?{}", target.path(), Vec::from_iter(query.split('&').map(shown)).join("&"))
+}
+
+fn is_secret(parameter: &str) -> bool {
+    SECRETS.iter().any(|secret| parameter.to_ascii_lowercase().ends_with(secret))
 }
 
 /// `31/Jan/2026:12:00:00 +0000`.

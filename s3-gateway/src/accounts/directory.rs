@@ -197,6 +197,14 @@ impl Directory {
     }
 
     async fn of_token(&self, access_key: &str, token: &Rc<Token>) -> Lookup<Option<Identity>> {
+        if let Some(person) = &token.person
+            && self
+                .find(AccountId(person.account), |account| account.with_id(&person.role_id).cloned())
+                .await?
+                .is_none()
+        {
+            return Ok(None);
+        }
         let account = AccountId(token.account);
         let source = match &token.subject {
             Subject::Role { id, session_name } => {

@@ -35,10 +35,13 @@ pub struct Token {
     pub has_old_key: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SignedInPerson {
     pub name: String,
     pub is_operator: bool,
+    /// The account and the unique id of the role with which the person has signed in. All their sessions end with that role.
+    pub account: u64,
+    pub role_id: String,
 }
 
 /// The source of a session's rights.

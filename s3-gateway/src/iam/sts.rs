@@ -192,8 +192,10 @@ impl<'a> RoleRequest<'a> {
         let mut token = Token { context: keys, ..new_token(self.request, &self.account, subject, duration_s)? };
         tags.store_in(&mut token);
         // Otherwise a person who has left their group could go from role to role for ever, and without a name.
-        if let Some((name, first)) = self.request.identity.person().zip(self.request.identity.token.as_ref()) {
-            token.person = Some(SignedInPerson { name: name.to_owned(), is_operator: false });
+        if let Some(first) = &self.request.identity.token
+            && let Some(person) = &first.person
+        {
+            token.person = Some(SignedInPerson { is_operator: false, ..person.clone() });
             token.expires_ms = token.expires_ms.min(first.expires_ms);
         }
         issue(self.request, &token, out)

@@ -25,6 +25,12 @@ pub enum Verdict {
 }
 
 impl ReadConditions {
+    /// Unlike in [`Self::check`], a condition on the ETag does not hide one on the time.
+    pub fn all_hold(&self, etag: &str, modified_ms: u64) -> bool {
+        let on_time = ReadConditions { matches: None, none_match: None, ..*self };
+        [self, &on_time].iter().all(|conditions| conditions.check(etag, modified_ms) == Verdict::Go)
+    }
+
     /// Decides for an object with this ETag (without quotes) and time.
     pub fn check(&self, etag: &str, modified_ms: u64) -> Verdict {
         // Headers carry whole seconds, so the object's time is cut to them too.

@@ -342,7 +342,7 @@ mod tests {
 
     #[test]
     fn unimplemented_guarantees_are_refused() {
-        for (name, value) in [("x-amz-write-offset-bytes", "1"), ("x-amz-website-redirect-location", "/x")] {
+        for (name, value) in [("x-amz-mfa", "1"), ("x-amz-if-match-initiated-time", "x")] {
             let refused = refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code);
             assert_eq!(refused, Err(Code::NotImplemented), "{name}");
         }

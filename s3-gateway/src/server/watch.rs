@@ -23,7 +23,7 @@ use telemetry::trace::span::RequestSpan;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use types::ids::RequestId;
 
-use crate::access_log::record::{AccessRecord, LoggedResponse};
+use crate::access_log::record::{AccessRecord, LoggedResponse, without_secrets};
 use crate::body::request_body::RequestBody;
 use crate::config::Config;
 use crate::gateway::Gateway;
@@ -194,7 +194,7 @@ impl Tracked {
             start,
             request: id,
             line: tracing::enabled!(target: ACCESS, tracing::Level::INFO)
-                .then(|| format!("{} {}", request.method(), request.uri())),
+                .then(|| format!("{} {}", request.method(), without_secrets(request.uri()))),
             outcome: RefCell::new(Outcome { operation: "Unknown", status: 0, access_key: None }),
             sent_bytes: Cell::new(0),
             span: gateway.config.traces.as_ref().and_then(|sink| sink.begin(&gateway.platform, id, request)),

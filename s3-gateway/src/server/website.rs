@@ -8,6 +8,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderName, Method, StatusCode};
+use proto::bucket::SettingKind;
+use proto::rows::BucketKind;
 use types::ids::RequestId;
 use types::names::BucketName;
 
@@ -24,6 +26,7 @@ use crate::operations::call::Call;
 use crate::operations::object::get;
 use crate::operations::settings::{cors, website};
 use crate::protocol::headers::{self, WEBSITE_REDIRECT};
+use crate::protocol::minio::guess_content_type;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::{Reply, ReplyBody};
 use crate::protocol::target::RequestTarget;
@@ -42,7 +45,7 @@ enum PagePurpose {
     /// The browser has asked for it, so its conditions and range apply.
     Requested,
     ErrorDocument,
-    /// Only to learn whether a folder has an index document.
+    /// Only to learn whether it exists, and whether it redirects.
     Probe,
 }
 
@@ -52,6 +55,7 @@ struct Visit<'a> {
     target: &'a RequestTarget,
     meter: &'a RequestMeter,
     site: &'a Website,
+    is_tree: bool,
     origin: SiteOrigin<'a>,
 }
 
@@ -66,16 +70,29 @@ pub(super) async fn respond(gateway: &Rc<Gateway>, parts: Parts, progress: &mut 
     let bucket = gateway.objects.bucket(&name).await?;
     let site = website::of(&bucket).ok_or(Code::NoSuchWebsiteConfiguration)?;
     gateway.tenant(&bucket.owner).require_active(gateway.platform.clock()).await?;
+    // The operator's default origins are for S3. They would let one website read another.
+    let has_cors = bucket.settings.get(SettingKind::Cors).is_some();
     match parts.method {
         Method::GET | Method::HEAD => {}
-        Method::OPTIONS => return cors::preflight(gateway, &parts, &target).await,
+        Method::OPTIONS if has_cors => return cors::preflight(gateway, &parts, &target).await,
+        Method::OPTIONS => return Err(Code::AccessForbidden.into()),
         _ => return Err(S3Error::from(Code::MethodNotAllowed).header("allow", "GET, HEAD, OPTIONS")),
     }
-    if parts.headers.contains_key(http::header::ORIGIN) {
+    if has_cors && parts.headers.contains_key(http::header::ORIGIN) {
         progress.cors = cors::response_headers(gateway, &parts, &target).await;
     }
     let origin = SiteOrigin { scheme: if Peer::of(&parts).is_secure { "https" } else { "http" }, host };
-    Visit { gateway, parts: &parts, target: &target, meter: &progress.meter, site, origin }.page().await
+    Visit {
+        gateway,
+        parts: &parts,
+        target: &target,
+        meter: &progress.meter,
+        site,
+        is_tree: bucket.kind == BucketKind::Tree,
+        origin,
+    }
+    .page()
+    .await
 }
 
 /// An error as a page. It repeats nothing of the request, so there is nothing to escape.
@@ -105,8 +122,12 @@ impl Visit<'_> {
         let index = &self.site.index_suffix;
         let page_key = if is_folder { format!("{key}{index}") } else { key.to_owned() };
         let error = match self.fetch(&page_key, PagePurpose::Requested).await {
-            Err(error) if error.code.status() >= 400 => error,
-            found => return found.map(follow_object_redirect),
+            Ok(page) => return Ok(self.object_redirect(&page).unwrap_or(page)),
+            // The browser's conditions and range are about bytes, which a redirect does not have.
+            Err(error) if matches!(error.code, Code::NotModified | Code::PreconditionFailed | Code::InvalidRange) => {
+                return self.object_redirect(&self.fetch(&page_key, PagePurpose::Probe).await?).ok_or(error);
+            }
+            Err(error) => error,
         };
         let status = error.code.status();
         // A stranger who may not list the bucket gets 403 for a missing key.
@@ -123,7 +144,7 @@ impl Visit<'_> {
         let Some(error_key) = self.site.error_key.as_ref().filter(|_| may_be_missing) else { return Err(error) };
         let Ok(mut page) = self.fetch(error_key, PagePurpose::ErrorDocument).await else { return Err(error) };
         page.status = if status == 404 { StatusCode::NOT_FOUND } else { StatusCode::FORBIDDEN };
-        Ok(follow_object_redirect(page.with("x-amz-error-code", error.code.name())))
+        Ok(self.object_redirect(&page).unwrap_or_else(|| page.with("x-amz-error-code", error.code.name())))
     }
 
     async fn fetch(&self, key: &str, purpose: PagePurpose) -> S3Result<Reply> {
@@ -144,23 +165,28 @@ impl Visit<'_> {
         let need = permissions::on_key(operation, Some(key), None, &parts.headers);
         let mut call = Call::new(self.gateway, parts, target, Authenticated::anonymous(), need);
         call.meter = self.meter.clone();
-        match Box::pin(follow::prepare(operation, &call)).await? {
-            Some(reply) => Ok(reply),
-            None => Box::pin(get::object(&call)).await,
+        let mut page = match Box::pin(follow::prepare(operation, &call)).await? {
+            Some(reply) => reply,
+            None => Box::pin(get::object(&call)).await?,
+        };
+        // A mount cannot give a file a content type. In a flat bucket, bytes without one must not become a page.
+        if self.is_tree && page.headers.get("content-type").is_some_and(|stored| stored == "binary/octet-stream") {
+            page.headers.remove("content-type");
+            guess_content_type(&mut page.headers, key);
         }
+        Ok(page)
     }
 
-    /// The browser's query goes along, unless the rule has its own.
+    fn object_redirect(&self, page: &Reply) -> Option<Reply> {
+        let location = as_written(&String::from_utf8_lossy(page.headers.get(WEBSITE_REDIRECT)?.as_bytes()));
+        Some(self.with_query(Redirect { status: StatusCode::MOVED_PERMANENTLY, location }))
+    }
+
+    /// The browser's query goes along, unless the redirect has its own.
     fn with_query(&self, Redirect { status, mut location }: Redirect) -> Reply {
         if let Some(query) = self.parts.uri.query().filter(|_| !location.contains('?')) {
-            location.extend(["?", &as_written(query)]);
+            location.insert_str(location.find('#').unwrap_or(location.len()), &format!("?{}", as_written(query)));
         }
         Reply::empty(status).with("location", &location)
     }
-}
-
-fn follow_object_redirect(reply: Reply) -> Reply {
-    let Some(location) = reply.headers.get(WEBSITE_REDIRECT) else { return reply };
-    Reply::empty(StatusCode::MOVED_PERMANENTLY)
-        .with("location", &as_written(&String::from_utf8_lossy(location.as_bytes())))
 }

@@ -9,6 +9,7 @@ use async_recursion::async_recursion as boxed;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crypto::hash::{base64_decode, base64_encode, constant_time_eq, hex_encode, sha256};
+use http::StatusCode;
 use proto::account::ConsoleSession;
 use s3_client::egress::Url;
 use s3_client::uri;
@@ -176,12 +177,13 @@ impl<'a> OidcProvider<'a> {
             Some(secret) => fields.extend([("client_id", client_id), ("client_secret", secret)]),
             None => fields.push(("client_id", client_id)),
         }
-        let answer = self.fetch("POST", "token_endpoint", &headers, form(&fields)).await?;
-        match answer["error"].as_str() {
-            Some("invalid_client" | "unauthorized_client") => {
+        let (status, answer) = self.fetch("POST", "token_endpoint", &headers, form(&fields)).await?;
+        match (status.as_u16(), answer["error"].as_str()) {
+            (401, _) | (_, Some("invalid_client" | "unauthorized_client")) => {
                 Err("client_id and client_secret: the provider refuses them".into())
             }
-            _ => Ok(answer),
+            (200 | 400 | 403, _) if answer.is_object() => Ok(answer),
+            _ => Err(format!("the provider's token_endpoint: it answered {status} without tokens")),
         }
     }
 
@@ -193,7 +195,13 @@ impl<'a> OidcProvider<'a> {
         let mut more = Value::Null;
         if let Some(token) = access_token.filter(|_| !is_complete && self.document["userinfo_endpoint"].is_string()) {
             let bearer = [("authorization".to_owned(), format!("Bearer {token}"))];
-            more = self.fetch("GET", "userinfo_endpoint", &bearer, String::new()).await.map_err(provider_failed)?;
+            more =
+                match self.fetch("GET", "userinfo_endpoint", &bearer, String::new()).await.map_err(provider_failed)? {
+                    (StatusCode::OK, answer) if answer.is_object() => answer,
+                    (status, _) => {
+                        return Err(provider_failed(format!("its userinfo_endpoint answered {status} without claims")));
+                    }
+                };
         }
         let stated = |name| claim(claims, name).or(claim(&more, name).filter(|_| more["sub"] == subject));
         let listed = stated(groups_claim).into_iter().flat_map(strings);
@@ -212,16 +220,13 @@ impl<'a> OidcProvider<'a> {
         endpoint: &str,
         headers: &[(String, String)],
         body: String,
-    ) -> Result<Value, String> {
+    ) -> Result<(StatusCode, Value), String> {
         let url = Url::parse(self.endpoint(endpoint)?).map_err(|error| error.to_string())?;
         let egress = self.gateway.config.sign_in_egress(&self.gateway.platform);
         let asking = async {
             let (status, body) =
                 egress.fetch(method, &url, headers, body.into()).await.map_err(|error| error.to_string())?;
-            serde_json::from_slice(&body)
-                .ok()
-                .filter(|_| !status.is_server_error())
-                .ok_or(format!("it answered {status}"))
+            Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
         };
         ask_provider(self.gateway, asking).await.map_err(|why| format!("the provider's {endpoint}: {why}"))
     }

@@ -126,16 +126,22 @@ impl<'a> RoleOffer<'a> {
         let in_arn =
             |letter: char| if letter.is_ascii_alphanumeric() || "+=,.@-".contains(letter) { letter } else { '_' };
         let session_name = name.chars().map(in_arn).take(SESSION_NAME_LEN_MAX).collect();
+        let account = AccountId::of(&role.account).0;
         let issued_ms = platform.clock().unix_ms();
         Ok(Token {
             secret: self.gateway.new_secret(),
-            account: AccountId::of(&role.account).0,
+            account,
             subject: Subject::Role { id: role.entity.id.clone(), session_name },
             policy: None,
             policy_arns: Vec::new(),
             context: vec![("aws:username".to_owned(), name.clone())],
             transitive_tags: Vec::new(),
-            person: Some(SignedInPerson { name: name.clone(), is_operator: role.is_operator }),
+            person: Some(SignedInPerson {
+                name: name.clone(),
+                is_operator: role.is_operator,
+                account,
+                role_id: role.entity.id.clone(),
+            }),
             issued_ms,
             expires_ms: issued_ms + role.entity.session_max_s.min(config.session_max_s) * 1_000,
             has_old_key: false,

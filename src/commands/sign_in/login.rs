@@ -82,10 +82,7 @@ pub async fn run(platform: Platform, args: LoginArgs) -> Result<(), Failure> {
         iso8601(expires_ms)
     ));
     if credentials::locate(&access.credentials) != file {
-        text += &format!(
-            "\nin this directory {CREDENTIALS_FILE} comes first, so give --credentials {}",
-            shell_word(&shown)
-        );
+        text += &format!("\nhere other credentials come first, so give --credentials {}", shell_word(&shown));
     }
     print_result(
         args.read.output,

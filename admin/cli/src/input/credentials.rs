@@ -21,11 +21,13 @@ const EXPANSIONS: [(&str, char); 5] = [("${", '}'), ("$(", ')'), ("$'", '\''), (
 /// Warnings are printed only once, because a command may read the file once for each of its clients.
 static WARNED: Once = Once::new();
 
-/// The file to read for `--credentials`. If the default does not exist, that of `bixi login` stands in, or else the packaged service's.
+/// The file to read for `--credentials`. If the default does not exist, the packaged service's stands in, or for a user who cannot read that,
+/// the one of `bixi login`.
 pub fn locate(path: &Path) -> PathBuf {
     let is_missing_default = path == Path::new(CREDENTIALS_FILE) && !path.exists();
     let packaged = || Some(PackageSettings::read()?.dirs().first()?.join("credentials"));
-    let other = || of_login().filter(|file| file.exists()).or_else(packaged);
+    let other =
+        || packaged().into_iter().chain(of_login()).find(|file| text_file::read(file).is_ok()).or_else(packaged);
     is_missing_default.then(other).flatten().unwrap_or_else(|| path.to_owned())
 }
 

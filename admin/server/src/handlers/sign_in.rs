@@ -58,7 +58,10 @@ impl Handle<CheckSignIn> for AdminCall {
         if let Some(Ok(Some(person))) = &of_ldap {
             check.groups = person.groups.iter().cloned().collect();
             check.roles = RoleOffer::new(gateway, person).await?.names();
-            check.problems.extend(check.roles.is_empty().then(|| format!("no group of {} has a role", person.name)));
+            check.problems.extend(check.roles.is_empty().then(|| match person.groups.is_empty() {
+                true => format!("[sign_in.ldap] group_base and group_filter: they find no group of {}", person.name),
+                false => format!("no group of {} has a role; give one with `bixi sign-in map ldap`", person.name),
+            }));
         }
         for (provider, result) in
             [(SignInProvider::Oidc, of_oidc), (SignInProvider::Ldap, of_ldap.map(|found| found.map(drop)))]

@@ -6,7 +6,8 @@
 use std::rc::Rc;
 
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::routes::{Access, CONNECT_DIRECT, Route};
+use admin_api::routes::{Access, CONNECT_DIRECT, Request, Route};
+use admin_api::status::GetStatus;
 use policy::policy::Policy;
 use policy::principal::Caller;
 use s3_gateway::accounts::sender::Identity;
@@ -50,6 +51,8 @@ pub fn authorize(roles: Option<&Roles>, sender: &Identity, route: &Route, parame
         Access::Policy(actions) => {
             return Err(denied(format!("no policy of {} allows {}", sender.caller.arn(), actions[0])));
         }
+        // Commands learn from the status where S3 is.
+        Access::AnyKey if sender.person().is_some() && route.path == GetStatus::ROUTE.path => {}
         _ if !is_account_key => return Err(denied("this takes an account's own key, not a key made by IAM or STS")),
         Access::Root if roles.is_some() => return Err(only_for_role()),
         Access::Root => return Err(denied("only the root user may do this")),

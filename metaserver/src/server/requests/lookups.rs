@@ -69,12 +69,24 @@ pub(super) fn bucket_of(ask: &Ask) -> Option<BucketId> {
     }
 }
 
+/// The most inline bytes in the answer about one object. A restore or the mirror may store each of its 10,000 appends inline.
+const INLINE_BYTES_MAX: usize = 1 << 20;
+
 fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
     let object = versions::lookup(txn, ask)?;
     let mut blobs = Vec::new();
+    let mut inline_bytes = 0;
     let with_blobs = object.iter().filter(|row| ask.blobs_up_to_size.is_none_or(|size| row.size <= size));
     for part in with_blobs.flat_map(|row| &row.body.blobs) {
-        blobs.push(txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default());
+        let blob: BlobRow = txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default();
+        inline_bytes += blob.inline.len();
+        match ask.blobs_up_to_size {
+            _ if inline_bytes <= INLINE_BYTES_MAX => blobs.push(blob),
+            // A reader looks the blobs up one by one instead.
+            Some(_) => return Ok(ObjectView { object, ..ObjectView::default() }),
+            // A transition copies only extents.
+            None => blobs.push(BlobRow { inline: Default::default(), ..blob }),
+        }
     }
     let BlobView { blobs, chunks } = with_chunks(txn, blobs)?;
     Ok(ObjectView { object, blobs, chunks, ..ObjectView::default() })

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::sign_in::{GroupMapping, PutGroupMapping, SignInProvider};
+use serde_json::Value;
 
 use super::export::{Export, Mapping};
 use super::names::{USER_LEN_MAX, with_checksum};
@@ -69,13 +70,16 @@ impl ExternalGroup {
 
     /// Whether the other group has a policy with a Deny that this one lacks. In MinIO that binds a member of both.
     pub fn lacks_deny_of(&self, other: &ExternalGroup, export: &Export) -> bool {
-        let statements = other
-            .policies
-            .difference(&self.policies)
-            .filter_map(|name| export.policies.get(name))
-            .map(|policy| &policy["Statement"]);
-        statements
-            .flat_map(|all| all.as_array().into_iter().flatten().chain([all]))
-            .any(|statement| statement["Effect"] == "Deny")
+        let is_for_s3 = |action: &Value| {
+            !action.as_str().is_some_and(|name| name.starts_with("admin:") || name.starts_with("kms:"))
+        };
+        let policies = other.policies.difference(&self.policies).filter_map(|name| export.policies.get(name));
+        let mut statements = policies.flat_map(|policy| members(&policy["Statement"]));
+        statements.any(|statement| statement["Effect"] == "Deny" && members(&statement["Action"]).iter().any(is_for_s3))
     }
+}
+
+/// A policy may have one value in place of a list.
+fn members(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }

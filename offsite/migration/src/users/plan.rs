@@ -54,7 +54,7 @@ pub fn steps(
     let groups = names("group", export.groups.keys(), &present.groups, OTHER_LEN_MAX, findings);
     let mut plan =
         Plan { export, present, findings, users, groups, policies, key_policies, has_earlier_import, unfit, steps };
-    plan.add_policies();
+    plan.add_policies(external);
     export.groups.keys().for_each(|name| plan.add_group(name));
     export.users.keys().for_each(|name| plan.add_user(name));
     for (id, key) in export.users.iter().chain(&export.service_accounts) {
@@ -88,10 +88,11 @@ struct Plan<'a> {
 type Planned = Result<(Vec<String>, Vec<Call>), String>;
 
 impl<'a> Plan<'a> {
-    fn add_policies(&mut self) {
+    fn add_policies(&mut self, external: &[ExternalGroup]) {
         let Plan { export, present, .. } = *self;
         let mappings = export.user_policies.values().chain(export.group_policies.values());
-        let attached: BTreeSet<&str> = mappings.flat_map(Mapping::names).collect();
+        let of_external = external.iter().flat_map(|group| &group.policies).map(String::as_str);
+        let attached: BTreeSet<&str> = mappings.flat_map(Mapping::names).chain(of_external).collect();
         let mut names = Names::new(present.policies.keys(), OTHER_LEN_MAX);
         for (name, policy) in &export.policies {
             let subject = format!("policy {name}");

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use client::error::ObjectError;
 use client::object::api::{BucketInfo, ObjectInfo, WriteConditions};
 use crypto::hash::{base64_encode, hex_encode, md5};
-use proto::bucket::SettingKind;
 use proto::object_edits::BLOBS_MAX;
 use proto::rows::Versioning;
 use proto::{class, level};
@@ -48,14 +47,11 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
 
 /// Apply refuses these buckets too, but only after the body has been stored, and not the append that creates an object.
 fn check_bucket(bucket: &BucketInfo) -> S3Result<()> {
-    let why = if bucket.versioning != Versioning::Unversioned {
-        "A bucket with versioning takes no appends: a version never changes."
-    } else if bucket.settings.get(SettingKind::Source).is_some() {
-        "Appends must wait until the bucket's migration has ended."
-    } else {
-        return Ok(());
-    };
-    Err(S3Error::new(Code::InvalidBucketState, why))
+    if bucket.versioning != Versioning::Unversioned {
+        let why = "A bucket with versioning takes no appends: a version never changes.";
+        return Err(S3Error::new(Code::InvalidBucketState, why));
+    }
+    write::refuse_while_following(bucket)
 }
 
 /// The object, if it meets the request's conditions and ends at `offset`. A missing one ends at 0.
@@ -77,6 +73,8 @@ async fn extend(call: &mut Call, bucket: &BucketInfo, mut object: ObjectInfo, le
     check_object(call, bucket, &object).await?;
     let expected = receive::expected(&call.parts.headers)?;
     let mut writer = call.gateway.objects.class_writer(bucket, &object.meta.storage_class).await?;
+    // Every lookup of an object reads the bytes that lie in its rows, and thousands of appends would put megabytes there.
+    writer.forbid_inline();
     encryption::unlock(call, bucket, &mut object, &encryption::request::OWN).await?;
     if let Some(key) = &object.data_key {
         writer.encrypt(key, object.next_encrypted_part());

@@ -52,8 +52,8 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
         let info = &source.object;
         let mut meta = copied_meta(call, &bucket, &source.object).await?;
         let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
-        // The ETag and checksum of a copy cover it whole, unlike those of an object in parts.
-        let keeps_digests = info.parts.is_empty() && wanted_kind.or(stored_kind) == stored_kind;
+        // The ETag and checksum of a copy cover it whole, unlike those of an object in parts or with appends.
+        let keeps_digests = info.parts.is_empty() && info.blob_count <= 1 && wanted_kind.or(stored_kind) == stored_kind;
         // Bytes in another class may lie in a remote, and one account's rules must not decide where another's bytes lie.
         let may_share = may_share && (source.bucket.owner == bucket.owner || meta.storage_class.is_empty());
         let can_share = may_share && keeps_digests && objects.can_share(info, &bucket, &meta.storage_class).await?;

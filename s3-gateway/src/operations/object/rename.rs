@@ -16,7 +16,7 @@ use crate::authorization::required::RequiredPermissions;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::operations::encryption::{self, envelope};
-use crate::protocol::conditions::{ReadConditions, Verdict};
+use crate::protocol::conditions::ReadConditions;
 use crate::protocol::headers::{self, RENAME_SOURCE};
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
@@ -39,6 +39,7 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     let request = RenameRequest::read(call)?;
     let bucket = call.bucket().await?;
     call.gateway.objects.needs_level(level::OBJECT_EDITS, "renames of objects").await?;
+    write::refuse_while_following(&bucket)?;
     if bucket.kind == BucketKind::Tree && [&request.from, &request.to].iter().any(|key| key.as_str().ends_with('/')) {
         return Err(S3Error::new(
             Code::InvalidRequest,
@@ -63,6 +64,9 @@ impl RenameRequest {
             token: None,
         };
         request.token = call.header(CLIENT_TOKEN)?.map(|text| token(call, text, &request.from)).transpose()?;
+        if let Some(tags) = request.on_destination.none_match.as_deref().filter(|tags| tags.trim() != "*") {
+            return Err(invalid_argument("If-None-Match", tags, "A rename takes only * here."));
+        }
         if request.from == request.to {
             return Err(S3Error::new(Code::InvalidRequest, "The source and the destination of a rename are the same."));
         }
@@ -83,7 +87,7 @@ impl RenameRequest {
             _ => {}
         }
         let mut source = source?;
-        if self.on_source.check(&source.meta.etag, source.modified_ms) != Verdict::Go {
+        if !self.on_source.all_hold(&source.meta.etag, source.modified_ms) {
             return Err(Code::PreconditionFailed.into());
         }
         let conditions = self.check_destination(destination.as_ref())?;
@@ -112,7 +116,7 @@ impl RenameRequest {
             _ if *asked == ReadConditions::default() => Ok(none),
             None if asked.matches.is_some() => Err(Code::NoSuchKey.into()),
             None if asked.modified_since.is_none() => Ok(WriteConditions { absent: true, ..none }),
-            Some(old) if asked.check(&old.meta.etag, old.modified_ms) == Verdict::Go => Ok(WriteConditions {
+            Some(old) if asked.all_hold(&old.meta.etag, old.modified_ms) => Ok(WriteConditions {
                 etag: Some(old.meta.etag.clone()),
                 modified_s: Some(old.modified_ms / 1000),
                 ..none

@@ -6,6 +6,7 @@ use client::object::metadata::ObjectMeta;
 use client::object::version_id::NULL_ID;
 use http::HeaderMap;
 use http::header::USER_AGENT;
+use proto::bucket::SettingKind;
 use proto::class;
 use proto::remote::replication::{REPLICA_FIELD, REPLICATION_HEADER};
 
@@ -48,6 +49,12 @@ pub fn created(mut reply: Reply, call: &Call, bucket: &BucketInfo, object: &Obje
     encryption::describe(&mut reply.headers, call, &object.meta);
     lifecycle::expiration_header(&mut reply.headers, bucket, object);
     reply
+}
+
+/// A rename or an append needs its object here, and while a bucket follows another store it may still lie there.
+pub fn refuse_while_following(bucket: &BucketInfo) -> S3Result<()> {
+    let why = "Renames and appends must wait until the bucket's migration has ended.";
+    bucket.settings.get(SettingKind::Source).map_or(Ok(()), |_| Err(S3Error::new(Code::InvalidBucketState, why)))
 }
 
 fn metadata_rules(call: &Call) -> MetadataRules {
