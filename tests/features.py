@@ -5,13 +5,16 @@ and then every feature of the case checks that its promise still holds.
 """
 
 import datetime
+import http.server
 import json
+import threading
 
 from backups import Backup, lose_replicas, recovered
 from buckets import refused
-from harness import wait_for
+from harness import Access, wait_for
 from identities import Principal, new_account, policy, statement, unique
 from pools import payload
+from raw import Raw
 from remotes import REMOTE, Store
 from sites import contents
 from tenants import Caller
@@ -26,8 +29,8 @@ NEW = {OPEN: b"the new text", SECRET: payload("new", LARGE_BYTES, compressible=T
 class Story:
     """The bucket, wherever it is by now."""
 
-    def __init__(self, home, elsewhere, start_site=None):
-        self.start_site = start_site
+    def __init__(self, home, elsewhere, start_site=None, cleanups=None):
+        self.start_site, self.cleanups = start_site, cleanups
         self.tenant = None
         self.put_parameters = {}
         self.features = set()
@@ -49,6 +52,18 @@ class Story:
 
     def bixi(self, *argv):
         return self.server.command(*argv, check=True)
+
+    def write(self, key: str, body: bytes) -> None:
+        """With renames the object is made under another key, and with appends in two pieces."""
+        draft = "draft" if "renames" in self.features else key
+        cut = len(body) // 2 if "appends" in self.features else len(body)
+        version = self.call("put_object", Key=draft, Body=body[:cut], **self.put_parameters).get("VersionId")
+        if body[cut:]:
+            self.call("put_object", Key=draft, Body=body[cut:], WriteOffsetBytes=cut)
+        if draft != key:
+            self.call("rename_object", Key=key, RenameSource=draft)
+            if version:
+                self.call("delete_object", Key=draft, VersionId=version)
 
     def old_states(self, key: str) -> list:
         """The parameters of each request that reads what the key held before."""
@@ -361,6 +376,67 @@ class Drill(Feature):
         story.has_snapshot = False
 
 
+class Website(Feature):
+    def configure(self, story):
+        story.set("put_bucket_website", WebsiteConfiguration={"IndexDocument": {"Suffix": OPEN}})
+
+    def check(self, story):
+        flags = story.server.extra
+        port = Raw(Access(flags[flags.index("--website-addr") + 1], "", ""))
+        index, secret = (port.exchange("GET", path, {"host": story.name}, b"") for path in ("/", f"/{SECRET}"))
+        assert index.body == NEW[OPEN] if "policy" in story.features else index.status == 403
+        assert secret.status == 403
+
+
+class StoredTarget(Feature):
+    """Events go to a webhook that `bixi event-target add` has stored."""
+
+    def configure(self, story):
+        class Webhook(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                message = json.loads(self.rfile.read(int(self.headers["content-length"])))
+                story.announced += [record["s3"]["object"]["key"] for record in message.get("Records", [])]
+                self.send_response_only(204)
+                self.end_headers()
+
+        story.announced = []
+        webhook = story.cleanups.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Webhook))
+        threading.Thread(target=webhook.serve_forever, args=(0.05,), daemon=True).start()
+        story.cleanups.callback(webhook.shutdown)
+        for server in (story.home, story.elsewhere):
+            server.command("event-target", "add", "hook", f"http://127.0.0.1:{webhook.server_port}/", check=True)
+        queue = {"QueueArn": "arn:aws:sqs:::hook", "Events": ["s3:ObjectCreated:*"]}
+        story.set("put_bucket_notification_configuration", NotificationConfiguration={"QueueConfigurations": [queue]})
+
+    def settle(self, story):
+        wait_for("both writes are announced", lambda: story.announced.count(OPEN) >= 2)
+
+    def check(self, story):
+        if story.features & {"clone", "drill"}:
+            assert "QueueConfigurations" not in story.call("get_bucket_notification_configuration")
+            return
+        story.call("put_object", Key="announced")
+        wait_for("it is announced", lambda: "announced" in story.announced)
+
+
+class Renames(Feature):
+    """Each state has got its key by a rename, in `Story.write`."""
+
+    def check(self, story):
+        story.call("rename_object", Key="renamed", RenameSource=OPEN)
+        assert story.call("get_object", Key="renamed")["Body"].read() == NEW[OPEN]
+        for key in ("draft", OPEN):
+            refused("NoSuchKey", story.call, "get_object", Key=key)
+
+
+class Appends(Feature):
+    """Each state has got its second half by an append, in `Story.write`."""
+
+    def check(self, story):
+        story.call("put_object", Key=SECRET, Body=b"more", WriteOffsetBytes=LARGE_BYTES)
+        assert story.call("get_object", Key=SECRET)["Body"].read() == NEW[SECRET] + b"more"
+
+
 FEATURES = {
     "snapshots": Snapshots(),
     "policy": Policy(),
@@ -378,6 +454,11 @@ FEATURES = {
     "replication": Replication(),
     "cold": ColdData(),
     "drill": Drill(),
+    "website": Website(),
+    "target": StoredTarget(),
+    # These come last, because their checks change the two keys.
+    "renames": Renames(),
+    "appends": Appends(),
 }
 
 
@@ -391,7 +472,7 @@ def tell(story: Story, names: tuple, *more: Feature) -> None:
 
     def write(texts: dict) -> None:
         for key in (OPEN, SECRET):
-            story.call("put_object", Key=key, Body=texts[key], **story.put_parameters)
+            story.write(key, texts[key])
 
     stage("prepare")
     Caller(story.server, story.root).bixi("bucket", "create", story.name, "--kind", story.kind)

@@ -161,7 +161,7 @@ def writes():
             content-range: bytes 5-14/15
             range: bytes=5-14
             x-amz-expected-bucket-owner: 111122223333
-            x-amz-write-offset-bytes: 0""",
+            x-amz-write-offset-bytes: 5""",
         "extensions": """
             x-minio-meta-a: b
             x-minio-source-mtime: 2020-01-01T00:00:00Z
@@ -176,7 +176,7 @@ def writes():
             x-amz-grant-read: id=nobody
             x-amz-grant-nonsense: nobody""",
         "idle-input": """
-            x-amz-website-redirect-location: /k
+            x-amz-website-redirect-location: k
             x-amz-mfa: 1 2
             x-amz-sdk-checksum-algorithm: CRC32
             x-amz-sdk-checksum-algorithm: SHA1 | x-amz-checksum-crc32: poTHxg==
@@ -184,6 +184,8 @@ def writes():
     }
     for topic, headers in header_lines(table):
         yield topic, put(headers), READ
+    yield SAME, put({"x-amz-write-offset-bytes": "0"}), READ
+    yield SAME, put({"x-amz-website-redirect-location": "/k"}), READ
     empty = "storage-class acl tagging checksum-crc32 copy-source security-token expected-bucket-owner website-redirect-location"
     for name in f"{empty} object-lock-mode sdk-checksum-algorithm server-side-encryption-aws-kms-key-id".split():
         yield "idle-input", put({f"x-amz-{name}": ""}), READ

@@ -39,6 +39,8 @@ def documents(bucket: str) -> dict:
     rules = [{"ID": str(number), "Status": "Enabled", **rule} for number, rule in enumerate(rules)]
     log_format = {"PartitionedPrefix": {"PartitionDateSource": "EventTime"}}
     queue = {"Id": "q", "QueueArn": "arn:bixi:sqs:::events", "Events": ["s3:ObjectCreated:*"]}
+    redirect = {"HostName": "other.test", "HttpRedirectCode": "302", "Protocol": "https", "ReplaceKeyWith": "b"}
+    routing = {"Condition": {"HttpErrorCodeReturnedEquals": "404", "KeyPrefixEquals": "a"}, "Redirect": redirect}
     blocks = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
     return {
         "AccelerateConfiguration": {"Status": "Suspended"},
@@ -58,6 +60,7 @@ def documents(bucket: str) -> dict:
         "ServerSideEncryptionConfiguration": {"Rules": [{**encryption, "BlockedEncryptionTypes": {"EncryptionType": ["SSE-C"]}}]},
         "Tagging": {"TagSet": TAGS},
         "VersioningConfiguration": {"Status": "Enabled"},
+        "WebsiteConfiguration": {"IndexDocument": {"Suffix": "i"}, "ErrorDocument": {"Key": "e"}, "RoutingRules": [routing]},
     }
 
 

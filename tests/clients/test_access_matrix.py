@@ -92,6 +92,17 @@ ROWS = [
     ("DELETE new?versionId=null", "DeleteObjectVersion", ""),
     ("DELETE new?versionId=null x-amz-bypass-governance-retention:true", "DeleteObjectVersion BypassGovernanceRetention", ""),
 ]
+# These run only in the long suite. An allowed rename gets as far as its condition, and an append as far as the versioning.
+LONG_ROWS = [
+    (
+        "PUT new?renameObject x-amz-rename-source:key x-amz-rename-source-if-match:other",
+        "PutObject DeleteObject GetObject",
+        "bucket write,key read",
+    ),
+    ("PUT key? x-amz-write-offset-bytes:1", "PutObject", "bucket write"),
+    ("PUT new? x-amz-website-redirect-location:/key", "PutObject", "bucket write"),
+]
+CASES = [pytest.param(*row, id=row[0], marks=[pytest.mark.long] if row in LONG_ROWS else []) for row in ROWS + LONG_ROWS]
 DELETE = b"<Delete><Object><Key>new</Key></Object></Delete>"
 EVERYBODY = "uri=http://acs.amazonaws.com/groups/global/AllUsers"
 # The bucket's account has "owner", "idle" without policies and "user"; another account has "other" and "guest".
@@ -154,7 +165,7 @@ class Cells:
         return set(filter(self.is_allowed, sorted(ALL)))
 
 
-@pytest.mark.parametrize(("sent", "needed", "grants"), ROWS, ids=[row[0] for row in ROWS])
+@pytest.mark.parametrize(("sent", "needed", "grants"), CASES)
 def test_each_cell_of_the_matrix_has_the_right_answer(callers, sent, needed, grants):
     cells, actions = Cells(callers, sent), [f"s3:{name}" for name in needed.split()]
     allow = statement(actions, cells.resource)

@@ -73,5 +73,5 @@ def test_an_unchanged_object_tells_caches_how_long(access, s3, bucket):
 def test_what_is_not_built_is_named(access, bucket):
     raw = Raw(access)
     assert b"&quot;torrent&quot; is not implemented" in raw.send("GET", f"/{bucket}/k", query=[("torrent", "")]).body
-    answer = raw.send("PUT", f"/{bucket}/k", headers={"x-amz-write-offset-bytes": "1"}, body=b"x")
-    assert (answer.status, b"x-amz-write-offset-bytes</Message>" in answer.body) == (501, True), answer.body
+    answer = raw.send("PUT", f"/{bucket}/k", headers={"x-amz-mfa": "serial 123456"}, body=b"x")
+    assert (answer.status, b"x-amz-mfa</Message>" in answer.body) == (501, True), answer.body

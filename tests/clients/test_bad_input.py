@@ -509,7 +509,7 @@ def test_unknown_upload(raw, bucket, upload):
 # --- the rest ---------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("query", ["website", "inventory", "analytics"])
+@pytest.mark.parametrize("query", ["metrics", "inventory", "analytics"])
 def test_unknown_operations_answer_not_implemented(raw, bucket, query):
     refused(raw.send("PUT", f"/{bucket}", query=[(query, "")], body=b"<a/>"), 501, "NotImplemented")
 

@@ -19,9 +19,9 @@ from s3_scene import BODY, CUSTOMER_KEY, EVERYBODY, FUTURE, TAGS, Scene, documen
 from shapes import checked
 
 # Features that docs/use/s3.md lists as absent, and two deprecated spellings of operations that are covered. Replication needs a
-# remote, and has tests/e2e/test_replication.py.
+# remote, and has tests/e2e/test_replication.py. Renames have tests/e2e/test_rename_and_append.py.
 ABSENT = "Abac|Analytics|Annotation|Directory|Intelligent|Inventory|Metadata|Metrics|Rename|Replication|Restore|Select|Session"
-SKIPPED = re.compile(f"{ABSENT}|Torrent|Website|WriteGet|[GP].tBucket(Lifecycle|Notification)$")
+SKIPPED = re.compile(f"{ABSENT}|Torrent|WriteGet|[GP].tBucket(Lifecycle|Notification)$")
 OPERATIONS = [name for name in botocore.session.get_session().get_service_model("s3").operation_names if not SKIPPED.search(name)]
 SMOKE = ["CopyObject", "ListObjectVersions", "PutBucketLifecycleConfiguration"]
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
@@ -60,8 +60,8 @@ REFUSED = {
     "Range": ("bytes=50-", "InvalidRange", 416),
     "TaggingDirective": ("OTHER", "InvalidArgument"),
     "UploadId": ("absent", "NoSuchUpload", 404),
-    "WebsiteRedirectLocation": ("/other", *NOT_IMPLEMENTED),
-    "WriteOffsetBytes": (3, *NOT_IMPLEMENTED),
+    "WebsiteRedirectLocation": ("other", "InvalidRedirectLocation"),
+    "WriteOffsetBytes": (3, "InvalidBucketState", 409),
     **{f"Checksum{kind}": (zeros(16), "InvalidRequest") for kind in ("MD5", "SHA512", "XXHASH3", "XXHASH64", "XXHASH128")},
 }
 # They change nothing for a bucket's owner, or only permit what is permitted here anyway.

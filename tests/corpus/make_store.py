@@ -727,6 +727,52 @@ def check_nfs4(running):
     assert nfs4_file(running, "holder").lock().read() == b"locked"
 
 
+# Since this level objects are renamed and appended to, buckets are websites, and the operator stores targets and groups.
+OBJECT_EDITS = 34
+# A bucket, a key and its encryption.
+APPENDED = [("edited-flat", "plain", None), ("edited-flat", "encrypted", "AES256"), ("edited-tree", "plain", None)]
+PIECES = [pattern("first", 100), pattern("second", 70_000), pattern("third", 7)]
+WEBSITE = {
+    "IndexDocument": {"Suffix": "index.html"},
+    "ErrorDocument": {"Key": "404.html"},
+    "RoutingRules": [{"Condition": {"KeyPrefixEquals": "old/"}, "Redirect": {"ReplaceKeyPrefixWith": "new/"}}],
+}
+# No bucket names this target, so nothing is sent to it.
+WEBHOOK = "http://127.0.0.34:9034/events"
+
+
+def fill_edits(running, folder):
+    s3 = running.client()
+    for kind in ("flat", "tree"):
+        tell(running, "bucket", "create", f"edited-{kind}", "--kind", kind)
+    for bucket, key, method in APPENDED:
+        offset, encryption = 0, {"ServerSideEncryption": method} if method else {}
+        for piece in PIECES:
+            offset = s3.put_object(Bucket=bucket, Key="draft", Body=piece, WriteOffsetBytes=offset, **encryption)["Size"]
+        s3.rename_object(Bucket=bucket, Key=key, RenameSource="draft", ClientToken=key)
+    s3.put_bucket_website(Bucket="edited-flat", WebsiteConfiguration=WEBSITE)
+    s3.put_object(Bucket="edited-flat", Key="moved", WebsiteRedirectLocation="/plain")
+    (folder / "token").write_text("corpus-token")
+    tell(running, "event-target", "add", "stored", WEBHOOK, "--token-file", folder / "token")
+    tell(running, "sign-in", "map", "oidc", "analysts", "--role", "readers", "--policy", "AmazonS3ReadOnlyAccess")
+    check_edits(running)
+
+
+def check_edits(running):
+    s3 = running.client()
+    for bucket, key, method in APPENDED:
+        s3.rename_object(Bucket=bucket, Key=key, RenameSource="draft", ClientToken=key)
+        refused("IdempotencyParameterMismatch", s3.rename_object, Bucket=bucket, Key=key, RenameSource="other", ClientToken=key)
+        found = s3.get_object(Bucket=bucket, Key=key)
+        assert (found["Body"].read(), found.get("ServerSideEncryption")) == (b"".join(PIECES), method)
+    assert WEBSITE.items() <= s3.get_bucket_website(Bucket="edited-flat").items()
+    assert s3.head_object(Bucket="edited-flat", Key="moved")["WebsiteRedirectLocation"] == "/plain"
+    targets = json.loads(tell(running, "event-target", "list", "--output", "json"))["targets"]
+    assert [(row["name"], row["url"]) for row in targets if row["is_stored"]] == [("stored", WEBHOOK)]
+    groups = json.loads(tell(running, "sign-in", "list", "--output", "json"))["groups"]
+    assert [(row["provider"], row["group"], row["role"], row["is_operator"]) for row in groups] == [("oidc", "analysts", "readers", False)]
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -767,6 +813,8 @@ if __name__ == "__main__":
             fill_compressed(running)
         if running.status()["upgrade"]["level"] >= TENANT_LIMITS:
             fill_limits(running)
+        if running.status()["upgrade"]["level"] >= OBJECT_EDITS:
+            fill_edits(running, root)
         if running.status()["upgrade"]["level"] >= NFS4:
             fill_nfs4(running)
         # Killed, not stopped: the store must be opened by recovery.

@@ -68,5 +68,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_compressed(server)
             if level >= make_store.TENANT_LIMITS:
                 make_store.check_limits(server)
+            if level >= make_store.OBJECT_EDITS:
+                make_store.check_edits(server)
         finally:
             assert server.stop() == 0

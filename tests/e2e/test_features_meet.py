@@ -9,11 +9,12 @@ import pytest
 
 from cases import long_except
 from features import FEATURES, Compression, RemoteBackup, SecondSite, Story, tell
+from harness import free_port
 from identities import serve
 from sites import start_site, two_sites
 
 # A case with one of these features gets servers of its own, because most of them change or need a setting of the whole cluster.
-ISOLATED = {"tenants", "lifecycle", "quota", "replication", "cold", "drill"}
+ISOLATED = {"tenants", "lifecycle", "quota", "replication", "cold", "drill", "website", "target", "renames", "appends"}
 SHARED = [name for name in FEATURES if name not in ISOLATED]
 # The pairs that do not go together, and a word of the refusal.
 REFUSED = {
@@ -23,12 +24,19 @@ REFUSED = {
     ("lock", "trash"): "object lock",
     ("snapshots", "lifecycle"): "ree bucket",
     ("snapshots", "replication"): "snapshots in place of versions",
+    ("lock", "renames"): "object lock",
+    ("versions", "appends"): "takes no appends",
+    ("lock", "appends"): "takes no appends",
+    ("replication", "appends"): "takes no appends",
+    ("cold", "appends"): "takes no appends",
 }
 
 
 def largest_groups(names: list) -> list:
     """The sets of features without a refused pair to which none can be added."""
-    groups = [group for size in range(3, len(names) + 1) for group in itertools.combinations(names, size)]
+    contested = [name for name in names if any(name in pair for pair in REFUSED)]
+    omissions = [omitted for size in range(len(contested) + 1) for omitted in itertools.combinations(contested, size)]
+    groups = [tuple(name for name in names if name not in omitted) for omitted in reversed(omissions)]
     groups = [group for group in groups if REFUSED.keys().isdisjoint(itertools.combinations(group, 2))]
     allowed = set(map(frozenset, groups))
     return [group for group in groups if not any(frozenset((*group, name)) in allowed for name in names if name not in group)]
@@ -62,11 +70,12 @@ def isolated_story(tmp_path):
     with contextlib.ExitStack() as stack:
 
         def start(name: str):
-            site = start_site(tmp_path, name, "--audit-dir", str(tmp_path / name / "audit"), "--lifecycle-day-seconds", "1")
+            flags = ("--lifecycle-day-seconds", "1", "--website-addr", f"127.0.0.1:{free_port()}")
+            site = start_site(tmp_path, name, "--audit-dir", str(tmp_path / name / "audit"), *flags)
             stack.callback(site.server.kill)
             return site
 
-        yield Story(start("home").server, start("elsewhere").server, start)
+        yield Story(start("home").server, start("elsewhere").server, start, stack)
 
 
 ISOLATED_CASES = [names for names in cases(list(FEATURES)) if ISOLATED.intersection(names)]
@@ -101,7 +110,8 @@ def test_features_keep_their_promises_after_a_restore(home, elsewhere, names):
 
 
 @pytest.mark.parametrize("names", long_except([pair for pair in REFUSED if ISOLATED.isdisjoint(pair)], REFUSED), ids="+".join)
-def test_features_that_exclude_each_other_say_so(home, elsewhere, names):
+def test_features_that_exclude_each_other_say_so(home, elsewhere, names, request):
+    story = Story(home, elsewhere) if ISOLATED.isdisjoint(names) else request.getfixturevalue("isolated_story")
     with pytest.raises((botocore.exceptions.ClientError, subprocess.CalledProcessError)) as refusal:
-        tell(Story(home, elsewhere), names)
+        tell(story, names)
     assert REFUSED[names] in str(getattr(refusal.value, "stderr", refusal.value))

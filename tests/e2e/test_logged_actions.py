@@ -15,7 +15,7 @@ from raw import Raw
 SUBRESOURCES = {
     *("acl", "accelerate", "cors", "encryption", "lifecycle", "logging", "notification", "object-lock", "ownershipControls"),
     *("policy", "policyStatus", "publicAccessBlock", "replication", "requestPayment", "tagging", "versioning", "website"),
-    *("retention", "legal-hold"),
+    *("retention", "legal-hold", "renameObject"),
 }
 # Older names of the same requests.
 DEPRECATED = {"GetBucketLifecycle", "PutBucketLifecycle", "GetBucketNotification", "PutBucketNotification"}

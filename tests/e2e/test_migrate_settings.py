@@ -100,8 +100,9 @@ def test_of_each_setting_the_rest_is_brought_and_what_was_left_is_named(new, old
     bucket.put("k", b"2")
     report = migrate(new, proxy.access, bucket, code=7)
     assert [word for word in [*LEFT, "object-lock"] if word not in str(report["errors"])] == []
-    assert "website" in str(report["warnings"]) and "ExcludeFolders" not in str(report)
+    assert "website" not in str(report["errors"]) and "ExcludeFolders" not in str(report)
     bucket.s3 = new.client()
+    assert bucket.get_bucket_website()["IndexDocument"] == {"Suffix": "index.html"}
     assert len(bucket.versions()) == 2
     assert bucket.get_object_lock_configuration()["ObjectLockConfiguration"] == {"ObjectLockEnabled": "Enabled"}
     assert bucket.head_object(Key="k")["ServerSideEncryption"] == "AES256"
