@@ -15,7 +15,7 @@ import botocore.config
 import pytest
 
 from buckets import Bucket
-from harness import Server, free_port, noise, program, wait_for
+from harness import Access, Server, free_port, noise, program, wait_for
 from raw import Raw
 from signs import Admin, running
 
@@ -27,6 +27,10 @@ SHOWN_ELSEWHERE = {
     "s3.notify.hook.format",
     "clients/test_minio_compatibility.py": "s3.compatibility",
     "clients/test_proxies.py": "s3.trusted_proxies",
+    "e2e/test_event_brokers.py": "s3.notify.hook.broker s3.notify.hook.user s3.notify.hook.password s3.notify.hook.ca_file",
+    "e2e/test_sign_in_ldap.py": "sign_in.ldap",
+    "e2e/test_sign_in_oidc.py": "sign_in.oidc",
+    "providers.py": "sign_in.ca_file",
     "e2e/test_audit.py": "audit.file_bytes audit.files_max audit.roles",
     "e2e/test_tenant_limits.py": "s3.tenant_compliance_max_days",
 }
@@ -132,7 +136,7 @@ def test_every_key_is_shown_to_have_an_effect(tmp_path):
     known = set().union(*map(keys, [*keys(""), "s3.notify.hook"])) - {"s3.notify"}
     assert known == SHOWN_HERE | {key for keys in SHOWN_ELSEWHERE.values() for key in keys.split()}
     for file, listed in SHOWN_ELSEWHERE.items():
-        assert all(re.search(rf"{key.split('.')[-1]}( = |\])", (TESTS / file).read_text()) for key in listed.split()), file
+        assert all(re.search(rf"{key.split('.')[-1]}( ?=|\])", (TESTS / file).read_text()) for key in listed.split()), file
     manual = (TESTS.parent / "docs/reference/configuration.md").read_text()
     assert [key for key in known if f"`{key.split('.')[-1]}`" not in manual] == []
 
@@ -168,6 +172,18 @@ def test_requests_are_answered_as_the_file_says(server):
     assert raw.send("PUT", f"/{Bucket(server.client()).name}/k", headers={"x-amz-acl": "public-read"}).status == 200
     assert Admin(server)("overview")["addresses"]["s3"] == "https://s3.store.test"
     assert raw.send("PUT", "/made/large", body=bytes(600_000)).code == "SlowDown"
+
+
+@shows("s3.website_domains")
+@pytest.mark.long
+def test_websites_are_found_under_the_domains_of_the_file(tmp_path):
+    address = f"127.0.0.1:{free_port()}"
+    server = FromFile(tmp_path).configure('buckets = ["made"]\n[s3]\nwebsite_domains = ["Sites.test"]')
+    server.extra = ("--website-addr", address)
+    with server:
+        server.start()
+        answers = [Raw(Access(address, "", "")).exchange("GET", "/", {"host": f"made.{name}.test"}, b"") for name in ("sites", "other")]
+    assert [answer.headers["x-amz-error-code"] for answer in answers] == ["NoSuchWebsiteConfiguration", "NoSuchBucket"]
 
 
 @shows("s3.notify.hook.webhook", "s3.notify.hook.token", "s3.notify.hook.file", "s3.outbound_allow", "s3.access_log_period_s")

@@ -265,3 +265,9 @@ def test_no_log_or_bundle_holds_a_secret_a_code_or_a_token(spare, provider, monk
     secrets = (SECRET_WORD, returned["flow"], provider.grants[returned["code"]]["id_token"], person.token)
     told = spare.all_it_tells()
     assert [secret for secret in secrets if secret in told] == []
+
+
+@pytest.mark.long
+def test_the_provider_is_asked_for_openid_and_the_configured_scopes(spare, provider):
+    spare.start_with(oidc=provider.settings(scopes=["groups", "openid"]))
+    assert query_of(spare.post("oidc/start", redirect_uri=spare.console_url).json()["url"])["scope"] == "openid groups"

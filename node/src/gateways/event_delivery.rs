@@ -190,6 +190,7 @@ impl Delivery {
             });
             objects.meta().command(Partition(0), body).await.map_err(|error| error.to_string())?;
         }
-        result.map(|()| delivered)
+        // A target that has taken some events is only slow. If its error lasts, the next round meets it.
+        if delivered > 0 { Ok(delivered) } else { result.map(|()| 0) }
     }
 }

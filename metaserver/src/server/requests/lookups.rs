@@ -78,7 +78,8 @@ fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
     let mut inline_bytes = 0;
     let with_blobs = object.iter().filter(|row| ask.blobs_up_to_size.is_none_or(|size| row.size <= size));
     for part in with_blobs.flat_map(|row| &row.body.blobs) {
-        let blob: BlobRow = txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default();
+        let blob: BlobRow =
+            txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default();
         inline_bytes += blob.inline.len();
         match ask.blobs_up_to_size {
             _ if inline_bytes <= INLINE_BYTES_MAX => blobs.push(blob),
