@@ -134,12 +134,13 @@ def test_a_person_with_two_roles_chooses_that_of_an_operator_and_sees_every_page
     assert denied == []
 
 
-def test_a_wrong_password_is_explained_and_deleting_the_role_ends_the_session(server, tab, slapd):
+def test_a_wrong_password_is_explained_and_deleting_the_role_ends_the_session(server, tab, slapd, tmp_path):
     person, root = LdapPerson(slapd), Principal(server.access)
     role = server.map("ldap", person.groups[0])
     person.sign_in(tab, "wrong")
     expect(tab.dialog).to_contain_text("The user name or the password is wrong.")
     tab.check_appearance()
+    tab.page.screenshot(path=tmp_path / "sign-in.png")
     person.sign_in(tab)
     expect_signed_in(tab, person)
     root.iam.delete_role_policy(RoleName=role, PolicyName="own")

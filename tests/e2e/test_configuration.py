@@ -136,7 +136,7 @@ def test_every_key_is_shown_to_have_an_effect(tmp_path):
     known = set().union(*map(keys, [*keys(""), "s3.notify.hook"])) - {"s3.notify"}
     assert known == SHOWN_HERE | {key for keys in SHOWN_ELSEWHERE.values() for key in keys.split()}
     for file, listed in SHOWN_ELSEWHERE.items():
-        assert all(re.search(rf"{key.split('.')[-1]}( ?=|\])", (TESTS / file).read_text()) for key in listed.split()), file
+        assert all(re.search(rf"{key.split('.')[-1]}( ?=|\]|\": )", (TESTS / file).read_text()) for key in listed.split()), file
     manual = (TESTS.parent / "docs/reference/configuration.md").read_text()
     assert [key for key in known if f"`{key.split('.')[-1]}`" not in manual] == []
 

@@ -1,6 +1,7 @@
 """The manifests of deploy/kubernetes on a real API server, and the driver's pod under a real kubelet."""
 
 import contextlib
+import hashlib
 import copy
 import pathlib
 import re
@@ -30,9 +31,9 @@ while true; do
   echo $n | dd of=/dev/raw seek=$n conv=sync,fsync status=none
   echo wrote $n
 done"""
-# It starts only a few programs however much was written, because an emulated guest takes long for each.
-READER = """set -e; count={}; cd /data
-test "$(cat $(seq $count) | md5sum)" = "$(seq $count | awk '{{ for (n = $1; n <= 2000; n++) print n }}' | md5sum)"
+# The test works out what the files must hold. An emulated guest would take as long for that as the writer has run.
+READER = """set -e; count={count}; cd /data
+test "$(cat $(seq $count) | md5sum)" = "{digest}  -"
 test "$(dd if=/dev/raw skip=1 count=$count status=none | tr -d '\\000')" = "$(seq $count)"
 echo more | dd of=/data/more conv=fsync"""
 COUNTER = """set -e; n=0; exec 9>>/data/lock
@@ -177,7 +178,9 @@ class Pods:
         self.sidecars.wait_for("the volumes are detached", lambda: not self.api("GET", f"{STORAGE}/volumeattachments")["items"])
 
     def read_back(self, count: int) -> None:
-        reader = self.api.create(pod_on_claims("reader", READER.format(count)))
+        files = "".join(f"{line}\n" for first in range(1, count + 1) for line in range(first, 2001))
+        script = READER.format(count=count, digest=hashlib.md5(files.encode()).hexdigest())
+        reader = self.api.create(pod_on_claims("reader", script))
         self.sidecars.wait_for("another pod has read it all", lambda: self.status(reader)["phase"] in ("Succeeded", "Failed"))
         assert self.status(reader)["phase"] == "Succeeded", self.status(reader)
 

@@ -44,6 +44,9 @@ ELSEWHERE = {
     "docs/runbooks/entry-fails.md": "tests/e2e/test_failing_entry.py",
     "docs/use/nvme.md": "tests/e2e/test_nvme_guest.py",
     "docs/use/kubernetes.md": "tests/e2e/test_kubelet.py",
+    "docs/operate/sign-in.md": "tests/e2e/test_sign_in_ldap.py",
+    "docs/use/rename-and-append.md": "tests/e2e/test_rename_and_append.py",
+    "docs/use/websites.md": "tests/e2e/test_websites.py",
     "docs/use/console.md": "tests/console",
 }
 # Blocks that are settings, JSON, output or source.
@@ -769,6 +772,7 @@ def test_using_objects(lab, pages):
     a.run("bixi key create --user anna", "bixi key create --user bob", pages["versions"]("aws s3api put-bucket-versioning"))
     version = json.loads(a.run("aws s3api put-object --bucket photos --key cat.jpg --body report.pdf"))["VersionId"]
     a.run(*pages["versions"].all(ID=version))
+    pages["events"].leave("bixi event-target add queue")  # test_event_brokers.py
     # Events come last, because their webhook does not exist.
     for name in ("s3", "access", "iam", "encryption", "lifecycle", "quotas", "billing", "events"):
         a.run(*pages[name].all())

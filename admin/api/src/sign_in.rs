@@ -59,7 +59,7 @@ pub struct GroupMapping {
     pub account: String,
     /// The name of the IAM role.
     pub role: String,
-    /// Whether the members also have the rights of the root key.
+    /// Whether the members also have the rights of the root user.
     pub is_operator: bool,
 }
 
@@ -75,7 +75,7 @@ pub struct PutGroupMapping {
     pub account: Option<String>,
     /// The name of an IAM role that exists.
     pub role: String,
-    /// Give the members the rights of the root key too. The role must be of the account `root`.
+    /// Give the members the rights of the root user too. The role must be of the account `root`.
     #[serde(default)]
     pub is_operator: bool,
 }

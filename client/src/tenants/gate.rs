@@ -19,6 +19,10 @@ const LAST_REQUESTS: Duration = Duration::from_secs(2);
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
 /// The cost a second of the requests that may pass because they have waited that long. Without this bound, deep queues would lift any limit.
 const OVERDUE_COST_PER_S: u64 = 8 << 20;
+/// The bytes of an account with more requests under way count several times for its share. On some machines bytes take more of the
+/// processor than their cost says, above all in deep queues, and the neighbours of such an account must not pay for that.
+const SHALLOW_REQUESTS_MAX: usize = 32;
+const DEEP_BYTES_FACTOR: u64 = 3;
 /// An account that waits all the time asks for this many times what it gets.
 const DEMAND_FACTOR_MAX: f64 = 20.0;
 /// One that never waits asks for a little more than it uses.
@@ -48,6 +52,8 @@ pub(super) struct Gate {
     waiters: VecDeque<(Charge, oneshot::Sender<()>)>,
     /// The cost so far of the requests that have not ended.
     pub load: u64,
+    /// The number of those requests.
+    pub under_way: usize,
     round: Activity,
     /// What has passed since the last report, and for how long the limits have held a request back.
     used: Charge,
@@ -106,9 +112,11 @@ impl Gate {
     pub(super) fn charge(&mut self, charge: Charge, now: Instant) {
         self.requests.charge(charge.requests, now);
         self.bytes.charge(charge.bytes, now);
-        self.share.charge(charge.cost(), now);
+        let factor = if self.under_way > SHALLOW_REQUESTS_MAX { DEEP_BYTES_FACTOR } else { 1 };
+        let cost = Charge { bytes: charge.bytes * factor, ..charge }.cost();
+        self.share.charge(cost, now);
         self.used = self.used.plus(charge);
-        self.round.cost += charge.cost();
+        self.round.cost += cost;
     }
 
     /// Returns whether a request that has waited for the longest time may pass above the limits.

@@ -215,6 +215,7 @@ impl MeteredRequest {
     fn enter(&mut self, charge: Charge) {
         let mut gate = self.tenant.gate.lock();
         self.turn = gate.enter(charge, self.clock.now());
+        gate.under_way += usize::from(self.load == 0 && charge.cost() > 0);
         self.load += charge.cost();
         gate.load += charge.cost();
         if self.turn.is_some() {
@@ -251,6 +252,7 @@ impl Drop for MeteredRequest {
     fn drop(&mut self) {
         let mut gate = self.tenant.gate.lock();
         gate.load -= self.load;
+        gate.under_way -= usize::from(self.load > 0);
         if self.unpaid.cost() > 0 {
             gate.charge(self.unpaid, self.clock.now());
         }

@@ -27,6 +27,10 @@ cluster:
   metricsSecret: ""
   # The pods that use claims depend on these, so give them a higher priority than those have.
   priorityClassName: ""
+  # A Secret with bixi.toml, such as for [sign_in]. Its files lie in /config. Restart the pods after you have changed it.
+  configSecret: ""
+  # If given, buckets are served as websites on port 9080, at BUCKET.DOMAIN.
+  websiteDomain: ""
   # Further variables of `bixi server`.
   env: {}
   resources:

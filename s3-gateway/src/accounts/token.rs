@@ -54,7 +54,7 @@ pub enum Subject {
 }
 
 impl Token {
-    /// Whether the session has the rights of the root key. A session policy narrows it to its role, and hosts know the old key.
+    /// Whether the session has the rights of the root user. A session policy narrows it to its role, and hosts know the old key.
     pub fn is_of_operator(&self) -> bool {
         let is_narrowed = self.policy.is_some() || !self.policy_arns.is_empty();
         self.person.as_ref().is_some_and(|person| person.is_operator) && !is_narrowed && !self.has_old_key

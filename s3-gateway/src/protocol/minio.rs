@@ -10,7 +10,7 @@ use s3_client::xml::read::Element;
 use super::website::is_redirect_location;
 use super::{headers, lock};
 
-/// Headers that change nothing in a store without websites and MFA delete.
+/// Headers that change nothing in a store without MFA delete.
 const IDLE: [&str; 3] = ["x-amz-mfa", "x-amz-optional-object-attributes", "x-amz-sdk-checksum-algorithm"];
 /// Beginnings of the headers whose empty value does not mean that they are absent.
 const KEPT_EMPTY: [&str; 5] = [

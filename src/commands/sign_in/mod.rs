@@ -62,7 +62,7 @@ pub struct MapGroupArgs {
     /// Attach this policy to the role; may be repeated
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
-    /// Give the members the rights of the root key, to operate the cluster
+    /// Give the members the rights of the root user, to operate the cluster
     #[arg(long)]
     operator: bool,
 }

@@ -12,6 +12,9 @@ spec:
   ports:
     - {name: s3, port: 9000, targetPort: s3}
     - {name: admin, port: 9001, targetPort: admin}
+    {{- if .Values.cluster.websiteDomain }}
+    - {name: websites, port: 9080}
+    {{- end }}
 ---
 # All pods are one NFS server. A machine stays with one pod until that fails, and keeps its locks when it moves to another.
 apiVersion: v1

@@ -62,6 +62,13 @@ spec:
             - --nfs-addr=0.0.0.0:2049
             - {{ if (.Values.cluster.env).BIXI_NBD_ADDR }}--nfs-allow=0.0.0.0/32{{ else }}--exports-only{{ end }}
             {{- end }}
+            {{- if .Values.cluster.configSecret }}
+            - --config=/config/bixi.toml
+            {{- end }}
+            {{- with .Values.cluster.websiteDomain }}
+            - --website-addr=0.0.0.0:9080
+            - {{ print "--website-domain=" . | quote }}
+            {{- end }}
             # Time for the Service to stop sending new connections.
             - --stop-delay=5
           env:
@@ -122,10 +129,19 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
-      {{- with .Values.cluster.tlsSecret }}
-            - {name: tls, mountPath: /tls, readOnly: true}
+      {{- $secrets := dict "tls" .Values.cluster.tlsSecret "config" .Values.cluster.configSecret }}
+      {{- if values $secrets | compact }}
+            {{- range $volume, $secret := $secrets }}
+            {{- if $secret }}
+            - {name: {{ $volume }}, mountPath: /{{ $volume }}, readOnly: true}
+            {{- end }}
+            {{- end }}
       volumes:
-        - {name: tls, secret: {secretName: {{ . }}, defaultMode: 0440}}
+        {{- range $volume, $secret := $secrets }}
+        {{- if $secret }}
+        - {name: {{ $volume }}, secret: {secretName: {{ $secret }}, defaultMode: 0440}}
+        {{- end }}
+        {{- end }}
       {{- end }}
   volumeClaimTemplates:
     - metadata:

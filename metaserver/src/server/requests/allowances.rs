@@ -23,6 +23,8 @@ pub(super) struct Demands {
 struct HeardDemand {
     wanted: Rates,
     has_stopped: bool,
+    /// What the answer has said. The process follows that, and shows it only in its next report.
+    is_told_to_stop: bool,
     expires: Instant,
 }
 
@@ -34,7 +36,10 @@ impl Demands {
         }
         let Demand { account, wanted, has_stopped } = demand;
         let reporters = self.heard.entry(account).or_default();
-        reporters.insert(reporter, HeardDemand { wanted, has_stopped, expires: now + REPORT_KEPT });
+        reporters.insert(
+            reporter,
+            HeardDemand { wanted, has_stopped, is_told_to_stop: quota.is_suspended, expires: now + REPORT_KEPT },
+        );
         reporters.retain(|_, heard| heard.expires > now);
         let part = |limit: u64, of: fn(Rates) -> u64| match limit.saturating_mul(RATE_SCALE) {
             0 => 0,
@@ -47,9 +52,11 @@ impl Demands {
     }
 
     pub(super) fn all_agree(&self, account: &str, has_stopped: bool, now: Instant) -> bool {
-        self.heard
-            .get(account)
-            .is_none_or(|all| all.values().all(|heard| heard.expires <= now || heard.has_stopped == has_stopped))
+        self.heard.get(account).is_none_or(|all| {
+            all.values().all(|heard| {
+                heard.expires <= now || heard.has_stopped == has_stopped && heard.is_told_to_stop == has_stopped
+            })
+        })
     }
 }
 
@@ -90,6 +97,10 @@ mod tests {
         let quota = Quota { requests_per_s: 10, is_suspended: true, ..Quota::default() };
         let demand = |has_stopped| Demand { account: "anna".into(), wanted: Rates::default(), has_stopped };
         demands.answer(1, demand(false), quota, Instant(0));
+        assert!(
+            !demands.all_agree("anna", false, Instant(0)),
+            "a resumption must wait for a process that is about to stop"
+        );
         assert_eq!(demands.answer(2, demand(true), quota, Instant(1)).rates, Rates { requests: 5000, bytes: 0 });
         assert!(!demands.all_agree("anna", true, Instant(1)));
         let later = Instant(0) + REPORT_KEPT;

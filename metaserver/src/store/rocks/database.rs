@@ -127,7 +127,10 @@ fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
         tracing::warn!(%error, dir = %path.display(), "other users of this machine may read the metadata here");
     }
     manifest::check(path)?;
-    DB::open(options, path).map(Arc::new).map_err(|error| StoreFault::of("open", error))
+    // RocksDB's timer refuses a task if the wall clock steps back at that moment, as it may while a machine boots. Nothing is damaged.
+    let met_clock_step = |error: &rocksdb::Error| error.as_ref().contains("Failed to register periodic task");
+    let again = |error| if met_clock_step(&error) { DB::open(options, path) } else { Err(error) };
+    DB::open(options, path).or_else(again).or_else(again).map(Arc::new).map_err(|error| StoreFault::of("open", error))
 }
 
 /// Writes puts (Some) and deletes (None) as one batch.
