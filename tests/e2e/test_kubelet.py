@@ -31,7 +31,7 @@ while true; do
   echo $n | dd of=/dev/raw seek=$n conv=sync,fsync status=none
   echo wrote $n
 done"""
-# The test works out what the files must hold. An emulated guest would take as long for that as the writer has run.
+# It starts only a few programs however much was written, because each takes long in an emulated guest.
 READER = """set -e; count={count}; cd /data
 test "$(cat $(seq $count) | md5sum)" = "{digest}  -"
 test "$(dd if=/dev/raw skip=1 count=$count status=none | tr -d '\\000')" = "$(seq $count)"
@@ -159,7 +159,10 @@ class Pods:
 
     def start_driver(self, server) -> None:
         daemon_set = next(one for one in self.manifests if one["kind"] == "DaemonSet")
-        self.driver = self.api.create(driver_pod(copy.deepcopy(daemon_set), server.admin))
+        driver = driver_pod(copy.deepcopy(daemon_set), server.admin)
+        # Emulated, runc takes about as long for a probe as its usual period, and would leave the guest no time for pods.
+        driver["spec"]["containers"][0]["readinessProbe"]["periodSeconds"] = 120
+        self.driver = self.api.create(driver)
 
     def status(self, path: str) -> dict:
         found = self.api("GET", path)["status"]
@@ -181,8 +184,7 @@ class Pods:
         files = "".join(f"{line}\n" for first in range(1, count + 1) for line in range(first, 2001))
         script = READER.format(count=count, digest=hashlib.md5(files.encode()).hexdigest())
         reader = self.api.create(pod_on_claims("reader", script))
-        self.sidecars.wait_for("another pod has read it all", lambda: self.status(reader)["phase"] in ("Succeeded", "Failed"))
-        assert self.status(reader)["phase"] == "Succeeded", self.status(reader)
+        self.sidecars.wait_for("another pod has read it all", lambda: self.status(reader)["phase"] == "Succeeded")
 
 
 def test_a_pod_writes_on_through_restarts_of_the_driver_and_of_every_node(tmp_path):
