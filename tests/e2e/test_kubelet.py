@@ -1,8 +1,8 @@
 """The manifests of deploy/kubernetes on a real API server, and the driver's pod under a real kubelet."""
 
 import contextlib
-import hashlib
 import copy
+import hashlib
 import pathlib
 import re
 
