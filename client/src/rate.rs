@@ -21,7 +21,7 @@ impl RateLimit {
     /// What is not paid for yet is paid at the new rate.
     pub(crate) fn set_scaled(&mut self, rate: u64, now: Instant) {
         let owed = self.debt(now).as_nanos() * u128::from(self.rate);
-        self.paid = after(now, owed.checked_div(rate.into()).unwrap_or(0));
+        self.paid = after(self.paid.min(now), owed.checked_div(rate.into()).unwrap_or(0));
         self.rate = rate;
     }
 
@@ -31,9 +31,15 @@ impl RateLimit {
     }
 
     pub(crate) fn charge(&mut self, units: u64, now: Instant) {
+        self.charge_saving(units, Duration::ZERO, now);
+    }
+
+    /// Like [`RateLimit::charge`], but what was left unused in the last `saved_max` pays first.
+    pub(crate) fn charge_saving(&mut self, units: u64, saved_max: Duration, now: Instant) {
         if self.rate > 0 {
             let cost_ns = u128::from(units) * 1_000_000_000 * u128::from(RATE_SCALE) / u128::from(self.rate);
-            self.paid = after(self.paid.max(now), cost_ns);
+            let earliest = Instant(now.0.saturating_sub(saved_max.as_nanos() as u64));
+            self.paid = after(self.paid.max(earliest), cost_ns);
         }
     }
 }

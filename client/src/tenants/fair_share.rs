@@ -26,11 +26,27 @@ const SHARE_MIN: f64 = 100.0;
 const PART_MIN: f64 = 0.1;
 /// An account that has used nothing for so many rounds does not count, even if it has a stalled request.
 const IDLE_ROUNDS: u32 = 100;
+/// An account is shallow if another one has at least this many times its load.
+const DEEPER: f64 = 2.0;
+/// For so long, a shallow account can save up the share that it does not use. It cannot make up for a pause in another way.
+const SAVED_MAX: Duration = Duration::from_millis(100);
+/// Bytes take up to this many times as much of the processor as their cost says, depending on machine and protocol.
+const BYTE_PRICE_MAX: f64 = 3.0;
+
+/// What an account may use in the next round.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Share {
+    /// `None` if nothing holds it back.
+    pub cost_per_s: Option<u64>,
+    pub saved_max: Duration,
+}
 
 /// What an account has done in one round.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Activity {
     pub cost: u64,
+    /// The part of that cost which is for bytes.
+    pub bytes: u64,
     /// The cost so far of its requests that have not ended.
     pub load: u64,
     /// Its share has held a request back.
@@ -51,7 +67,24 @@ pub(super) struct FairShare {
 struct ActiveAccount {
     last: Activity,
     mean_cost_per_s: f64,
+    mean_bytes_per_s: f64,
+    mean_load: f64,
     idle_rounds: u32,
+    /// For a shallow account: how many times the cost of the deepest one it needs, to get as much time at any price of bytes.
+    advantage: Option<f64>,
+}
+
+impl ActiveAccount {
+    /// Its mean rate, in a measure that is equal for all accounts when they are treated fairly.
+    fn progress(&self) -> f64 {
+        self.mean_cost_per_s / self.advantage.unwrap_or(1.0)
+    }
+
+    /// The time that its requests take for each unit of their cost, at the highest price of bytes.
+    fn time_per_cost(&self) -> f64 {
+        let part_of_bytes = self.mean_bytes_per_s / self.mean_cost_per_s.max(1.0);
+        1.0 + (BYTE_PRICE_MAX - 1.0) * part_of_bytes
+    }
 }
 
 impl FairShare {
@@ -61,6 +94,9 @@ impl FairShare {
             let known = self.accounts.entry(account).or_default();
             known.last = activity;
             known.mean_cost_per_s += SMOOTHING * (activity.cost as f64 / round.as_secs_f64() - known.mean_cost_per_s);
+            known.mean_bytes_per_s +=
+                SMOOTHING * (activity.bytes as f64 / round.as_secs_f64() - known.mean_bytes_per_s);
+            known.mean_load += SMOOTHING * (activity.load as f64 - known.mean_load);
             if is_active {
                 known.idle_rounds = 0;
             }
@@ -71,19 +107,29 @@ impl FairShare {
         self.accounts.len() > 1
     }
 
-    /// Returns the cost a second that each account may use next. `utilizations` has a number from 0 to 1 for each reactor.
-    pub(super) fn end_round(&mut self, utilizations: &[f64]) -> Option<u64> {
+    pub(super) fn share_of(&self, account: Holder) -> Share {
+        let advantage = self.accounts.get(&account).and_then(|account| account.advantage);
+        Share {
+            cost_per_s: self.cost_per_s.map(|share| (share * advantage.unwrap_or(1.0)) as u64),
+            saved_max: advantage.map_or(Duration::ZERO, |_| SAVED_MAX),
+        }
+    }
+
+    /// Decides the next shares. `utilizations` has a number from 0 to 1 for each reactor.
+    pub(super) fn end_round(&mut self, utilizations: &[f64]) {
         self.accounts.values_mut().for_each(|account| account.idle_rounds += 1);
         self.accounts.retain(|_, account| account.idle_rounds < IDLE_ROUNDS);
+        self.favour_shallow_accounts();
         let all = || self.accounts.values();
         let held_load = all().filter(|account| account.last.is_held).map(|account| account.last.load).max();
-        let fastest = all().map(|account| account.mean_cost_per_s).fold(0.0, f64::max);
+        let fastest = all().map(ActiveAccount::progress).fold(0.0, f64::max);
         let leading =
             self.cost_per_s.map_or(fastest, |share| if held_load.is_some() { share } else { share.min(fastest) });
         // An account that lags although it has the most under way sends dear requests, and must not slow the others further.
-        let lags = |ActiveAccount { last, mean_cost_per_s, .. }: &ActiveAccount| {
-            let wants_more = !last.is_limited && (last.load > 0 || last.cost >= 2 * REQUEST_COST);
-            wants_more && *mean_cost_per_s < LAGGING * leading && held_load.is_none_or(|load| last.load < load)
+        let lags = |account: &ActiveAccount| {
+            let last = account.last;
+            let wants_more = !last.is_limited && !last.is_held && (last.load > 0 || last.cost >= 2 * REQUEST_COST);
+            wants_more && account.progress() < LAGGING * leading && held_load.is_none_or(|load| last.load < load)
         };
         let is_busy = utilizations.iter().any(|utilization| *utilization >= BUSY);
         let is_any_lagging = all().any(lags);
@@ -99,7 +145,17 @@ impl FairShare {
         } else {
             self.cost_per_s.map(|share| share * INCREASE).filter(|share| held_load.is_some() || *share < 2.0 * fastest)
         };
-        self.cost_per_s.map(|share| share as u64)
+    }
+
+    /// The real price of bytes is unknown. Any error in it goes against the account with the deepest queues.
+    fn favour_shallow_accounts(&mut self) {
+        let deepest = self.accounts.values().max_by(|one, other| one.mean_load.total_cmp(&other.mean_load));
+        let Some((depth, time)) = deepest.map(|account| (account.mean_load, account.time_per_cost())) else { return };
+        for account in self.accounts.values_mut() {
+            let ratio = time / account.time_per_cost();
+            account.advantage =
+                (DEEPER * account.mean_load.max(REQUEST_COST as f64) <= depth).then_some(ratio.max(1.0));
+        }
     }
 }
 
@@ -124,13 +180,13 @@ mod tests {
                 let load = connections[own] * REQUEST_COST;
                 fair.note(
                     Holder::Tenant(own as u64),
-                    Activity { cost, load, is_held: got[own] >= share, is_limited: false },
+                    Activity { cost, load, is_held: got[own] >= share, ..Activity::default() },
                     ROUND,
                 );
                 means[own] += got[own] / 500.0;
             }
-            share =
-                fair.end_round(&[(got[0] + got[1]) / CAPACITY]).map_or(f64::MAX, |cost| (cost / REQUEST_COST) as f64);
+            fair.end_round(&[(got[0] + got[1]) / CAPACITY]);
+            share = fair.share_of(Holder::Tenant(0)).cost_per_s.map_or(f64::MAX, |cost| (cost / REQUEST_COST) as f64);
         }
         means
     }

@@ -7,7 +7,7 @@ use platform::clock::Instant;
 use proto::tenant::{Allowance, RATE_SCALE, Rates};
 use tokio::sync::oneshot;
 
-use super::fair_share::{Activity, REQUEST_COST};
+use super::fair_share::{Activity, REQUEST_COST, Share};
 use crate::rate::RateLimit;
 
 /// How far an account may run ahead of its limits, and of its share.
@@ -19,10 +19,6 @@ const LAST_REQUESTS: Duration = Duration::from_secs(2);
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
 /// The cost a second of the requests that may pass because they have waited that long. Without this bound, deep queues would lift any limit.
 const OVERDUE_COST_PER_S: u64 = 8 << 20;
-/// The bytes of an account with more requests under way count several times for its share. On some machines bytes take more of the
-/// processor than their cost says, above all in deep queues, and the neighbours of such an account must not pay for that.
-const SHALLOW_REQUESTS_MAX: usize = 32;
-const DEEP_BYTES_FACTOR: u64 = 3;
 /// An account that waits all the time asks for this many times what it gets.
 const DEMAND_FACTOR_MAX: f64 = 20.0;
 /// One that never waits asks for a little more than it uses.
@@ -48,12 +44,11 @@ pub(super) struct Gate {
     requests: RateLimit,
     bytes: RateLimit,
     share: RateLimit,
+    share_saved_max: Duration,
     overdue: RateLimit,
     waiters: VecDeque<(Charge, oneshot::Sender<()>)>,
     /// The cost so far of the requests that have not ended.
     pub load: u64,
-    /// The number of those requests.
-    pub under_way: usize,
     round: Activity,
     /// What has passed since the last report, and for how long the limits have held a request back.
     used: Charge,
@@ -92,8 +87,9 @@ impl Gate {
         self.release(now, Duration::ZERO);
     }
 
-    pub(super) fn set_share(&mut self, cost_per_s: Option<u64>, now: Instant) {
-        self.share.set_scaled(cost_per_s.unwrap_or(0).saturating_mul(RATE_SCALE), now);
+    pub(super) fn set_share(&mut self, share: Share, now: Instant) {
+        self.share_saved_max = share.saved_max;
+        self.share.set_scaled(share.cost_per_s.unwrap_or(0).saturating_mul(RATE_SCALE), now);
     }
 
     /// `None` if it has passed at once.
@@ -112,11 +108,10 @@ impl Gate {
     pub(super) fn charge(&mut self, charge: Charge, now: Instant) {
         self.requests.charge(charge.requests, now);
         self.bytes.charge(charge.bytes, now);
-        let factor = if self.under_way > SHALLOW_REQUESTS_MAX { DEEP_BYTES_FACTOR } else { 1 };
-        let cost = Charge { bytes: charge.bytes * factor, ..charge }.cost();
-        self.share.charge(cost, now);
+        self.share.charge_saving(charge.cost(), self.share_saved_max, now);
         self.used = self.used.plus(charge);
-        self.round.cost += cost;
+        self.round.cost += charge.cost();
+        self.round.bytes += charge.bytes;
     }
 
     /// Returns whether a request that has waited for the longest time may pass above the limits.

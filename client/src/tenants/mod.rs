@@ -6,3 +6,5 @@ mod gate;
 pub(crate) mod pacer;
 pub mod registry;
 pub mod tenant;
+#[cfg(test)]
+mod tests;

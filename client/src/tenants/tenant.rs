@@ -215,7 +215,6 @@ impl MeteredRequest {
     fn enter(&mut self, charge: Charge) {
         let mut gate = self.tenant.gate.lock();
         self.turn = gate.enter(charge, self.clock.now());
-        gate.under_way += usize::from(self.load == 0 && charge.cost() > 0);
         self.load += charge.cost();
         gate.load += charge.cost();
         if self.turn.is_some() {
@@ -252,7 +251,6 @@ impl Drop for MeteredRequest {
     fn drop(&mut self) {
         let mut gate = self.tenant.gate.lock();
         gate.load -= self.load;
-        gate.under_way -= usize::from(self.load > 0);
         if self.unpaid.cost() > 0 {
             gate.charge(self.unpaid, self.clock.now());
         }
