@@ -188,8 +188,8 @@ fn refusal_of_clone(error: MetaError, request: &CloneBucket) -> ApiError {
         (MetaError::Refused { refusal: Refusal::Replaced, .. }, _) => {
             ApiError::unavailable(format!("the settings of {} have just changed; try again", request.bucket))
         }
-        (MetaError::Refused { refusal: Refusal::Quota, .. }, _) => {
-            ApiError::new(409, "QuotaExceeded", "the account's quota has no room for the clone, which counts in full")
+        (MetaError::Refused { refusal: Refusal::Quota, text }, _) => {
+            ApiError::new(409, "QuotaExceeded", format!("the clone would exceed the quota of {text}"))
         }
         _ => refused(error.into(), &request.bucket),
     }

@@ -8,6 +8,7 @@ use platform::injected::InjectedBug;
 use proto::members::{ConfigureDisks, DrainDisks};
 use proto::operations::{Body, Command};
 use proto::outcome::{Outcome, Registered};
+use proto::refusal::Refusal;
 use proto::rows::DeviceClass;
 use proto::service::{class, code};
 use proto::site::change::SiteChange;
@@ -19,6 +20,7 @@ use super::attempts::Attempts;
 use super::drained::wait_until_drain_is_backed_up;
 use super::kms::Kms;
 use super::membership::Membership;
+use super::name_limits::NewName;
 use super::preconditions::{can_drain, can_raise_level, can_set_class, can_set_redundancy};
 use super::removal::can_remove;
 use super::removal_count::RemovalCount;
@@ -65,6 +67,13 @@ impl Commands {
     /// Checks a client's command, replicates it and returns its outcome.
     pub(crate) async fn propose(&self, mut command: Box<Command>) -> Result<Box<Outcome>, MetaServerError> {
         let Parts { context, scheduler, inventory, .. } = &*self.parts;
+        if let Some(body) = &command.body
+            && let Some(new) = NewName::of(body, context.replica.store())?
+            && let Some(why) = Box::pin(new.why_refused(context)).await?
+            && !Box::pin(self.was_admitted(&command)).await?
+        {
+            return Ok(Box::new(Outcome::refused(Refusal::Quota, why)));
+        }
         self.admit(&command).await?;
         let _attempt = self.attempts.begin(&command);
         if context.platform.injected(InjectedBug::ConditionBeforeLog)

@@ -19,6 +19,7 @@ mod listing;
 mod lookups;
 mod membership;
 mod mount_commands;
+pub(super) mod name_limits;
 pub(super) mod preconditions;
 mod queries;
 mod remotes;

@@ -2,18 +2,22 @@
 
 use proto::ask::{self, TypedQuery};
 use proto::bucket::{Quota, SetQuota, UsageRow};
+use proto::bucket_snapshot::CloneBucket;
 use proto::keys;
 use proto::meta::CreateBucket;
 use proto::operations::{Body, Query};
+use proto::refusal::Refusal;
 use proto::rows::BucketKind;
+use proto::trash::{RestoreBucket, RestoreVolume, TrashBucket, TrashVolume};
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::rows::Schedule;
-use proto::volume::{AskVolumes, CreateVolume, VolumeFilter};
+use proto::volume::{AskVolumes, CloneVolume, CreateVolume, VolumeFilter};
 use types::ids::BucketId;
 use types::redundancy::Redundancy;
 
 use super::{World, story};
 use crate::apply::txn::Txn;
+use crate::server::requests::name_limits::NAMES_MAX;
 
 const COUNT: usize = 2000;
 
@@ -71,5 +75,60 @@ fn workers_lists_and_quotas_read_no_whole_table_on_the_reactor() {
         world.wait(9).await;
         let status = context.read_tree(bucket, |tree| tree::operations::status(tree)).expect("status");
         assert!(status.snapshots.len() >= 3, "{:?}", status.snapshots);
+    });
+}
+
+#[test]
+fn tenant_at_its_limit_of_buckets_and_volumes_can_add_none_in_any_way() {
+    story(|world| async move {
+        world.raise_level().await;
+        let context = world.server.context();
+        let bucket = |name: &str, owner: &str| {
+            Body::CreateBucket(CreateBucket { name: name.into(), owner: owner.into(), ..CreateBucket::default() })
+        };
+        let volume = |name: &str| {
+            let redundancy = Redundancy::Copies(2).into();
+            Body::CreateVolume(CreateVolume { name: name.into(), size: 1 << 30, redundancy, ..CreateVolume::default() })
+        };
+        let applied = async |body: Body| {
+            let outcome = context.propose_own(body).await.expect("an outcome");
+            assert_eq!(outcome.refusal(), None);
+            outcome
+        };
+        let old_bucket = applied(bucket("old", "anna")).await.bucket.expect("its row").id;
+        let old_volume = applied(volume("anna/old")).await.volume.expect("its row").id;
+        applied(Body::TrashBucket(TrashBucket { name: "old".into(), keep_ms: 1 << 30 })).await;
+        applied(Body::TrashVolume(TrashVolume { name: "anna/old".into(), keep_ms: 1 << 30, ..TrashVolume::default() }))
+            .await;
+        let mut source = 0;
+        for number in 1..NAMES_MAX {
+            source = applied(bucket(&format!("name{number}"), "anna")).await.bucket.expect("its row").id;
+            applied(volume(&format!("anna/name{number}"))).await;
+        }
+        let cases = [
+            (bucket("last", "anna"), None),
+            (volume("anna/last"), None),
+            (bucket("last", "anna"), Some(Refusal::BucketYours)),
+            (bucket("more", "anna"), Some(Refusal::Quota)),
+            (volume("anna/more"), Some(Refusal::Quota)),
+            (
+                Body::CloneBucket(CloneBucket { source, name: "more".into(), ..CloneBucket::default() }),
+                Some(Refusal::Quota),
+            ),
+            (
+                Body::CloneVolume(CloneVolume { name: "anna/more".into(), ..CloneVolume::default() }),
+                Some(Refusal::Quota),
+            ),
+            (
+                Body::RestoreBucket(RestoreBucket { bucket: old_bucket, ..RestoreBucket::default() }),
+                Some(Refusal::Quota),
+            ),
+            (Body::RestoreVolume(RestoreVolume { volume: old_volume, name: String::new() }), Some(Refusal::Quota)),
+            (bucket("more", "ann"), None),
+            (volume("ann/more"), None),
+        ];
+        for (sequence, (body, expected)) in (10..).zip(cases) {
+            assert_eq!(world.asked(sequence, body).await, Ok(expected), "command {sequence}");
+        }
     });
 }
