@@ -362,6 +362,7 @@ def test_a_rename_obeys_policies_about_tags_and_overwrites(bucket, tenant):
     only_new_keys = statement("s3:PutObject", effect="Deny", Condition={"Null": {"s3:if-none-match": "true"}})
     creator = Edited(tenant.new_user(statement("s3:*"), only_new_keys), bucket.name)
     refused("AccessDenied", creator.append, "secret", 1)
+    refused("AccessDenied", creator.s3.put_object, Bucket=bucket.name, Key="secret", Body=b"x", IfNoneMatch='"another"')
     refused("AccessDenied", creator.rename, "plain", "secret")
     creator.rename("plain", "new", DestinationIfNoneMatch="*")
 

@@ -163,6 +163,10 @@ impl PolicyContext<'_> {
             "aws:resourceaccount" | "s3:resourceaccount" => AccountId::of(&self.bucket.owner).to_string().into(),
             "s3:authtype" => self.mechanism?.location.into(),
             "s3:existingobjecttag/" => self.object?.tags.get(&key.tag)?.into(),
+            // Policies against overwrites only ask whether the key is there, since AWS takes nothing but `*` on a write.
+            "s3:if-none-match" if self.need.creates_object.is_some() => {
+                self.global.header("if-none-match").filter(|tags| tags.trim() == "*")?
+            }
             "s3:objectcreationoperation" => self.need.creates_object?.to_string().into(),
             "s3:signatureage" => self.global.now_ms.saturating_sub(self.mechanism?.signed_ms?).to_string().into(),
             "s3:signatureversion" => self.mechanism?.version.into(),
