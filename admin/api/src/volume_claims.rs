@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::volumes::{Alias, FoundVolume};
+use crate::volumes::FoundVolume;
 
 /// Records the claim that a volume belongs to.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -14,7 +14,17 @@ pub struct NoteClaim {
     /// `NAMESPACE/NAME`.
     pub claim: String,
     /// The id in an existing claim's handle, by which the volume is to be found too.
-    pub alias: Option<Alias>,
+    pub alias: Option<NewAlias>,
+}
+
+/// The id that a volume had in some cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewAlias {
+    /// The cluster's id, 16 hexadecimal digits.
+    pub cluster: String,
+    /// The volume's `PARTITION:NUMBER`.
+    pub id: String,
 }
 
 /// Requests a page of the provisioned volumes of the caller's account, with those in the trash, in the order of their ids.

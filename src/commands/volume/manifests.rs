@@ -1,7 +1,7 @@
 //! `bixi volume claim`: the manifests with which Kubernetes uses an existing volume.
 
-use admin_api::volume_claims::NoteClaim;
-use admin_api::volumes::{Alias, FindVolume};
+use admin_api::volume_claims::{NewAlias, NoteClaim};
+use admin_api::volumes::FindVolume;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::output::{end_dry_run, print_result};
@@ -20,7 +20,7 @@ pub async fn run(platform: &Platform, args: ClaimArgs) -> Result<(), Failure> {
     let volume = admin.call(&FindVolume { name: args.name.clone(), ..FindVolume::default() }).await?.body.volume;
     let alias = match given.as_ref().map(VolumeId::request) {
         Some(FindVolume { name, cluster: Some(cluster), account }) if account.as_ref() == Some(&volume.account) => {
-            Some(Alias { cluster, id: name })
+            Some(NewAlias { cluster, id: name })
         }
         Some(_) => return Err(invalid()),
         None => None,

@@ -2,8 +2,10 @@
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
-use admin_api::volume_claims::{GetVolumeCapacity, ListProvisioned, NoteClaim, ProvisionedPage, VolumeCapacity};
-use admin_api::volumes::{self as api, FindVolume, FoundVolume};
+use admin_api::volume_claims::{
+    GetVolumeCapacity, ListProvisioned, NewAlias, NoteClaim, ProvisionedPage, VolumeCapacity,
+};
+use admin_api::volumes::{FindVolume, FoundVolume};
 use client::volume::{self, NumberedVolume, VolumeError};
 use proto::alias::Alias;
 use proto::level;
@@ -160,7 +162,7 @@ impl AdminCall {
     }
 
     /// Refuses an id by which another volume is found that is not deleted.
-    async fn free_alias(&self, row: &VolumeRow, given: api::Alias) -> ApiResult<Alias> {
+    async fn free_alias(&self, row: &VolumeRow, given: NewAlias) -> ApiResult<Alias> {
         let numbers = u64::from_str_radix(&given.cluster, 16).ok().zip(parse_id(&given.id));
         let (cluster, number) =
             numbers.ok_or_else(|| ApiError::invalid("an alias is a cluster's id and a volume's id"))?;
