@@ -3,11 +3,14 @@
 //! All accounts get the same quantum in each round, as in deficit round robin. But a round has a fixed length, so an account with
 //! few connections keeps its turn while its clients read their answers. The quantum falls while the process is busy and such an
 //! account lags behind, and rises otherwise, until it holds no account back.
+//! Where the bottleneck lies elsewhere, a [`Trial`] sets a ceiling for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::fair_budget::Holder;
+
+use super::trial::{Sample, Trial};
 
 pub(super) const ROUND: Duration = Duration::from_millis(20);
 /// Costs are in bytes, and a request counts as this many.
@@ -49,6 +52,8 @@ pub(super) struct Activity {
     pub bytes: u64,
     /// The cost so far of its requests that have not ended.
     pub load: u64,
+    /// The highest load during the round.
+    pub peak_load: u64,
     /// Its share has held a request back.
     pub is_held: bool,
     /// Its own limits have.
@@ -61,6 +66,7 @@ pub(super) struct FairShare {
     cost_per_s: Option<f64>,
     /// The rate of the fastest account when none was last held back.
     unheld_cost_per_s: f64,
+    trial: Trial,
 }
 
 #[derive(Default)]
@@ -75,6 +81,10 @@ struct ActiveAccount {
 }
 
 impl ActiveAccount {
+    fn wants_more(&self) -> bool {
+        !self.last.is_limited && !self.last.is_held && (self.last.load > 0 || self.last.cost >= 2 * REQUEST_COST)
+    }
+
     /// Its mean rate, in a measure that is equal for all accounts when they are treated fairly.
     fn progress(&self) -> f64 {
         self.mean_cost_per_s / self.advantage.unwrap_or(1.0)
@@ -96,7 +106,7 @@ impl FairShare {
             known.mean_cost_per_s += SMOOTHING * (activity.cost as f64 / round.as_secs_f64() - known.mean_cost_per_s);
             known.mean_bytes_per_s +=
                 SMOOTHING * (activity.bytes as f64 / round.as_secs_f64() - known.mean_bytes_per_s);
-            known.mean_load += SMOOTHING * (activity.load as f64 - known.mean_load);
+            known.mean_load += SMOOTHING * (activity.peak_load as f64 - known.mean_load);
             if is_active {
                 known.idle_rounds = 0;
             }
@@ -109,14 +119,15 @@ impl FairShare {
 
     pub(super) fn share_of(&self, account: Holder) -> Share {
         let advantage = self.accounts.get(&account).and_then(|account| account.advantage);
+        let is_exempt = self.trial.protects(account) && self.cost_per_s == self.trial.ceiling();
         Share {
-            cost_per_s: self.cost_per_s.map(|share| (share * advantage.unwrap_or(1.0)) as u64),
+            cost_per_s: self.cost_per_s.filter(|_| !is_exempt).map(|share| (share * advantage.unwrap_or(1.0)) as u64),
             saved_max: advantage.map_or(Duration::ZERO, |_| SAVED_MAX),
         }
     }
 
     /// Decides the next shares. `utilizations` has a number from 0 to 1 for each reactor.
-    pub(super) fn end_round(&mut self, utilizations: &[f64]) {
+    pub(super) fn end_round(&mut self, utilizations: &[f64], round: Duration) {
         self.accounts.values_mut().for_each(|account| account.idle_rounds += 1);
         self.accounts.retain(|_, account| account.idle_rounds < IDLE_ROUNDS);
         self.favour_shallow_accounts();
@@ -127,9 +138,9 @@ impl FairShare {
             self.cost_per_s.map_or(fastest, |share| if held_load.is_some() { share } else { share.min(fastest) });
         // An account that lags although it has the most under way sends dear requests, and must not slow the others further.
         let lags = |account: &ActiveAccount| {
-            let last = account.last;
-            let wants_more = !last.is_limited && !last.is_held && (last.load > 0 || last.cost >= 2 * REQUEST_COST);
-            wants_more && account.progress() < LAGGING * leading && held_load.is_none_or(|load| last.load < load)
+            account.wants_more()
+                && account.progress() < LAGGING * leading
+                && held_load.is_none_or(|load| account.last.load < load)
         };
         let is_busy = utilizations.iter().any(|utilization| *utilization >= BUSY);
         let is_any_lagging = all().any(lags);
@@ -145,6 +156,24 @@ impl FairShare {
         } else {
             self.cost_per_s.map(|share| share * INCREASE).filter(|share| held_load.is_some() || *share < 2.0 * fastest)
         };
+        self.follow_trial(round);
+    }
+
+    fn follow_trial(&mut self, round: Duration) {
+        let was_at_ceiling = self.cost_per_s.zip(self.trial.ceiling()).is_some_and(|(share, ceiling)| share >= ceiling);
+        let samples = self.accounts.iter().map(|(holder, account)| Sample {
+            account: *holder,
+            cost: account.last.cost,
+            load: account.last.load,
+            claim: account.advantage.filter(|_| account.wants_more()),
+        });
+        self.trial.end_round(samples, round, SHARE_MIN * REQUEST_COST as f64);
+        // The pacer may sleep while an account is alone, so nothing would end a ceiling then.
+        if !self.has_rivals() {
+            self.trial = Trial::default();
+        }
+        self.cost_per_s =
+            self.cost_per_s.filter(|_| !was_at_ceiling).into_iter().chain(self.trial.ceiling()).reduce(f64::min);
     }
 
     /// The real price of bytes is unknown. Any error in it goes against the account with the deepest queues.
@@ -185,7 +214,7 @@ mod tests {
                 );
                 means[own] += got[own] / 500.0;
             }
-            fair.end_round(&[(got[0] + got[1]) / CAPACITY]);
+            fair.end_round(&[(got[0] + got[1]) / CAPACITY], ROUND);
             share = fair.share_of(Holder::Tenant(0)).cost_per_s.map_or(f64::MAX, |cost| (cost / REQUEST_COST) as f64);
         }
         means

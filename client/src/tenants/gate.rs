@@ -92,8 +92,10 @@ impl Gate {
         self.share.set_scaled(share.cost_per_s.unwrap_or(0).saturating_mul(RATE_SCALE), now);
     }
 
-    /// `None` if it has passed at once.
+    /// `None` if it has passed at once. The caller takes its cost off the load when the request ends.
     pub(super) fn enter(&mut self, charge: Charge, now: Instant) -> Option<PendingAdmission> {
+        self.load += charge.cost();
+        self.round.peak_load = self.round.peak_load.max(self.load);
         if self.waiters.is_empty() && self.is_within_limits(charge, now) && self.has_share(now) {
             self.charge(charge, now);
             return None;
@@ -148,7 +150,8 @@ impl Gate {
     }
 
     pub(super) fn take_activity(&mut self) -> Activity {
-        Activity { load: self.load, ..std::mem::take(&mut self.round) }
+        let next = Activity { peak_load: self.load, ..Activity::default() };
+        Activity { load: self.load, ..std::mem::replace(&mut self.round, next) }
     }
 
     /// Estimates the rates that the account would have reached in the last `period` without its limits.

@@ -6,5 +6,7 @@ mod gate;
 pub(crate) mod pacer;
 pub mod registry;
 pub mod tenant;
+mod trial;
+
 #[cfg(test)]
 mod tests;

@@ -61,7 +61,7 @@ impl Pacer {
             let before = std::mem::replace(busy, reactor.busy_time());
             busy.saturating_sub(before).div_duration_f64(round)
         });
-        self.share.end_round(&Vec::from_iter(utilizations));
+        self.share.end_round(&Vec::from_iter(utilizations), round);
         all.iter().for_each(|tenant| tenant.gate.lock().set_share(self.share.share_of(tenant.holder), now));
     }
 }

@@ -216,7 +216,6 @@ impl MeteredRequest {
         let mut gate = self.tenant.gate.lock();
         self.turn = gate.enter(charge, self.clock.now());
         self.load += charge.cost();
-        gate.load += charge.cost();
         if self.turn.is_some() {
             self.tenant.wake_pacer.notify_one();
         }
