@@ -1,5 +1,6 @@
 """What reaches a second site, through `bixi site`, S3, NBD and mounts. `test_site_roles.py` changes the roles."""
 
+import concurrent.futures
 import datetime
 import errno
 import json
@@ -14,6 +15,7 @@ from buckets import Bucket, refused
 from identities import Principal, new_account, statement, unique
 from mounts import Tree, errno_of
 from nbd import Nbd, NbdError
+from signs import frozen
 from sites import contents, two_sites
 from tenants import Caller
 
@@ -272,6 +274,17 @@ def test_bad_tokens_are_refused_with_the_reason_and_change_nothing(apart):
     west.bixi("site", "pair", "\n".join(token[at : at + 70] for at in range(0, len(token), 70)))
     west.bixi("site", "unpair")
     assert "is used" in west.refused(CONFLICT, "site", "pair", token)
+
+
+@pytest.mark.long
+def test_a_pairing_outlasts_a_short_stall_of_the_other_site(apart):
+    east, west = apart
+    token = east.token()
+    with concurrent.futures.ThreadPoolExecutor() as pool, frozen(east.server):
+        pairing = pool.submit(west.bixi, "site", "pair", token)
+        time.sleep(2.5)
+    pairing.result()
+    assert None not in [site.bixi("site", "status")["peer"] for site in apart]
 
 
 def test_what_was_stored_before_the_pairing_is_copied_and_a_lag_is_a_finding_and_a_metric(apart):

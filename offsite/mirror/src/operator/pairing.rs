@@ -19,6 +19,9 @@ use crate::sending::addresses;
 
 const TOKEN_PREFIX: &str = "bixi-site-";
 const SECRET_LEN: usize = 32;
+/// A few lost packets or a short stall make a connection time out. So the other site is asked again, but only within this time.
+const RETRIES: usize = 2;
+const RETRY_TIME: Duration = Duration::from_secs(6);
 
 /// Returns a token with which one other site can pair with this one. Without a name the site keeps its own, or takes its address.
 #[boxed(?Send)]
@@ -52,9 +55,15 @@ pub async fn pair(
     if is_dry_run {
         return Ok(issuer.name);
     }
-    let asked = Link::new(&context.meta.0, link, &credentials, issuer.clone())?
-        .ask(PeerQuestion::Pair(PairRequest { joiner, settings }))
-        .await;
+    let question = PeerQuestion::Pair(PairRequest { joiner, settings });
+    let new_link = || Link::new(&context.meta.0, link, &credentials, issuer.clone());
+    let retry_until = context.clock().now() + RETRY_TIME;
+    let mut asked = new_link()?.ask(question.clone()).await;
+    for _ in 0..RETRIES {
+        if matches!(asked, Err(SiteError::Unreachable(_))) && context.clock().now() < retry_until {
+            asked = new_link()?.ask(question.clone()).await;
+        }
+    }
     asked.map_err(|error| match error {
         SiteError::Unreachable(why) => {
             SiteError::Unreachable(format!("{why}. If it runs, a later token or an unpairing has ended this token"))
