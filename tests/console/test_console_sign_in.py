@@ -5,6 +5,7 @@ from playwright.sync_api import expect
 
 from browser_tab import PAGES, Tab, new_context
 from buckets import Bucket
+from daemons import Certificate
 from harness import wait_for
 from identities import Principal, unique
 from providers import PASSWORD, SECRET_WORD, MockProvider, SignInServer, Slapd, fetch
@@ -115,6 +116,21 @@ def test_a_member_signs_in_works_and_gets_no_new_session_after_leaving_the_group
     person.leave()
     person.sign_in(tab)
     expect(tab.dialog).to_contain_text(f"No group of {person.name} has a role")
+
+
+def test_a_member_signs_in_where_the_admin_port_has_tls(browser, slapd, mock, person, tmp_path):
+    own = Certificate(tmp_path / "own")
+    with SignInServer(tmp_path) as server, browser.new_context(ignore_https_errors=True) as context:
+        origin = f"https://{server.admin}"
+        server.extra = [*server.extra, "--admin-tls", "--tls-cert", str(own.pem), "--tls-key", str(own.key)]
+        oidc = mock.register(f"{origin}/") | {"label": "Example", "console_urls": [origin]}
+        server.start_with(slapd.certificate, ldap=slapd.settings(), oidc=oidc)
+        server.run("sign-in", "map", person.provider, person.groups[0], "--role", "operators", "--operator", "--ca-file", own.pem)
+        context.route(lambda url: "://127.0.0.1:" not in url, lambda route: route.abort())
+        tab = Tab(context.new_page(), origin)
+        tab.go("objects")
+        person.sign_in(tab)
+        expect_signed_in(tab, person)
 
 
 def test_a_person_with_two_roles_chooses_that_of_an_operator_and_sees_every_page(server, tab, person):

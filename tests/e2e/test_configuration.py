@@ -180,8 +180,7 @@ def test_websites_are_found_under_the_domains_of_the_file(tmp_path):
     address = f"127.0.0.1:{free_port()}"
     server = FromFile(tmp_path).configure('buckets = ["made"]\n[s3]\nwebsite_domains = ["Sites.test"]')
     server.extra = ("--website-addr", address)
-    with server:
-        server.start()
+    with running(server):
         answers = [Raw(Access(address, "", "")).exchange("GET", "/", {"host": f"made.{name}.test"}, b"") for name in ("sites", "other")]
     assert [answer.headers["x-amz-error-code"] for answer in answers] == ["NoSuchWebsiteConfiguration", "NoSuchBucket"]
 

@@ -229,6 +229,20 @@ def test_a_target_gets_the_dialect_with_which_it_was_stored_last(target, closed_
 
 
 @pytest.mark.long
+def test_the_last_of_256_targets_gets_events_and_can_be_replaced_but_no_further_one_is_stored(tmp_path, closed_address):
+    with Machine(tmp_path) as server, Webhook() as hook:
+        server.start()
+        for number in range(255):
+            server.api("event-targets", {"name": f"idle{number}", "url": hook.url}, 204)
+        last = Target(server)
+        last.add(f"http://{closed_address}/")
+        assert "at most 256 targets" in Target(server).store(hook.url, code=FAILED)
+        last.store(hook.url)
+        last.put("a")
+        last.check(hook)
+
+
+@pytest.mark.long
 def test_a_bad_target_is_refused_and_not_stored(server, target, new_broker, closed_address, tmp_path):
     broker = new_broker("nats")
     host = f"127.0.0.1:{broker.port}"

@@ -54,8 +54,11 @@ def test_a_dev_cluster_names_its_processes_and_unreadable_data(tmp_path):
             cluster.kill(name)
             admin.finding("machine_down", machine=name)
         assert set(admin("overview")["safety"]["must_run"]) == set(cluster.processes) - {"s3", leader, "chunk-1"}
-        assert admin.finding("read_only")["cause"]["code"] == "read_only.disks"
+        # Two disks are too few for stripes, but take copies that survive as much.
+        s3.put_object(Bucket="bucket", Key="later", Body=noise("later", 8 << 20))
+        assert "read_only" not in [finding["code"] for finding in admin("overview")["findings"]]
         cluster.kill("chunk-2")
+        assert admin.finding("read_only")["cause"]["code"] == "read_only.disks"
         assert_same_words(cluster, admin.finding("data_unreadable"))
 
 

@@ -558,6 +558,7 @@ def test_runbooks(lab, pages):
     pages["mixed-versions"].leave("bixi cluster upgrade")  # test_rolling_upgrade.py
     a.run("bixi bucket create home --kind tree", pages["changes-saved"]("bixi fs mounts", BUCKET="home"))
     pages["changes-saved"].leave("bixi fs acknowledge")  # test_mount_outages.py
+    pages["event-target-down"].leave("bixi event-target add")  # test_event_brokers.py
     rest = {
         name: page for name, page in pages.items() if name not in ("disk-dead", "disk-slow", "data-unreadable", "machine-down")
     }

@@ -87,7 +87,7 @@ def rule_test(rule: dict, fires: bool) -> dict:
 @pytest.mark.long
 def test_promtool_accepts_the_metrics_and_each_alert_fires_only_in_trouble(tools, page, tmp_path):
     tests = [rule_test(rule, fires) for rule in RULES for fires in (False, True)]
-    (tmp_path / "tests.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")], "tests": tests}))
+    (tmp_path / "tests.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")], "evaluation_interval": "10m", "tests": tests}))
     for argv in (["check", "metrics"], ["check", "config", DEPLOY / "prometheus.yml"], ["test", "rules", tmp_path / "tests.yml"]):
         subprocess.run([tools / "promtool", *argv], input=page, text=True, check=True)
 

@@ -35,7 +35,7 @@ WRONG = {
     "CIDR": ["localhost", "127.0.0.0/33"],
     **dict.fromkeys(["DAYS", "SECONDS", "N", "COUNT", "PERCENT", "MINUTES", "MIB", "INDEX"], NO_NUMBERS),
 }
-RIGHT = {"HOST:PORT": "127.0.0.1:1", "IP:PORT": "127.0.0.1:1", "CIDR": "127.0.0.1", "PERIOD": "1h"}
+RIGHT = {"HOST:PORT": "127.0.0.1:1", "IP:PORT": "127.0.0.1:1", "CIDR": "127.0.0.1", "PERIOD": "1h", "PROVIDER": "ldap"}
 
 
 @pytest.fixture

@@ -780,7 +780,7 @@ def test_cold_bytes_stay_in_their_remote_and_take_no_append(far, tmp_path):
         whole = bucket.grow("log", LARGE, b"inline", LARGE)
         bucket.put("archived", LARGE, StorageClass="DEEP_ARCHIVE")
         bucket.set_rules({"Prefix": "log", "Transitions": [{"Days": 0, "StorageClass": "GLACIER_IR"}]})
-        wait_for("they have moved", lambda: root.bixi("class", "list")["tiers"][0]["stored_bytes"] == 3 * len(LARGE), pause=0.3)
+        wait_for("they have moved", lambda: root.bixi("class", "list")["tiers"][0]["stored_bytes"] == len(whole + LARGE), pause=0.3)
         stored = store.sizes()
         for key in ("log", "archived"):
             assert outcome(bucket.append, key, bucket.head(key)["ContentLength"]) in ("InvalidRequest", "InvalidArgument")

@@ -1,5 +1,6 @@
 """A FUSE mount and an NFS client work on one tree at once, and agree."""
 
+import contextlib
 import errno
 import os
 import random
@@ -48,11 +49,27 @@ class ByMount:
         return (entry.name for entry in os.scandir(self.top))
 
 
+class HardClient(Client):
+    """A gateway closes its connections when its machine has stalled. A hard mount then connects again and repeats its call."""
+
+    def __init__(self, server):
+        super().__init__(server)
+        self.server = server
+
+    def exchange(self, record):
+        with contextlib.suppress(ConnectionError):
+            if reply := super().exchange(record):
+                return reply
+        wait_for("the gateway has logged a stall", lambda: "NFS gateway has stalled" in self.server.log.read_text())
+        super().__init__(self.server)
+        return super().exchange(record)
+
+
 class ByNfs:
     """The same operations by NFS."""
 
     def __init__(self, tree):
-        self.client = Client(tree.server)
+        self.client = HardClient(tree.server)
         self.top = self.client.mount(f"/{tree.name}")
 
     def entry(self, path):

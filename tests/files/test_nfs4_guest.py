@@ -154,6 +154,19 @@ def test_git_works_between_failovers_and_a_mount_reads_its_repository(guest, mou
     assert shell(tree.mount("writeback").path, "git fsck --full && git status --short && git log --format=%s").split() == ["b", "a"]
 
 
+def test_git_keeps_every_commit_through_failovers_and_at_most_one_round_fails_at_each(guest, mounted, tree, fail_over):
+    git = "git -C /mnt -c user.name=tester -c user.email=tester@example.com"
+    guest.run(f"{git} init -q; touch /tmp/committed")
+    # A repeated exclusive create or rename that fails can leave a lock file, which git asks its user to remove.
+    commit = f"echo $n >/mnt/file$n && {git} add . && {git} commit -qm $n"
+    script = f"if {commit}; then echo $n >>/tmp/committed; else find /mnt/.git -name '*.lock' -delete; fi"
+    rounds = repeat_through_failovers(guest, fail_over, script, 4)
+    committed = guest.run("cat /tmp/committed").split()
+    print(f"{len(committed)} of {rounds} rounds were committed")
+    assert committed and len(committed) >= rounds - 4
+    assert set(committed) <= set(shell(tree.mount().path, "git fsck --full --no-dangling && git log --format=%s").split())
+
+
 def test_sqlite_loses_no_row_beside_a_mount_and_through_failovers(guest, mounted, tree, fail_over):
     """The guest keeps its journal, since a deletion that is repeated at another node may find it gone."""
     insert = """sqlite3 /mnt/db '.timeout 200000' 'pragma journal_mode=truncate' "insert into rows values ('nfs')" >/dev/null"""

@@ -77,7 +77,7 @@ impl Url {
         &self.host
     }
 
-    /// Whether nobody else can read or change what is sent there: it has TLS, or stays on this machine.
+    /// Whether connections to this server are private, because they use TLS or stay on this machine.
     pub fn is_confidential(&self) -> bool {
         let address = self.host.trim_matches(['[', ']']).parse::<IpAddr>();
         self.is_https || self.host == "localhost" || address.is_ok_and(|address| address.is_loopback())

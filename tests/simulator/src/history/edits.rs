@@ -76,7 +76,7 @@ impl EditHistory {
             _ => Vec::new(),
         });
         let seen: BTreeSet<u64> = seen.collect();
-        // A write without an answer, whose content nobody has seen, explains nothing.
+        // An unanswered write that no read has seen may have had no effect, so the search can leave it out.
         edits.retain(|recorded| match recorded.edit {
             Edit::Put { size, .. } | Edit::Append { size, .. } => recorded.end.is_some() || seen.contains(&size),
             _ => true,
