@@ -233,7 +233,7 @@ def test_the_last_of_256_targets_gets_events_and_can_be_replaced_but_no_further_
     with Machine(tmp_path) as server, Webhook() as hook:
         server.start()
         for number in range(255):
-            server.api("event-targets", {"name": f"idle{number}", "url": hook.url}, 204)
+            server.run("event-target", "add", f"idle{number}", hook.url)
         last = Target(server)
         last.add(f"http://{closed_address}/")
         assert "at most 256 targets" in Target(server).store(hook.url, code=FAILED)
