@@ -67,12 +67,8 @@ impl Commands {
     /// Checks a client's command, replicates it and returns its outcome.
     pub(crate) async fn propose(&self, mut command: Box<Command>) -> Result<Box<Outcome>, MetaServerError> {
         let Parts { context, scheduler, inventory, .. } = &*self.parts;
-        if let Some(body) = &command.body
-            && let Some(new) = NewName::of(body, context.replica.store())?
-            && let Some(why) = Box::pin(new.why_refused(context)).await?
-            && !Box::pin(self.was_admitted(&command)).await?
-        {
-            return Ok(Box::new(Outcome::refused(Refusal::Quota, why)));
+        if let Some(refusal) = self.refusal_of_name(&command).await? {
+            return Ok(refusal);
         }
         self.admit(&command).await?;
         let _attempt = self.attempts.begin(&command);
@@ -152,6 +148,18 @@ impl Commands {
             context.needs_level(rule.level).await?;
         }
         Ok(())
+    }
+
+    /// Refuses a bucket or volume beyond its account's limit, unless an earlier attempt of the command was admitted.
+    async fn refusal_of_name(&self, command: &Command) -> Result<Option<Box<Outcome>>, MetaServerError> {
+        let context = &self.parts.context;
+        let Some(name) = NewName::of(command, context.replica.store())? else { return Ok(None) };
+        // Boxed, so that the futures of all other commands stay small.
+        Box::pin(async move {
+            let Some(why) = name.why_refused(context).await? else { return Ok(None) };
+            Ok((!self.was_admitted(command).await?).then(|| Box::new(Outcome::refused(Refusal::Quota, why))))
+        })
+        .await
     }
 
     /// Whether an earlier attempt of the command is under way, or was applied under any leader.

@@ -5,7 +5,7 @@
 //! therefore exceed the limit by their number.
 
 use proto::keys;
-use proto::operations::Body;
+use proto::operations::{Body, Command};
 use proto::rows::TrashRow;
 use proto::trash::TrashedVolumeRow;
 use types::ids::BucketId;
@@ -32,7 +32,8 @@ pub(super) struct NewName {
 
 impl NewName {
     /// `None` if the command adds nothing to a tenant.
-    pub(super) fn of(body: &Body, state: &dyn FrozenState) -> Result<Option<NewName>, StoreFault> {
+    pub(super) fn of(command: &Command, state: &dyn FrozenState) -> Result<Option<NewName>, StoreFault> {
+        let Some(body) = &command.body else { return Ok(None) };
         let or_old = |given: &str, old: &str| if given.is_empty() { old } else { given }.to_owned();
         let new = match body {
             Body::CreateBucket(body) => Some(NewName::of_bucket(&body.owner, &body.name)),
