@@ -14,7 +14,8 @@ use platform::fair_budget::Holder;
 
 /// Rates are measured over windows of this length.
 const WINDOW: Duration = Duration::from_millis(400);
-/// The part of its rate that the fastest account keeps. Nobody can take more from it by pretending to gain.
+/// The part of its rate that the fastest account keeps under a ceiling. It is fixed, because another tenant can fake the
+/// result of a trial by sending more requests while the trial runs.
 const KEPT: f64 = 0.45;
 /// An account lags far behind if it gets less than this part of what the fastest one gets.
 const FAR_BEHIND: f64 = 0.67;
