@@ -30,6 +30,7 @@ use file_gateway::nfs::config::PlainNames;
 use mirror::context::SiteContext;
 use node::NodeError;
 use node::certificates::identity_files;
+use node::gateways::cold_data::ColdService;
 use node::gateways::credentials::CredentialsFiles;
 use node::gateways::drill_port::DrillPort;
 use node::gateways::reactors::{self, ClientStack};
@@ -43,7 +44,9 @@ use node::startup::storage::{Registration, Storage};
 use platform::Platform;
 use platform::reactor::Reactor;
 use platform::stop::Stop;
+use remotes::tiering::cache::file::CacheDirectory;
 use s3_gateway::gateway::Gateway;
+use s3_gateway::server::port::PortKind;
 use telemetry::audit_log;
 
 use self::banner::{RootCredentials, print_banner};
@@ -78,8 +81,14 @@ async fn serve(
 ) -> Result<(), NodeError> {
     // Ports first: a port in use is the most common mistake and must leave the directories untouched.
     let listeners = Listeners::bind(&platform, &settings.args).await?;
+    let cache = match settings.cache.clone() {
+        Some(config) => {
+            Some(CacheDirectory::open(&platform, config).await.map_err(|text| NodeError { text, exit: 2 })?)
+        }
+        None => None,
+    };
     let (node, internal_port) = LocalNode::open(&platform, &settings.node).await?;
-    let serving = serve_node(&platform, settings, listeners, &node, internal_port, stop);
+    let serving = serve_node(&platform, settings, listeners, cache, &node, internal_port, stop);
     match incarnation::unless_superseded(&node.peers, &node.data_dirs, serving).await? {
         Some(()) => Ok(()),
         None => Err(start_again()),
@@ -105,6 +114,7 @@ async fn serve_node(
     platform: &Platform,
     settings: Settings,
     listeners: Listeners,
+    cache: Option<CacheDirectory>,
     node: &LocalNode,
     internal_port: Option<InternalPort>,
     mut stop: impl Future<Output = ()> + Unpin,
@@ -121,7 +131,7 @@ async fn serve_node(
             never = starting::serve(platform, listeners.while_starting(), &awaited) => match never {},
         }
         let registration = storage.register(&settings.node, node).await?;
-        start_gateways(settings, listeners, node, &storage, registration, &reactors).await
+        start_gateways(settings, listeners, cache, node, &storage, registration, &reactors).await
     };
     let running = tokio::select! {
         biased;
@@ -152,6 +162,7 @@ struct RunningGateways {
 async fn start_gateways(
     settings: Settings,
     mut listeners: Listeners,
+    cache: Option<CacheDirectory>,
     node: &LocalNode,
     storage: &Storage,
     registration: Registration,
@@ -175,6 +186,8 @@ async fn start_gateways(
         None => layer.spawn_executor(meta),
     }
     let usage_reports = gateways::meter_accounts(meta, reactors);
+    let system_tls = gateways::system_tls();
+    let cold = ColdService::start(&objects, &others, &node.naming.stores, system_tls.clone(), cache).await?;
     let site = start_site(&settings.args, &mut listeners, node, &first).await?;
 
     let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
@@ -182,6 +195,7 @@ async fn start_gateways(
     let admin = listeners.admin.local_addr();
     let certificate = listeners.certificate;
     config.tls = certificate.s3.clone();
+    config.outbound_tls = system_tls;
     let scheme = if config.tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{s3}");
     config.website_url = listeners.website.as_ref().map(|listener| {
@@ -192,8 +206,10 @@ async fn start_gateways(
     let limits = gateways::connections(&mut config, admin_server::listener::CONNECTIONS_MAX);
     let stop = Stop::default();
     audit_log::start(platform, &config.audit).map_err(NodeError::new)?;
-    let gateway =
-        gateways::spawn_s3(platform, listeners.s3, listeners.website, &objects, &others, config, &stop).await?;
+    let mut ports = vec![(PortKind::S3, listeners.s3)];
+    ports.extend(listeners.website.map(|listener| (PortKind::Websites, listener)));
+    ports.extend(listeners.webhdfs.map(|listener| (PortKind::WebHdfs, listener)));
+    let gateway = gateways::spawn_s3(platform, ports, &objects, &others, config, &stop).await?;
     gateways::event_delivery::spawn(&gateway, notify);
     let mut registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
     registries.trail = gateway.config.audit.trail.clone();
@@ -248,6 +264,7 @@ async fn start_gateways(
         monitor,
         site,
         drill_port,
+        cold,
         usage_reports,
         is_private: args.admin_private,
         metrics_token: provision.metrics_token.clone(),

@@ -11,6 +11,7 @@ import threading
 
 from backups import Backup, lose_replicas, recovered
 from buckets import refused
+from cold import cool
 from harness import Access, wait_for
 from identities import Principal, new_account, policy, statement, unique
 from pools import payload
@@ -18,6 +19,7 @@ from raw import Raw
 from remotes import REMOTE, Store
 from sites import contents
 from tenants import Caller
+from webhdfs import Hdfs
 
 OPEN, SECRET = "news", "hr/pay"
 # The open object is stored inline, and the secret one is too large for that.
@@ -335,15 +337,24 @@ class ColdData(Feature):
         story.bixi("remote", "add", "cold", store.url, *store.with_secret)
         story.bixi("class", "set", self.CLASS, "--remote", "cold")
         story.put_parameters["StorageClass"] = self.CLASS
+        if story.kind == "tree":
+            cool(story.root.s3, story.name, self.CLASS, ObjectSizeGreaterThan=1000)
+            story.configured.append("PutBucketLifecycleConfiguration")
+
+    def between_writes(self, story):
+        # What only a snapshot holds stays where it is, so the old state must move now.
+        if story.kind == "tree":
+            self.wait_for_states(story, 1)
 
     def settle(self, story):
+        self.wait_for_states(story, len(story.states(SECRET)))
+
+    def wait_for_states(self, story, count: int):
         def has_moved():
             (tier,) = json.loads(story.bixi("class", "list", "--output", "json").stdout)["tiers"]
-            return tier["stored_bytes"] >= LARGE_BYTES * len(story.states(SECRET)) and not tier["to_move_bytes"]
+            return tier["stored_bytes"] >= LARGE_BYTES * count and not tier["to_move_bytes"]
 
-        # Only flat buckets have remote classes, so the files of a tree must merely stay readable.
-        if story.kind == "flat":
-            wait_for("the bytes are in the remote", has_moved, pause=0.2)
+        wait_for("the bytes are in the remote", has_moved, pause=0.2)
 
     def check(self, story):
         if story.kind == "flat":
@@ -419,6 +430,23 @@ class StoredTarget(Feature):
         wait_for("it is announced", lambda: "announced" in story.announced)
 
 
+class Hadoop(Feature):
+    """WebHDFS shows each caller what S3 shows."""
+
+    def prepare(self, story):
+        story.kind = "tree"
+
+    def check(self, story):
+        hdfs = Hdfs(story.server, story.name, story.root)
+        if "migration" in story.features:
+            assert "this is a flat bucket" in hdfs.send("OPEN", OPEN).text
+            return
+        assert hdfs("RENAME", "hr", to="moved") is hdfs("RENAME", "moved", to="hr") is True
+        for state in story.states(OPEN) + story.states(SECRET):
+            assert hdfs("OPEN", state["Key"]) == story.call("get_object", **state)["Body"].read()
+            assert Hdfs(story.server, story.name).send("OPEN", state["Key"]).ok == (story.anonymous_status(state) == 200)
+
+
 class Renames(Feature):
     """Each state has got its key by a rename, in `Story.write`."""
 
@@ -439,6 +467,7 @@ class Appends(Feature):
 
 FEATURES = {
     "snapshots": Snapshots(),
+    "hadoop": Hadoop(),
     "policy": Policy(),
     "versions": Versions(),
     "lock": Lock(),

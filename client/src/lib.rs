@@ -11,6 +11,7 @@ pub mod accounts;
 pub mod background;
 pub mod blob;
 pub mod chunk;
+pub mod cold_reads;
 pub mod disks;
 pub mod error;
 pub mod exports;

@@ -440,6 +440,7 @@ impl TreeClient {
             bucket: self.bucket.0,
             caller: caller.clone(),
             sees_hidden_snapshots: self.sees_hidden_snapshots,
+            takes_remote_spans: true,
             facts,
             session: self.queue().map_or(0, |_| self.meta.session()),
             question: Some(question),

@@ -255,6 +255,15 @@ groups:
           summary: Objects cannot be moved to or from a remote.
           runbook: docs/runbooks/tiering-stuck.md
 
+      - alert: BixiCacheFailing
+        expr: max without (instance, level) (bixi_finding{code="cache_failing"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A cache of cold data is failing.
+          runbook: docs/runbooks/cache-failing.md
+
       - alert: BixiEventTargetDown
         expr: max without (instance, level) (bixi_finding{code="event_target_down"}) > 0
         for: 5m

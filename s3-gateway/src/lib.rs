@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! server          connections; takes a request through signature, route, read-through and handler
+//! webhdfs         Hadoop's REST protocol, for trees
 //! migration       copies a bucket from another store, and reads through to it meanwhile
 //! operations      the handlers: bucket, object, multipart, settings
 //! iam             the IAM and STS APIs
@@ -24,6 +25,8 @@
 //! whatever its size; a header that asks for a guarantee is honoured or refused, never ignored.
 
 pub mod server;
+
+pub mod webhdfs;
 
 pub mod migration;
 pub mod operations;

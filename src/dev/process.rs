@@ -12,8 +12,10 @@ use chunkserver::service::ChunkService;
 use clap::Parser;
 use cli::failure::Failure;
 use client::meta::MetaClient;
+use client::object::Objects;
 use node::directories::identity::{self, Members};
 use node::directories::{bootstrap, root_key};
+use node::gateways::cold_data::ColdService;
 use node::gateways::credentials::CredentialsFiles;
 use node::gateways::drill_port::DrillPort;
 use node::gateways::reactors::ClientStack;
@@ -27,8 +29,10 @@ use node::stores::{SCRUB_DAYS, StoreSettings};
 use node::{NodeError, certificates as tls};
 use platform::Platform;
 use platform::stop::Stop;
+use platform::tls::ClientTls;
 use proto::ask;
 use rpc::peers::Peers;
+use s3_gateway::server::port::PortKind;
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
@@ -89,6 +93,18 @@ async fn listen(platform: &Platform, address: &str) -> Result<platform::net::Lis
     platform.net().listen(address).await.map_err(|error| NodeError::new(format!("cannot listen on {address}: {error}")))
 }
 
+/// Mounts read cold data through the gateway, which needs an internal port only for that.
+async fn serve_cold_data(objects: &Objects, system_tls: Option<ClientTls>) -> Result<ColdService, NodeError> {
+    let peers = objects.meta().peers();
+    let platform = peers.platform();
+    let listener = listen(platform, "127.0.0.1:0").await?;
+    let service = ColdService::start(objects, &[], &listener.local_addr(), system_tls, None).await?;
+    let handler = peers.local_handler(proto::cold_reads::OWN_NODE).expect("the service has registered it");
+    let config = node::port::internal(peers, memory::shares().calls);
+    platform.tasks().spawn(rpc::server::serve(platform.clone(), listener, config, handler));
+    Ok(service)
+}
+
 async fn serve_gateways(
     platform: &Platform,
     config: &ProcessConfig,
@@ -121,13 +137,16 @@ async fn serve_gateways(
         address => Some(SitePort { listener: listen(platform, address).await?, address: address.to_owned() }),
     };
     let usage_reports = gateways::meter_accounts(meta, &[]);
+    let outbound_tls = gateways::system_tls();
+    let cold = serve_cold_data(&objects, outbound_tls.clone()).await?;
     let site = second_site::start(&stack, "s3", port).await;
     let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
-    let mut gateway = s3_gateway::config::Config::default();
+    let mut gateway = s3_gateway::config::Config { outbound_tls, ..Default::default() };
     let held = gateways::connections(&mut gateway, admin_server::listener::CONNECTIONS_MAX);
     let stop = Stop::default();
     let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registries, None, held.nbd, &stop));
-    let gateway = gateways::spawn_s3(platform, s3_listener, None, &objects, &[], gateway, &stop).await?;
+    let gateway =
+        gateways::spawn_s3(platform, vec![(PortKind::S3, s3_listener)], &objects, &[], gateway, &stop).await?;
     gateways::event_delivery::spawn(&gateway, Default::default());
     let ready = gateway.is_ready.clone();
     ready.set(false);
@@ -136,6 +155,7 @@ async fn serve_gateways(
         s3: config.listen.clone(),
         drill_port: DrillPort::spawn(&site, &stack.chunks, &gateway),
         site,
+        cold,
         gateway,
         stores: ChunkService::default(),
         node_service: None,

@@ -32,6 +32,9 @@ pub struct ServerArgs {
     /// Domain under which BUCKET.DOMAIN is the website of a bucket; may be repeated
     #[arg(long, value_name = "DOMAIN", env = "BIXI_WEBSITE_DOMAIN", value_delimiter = ',')]
     pub website_domain: Vec<String>,
+    /// Serve trees to Hadoop, Spark and fsspec over WebHDFS, usually on port 9870; off by default
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_WEBHDFS_ADDR")]
+    pub webhdfs_addr: Option<String>,
     /// Listen for a second site at HOST:PORT, over mutual TLS; off by default
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_SITE_ADDR")]
     pub site_addr: Option<String>,
@@ -92,6 +95,12 @@ pub struct ServerArgs {
     /// start creates the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
+    /// Keep cold data that was read from a remote in this directory, best on an SSD; off by default
+    #[arg(long, value_name = "DIR", env = "BIXI_CACHE_DIR", requires = "cache_size")]
+    pub cache_dir: Option<PathBuf>,
+    /// The size of that cache, such as 200G. It is taken at once, and never exceeded
+    #[arg(long, value_name = "SIZE", env = "BIXI_CACHE_SIZE", requires = "cache_dir")]
+    pub cache_size: Option<String>,
     /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)
     #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = node::stores::SCRUB_DAYS)]
     pub scrub_days: f64,
@@ -119,6 +128,10 @@ pub struct ServerArgs {
     pub audit_dir: Option<PathBuf>,
     #[command(flatten)]
     pub lifecycle: LifecycleArgs,
+    /// Seconds between two comparisons of the metadata's replicas. Give all nodes the same
+    #[arg(long, value_name = "SECONDS", env = "BIXI_STATE_HASH_SECONDS", default_value_t = 3600)]
+    #[arg(value_parser = clap::value_parser!(u64).range(10..=86_400))]
+    pub state_hash_seconds: u64,
     /// Create this bucket for the root user unless it exists; may be repeated, or list names with commas
     #[arg(long, value_name = "NAME", env = "BIXI_BUCKETS", value_delimiter = ',')]
     pub bucket: Vec<String>,

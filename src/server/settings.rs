@@ -1,6 +1,7 @@
 //! The first stage of startup: merges and checks the settings, and binds the ports. No directory is touched yet.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use admin_server::listener::starting;
@@ -8,12 +9,14 @@ use cli::failure::Failure;
 use node::NodeError;
 use node::directories::state_dir::StateDir;
 use node::gateways::event_sink::SinkSettings;
+use node::membership::supervisor::ReplicaSettings;
 use node::port::listen;
 use node::resources::memory;
 use node::startup::local_node::NodeConfig;
 use node::stores::StoreSettings;
 use platform::Platform;
 use platform::net::Listener;
+use remotes::tiering::cache::file::CacheConfig;
 use s3_gateway::config::Dialect;
 use types::redundancy::Redundancy;
 
@@ -32,6 +35,7 @@ pub struct Settings {
     /// What its stores and replicas are started with.
     pub node: NodeConfig,
     pub trash_keep: Duration,
+    pub cache: Option<CacheConfig>,
     /// The root user's key and `--bucket`.
     pub provision: Provision,
     pub notify: BTreeMap<String, SinkSettings>,
@@ -78,16 +82,29 @@ impl Settings {
             root_key_file: args.root_key.clone(),
             redundancy,
             stores: StoreSettings::new(args.scrub_days)?,
-            replicas: super::state::replica_settings(args.lifecycle.lifecycle_day_seconds),
+            replicas: ReplicaSettings {
+                hash_every: Duration::from_secs(args.state_hash_seconds),
+                ..super::state::replica_settings(args.lifecycle.lifecycle_day_seconds)
+            },
             call_bytes: memory::shares().calls,
         };
-        Ok(Settings { args, notify, s3, node, trash_keep, provision, warnings })
+        Ok(Settings { cache: cache_config(&args)?, args, notify, s3, node, trash_keep, provision, warnings })
     }
+}
+
+fn cache_config(args: &ServerArgs) -> Result<Option<CacheConfig>, Failure> {
+    let Some((dir, size)) = args.cache_dir.clone().zip(args.cache_size.as_deref()) else { return Ok(None) };
+    let size = types::size::parse_size(size).map_err(|error| Failure::usage(format!("--cache-size: {error}")))?;
+    let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
+    if let Some(data) = args.dirs.iter().find(|data| absolute(&dir).starts_with(absolute(data))) {
+        return Err(Failure::usage(format!("--cache-dir must lie outside the data directory {}", data.display())));
+    }
+    Ok(Some(CacheConfig { dir, size, index_bytes: memory::shares().cold_index }))
 }
 
 /// Returns the node's state directory. It is below the directory that systemd gives the service, or else below the
 /// user's XDG state directory.
-pub fn state_dir(dirs: &[std::path::PathBuf]) -> Option<StateDir> {
+pub fn state_dir(dirs: &[PathBuf]) -> Option<StateDir> {
     let variable = |name| std::env::split_paths(&std::env::var_os(name)?).next().filter(|path| path.is_absolute());
     let of_user =
         || Some(variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?.join("bixi"));
@@ -102,6 +119,7 @@ pub struct Listeners {
     pub s3: Listener,
     pub admin: Listener,
     pub website: Option<Listener>,
+    pub webhdfs: Option<Listener>,
     pub nbd: Option<Listener>,
     pub nvme: Option<Listener>,
     pub nfs: Option<Listener>,
@@ -119,18 +137,22 @@ impl Listeners {
             None => Ok(None),
         };
         let website = optional(&args.website_addr, "--website-addr").await?;
+        let webhdfs = optional(&args.webhdfs_addr, "--webhdfs-addr").await?;
         let nbd = optional(&args.nbd_addr, "--nbd-addr").await?;
         let nvme = optional(&args.nvme_addr, "--nvme-addr").await?;
         let nfs = optional(&args.nfs.nfs_addr.map(|address| address.to_string()), "--nfs-addr").await?;
         let site = optional(&args.site_addr, "--site-addr").await?;
-        Ok(Listeners { s3, admin, website, nbd, nvme, nfs, site, certificate: Certificate::load(args)? })
+        Ok(Listeners { s3, admin, website, webhdfs, nbd, nvme, nfs, site, certificate: Certificate::load(args)? })
     }
 
     pub fn while_starting(&self) -> starting::Ports<'_> {
         starting::Ports {
             admin: (&self.admin, self.certificate.admin.as_ref()),
             s3: (&self.s3, self.certificate.s3.as_ref()),
-            others: self.nbd.iter().chain(&self.nvme).chain(&self.nfs).chain(&self.site).chain(&self.website).collect(),
+            others: [&self.nbd, &self.nvme, &self.nfs, &self.site, &self.website, &self.webhdfs]
+                .into_iter()
+                .flatten()
+                .collect(),
         }
     }
 }

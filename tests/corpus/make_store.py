@@ -14,12 +14,14 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
+import cold  # noqa: E402
 import harness  # noqa: E402
 import identities  # noqa: E402
 import nfs  # noqa: E402
 import nfs4  # noqa: E402
 import remotes  # noqa: E402
 import sites  # noqa: E402
+import webhdfs  # noqa: E402
 from buckets import refused  # noqa: E402
 from nbd import Nbd  # noqa: E402
 from relay import relayed  # noqa: E402
@@ -565,8 +567,8 @@ def fill_tiering(running, folder):
         harness.wait_for("the copy", lambda: "expiry-date" in client.head_object(Bucket="tiered", Key="restored")["Restore"])
 
 
-def tiered_bytes(running) -> int:
-    return json.loads(tell(running, "class", "list", "--output", "json"))["tiers"][0]["stored_bytes"]
+def tiered_bytes(running, remote: int = 0) -> int:
+    return json.loads(tell(running, "class", "list", "--output", "json"))["tiers"][remote]["stored_bytes"]
 
 
 def check_tiering(running):
@@ -773,10 +775,43 @@ def check_edits(running):
     assert [(row["provider"], row["group"], row["role"], row["is_operator"]) for row in groups] == [("oidc", "analysts", "readers", False)]
 
 
+# Since this level the files of trees move to a remote.
+COLD_FILES = 35
+
+
+def fill_cold_files(running, folder):
+    """A cold file with local bytes at its end, and a snapshot that has the cold ones alone. Their remote is a second one."""
+    s3 = running.client()
+    tell(running, "bucket", "create", "cooled", "--kind", "tree")
+    hdfs = webhdfs.Hdfs(running, "cooled", identities.Principal(running.access))
+    hdfs.write("drafts/file", "drafts/other", body=pattern("cooled", 140_000))
+    assert hdfs("RENAME", "drafts/file", to="file") is hdfs("DELETE", "drafts", recursive=True) is True
+    assert hdfs("SETTIMES", "file", modificationtime=1_700_000_000_000) is True
+    with relayed(running.access, TIER_ADDRESS) as relay:
+        store = remotes.Store(relay.access, folder)
+        tell(running, "remote", "add", "tier2", store.url, *store.with_secret)
+        tell(running, "class", "set", "GLACIER_IR", "--remote", "tier2")
+        cold.cool(s3, "cooled", "GLACIER_IR")
+        harness.wait_for("it has moved", lambda: tiered_bytes(running, 1) == 140_000)
+    cold.cool(s3, "cooled", "GLACIER_IR", days=36_500)
+    tell(running, "fs", "snapshots", "cooled", "--take", "cold")
+    s3.put_object(Bucket="cooled", Key="file", Body=pattern("warm", 20_000), WriteOffsetBytes=140_000)
+    check_cold_files(running)
+
+
+def check_cold_files(running):
+    assert tiered_bytes(running, 1) == 140_000
+    with relayed(running.access, TIER_ADDRESS):
+        for key, end in {"file": pattern("warm", 20_000), ".snap/cold/file": b""}.items():
+            assert running.client().get_object(Bucket="cooled", Key=key)["Body"].read() == pattern("cooled", 140_000) + end
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
         running = server(root)
+        if harness.feature_level(harness.program()) >= COLD_FILES:
+            running.extra += webhdfs.port_flags()
         running.start()
         fill(running.client())
         check(running.client())
@@ -815,6 +850,8 @@ if __name__ == "__main__":
             fill_limits(running)
         if running.status()["upgrade"]["level"] >= OBJECT_EDITS:
             fill_edits(running, root)
+        if running.status()["upgrade"]["level"] >= COLD_FILES:
+            fill_cold_files(running, root)
         if running.status()["upgrade"]["level"] >= NFS4:
             fill_nfs4(running)
         # Killed, not stopped: the store must be opened by recovery.

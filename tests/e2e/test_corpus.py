@@ -70,5 +70,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_limits(server)
             if level >= make_store.OBJECT_EDITS:
                 make_store.check_edits(server)
+            if level >= make_store.COLD_FILES:
+                make_store.check_cold_files(server)
         finally:
             assert server.stop() == 0

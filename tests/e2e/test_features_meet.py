@@ -12,9 +12,10 @@ from features import FEATURES, Compression, RemoteBackup, SecondSite, Story, tel
 from harness import free_port
 from identities import serve
 from sites import start_site, two_sites
+from webhdfs import port_flags
 
 # A case with one of these features gets servers of its own, because most of them change or need a setting of the whole cluster.
-ISOLATED = {"tenants", "lifecycle", "quota", "replication", "cold", "drill", "website", "target", "renames", "appends"}
+ISOLATED = {"tenants", "lifecycle", "quota", "replication", "cold", "drill", "website", "target", "renames", "appends", "hadoop"}
 SHARED = [name for name in FEATURES if name not in ISOLATED]
 # The pairs that do not go together, and a word of the refusal.
 REFUSED = {
@@ -30,6 +31,8 @@ REFUSED = {
     ("replication", "appends"): "takes no appends",
     ("cold", "appends"): "takes no appends",
 }
+# Both of these features need a tree.
+REFUSED |= {("hadoop", other): word for (first, other), word in REFUSED.items() if first == "snapshots"}
 
 
 def largest_groups(names: list) -> list:
@@ -70,7 +73,8 @@ def isolated_story(tmp_path):
     with contextlib.ExitStack() as stack:
 
         def start(name: str):
-            flags = ("--lifecycle-day-seconds", "1", "--website-addr", f"127.0.0.1:{free_port()}")
+            flags = ("--lifecycle-day-seconds", "1", "--website-addr", f"127.0.0.1:{free_port()}", *port_flags())
+            flags += ("--cache-dir", str(tmp_path / name / "cache"), "--cache-size", "8M")
             site = start_site(tmp_path, name, "--audit-dir", str(tmp_path / name / "audit"), *flags)
             stack.callback(site.server.kill)
             return site

@@ -47,6 +47,7 @@ ELSEWHERE = {
     "docs/operate/sign-in.md": "tests/e2e/test_sign_in_ldap.py",
     "docs/use/rename-and-append.md": "tests/e2e/test_rename_and_append.py",
     "docs/use/websites.md": "tests/e2e/test_websites.py",
+    "docs/use/hadoop.md": "tests/e2e/test_webhdfs_clients.py",
     "docs/use/console.md": "tests/console",
 }
 # Blocks that are settings, JSON, output or source.
@@ -644,6 +645,8 @@ def test_cold_data(lab, page):
     key, secret = far.run("bixi bucket create store", "echo $access_key $secret_key").split()
     home.run(f"BIXI_REMOTE_SECRET_KEY={secret}", "bixi bucket create photos", "head -c 1M /dev/urandom >old.jpg")
     home.run(page("bixi remote add", URL="http://10.0.0.1:9000/store", KEY=key), page("bixi class set GLACIER --remote"))
+    page.leave("bixi server /srv/bixi --cache-dir")  # test_cold_cache.py
+    home.run("bixi bucket create files --kind tree")
     home.run("aws s3 cp old.jpg s3://photos/ --storage-class GLACIER", *page.all())
     home.run("bixi object cat s3://photos/old.jpg | cmp - old.jpg")
 

@@ -7,13 +7,12 @@ import pytest
 import harness
 from backups import Backup
 from buckets import Bucket, refused
+from cold import COLD, MIB, holds, tier
 from minio_rights import Minio
 from remotes import REMOTE, Store, running_source
 from sites import contents, two_sites
 
-MIB = 1 << 20
 CONFLICT = 4
-COLD = "STANDARD_IA"
 BODY = harness.noise("body", MIB)
 
 
@@ -46,22 +45,6 @@ def any_store(request, tmp_path):
 def home(tmp_path):
     with running_source(tmp_path / "home", "--lifecycle-day-seconds", "2") as source:
         yield source
-
-
-def tier(site, store: Store, *classes: str) -> None:
-    site.bixi("remote", "add", REMOTE, store.url, *store.with_secret)
-    for name in classes:
-        site.bixi("class", "set", name, "--remote", REMOTE)
-
-
-def holds(site, stored_mib: int) -> None:
-    """Until the remote has so much, and nothing waits."""
-
-    def is_so():
-        (row,) = site.bixi("class", "list")["tiers"]
-        return row["stored_bytes"] // MIB == stored_mib and not (row["to_move_bytes"] or row["to_fetch_bytes"] or row["searching"])
-
-    harness.wait_for(f"the remote holds {stored_mib} MiB", is_so, pause=0.2)
 
 
 def test_objects_move_by_rule_or_by_class_read_through_and_come_back(home, any_store):

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use crypto::data_key::stored_len;
 use proto::encryption::BlobEncryption;
+use proto::keys::partition_of;
 use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRef, BlobRow, ObjectRow};
 use proto::tree::query::{Span, TreeView};
@@ -29,7 +30,7 @@ pub(super) enum BodySegment {
         base: u64,
     },
     /// The bytes are in a remote.
-    Remote { blob: UnlistedBlob, place: RemotePlace, range: Range<u64> },
+    Remote { blob: ColdBlob, range: Range<u64> },
     /// A hole in a file.
     Zeros(Range<u64>),
     /// The rest of a file that has more pieces than one answer holds; they are looked up as they are read.
@@ -44,6 +45,22 @@ pub(super) struct UnlistedBlob {
     pub part: BlobRef,
     /// Its first byte inside the object.
     pub base: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ColdBlob {
+    pub partition: Partition,
+    pub number: u64,
+    pub place: RemotePlace,
+    /// Where the first byte in the remote would lie inside the object. In a file this may wrap below zero.
+    pub base: u64,
+}
+
+impl ColdBlob {
+    /// Where a range of the object lies in the remote.
+    pub fn in_remote(&self, range: Range<u64>) -> Range<u64> {
+        range.start.wrapping_sub(self.base)..range.end.wrapping_sub(self.base)
+    }
 }
 
 impl BodySegment {
@@ -73,7 +90,7 @@ impl Body {
         let map = file.map?;
         let mut segments = Vec::new();
         let mut at = 0;
-        for Span { piece, extents } in map.spans {
+        for Span { piece, extents, remote } in map.spans {
             segments.push(BodySegment::Zeros(at..piece.start));
             segments.extend(extents.into_iter().map(|row| BodySegment::Extent {
                 extent: row.extent(),
@@ -81,6 +98,11 @@ impl Body {
                 // This wraps below zero if the piece was copied from a later offset of a file.
                 base: piece.start.wrapping_sub(piece.blob_offset),
             }));
+            if let Some(place) = remote {
+                let base = piece.start.wrapping_sub(place.locate(piece.in_blob())?.start);
+                let blob = ColdBlob { partition: partition_of(bucket), number: piece.blob, place: *place, base };
+                segments.push(BodySegment::Remote { blob, range: piece.start..piece.start + piece.len });
+            }
             segments.push(BodySegment::Inline { logical: piece.start, bytes: piece.inline });
             at = piece.start + piece.len;
         }
@@ -130,10 +152,10 @@ impl Body {
 
 /// The segments of a blob of an object. `None` if they do not add up to its length.
 pub(super) fn segments_of(named: UnlistedBlob, blob: &BlobRow) -> Option<Vec<BodySegment>> {
-    let UnlistedBlob { part, base, .. } = named;
-    if let Some(place) = blob.remote.filter(|_| blob.extents.is_empty()) {
-        return (place.len == part.len)
-            .then(|| vec![BodySegment::Remote { blob: named, place, range: base..base + part.len }]);
+    let UnlistedBlob { partition, part, base } = named;
+    if let Some(place) = blob.cold_place() {
+        let blob = ColdBlob { partition, number: part.blob, place, base };
+        return (place.len == part.len).then(|| vec![BodySegment::Remote { blob, range: base..base + part.len }]);
     }
     let mut segments = Vec::new();
     let mut len = blob.inline.len() as u64;

@@ -1,4 +1,4 @@
-//! Reading a range of a file: its map from the leader, then the bytes from the chunks.
+//! Reading a range of a file: its map from the leader, then the bytes from chunks and remotes.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,6 +6,8 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use proto::cold_reads::{self, BLOCK_LEN, CacheUse};
+use proto::remote_place::RemotePlace;
 use proto::rows::ExtentRow;
 use proto::tree::change::Caller;
 use proto::tree::errno::Errno;
@@ -13,6 +15,7 @@ use proto::tree::query::{AskMap, FileMap, Question};
 use types::ids::ChunkId;
 
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
+use crate::cold_reads::RemoteUnreadable;
 use crate::trees::{Result, TreeClient};
 
 /// Chunk reads of one range under way at once.
@@ -25,6 +28,20 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Content {
     pub bytes: Bytes,
     pub piece_count: usize,
+}
+
+/// The bytes of one read.
+struct Run<'a> {
+    in_file: u64,
+    source: RunSource<'a>,
+    /// In the source.
+    offset: u64,
+    len: u64,
+}
+
+enum RunSource<'a> {
+    Chunk(ChunkId),
+    Remote(&'a RemotePlace),
 }
 
 /// Reads committed bytes; fewer than asked for only at the end of the file.
@@ -41,19 +58,20 @@ pub(crate) async fn read(
     let mut failing_since = None;
     while !range.is_empty() {
         let (map, size) = cached_map(tree, reader, inode, range.clone()).await?;
-        match fetch(reader, range.start, &map).await {
+        match fetch(reader, range.start, &map, CacheUse::Fill).await {
             Ok(bytes) => {
                 parts.push(bytes);
                 piece_count += map.spans.len();
                 range = map.end..range.end.min(size);
             }
             Err(error)
-                if clock.now() > *failing_since.get_or_insert(clock.now()) + SHARDS_TIMEOUT.min(tree.timeout()) =>
+                if matches!(error, ReadError::Remote(RemoteUnreadable { is_final: true }))
+                    || clock.now() > *failing_since.get_or_insert(clock.now()) + SHARDS_TIMEOUT.min(tree.timeout()) =>
             {
                 tracing::warn!(inode, offset = range.start, %error, "a file cannot be read");
                 return Err(Errno::Io);
             }
-            // The bytes were overwritten or moved since the map was made, or a chunkserver is restarting.
+            // The bytes were overwritten or moved since the map was made, or a chunkserver or a remote is away.
             Err(_) => {
                 tree.forget_inode(inode);
                 clock.sleep(RETRY_PAUSE).await;
@@ -89,10 +107,20 @@ async fn cached_map(tree: &TreeClient, reader: &ChunkReader, inode: u64, range: 
 }
 
 /// The bytes of a map that begins at `start`.
-pub(crate) async fn fetch(reader: &ChunkReader, start: u64, map: &FileMap) -> std::result::Result<Bytes, ReadError> {
-    let reads = plan_reads(map);
-    let read = async |extent: ExtentRow| reader.read_once(ChunkId(extent.chunk), extent.offset, extent.len).await;
-    if let [only] = reads[..]
+pub(crate) async fn fetch(
+    reader: &ChunkReader,
+    start: u64,
+    map: &FileMap,
+    cache_use: CacheUse,
+) -> std::result::Result<Bytes, ReadError> {
+    let reads = Vec::from_iter(local_runs(map).chain(remote_runs(map)));
+    let read = async |run: &Run<'_>| match run.source {
+        RunSource::Chunk(chunk) => reader.read_once(chunk, run.offset, run.len).await,
+        RunSource::Remote(place) => {
+            Ok(reader.cold_reads().read(*place, run.offset..run.offset + run.len, cache_use).await?)
+        }
+    };
+    if let [only] = &reads[..]
         && only.len == map.end - start
     {
         return read(only).await;
@@ -100,8 +128,7 @@ pub(crate) async fn fetch(reader: &ChunkReader, start: u64, map: &FileMap) -> st
     let mut out = vec![0; (map.end - start) as usize];
     let mut place = |offset: u64, bytes: &[u8]| out[(offset - start) as usize..][..bytes.len()].copy_from_slice(bytes);
     map.spans.iter().for_each(|span| place(span.piece.start, &span.piece.inline));
-    let mut arriving =
-        stream::iter(reads).map(async |extent| (extent.logical, read(extent).await)).buffered(PARALLEL_READS);
+    let mut arriving = stream::iter(&reads).map(async |run| (run.in_file, read(run).await)).buffered(PARALLEL_READS);
     while let Some((offset, bytes)) = arriving.next().await {
         place(offset, &bytes?);
     }
@@ -113,7 +140,7 @@ pub(crate) fn joined(mut parts: Vec<Bytes>) -> Bytes {
 }
 
 /// Joins extents that are neighbours in both file and chunk, and cuts them to what one read takes.
-fn plan_reads(map: &FileMap) -> Vec<ExtentRow> {
+fn local_runs(map: &FileMap) -> impl Iterator<Item = Run<'_>> {
     let mut runs: Vec<ExtentRow> = Vec::new();
     for next in map.spans.iter().flat_map(|span| &span.extents) {
         match runs.last_mut() {
@@ -131,5 +158,24 @@ fn plan_reads(map: &FileMap) -> Vec<ExtentRow> {
             .step_by(READ_MAX as usize)
             .filter_map(move |at| run.slice(at..at + READ_MAX))
     };
-    runs.into_iter().flat_map(cut).collect()
+    runs.into_iter().flat_map(cut).map(|ExtentRow { logical, chunk, offset, len }| Run {
+        in_file: logical,
+        source: RunSource::Chunk(ChunkId(chunk)),
+        offset,
+        len,
+    })
+}
+
+/// Each lies in one block, so that a block which no cache has does not fail the read of its neighbour.
+fn remote_runs(map: &FileMap) -> impl Iterator<Item = Run<'_>> {
+    let remote_spans = map.spans.iter().filter_map(|span| Some((&span.piece, span.remote.as_deref()?)));
+    remote_spans.flat_map(|(piece, place)| {
+        let first = piece.blob_offset - place.start;
+        cold_reads::cut(first..first + piece.len, BLOCK_LEN).map(move |part| Run {
+            in_file: piece.start + (part.start - first),
+            source: RunSource::Remote(place),
+            offset: part.start,
+            len: part.end - part.start,
+        })
+    })
 }

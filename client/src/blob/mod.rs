@@ -15,6 +15,7 @@ use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use proto::cold_reads::CacheUse;
 use proto::meta::NewBody;
 use proto::tree::query::FileMap;
 use types::ids::Partition;
@@ -91,10 +92,10 @@ impl Blobs {
         &self.0.reader
     }
 
-    /// The bytes of a map that begins at `start`; holes read as zeroes.
+    /// The bytes of a map that begins at `start`; holes read as zeroes. Like the next function, it fills no cache of cold data.
     #[boxed(?Send)]
     pub async fn read_map(&self, start: u64, map: &FileMap) -> Result<Bytes, ReadError> {
-        file_content::fetch(&self.0.reader, start, map).await
+        file_content::fetch(&self.0.reader, start, map, CacheUse::NoFill).await
     }
 
     /// A range of a blob as it is stored, wherever it lies now.

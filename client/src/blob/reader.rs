@@ -6,15 +6,16 @@ use std::ops::Range;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use crypto::data_key::DataKey;
+use futures_util::future::try_join_all;
 use platform::buffer::Buffer;
 use platform::tasks::TaskHandle;
-use proto::remote_place::RemotePlace;
+use proto::cold_reads::{CacheUse, READ_LEN_MAX, cut};
 use proto::rows::BlobRow;
 use rpc::request::carried;
 use types::extent::Extent;
 use types::ids::{ChunkId, Partition};
 
-use super::body::{Body, BodySegment, UnlistedBlob, segments_of};
+use super::body::{Body, BodySegment, ColdBlob, UnlistedBlob, segments_of};
 use super::cipher::Decryptor;
 use super::{Blobs, file_content};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
@@ -26,8 +27,6 @@ use crate::trees::TreeClient;
 const AHEAD: usize = 3;
 /// How often one read looks up a blob that has moved.
 const RELOCATIONS_MAX: usize = 4;
-/// The most bytes of one request to a remote.
-const REMOTE_READ_MAX: u64 = 4 << 20;
 
 /// How long a read of a file waits for a leader.
 const FILE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
@@ -45,6 +44,7 @@ pub struct BlobReader {
     wanted: VecDeque<BodySegment>,
     prefetched: VecDeque<Prefetch>,
     decryptor: Option<Box<Decryptor>>,
+    cache_use: CacheUse,
 }
 
 impl BlobReader {
@@ -64,7 +64,14 @@ impl BlobReader {
         let wanted = pieces_of(&body.segments, range);
         let meta = blobs.0.meta.clone();
         let reader = blobs.0.reader.clone();
-        BlobReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None }
+        BlobReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None, cache_use: CacheUse::Fill }
+    }
+
+    /// Keeps the cold data of an object out of the nodes' caches, for work that reads it only once.
+    #[must_use]
+    pub fn without_filling_caches(mut self) -> BlobReader {
+        self.cache_use = CacheUse::NoFill;
+        self
     }
 
     /// The next segment. Holes and unmapped ranges can be of any length, so they are cut only here.
@@ -101,9 +108,8 @@ impl BlobReader {
                     );
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
-                BodySegment::Remote { blob, place, range } => {
-                    let work =
-                        read_remote(self.reader.clone(), blob, place, range.start - blob.base..range.end - blob.base);
+                BodySegment::Remote { blob, range } => {
+                    let work = read_remote(self.reader.clone(), blob, blob.in_remote(range), self.cache_use);
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
                 BodySegment::Extent { extent, blob, base } => {
@@ -176,9 +182,10 @@ fn pieces_of(segments: &[BodySegment], range: Range<u64>) -> VecDeque<BodySegmen
                 wanted.push_back(BodySegment::Unmapped { bucket, inode, range: from..to })
             }
             &BodySegment::Blob { blob, .. } => wanted.push_back(BodySegment::Blob { blob, range: from..to }),
-            &BodySegment::Remote { blob, place, .. } => {
-                let piece = |at: u64| BodySegment::Remote { blob, place, range: at..to.min(at + REMOTE_READ_MAX) };
-                wanted.extend((from..to).step_by(REMOTE_READ_MAX as usize).map(piece));
+            &BodySegment::Remote { blob, .. } => {
+                let in_body = |part: Range<u64>| part.start.wrapping_add(blob.base)..part.end.wrapping_add(blob.base);
+                let parts = cut(blob.in_remote(from..to), READ_LEN_MAX).map(in_body);
+                wanted.extend(parts.map(|range| BodySegment::Remote { blob, range }));
             }
             BodySegment::Inline { logical, bytes } => {
                 let bytes = bytes.slice((from - logical) as usize..(to - logical) as usize);
@@ -215,16 +222,16 @@ async fn read_piece(reader: ChunkReader, extent: Extent, blob: u64, inside: u64)
 /// since it was looked up.
 async fn read_remote(
     reader: ChunkReader,
-    blob: UnlistedBlob,
-    place: RemotePlace,
-    range: Range<u64>,
+    ColdBlob { partition, number, place, .. }: ColdBlob,
+    in_remote: Range<u64>,
+    cache_use: CacheUse,
 ) -> Result<Bytes, ReadError> {
-    let result = reader.read_remote(place, range.clone()).await;
-    let is_there = |row: BlobRow| row.extents.is_empty() && row.remote.is_some_and(|now| now.name == place.name);
-    if result.is_ok() || reader.blob(blob.partition, blob.part.blob).await?.is_some_and(is_there) {
-        return result;
+    let result = reader.cold_reads().read(place, in_remote.clone(), cache_use).await;
+    let is_there = |row: BlobRow| row.cold_place().is_some_and(|now| now.name == place.name);
+    if result.is_ok() || reader.blob(partition, number).await?.is_some_and(is_there) {
+        return Ok(result?);
     }
-    read_anywhere(&reader, blob.partition, blob.part.blob, range).await
+    read_anywhere(&reader, partition, number, place.start + in_remote.start..place.start + in_remote.end).await
 }
 
 /// Looks a blob up and reads a range of it, again if it moves meanwhile.
@@ -239,8 +246,12 @@ pub(super) async fn read_anywhere(
     let len = range.end - range.start;
     'lookups: for _ in 0..RELOCATIONS_MAX {
         let Some(row) = reader.blob(partition, blob).await? else { break };
-        if let Some(place) = row.remote.filter(|place| row.extents.is_empty() && range.end <= place.len) {
-            return reader.read_remote(place, range).await;
+        if let Some(place) = row.cold_place()
+            && let Some(in_remote) = place.locate(range.clone())
+        {
+            let reads =
+                cut(in_remote, READ_LEN_MAX).map(|part| reader.cold_reads().read(place, part, CacheUse::NoFill));
+            return Ok(file_content::joined(try_join_all(reads).await?));
         }
         let mut out = Buffer::with_capacity(len as usize);
         for part in parts_of(&row, range.start, range.end) {

@@ -20,7 +20,7 @@ pub struct RemotePiece {
 pub struct PieceOpener(Decryptor, u64);
 
 impl RemotePiece {
-    /// The byte range of the blob that this piece holds.
+    /// The bytes that this piece holds, counted from the blob's first one.
     pub fn range(self) -> Range<u64> {
         self.index * PIECE_LEN..self.place.len.min((self.index + 1) * PIECE_LEN)
     }

@@ -10,14 +10,13 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::{LocalBoxFuture, try_join_all};
+use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
 use proto::ask;
 use proto::meta::ChunkEntry;
 use proto::query::{AskBlob, AskChunks};
-use proto::remote_place::RemotePlace;
 use proto::rows::{BlobRow, ChunkRow, ChunkState, Frames, ShardRow};
 use thiserror::Error;
 use types::ids::{ChunkId, Partition};
@@ -31,6 +30,7 @@ use super::layout::{ColumnRun, column_runs, scatter};
 use super::layouts::Layouts;
 use super::shards::Shards;
 use super::writer::ChunkWriter;
+use crate::cold_reads::{ColdReads, RemoteUnreadable};
 use crate::disks::DiskMap;
 use crate::meta::{MetaClient, MetaError};
 
@@ -57,6 +57,8 @@ pub enum ReadError {
     #[error("{0}")]
     TooFewShards(String),
     #[error(transparent)]
+    Remote(#[from] RemoteUnreadable),
+    #[error(transparent)]
     Meta(#[from] MetaError),
 }
 
@@ -82,12 +84,6 @@ impl SealedChunk {
     }
 }
 
-/// Reads the blobs that lie in remotes. The layer that can call other stores gives one to each reader.
-pub trait RemoteBlobs {
-    /// Reads and verifies a range of a blob. The error text is meant to be shown to clients.
-    fn read(&self, place: RemotePlace, range: Range<u64>) -> LocalBoxFuture<'_, Result<Bytes, String>>;
-}
-
 struct ReaderState {
     meta: MetaClient,
     shards: Shards,
@@ -100,7 +96,7 @@ struct ReaderState {
     usual_us: Cell<u64>,
     reconstructed: Cell<u64>,
     hedged: Cell<u64>,
-    remote_blobs: OnceCell<Rc<dyn RemoteBlobs>>,
+    cold_reads: ColdReads,
 }
 
 /// The reader of a reactor. Cheap to clone.
@@ -116,6 +112,7 @@ impl ChunkReader {
     /// A reader that shares its cache with those of other reactors.
     pub fn with_cache(meta: MetaClient, shards: Shards, writer: ChunkWriter, cache: Cache) -> ChunkReader {
         ChunkReader(Rc::new(ReaderState {
+            cold_reads: ColdReads::new(&meta),
             meta,
             shards,
             writer,
@@ -126,7 +123,6 @@ impl ChunkReader {
             usual_us: Cell::new(1000),
             reconstructed: Cell::new(0),
             hedged: Cell::new(0),
-            remote_blobs: OnceCell::new(),
         }))
     }
 
@@ -134,18 +130,8 @@ impl ChunkReader {
         self.0.meta.platform()
     }
 
-    /// Sets the reader of blobs that are stored in remotes. Only the first call has an effect.
-    pub fn set_remote_blobs(&self, remote_blobs: Rc<dyn RemoteBlobs>) {
-        self.0.remote_blobs.get_or_init(|| remote_blobs);
-    }
-
-    pub(crate) async fn read_remote(&self, place: RemotePlace, range: Range<u64>) -> Result<Bytes, ReadError> {
-        let remote_blobs = self
-            .0
-            .remote_blobs
-            .get()
-            .ok_or_else(|| ReadError::TooFewShards("this process reads no remotes yet".into()))?;
-        remote_blobs.read(place, range).await.map_err(ReadError::TooFewShards)
+    pub(crate) fn cold_reads(&self) -> &ColdReads {
+        &self.0.cold_reads
     }
 
     /// Where a blob's bytes are stored now; `None` if it is gone.

@@ -31,9 +31,10 @@ impl Defragmenter {
     }
 
     async fn window(&mut self, inode: u64, start: u64) -> Result<()> {
-        let (map, _) =
+        let (mut map, _) =
             file_content::map(&self.context.tree, self.context.blobs.reader(), inode, start..start + WINDOW).await?;
-        // Holes stay holes.
+        // Holes stay holes, and cold bytes stay in their remote.
+        map.spans.retain(|span| span.remote.is_none());
         let stretches = map.spans.chunk_by(|one, next| one.piece.start + one.piece.len == next.piece.start);
         for spans in stretches.filter(|spans| spans.len() >= PIECES) {
             let last = &spans[spans.len() - 1].piece;
@@ -48,7 +49,7 @@ impl Defragmenter {
         let session = tree.session().await?;
         let offset = range.start;
         let (map, _) = file_content::map(tree, blobs.reader(), inode, range).await?;
-        let bytes = file_content::fetch(blobs.reader(), offset, &map).await.map_err(|_| Errno::Io)?;
+        let bytes = blobs.read_map(offset, &map).await.map_err(|_| Errno::Io)?;
         let (body, _pins) = blobs.store_run(tree.partition(), offset, &[bytes]).await.map_err(|_| Errno::Io)?;
         tree.change_in(session, Change::Rewrite(Rewrite { inode, offset, body, fingerprint: map.fingerprint })).await?;
         tree.forget_inode(inode);

@@ -14,6 +14,7 @@ mod generations;
 pub mod metadata;
 mod multipart;
 mod names;
+mod paths;
 mod replication;
 pub mod settings;
 mod snapshots;

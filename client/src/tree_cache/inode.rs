@@ -116,6 +116,9 @@ impl CachedInode {
 }
 
 fn weight_of(map: &FileMap) -> usize {
-    let spans = map.spans.iter().map(|span| PIECE_OVERHEAD * (1 + span.extents.len()) + span.piece.inline.len());
+    let spans = map
+        .spans
+        .iter()
+        .map(|span| PIECE_OVERHEAD * (1 + span.extents.len() + span.remote.iter().len()) + span.piece.inline.len());
     ANSWER_OVERHEAD + spans.sum::<usize>()
 }

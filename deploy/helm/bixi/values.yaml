@@ -31,6 +31,8 @@ cluster:
   configSecret: ""
   # If given, buckets are served as websites on port 9080, at BUCKET.DOMAIN.
   websiteDomain: ""
+  # Whether trees are served to Hadoop and Spark by WebHDFS, on port 9870.
+  webhdfs: false
   # Further variables of `bixi server`.
   env: {}
   resources:

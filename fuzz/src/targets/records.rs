@@ -5,6 +5,7 @@
 //! right checksums on, to reach the checks behind them.
 
 use proto::disk::checkpoint::Checkpoint;
+use proto::disk::cold_cache::{BlockKey, CacheLabel, CacheRecord};
 use proto::disk::identity::Identity;
 use proto::disk::log_record::{self, LogKind, LogRecord};
 use proto::disk::log_sector;
@@ -12,6 +13,7 @@ use proto::disk::record::{self, BLOCK, HEADER_LEN, RecordHeader, RecordKind, blo
 use proto::frame::{self, FrameHeader, FrameKind};
 use proto::keys;
 use types::checksum::{crc32, crc64};
+use types::ids::RemoteId;
 use types::ids::{BlobId, BucketId, ChunkId, ClusterId, Epoch, Partition, PlacementId, RequestId, ShardIndex, StoreId};
 
 use crate::input::Input;
@@ -297,4 +299,18 @@ pub fn keys(input: &mut Input) {
     let end = keys::after_prefix(&prefix);
     let is_below_end = end.as_ref().is_none_or(|end| key < *end);
     assert_eq!(key >= prefix && is_below_end, key.starts_with(&prefix), "a prefix is a range");
+}
+
+/// Damage never turns a header into another one.
+pub fn cold_cache(input: &mut Input) {
+    let label = CacheLabel { cluster: ClusterId(input.number()), size: input.number(), open_region: input.number() };
+    let key = BlockKey { remote: RemoteId(input.number()), name: input.number(), index: input.number() };
+    let record = CacheRecord { position: input.number(), key, len: input.number() };
+    assert_eq!(CacheLabel::decode(&label.encode()), Some(label));
+    assert_eq!(CacheRecord::decode(&record.encode()), Some(record));
+    for mut bytes in [label.encode(), record.encode()] {
+        input.damage(&mut bytes);
+        assert!(CacheLabel::decode(&bytes).is_none_or(|read| read == label));
+        assert!(CacheRecord::decode(&bytes).is_none_or(|read| read == record));
+    }
 }

@@ -15,6 +15,7 @@ use s3_gateway::authentication::Verifier;
 use s3_gateway::errors::S3Result;
 use s3_gateway::protocol::range::{Wanted, copy_source, wanted};
 use s3_gateway::protocol::target::RequestTarget;
+use s3_gateway::webhdfs::request::{HdfsPath, HdfsRequest};
 
 use crate::input::Input;
 
@@ -67,6 +68,26 @@ pub fn uri(input: &mut Input) {
     assert_eq!(dates::parse_iso8601(&dates::iso8601(moment_ms)), Some(second_ms), "a time reads back to the second");
     let digits = input.text("0123456789TZ:-. ,GMTJanMon", 32);
     let _ = (dates::parse_amz_date(&digits), dates::parse_http_date(&digits), dates::parse_iso8601(&digits));
+}
+
+/// Whatever is accepted has one spelling, which stays inside its tree.
+pub fn webhdfs(input: &mut Input) {
+    let path = format!("/{}", input.text("ab//..%2F+ \0\u{e9}", 24));
+    let value = encode(&input.text("0178-true\u{e9}", 24));
+    let mut target =
+        format!("/webhdfs/v1{}?op=open&offset={value}&permission={value}", encode_path(&path)).into_bytes();
+    let is_damaged = input.once_in(2);
+    if is_damaged {
+        input.damage(&mut target);
+    }
+    let Ok(sent) = http::Request::get(target).body(()) else { return };
+    let read = HdfsRequest::read(&sent.into_parts().0).ok();
+    assert!(is_damaged || read.as_ref().map(|request| &request.path) == HdfsPath::parse(&path).ok().as_ref());
+    let Some(request) = read else { return };
+    let _ = (request.value::<u64>("offset"), request.permissions());
+    let spelled = request.path.to_string();
+    assert!(spelled == "/" || spelled[1..].split('/').all(|name| !["", ".", ".."].contains(&name)), "{spelled}");
+    assert_eq!(HdfsPath::parse(&spelled).ok(), Some(request.path));
 }
 
 /// A request as it goes over the wire.

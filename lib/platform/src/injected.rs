@@ -267,6 +267,14 @@ mistakes! {
     ReadAheadRowsKept = "read-ahead-rows-kept",
     /// A sector of the log that still has the stamp of an earlier segment is taken for damage.
     OldSectorTakenForDamage = "old-sector-taken-for-damage",
+    /// A block from the cache of cold data is served although it fails authentication.
+    CacheHitUnchecked = "cache-hit-unchecked",
+    /// A write into a cold file splits the blob, which loses its place in the remote.
+    RemoteBlobSplit = "remote-blob-split",
+    /// A blob goes cold with the range that its queue has now, although it was split after its upload began.
+    MoveIgnoresSplit = "move-ignores-split",
+    /// A mount that knows no remote spans gets a map that has some.
+    RemoteSpansUnasked = "remote-spans-unasked",
 }
 
 /// The mistakes that are switched on.

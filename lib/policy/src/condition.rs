@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::context::ConditionKey;
 use crate::json::{self, Malformed, malformed};
 use crate::network::Network;
-use crate::pattern::{Evaluation, Pattern, Syntax};
+use crate::pattern::{Coverage, Evaluation, Pattern, Syntax};
 use crate::timestamp;
 
 /// One operator applied to one key.
@@ -82,6 +82,16 @@ impl Condition {
         let passes = |value: &str| self.operands.iter().any(|operand| operand.matches(value, evaluation)) != is_negated;
         let mut values = values.iter().map(AsRef::as_ref);
         if needs_all { values.all(passes) } else { values.any(passes) }
+    }
+
+    /// Whether it may hold for some of the values that begin with `prefix`, and not for others.
+    pub fn divides(&self, prefix: &str, evaluation: &Evaluation<'_>) -> bool {
+        let coverage = self.operands.iter().map(|operand| match operand {
+            Operand::Text(pattern) => pattern.coverage(prefix, evaluation),
+            Operand::TextOfAnyCase(pattern) => pattern.coverage_ignoring_case(prefix, evaluation),
+            _ => Coverage::Nothing,
+        });
+        coverage.max() == Some(Coverage::Part)
     }
 
     pub fn holds_if_absent(&self) -> bool {

@@ -36,6 +36,15 @@ impl Evaluation<'_> {
 #[derive(Clone, Debug)]
 pub struct Pattern(Vec<Token>);
 
+/// How many of the texts that begin with some prefix a pattern matches.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Coverage {
+    Nothing,
+    /// This is also the answer in doubt.
+    Part,
+    All,
+}
+
 /// Which characters are special.
 #[derive(Clone, Copy)]
 pub(crate) struct Syntax {
@@ -87,6 +96,34 @@ impl Pattern {
         self.matches_by(text, evaluation, |left, right| left == right || left.to_lowercase() == right.to_lowercase())
     }
 
+    pub(crate) fn coverage(&self, prefix: &str, evaluation: &Evaluation<'_>) -> Coverage {
+        self.coverage_by(prefix, evaluation, str::to_owned)
+    }
+
+    pub(crate) fn coverage_ignoring_case(&self, prefix: &str, evaluation: &Evaluation<'_>) -> Coverage {
+        self.coverage_by(&prefix.to_lowercase(), evaluation, str::to_lowercase)
+    }
+
+    fn coverage_by(&self, prefix: &str, evaluation: &Evaluation<'_>, fold: fn(&str) -> String) -> Coverage {
+        if matches!(self.0.last(), Some(Token::AnyText)) && self.matches(prefix, evaluation) {
+            return Coverage::All;
+        }
+        let Some(tokens) = self.resolved(evaluation) else { return Coverage::Nothing };
+        let mut rest = prefix;
+        for token in tokens {
+            rest = match token {
+                Token::Literal(literal) => match rest.strip_prefix(&fold(&literal)) {
+                    Some(after) => after,
+                    None if fold(&literal).starts_with(rest) => "",
+                    None => return Coverage::Nothing,
+                },
+                Token::AnyCharacter => skip_character(rest).unwrap_or(""),
+                Token::AnyText | Token::Variable { .. } => "",
+            };
+        }
+        if rest.is_empty() { Coverage::Part } else { Coverage::Nothing }
+    }
+
     /// For names of actions and buckets, which are ASCII and have no variables. Case is ignored.
     pub fn matches_name(&self, name: &str) -> bool {
         glob(&self.0, name, str::eq_ignore_ascii_case, || true)
@@ -122,6 +159,11 @@ impl Pattern {
         if !self.0.iter().any(|token| matches!(token, Token::Variable { .. })) {
             return glob(&self.0, text, equal, || evaluation.spend(1));
         }
+        self.resolved(evaluation).is_some_and(|tokens| glob(&tokens, text, equal, || evaluation.spend(1)))
+    }
+
+    /// The tokens with the values of their variables; `None` if one has no value.
+    fn resolved(&self, evaluation: &Evaluation<'_>) -> Option<Vec<Token>> {
         let resolve = |token: &Token| match token {
             Token::Variable { key, default } => match evaluation.context.values(key).as_slice() {
                 [value] => evaluation.spend(value.len()).then(|| Token::Literal(value.to_string())),
@@ -129,11 +171,7 @@ impl Pattern {
             },
             other => Some(other.clone()),
         };
-        self.0
-            .iter()
-            .map(resolve)
-            .collect::<Option<Vec<_>>>()
-            .is_some_and(|tokens| glob(&tokens, text, equal, || evaluation.spend(1)))
+        self.0.iter().map(resolve).collect()
     }
 }
 

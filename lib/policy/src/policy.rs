@@ -10,7 +10,7 @@ use crate::condition::Condition;
 use crate::context::{ConditionKey, Context};
 use crate::filled_keys::{self, Service};
 use crate::json::{self, Malformed, malformed};
-use crate::pattern::{Evaluation, Pattern, Syntax};
+use crate::pattern::{Coverage, Evaluation, Pattern, Syntax};
 use crate::principal::{AccountId, Caller, Principal, PrincipalMatch};
 
 /// The longest document of any kind, white space included.
@@ -135,6 +135,23 @@ impl Policy {
         let evaluation = Evaluation::new(request.context);
         let verdict = self.statements.iter().filter_map(|statement| statement.evaluate(request, &evaluation)).max();
         if evaluation.is_exhausted() { Verdict::Deny } else { verdict.unwrap_or_default() }
+    }
+
+    /// Whether a statement, for whichever principal, may treat some keys of a bucket that begin with `prefix` otherwise than
+    /// the rest of them. If none does, one decision holds for a whole directory.
+    pub fn divides(&self, bucket: &str, prefix: &str, context: &dyn Context) -> bool {
+        let evaluation = &Evaluation::new(context);
+        let of_bucket = format!("arn:aws:s3:::{bucket}");
+        let of_keys = format!("{of_bucket}/{prefix}");
+        let divides = |Statement { resources, conditions, .. }: &Statement| {
+            let coverage = resources.members.iter().map(|pattern| pattern.coverage(&of_keys, evaluation)).max();
+            let mut on_listings = conditions.iter().filter(|condition| condition.key.name == "s3:prefix");
+            coverage == Some(Coverage::Part)
+                || on_listings.any(|condition| condition.divides(prefix, evaluation))
+                    && resources.selects(|pattern| pattern.matches(&of_bucket, evaluation))
+        };
+        let is_for_s3 = |statement: &&Statement| statement.actions.may_select(|action| action.reaches("s3:"));
+        self.statements.iter().filter(is_for_s3).any(divides) || evaluation.is_exhausted()
     }
 
     /// Whether it allows the action on some resource under some condition.

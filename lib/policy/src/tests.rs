@@ -276,3 +276,27 @@ fn boundaries_and_session_policies_never_grant() {
         assert!(Case { boundary: "absent", ..case }.is_allowed() && Case { session: "absent", ..case }.is_allowed());
     }
 }
+
+#[test]
+fn a_pattern_that_covers_all_or_nothing_of_a_prefix_treats_its_keys_alike() {
+    use crate::pattern::{Coverage, Evaluation, Pattern};
+    fn words(letters: &str, len_max: usize) -> Vec<String> {
+        let shorter = if len_max == 0 { Vec::new() } else { words(letters, len_max - 1) };
+        let longer = shorter.iter().flat_map(|word| letters.chars().map(move |letter| format!("{letter}{word}")));
+        longer.chain([String::new()]).collect()
+    }
+    let context = Vec::new();
+    let ends = words("aé/", 4);
+    for text in words("aé/*?", 4) {
+        let pattern = Pattern::wildcards(&text);
+        for prefix in ["a/", "é/", "a/a/"] {
+            let evaluation = &Evaluation::new(&context);
+            let count = ends.iter().filter(|end| pattern.matches(&format!("{prefix}{end}"), evaluation)).count();
+            match pattern.coverage(prefix, evaluation) {
+                Coverage::Nothing => assert_eq!(count, 0, "{text} below {prefix}"),
+                Coverage::Part => assert!(count > 0, "{text} below {prefix}"),
+                Coverage::All => assert_eq!(count, ends.len(), "{text} below {prefix}"),
+            }
+        }
+    }
+}

@@ -8,6 +8,7 @@ use prost::Message;
 use crate::account::{AccountPage, AskAccount, ConsoleSession, IamKeyRow};
 use crate::bucket::{AccountQuota, AccountStorage, BucketUsage, SettingEntry};
 use crate::bucket_snapshot::{AskBucketSnapshots, AskDiff, CloneRow, DiffPage, SnapshotList};
+use crate::cold_reads::ColdNode;
 use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::event::{AskEvents, EventQueueRow, EventRow};
 use crate::export::{AskExports, ExportTotals, ListedExport, NvmePort, ReportConnections};
@@ -31,6 +32,7 @@ use crate::site::questions::AskSite;
 use crate::space::{AskReclaim, AskToCompact, ReclaimView};
 use crate::tenant::{Allowance, AskSuspension, ReportDemand};
 use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
+use crate::tree::paths::{AskPath, PathView};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::version::Transition;
 use crate::volume::{
@@ -159,6 +161,8 @@ single_answers! {
     Exports(AskExports) -> exports: Vec<ListedExport>;
     ExportConnections(ReportConnections) -> deleted_exports: Vec<u64>;
     CountExports -> export_totals: Option<ExportTotals>;
+    Path(AskPath) -> path: Option<PathView>;
+    ColdNodes -> cold_nodes: Vec<ColdNode>;
     NvmePorts -> nvme_ports: Vec<NvmePort>;
     Allowances(ReportDemand) -> allowances: Vec<Allowance>;
     IsInForce(AskSuspension) -> is_in_force: bool;
@@ -382,6 +386,10 @@ pub struct View {
     nfs_clients: Vec<NfsClientRow>,
     #[prost(message, repeated, tag = "145")]
     operator_settings: Vec<OperatorSetting>,
+    #[prost(message, repeated, tag = "146")]
+    cold_nodes: Vec<ColdNode>,
+    #[prost(message, optional, boxed, tag = "147")]
+    path: Option<Box<PathView>>,
 }
 
 impl View {

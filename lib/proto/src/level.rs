@@ -40,10 +40,11 @@
 //! | 32 | accounts have rate limits and can be suspended; usage has a ledger; volumes keep their claims and their ids in other clusters |
 //! | 33 | clients of NFS version 4 and their locks; exports of directories have holders |
 //! | 34 | objects are renamed and appended to; buckets are websites; event targets and the groups for signing in are stored |
+//! | 35 | the blobs of files move to remotes; a tree is changed by paths |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 34;
+pub const CURRENT: u64 = 35;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -187,5 +188,9 @@ pub const OBJECT_EDITS: u64 = 34;
 pub const WEBSITES: u64 = 34;
 /// From this level on the operator can store event targets, and map groups to roles.
 pub const OPERATOR_SETTINGS: u64 = 34;
+/// From this level on lifecycle rules move the blobs of files to remotes. Programs of this level read such files.
+pub const COLD_FILES: u64 = 35;
+/// From this level on the files and directories of a tree can be changed by their paths.
+pub const TREE_PATHS: u64 = 35;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -15,6 +15,7 @@ pub mod bucket_snapshot;
 pub mod chunk;
 pub mod class;
 pub mod codec;
+pub mod cold_reads;
 pub mod command_checksum;
 pub mod counter;
 pub mod disk;

@@ -101,6 +101,18 @@ pub struct RunLifecycle {
     pub rows: Vec<Bytes>,
     #[prost(message, required, tag = "5")]
     pub scan: LifecycleScanRow,
+    /// In a tree: the blobs of files that are due for a remote. Since feature level 35.
+    #[prost(message, repeated, tag = "6")]
+    pub file_blobs: Vec<DueBlob>,
+}
+
+/// A blob of a file, and the storage class in whose remote it belongs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub struct DueBlob {
+    #[prost(uint64, tag = "1")]
+    pub blob: u64,
+    #[prost(uint32, tag = "2")]
+    pub class: u32,
 }
 
 /// A command that only stores the current reading of the cluster clock. It is sent while no other commands do so.
@@ -172,6 +184,11 @@ impl Lifecycle {
                 .max()
         };
         rules.filter_map(of_rule).max()
+    }
+
+    /// The expirations and transitions of current versions, or of files.
+    pub fn current_actions(&self) -> impl Iterator<Item = &LifecycleAction> {
+        self.rules.iter().flat_map(|rule| &rule.current)
     }
 
     /// The rule that aborts unfinished uploads to this key after the shortest time.

@@ -18,6 +18,7 @@ use crate::snapshot_request::RequestStep;
 use crate::tree::change::{self, Action, Change};
 use crate::tree::delegation::ApplyQueued;
 use crate::tree::lease::Leases;
+use crate::tree::paths::{AskPath, ChangePath, PathChange};
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, background, backup, bucket_snapshot, class, encryption, event, lifecycle, members, meta};
 use crate::{
@@ -239,6 +240,8 @@ operations! {
             changes_of_tree(body);
         ManageTree(change::ManageTree) = 81 as body
             => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS, effects_of_managing(body);
+        ChangePath(ChangePath) = 84 as body
+            => level::TREE_PATHS, GATEWAY, matches!(body.change, Some(PathChange::MakeDirectories(_))), Bucket(body.bucket());
         MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS, NoDataset;
         // A mount has already acknowledged these changes to applications, so they are accepted even if the metadata's
         // disk is full. A full disk ends the delegations instead.
@@ -323,7 +326,10 @@ operations! {
         // Some answers hold unencrypted keys.
         Site(Box<site::questions::AskSite>) = 100 => level::SITES, GATEWAY;
         Remote(Box<remote::questions::AskRemote>) = 110 => level::REMOTES, GATEWAY;
+        ColdNodes(AskAll) = 141 => FIRST, MOUNTS;
+
         Tree(Box<AskTree>) = 40 => level::TREES, MOUNTS;
+        Path(AskPath) = 41 => level::TREE_PATHS, GATEWAY;
     }
 }
 

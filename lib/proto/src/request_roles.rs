@@ -41,6 +41,7 @@ impl Request {
             // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
             Request::ForwardVolume(_) => Roles::GATEWAY,
+            Request::ReadCold(_) => Roles::GATEWAY.and(Roles::MOUNT),
             // The certificate in a pairing token allows only the request to pair.
             Request::Site(request) if matches!(request.question, Some(PeerQuestion::Pair(_))) => Roles::JOIN,
             Request::Site(_) => Roles::SITE,
@@ -82,7 +83,7 @@ impl Request {
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
             Request::Site(_) => Roles::SITE,
-            Request::ForwardVolume(_) => Roles::GATEWAY,
+            Request::ForwardVolume(_) | Request::ReadCold(_) => Roles::GATEWAY,
         }
     }
 }

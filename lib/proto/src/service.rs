@@ -5,7 +5,9 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, background, backup, chunk, forward, members, operations, plans, root_key, site, verdict, volume};
+use crate::{
+    ask, background, backup, chunk, cold_reads, forward, members, operations, plans, root_key, site, verdict, volume,
+};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -102,6 +104,9 @@ pub enum Request {
     /// To the other site, on a port of its own.
     #[prost(message, tag = "44")]
     Site(Box<site::link::SiteRequest>),
+    /// To a node: bytes of a blob that lies in a remote.
+    #[prost(message, tag = "45")]
+    ReadCold(Box<cold_reads::ReadCold>),
 }
 
 impl Request {
@@ -141,6 +146,7 @@ impl Request {
             Request::FollowLog(_) => "follow-log",
             Request::ForwardVolume(_) => "forward-volume",
             Request::Site(_) => "site",
+            Request::ReadCold(_) => "read-cold",
         }
     }
 
@@ -262,7 +268,7 @@ pub mod code {
     pub const NO_SNAPSHOT: u32 = 19;
     /// The standby has a snapshot that the primary has never taken.
     pub const WENT_BACK: u32 = 20;
-    /// The primary cannot read stored bytes of a snapshot.
+    /// The primary cannot read stored bytes of a snapshot, or a node cannot read a blob from its remote.
     pub const UNREADABLE: u32 = 21;
     /// The command changes a directory that is delegated to a mount, which has not given it back yet.
     pub const DELEGATED: u32 = 22;
@@ -308,7 +314,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44"
+        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44,45"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].

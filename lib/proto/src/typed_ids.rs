@@ -97,6 +97,8 @@ typed_ids! {
     tree::change::MaintainTree { bucket: BucketId }
     tree::delegation::ApplyQueued { bucket: BucketId }
     tree::lease::Units { bucket: BucketId }
+    tree::paths::AskPath { bucket: BucketId }
+    tree::paths::ChangePath { bucket: BucketId }
     tree::query::AskTree { bucket: BucketId }
     tree::rows::TreeRow { tick: Tick, newest_snapshot: Tick, newest_internal_snapshot: Tick, oldest_indexed_snapshot: Tick }
     tree::rows::SnapshotRow { tick: Tick }

@@ -177,6 +177,11 @@ impl Peers {
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
     }
 
+    /// The handler that is registered here for `address`.
+    pub fn local_handler(&self, address: &str) -> Option<Handler> {
+        self.0.local.borrow().get(address).cloned()
+    }
+
     /// Whether a handler is registered here for `address`.
     pub fn is_local(&self, address: &str) -> bool {
         self.0.local.borrow().contains_key(address)
@@ -300,8 +305,7 @@ impl Peers {
         if self.0.incarnation.superseded_by().is_some() {
             return Err(CallError::Refused(superseded()));
         }
-        let local = self.0.local.borrow().get(address).cloned();
-        if let Some(handler) = local {
+        if let Some(handler) = self.local_handler(address) {
             let deadline = self.0.platform.clock().now() + timeout;
             // Run as a task, so that a cancelled caller does not abort the handler halfway, just as with a remote call.
             let clock = self.0.platform.clock().clone();

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use proto::Encodable;
-use proto::rows::ExtentRow;
+use proto::rows::BlobRow;
 use proto::tree::errno::Errno;
 use proto::tree::query::CheckReport;
 use proto::tree::rows::{
@@ -35,8 +35,8 @@ pub trait FrozenRows {
     fn scan(&self, prefix: &[u8], visit: &mut VisitRow<'_>) -> Result<()>;
     /// Whether a session has begun and not ended.
     fn is_session_alive(&self, session: u64) -> Result<bool>;
-    /// The extents of a blob; none if it does not exist.
-    fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>>;
+    /// The row of a blob; an empty one if it does not exist.
+    fn blob(&self, blob: u64) -> Result<BlobRow>;
 }
 
 /// Checks a whole tree. Fails if a row cannot be read or decoded.
@@ -224,14 +224,11 @@ impl TreeCheck<'_> {
         if piece.blob == 0 {
             return Ok(piece.inline.len() as u64);
         }
-        let range = piece.blob_offset..piece.blob_offset.saturating_add(piece.len);
-        Ok(self
-            .rows
-            .extents(piece.blob)?
-            .iter()
-            .filter_map(|extent| extent.slice(range.clone()))
-            .map(|part| part.len)
-            .sum())
+        let blob = self.rows.blob(piece.blob)?;
+        if let Some(place) = blob.cold_place() {
+            return Ok(place.locate(piece.in_blob()).map_or(0, |_| piece.len));
+        }
+        Ok(blob.extents.iter().filter_map(|extent| extent.slice(piece.in_blob())).map(|part| part.len).sum())
     }
 
     fn has_cycle_above(&self, inode: &Inode) -> Result<bool> {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! So every stored byte has one holder, and is freed exactly when neither the file nor a snapshot can read it. The exception is
-//! a blob that a copy or a clone shares: it stays whole until its last piece goes.
+//! a blob that a copy or a clone shares, or that lies in a remote: it stays whole until its last piece goes.
 
 use std::ops::Range;
 
@@ -121,24 +121,29 @@ pub(crate) fn map_of(tree: &Tree<'_>, pieces: impl Iterator<Item = Piece>, range
             map.end = found.start;
             break;
         }
-        let piece = clip(&found, range.clone());
-        let mut extents = Vec::new();
-        if piece.blob != 0 {
-            let all = tree.rows.extents(piece.blob)?;
-            extents
-                .extend(all.iter().filter_map(|extent| extent.slice(piece.blob_offset..piece.blob_offset + piece.len)));
-            // If a blob's extents do not cover the piece, the read fails. The missing bytes must not be mistaken for a
-            // hole.
-            require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
-            let in_file = |in_blob: u64| in_blob - piece.blob_offset + piece.start;
-            extents.iter_mut().for_each(|extent| extent.logical = in_file(extent.logical));
-        }
-        extent_count += extents.len();
-        encoded.extend(proto::encode(&piece));
-        map.spans.push(Span { piece, extents });
+        let span = span_of(tree, clip(&found, range.clone()))?;
+        extent_count += span.extents.len();
+        encoded.extend(proto::encode(&span.piece));
+        map.spans.push(span);
     }
     map.fingerprint = types::checksum::crc64(&encoded);
     Ok(map)
+}
+
+/// Fails if the piece's blob does not cover it, because the missing bytes must not be mistaken for a hole.
+fn span_of(tree: &Tree<'_>, piece: Piece) -> Result<Span> {
+    if piece.blob == 0 {
+        return Ok(Span { piece, ..Span::default() });
+    }
+    let blob = tree.rows.blob(piece.blob)?;
+    if let Some(place) = blob.cold_place() {
+        require(place.locate(piece.in_blob()).is_some(), Errno::Io)?;
+        return Ok(Span { piece, extents: Vec::new(), remote: Some(Box::new(place)) });
+    }
+    let mut extents = Vec::from_iter(blob.extents.iter().filter_map(|extent| extent.slice(piece.in_blob())));
+    require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
+    extents.iter_mut().for_each(|extent| extent.logical = extent.logical - piece.blob_offset + piece.start);
+    Ok(Span { piece, extents, remote: None })
 }
 
 /// The part of a map that describes `range`, which must begin inside it. It has no fingerprint.
@@ -149,6 +154,7 @@ pub fn slice(map: &FileMap, range: Range<u64>) -> FileMap {
     let spans = overlapping.map(|span| Span {
         piece: clip(&span.piece, range.clone()),
         extents: span.extents.iter().filter_map(|extent| extent.slice(range.clone())).collect(),
+        remote: span.remote.clone(),
     });
     FileMap { spans: spans.collect(), end: range.end, fingerprint: 0 }
 }

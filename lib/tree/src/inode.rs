@@ -34,7 +34,7 @@ pub(crate) fn join(at: u32, number: u64) -> u64 {
 
 /// One path of a live inode, beginning with a slash; `None` if it has none. It revokes no delegation, so a mount may have
 /// renamed it meanwhile.
-pub(crate) fn path_for_display(tree: &Tree<'_>, mut number: u64) -> Result<Option<Bytes>> {
+pub fn path_for_display(tree: &Tree<'_>, mut number: u64) -> Result<Option<Bytes>> {
     let mut names = Vec::new();
     while number != ROOT {
         let Some(row) = tree.get::<InodeRow>(LIVE, &keys::of(keys::INODE, &[number]))? else { return Ok(None) };

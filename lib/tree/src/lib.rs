@@ -8,7 +8,7 @@
 //! Invariants:
 //! - the usage of a directory is the sum over everything below it, after every operation;
 //! - no directory is below itself;
-//! - a blob counts the pieces that hold it, current or old: one, unless it was copied;
+//! - a blob counts the pieces that hold it, current or old: one, unless it was copied or has been in a remote;
 //! - an orphan stays until every live mount has reported that it does not have it open;
 //! - a snapshot reads as the tree did when it was taken;
 //! - two indexes name every row that differs between two snapshots;
@@ -42,6 +42,7 @@ pub mod operations;
 mod orphans;
 pub mod owner_quota;
 mod path_diff;
+pub mod paths;
 pub mod queued;
 pub mod row_diff;
 pub mod rows;
@@ -54,6 +55,7 @@ pub mod store;
 pub mod subtree;
 mod sweep;
 pub mod time;
+pub mod transitions;
 pub mod units;
 mod usage;
 pub mod valid_names;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::meta::NewBody;
-use proto::rows::ExtentRow;
+use proto::rows::{BlobRow, ExtentRow};
 use proto::tree::change::{Change, Changed, Dentry};
 use proto::tree::delegation::QueuedChange;
 use proto::tree::lease::{InodeFact, UnitFacts};
@@ -192,8 +192,8 @@ impl Rows for KnownRows {
         Ok(ANY_BLOB)
     }
 
-    fn extents(&self, _: u64) -> Result<Vec<ExtentRow>> {
-        Ok(Vec::new())
+    fn blob(&self, _: u64) -> Result<BlobRow> {
+        Ok(BlobRow::default())
     }
 
     fn split_blob(&mut self, _: u64, _: u64) -> Result<(u64, u64)> {

@@ -277,7 +277,7 @@ fn new_below(tree: &mut Tree<'_>, parent: &Inode, plain_mode: u32) -> Result<Ino
 }
 
 /// `mkdir -p`.
-fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
+pub(crate) fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
     let mut parent = Inode::load(tree, ROOT)?;
     let mut missing = components(path).peekable();
     while let Some(name) = missing.peek()

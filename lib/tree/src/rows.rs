@@ -4,7 +4,7 @@ use proto::bucket::SettingEntry;
 use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
 use proto::refusal::Refusal;
-use proto::rows::{ExtentRow, Versioning};
+use proto::rows::{BlobRow, Versioning};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Totals;
 
@@ -83,9 +83,10 @@ pub trait Rows {
 
     /// Makes a blob of extents that the caller has stored.
     fn create_blob(&mut self, body: &NewBody) -> Result<u64>;
-    fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>>;
+    /// The row of a blob; an empty one if it does not exist.
+    fn blob(&self, blob: u64) -> Result<BlobRow>;
     /// Divides a blob into the bytes before a logical offset and the rest. Both halves keep their logical offsets.
-    /// A blob with several holders stays whole and gets one more.
+    /// A blob that has several holders, or lies in a remote, stays whole and gets one more holder.
     fn split_blob(&mut self, blob: u64, offset: u64) -> Result<(u64, u64)>;
     /// Counts one more holder.
     fn share_blob(&mut self, blob: u64) -> Result<()>;

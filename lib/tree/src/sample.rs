@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::level;
 use proto::meta::NewBody;
-use proto::rows::{ExtentRow, PartBound};
+use proto::rows::{BlobRow, ExtentRow, PartBound};
 use proto::tree::change::{
     Action, Caller, Change, Create, Dentry, Link, Remove, Report, Run, SetLock, SetQuota, SetXattr, SnapshotName, Write,
 };
@@ -144,8 +144,8 @@ impl Rows for Sample {
         Ok(BLOB)
     }
 
-    fn extents(&self, _: u64) -> Result<Vec<ExtentRow>> {
-        Ok(self.extents.clone())
+    fn blob(&self, _: u64) -> Result<BlobRow> {
+        Ok(BlobRow { extents: self.extents.clone(), ..BlobRow::default() })
     }
 
     fn split_blob(&mut self, _: u64, _: u64) -> Result<(u64, u64)> {
@@ -175,8 +175,8 @@ impl FrozenRows for Sample {
         Rows::is_session_alive(self, session)
     }
 
-    fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>> {
-        Rows::extents(self, blob)
+    fn blob(&self, blob: u64) -> Result<BlobRow> {
+        Rows::blob(self, blob)
     }
 }
 

@@ -169,10 +169,21 @@ impl Recount<'_> {
         let damaged = |error: TreeError| StoreFault(error.to_string());
         let mut stored_bytes = None;
         let mut counted_bytes = 0_u64;
+        let mut last_lost = None;
         self.scan(&keys::tree_row(bucket.id(), &[]), |this, key, value| {
             let key = &key[keys::TREE_PREFIX_LEN..];
             if let Some(piece) = tree::content::blob_holder(key, value).map_err(damaged)? {
-                this.add_reference(bucket, piece.blob);
+                let blob = this.add_reference(bucket, piece.blob);
+                let file = (key[0] == tree::keys::PIECE && this.looks_up_blobs).then(|| tree::keys::number(key, 0));
+                if let Some(inode) = file.filter(|inode| last_lost != Some(*inode))
+                    && this.lacks_bytes(&Txn::new(this.state).get(&blob)?.unwrap_or_default())?
+                {
+                    last_lost = file;
+                    let path_of = |tree: &mut tree::store::Tree<'_>| tree::inode::path_for_display(tree, inode);
+                    if let Some(path) = trees::inspect(this.state, bucket.id(), 0, path_of).map_err(damaged)? {
+                        this.lost(format!("{}{}", bucket.name, String::from_utf8_lossy(&path)));
+                    }
+                }
             }
             for part in tree::s3_rows::kept_body(key, value).map_err(damaged)?.blobs {
                 this.add_reference(bucket, part.blob);
@@ -213,11 +224,17 @@ impl Recount<'_> {
                 None => self.problem(format!("{} names blob {}, which does not exist", name(), part.blob)),
             }
         }
-        self.report.lost_count += u64::from(is_lost);
-        if is_lost && self.report.lost.len() < PROBLEMS_MAX {
-            self.report.lost.push(name());
+        if is_lost {
+            self.lost(name());
         }
         Ok(())
+    }
+
+    fn lost(&mut self, name: String) {
+        self.report.lost_count += 1;
+        if self.report.lost.len() < PROBLEMS_MAX {
+            self.report.lost.push(name);
+        }
     }
 
     /// Whether the blob's remote was given up, or it stands for bytes that a primary could not read.

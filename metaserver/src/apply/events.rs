@@ -6,6 +6,7 @@ use proto::meta::{CompleteUpload, DeleteObject, PutObject};
 use proto::operations::{Body, Command};
 use proto::outcome::{ObjectDeleted, Outcome};
 use proto::rows::ObjectRow;
+use proto::tree::paths::PathChange;
 use proto::version::{NULL, UpdateObject, VersionRef};
 use proto::{keys, level};
 use types::ids::BucketId;
@@ -94,12 +95,20 @@ pub(super) fn record(txn: &mut Txn<'_>, env: &Env, command: &Command, outcome: &
     let origin = command.origin.as_deref();
     event_of(command, outcome).map_or(Ok(()), |event| event.enqueue(txn, env, outcome.object.as_deref(), origin))?;
     // To a receiver, a rename is a copy and then the deletion of its source.
-    let Some(Body::RenameObject(rename)) = &command.body else { return Ok(()) };
-    let source = &rename.source.version;
-    let marker = versions::marker(txn, source.bucket(), &source.key)?;
+    let (bucket, key) = match &command.body {
+        Some(Body::RenameObject(rename)) => (rename.source.version.bucket(), &rename.source.version.key),
+        Some(Body::ChangePath(body)) if outcome.object.is_some() => match body.change {
+            Some(PathChange::Rename(_) | PathChange::Remove(_) | PathChange::RemoveAll(_)) => {
+                (body.bucket(), &body.path)
+            }
+            _ => return Ok(()),
+        },
+        _ => return Ok(()),
+    };
+    let marker = versions::marker(txn, bucket, key)?;
     let kind = if marker.is_some() { EventKind::DeleteMarker } else { EventKind::Delete };
     let version = marker.map_or(NULL, |marker| marker.row.id());
-    ObjectEvent { kind, bucket: source.bucket(), key: &source.key, version }.enqueue(txn, env, None, origin)
+    ObjectEvent { kind, bucket, key, version }.enqueue(txn, env, None, origin)
 }
 
 pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applied {
@@ -133,6 +142,11 @@ fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'
         Body::CopyObject(body) => written(EventKind::Copy, body.bucket(), &body.key),
         Body::RenameObject(body) => written(EventKind::Copy, body.source.version.bucket(), &body.key),
         Body::AppendObject(body) => written(EventKind::Put, body.target.version.bucket(), &body.target.version.key),
+        Body::ChangePath(body) => match body.change.as_ref()? {
+            PathChange::Rename(rename) => written(EventKind::Copy, body.bucket(), &rename.to),
+            PathChange::SetAttributes(set) if set.size.is_some() => written(EventKind::Put, body.bucket(), &body.path),
+            _ => None,
+        },
         Body::CompleteUpload(body) => written(EventKind::Complete, body.bucket(), &body.key),
         Body::DeleteObject(body) if body.version.is_none() && outcome.object.is_some() => {
             written(EventKind::DeleteMarker, body.bucket(), &body.key)

@@ -19,7 +19,7 @@ use super::context::{Applied, Env, Stop, refuse};
 use super::events::ObjectEvent;
 use super::remotes::version_status;
 use super::txn::Txn;
-use super::{imports, objects, references, uploads, versions};
+use super::{imports, objects, references, tier_rows, uploads, versions};
 use crate::store::StoreFault;
 
 /// A bucket's rules at one moment.
@@ -39,6 +39,15 @@ impl ActiveRules {
         let spares_unsent = cluster.feature_level >= level::CAREFUL_LIFECYCLE
             && !txn.scan_prefix(&keys::remotes::streams(bucket), 1)?.is_empty();
         Ok(ActiveRules { lifecycle, time, bucket, cluster, spares_unsent })
+    }
+
+    /// The rules as far as they move the files of a tree, which they do only to classes that lie in a remote now.
+    pub fn for_files(&self) -> Lifecycle {
+        let mut rules = self.lifecycle.rules.clone();
+        let is_remote = |class: u32| class::remote(&self.cluster, class).is_some();
+        rules.iter_mut().for_each(|rule| rule.current.retain(|action| action.class.is_some_and(is_remote)));
+        rules.retain(|rule| !rule.current.is_empty());
+        Lifecycle { rules, ..Lifecycle::default() }
     }
 
     /// What is due for a version. Nothing is due while its replication is pending or has failed.
@@ -118,9 +127,13 @@ pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied<
     }
     txn.put(keys::lifecycle_scan(bucket.id()), &body.scan);
     let rules = rules_now(txn, env, bucket.id(), body.day_ms)?;
+    // The leader's choice is not checked again: a file that has changed since loses nothing if its old bytes move.
+    for due in &body.file_blobs {
+        tier_rows::place_blob(txn, &rules.cluster, env.partition, BlobId(due.blob), due.class)?;
+    }
     BucketRows::change(txn, env, &bucket, |rows| {
-        let count = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<_, _>>()?;
-        Ok(Counted { count })
+        let count = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<u64, _>>()?;
+        Ok(Counted { count: count + body.file_blobs.len() as u64 })
     })
 }
 

@@ -365,6 +365,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::ChangeTree(body) => trees::change(txn, env, body)?.into(),
         Body::ApplyQueued(body) => trees::apply_queued(txn, env, body)?.into(),
         Body::ManageTree(body) => trees::manage(txn, env, body)?.into(),
+        Body::ChangePath(body) => trees::change_path(txn, env, body)?,
         Body::MaintainTree(body) => trees::maintain(txn, env, body)?.into(),
     })
 }

@@ -230,11 +230,11 @@ pub(super) fn count_received(txn: &mut Txn<'_>, account: u64, direction: Directi
 }
 
 /// Divides a blob at a logical offset. The half with more extents keeps the number, so fewer references are rewritten.
-/// A shared blob stays whole, and stands for both halves.
+/// A blob that is shared, or lies in a remote, stays whole and stands for both halves.
 pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64) -> Result<[BlobId; 2], Stop> {
-    let BlobRow { extents, shares, origin, received_for, .. } =
+    let BlobRow { extents, shares, origin, received_for, remote, .. } =
         txn.get(&keys::blob(env.partition, blob))?.unwrap_or_default();
-    if shares > 0 {
+    if shares > 0 || remote.is_some() && !txn.injected(InjectedBug::RemoteBlobSplit) {
         return share_blob(txn, env, blob).map(|()| [blob, blob]);
     }
     let [left, right]: [Vec<ExtentRow>; 2] = [0..offset, offset..u64::MAX]

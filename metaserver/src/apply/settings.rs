@@ -3,12 +3,12 @@
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::bucket_copy::{CopiedFrom, SOURCES_MAX};
 use proto::event::Notifications;
-use proto::keys;
 use proto::lifecycle::{Lifecycle, LifecycleScanRow};
 use proto::lock::DefaultRetention;
 use proto::refusal::Refusal;
 use proto::remote::replication::StreamRow;
-use proto::rows::{BucketKind, BucketRow, Versioning};
+use proto::rows::{BucketKind, BucketRow, ClusterRow, Versioning};
+use proto::{class, keys, level};
 use types::ids::BucketId;
 
 use super::context::{Stop, refuse};
@@ -97,9 +97,9 @@ fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Res
             }
         }
         (SettingKind::Lifecycle, Some(value)) => {
-            let Ok(Lifecycle { rules, .. }) = proto::decode(value) else { return malformed() };
-            if bucket.kind() == BucketKind::Tree && rules.iter().any(|rule| !rule.current.is_empty()) {
-                return refuse(Refusal::BucketState, "Lifecycle rules of a tree bucket can only abort uploads.");
+            let Ok(lifecycle) = proto::decode(value) else { return malformed() };
+            if bucket.kind() == BucketKind::Tree {
+                check_rules_of_tree(txn, &lifecycle)?;
             }
             // The lifecycle scan is reset only if the rules have changed. Otherwise a tool that stores the same rules
             // every hour would keep restarting the day for which rules with a date wait.
@@ -114,6 +114,21 @@ fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Res
     match &entry.value {
         Some(value) => txn.put_bytes(key, value.to_vec()),
         None => txn.delete(key),
+    }
+    Ok(())
+}
+
+/// Whether a class lies in a remote is the gateway's to check, since a standby takes the rules whatever its classes are.
+fn check_rules_of_tree(txn: &Txn<'_>, lifecycle: &Lifecycle) -> Result<(), Stop> {
+    let has_cold_files =
+        txn.get::<ClusterRow>(&keys::cluster())?.unwrap_or_default().feature_level >= level::COLD_FILES;
+    for action in lifecycle.current_actions() {
+        if !has_cold_files {
+            return refuse(Refusal::BucketState, "Lifecycle rules of a tree bucket can only abort uploads.");
+        }
+        if action.class.is_none_or(class::is_archive) {
+            return refuse(Refusal::BucketState, "Lifecycle rules of a tree bucket cannot expire or archive files.");
+        }
     }
     Ok(())
 }

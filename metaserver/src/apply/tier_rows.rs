@@ -1,5 +1,7 @@
 //! The queues and names of blobs in remotes, as far as any command that writes or removes an object touches them.
 
+use std::ops::Range;
+
 use proto::class;
 use proto::counter::StoredCounter;
 use proto::keys::{self, table};
@@ -33,8 +35,11 @@ impl Queue {
 
     pub fn add(self, txn: &mut Txn<'_>, entry: TierEntry) -> Result<(), StoreFault> {
         let key = self.key(entry);
-        if txn.get_bytes(&key)?.is_none() {
+        // A tree may have split the blob since it was queued.
+        let queued_len = txn.get::<TierEntry>(&key)?.map(|queued| queued.place.len);
+        if queued_len != Some(entry.place.len) {
             update_counters(txn, entry.place.remote(), |tier, counters| {
+                queued_len.into_iter().for_each(|len| counters.remove_blob(self.amount(tier), len));
                 counters.add_blob(self.amount(tier), entry.place.len)
             })?;
         }
@@ -91,29 +96,41 @@ pub(super) fn update_counters(
 pub(super) fn place(txn: &mut Txn<'_>, partition: Partition, row: &ObjectRow) -> Result<(), StoreFault> {
     let Some(class @ 1..) = class::number(&row.meta.storage_class) else { return Ok(()) };
     let cluster: ClusterRow = txn.get(&keys::cluster())?.unwrap_or_default();
-    let wanted = class::remote(&cluster, class);
-    for part in row.body.blobs.iter().filter(|_| !cluster.remote_classes.is_empty()) {
-        let key = keys::blob(partition, BlobId(part.blob));
-        let Some(blob) = txn.get::<BlobRow>(&key)? else { continue };
-        let entry = |place| TierEntry { partition: partition.0.into(), blob: part.blob, place };
-        // It may still wait for the remote of a warmer class.
-        for other in cluster.remote_classes.iter().filter(|other| other.class < class && Some(other.remote) != wanted) {
-            Queue::Move.remove(txn, entry(RemotePlace { remote: other.remote, ..RemotePlace::default() }))?;
+    row.body.blobs.iter().try_for_each(|part| place_blob(txn, &cluster, partition, BlobId(part.blob), class))
+}
+
+/// Queues a blob unless it lies where this class, or a colder one, says.
+pub(super) fn place_blob(
+    txn: &mut Txn<'_>,
+    cluster: &ClusterRow,
+    partition: Partition,
+    id: BlobId,
+    class: u32,
+) -> Result<(), StoreFault> {
+    if cluster.remote_classes.is_empty() {
+        return Ok(());
+    }
+    let wanted = class::remote(cluster, class);
+    let key = keys::blob(partition, id);
+    let Some(blob) = txn.get::<BlobRow>(&key)? else { return Ok(()) };
+    let entry = |place| TierEntry { partition: partition.0.into(), blob: id.0, place };
+    // It may still wait for the remote of a warmer class.
+    for other in cluster.remote_classes.iter().filter(|other| other.class < class && Some(other.remote) != wanted) {
+        Queue::Move.remove(txn, entry(RemotePlace { remote: other.remote, ..RemotePlace::default() }))?;
+    }
+    match (blob.remote, wanted.zip(blob.local_range())) {
+        (None, Some((remote, Range { start, end }))) => {
+            Queue::Move.add(txn, entry(RemotePlace { remote, name: 0, start, len: end - start, class }))?
         }
-        match (blob.remote, wanted) {
-            (None, Some(remote)) if !blob.extents.is_empty() => {
-                Queue::Move.add(txn, entry(RemotePlace { remote, name: 0, len: part.len, class }))?
+        (Some(place), _) if place.class < class && !is_given_up(txn, place)? => {
+            let place = RemotePlace { class, ..place };
+            txn.put(key, &BlobRow { remote: Some(place), ..blob });
+            txn.put(keys::remotes::of_tier(table::TIER_NAME, place.remote(), &[place.name]), &entry(place));
+            if wanted != Some(place.remote) {
+                Queue::Fetch.add(txn, entry(place))?;
             }
-            (Some(place), _) if place.class < class && !is_given_up(txn, place)? => {
-                let place = RemotePlace { class, ..place };
-                txn.put(key, &BlobRow { remote: Some(place), ..blob });
-                txn.put(keys::remotes::of_tier(table::TIER_NAME, place.remote(), &[place.name]), &entry(place));
-                if wanted != Some(place.remote) {
-                    Queue::Fetch.add(txn, entry(place))?;
-                }
-            }
-            _ => {}
         }
+        _ => {}
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use proto::counter::{Direction, StoredCounter};
 use proto::meta::NewBody;
 use proto::nfs::FIRST_HOLDER;
 use proto::refusal::Refusal;
-use proto::rows::{BlobRow, BucketKind, ExtentRow, SessionRow};
+use proto::rows::{BlobRow, BucketKind, SessionRow};
 use proto::tree::rows::Totals;
 use proto::{keys, level};
 use tree::rows::{BucketState, KeyValue, OwnerQuota, Rows, TreeError};
@@ -109,8 +109,8 @@ impl Rows for TreeRows<'_, '_> {
         Ok(references::create_blob(self.txn, self.env, body)?.0)
     }
 
-    fn extents(&self, blob: u64) -> tree::rows::Result<Vec<ExtentRow>> {
-        Ok(self.txn.get::<BlobRow>(&keys::blob(self.env.partition, BlobId(blob)))?.unwrap_or_default().extents)
+    fn blob(&self, blob: u64) -> tree::rows::Result<BlobRow> {
+        Ok(self.txn.get::<BlobRow>(&keys::blob(self.env.partition, BlobId(blob)))?.unwrap_or_default())
     }
 
     fn split_blob(&mut self, blob: u64, offset: u64) -> tree::rows::Result<(u64, u64)> {

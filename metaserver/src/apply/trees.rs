@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use platform::injected::InjectedBug;
 use proto::meta::EndSession;
 use proto::nfs::LockedFile;
-use proto::outcome::{Progress, QueueApplied};
+use proto::outcome::{Outcome, Progress, QueueApplied};
 use proto::refusal::Refusal;
-use proto::rows::{BlobRow, BodyRow};
+use proto::rows::{BlobRow, BodyRow, ObjectRow};
 use proto::tree::change::{Action, AfterWrite, Change, ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::delegation::ApplyQueued;
 use proto::tree::errno::Errno;
+use proto::tree::paths::ChangePath;
 use proto::tree::rows::{Piece, TreeRow};
 use proto::{keys, level};
 use tree::owner_quota::TreeBytes;
@@ -133,6 +134,21 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied
         nfs_clients::note_locks(txn, caller, file)?;
     }
     Ok(changed)
+}
+
+/// The outcome has the row of a file that was changed. The refusals are those that the object layer tells apart.
+pub(super) fn change_path(txn: &mut Txn<'_>, env: &Env, body: &ChangePath) -> Applied<Outcome> {
+    match run(txn, env, body.bucket(), |tree| tree::paths::change(tree, body)) {
+        Ok(file) => Ok(file.map_or_else(Outcome::default, |row| ObjectRow { parts: Vec::new(), ..row }.into())),
+        Err(Stop::Refused { refusal: Refusal::Tree(errno), .. }) => Err(Stop::from(match errno {
+            Errno::NotFound => Refusal::NoKey,
+            Errno::Exists => Refusal::Precondition,
+            Errno::NotEmpty => Refusal::BucketNotEmpty,
+            Errno::WouldBlock => Refusal::Replaced,
+            errno => Refusal::Tree(errno),
+        })),
+        Err(stop) => Err(stop),
+    }
 }
 
 pub(super) fn apply_queued(txn: &mut Txn<'_>, env: &Env, body: &ApplyQueued) -> Applied<QueueApplied> {

@@ -61,7 +61,8 @@ impl Allocator {
     fn space_facts(&self, cluster: &ClusterRow, view: &DiskView<'_>) -> SpaceFacts {
         let space = &self.context.space;
         let compression = cluster.compression();
-        let can_compress = compression.is_on && space.programs.borrow().all_read_frames(self.context.replica.term());
+        let can_compress = compression.is_on
+            && space.programs.borrow().all_know(proto::level::COMPRESSION, self.context.replica.term());
         let clock_ms = self.context.running_clock_ms().filter(|_| can_compress);
         let preference = cluster.redundancy.policy().map(|policy| RoomPreference::of(view, policy));
         SpaceFacts {
@@ -70,7 +71,7 @@ impl Allocator {
             preference: Arc::new(preference.unwrap_or_default()),
             aged_clock_s: clock_ms.map(|clock_ms| (clock_ms / 1000).saturating_sub(compression.after_s)),
             keeps_shards: cluster.keeps_shards_until_clock_ms.is_some(),
-            older_sessions: Arc::new(space.programs.borrow().older().clone()),
+            older_sessions: Arc::new(space.programs.borrow().below(proto::level::COMPRESSION).collect()),
             failed_compressions: Arc::new(space.failed_compressions(view.now)),
             reclaim: space.reclaim.borrow().chunks(view.now),
         }

@@ -148,6 +148,7 @@ impl Context {
         let bucket = match &command.body {
             Some(Body::ChangeTree(body)) => body.bucket,
             Some(Body::ManageTree(body)) => body.bucket,
+            Some(Body::ChangePath(body)) => body.bucket,
             Some(Body::MaintainTree(body)) => body.bucket,
             Some(Body::PutObject(body)) => body.bucket,
             Some(Body::DeleteObject(body)) => body.bucket,
@@ -443,6 +444,15 @@ impl Context {
         read: impl Fn(&Txn<'_>) -> Result<T, StoreFault> + Send + 'static,
     ) -> LocalBoxFuture<'_, Result<T, StoreFault>> {
         Box::pin(self.replica.store().look_up_many(&self.platform, move |state| read(&Txn::new(state))))
+    }
+
+    /// Waits until a new leader has had the time to hear from every gateway.
+    pub(crate) async fn wait_for_first_reports(&self) {
+        const FIRST_REPORTS: std::time::Duration = std::time::Duration::from_secs(2);
+        let since = self.liveness_of_term().leading_since();
+        if let Some(since) = since {
+            self.platform.clock().sleep_until(since + FIRST_REPORTS).await;
+        }
     }
 
     /// This replica's Raft position, state hash and known feature level.

@@ -11,6 +11,7 @@ use platform::net::Listener;
 use platform::stop::Stop;
 use platform::worker::{Next, StepResult, Worker};
 use s3_gateway::gateway::Gateway;
+use s3_gateway::server::port::PortKind;
 
 use super::ChunkLayer;
 use crate::NodeError;
@@ -78,7 +79,7 @@ impl DrillPort {
         self.stop = Stop::default();
         let gateway = Rc::new(Gateway::new(platform, objects, self.gateway.config.clone(), self.stop.clone()));
         platform.tasks().spawn(async move {
-            if let Err(error) = s3_gateway::server::accept::serve_s3(gateway, Vec::new(), listener).await {
+            if let Err(error) = s3_gateway::server::accept::serve(PortKind::S3, gateway, Vec::new(), listener).await {
                 tracing::error!(%error, "the drill's S3 port is not served any more");
             }
         });

@@ -1,5 +1,6 @@
 //! Builds the client layers of a process and starts the S3, NBD and NVMe/TCP gateways on them.
 
+pub mod cold_data;
 pub mod credentials;
 pub mod drill_port;
 pub mod event_delivery;
@@ -33,10 +34,11 @@ use platform::net::Listener;
 use platform::reactor::Reactor;
 use platform::reactor::remote::Remote;
 use platform::stop::Stop;
-use platform::tls::ServerTls;
+use platform::tls::{ClientTls, ServerTls};
 use proto::rows::ClusterRow;
 use proto::{ask, level};
 use s3_gateway::gateway::Gateway;
+use s3_gateway::server::port::PortKind;
 use types::redundancy::Redundancy;
 
 use self::reactors::ClientStack;
@@ -192,25 +194,26 @@ pub fn spawn_nvme(
     address
 }
 
+/// TLS for calls to other servers, with the authorities that this machine trusts.
+pub fn system_tls() -> Option<ClientTls> {
+    ClientTls::with_system_roots(&crate::resources::system_roots::system_roots(), None).ok()
+}
+
 /// Serves S3 on this reactor and on the `others`. The returned gateway holds the metrics of all of them. Fails if the
 /// process is stopping.
 pub async fn spawn_s3(
     platform: &Platform,
-    listener: Listener,
-    websites: Option<Listener>,
+    ports: Vec<(PortKind, Listener)>,
     objects: &Objects,
     others: &[Remote<ClientStack>],
     mut config: s3_gateway::config::Config,
     stop: &Stop,
 ) -> Result<Rc<Gateway>, NodeError> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
-    config.outbound_tls =
-        platform::tls::ClientTls::with_system_roots(&crate::resources::system_roots::system_roots(), None).ok();
     if let Some(endpoint) = &config.otlp_endpoint {
         config.traces =
             telemetry::trace::export::start(platform, endpoint, config.trace_one_in, config.outbound_tls.clone());
     }
-    remotes::tiering::reading::install(objects, config.outbound_tls.clone());
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     s3_gateway::server::log_writer::spawn(&gateway);
     let mut other_gateways = Vec::new();
@@ -218,23 +221,20 @@ pub async fn spawn_s3(
         let make = gateway.for_other_reactor();
         let start = async |stack: ClientStack| {
             let gateway = Rc::new(make(stack.meta.platform(), stack.objects));
-            remotes::tiering::reading::install(&gateway.objects, gateway.config.outbound_tls.clone());
             s3_gateway::server::log_writer::spawn(&gateway);
             Remote::new(stack.meta.platform(), gateway)
         };
         other_gateways.push(stack.call(platform, start).await?);
     }
-    if let Some(listener) = websites {
-        let serving = s3_gateway::server::accept::serve_websites(gateway.clone(), other_gateways.clone(), listener);
-        platform.tasks().spawn(async { serving.await.expect("only a bug breaks the listener for websites") });
+    for (kind, listener) in ports {
+        let serving = s3_gateway::server::accept::serve(kind, gateway.clone(), other_gateways.clone(), listener);
+        platform.tasks().spawn(async move {
+            // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.
+            if let Err(error) = serving.await {
+                panic!("{kind:?} is not served any more: {error}: {:?}", std::error::Error::source(&error));
+            }
+        });
     }
-    let served = gateway.clone();
-    platform.tasks().spawn(async move {
-        // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.
-        if let Err(error) = s3_gateway::server::accept::serve_s3(served, other_gateways, listener).await {
-            panic!("S3 is not served any more: {error}: {:?}", std::error::Error::source(&error));
-        }
-    });
     Ok(gateway)
 }
 

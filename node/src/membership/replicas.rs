@@ -87,6 +87,10 @@ impl Replicas {
         }))
     }
 
+    pub fn peers(&self) -> &Peers {
+        &self.0.peers
+    }
+
     pub fn servers(&self) -> Vec<MetaServer> {
         self.0.running.borrow().iter().map(SupervisedReplica::server).collect()
     }

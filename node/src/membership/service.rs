@@ -132,8 +132,14 @@ pub fn cluster_of(credentials: &HostCredentials) -> Result<(ClusterId, [u8; 32])
     Ok((ClusterId(cluster), secret_of(&credentials.secret).ok_or_else(damaged)?))
 }
 
-/// Hands a call from another process to the local stores or to the replica that it names.
+/// Hands a call from another process to the local stores, to the readers of cold data, or to the replica that it names.
 pub async fn serve_storage(replicas: &Replicas, stores: &Handler, call: Call) -> Reply {
+    if matches!(call.body, Request::ReadCold(_)) {
+        return match replicas.peers().local_handler(proto::cold_reads::OWN_NODE) {
+            Some(readers) => readers(call).await,
+            None => Reply::failed(class::ELSEWHERE, code::BUSY, "this node is starting"),
+        };
+    }
     if call.body.servers().meets(Roles::CHUNK) {
         return stores(call).await;
     }

@@ -7,6 +7,8 @@
 pub struct Shares {
     /// Bytes of chunks kept for hot reads.
     pub cache: u64,
+    /// Bytes of the index of the cache of cold data.
+    pub cold_index: u64,
     /// Bytes that S3 bodies in flight may hold.
     pub bodies: u64,
     /// Connections of S3 clients, each of which may have its buffers full.
@@ -33,6 +35,7 @@ pub fn shares() -> Shares {
     let limit = limit(&read("/proc/meminfo"), &read("/proc/self/cgroup"), &|path| read(path));
     Shares {
         cache: (limit / 8).clamp(8 * MIB, 256 * MIB),
+        cold_index: limit / 32,
         bodies: (limit / 4).clamp(16 * MIB, 2048 * MIB),
         connections: usize::try_from((limit / 8 / CONNECTION).max(64)).unwrap_or(usize::MAX),
         calls: (limit / 8).clamp(16 * MIB, 256 * MIB) as usize,

@@ -18,8 +18,16 @@ use crate::errors::Code;
 use crate::protocol::target::RequestTarget;
 
 /// Query parameters with which a reader of the log could repeat the request, sign in, or decrypt its object.
-const SECRETS: [&str; 6] =
-    ["password", "identitytoken", "secretaccesskey", "signature", "security-token", "customer-key"];
+const SECRETS: [&str; 8] = [
+    "password",
+    "delegation",
+    "client_secret",
+    "identitytoken",
+    "secretaccesskey",
+    "signature",
+    "security-token",
+    "customer-key",
+];
 /// Bytes of a field that the client chose.
 const FIELD_LEN_MAX: usize = 4096;
 

@@ -10,6 +10,7 @@
 //! Invariants: identity and signature come from the same place (header or query, never both); an `x-amz-*` header that
 //! arrived unsigned changes nothing; comparison takes constant time; nothing here prints a secret.
 
+pub mod bearer;
 pub mod canonical;
 mod form;
 pub mod keys;
@@ -40,7 +41,7 @@ use crate::protocol::target::RequestTarget;
 /// How a request was signed, in the words of S3's condition keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Mechanism {
-    /// `AWS4-HMAC-SHA256`, or `AWS` for Version 2.
+    /// `AWS4-HMAC-SHA256`, `AWS` for Version 2, or `WebHDFS`.
     pub version: &'static str,
     /// `REST-HEADER`, `REST-QUERY-STRING` or `POST`.
     pub location: &'static str,

@@ -71,6 +71,24 @@ pub fn on_key(
     }
 }
 
+/// What listing the keys that begin with `prefix` needs.
+pub fn to_list(prefix: &str) -> RequiredPermissions {
+    let mut need = RequiredPermissions { rights: vec![LIST], ..RequiredPermissions::default() };
+    need.state("s3:prefix", prefix);
+    need
+}
+
+/// What is needed to do these operations to every key that begins with `prefix`. No object is read, so its ACL grants nothing.
+pub fn on_subtree(operations: &[Operation], prefix: &str) -> RequiredPermissions {
+    let rights = operations.iter().filter_map(|operation| right(*operation, Some(prefix), None));
+    RequiredPermissions {
+        rights: rights.map(|right| if right.on_stored_object { Right::new(right.action) } else { right }).collect(),
+        key: Some(prefix.to_owned()),
+        is_for_subtree: true,
+        ..RequiredPermissions::default()
+    }
+}
+
 /// Returns the rights that are needed to send access logs to keys with this prefix.
 pub fn to_write_logs(prefix: &str) -> RequiredPermissions {
     let rights = vec![Right::new(PUT.action)];

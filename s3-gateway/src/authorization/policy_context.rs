@@ -6,7 +6,7 @@ use client::object::api::BucketInfo;
 use client::object::metadata::ObjectMeta;
 use policy::acl::Acl;
 use policy::context::{ConditionKey, Context, CopyContext, Values};
-use policy::decision::{Decision, ResourcePolicies, decide};
+use policy::decision::{CallerPolicies, Decision, ResourcePolicies, decide};
 use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 use proto::rows::BucketKind;
@@ -72,6 +72,18 @@ impl PolicyContext<'_> {
             }
         }
         self.need.rights_in(&self.bucket.owner).all(|right| self.decide(right, bucket_owner) == Decision::Allowed)
+            && !(self.need.is_for_subtree && self.is_subtree_divided())
+    }
+
+    /// Whether the bucket's policy, or one of the sender's, tells keys below the prefix apart.
+    fn is_subtree_divided(&self) -> bool {
+        let CallerPolicies { identity, boundary, session } = &self.global.identity.policies;
+        let own = identity.iter().chain(boundary).chain(session).map(|policy| &**policy);
+        let prefix = self.need.key.as_deref().unwrap_or("");
+        own.chain(controls::policy(self.bucket)).any(|policy| {
+            policy.divides(self.bucket.name_in_policies(), prefix, self)
+                || self.bucket.restricting_names().any(|name| policy.divides(name, prefix, self))
+        })
     }
 
     /// Decides whether the sender has one right.
@@ -150,9 +162,10 @@ impl PolicyContext<'_> {
             request: self,
             source_resources: self.bucket.restricting_names().map(|name| resource_in(name)).collect(),
             // The root of the owning account is exempt: it could change the policy anyway, and must be able to get old
-            // objects back.
-            has_old_tags: is_withheld
-                && (identity.caller != Caller::Root(bucket_owner) || !identity.policies.session.is_empty()),
+            // objects back. The tags of the files in a subtree are not known at all.
+            has_old_tags: self.need.is_for_subtree
+                || is_withheld
+                    && (identity.caller != Caller::Root(bucket_owner) || !identity.policies.session.is_empty()),
         };
         let request = Request { caller: &identity.caller, action: right.action, resource, owner, context };
         decide(&request, &identity.policies, &attached)

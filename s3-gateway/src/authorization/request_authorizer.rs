@@ -20,8 +20,9 @@ use proto::bucket::SettingKind;
 use proto::event::{EventKind, EventOrigin};
 use types::names::{BucketName, ObjectKey};
 
+use super::permissions;
 use super::policy_context::PolicyContext;
-use super::required::{LIST, RequiredPermissions};
+use super::required::RequiredPermissions;
 use crate::accounts::context::GlobalContext;
 use crate::accounts::peer::Peer;
 use crate::accounts::sender::Identity;
@@ -206,8 +207,7 @@ impl Authorizer for RequestAuthorizer {
             return true;
         }
         if object.is_none() {
-            let mut listing = RequiredPermissions { rights: vec![LIST], ..RequiredPermissions::default() };
-            listing.state("s3:prefix", self.need.key.clone().unwrap_or_default());
+            let listing = permissions::to_list(self.need.key.as_deref().unwrap_or(""));
             // MinIO also tells those who could read the key that it is missing.
             return self.allows(&listing, None) || self.gateway.config.is_like_minio() && self.allows(&self.need, None);
         }

@@ -46,6 +46,8 @@ pub struct RequiredPermissions {
     pub rights: Vec<Right>,
     pub key: Option<String>,
     pub version: Option<String>,
+    /// `key` is the prefix of a directory, and the rights are needed for every key below it.
+    pub is_for_subtree: bool,
     /// Condition keys whose values the operation takes from its parameters or its body.
     pub stated: Vec<(ConditionKey, String)>,
     /// The request continues a multipart upload, whose headers were judged when it was created.

@@ -46,6 +46,7 @@ pub struct Payload {
     left: u64,
     /// Decoded bytes in all.
     len: u64,
+    is_length_declared: bool,
     idle: Duration,
     trailers: Vec<(String, String)>,
     /// The SHA-256 that was signed for the whole body, as it was sent.
@@ -117,11 +118,17 @@ impl Payload {
             decoder: None,
             ready: VecDeque::new(),
             left: len,
+            is_length_declared: true,
             len,
             idle,
             trailers: Vec::new(),
             signed_sha256: None,
         }
+    }
+
+    /// A body that ends where HTTP says, and need not declare its length.
+    pub fn of_any_length(platform: &Platform, incoming: RequestBody, idle: Duration) -> Payload {
+        Payload { is_length_declared: false, ..Payload::form(platform, incoming, u64::MAX, idle) }
     }
 
     /// The SHA-256 the whole body must have, if it was signed, as it was sent.
@@ -161,7 +168,7 @@ impl Payload {
         if let Some(decoder) = self.decoder.take() {
             self.trailers = decoder.finish()?;
         }
-        if self.left > 0 { Err(self.incomplete(self.len - self.left)) } else { Ok(None) }
+        if self.left > 0 && self.is_length_declared { Err(self.incomplete(self.len - self.left)) } else { Ok(None) }
     }
 
     /// The error for a body whose length differs from the declared one.

@@ -9,7 +9,8 @@ use platform::net::{Listener, NetError, Stream};
 use platform::reactor::remote::Remote;
 use platform::stop::Working;
 
-use super::connection::{PortKind, serve_connection};
+use super::connection::serve_connection;
+use super::port::PortKind;
 use super::watch::Watch;
 use crate::gateway::Gateway;
 
@@ -25,28 +26,10 @@ struct Admission {
     load: Arc<()>,
 }
 
-/// Serves S3 until shutdown, here and on the `others`. Clients that are connected by then get one more request. Fails
+/// Serves a port until shutdown, here and on the `others`. Clients that are connected by then get one more request. Fails
 /// if the listener breaks.
 #[boxed(?Send)]
-pub async fn serve_s3(
-    gateway: Rc<Gateway>,
-    others: Vec<Remote<Rc<Gateway>>>,
-    listener: Listener,
-) -> Result<(), NetError> {
-    serve(PortKind::S3, gateway, others, listener).await
-}
-
-/// The same for the buckets that are websites.
-#[boxed(?Send)]
-pub async fn serve_websites(
-    gateway: Rc<Gateway>,
-    others: Vec<Remote<Rc<Gateway>>>,
-    listener: Listener,
-) -> Result<(), NetError> {
-    serve(PortKind::Websites, gateway, others, listener).await
-}
-
-async fn serve(
+pub async fn serve(
     port: PortKind,
     gateway: Rc<Gateway>,
     others: Vec<Remote<Rc<Gateway>>>,

@@ -27,15 +27,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::ids::RequestId;
 
 use super::outgoing::OutgoingBody;
+use super::port::PortKind;
 use super::request;
 use super::watch::{Tracked, Watch, WatchedStream};
-use super::website::{self, ForWebsite};
+use super::website;
 use crate::accounts::peer::Peer;
 use crate::body::request_body::RequestBody;
 use crate::gateway::Gateway;
 use crate::meter::RequestMeter;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::{Reply, ReplyBody};
+use crate::webhdfs::request::HdfsOperation;
 
 /// The longest head, and the largest single read of a body, in bytes.
 const BUFFER_MAX: usize = 128 << 10;
@@ -54,13 +56,6 @@ const DOCUMENT_BYTES_AS_REQUEST: u64 = 4 << 10;
 /// At shutdown, a keep-alive client has this long to send one more request, whose response closes the connection.
 /// Closing between requests could cut off one in transit.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
-
-/// What a listener serves.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum PortKind {
-    S3,
-    Websites,
-}
 
 pub(super) async fn serve_connection(gateway: &Rc<Gateway>, port: PortKind, stream: Stream, watch: Rc<Watch>) {
     let stream = match &gateway.config.tls {
@@ -81,8 +76,8 @@ pub(super) async fn serve_connection(gateway: &Rc<Gateway>, port: PortKind, stre
     let service = service_fn(move |mut request: Request<Incoming>| {
         let client = peer.behind(&service_gateway.config.trusted_proxies, request.headers());
         request.extensions_mut().insert(client);
-        if port == PortKind::Websites {
-            request.extensions_mut().insert(ForWebsite);
+        if port != PortKind::S3 {
+            request.extensions_mut().insert(port);
         }
         let gateway = service_gateway.clone();
         let watch = service_watch.clone();
@@ -183,7 +178,9 @@ pub async fn answer(
         _ if outcome.operation == website::LABEL && reply.headers.contains_key("etag") => {}
         // An error is sent at once, also to a suspended account.
         _ if !reply.status.is_success() => meter.end(),
-        ReplyBody::Whole(document) if outcome.operation != Operation::GetObject.name() => {
+        ReplyBody::Whole(document)
+            if ![Operation::GetObject.name(), HdfsOperation::Open.label()].contains(&outcome.operation) =>
+        {
             meter.with(|request| request.add_work(document.len() as u64 / DOCUMENT_BYTES_AS_REQUEST));
         }
         _ => {}

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! accept -> connection -> request -> route -> dispatch -> a handler
-//!                            \--> form (POST Object), iam, website, other_apis
+//!                            \--> form (POST Object), iam, website, webhdfs, other_apis
 //! ```
 
 pub mod accept;
 pub mod connection;
 pub mod health;
 pub mod outgoing;
+pub mod port;
 pub mod watch;
 
 mod dispatch;
@@ -16,6 +17,7 @@ mod form;
 mod progress;
 mod request;
 mod route;
+mod webhdfs;
 mod website;
 
 mod delayed;

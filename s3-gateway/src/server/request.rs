@@ -1,7 +1,7 @@
 //! The stages of one request, in their order: signature, route, required permissions, migration's read-through, handler.
 //!
 //! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and whatever happens
-//! the client gets S3's kind of response.
+//! the client gets its port's kind of response.
 
 use std::rc::Rc;
 
@@ -10,8 +10,9 @@ use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 
 use super::health;
+use super::port::PortKind;
 use super::progress::Progress;
-use super::{delayed, dispatch, form, ignored_acls, minio_requests, misplaced, other_apis, route, website};
+use super::{delayed, dispatch, form, ignored_acls, minio_requests, misplaced, other_apis, route, webhdfs, website};
 use crate::access_log::record::AccessRecord;
 use crate::authentication::Authenticated;
 use crate::authorization::permissions;
@@ -28,6 +29,7 @@ use crate::protocol::headers;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
 use crate::protocol::target::RequestTarget;
+use crate::webhdfs::errors::HdfsError;
 
 pub struct Outcome {
     pub reply: Reply,
@@ -49,7 +51,7 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
     // A client that waits for 100 Continue sends nothing once it has its response.
     let sends_anyway = !parts.headers.contains_key(http::header::EXPECT);
     let is_head = parts.method == Method::HEAD;
-    let is_for_website = parts.extensions.get::<website::ForWebsite>().is_some();
+    let port = parts.extensions.get().copied().unwrap_or(PortKind::S3);
     let mut progress = Progress {
         operation: "Unknown",
         resource: parts.uri.path().to_owned(),
@@ -61,7 +63,12 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
         record: None,
     };
     let (pending, mut result) = match pending {
-        Ok(pending) if is_for_website => (pending, Box::pin(website::respond(gateway, parts, &mut progress)).await),
+        Ok(pending) if port == PortKind::Websites => {
+            (pending, Box::pin(website::respond(gateway, parts, &mut progress)).await)
+        }
+        Ok(pending) if port == PortKind::WebHdfs => {
+            (pending, Ok(Box::pin(webhdfs::respond(gateway, parts, &mut progress)).await))
+        }
         Ok(pending) => (pending, try_handle(gateway, parts, &mut progress, request_id).await),
         Err(error) => (None, Err(error)),
     };
@@ -77,7 +84,8 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
     }
     let mut reply = match result {
         Ok(reply) => reply,
-        Err(error) if is_for_website => website::error_page(&error, request_id),
+        Err(error) if port == PortKind::WebHdfs => HdfsError::from(error).reply(),
+        Err(error) if port == PortKind::Websites => website::error_page(&error, request_id),
         Err(error) => {
             tracing::debug!(request = %request_id, operation, code = error.code.name(), "refused");
             let reply = Reply::error(&error, &resource, request_id, &gateway.host_id);

@@ -35,10 +35,6 @@ use crate::protocol::website::{Redirect, SiteOrigin, Website, as_written, is_hos
 /// The operation that metrics show for this port.
 pub(super) const LABEL: &str = "Website";
 
-/// The request extension that marks a request to this port.
-#[derive(Clone, Copy)]
-pub(super) struct ForWebsite;
-
 /// Why an object is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PagePurpose {

@@ -82,6 +82,9 @@ struct Args {
     /// Run a cluster instead that backs up and replicates to an unreliable S3 store.
     #[arg(long)]
     remotes: bool,
+    /// Run a tree instead whose files go to that store while they are written, cloned and deleted.
+    #[arg(long)]
+    cold: bool,
     /// Compact and compress on nearly full disks instead, with power cuts at each step.
     #[arg(long)]
     space: bool,
@@ -145,6 +148,7 @@ impl Args {
             nfs: self.nfs,
             sites: self.sites,
             remotes: self.remotes,
+            cold: self.cold,
             space: self.space,
         }
     }
@@ -163,6 +167,7 @@ impl Args {
             (self.nfs, " NFS=1"),
             (self.sites, " SITES=1"),
             (self.remotes, " REMOTES=1"),
+            (self.cold, " COLD=1"),
             (self.space, " SPACE=1"),
         ];
         workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect()

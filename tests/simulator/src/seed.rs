@@ -61,6 +61,8 @@ pub struct Options {
     pub sites: bool,
     /// Run a cluster with backups and replicas in an S3 store (`remotes`) instead.
     pub remotes: bool,
+    /// Run a tree whose files go cold in that store instead.
+    pub cold: bool,
     /// Compact and compress on nearly full disks (`space`) instead.
     pub space: bool,
 }
@@ -84,6 +86,7 @@ impl Options {
             nfs: matches!(Story::of_bug(bug), Some(Story::SharedFiles)),
             sites: crate::sites::expose(bug),
             remotes: crate::remotes::expose(bug),
+            cold: crate::remotes::cold_files_expose(bug),
             space: SpaceStory::of_bug(bug).is_some(),
             ..Options::default()
         }
@@ -116,8 +119,15 @@ pub fn run(seed: u64, options: &Options) -> Report {
     {
         return run_in(story.shape(seed, &options.injected, options.trace_events), |cluster| story.tell(cluster));
     }
-    if options.remotes || options.profile.is_some_and(crate::remotes::expose) {
-        return crate::remotes::run(seed, options.trace_events, options.injected.clone(), options.profile);
+    let has_cold_files = options.cold || options.profile.is_some_and(crate::remotes::cold_files_expose);
+    if has_cold_files || options.remotes || options.profile.is_some_and(crate::remotes::expose) {
+        return crate::remotes::run(
+            seed,
+            has_cold_files,
+            options.trace_events,
+            options.injected.clone(),
+            options.profile,
+        );
     }
     if options.sites || options.profile.is_some_and(crate::sites::expose) {
         return crate::sites::run(seed, options.trace_events, options.injected.clone(), options.profile);

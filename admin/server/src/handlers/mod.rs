@@ -71,6 +71,7 @@ use client::usage_reports::UsageReports;
 use crypto::secret::Secret;
 use http::HeaderMap;
 use mirror::context::SiteContext;
+use node::gateways::cold_data::ColdService;
 use node::gateways::credentials::CredentialsFiles;
 use node::gateways::drill_port::DrillPort;
 use node::gateways::reactors::ClientStack;
@@ -125,6 +126,7 @@ pub struct AdminParts {
     pub monitor: Rc<Monitor>,
     pub site: Rc<SiteContext>,
     pub drill_port: DrillPort,
+    pub cold: ColdService,
     pub usage_reports: UsageReports,
     /// Only the operator learns the names of tenants and of what they own, and the paths of disks.
     pub is_private: bool,
@@ -187,7 +189,8 @@ impl AdminParts {
         let stores = self.stores.clone();
         let gateway = Some(self.gateway.clone());
         let volumes = Some(self.registries.clone());
-        let parts = ServerParts { admin, stores, gateway, volumes, ..ServerParts::default() };
+        let parts =
+            ServerParts { admin, stores, gateway, volumes, cold: Some(self.cold.clone()), ..ServerParts::default() };
         self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
     }
 

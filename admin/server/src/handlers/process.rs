@@ -61,6 +61,7 @@ impl Handle<GetMetrics> for AdminCall {
         let mut page = Page(self.parts.gateway.metrics.get().render());
         process::write_work(&mut page, self.meta(), &reactors);
         process::write_reader(&mut page, self.objects().blobs().reader(), &reactors);
+        process::write_cold_cache(&mut page, &self.parts.cold.cache_status());
         process::write_stores(&mut page, &stores);
         process::write_volumes(&mut page, &volumes);
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());

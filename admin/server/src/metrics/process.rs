@@ -7,6 +7,7 @@ use client::chunk::reader::ChunkReader;
 use client::meta::MetaClient;
 use client::volume::Counts;
 use node::resources::processor;
+use remotes::tiering::cache::CacheStatus;
 use telemetry::trace::span::TraceSink;
 
 use super::text::{Labels, Page};
@@ -81,6 +82,13 @@ pub fn write_reader(page: &mut Page, reader: &ChunkReader, reactors: &[ReactorRe
     page.one("bixi_reads_hedged_total", "Reads sent to a second shard.", hedged);
     page.one("bixi_cache_hits_total", "Pieces served from memory.", hits);
     page.one("bixi_cache_misses_total", "Pieces read from disks.", misses);
+}
+
+pub fn write_cold_cache(page: &mut Page, cache: &CacheStatus) {
+    page.one("bixi_cold_cache_size_bytes", "The size of this node's cache of cold data.", cache.size);
+    page.one("bixi_cold_cache_used_bytes", "The bytes of that cache that hold blocks.", cache.used_bytes);
+    page.one("bixi_cold_cache_hits_total", "Lookups of blocks that the cache had.", cache.hits);
+    page.one("bixi_cold_cache_misses_total", "Lookups of blocks that the cache lacked.", cache.misses);
 }
 
 pub fn write_stores(page: &mut Page, stores: &[StoreStatus]) {

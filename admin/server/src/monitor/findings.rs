@@ -20,7 +20,7 @@ use super::survey::Survey;
 use super::units::DAY_MS;
 use super::{remotes, safety, second_site};
 
-pub const CODES: [&str; 36] = [
+pub const CODES: [&str; 37] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -50,6 +50,7 @@ pub const CODES: [&str; 36] = [
     "replication_behind",
     "replication_failed",
     "tiering_stuck",
+    "cache_failing",
     "event_target_down",
     "worker_failing",
     "counter_wrong",
@@ -101,6 +102,8 @@ impl Evidence<'_> {
         all.extend(site.clone().flat_map(second_site::causes).map(|(code, cause)| finding(code, Level::Care, cause)));
         all.extend(site.flat_map(second_site::gaps).map(|(code, cause)| finding(code, Level::Note, cause)));
         all.extend(remotes::causes(&self.survey.health.remotes).map(|(code, cause)| finding(code, Level::Care, cause)));
+        all.extend(waiting_files(&self.survey.health.awaited_by_cold_files));
+        all.extend(self.survey.health.servers.iter().filter_map(failing_cache));
         all.extend(event_targets_down(&self.survey.health.servers));
         all.extend(self.survey.health.servers.iter().filter_map(failing_worker));
         all.extend(self.wrong_counter());
@@ -318,6 +321,17 @@ fn event_targets_down(servers: &[ServerReport]) -> impl Iterator<Item = Finding>
         ))
     });
     BTreeMap::from_iter(causes).into_values().map(|cause| finding("event_target_down", Level::Care, cause))
+}
+
+fn waiting_files(older_programs: &[String]) -> Option<Finding> {
+    let cause = sentence!("finding.tiering_stuck.cause_older_programs", names = older_programs.join(", "));
+    (!older_programs.is_empty()).then(|| finding("tiering_stuck", Level::Care, cause))
+}
+
+fn failing_cache(server: &ServerReport) -> Option<Finding> {
+    let why = Some(&server.cold_node.as_ref()?.cache_problem).filter(|why| !why.is_empty())?;
+    let cause = sentence!("finding.cache_failing.cause", machine = server.node, why = why);
+    Some(of_machine("cache_failing", &server.node, cause))
 }
 
 fn failing_worker(server: &ServerReport) -> Option<Finding> {

@@ -10,6 +10,7 @@ use chunkserver::service::ChunkService;
 use chunkserver::store::status::StoreStatus;
 use client::meta::MetaClient;
 use futures_util::future::{OptionFuture, join};
+use node::gateways::cold_data::ColdService;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::reserve;
@@ -43,6 +44,7 @@ pub struct ServerParts {
     pub stores: ChunkService,
     pub gateway: Option<Rc<Gateway>>,
     pub volumes: Option<Registries>,
+    pub cold: Option<ColdService>,
 }
 
 /// The worker that sends health reports.
@@ -81,7 +83,7 @@ impl Reporter {
         let unsealed = OptionFuture::from(volumes.as_ref().map(Registries::unsealed_bytes));
         let (statuses, unsealed_bytes) = join(stores.statuses(self.meta.platform()), unsealed).await;
         let stores = self.store_reports(statuses).await;
-        let ServerParts { address, admin, gateway, .. } = self.server.as_ref()?;
+        let ServerParts { address, admin, gateway, cold, .. } = self.server.as_ref()?;
         let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
         Some(ServerReport {
             node: self.meta.name().to_owned(),
@@ -98,6 +100,7 @@ impl Reporter {
             stores,
             used_keys: gateway.iter().flat_map(|s3| s3.directory.take_used_account_keys()).collect(),
             unsealed_volume_bytes: unsealed_bytes.unwrap_or(0),
+            cold_node: cold.as_ref().map(ColdService::report),
             failing_worker: longest_failing_worker(self.meta.platform()),
         })
     }

@@ -33,6 +33,7 @@ use rpc::peers::Peers;
 use s3_client::signer::Credentials;
 use s3_gateway::config::Config;
 use s3_gateway::gateway::Gateway;
+use s3_gateway::server::port::PortKind;
 use types::ids::{ClusterId, StoreId};
 use types::names::BucketName;
 use types::redundancy::Redundancy;
@@ -211,6 +212,6 @@ async fn listen(platform: &Platform, objects: &Objects, tls: Option<ServerTls>) 
         Rc::new(Gateway::new(platform, objects.clone(), Config { tls, ..Config::default() }, Stop::default()));
     let listener = platform.net().listen("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr();
-    platform.tasks().spawn(s3_gateway::server::accept::serve_s3(gateway, Vec::new(), listener));
+    platform.tasks().spawn(s3_gateway::server::accept::serve(PortKind::S3, gateway, Vec::new(), listener));
     address
 }

@@ -12,6 +12,9 @@ spec:
   ports:
     - {name: s3, port: 9000, targetPort: s3}
     - {name: admin, port: 9001, targetPort: admin}
+    {{- if .Values.cluster.webhdfs }}
+    - {name: webhdfs, port: 9870}
+    {{- end }}
     {{- if .Values.cluster.websiteDomain }}
     - {name: websites, port: 9080}
     {{- end }}

@@ -65,6 +65,9 @@ spec:
             {{- if .Values.cluster.configSecret }}
             - --config=/config/bixi.toml
             {{- end }}
+            {{- if .Values.cluster.webhdfs }}
+            - --webhdfs-addr=0.0.0.0:9870
+            {{- end }}
             {{- with .Values.cluster.websiteDomain }}
             - --website-addr=0.0.0.0:9080
             - {{ print "--website-domain=" . | quote }}

@@ -81,6 +81,9 @@ pub struct ServerReport {
     /// Of its background workers whose last step has failed, the one that has failed for longest.
     #[prost(message, optional, tag = "15")]
     pub failing_worker: Option<FailingWorker>,
+    /// Present if it serves reads of cold data.
+    #[prost(message, optional, tag = "16")]
+    pub cold_node: Option<crate::cold_reads::ColdNode>,
 }
 
 /// The drive and the latency of a store. Unknown values are empty or 0.
@@ -163,6 +166,9 @@ pub struct HealthView {
     /// The sick disks, machines and links.
     #[prost(message, repeated, tag = "24")]
     pub verdicts: Vec<crate::verdict::Verdict>,
+    /// The first few mounts and attachments of older programs, while files that are due for a remote wait for them.
+    #[prost(string, repeated, tag = "25")]
+    pub awaited_by_cold_files: Vec<String>,
 }
 
 /// A replica whose file system cannot hold a snapshot beside its state.

@@ -132,6 +132,19 @@ pub struct BlobRow {
     pub received_for: u64,
 }
 
+impl BlobRow {
+    /// The blob's place, if its bytes lie only in a remote.
+    pub fn cold_place(&self) -> Option<RemotePlace> {
+        self.remote.filter(|_| self.extents.is_empty())
+    }
+
+    /// The logical offsets that its extents cover, if it has any.
+    pub fn local_range(&self) -> Option<std::ops::Range<u64>> {
+        let last = self.extents.last()?;
+        Some(self.extents.first()?.logical..last.logical + last.len)
+    }
+}
+
 /// A part that an object was completed from.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PartBound {

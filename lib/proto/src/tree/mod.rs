@@ -7,5 +7,6 @@ pub mod delegation;
 pub mod errno;
 pub mod lease;
 pub mod mounts;
+pub mod paths;
 pub mod query;
 pub mod rows;

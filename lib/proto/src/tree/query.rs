@@ -9,6 +9,7 @@ use super::errno::Errno;
 use super::lease::{AcknowledgeRecalls, AskFacts, EndLease, RenewLease, Renewal, UnitFacts};
 use super::mounts::{AskLocks, AskMounts, MountsView};
 use super::rows::{Attributes, Directory, Lock, Piece, Schedule, SnapshotRow, Usage};
+use crate::remote_place::RemotePlace;
 use crate::rows::ExtentRow;
 
 /// A linearizable read of a tree.
@@ -28,6 +29,9 @@ pub struct AskTree {
     /// From a mount with write-back, whose own delegations a question does not revoke.
     #[prost(uint64, tag = "5")]
     pub session: u64,
+    /// The sender knows [`Span::remote`]. An older mount would read such a span as zeros, and gets EIO instead.
+    #[prost(bool, tag = "6")]
+    pub takes_remote_spans: bool,
     #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31")]
     pub question: Option<Question>,
 }
@@ -259,6 +263,9 @@ pub struct Span {
     /// `logical` is the offset in the file.
     #[prost(message, repeated, tag = "2")]
     pub extents: Vec<ExtentRow>,
+    /// Present in place of extents if the piece's blob lies only in a remote.
+    #[prost(message, optional, boxed, tag = "3")]
+    pub remote: Option<Box<RemotePlace>>,
 }
 
 /// The orphans and the snapshot request that a mount must answer in its next report.

@@ -302,6 +302,13 @@ pub struct Piece {
     pub inline: Bytes,
 }
 
+impl Piece {
+    /// The logical offsets of its bytes in its blob.
+    pub fn in_blob(&self) -> std::ops::Range<u64> {
+        self.blob_offset..self.blob_offset.saturating_add(self.len)
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct XattrRow {
     #[prost(bytes = "bytes", tag = "1")]

@@ -2,10 +2,10 @@
 //!
 //! Invariants:
 //! - each attempt has a name of its own before its first byte is sent, and commits only while it is pending;
+//! - an attempt commits only if the blob still has the range that was sent;
 //! - a name is freed only when no blob and no attempt has it, and is never used again.
 
 use platform::injected::InjectedBug;
-use proto::class;
 use proto::keys::{self, Counter, table};
 use proto::outcome::{Outcome, Progress, Registered};
 use proto::refusal::Refusal;
@@ -16,6 +16,7 @@ use proto::remote::tiering::{
 };
 use proto::remote_place::{RemoteClass, RemotePlace, RestoredUntil};
 use proto::rows::{BlobRow, ClusterRow, ObjectRow};
+use proto::{class, level};
 use types::ids::{BlobId, Partition, RemoteId};
 
 use super::registry;
@@ -199,6 +200,10 @@ pub(crate) fn due_expiries(
 
 fn begin_move(txn: &mut Txn<'_>, cluster: &ClusterRow, asked: TierEntry) -> Applied<Registered> {
     let Some(entry) = txn.get::<TierEntry>(&Queue::Move.key(asked))? else { return Ok(Registered { id: 0 }) };
+    // The worker uploads the range that it has read in the queue. It finds a newer one there in its next round.
+    if asked.place.range() != entry.place.range() && cluster.feature_level >= level::COLD_FILES {
+        return Ok(Registered { id: 0 });
+    }
     if blob_to_move(txn, cluster, entry)?.is_none() {
         return Ok(Queue::Move.remove(txn, entry).map(|()| Registered { id: 0 })?);
     }
@@ -227,7 +232,8 @@ fn commit_move(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: Remot
     let Some(queued) = txn.get::<TierEntry>(&Queue::Move.key(entry))? else {
         return give_up(txn, remote, name).map(drop);
     };
-    let entry = TierEntry { place: RemotePlace { name, ..queued.place }, ..queued };
+    let sent = if txn.injected(InjectedBug::MoveIgnoresSplit) { queued.place } else { entry.place };
+    let entry = TierEntry { place: RemotePlace { name, class: queued.place.class, ..sent }, ..queued };
     let Some(blob) = blob_to_move(txn, cluster, entry)? else { return give_up(txn, remote, name).map(drop) };
     txn.delete(key);
     Queue::Move.remove(txn, entry)?;
@@ -236,12 +242,12 @@ fn commit_move(txn: &mut Txn<'_>, env: &Env, cluster: &ClusterRow, remote: Remot
     keep_or_drop_copy(txn, env, entry, BlobRow { remote: Some(entry.place), ..blob })
 }
 
-/// The blob, if it is local and its class still lies in this remote.
+/// The blob, if it is local, no tree has split it since it got this entry, and its class still lies in this remote.
 fn blob_to_move(txn: &Txn<'_>, cluster: &ClusterRow, entry: TierEntry) -> Result<Option<BlobRow>, StoreFault> {
     let is_wanted = class::remote(cluster, entry.place.class) == Some(entry.place.remote);
     Ok(txn
         .get::<BlobRow>(&blob_key(entry))?
-        .filter(|blob| is_wanted && blob.remote.is_none() && !blob.extents.is_empty()))
+        .filter(|blob| is_wanted && blob.remote.is_none() && blob.local_range() == Some(entry.place.range())))
 }
 
 fn give_up(txn: &mut Txn<'_>, remote: RemoteId, name: u64) -> Applied<Progress> {
@@ -279,6 +285,7 @@ fn fill(
             body,
         )?;
         blob.extents.clone_from(&body.extents);
+        blob.extents.iter_mut().for_each(|extent| extent.logical += place.start);
     }
     end_fetch(txn, entry)?;
     let wanted = class::remote(cluster, place.class);

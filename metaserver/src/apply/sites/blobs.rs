@@ -6,6 +6,7 @@ use proto::blob_name::{BlobName, BlobRange};
 use proto::counter::Direction;
 use proto::keys::{self, BlobHolder};
 use proto::refusal::Refusal;
+use proto::remote_place::RemotePlace;
 use proto::rows::BlobRow;
 use proto::site::change::NewBlob;
 use proto::site::query::WantedBlob;
@@ -133,8 +134,7 @@ fn received(
 /// A tree may have split the blob since it got its name.
 fn has(row: &BlobRow, offset: u64, wanted: WantedBlob) -> bool {
     let end = offset.saturating_add(wanted.range.len);
-    match row.extents.first().zip(row.extents.last()).map(|(first, last)| first.logical..last.logical + last.len) {
-        _ if let Some(place) = row.remote => !wanted.is_for_piece && offset == 0 && end == place.len,
+    match row.remote.map(RemotePlace::range).or(row.local_range()) {
         Some(held) if wanted.is_for_piece => held.start <= offset && end <= held.end,
         Some(held) => offset == 0 && held == (0..end),
         None => !wanted.is_for_piece && offset == 0 && end == row.inline.len() as u64,

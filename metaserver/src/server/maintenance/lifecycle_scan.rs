@@ -1,4 +1,5 @@
-//! Scans each bucket with lifecycle rules once a lifecycle day, under the prefixes that its rules name.
+//! Scans each bucket with lifecycle rules once a lifecycle day, under the prefixes that its rules name. Of a tree it scans
+//! all files.
 //!
 //! A scan needs no index, which would cost every PUT a row. Its position is in the state, so a new leader goes on from
 //! there. Buckets take turns by pages, so a large one does not delay the others.
@@ -8,11 +9,13 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use proto::keys::{self, table};
+use proto::level;
 use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::operations::Body;
 use proto::outcome::Counted;
-use proto::rows::{ObjectRow, UploadRow};
+use proto::rows::{BucketKind, ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};
+use tree::transitions::DueBlobs;
 use types::ids::BucketId;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
@@ -22,7 +25,7 @@ use crate::apply::{bucket_lookup, trees};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::transition_queue::TransitionQueue;
-use crate::store::StoreFault;
+use crate::store::{FrozenState, StoreFault};
 
 /// The work of one page, in rows read.
 const PAGE_WORK: usize = 1024;
@@ -77,17 +80,67 @@ impl LifecycleScan {
         }
         let rules = ActiveRules::load(&txn, bucket, LifecycleTime { clock_ms, passed_ms: scan.passed_ms, day_ms })?;
         let mut page = DuePage { bucket, ..DuePage::default() };
-        scan.position = page.fill(&txn, &rules, &scan.position)?;
+        let files = keys::tree_row(bucket, &[tree::keys::PIECE]);
+        if !scan.position.starts_with(&files) {
+            scan.position = page.fill(&txn, &rules, &scan.position)?;
+        }
+        drop(txn);
         if !page.transitions.is_empty() && self.transitions.is_full() {
             return Ok(false);
         }
+        let mut file_blobs = Vec::new();
+        // The files of a tree follow its uploads.
+        if row.kind() == BucketKind::Tree && (scan.position.is_empty() || scan.position.starts_with(&files)) {
+            let from = if scan.position.is_empty() { files } else { scan.position.to_vec() };
+            let due = due_files(context, bucket, &rules, from[keys::TREE_PREFIX_LEN..].to_vec()).await?;
+            if due.blobs.is_empty() || may_move_files(context) {
+                file_blobs.extend(due.blobs);
+                scan.position = due.next.map(|next| keys::tree_row(bucket, &next).into()).unwrap_or_default();
+            } else if scan.position.is_empty() {
+                scan.position = from.into();
+            } else if clock_ms < scan.began_clock_ms + day_ms {
+                return Ok(false);
+            } else {
+                // While files wait, the scan still begins once a day, so that uploads are aborted.
+                scan.position.clear();
+            }
+        }
         let has_more = !scan.position.is_empty();
-        let command = RunLifecycle { bucket: bucket.0, generation: row.generation, day_ms, rows: page.rows, scan };
+        let command =
+            RunLifecycle { bucket: bucket.0, generation: row.generation, day_ms, rows: page.rows, scan, file_blobs };
         self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.read::<Counted>().count;
         self.transitions.extend(page.transitions);
         yield_to_clients(context, began).await;
         Ok(has_more)
     }
+}
+
+/// Looks at a page of a tree's files, off the reactor.
+async fn due_files(
+    context: &Context,
+    bucket: BucketId,
+    rules: &ActiveRules,
+    from: Vec<u8>,
+) -> Result<DueBlobs, MetaServerError> {
+    let lifecycle = rules.for_files();
+    if lifecycle.rules.is_empty() {
+        return Ok(DueBlobs::default());
+    }
+    // A file has only a time of the wall clock, which its users may set. A move destroys nothing, so that is good enough.
+    let time = LifecycleTime { clock_ms: context.platform.clock().unix_ms(), ..rules.time };
+    let read = move |state: &dyn FrozenState| {
+        Ok(trees::inspect(state, bucket, 0, |tree| tree::transitions::page(tree, &lifecycle, &time, &from)))
+    };
+    Ok(context.replica.store().read_page(&context.platform, read).await??)
+}
+
+/// Files stay local while a program that could not read them from a remote has a session.
+fn may_move_files(context: &Context) -> bool {
+    let may_move = context.space.programs.borrow().all_know(level::COLD_FILES, context.replica.term());
+    if !may_move {
+        context.space.note_waiting_files(context.platform.clock().now());
+    }
+    may_move
 }
 
 fn day_ms(context: &Context) -> u64 {

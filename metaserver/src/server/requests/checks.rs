@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::keys;
-use proto::rows::{BlobRow, ExtentRow, SessionRow};
+use proto::rows::{BlobRow, SessionRow};
 use proto::tree::query::CheckReport;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tree::check::{FrozenRows, VisitRow};
@@ -178,8 +178,8 @@ impl FrozenRows for FrozenTree<'_> {
         Ok(self.row::<SessionRow>(&keys::session(Partition(0), SessionId(session)))?.is_some_and(|row| !row.ended))
     }
 
-    fn extents(&self, blob: u64) -> tree::rows::Result<Vec<ExtentRow>> {
-        Ok(self.row::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(blob)))?.unwrap_or_default().extents)
+    fn blob(&self, blob: u64) -> tree::rows::Result<BlobRow> {
+        Ok(self.row::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(blob)))?.unwrap_or_default())
     }
 }
 

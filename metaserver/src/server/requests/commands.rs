@@ -219,7 +219,9 @@ impl Commands {
                     body.only_volume = 0;
                 }
                 // An owner that resumes was attached before. Refusing it would fail its guest for certain.
-                if body.only_epoch == 0 && context.space.programs.borrow().older().contains(&command.session) {
+                if body.only_epoch == 0
+                    && context.space.programs.borrow().below(level::COMPRESSION).any(|older| older == command.session)
+                {
                     super::space::refuse_older_program(context)?;
                 }
                 if body.for_mirror || body.follows_vanished {

@@ -20,8 +20,6 @@ use crate::store::{FrozenState, StoreFault};
 
 /// How long the leader keeps a gateway's report of connections. Gateways report once a second.
 const REPORT_KEPT: Duration = Duration::from_secs(5);
-/// After this time a new leader has heard from every gateway.
-const FIRST_REPORTS: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct ExportQueries {
@@ -85,10 +83,7 @@ impl ExportQueries {
     }
 
     pub(super) async fn nvme_ports(&self, context: &Context) -> Vec<NvmePort> {
-        let since = context.liveness_of_term().leading_since();
-        if let Some(since) = since {
-            context.platform.clock().sleep_until(since + FIRST_REPORTS).await;
-        }
+        context.wait_for_first_reports().await;
         self.forget_silent(context);
         let reports = self.reports.borrow();
         // A node that has just restarted has two reports.

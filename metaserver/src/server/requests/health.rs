@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::ask::ClusterView;
+use proto::cold_reads::ColdNode;
 use proto::level;
 use proto::query::DiskEntry;
 use proto::query::health::{
@@ -60,6 +61,14 @@ pub(super) async fn answer(
     Ok(ClusterView { status: Some(status::status(parts, quiet_life).await?), ..view })
 }
 
+/// The nodes that serve reads of cold data. A partial list would send readers past the caches that have their blocks.
+pub(super) async fn cold_nodes(reports: &RefCell<HealthReports>, context: &Context) -> Vec<ColdNode> {
+    context.wait_for_first_reports().await;
+    let mut reports = reports.borrow_mut();
+    reports.advance(context);
+    reports.servers.values().filter_map(|(_, server)| server.cold_node.clone()).collect()
+}
+
 impl HealthReports {
     /// Records a report. The first one of a process only sets the base for its request counts.
     pub(super) fn receive(&mut self, context: &Context, report: ProcessReport) -> Box<HealthView> {
@@ -107,6 +116,10 @@ impl HealthReports {
             lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
             verdicts: context.verdicts().all().to_vec(),
+            awaited_by_cold_files: match context.space.has_waiting_files(now) {
+                true => super::space::older_programs(context, level::COLD_FILES)?,
+                false => Vec::new(),
+            },
             site: None,
             remotes: Vec::new(),
             trees_with_saved_changes: context.trees_with_saved_changes.borrow().clone(),

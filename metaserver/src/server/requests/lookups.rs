@@ -63,6 +63,7 @@ pub(super) fn bucket_of(ask: &Ask) -> Option<BucketId> {
         Ask::Uploads(ask) => Some(ask.bucket()),
         Ask::Parts(ask) => Some(ask.bucket()),
         Ask::Tree(ask) => Some(ask.bucket()),
+        Ask::Path(ask) => Some(ask.bucket()),
         Ask::BucketSnapshots(ask) => Some(ask.bucket()),
         Ask::Diff(ask) => Some(ask.bucket()),
         _ => None,

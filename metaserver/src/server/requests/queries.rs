@@ -21,6 +21,7 @@ use proto::tenant::{Allowance, ReportDemand};
 use proto::tree::delegation::AskDelegation;
 use proto::tree::errno::Errno;
 use proto::tree::mounts::{LockInfo, MountsView};
+use proto::tree::paths::AskPath;
 use proto::tree::query::{AskTree, Question, TreeView};
 use types::ids::{BucketId, SessionId};
 
@@ -161,7 +162,9 @@ impl Queries {
         Ok(match ask {
             Ask::Bucket(ask) => ask::Bucket::view(bucket(txn, &ask.name)?),
             Ask::Buckets(_) => ask::Buckets::view(context.read_tables(|txn| txn.table(table::BUCKET)).await?),
-            Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
+            Ask::Object(AskObject { bucket, .. })
+            | Ask::Objects(AskObjects { bucket, .. })
+            | Ask::Path(AskPath { bucket, .. })
                 if is_tree(txn, BucketId(bucket))? =>
             {
                 Box::pin(
@@ -169,6 +172,7 @@ impl Queries {
                 )
                 .await?
             }
+            Ask::Path(_) => View::of_missing_bucket(),
             Ask::Object(AskObject { unwrap_for_origin: Some(origin), ref key, .. }) => {
                 let key = key.clone();
                 let mut view = self.look_up(ask, generations).await?;
@@ -256,6 +260,7 @@ impl Queries {
             Ask::ExportConnections(report) => {
                 ask::ExportConnections::view(Box::pin(self.exports.receive(context, report)).await?)
             }
+            Ask::ColdNodes(_) => ask::ColdNodes::view(Box::pin(health::cold_nodes(&self.health, context)).await),
             Ask::NvmePorts(_) => ask::NvmePorts::view(Box::pin(self.exports.nvme_ports(context)).await),
             Ask::NfsClients(ask) => ask::NfsClients::view(Box::pin(self.nfs_clients(ask)).await?),
             Ask::NfsClientOf(owner) => ask::NfsClientOf::view(Vec::from_iter(nfs_clients::of_owner(txn, &owner)?)),
@@ -327,7 +332,11 @@ impl Queries {
         bucket.filter(|_| self.parts.context.cluster().is_ok_and(|cluster| cluster.has_datasets))
     }
 
-    async fn answer_mount(&self, ask: Box<AskTree>, generations: Option<Generations>) -> Result<View, MetaServerError> {
+    async fn answer_mount(
+        &self,
+        mut ask: Box<AskTree>,
+        generations: Option<Generations>,
+    ) -> Result<View, MetaServerError> {
         let context = &self.parts.context;
         let bucket = ask.bucket();
         let leases = &context.tree_leases;
@@ -370,6 +379,7 @@ impl Queries {
                 context.read_tree(bucket, |tree| tree::operations::answer(tree, &ask.caller, question))?
             }
             _ => {
+                ask.takes_remote_spans |= context.platform.injected(InjectedBug::RemoteSpansUnasked);
                 let _permit = match ask.question {
                     Some(Question::TestLock(wanted)) => context.lock_queues.recalls.make_way_for(bucket, wanted).await,
                     _ => None,

@@ -68,12 +68,12 @@ pub(super) fn refuse_older_program(context: &Context) -> Result<(), MetaServerEr
     Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
 }
 
-/// The names of the first sessions whose programs cannot read compressed chunks.
-pub(super) fn older_programs(context: &Context) -> Result<Vec<String>, MetaServerError> {
+/// The names of the first sessions whose programs do not know a feature level.
+pub(super) fn older_programs(context: &Context, level: u64) -> Result<Vec<String>, MetaServerError> {
     let txn = Txn::new(context.replica.store());
     let mut names = Vec::new();
-    for session in context.space.programs.borrow().older().iter().take(NAMED_MAX) {
-        let row = txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(*session)))?;
+    for session in context.space.programs.borrow().below(level).take(NAMED_MAX) {
+        let row = txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(session)))?;
         names.extend(row.filter(|row| !row.ended).map(|row| row.name));
     }
     names.sort();

@@ -29,7 +29,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
     // A cluster that is not initialised has no chunks.
     let mut counts = if context.level() == 0 { StatusView::default() } else { scan.counts(quiet_life).await? };
     if let Some(space) = &mut counts.space {
-        space.older_programs = super::space::older_programs(context)?;
+        space.older_programs = super::space::older_programs(context, proto::level::COMPRESSION)?;
     }
     let repairs = scheduler.repair_progress().await?;
     let backups = backups.progress().await?;

@@ -7,7 +7,7 @@ use proto::operations::{Ask, Query};
 use proto::query::AskObject;
 use proto::tree::errno::Errno;
 use proto::tree::lease::UnitFacts;
-use proto::tree::query::{AskMap, AskTree, Question, TreeView};
+use proto::tree::query::{AskMap, AskTree, FileMap, Question, TreeView};
 use tree::rows::{Result, TreeError};
 use tree::{operations, subtree};
 
@@ -37,6 +37,9 @@ pub(super) fn answer(state: &dyn FrozenState, query: &Query, now_ms: u64) -> Res
         (None, Some(Ask::Object(ask))) => ask::Object::view(object(&mut txn, ask, now_ms)?),
         (None, Some(Ask::Objects(ask))) => {
             ask::Objects::view(inspect_in(&mut txn, ask.bucket(), now_ms, |tree| tree::listing::list(tree, ask))?)
+        }
+        (None, Some(Ask::Path(ask))) => {
+            ask::Path::view(Some(inspect_in(&mut txn, ask.bucket(), now_ms, |tree| tree::paths::answer(tree, ask))?))
         }
         _ => unreachable!("`queries` passes on no other kind"),
     };
@@ -71,7 +74,11 @@ fn of_mount(txn: &mut Txn<'_>, ask: &AskTree, now_ms: u64) -> Result<TreeAnswer>
             None => operations::answer(tree, &ask.caller, question),
         }
     });
+    let has_remote_spans = |map: &FileMap| map.spans.iter().any(|span| span.remote.is_some());
     let answer = match answer {
+        Ok(view) if !ask.takes_remote_spans && view.map.as_ref().is_some_and(has_remote_spans) => {
+            TreeView::failed(Errno::Io)
+        }
         Err(TreeError::Errno(errno)) => TreeView::failed(errno),
         answer => answer?,
     };
@@ -89,7 +96,7 @@ fn object(txn: &mut Txn<'_>, ask: &AskObject, now_ms: u64) -> Result<ObjectView>
         return Ok(ObjectView::default());
     };
     let question = Some(Question::Map(AskMap { inode, offset: 0, len: row.size }));
-    let map = AskTree { bucket: ask.bucket, question, ..AskTree::default() };
+    let map = AskTree { bucket: ask.bucket, question, takes_remote_spans: true, ..AskTree::default() };
     let TreeAnswer { tree, chunks } = if row.size == 0 { TreeAnswer::default() } else { of_mount(txn, &map, now_ms)? };
     Ok(ObjectView { object: Some(row), blobs: Vec::new(), chunks, tree, data_key: None })
 }

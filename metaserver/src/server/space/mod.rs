@@ -19,6 +19,8 @@ const FREEING_LASTS: Duration = Duration::from_secs(15);
 /// For how long, and for how many chunks at most, the failure of a compression is remembered.
 const FAILURE_LASTS: Duration = Duration::from_secs(300);
 const FAILURES_MAX: usize = 1024;
+/// Files count as waiting for this long after the lifecycle scan has last held them back.
+const WAITING_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct SpaceState {
@@ -29,6 +31,7 @@ pub(crate) struct SpaceState {
     pub programs: RefCell<Programs>,
     pub reclaim: RefCell<Reclaim>,
     deleted: Cell<Option<Instant>>,
+    files_waited: Cell<Option<Instant>>,
     failed_compressions: RefCell<BTreeMap<u64, Instant>>,
 }
 
@@ -49,6 +52,15 @@ impl SpaceState {
 
     pub(crate) fn forget_failed_compressions(&self) {
         self.failed_compressions.take();
+    }
+
+    /// Files that are due for a remote wait for older programs.
+    pub(crate) fn note_waiting_files(&self, now: Instant) {
+        self.files_waited.set(Some(now));
+    }
+
+    pub(crate) fn has_waiting_files(&self, now: Instant) -> bool {
+        self.files_waited.get().is_some_and(|waited| now < waited + WAITING_LASTS)
     }
 
     /// Shards are being deleted.

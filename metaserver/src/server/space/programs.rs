@@ -1,6 +1,7 @@
-//! Which sessions belong to programs that cannot read compressed chunks. Mounts and attachments outlive an upgrade. Pure.
+//! The feature level that the program of each session knows. Mounts and attachments outlive an upgrade, and older ones cannot
+//! read compressed chunks or cold files. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
@@ -11,20 +12,15 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct Programs {
-    current: BTreeSet<u64>,
-    older: BTreeSet<u64>,
-    /// The term in which every live session was last found in one of the two sets.
+    levels: BTreeMap<u64, u64>,
+    /// The term in which every live session was last found in `levels`.
     complete_in_term: Option<u64>,
     older_registered: Option<Instant>,
 }
 
 impl Programs {
     pub(crate) fn note_session(&mut self, session: u64, known_level: u64) {
-        if known_level < level::COMPRESSION {
-            self.older.insert(session);
-        } else {
-            self.current.insert(session);
-        }
+        self.levels.insert(session, known_level);
     }
 
     pub(crate) fn note_registration(&mut self, session: u64, known_level: u64, now: Instant) {
@@ -36,11 +32,8 @@ impl Programs {
 
     /// `live` has all sessions up to `last_seen` that have not ended. Later ones were registered with this leader.
     pub(crate) fn note_live(&mut self, term: u64, live: &BTreeSet<u64>, last_seen: u64) {
-        for sessions in [&mut self.current, &mut self.older] {
-            sessions.retain(|session| *session > last_seen || live.contains(session));
-        }
-        let is_known = |session: &u64| self.current.contains(session) || self.older.contains(session);
-        self.complete_in_term = live.iter().all(is_known).then_some(term);
+        self.levels.retain(|session, _| *session > last_seen || live.contains(session));
+        self.complete_in_term = live.iter().all(|session| self.levels.contains_key(session)).then_some(term);
     }
 
     /// Whether a session has not said yet what its program is.
@@ -48,12 +41,13 @@ impl Programs {
         self.complete_in_term != Some(term)
     }
 
-    pub(crate) fn all_read_frames(&self, term: u64) -> bool {
-        self.older.is_empty() && !self.is_incomplete(term)
+    pub(crate) fn all_know(&self, level: u64, term: u64) -> bool {
+        self.below(level).next().is_none() && !self.is_incomplete(term)
     }
 
-    pub(crate) fn older(&self) -> &BTreeSet<u64> {
-        &self.older
+    /// The sessions whose programs do not know a level.
+    pub(crate) fn below(&self, level: u64) -> impl Iterator<Item = u64> {
+        self.levels.iter().filter(move |(_, known)| **known < level).map(|(session, _)| *session)
     }
 
     /// Whether an older program may be starting. One that has been running asks the same questions.
@@ -70,16 +64,17 @@ mod tests {
     fn compression_waits_for_sessions_that_are_older_or_have_not_been_heard() {
         let mut programs = Programs::default();
         programs.note_session(1, level::COMPRESSION);
-        assert!(!programs.all_read_frames(7), "the sessions are not listed yet");
+        assert!(!programs.all_know(level::COMPRESSION, 7), "the sessions are not listed yet");
         programs.note_live(7, &[1, 2].into(), 2);
-        assert!(!programs.all_read_frames(7));
+        assert!(!programs.all_know(level::COMPRESSION, 7));
         programs.note_session(2, 0);
         programs.note_live(7, &[1, 2].into(), 2);
-        assert!(!programs.all_read_frames(7) && !programs.is_incomplete(7));
+        assert!(!programs.all_know(level::COMPRESSION, 7) && !programs.is_incomplete(7));
         programs.note_live(7, &[1].into(), 2);
-        assert!(programs.all_read_frames(7) && !programs.all_read_frames(8));
+        assert!(programs.all_know(level::COMPRESSION, 7) && !programs.all_know(level::COMPRESSION, 8));
+        assert!(!programs.all_know(level::COLD_FILES, 7));
         programs.note_registration(3, 0, Instant(0));
         programs.note_live(7, &[1].into(), 2);
-        assert!(!programs.all_read_frames(7) && programs.is_older_starting(Instant(1)));
+        assert!(!programs.all_know(level::COMPRESSION, 7) && programs.is_older_starting(Instant(1)));
     }
 }

@@ -267,7 +267,7 @@ impl Replica<'_> {
         let len = range.end - range.start;
         let share = len.div_ceil(MIB).clamp(REQUEST_MIB_MIN.into(), MEMORY_MIB.into()) as u32;
         let _memory = self.destination.memory.acquire_many(share).await;
-        let mut reader = self.destination.site.objects.open(object, range);
+        let mut reader = self.destination.site.objects.open(object, range).without_filling_caches();
         let mut body = Vec::with_capacity(len as usize);
         while let Some(piece) =
             reader.next().await.map_err(|error| RemoteError::Unreadable(format!("it cannot be read: {error}")))?

@@ -1,5 +1,6 @@
 //! Keeps the blobs of storage classes in a remote (docs/decisions/tiering.md). The metadata queues them; this folder carries bytes.
 
+pub mod cache;
 pub mod checking;
 mod cleaning;
 mod pieces;

@@ -10,7 +10,7 @@ use crypto::data_key::DataKey;
 use crypto::hash::sha256;
 use platform::clock::Instant;
 use proto::remote::tiering::FreedName;
-use proto::remote_place::{PIECE_LEN, RemotePlace};
+use proto::remote_place::RemotePlace;
 use tokio::sync::Mutex;
 
 use crate::error::{RemoteError, Result};
@@ -29,6 +29,12 @@ pub(super) struct Pieces {
     has_versions: Mutex<Option<(Instant, bool)>>,
 }
 
+/// A range of a blob, and the verified ciphertext from which it was decrypted.
+pub(super) struct FetchedRange {
+    pub plain: Bytes,
+    pub stored: Bytes,
+}
+
 impl Pieces {
     pub fn new(store: Rc<Remote>, key: DataKey, cluster: u64) -> Pieces {
         Pieces { store, key, directory: format!("blobs/{cluster:016x}/"), has_versions: Mutex::default() }
@@ -44,20 +50,29 @@ impl Pieces {
         self.store.put_cold(&self.path(piece.place.name, piece.index), sealed, hash).await
     }
 
-    pub async fn read(&self, place: RemotePlace, range: Range<u64>) -> Result<Bytes> {
-        let mut parts = Vec::new();
-        for index in range.start / PIECE_LEN..range.end.div_ceil(PIECE_LEN) {
-            let piece = RemotePiece { place, index };
-            let path = self.path(place.name, index);
-            let (opener, stored) =
-                piece.opener(&self.key, range.start.max(piece.range().start)..range.end.min(piece.range().end));
-            let stored = self.store.get(&path, None, Some(stored)).await?.unwrap_or_default();
-            let plain = self.store.platform().hashing_pool().run(move || opener.open(&stored)).await;
-            parts.push(plain.ok_or_else(|| {
-                RemoteError::Damaged(format!("{path} is missing or damaged at the remote {}", self.store.name))
-            })?);
-        }
-        Ok(if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() })
+    /// Reads and verifies a range of a blob, which lies within one piece.
+    pub async fn read(&self, piece: RemotePiece, range: Range<u64>) -> Result<Bytes> {
+        Ok(self.fetch(piece, range).await?.plain)
+    }
+
+    pub async fn fetch(&self, piece: RemotePiece, range: Range<u64>) -> Result<FetchedRange> {
+        let path = self.path(piece.place.name, piece.index);
+        let stored =
+            self.store.get(&path, None, Some(self.stored_range(piece, range.clone()))).await?.unwrap_or_default();
+        let damaged =
+            || RemoteError::Damaged(format!("{path} is missing or damaged at the remote {}", self.store.name));
+        Ok(FetchedRange { plain: self.open(piece, range, stored.clone()).await.ok_or_else(damaged)?, stored })
+    }
+
+    /// The bytes of the piece's object that a range of the blob needs.
+    pub fn stored_range(&self, piece: RemotePiece, range: Range<u64>) -> Range<u64> {
+        piece.opener(&self.key, range).1
+    }
+
+    /// Decrypts those bytes. Returns `None` unless they are exactly what was stored at that place.
+    pub async fn open(&self, piece: RemotePiece, range: Range<u64>, stored: Bytes) -> Option<Bytes> {
+        let (opener, _) = piece.opener(&self.key, range);
+        self.store.platform().hashing_pool().run(move || opener.open(&stored)).await
     }
 
     /// In a bucket with versioning it deletes all versions, since a delete marker frees nothing. If the key may not do that,
@@ -112,7 +127,7 @@ impl Pieces {
             found.append(&mut page);
         }
         let has_piece = |piece: RemotePiece| {
-            let (_, sealed) = piece.opener(&self.key, piece.range());
+            let sealed = self.stored_range(piece, piece.range());
             found.get(&self.path(piece.place.name, piece.index)).is_some_and(|object| object.len == sealed.end)
         };
         let is_whole =

@@ -157,7 +157,8 @@ impl Mover<'_> {
             let piece = RemotePiece { place, index };
             let blobs = self.site.objects.blobs();
             let _memory = self.move_memory.acquire_many(mib_of(piece)).await;
-            self.pieces.put(piece, blobs.read_blob(partition_of(entry), entry.blob, piece.range()).await?).await
+            let logical = place.start + piece.range().start..place.start + piece.range().end;
+            self.pieces.put(piece, blobs.read_blob(partition_of(entry), entry.blob, logical).await?).await
         };
         let sent =
             stream::iter(0..place.piece_count()).map(put).buffer_unordered(PIECES_AT_ONCE).try_collect::<()>().await;
@@ -170,8 +171,9 @@ impl Mover<'_> {
             return Ok(());
         };
         self.meta.change_tier(TierChange::GiveUp(name)).await?;
-        let is_gone = self.site.objects.blobs().reader().blob(partition_of(entry), entry.blob).await?.is_none();
-        if is_gone { Ok(()) } else { Err(error) }
+        let blob = self.site.objects.blobs().reader().blob(partition_of(entry), entry.blob).await?;
+        let is_gone_or_split = blob.and_then(|blob| blob.local_range()) != Some(place.range());
+        if is_gone_or_split { Ok(()) } else { Err(error) }
     }
 
     async fn fetch_blob(&self, entry: TierEntry) -> Result<()> {
@@ -180,17 +182,14 @@ impl Mover<'_> {
         // The chunks must not be released before the command is applied.
         let mut body = None;
         let mut _pins = Vec::new();
-        if let Some(place) = blob
-            .filter(|blob| blob.extents.is_empty())
-            .and_then(|blob| blob.remote)
-            .filter(|place| place.remote() == self.meta.remote)
+        if let Some(place) = blob.and_then(|blob| blob.cold_place()).filter(|place| place.remote() == self.meta.remote)
         {
             let class = class::NAMES.get(place.class as usize).copied().unwrap_or("");
             let mut writer = objects.writer_in(partition_of(entry), &objects.cluster().await?, class);
             writer.forbid_inline();
             for piece in (0..place.piece_count()).map(|index| RemotePiece { place, index }) {
                 let _memory = self.fetch_memory.acquire_many(mib_of(piece)).await;
-                writer.write(self.pieces.read(place, piece.range()).await?).await?;
+                writer.write(self.pieces.read(piece, piece.range()).await?).await?;
             }
             let (written, pins) = writer.finish().await?;
             (body, _pins) = (Some(written), pins);

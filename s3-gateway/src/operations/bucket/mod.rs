@@ -51,7 +51,7 @@ pub async fn list(call: &Call) -> S3Result<Reply> {
     Ok(Reply::xml(document.finish("ListAllMyBucketsResult")))
 }
 
-async fn callers_buckets(call: &Call) -> S3Result<Vec<BucketInfo>> {
+pub(crate) async fn callers_buckets(call: &Call) -> S3Result<Vec<BucketInfo>> {
     let identity = &call.caller.identity;
     match call.authorize_in_account("*").await {
         Ok(()) => Ok(call.gateway.objects.list_buckets((!identity.is_root).then_some(identity.user.as_str())).await?),

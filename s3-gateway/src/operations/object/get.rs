@@ -255,7 +255,7 @@ pub(crate) fn overrides(call: &Call) -> S3Result<HeaderMap> {
 }
 
 /// Reads the first piece before anything is answered, so that an unreadable object is an error.
-async fn body(call: &Call, info: &ObjectInfo, range: std::ops::Range<u64>) -> S3Result<ReplyBody> {
+pub(crate) async fn body(call: &Call, info: &ObjectInfo, range: std::ops::Range<u64>) -> S3Result<ReplyBody> {
     let len = range.end - range.start;
     if len == 0 {
         return Ok(ReplyBody::Empty);

@@ -161,7 +161,7 @@ fn token(call: &Call, text: &str, from: &ObjectKey) -> S3Result<RenameToken> {
 }
 
 /// Tags and grants stay with the object, so the sender needs the rights to set them under the new key.
-async fn check_carried_rights(call: &Call, bucket: &BucketInfo, source: &ObjectInfo) -> S3Result<()> {
+pub(crate) async fn check_carried_rights(call: &Call, bucket: &BucketInfo, source: &ObjectInfo) -> S3Result<()> {
     let mut writing = RequiredPermissions::clone(&call.need);
     if !source.meta.tags.is_empty() {
         let reading = permissions::on_key(Operation::GetObjectTagging, Some(&source.key), None, &call.parts.headers);

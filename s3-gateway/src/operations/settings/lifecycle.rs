@@ -5,7 +5,8 @@ use http::HeaderMap;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::lifecycle::Lifecycle;
 use proto::lock::DAY_MS;
-use proto::rows::Pair;
+use proto::rows::{BucketKind, Pair};
+use proto::{class, level};
 use s3_client::xml::read::Limits;
 use s3_client::{dates, uri};
 
@@ -45,11 +46,36 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     }
     let root = call.document("LifecycleConfiguration", &DOCUMENT).await?;
     let lifecycle = Lifecycle { archives_small, ..lifecycle_rules::read(root)? };
+    if bucket.kind == BucketKind::Tree {
+        check_classes_of_tree(call, &lifecycle).await?;
+    }
     call.gateway
         .objects
         .configure(bucket, vec![SettingEntry::new(SettingKind::Lifecycle, proto::encode(&lifecycle))])
         .await?;
     Ok(Reply::ok().with(MINIMUM_SIZE, minimum_size_name(archives_small)))
+}
+
+/// Files move only to a remote, and only to a class that needs no restore, since a mount cannot ask for one.
+async fn check_classes_of_tree(call: &Call, lifecycle: &Lifecycle) -> S3Result<()> {
+    let objects = &call.gateway.objects;
+    let cluster = objects.cluster().await?;
+    for number in lifecycle.current_actions().filter_map(|action| action.class) {
+        let name = class::NAMES[number as usize];
+        if class::is_archive(number) {
+            let why = format!("The files of a tree cannot move to {name}, because a mount cannot ask for a restore.");
+            return Err(S3Error::new(Code::InvalidRequest, why));
+        }
+        if class::remote(&cluster, number).is_none() {
+            let why = format!(
+                "The files of a tree move only to a class that lies in a remote. An operator sets that up: \
+                 bixi class set {name} --remote NAME"
+            );
+            return Err(S3Error::new(Code::InvalidRequest, why));
+        }
+        objects.needs_level(level::COLD_FILES, "transitions of files").await?;
+    }
+    Ok(())
 }
 
 /// Says when the latest version of an object expires, and by which rule.

@@ -4,7 +4,11 @@
 //! restore must give a state that the dataset had, and no older one than the last complete backup. In the end the repository has
 //! no damage, and the replicas have every version, the newest as the current one. Every tiered object reads, and the remote
 //! holds exactly the live blobs. Lifecycle rules, a tenant and damaged objects change none of this.
+//!
+//! The seeds of `cold_files` have the same store and faults, with another workload.
 
+mod cold_files;
+mod file_model;
 mod neighbours;
 mod operator;
 mod server;
@@ -17,8 +21,9 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use platform::sim::{SimOptions, Simulation};
 
+use self::file_model::FileModel;
 use self::world::{Phase, World};
-use crate::checkers::{Checker, Report};
+use crate::checkers::{Checker, OPERATIONS_MIN, Report};
 use crate::membership::play;
 
 const FAULTS: Duration = Duration::from_secs(70);
@@ -42,7 +47,19 @@ pub fn expose(bug: InjectedBug) -> bool {
     .contains(&bug)
 }
 
-pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, profile: Option<InjectedBug>) -> Report {
+/// Whether only files that go cold expose this bug.
+pub fn cold_files_expose(bug: InjectedBug) -> bool {
+    use InjectedBug::*;
+    [CacheHitUnchecked, RemoteBlobSplit, MoveIgnoresSplit, RemoteSpansUnasked].contains(&bug)
+}
+
+pub fn run(
+    seed: u64,
+    has_cold_files: bool,
+    trace_events: usize,
+    injected: Vec<InjectedBug>,
+    profile: Option<InjectedBug>,
+) -> Report {
     // HTTP is a stream of bytes, of which TCP loses and repeats none. The store loses and repeats whole requests.
     let options = SimOptions { trace_events, injected, loss: 0.0, duplicate: 0.0, ..SimOptions::rough() };
     let simulation = Simulation::new(seed, options);
@@ -53,6 +70,10 @@ pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, profile: 
         world.denies_index_deletes = true;
     }
     world.confirms_pieces_late = profile == Some(InjectedBug::InventoryIgnoresAttempts);
+    if has_cold_files {
+        world.cold_files = Some(FileModel::draw(&world.run.draw).into());
+        world.confirms_pieces_late = world.run.draw.chance(0.5);
+    }
     let world = Rc::new(world);
     play(&world.run, seed, story(world.clone()))
 }
@@ -68,9 +89,13 @@ async fn story(world: Rc<World>) {
     while world.phase.get() == Phase::SettingUp {
         clock.sleep(POLL).await;
     }
+    if world.cold_files.is_some() {
+        platform.tasks().spawn(cold_files::damage_cache(world.clone())).detach();
+    }
     run.simulation.set_faults(true);
     let began = clock.now();
-    while clock.now() < began + FAULTS {
+    let needs_more = || world.cold_files.is_some() && run.operations.get() < OPERATIONS_MIN;
+    while clock.now() < began + if needs_more() { 5 * FAULTS } else { FAULTS } {
         clock.sleep(run.draw.wait(FAULT_MEAN).min(3 * FAULT_MEAN)).await;
         inject_fault(&world).await;
     }

@@ -46,19 +46,22 @@ impl Operator<'_> {
         self.volumes.meta.platform().clock().sleep(time).await;
     }
 
+    pub async fn add_remote(&self, name: &str) -> Fallible<()> {
+        let new = NewRemote {
+            name: name.into(),
+            url: format!("http://{ADDRESS}/{name}"),
+            is_virtual_hosted: false,
+            access: RemoteAccess { region: "here".into(), access_key: "key".into(), ..RemoteAccess::default() },
+            secrets: NewSecrets { secret_key: Some(Secret::new("secret".into())), ..NewSecrets::default() },
+            is_read_only: false,
+            takes_over: false,
+        };
+        Ok(remote_setup::add(self.backups, new, false).await.map(drop)?)
+    }
+
     pub async fn set_up(&self, policy: Redundancy) -> Fallible<()> {
-        for name in [BACKUPS, REPLICAS] {
-            let new = NewRemote {
-                name: name.into(),
-                url: format!("http://{ADDRESS}/{name}"),
-                is_virtual_hosted: false,
-                access: RemoteAccess { region: "here".into(), access_key: "key".into(), ..RemoteAccess::default() },
-                secrets: NewSecrets { secret_key: Some(Secret::new("secret".into())), ..NewSecrets::default() },
-                is_read_only: false,
-                takes_over: false,
-            };
-            remote_setup::add(self.backups, new, false).await?;
-        }
+        self.add_remote(BACKUPS).await?;
+        self.add_remote(REPLICAS).await?;
         let create = async |index: usize, kind| -> Fallible<_> {
             Ok(self.objects.create_bucket_of_kind(&BucketName::new(NAMES[index])?, ROOT_ACCOUNT, kind).await?)
         };
@@ -123,6 +126,7 @@ impl Operator<'_> {
         }
         self.remove_damage().await?;
         self.check_tier().await?;
+        self.read_tiered().await?;
         self.check_original().await?;
         self.back_up().await?;
         for kind in [JobKind::Prune, JobKind::Check] {
@@ -143,7 +147,7 @@ impl Operator<'_> {
         self.check_replicas()
     }
 
-    async fn place_class(&self, is_local: bool) -> Fallible<()> {
+    pub async fn place_class(&self, is_local: bool) -> Fallible<()> {
         let class = proto::class::number(REMOTE_CLASS).ok_or("it is a class")?;
         Ok(operator::set_class(self.backups, &self.remote(BACKUPS).await?, class, is_local).await?)
     }
@@ -160,7 +164,7 @@ impl Operator<'_> {
     }
 
     /// Once nothing waits and the inventory has run, the remote holds exactly the live blobs.
-    async fn check_tier(&self) -> Fallible<()> {
+    pub async fn check_tier(&self) -> Fallible<()> {
         let remote = self.remote(BACKUPS).await?;
         let Some(tier) = operator::tier(self.backups, &remote).await?.filter(|tier| !tier.classes.is_empty()) else {
             self.place_class(false).await?;
@@ -173,11 +177,17 @@ impl Operator<'_> {
         {
             return Err(format!("the remote has {found} blobs, and the metadata says {tier:?}").into());
         }
-        self.read_tiered().await
+        Ok(())
     }
 
     /// Comes last, and is repeated until it has got through: all blobs come back, and nothing is left in the remote.
     pub async fn check_return(&self) -> Fallible<()> {
+        self.bring_back().await?;
+        self.read_tiered().await
+    }
+
+    /// Fails until the remote has no blob any more.
+    pub async fn bring_back(&self) -> Fallible<()> {
         let remote = self.remote(BACKUPS).await?;
         let tier = operator::tier(self.backups, &remote).await?;
         if tier.as_ref().is_some_and(|tier| !tier.classes.is_empty()) {
@@ -186,10 +196,10 @@ impl Operator<'_> {
         if tier.is_some() || self.blobs_in_store() > 0 {
             return Err(format!("{} blobs have not come back: {tier:?}", self.blobs_in_store()).into());
         }
-        self.read_tiered().await
+        Ok(())
     }
 
-    fn blobs_in_store(&self) -> u64 {
+    pub fn blobs_in_store(&self) -> u64 {
         let is_blob = |(path, versions): &(&String, &Vec<Option<StoredVersion>>)| {
             path.contains("/blobs/") && versions.last().is_some_and(Option::is_some)
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::volume::{self, MaintenanceConfig, Volume};
 use futures_util::future::{join, join_all};
 use node::NodeError;
+use node::gateways::cold_data::ColdService;
 use node::gateways::reactors::ClientStack;
 use node::gateways::{self, ChunkLayer, second_site};
 use node::startup::local_node::LocalNode;
@@ -14,7 +15,9 @@ use platform::Platform;
 use remotes::backup::context::BackupContext;
 use remotes::leasing;
 use remotes::remote::times::RetryTimes;
+use remotes::tiering::cache::file::CacheDirectory;
 
+use super::cold_files;
 use super::operator::Operator;
 use super::store::LATE_MAX;
 use super::world::{NAMES, Phase, REMOTE_CLASS, REPLICATED, TIERED, VOLUME, World};
@@ -55,7 +58,12 @@ async fn serve(world: &Rc<World>, platform: &Platform) -> Result<(), NodeError> 
             ClientStack { meta, chunks, objects }
         });
     near.chunks.spawn_executor(&near.meta);
-    [&near, &far].iter().for_each(|stack| remotes::tiering::reading::install(&stack.objects, None));
+    let cache = match world.cold_files {
+        Some(_) => Some(CacheDirectory::open(platform, cold_files::cache_config()).await.map_err(NodeError::new)?),
+        None => None,
+    };
+    ColdService::start(&near.objects, &[], "near", None, cache).await?;
+    ColdService::start(&far.objects, &[], "far", None, None).await?;
     let site = second_site::start(&near, "near", None).await;
     let backups = BackupContext::new(&site, None);
     leasing::start(&backups, TIMES);
@@ -71,6 +79,11 @@ async fn serve(world: &Rc<World>, platform: &Platform) -> Result<(), NodeError> 
     volume::start_idle_maintenance(volumes.clone(), MaintenanceConfig::default());
     volume::start_detach_retries(volumes.clone(), MaintenanceConfig::default());
     let operator = Operator { world, backups: &commanded, objects: &near.objects, volumes: &volumes };
+    if let Some(model) = &world.cold_files {
+        Box::pin(cold_files::run(&operator, model)).await;
+        world.run.machines[0].has_read_all.set(true);
+        return std::future::pending().await;
+    }
     if world.phase.get() == Phase::SettingUp {
         if let Err(error) = Box::pin(operator.set_up(registered.policy)).await {
             world.run.violated(Checker::Remotes, format!("the cluster is not set up: {error}"));

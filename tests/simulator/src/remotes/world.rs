@@ -7,6 +7,7 @@ use bytes::Bytes;
 use platform::clock::Instant;
 use platform::sim::Simulation;
 
+use super::file_model::FileModel;
 use crate::distant::Distance;
 use crate::draw::Draw;
 use crate::membership::site::{Machine, Site};
@@ -53,6 +54,8 @@ pub struct World {
     /// In the order of [`NAMES`].
     pub logs: [RefCell<WriteLog>; NAMES.len()],
     pub restore_count: Cell<u32>,
+    /// Present in a seed whose workload is a tree with cold files.
+    pub cold_files: Option<RefCell<FileModel>>,
     /// What the run is waiting for, for the report if it never ends.
     pub waits_for: RefCell<String>,
 }
@@ -91,6 +94,7 @@ impl World {
             late_count: Cell::default(),
             logs: NAMES.map(log),
             restore_count: Cell::default(),
+            cold_files: None,
             waits_for: RefCell::default(),
         }
     }

@@ -153,6 +153,22 @@ fn injected_bugs_of_tiering_are_found() {
 }
 
 #[test]
+fn files_read_as_they_were_written_while_they_go_cold() {
+    let options = Options { cold: true, ..Options::default() };
+    let reports: Vec<Report> = (0..2).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().all(|report| report.operations >= 200 && report.faults > 0));
+    assert_eq!(reports[1].trace_hash, run(1, &options).trace_hash);
+}
+
+#[test]
+fn injected_bugs_of_cold_files_are_found() {
+    is_found(InjectedBug::CacheHitUnchecked, 20);
+    is_found(InjectedBug::RemoteBlobSplit, 10);
+    is_found(InjectedBug::MoveIgnoresSplit, 20);
+    is_found(InjectedBug::RemoteSpansUnasked, 10);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());
@@ -177,6 +193,7 @@ fn seeds_that_found_bugs_pass() {
                 recovery: has("--recovery"),
                 sites: has("--sites"),
                 remotes: has("--remotes"),
+                cold: has("--cold"),
                 space: has("--space"),
                 ..Options::default()
             },

@@ -68,7 +68,8 @@ pub(super) fn maps(state: &dyn FrozenState, ask: &AskMaps) -> Result<FoundMaps> 
                 .inline
                 .slice((range.start as usize).min(row.inline.len())..(range.end as usize).min(row.inline.len()));
             let len = inline.len() as u64 + extents.iter().map(|extent| extent.len).sum::<u64>();
-            let span = Span { piece: Piece { start: range.start, len, inline, ..Piece::default() }, extents };
+            let span =
+                Span { piece: Piece { start: range.start, len, inline, ..Piece::default() }, extents, remote: None };
             FileMap { spans: vec![span], end: range.end, fingerprint: 0 }
         };
         extent_count +=

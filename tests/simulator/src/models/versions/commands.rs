@@ -171,6 +171,7 @@ impl CommandSource<'_> {
         let mut rows: Vec<bytes::Bytes> = places.filter(|_| self.draw.chance(0.8)).map(Into::into).collect();
         rows.sort();
         Body::RunLifecycle(RunLifecycle {
+            file_blobs: Vec::new(),
             bucket: bucket.id.0,
             generation: bucket.generation,
             day_ms: *self.draw.pick(&[DAY_MS, 2 * TICK_MS]),

@@ -1,0 +1,59 @@
+//! From an operation to its handler.
+
+use serde_json::json;
+
+use super::call::HdfsCall;
+use super::errors::{Exception, HdfsResult};
+use super::request::HdfsOperation;
+use super::{changes, json, reading, rename, writing};
+use crate::protocol::reply::Reply;
+
+/// How often a request is decided again because its path has changed meanwhile.
+const ATTEMPTS_MAX: usize = 8;
+
+pub async fn run(call: &mut HdfsCall) -> HdfsResult<Reply> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let error = match run_once(call).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        // A body can be read only once.
+        if error.exception != Exception::Changed || attempts == ATTEMPTS_MAX || call.s3.incoming.is_none() {
+            return Err(error.exception.because(format!("{}: {}", call.path(), error.message)));
+        }
+    }
+}
+
+async fn run_once(call: &mut HdfsCall) -> HdfsResult<Reply> {
+    let document = match call.request.operation {
+        HdfsOperation::Open => return Box::pin(reading::open(call)).await,
+        HdfsOperation::ListStatus => return Box::pin(reading::list(call)).await,
+        HdfsOperation::Create => return Box::pin(writing::create(call)).await,
+        HdfsOperation::Append => return Box::pin(writing::append(call)).await,
+        HdfsOperation::Rename => return Box::pin(rename::rename(call)).await,
+        HdfsOperation::Mkdirs => return Box::pin(changes::make_directories(call)).await,
+        HdfsOperation::Delete => return Box::pin(changes::delete(call)).await,
+        HdfsOperation::Truncate => return Box::pin(changes::truncate(call)).await,
+        HdfsOperation::SetPermission => return Box::pin(changes::set_permissions(call)).await,
+        HdfsOperation::SetTimes => return Box::pin(changes::set_times(call)).await,
+        HdfsOperation::ListStatusBatch => Box::pin(reading::list_batch(call)).await?,
+        HdfsOperation::GetFileStatus | HdfsOperation::GetFileLinkStatus => {
+            json!({"FileStatus": json::file_status(&reading::status(call).await?)})
+        }
+        HdfsOperation::GetContentSummary => json!({"ContentSummary": reading::summary(call).await?}),
+        HdfsOperation::GetQuotaUsage => json!({"QuotaUsage": reading::summary(call).await?}),
+        HdfsOperation::GetFileBlockLocations => reading::blocks(call, json::block_locations).await?,
+        HdfsOperation::GetBlockLocations => reading::blocks(call, json::located_blocks).await?,
+        // Jobs ask for more replicas of their own files. The cluster's redundancy decides that.
+        HdfsOperation::SetReplication => json!({"boolean": reading::status(call).await?.directory.is_none()}),
+        HdfsOperation::GetHomeDirectory => json!({"Path": "/"}),
+        // A rename stays within its tree, so each tree has a trash of its own.
+        HdfsOperation::GetTrashRoot => json!({"Path": format!("/{}/.Trash", call.path().tree).replace("//", "/")}),
+        HdfsOperation::GetServerDefaults => json::server_defaults(),
+        // A NameNode without Kerberos answers the same.
+        HdfsOperation::GetDelegationToken => json!({"Token": null}),
+    };
+    Ok(json::reply(&document))
+}

@@ -1,0 +1,133 @@
+//! The operations that change nothing.
+
+use bytes::Bytes;
+use client::object::api::BucketInfo;
+use futures_util::{StreamExt, stream};
+use proto::rows::BucketKind;
+use proto::tree::paths::{PathEntry, PathView};
+use serde_json::{Value, json};
+
+use super::call::{HdfsCall, SECOND_STEP, to_list_names};
+use super::errors::{Exception, HdfsError, HdfsResult};
+use super::json;
+use crate::authorization::permissions;
+use crate::errors::Code;
+use crate::operations::bucket::callers_buckets;
+use crate::operations::object::get;
+use crate::protocol::operation::Operation;
+use crate::protocol::reply::{Reply, ReplyBody};
+
+pub async fn status(call: &HdfsCall) -> HdfsResult<PathEntry> {
+    if call.path().tree.is_empty() {
+        return Ok(json::top_entry(None));
+    }
+    Box::pin(async { call.visible(&call.look().await?).await }).await
+}
+
+pub async fn summary(call: &HdfsCall) -> HdfsResult<Value> {
+    let looked = call.look().await?;
+    if looked.is_directory() {
+        call.authorize(&looked.tree, permissions::to_list(&call.path().prefix())).await?;
+    }
+    Ok(json::summary(&call.visible(&looked).await?))
+}
+
+/// `describe` takes the size of the file and the offset that was asked about.
+pub async fn blocks(call: &HdfsCall, describe: fn(u64, u64) -> Value) -> HdfsResult<Value> {
+    let offset = call.request.value("offset")?.unwrap_or(0);
+    let entry = status(call).await?;
+    if entry.directory.is_some() { Err(not_a_file()) } else { Ok(describe(entry.attributes.size, offset)) }
+}
+
+pub async fn open(call: &HdfsCall) -> HdfsResult<Reply> {
+    let offset: u64 = call.request.value("offset")?.unwrap_or(0);
+    let length: Option<u64> = call.request.value("length")?;
+    let key = call.s3.key().map_err(|_| not_a_file())?;
+    let tree = call.authorize(&call.tree().await?, call.on_key(Operation::GetObject)).await?;
+    let file = match call.objects().head(&tree, &key).await.map_err(HdfsError::from) {
+        Err(error) if error.exception == Exception::NotFound && call.look().await?.is_directory() => Err(not_a_file()),
+        found => found,
+    }?;
+    if offset > file.size {
+        return Err(Exception::EndOfFile.because(format!("The offset {offset} lies beyond its {} bytes.", file.size)));
+    }
+    // Hadoop opens a file before it seeks. An answer with bytes would begin to read the whole file in vain.
+    if !call.request.flag(SECOND_STEP)? && (length.is_none() || call.request.flag("noredirect")?) {
+        return call.redirect();
+    }
+    let len = length.unwrap_or(u64::MAX).min(file.size - offset);
+    let body = match get::body(&call.s3, &file, offset..offset + len).await {
+        Err(error) if error.code == Code::NoSuchKey => return Err(Code::OperationAborted.into()),
+        body => body?,
+    };
+    let reply = Reply { body, ..Reply::ok() };
+    Ok(reply.with("content-type", "application/octet-stream").with("content-length", &len.to_string()))
+}
+
+/// A directory of any size is one document, which is sent page by page. If a page cannot be read, the document breaks off, so
+/// that no client takes a part for the whole.
+pub async fn list(call: &mut HdfsCall) -> HdfsResult<Reply> {
+    const END: &str = "]}}";
+    let (tree, first) = first_page(call, "").await?;
+    let beginning = format!("{{\"FileStatuses\":{{\"FileStatus\":[{}", statuses(&first).trim_start_matches(','));
+    let Some(next) = first.next else { return Ok(json::with_body(ReplyBody::Whole((beginning + END).into()))) };
+    let source = (call.objects().clone(), tree, call.path().key.clone(), call.s3.meter.clone());
+    let inode_of = |page: Option<&PathEntry>| page.map(|directory| directory.attributes.inode);
+    let inode = inode_of(first.found.as_ref());
+    let rest = stream::unfold((source, Some(next)), move |(source, after)| async move {
+        let (objects, tree, key, meter) = &source;
+        let after = after?;
+        meter.pace(1, 0).await.ok()?;
+        let page = objects.list_path(tree, key, after).await;
+        let page = page.inspect_err(|error| tracing::warn!(%error, "a listing breaks off")).ok()?;
+        let text = statuses(&page) + if page.next.is_none() { END } else { "" };
+        (inode_of(page.found.as_ref()) == inode).then(|| (Bytes::from(text), (source, page.next)))
+    });
+    Ok(json::with_body(ReplyBody::Delayed(Box::pin(stream::iter([beginning.into()]).chain(rest)))))
+}
+
+/// Clients only ask whether `remainingEntries` is 0, and fail if an announced page is empty.
+pub async fn list_batch(call: &mut HdfsCall) -> HdfsResult<Value> {
+    let after = call.request.text("startafter").unwrap_or("").to_owned();
+    let (tree, mut page) = first_page(call, &after).await?;
+    if let Some(next) = page.next.take_if(|_| page.entries.len() == 1) {
+        let second = call.objects().list_path(&tree, &call.path().key, next).await?;
+        page.entries.extend(second.entries);
+        page.next = second.next;
+    }
+    let held_back = page.entries.pop_if(|_| page.next.is_some());
+    let entries = Vec::from_iter(page.entries.iter().map(json::file_status));
+    Ok(json!({"DirectoryListing": {
+        "partialListing": {"FileStatuses": {"FileStatus": entries}},
+        "remainingEntries": held_back.iter().len(),
+    }}))
+}
+
+/// The listing of a file has that file as its only entry.
+async fn first_page(call: &mut HdfsCall, after: &str) -> HdfsResult<(BucketInfo, PathView)> {
+    if call.path().tree.is_empty() {
+        call.s3.need = permissions::on_key(Operation::ListBuckets, None, None, &call.s3.parts.headers).into();
+        let buckets = callers_buckets(&call.s3).await?;
+        let trees = buckets.iter().filter(|bucket| bucket.kind == BucketKind::Tree && bucket.name.as_str() > after);
+        let entries = trees.map(|tree| json::top_entry(Some(tree))).collect();
+        return Ok((BucketInfo::default(), PathView { entries, ..PathView::default() }));
+    }
+    let looked = call.look().await?;
+    if !looked.is_directory() {
+        let entries = vec![call.visible(&looked).await?];
+        return Ok((looked.tree, PathView { entries, ..PathView::default() }));
+    }
+    let tree = call.authorize(&looked.tree, to_list_names(&call.path().prefix())).await?;
+    let page = call.objects().list_path(&tree, &call.path().key, after.to_owned().into()).await?;
+    page.found.as_ref().and_then(|found| found.directory).ok_or(Code::OperationAborted)?;
+    Ok((tree, page))
+}
+
+/// Each entry follows a comma.
+fn statuses(page: &PathView) -> String {
+    page.entries.iter().flat_map(|entry| [",".to_owned(), json::file_status(entry).to_string()]).collect()
+}
+
+fn not_a_file() -> HdfsError {
+    Exception::NotFound.because("It is a directory, not a file.")
+}

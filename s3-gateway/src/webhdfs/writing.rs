@@ -1,0 +1,179 @@
+//! CREATE and APPEND. Hadoop keeps one request open for as long as a program has its file open, and declares no length.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::blob::writer::BlobWriter;
+use client::object::api::{BucketInfo, CompletePart, WriteConditions};
+use client::object::metadata::ObjectMeta;
+use crypto::hash::{hex_decode, hex_encode, md5};
+use http::StatusCode;
+use proto::tree::change::SetAttributes;
+use proto::tree::paths::PathChange;
+use types::names::ObjectKey;
+
+use super::call::{HdfsCall, SECOND_STEP};
+use super::errors::{Exception, HdfsResult};
+use crate::body::payload::Payload;
+use crate::body::receive::{Expected, Received, Receiver};
+use crate::errors::Code;
+use crate::operations::object::acl;
+use crate::protocol::operation::Operation;
+use crate::protocol::reply::Reply;
+
+/// A longer file is stored as a multipart upload, so that no command grows with it.
+const PART_LEN: u64 = 512 << 20;
+/// How long a writer may send nothing. A job may compute for long between two row groups of a file.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+/// Hadoop sends these unless a program has chosen others. They leave the choice to the file's directory, as S3 does.
+const USUAL_PERMISSIONS: u32 = 0o644;
+
+/// Stored bytes of the body, which are not committed yet.
+struct Part {
+    writer: BlobWriter,
+    received: Received,
+    is_last: bool,
+}
+
+/// A body on its way into a file.
+struct Transfer<'a> {
+    call: &'a HdfsCall,
+    tree: &'a BucketInfo,
+    key: ObjectKey,
+    payload: Payload,
+}
+
+/// The file appears whole when the body ends. Without `overwrite`, exactly one of racing writers succeeds.
+pub async fn create(call: &mut HdfsCall) -> HdfsResult<Reply> {
+    let permissions = call.request.permissions()?.filter(|bits| *bits != USUAL_PERMISSIONS);
+    let flags = call.request.value::<String>("createflag")?.unwrap_or_default();
+    let has_flag = |name: &str| flags.split(',').any(|flag| flag.trim() == name);
+    if has_flag("append") {
+        return Err(call.request.invalid("createflag"));
+    }
+    let replaces = call.request.flag("overwrite")? || has_flag("overwrite");
+    let conditions = WriteConditions { absent: !replaces, ..WriteConditions::default() };
+    if conditions.absent {
+        call.state_exclusive();
+    }
+    let tree = authorize_new_file(call, &conditions).await?;
+    if !call.request.flag(SECOND_STEP)? {
+        return call.redirect();
+    }
+    let mut meta = ObjectMeta { owner: tree.owner.clone(), ..ObjectMeta::default() };
+    acl::for_new_object(&call.s3, &tree, &mut meta).await?;
+    Transfer::begin(call, &tree)?.create(meta, &conditions).await?;
+    if permissions.is_some() {
+        let set = Box::new(SetAttributes { mode: permissions, ..SetAttributes::default() });
+        call.objects().change_path(&tree, &call.path().key, None, PathChange::SetAttributes(set)).await?;
+    }
+    Ok(Reply::empty(StatusCode::CREATED))
+}
+
+/// Fails if another client changes the file meanwhile, as a second writer does in HDFS.
+pub async fn append(call: &mut HdfsCall) -> HdfsResult<Reply> {
+    let tree = call.authorize(&call.tree().await?, call.on_key(Operation::PutObject)).await?;
+    let key = call.s3.key().map_err(|_| Code::NoSuchKey)?;
+    let mut file = call.objects().head_to_edit(&tree, &key).await?.ok_or(Code::NoSuchKey)?;
+    if !call.request.flag(SECOND_STEP)? {
+        return call.redirect();
+    }
+    let mut transfer = Transfer::begin(call, &tree)?;
+    loop {
+        let mut writer = transfer.call.objects().writer(&tree);
+        // Only the beginning of a file may lie in the metadata.
+        if file.size > 0 {
+            writer.forbid_inline();
+        }
+        let Part { writer, is_last, .. } = transfer.receive(writer).await?;
+        if writer.written() > 0 {
+            file = transfer.call.objects().append(&tree, &file, writer, String::new(), &BTreeMap::new()).await?;
+        }
+        if is_last {
+            return Ok(Reply::ok());
+        }
+    }
+}
+
+/// Refuses early what the commit would refuse, because Hadoop sees a refusal of the second step only when it closes the file.
+async fn authorize_new_file(call: &mut HdfsCall, conditions: &WriteConditions) -> HdfsResult<BucketInfo> {
+    let looked = call.look().await?;
+    let tree = call.authorize(&looked.tree, call.on_key(Operation::PutObject)).await?;
+    call.s3.need = call.on_key(Operation::PutObject).into();
+    looked.require_directories_above()?;
+    if looked.is_directory() {
+        return Err(Exception::Exists.because("It exists already, and is a directory."));
+    }
+    if conditions.absent && looked.view.found.is_some() {
+        return Err(Code::PreconditionFailed.into());
+    }
+    if call.request.value("createparent")? == Some(false)
+        && let Some((above, _)) = call.path().key.rsplit_once('/')
+        && call.objects().stat_path(&tree, above).await?.found.is_none()
+    {
+        return Err(Exception::NotFound.because("Its directory does not exist."));
+    }
+    Ok(tree)
+}
+
+impl<'a> Transfer<'a> {
+    fn begin(call: &'a mut HdfsCall, tree: &'a BucketInfo) -> HdfsResult<Transfer<'a>> {
+        let gateway = &call.s3.gateway;
+        let declared = call.s3.header("content-length")?.and_then(|text| text.parse().ok());
+        let len = declared.unwrap_or(PART_LEN).min(PART_LEN);
+        call.s3.reservation = Some(gateway.reserve_incoming(call.s3.meter.holder(), len)?);
+        let incoming = call.s3.incoming.take().ok_or(Code::InternalError)?;
+        let payload = Payload::of_any_length(&gateway.platform, incoming, IDLE_MAX);
+        Ok(Transfer { key: call.s3.key()?, call, tree, payload })
+    }
+
+    async fn create(mut self, mut meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
+        let objects = self.call.objects();
+        let first = self.receive(objects.writer(self.tree)).await?;
+        if first.is_last {
+            first.received.store_in(&mut meta);
+            return Ok(objects.put(self.tree, &self.key, first.writer, meta, conditions).await.map(drop)?);
+        }
+        let upload = objects.create_upload(self.tree, &self.key, meta, "").await?.upload_id;
+        let completed = Box::pin(self.upload(&upload, first, conditions)).await;
+        if completed.is_err()
+            && let Err(error) = objects.abort_upload(self.tree, &self.key, &upload).await
+        {
+            tracing::debug!(%error, "the upload of a failed CREATE is left to expire");
+        }
+        completed
+    }
+
+    async fn upload(&mut self, upload: &str, first: Part, conditions: &WriteConditions) -> HdfsResult<()> {
+        let objects = self.call.objects();
+        let mut parts = Vec::new();
+        let mut part = first;
+        while part.writer.written() > 0 {
+            let number = parts.len() as u32 + 1;
+            let etag = part.received.etag;
+            objects.put_part(self.tree, &self.key, upload, number, part.writer, etag.clone(), BTreeMap::new()).await?;
+            parts.push(CompletePart { number, etag, checksums: BTreeMap::new() });
+            if part.is_last {
+                break;
+            }
+            part = self.receive(objects.writer(self.tree)).await?;
+        }
+        let digests = Vec::from_iter(parts.iter().filter_map(|part| hex_decode(&part.etag)).flatten());
+        let meta =
+            ObjectMeta { etag: format!("{}-{}", hex_encode(&md5(&digests)), parts.len()), ..ObjectMeta::default() };
+        Ok(objects.complete_upload(self.tree, &self.key, upload, &parts, meta, conditions).await.map(drop)?)
+    }
+
+    async fn receive(&mut self, mut writer: BlobWriter) -> HdfsResult<Part> {
+        let gateway = &self.call.s3.gateway;
+        let mut receiver = Receiver::new(&gateway.platform, &gateway.md5_queue, Expected::default());
+        while receiver.received_len() < PART_LEN
+            && let Some(piece) = self.payload.next().await?
+        {
+            receiver.push(piece, &mut writer).await?;
+        }
+        let len = receiver.received_len();
+        gateway.metrics.lock().received_bytes += len;
+        Ok(Part { writer, received: receiver.finish().await?, is_last: len < PART_LEN })
+    }
+}

@@ -1,0 +1,208 @@
+"""WebHDFS request by request: Hadoop's rules for paths, and S3's for rights, quotas and the audit log."""
+
+import concurrent.futures
+import json
+
+import pytest
+
+from harness import noise, wait_for
+from identities import new_account, policy, statement
+from mounts import Tree, race
+from remotes import running_source
+from sites import contents
+from webhdfs import Hdfs, port_flags
+
+MIB = 1 << 20
+BODY = noise("body", MIB + 5)
+DENIED, MISSING, EXISTS = "AccessControlException", "FileNotFoundException", "FileAlreadyExistsException"
+ILLEGAL = "IllegalArgumentException"
+# Each operation that reveals or changes something, on the file `hr/pay` and its directory.
+REQUESTS = [
+    *((op, "hr/pay", {}) for op in ("OPEN", "GETFILESTATUS", "GETFILELINKSTATUS", "GETFILEBLOCKLOCATIONS", "GET_BLOCK_LOCATIONS")),
+    *((op, path, {}) for op in ("LISTSTATUS", "LISTSTATUS_BATCH", "GETCONTENTSUMMARY", "GETQUOTAUSAGE") for path in ("hr", "hr/pay")),
+    *((op, "hr/pay", {}) for op in ("SETREPLICATION", "SETPERMISSION", "SETTIMES", "APPEND")),
+    ("TRUNCATE", "hr/pay", {"newlength": 1}),
+    ("CREATE", "hr/pay", {"overwrite": True}),
+    ("MKDIRS", "hr/new", {}),
+    ("RENAME", "hr/pay", {"to": "taken"}),
+    ("RENAME", "hr", {"to": "moved"}),
+    ("DELETE", "hr/pay", {}),
+    ("DELETE", "hr", {"recursive": True}),
+]
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("webhdfs")
+    with running_source(folder, *port_flags(), "--audit-dir", folder / "audit") as source:
+        yield source
+
+
+@pytest.fixture
+def hdfs(site):
+    return Hdfs(site.server, site.new_bucket("tree"), site.principal)
+
+
+def as_user(site, hdfs, *statements) -> Hdfs:
+    return Hdfs(site.server, hdfs.tree, site.principal.new_user(*statements))
+
+
+def test_files_are_created_appended_to_and_read_as_s3_reads_them(site, hdfs):
+    name = "year=2027/a b+c%20&?#;照片"
+    assert hdfs("CREATE", name, iter([BODY[:10], BODY[10:]]), permission=600) is True
+    assert hdfs("APPEND", name, b"more") is True
+    assert contents(site.s3, hdfs.tree) == {name: BODY + b"more"}
+    assert hdfs("OPEN", name, offset=MIB, length=7) == BODY[MIB:] + b"mo"
+    assert hdfs("TRUNCATE", name, newlength=9) is hdfs("SETTIMES", name, modificationtime=1234) is True
+    assert {"type": "FILE", "length": 9, "permission": "600", "modificationTime": 1234}.items() <= hdfs("GETFILESTATUS", name).items()
+    assert (hdfs("OPEN", name), hdfs("OPEN", name, offset=9), hdfs.names()) == (BODY[:9], b"", ["year=2027"])
+    assert hdfs("DELETE", name) is True and hdfs.names("year=2027") == []
+
+
+def test_bad_requests_get_hadoops_answers_and_change_nothing(site, hdfs):
+    hdfs.write("dir/file", "other")
+    for expected, op, path, parameters in [
+        *((MISSING, op, "absent", {}) for op in ("OPEN", "GETFILESTATUS", "LISTSTATUS", "APPEND", "SETPERMISSION")),
+        (MISSING, "OPEN", "dir", {}),
+        (MISSING, "CREATE", "absent/file", {"createparent": False}),
+        (MISSING, "RENAME", "absent", {"to": "new", "renameoptions": "NONE"}),
+        (EXISTS, "CREATE", "other", {}),
+        (EXISTS, "CREATE", "dir", {"overwrite": True}),
+        (EXISTS, "MKDIRS", "other", {}),
+        (EXISTS, "RENAME", "other", {"to": "dir/file", "renameoptions": "NONE"}),
+        *(("ParentNotDirectoryException", op, "other/below", {}) for op in ("CREATE", "MKDIRS")),
+        ("PathIsNotEmptyDirectoryException", "DELETE", "dir", {}),
+        ("EOFException", "OPEN", "other", {"offset": 5}),
+        ("IOException", "DELETE", "", {"recursive": True}),
+        ("IOException", "RENAME", "other", {"destination": "/another-tree/other"}),
+        ("IOException", "RENAME", "other", {"to": "dir", "renameoptions": "OVERWRITE"}),
+        ("UnsupportedOperationException", "SETOWNER", "other", {}),
+        (False, "DELETE", "absent", {}),
+        (False, "RENAME", "absent", {"to": "new"}),
+        *((False, "RENAME", "dir", {"to": to}) for to in ("other", "dir/inside", "absent/new")),
+        *((ILLEGAL, "OPEN", "other", {"offset": offset}) for offset in (-1, 1 << 64, "many")),
+        *((ILLEGAL, "RENAME", "other", {"to": to}) for to in (None, "dir/../new", "nul\0", "n" * 256)),
+        (ILLEGAL, "TRUNCATE", "other", {"newlength": 5}),
+        (ILLEGAL, "SETPERMISSION", "other", {"permission": 4755}),
+    ]:
+        assert hdfs(op, path, **parameters) == expected, (op, path, parameters)
+    assert contents(site.s3, hdfs.tree) == {"dir/file": b"text", "other": b"text"}
+    assert "tree" in Hdfs(site.server, site.new_bucket(), site.principal).send("LISTSTATUS").json()["RemoteException"]["message"]
+
+
+def test_one_of_racing_clients_creates_a_file_and_one_renames_a_directory(site, hdfs):
+    clients = [Hdfs(site.server, hdfs.tree, site.principal) for _ in range(6)]
+    created = race(clients, lambda number, client: client("CREATE", "dir/lock", bytes([number])))
+    assert created.count(EXISTS) == 5
+    renamed = race(clients, lambda number, client: client("RENAME", "dir", to=f"won{number}"))
+    assert renamed.count(False) == 5
+    assert contents(site.s3, hdfs.tree) == {f"won{renamed.index(True)}/lock": bytes([created.index(True)])}
+
+
+@pytest.mark.long
+def test_no_operation_passes_or_shows_what_exists_without_its_rights(site, hdfs):
+    arn = f"arn:aws:s3:::{hdfs.tree}"
+    unlisted = statement("s3:ListBucket", arn, "Deny", Condition={"StringLike": {"s3:prefix": "hr*"}})
+    denied = as_user(site, hdfs, statement("s3:*"), statement("s3:*", f"{arn}/hr*", "Deny"), unlisted)
+    strangers = [denied, as_user(site, hdfs), Hdfs(site.server, hdfs.tree, new_account(site.server)), Hdfs(site.server, hdfs.tree)]
+    for _ in ("the file is absent", "it exists"):
+        for number, stranger in enumerate(strangers):
+            for op, path, parameters in REQUESTS:
+                assert stranger(op, path, **parameters) in (DENIED, "SecurityException"), (number, op, path)
+        hdfs.write("hr/pay")
+    entitled = as_user(site, hdfs, statement("s3:*", [arn, f"{arn}/*"]))
+    for op, path, parameters in REQUESTS:
+        hdfs.write("hr/pay")
+        assert entitled.send(op, path, **parameters).ok, op
+
+
+@pytest.mark.parametrize("pattern", ["data/hr/*", "*/pay", "da?a/hr/p*"])
+def test_a_directory_stays_if_a_statement_treats_a_part_of_it_differently(site, hdfs, pattern):
+    hdfs.write("data/hr/pay", "data/news")
+    user = as_user(site, hdfs, statement("s3:*"), statement("s3:*Object", f"arn:aws:s3:::{hdfs.tree}/{pattern}", "Deny"))
+    assert user("RENAME", "data", to="free") == user("DELETE", "data", recursive=True) == DENIED
+    assert user("RENAME", "data/news", to="news") is True
+    assert hdfs("RENAME", "data", to="free") is True
+    assert user("RENAME", "free", to="data") == DENIED
+
+
+@pytest.mark.long
+def test_a_token_is_worth_what_its_key_is_worth(site, hdfs):
+    hdfs.write("file")
+    assert hdfs.ask_token(client_secret="wrong").json() == hdfs.ask_token(client_id="unknown").json()
+    assert hdfs.ask_token(grant_type="password").json()["error"] == "unsupported_grant_type"
+    user = as_user(site, hdfs, statement("s3:GetObject"))
+    session = Hdfs(site.server, hdfs.tree, user.holder.holder(user.holder.sts.get_session_token()["Credentials"]))
+    assert user("OPEN", "file") == session("OPEN", "file") == b"text"
+    assert user("DELETE", "file") == session("DELETE", "file") == DENIED
+    site.principal.iam.update_access_key(UserName=user.holder.name, AccessKeyId=user.holder.access.access_key, Status="Inactive")
+    wait_for("the token has ended", lambda: user("OPEN", "file") == "SecurityException")
+    hdfs.headers = {"authorization": hdfs.headers["authorization"][:-8]}
+    assert hdfs("OPEN", "file") == "SecurityException"
+    site.s3.put_bucket_policy(Bucket=hdfs.tree, Policy=policy(statement("s3:GetObject", f"arn:aws:s3:::{hdfs.tree}/*", Principal="*")))
+    assert Hdfs(site.server, hdfs.tree)("OPEN", "file") == b"text"
+
+
+@pytest.mark.long
+def test_quotas_snapshots_and_the_audit_log_hold(site, hdfs):
+    site.bixi("fs", "quota", hdfs.tree, "--bytes", "1536K")
+    hdfs.write("dir/file", body=BODY)
+    assert hdfs("CREATE", "more", BODY) == hdfs("APPEND", "dir/file", BODY) == "DSQuotaExceededException"
+    site.bixi("fs", "snapshots", hdfs.tree, "--take", "before")
+    assert hdfs("RENAME", "dir", to="moved") is hdfs("DELETE", "moved", recursive=True) is True
+    assert not hdfs.send("DELETE", ".snap/before/dir", recursive=True).ok
+    assert (hdfs("OPEN", ".snap/before/dir/file"), hdfs.names()) == (BODY, [])
+    wait_for("the quota is free again", lambda: hdfs("CREATE", "more", BODY) is True, pause=0.3)
+    log = "".join(path.read_text() for path in (site.server.folder / "audit").glob("*.jsonl"))
+    (renamed,) = [record for record in map(json.loads, log.splitlines()) if record.get("resource") == f"{hdfs.tree}/dir"]
+    assert renamed["action"] == "webhdfs:RENAME" and f"/{hdfs.tree}/moved" in json.dumps(renamed)
+    assert site.principal.access.secret_key not in log and hdfs.headers["authorization"][-20:] not in log
+    site.assert_sound()
+
+
+@pytest.mark.long
+def test_a_writer_that_breaks_off_leaves_the_old_file_and_a_long_file_is_whole(site, hdfs):
+    def breaking():
+        yield from [BODY] * 20
+        raise InterruptedError
+
+    hdfs.write("file")
+    for op in "CREATE", "APPEND":
+        with pytest.raises(OSError):
+            hdfs(op, "file", breaking(), overwrite=True)
+    assert hdfs("OPEN", "file") == b"text"
+    assert hdfs("CREATE", "long", iter([BODY] * 520)) is True
+    assert hdfs("OPEN", "long", offset=510 * len(BODY)) == BODY * 10
+    assert hdfs("DELETE", "long") is True
+
+
+@pytest.mark.long
+def test_a_mount_sees_each_change_at_once_and_its_own_are_seen(site):
+    with Tree(site.server, ("writeback",)) as tree:
+        hdfs, top = Hdfs(site.server, tree.name, site.principal), tree.mount().path
+        (top / "dir/deep").mkdir(parents=True)
+        for number in range(20):
+            (top / f"dir/deep/{number}").write_bytes(b"text")
+        assert hdfs("RENAME", "dir", to="moved") is True
+        assert not (top / "dir").exists() and len(hdfs.names("moved/deep")) == 20
+        assert hdfs("APPEND", "moved/deep/7", b"s") is True and (top / "moved/deep/7").read_bytes() == b"texts"
+        assert hdfs("DELETE", "moved", recursive=True) is True and list(top.iterdir()) == []
+        tree.fsck()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_ten_thousand_files_are_listed_in_pages_and_renamed_at_once(site, hdfs):
+    names = [f"{number:05}" for number in range(10_000)]
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda name: site.principal.raw.send("PUT", f"/{hdfs.tree}/many/{name}"), names))
+    inode = hdfs("GETFILESTATUS", "many/09999")["fileId"]
+    assert hdfs("RENAME", "many", to="moved") is True
+    assert (hdfs.names("moved"), hdfs("GETFILESTATUS", "moved/09999")["fileId"]) == (names, inode)
+    found, page = [""], {"remainingEntries": 1}
+    while page["remainingEntries"]:
+        page = hdfs("LISTSTATUS_BATCH", "moved", startafter=found[-1])
+        found += [status["pathSuffix"] for status in page["partialListing"]["FileStatuses"]["FileStatus"]]
+    assert found[1:] == names
+    assert hdfs("GETCONTENTSUMMARY", "moved")["fileCount"] == len(names)
+    assert hdfs("DELETE", "moved", recursive=True) is True and hdfs.names() == []
