@@ -10,8 +10,8 @@
 #   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi; PROFILE=dist builds it as it is shipped
 #   make quick    the quick build of the program, incremental and not optimised, at $(CARGO_TARGET_DIR)/quick/release/bixi
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
-#   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, EDITS=1 on renames and appends, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, NFS=1 with NFS clients that change their gateway, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, SPACE=1 with compaction and compression on full disks
+#   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual. ARCH=arm64 builds either for ARM
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, EDITS=1 on renames and appends, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered, HOSTS=1 with NVMe hosts and deleted exports, NFS=1 with NFS clients that change their gateway, SITES=1 with two paired sites, REMOTES=1 with backups and replicas in an S3 store, COLD=1 with files that move there, SPACE=1 with compaction and compression on full disks
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, tries it in UNAIMED_SEEDS ordinary seeds, and writes docs/internals/injected-bugs.md
@@ -97,20 +97,34 @@ PYTEST := PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX="$(abspath $(CARGO_TARGET
 BY_FILE := --dist loadfile --no-loadscope-reorder
 WORKLOADS = $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) \
             $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery) $(if $(HOSTS),--hosts) $(if $(NFS),--nfs) $(if $(SITES),--sites) $(if $(REMOTES),--remotes) \
-            $(if $(SPACE),--space) $(if $(EDITS),--edits)
+            $(if $(SPACE),--space) $(if $(EDITS),--edits) $(if $(COLD),--cold)
 
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 # What only some targets need.
 TEST_PACKAGES := acl attr libcap2-bin dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
 LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei \
-                      slapd ldap-utils nats-server rabbitmq-server
+                      slapd ldap-utils nats-server rabbitmq-server default-jre-headless
 deb: PACKAGES += dpkg-dev
 counters: PACKAGES += valgrind
 test e2e: PACKAGES += $(TEST_PACKAGES)
 clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups
+# The processor for which `build`, `deb` and `tarball` compile. It comes from the command line only.
+OWN_ARCH := $(subst x86_64,amd64,$(subst aarch64,arm64,$(shell uname -m)))
+ARCH := $(OWN_ARCH)
+ROCKSDB := rocksdb
+ifeq ($(OWN_ARCH) $(subst aarch64,arm64,$(ARCH)),amd64 arm64)
+PACKAGES += g++-aarch64-linux-gnu qemu-user
+CARGO := $(HUGE_PAGES) deploy/cross-arm64.sh
+BIN = $(CARGO_TARGET_DIR)/arm64/aarch64-unknown-linux-gnu/$(PROFILE)/bixi
+# That script compiles RocksDB itself.
+ROCKSDB :=
+else ifeq ($(filter $(ARCH),$(OWN_ARCH) $(shell uname -m)),)
+$(error This machine cannot build for ARCH=$(ARCH). It builds for $(sort $(OWN_ARCH) arm64))
+endif
+
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -159,7 +173,7 @@ rocksdb:
 	wait $$!
 
 # The program alone.
-build: rocksdb
+build: $(ROCKSDB)
 	@$(RESTORE)
 	$(CARGO) build --profile $(PROFILE) --package bixi
 	$(RECORD)
@@ -179,12 +193,17 @@ tarball: setup static
 	@deploy/package.sh tarball "$(BIN)-static" packages
 
 # Only the program's own crate is compiled again. The second build puts the usual program back in its place.
-static: rocksdb
+static: $(ROCKSDB)
 	@$(RESTORE)
 	$(CARGO) rustc --profile $(PROFILE) --package bixi --bin bixi -- -C target-feature=+crt-static -C linker=deploy/link-static.sh
 	cp --remove-destination "$(BIN)" "$(BIN)-static"
 	$(CARGO) build --profile $(PROFILE) --package bixi
 	$(RECORD)
+
+# What tests/packages/test_arm.py runs under qemu-user.
+arm-programs:
+	@$(MAKE) --no-print-directory setup static ARCH=arm64
+	$(HUGE_PAGES) deploy/cross-arm64.sh test --release --no-run --lib --package=bixi-{erasure,crypto,types,proto}
 
 # What is quick comes first. Each step is timed, and the tests print their 20 slowest.
 test: setup
@@ -270,6 +289,7 @@ sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --remotes
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --space
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --edits
+	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 10)) --cold
 
 # The simulator of `make test` with any flags, for parts of `make test-long`.
 sim-run: programs
@@ -342,7 +362,7 @@ endef
 
 # The tests marked `long` in the files TEST. Their part in tests/parts.toml names what else they need; without TEST, all run.
 # pytest ends with 5 if the files have no test of a kind.
-e2e-long: e2e-needs $(if $(TEST),,posix-suites previous clients static)
+e2e-long: e2e-needs $(if $(TEST),,posix-suites previous clients static arm-programs)
 	@$(FIND_CLIENTS)
 	failed=0
 	run() { $(PYTEST) "$$@" $(or $(TEST),tests) || [ $$? = 5 ] || failed=1; }
@@ -480,6 +500,12 @@ compare-sites: setup build venv
 
 compare-backups: setup build venv
 	@PATH="$(VENV)/bin:$$PATH" "$(VENV)/bin/python" benches/backups.py --program "$(BIN)" $(ARGS)
+
+compare-cold: setup build venv
+	@PYTHONPATH=tests BIXI_TEST_PROGRAM="$(BIN)" "$(VENV)/bin/python" -P benches/cold_reads.py
+
+compare-renames: setup build venv
+	@PYTHONPATH=tests BIXI_TEST_PROGRAM="$(BIN)" "$(VENV)/bin/python" -P benches/renames.py
 
 fuzz: setup programs
 	@"$(BIN_FUZZ)" --seconds $(FUZZ_SECONDS)

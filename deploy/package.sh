@@ -13,34 +13,45 @@ fi
 deploy=$(dirname "$(realpath "$0")")
 program=$(realpath "$2")
 out=$(realpath -m "$3")
-version=$("$program" --version | cut -d' ' -f2)
+machine=$(uname -m)
+cross=
+run=("$program")
+# Byte 18 of an ELF file names its processor. A program for ARM writes its manual and its completions under qemu-user.
+if [ "$machine" != aarch64 ] && [ "$(od -An -j18 -N1 -tx1 "$program")" = " b7" ]; then
+  machine=aarch64
+  cross=aarch64-linux-gnu
+  run=(qemu-aarch64 -L "/usr/$cross" "$program")
+fi
+version=$("${run[@]}" --version | cut -d' ' -f2)
 work=$(mktemp -d)
 trap 'rm -rf -- "$work"' EXIT
 mkdir -p "$out"
 
 stage() { # PREFIX: what both packages hold
-  install -D --strip "$program" "$1/bin/bixi"
+  install -D --strip --strip-program="${cross:+$cross-}strip" "$program" "$1/bin/bixi"
   install -D -m 644 -t "$1/lib/systemd/system" "$deploy"/*.service
   install -D -m 644 "$deploy/bixi.sysusers" "$1/lib/sysusers.d/bixi.conf"
-  "$program" manual "$1/share/man/man1"
+  "${run[@]}" manual "$1/share/man/man1"
   gzip -9n "$1"/share/man/man1/*
   mkdir -p "$1"/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d,doc/bixi}
-  "$program" completions bash >"$1/share/bash-completion/completions/bixi"
-  "$program" completions zsh >"$1/share/zsh/vendor-completions/_bixi"
-  "$program" completions fish >"$1/share/fish/vendor_completions.d/bixi.fish"
+  "${run[@]}" completions bash >"$1/share/bash-completion/completions/bixi"
+  "${run[@]}" completions zsh >"$1/share/zsh/vendor-completions/_bixi"
+  "${run[@]}" completions fish >"$1/share/fish/vendor_completions.d/bixi.fish"
   cp -r --no-preserve=mode "$deploy"/../{README.md,docs} "$deploy" "$1/share/doc/bixi/"
   install -m 644 "$deploy/../LICENSE" "$1/share/doc/bixi/copyright"
 }
 
-libraries() { # PROGRAM: the packages that it links to, each followed by a comma
+libraries() { # PROGRAM ARCHITECTURE: the packages that it links to, each followed by a comma
   mkdir "$work/debian"
   touch "$work/debian/control"
-  (cd "$work" && dpkg-shlibdeps -O "$1") | sed -n 's/^shlibs:Depends=\(..*\)/\1, /p'
+  (cd "$work" && DEB_HOST_ARCH=$2 dpkg-shlibdeps ${cross:+"-l/usr/$cross/lib"} -O "$1") |
+    sed -n -e "s/:$2\\b//g" -e 's/^shlibs:Depends=\(..*\)/\1, /p'
 }
 
 deb() {
   local root=$work/root architecture depends control
   architecture=$(dpkg --print-architecture)
+  [ -z "$cross" ] || architecture=arm64
   stage "$root/usr"
   install -D "$deploy/mount.bixi" "$root/usr/sbin/mount.bixi"
   install -D "$deploy/umount.fuse.bixi" "$root/usr/sbin/umount.fuse.bixi"
@@ -49,7 +60,7 @@ deb() {
   install -D -t "$root/DEBIAN" "$deploy"/debian/{postinst,prerm,postrm}
   echo /etc/default/bixi >"$root/DEBIAN/conffiles"
   (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
-  depends=$(libraries "$root/usr/bin/bixi")
+  depends=$(libraries "$root/usr/bin/bixi" "$architecture")
   control=$(<"$deploy/debian/control")
   control=${control/@VERSION@/$version}
   control=${control/@ARCHITECTURE@/$architecture}
@@ -61,8 +72,7 @@ deb() {
 }
 
 tarball() {
-  local name
-  name=bixi-$version-linux-$(uname -m)
+  local name=bixi-$version-linux-$machine
   stage "$work/$name"
   mv "$work/$name"/share/zsh/{vendor-completions,site-functions}
   install -D "$deploy/mount.bixi" "$work/$name/sbin/mount.bixi"

@@ -171,4 +171,5 @@ fn wrong_slices_are_refused_and_nothing_is_written() {
 fn the_machine_has_a_kernel_and_it_is_named() {
     assert_eq!(available_kernels().last(), Some(&Kernel::Portable));
     assert_eq!(kernel_name(), available_kernels()[0].name());
+    assert_eq!(Kernel::best() == Kernel::Neon, cfg!(target_arch = "aarch64"));
 }
