@@ -3,7 +3,7 @@
 //! A signed request is charged to its signer. An anonymous one is charged to a bucket's owner only once the bucket has allowed it,
 //! so that strangers can neither use up a tenant's limits nor raise its bill.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -27,6 +27,7 @@ struct MeterState {
     clock: Clock,
     permit: Rc<Permit>,
     admitted: RefCell<Option<AdmittedRequest>>,
+    client_retries: Cell<bool>,
 }
 
 struct AdmittedRequest {
@@ -40,7 +41,13 @@ impl RequestMeter {
             clock: clock.clone(),
             permit: Rc::clone(permit),
             admitted: RefCell::default(),
+            client_retries: Cell::new(true),
         })))
+    }
+
+    /// For a client that takes `SlowDown` for a failure. Its request waits for the account's limits, as that of a mount does.
+    pub fn expect_no_retry(&self) {
+        self.0.iter().for_each(|state| state.client_retries.set(false));
     }
 
     /// Waits for the tenant's turn. It replaces an earlier admission.
@@ -59,7 +66,10 @@ impl RequestMeter {
             Some(Box::pin(state.wait_for_connection(tenant.holder)).await?)
         };
         let mut request = tenant.begin(&state.clock, Resource::default());
-        request.admit_or_refuse().await?;
+        match state.client_retries.get() {
+            true => request.admit_or_refuse().await?,
+            false => Box::pin(request.admit_transfer(0, 0)).await?,
+        }
         state.admitted.replace(Some(AdmittedRequest { request, _connection: connection }));
         Ok(())
     }

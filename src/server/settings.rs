@@ -1,7 +1,7 @@
 //! The first stage of startup: merges and checks the settings, and binds the ports. No directory is touched yet.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use admin_server::listener::starting;
@@ -95,11 +95,22 @@ impl Settings {
 fn cache_config(args: &ServerArgs) -> Result<Option<CacheConfig>, Failure> {
     let Some((dir, size)) = args.cache_dir.clone().zip(args.cache_size.as_deref()) else { return Ok(None) };
     let size = types::size::parse_size(size).map_err(|error| Failure::usage(format!("--cache-size: {error}")))?;
-    let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
-    if let Some(data) = args.dirs.iter().find(|data| absolute(&dir).starts_with(absolute(data))) {
+    if let Some(data) = args.dirs.iter().find(|data| resolved(&dir).starts_with(resolved(data))) {
         return Err(Failure::usage(format!("--cache-dir must lie outside the data directory {}", data.display())));
     }
     Ok(Some(CacheConfig { dir, size, index_bytes: memory::shares().cold_index }))
+}
+
+/// Where a directory lies, or will lie once it is made, without symbolic links and `..`.
+fn resolved(path: &Path) -> PathBuf {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    absolute.components().fold(PathBuf::new(), |mut above, name| {
+        match name {
+            Component::ParentDir => _ = above.pop(),
+            _ => above.push(name),
+        }
+        above.canonicalize().unwrap_or(above)
+    })
 }
 
 /// Returns the node's state directory. It is below the directory that systemd gives the service, or else below the

@@ -118,6 +118,7 @@ def test_the_cache_of_another_cluster_is_left_alone(home, tmp_path):
 
 def test_flags_that_cannot_work_are_refused(home, tmp_path):
     machine = Machine(tmp_path)
+    (tmp_path / "link").symlink_to(machine.folder)
     for argv, words in [
         (flags(tmp_path / "new", "900T"), r"900(\.0)? TiB, but only [\d.]+ .iB are free"),
         (flags(tmp_path / "new", "1K"), "at least"),
@@ -125,6 +126,7 @@ def test_flags_that_cannot_work_are_refused(home, tmp_path):
         (flags(tmp_path / "new")[:2], "--cache-size"),
         (flags(tmp_path / "new")[2:], "--cache-dir"),
         (flags(machine.dirs[0] / "cache"), "--cache-dir"),
+        (flags(tmp_path / "absent/../link/disk0/cache"), "outside the data"),
         (flags(home.cache), "--cache-dir"),
         (flags(home.cache.parent), "--cache-dir"),
     ]:

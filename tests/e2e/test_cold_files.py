@@ -161,6 +161,20 @@ def test_a_file_whose_remote_copy_is_damaged_gives_no_wrong_byte(home, tree, clo
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("kind", ["tree", "flat"])
+def test_fsck_names_what_is_lost_with_a_remote_until_no_snapshot_has_it(home, kind):
+    cool(home.s3, name := home.new_bucket(kind, file=BODY))
+    holds(home, 3)
+    home.bixi("bucket", "snapshot", f"{name}@kept")
+    home.bixi("remote", "remove", REMOTE, "--lose-cold-data")
+    assert f"{name}/file" in home.command("fsck").stdout
+    home.s3.delete_object(Bucket=name, Key="file")
+    wait_for("the snapshot is named", lambda: f"{name} (in its snapshots)" in home.command("fsck").stdout, pause=0.5)
+    home.bixi("bucket", "delete", f"{name}@kept")
+    wait_for("it is sound", lambda: home.command("fsck").returncode == 0, pause=0.5)
+
+
+@pytest.mark.long
 def test_a_backup_and_a_second_site_get_cold_files_and_do_not_fill_the_cache(home, tree, cloud, tmp_path):
     cold_file(home, tree)
     vault = Store(cloud.far.server.access, tmp_path)

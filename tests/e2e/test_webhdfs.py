@@ -10,6 +10,7 @@ from identities import new_account, policy, statement
 from mounts import Tree, race
 from remotes import running_source
 from sites import contents
+from tenants import Caller
 from webhdfs import Hdfs, port_flags
 
 MIB = 1 << 20
@@ -20,7 +21,8 @@ ILLEGAL = "IllegalArgumentException"
 REQUESTS = [
     *((op, "hr/pay", {}) for op in ("OPEN", "GETFILESTATUS", "GETFILELINKSTATUS", "GETFILEBLOCKLOCATIONS", "GET_BLOCK_LOCATIONS")),
     *((op, path, {}) for op in ("LISTSTATUS", "LISTSTATUS_BATCH", "GETCONTENTSUMMARY", "GETQUOTAUSAGE") for path in ("hr", "hr/pay")),
-    *((op, "hr/pay", {}) for op in ("SETREPLICATION", "SETPERMISSION", "SETTIMES", "APPEND")),
+    *((op, "hr/pay", {}) for op in ("SETREPLICATION", "SETPERMISSION", "SETTIMES", "SETOWNER", "APPEND")),
+    ("CHECKACCESS", "hr/pay", {"fsaction": "rw-"}),
     ("TRUNCATE", "hr/pay", {"newlength": 1}),
     ("CREATE", "hr/pay", {"overwrite": True}),
     ("MKDIRS", "hr/new", {}),
@@ -76,7 +78,9 @@ def test_bad_requests_get_hadoops_answers_and_change_nothing(site, hdfs):
         ("IOException", "DELETE", "", {"recursive": True}),
         ("IOException", "RENAME", "other", {"destination": "/another-tree/other"}),
         ("IOException", "RENAME", "other", {"to": "dir", "renameoptions": "OVERWRITE"}),
-        ("UnsupportedOperationException", "SETOWNER", "other", {}),
+        ("UnsupportedOperationException", "GETXATTRS", "other", {}),
+        (DENIED, "SETOWNER", "other", {"owner": "1000"}),
+        (ILLEGAL, "CHECKACCESS", "other", {"fsaction": "all"}),
         (False, "DELETE", "absent", {}),
         (False, "RENAME", "absent", {"to": "new"}),
         *((False, "RENAME", "dir", {"to": to}) for to in ("other", "dir/inside", "absent/new")),
@@ -134,6 +138,8 @@ def test_a_token_is_worth_what_its_key_is_worth(site, hdfs):
     user = as_user(site, hdfs, statement("s3:GetObject"))
     session = Hdfs(site.server, hdfs.tree, user.holder.holder(user.holder.sts.get_session_token()["Credentials"]))
     assert user("OPEN", "file") == session("OPEN", "file") == b"text"
+    assert [user("CHECKACCESS", "file", fsaction=wanted) for wanted in ("r--", "rw-")] == [True, DENIED]
+    assert "s3:GetObjectVersion" in user.send("OPEN", ".snap/any/file").text
     assert user("DELETE", "file") == session("DELETE", "file") == DENIED
     site.principal.iam.update_access_key(UserName=user.holder.name, AccessKeyId=user.holder.access.access_key, Status="Inactive")
     wait_for("the token has ended", lambda: user("OPEN", "file") == "SecurityException")
@@ -150,6 +156,7 @@ def test_quotas_snapshots_and_the_audit_log_hold(site, hdfs):
     assert hdfs("CREATE", "more", BODY) == hdfs("APPEND", "dir/file", BODY) == "DSQuotaExceededException"
     site.bixi("fs", "snapshots", hdfs.tree, "--take", "before")
     assert hdfs("RENAME", "dir", to="moved") is hdfs("DELETE", "moved", recursive=True) is True
+    assert hdfs("APPEND", ".snap/before/dir/file") == hdfs("CREATE", ".snap/before/new") == DENIED
     assert not hdfs.send("DELETE", ".snap/before/dir", recursive=True).ok
     assert (hdfs("OPEN", ".snap/before/dir/file"), hdfs.names()) == (BODY, [])
     wait_for("the quota is free again", lambda: hdfs("CREATE", "more", BODY) is True, pause=0.3)
@@ -174,6 +181,38 @@ def test_a_writer_that_breaks_off_leaves_the_old_file_and_a_long_file_is_whole(s
     assert hdfs("CREATE", "long", iter([BODY] * 520)) is True
     assert hdfs("OPEN", "long", offset=510 * len(BODY)) == BODY * 10
     assert hdfs("DELETE", "long") is True
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("op", ["DELETE", "RENAME"])
+def test_a_late_writer_does_not_bring_its_directory_back(site, hdfs, op):
+    job = Hdfs(site.server, hdfs.tree, site.principal)
+
+    def outliving():
+        yield BODY
+        wait_for("the directory is made, and then taken away", lambda: job(op, "job", to="done", recursive=True) is True)
+
+    assert hdfs("CREATE", "job/task/file", outliving()) in (MISSING, "IOException")
+    assert "job" not in hdfs.names()
+
+
+@pytest.mark.long
+def test_a_directory_that_was_asked_for_outlasts_its_last_object(site, hdfs):
+    site.s3.put_object(Bucket=hdfs.tree, Key="dir/file")
+    assert hdfs("MKDIRS", "dir") is True
+    site.s3.delete_object(Bucket=hdfs.tree, Key="dir/file")
+    assert hdfs.names() == ["dir"]
+
+
+@pytest.mark.long
+def test_a_rate_limit_fails_no_request(site):
+    tenant = new_account(site.server)
+    Caller(site.server, tenant).bixi("bucket", "create", "limited", "--kind", "tree")
+    site.bixi("quota", "set", "--account", tenant.name, "--bandwidth", "64K")
+    hdfs = Hdfs(site.server, "limited", tenant)
+    for _ in range(2):
+        hdfs.write("file", body=BODY[:300_000])
+        assert hdfs("OPEN", "file") == BODY[:300_000]
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """Hadoop's shell, Spark and fsspec on a tree, with the settings of docs/use/hadoop.md."""
 
+import getpass
 import io
 import os
 import pathlib
@@ -77,7 +78,7 @@ def test_hadoops_shell(site, tmp_path):
     shell("-put", "local", "~/in/deep/file")
     assert "File exists" in shell("-put", "local", "~/in/deep/file", code=1)
     shell("-appendToFile", "local", "~/in/deep/file")
-    shell("-cp", "~/in/deep/file", "~/in/a b+c=%25;照片")
+    shell("-cp", "-p", "~/in/deep/file", "~/in/a b+c=%25;照片")
     shell("-mv", "~/in", "~/out")
     assert contents(site.s3, tree) == {"out/deep/file": BODY * 2, "out/a b+c=%25;照片": BODY * 2}
     shell("-chmod", "640", "~/out/deep/file")
@@ -88,7 +89,9 @@ def test_hadoops_shell(site, tmp_path):
     assert (tmp_path / "back").read_bytes() == BODY[:2_000_000]
     assert "No such file" in shell("-cat", "~/absent", code=1)
     shell("-Dfs.trash.interval=60", "-rm", "-r", "~/out/deep")
-    assert f".Trash/Current/{tree}/out/deep/file" in contents(site.s3, tree)
+    assert f".Trash/{getpass.getuser()}/Current/{tree}/out/deep/file" in contents(site.s3, tree)
+    shell("-Dfs.trash.interval=60", "-expunge", "-immediate")
+    assert "deep" not in "".join(contents(site.s3, tree))
     shell("-rm", "-r", "~/out", "~/.Trash")
     assert contents(site.s3, tree) == {}
 

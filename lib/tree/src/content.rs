@@ -142,7 +142,8 @@ fn span_of(tree: &Tree<'_>, piece: Piece) -> Result<Span> {
     }
     let mut extents = Vec::from_iter(blob.extents.iter().filter_map(|extent| extent.slice(piece.in_blob())));
     require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
-    extents.iter_mut().for_each(|extent| extent.logical = extent.logical - piece.blob_offset + piece.start);
+    let in_file = |in_blob: u64| in_blob - piece.blob_offset + piece.start;
+    extents.iter_mut().for_each(|extent| extent.logical = in_file(extent.logical));
     Ok(Span { piece, extents, remote: None })
 }
 

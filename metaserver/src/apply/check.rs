@@ -170,10 +170,12 @@ impl Recount<'_> {
         let mut stored_bytes = None;
         let mut counted_bytes = 0_u64;
         let mut last_lost = None;
+        let mut has_lost_history = false;
         self.scan(&keys::tree_row(bucket.id(), &[]), |this, key, value| {
             let key = &key[keys::TREE_PREFIX_LEN..];
             if let Some(piece) = tree::content::blob_holder(key, value).map_err(damaged)? {
                 let blob = this.add_reference(bucket, piece.blob);
+                has_lost_history |= key[0] == tree::keys::OLD && this.is_given_up(&blob)?;
                 let file = (key[0] == tree::keys::PIECE && this.looks_up_blobs).then(|| tree::keys::number(key, 0));
                 if let Some(inode) = file.filter(|inode| last_lost != Some(*inode))
                     && this.lacks_bytes(&Txn::new(this.state).get(&blob)?.unwrap_or_default())?
@@ -186,7 +188,8 @@ impl Recount<'_> {
                 }
             }
             for part in tree::s3_rows::kept_body(key, value).map_err(damaged)?.blobs {
-                this.add_reference(bucket, part.blob);
+                let blob = this.add_reference(bucket, part.blob);
+                has_lost_history |= this.is_given_up(&blob)?;
             }
             match key {
                 [tree::keys::HEAD] => {
@@ -200,6 +203,9 @@ impl Recount<'_> {
             }
             Ok(())
         })?;
+        if has_lost_history {
+            self.lost(format!("{} (in its snapshots)", bucket.name));
+        }
         // Only flat buckets are compared here. A tree's stored count includes its orphans, and is verified by the
         // tree's own check.
         if let Some(stored) = stored_bytes.filter(|stored| bucket.has_history && *stored != counted_bytes) {
@@ -235,6 +241,15 @@ impl Recount<'_> {
         if self.report.lost.len() < PROBLEMS_MAX {
             self.report.lost.push(name);
         }
+    }
+
+    /// Whether the blob lay only in a remote that was given up. It takes the key of the blob's row.
+    fn is_given_up(&self, blob: &[u8]) -> Result<bool, StoreFault> {
+        if !self.looks_up_blobs {
+            return Ok(false);
+        }
+        let row: BlobRow = Txn::new(self.state).get(blob)?.unwrap_or_default();
+        Ok(row.remote.is_some() && self.lacks_bytes(&row)?)
     }
 
     /// Whether the blob's remote was given up, or it stands for bytes that a primary could not read.

@@ -18,6 +18,7 @@ use crate::webhdfs::{dispatch, sign_in};
 const SERVICE: &str = "webhdfs";
 
 pub(super) async fn respond(gateway: &Rc<Gateway>, parts: Parts, progress: &mut Progress) -> Reply {
+    progress.meter.expect_no_retry();
     let asks_for_token = parts.uri.path() == sign_in::TOKEN_PATH;
     let result =
         if asks_for_token { issue_token(gateway, &parts, progress).await } else { run(gateway, parts, progress).await };

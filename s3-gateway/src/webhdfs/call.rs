@@ -18,10 +18,11 @@ use super::errors::{Exception, HdfsError, HdfsResult};
 use super::json;
 use super::request::{HdfsPath, HdfsRequest};
 use crate::authentication::Authenticated;
-use crate::authorization::permissions;
 use crate::authorization::required::RequiredPermissions;
+use crate::authorization::{permissions, snapshot_path};
 use crate::errors::Code;
 use crate::gateway::Gateway;
+use crate::operations::bucket::callers_buckets;
 use crate::operations::call::Call;
 use crate::operations::object::write;
 use crate::protocol::operation::Operation;
@@ -72,6 +73,12 @@ impl HdfsCall {
         };
         self.authorize(&bucket, to_list_names(&self.path().prefix())).await?;
         Err(Exception::Io.because(refusal))
+    }
+
+    /// The trees that ListBuckets would show to the sender.
+    pub(super) async fn own_trees(&mut self) -> HdfsResult<Vec<BucketInfo>> {
+        self.s3.need = permissions::on_key(Operation::ListBuckets, None, None, &self.s3.parts.headers).into();
+        Ok(callers_buckets(&self.s3).await?.into_iter().filter(|bucket| bucket.kind == BucketKind::Tree).collect())
     }
 
     pub(super) async fn look(&self) -> HdfsResult<Looked> {
@@ -139,7 +146,9 @@ impl HdfsCall {
                 "A policy treats some of what lies below {resource} differently from the rest. Move or delete its parts one by one."
             ));
         }
-        let actions = Vec::from_iter(need.rights.iter().map(|right| right.action)).join(" and ");
+        let is_old = snapshot_path::live_path(&format!("{resource}/")).is_some();
+        let needed = |action| if is_old { snapshot_path::of_old_version(action) } else { action };
+        let actions = Vec::from_iter(need.rights.iter().map(|right| needed(right.action))).join(" and ");
         Exception::AccessControl.because(format!("Permission denied: this needs {actions} for {resource}."))
     }
 }
@@ -147,6 +156,11 @@ impl HdfsCall {
 impl Looked {
     pub fn is_directory(&self) -> bool {
         self.view.found.as_ref().is_some_and(|entry| entry.directory.is_some())
+    }
+
+    /// Whether it is a directory that stays when an S3 client deletes its last file.
+    pub fn is_explicit_directory(&self) -> bool {
+        self.view.found.as_ref().and_then(|entry| entry.directory).is_some_and(|own| !own.is_implicit)
     }
 
     /// Refuses a path at which nothing can be made.

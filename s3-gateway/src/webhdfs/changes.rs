@@ -1,12 +1,11 @@
 //! The operations that change one path, and carry no bytes.
 
 use client::error::ObjectError;
-use proto::query::AskAll;
 use proto::tree::change::{NewTime, SetAttributes};
-use proto::tree::paths::{MakeDirectories, PathChange};
+use proto::tree::paths::{MakeDirectories, PathChange, RemovePath};
 
 use super::call::{HdfsCall, on_key};
-use super::errors::{Exception, HdfsResult};
+use super::errors::{Exception, HdfsResult, not_a_file};
 use super::json;
 use crate::authorization::permissions;
 use crate::authorization::required::{RequiredPermissions, Right};
@@ -24,10 +23,12 @@ pub async fn make_directories(call: &mut HdfsCall) -> HdfsResult<Reply> {
     }
     call.state_exclusive();
     let looked = call.look().await?;
-    if looked.is_directory() && call.visible(&looked).await.is_ok() {
+    let writable = call.authorize(&looked.tree, on_key(Operation::PutObject, &call.path().prefix())).await;
+    let is_done = looked.is_explicit_directory() || looked.is_directory() && writable.is_err();
+    if is_done && call.visible(&looked).await.is_ok() {
         return Ok(json::boolean(true));
     }
-    let tree = call.authorize(&looked.tree, on_key(Operation::PutObject, &call.path().prefix())).await?;
+    let tree = writable?;
     looked.require_directories_above()?;
     if looked.view.found.is_some() && !looked.is_directory() {
         return Err(Exception::Exists.because("It exists already, and is a file."));
@@ -44,7 +45,10 @@ pub async fn delete(call: &HdfsCall) -> HdfsResult<Reply> {
     if path.key.is_empty() {
         return Err(Exception::Io.because("WebHDFS does not delete a whole tree. Use bixi bucket delete for that."));
     }
-    let looked = call.look().await?;
+    let looked = match call.look().await {
+        Err(error) if error.exception == Exception::NotFound => return Ok(json::boolean(false)),
+        looked => looked?,
+    };
     let Some(entry) = &looked.view.found else {
         return match call.visible(&looked).await {
             Err(error) if error.is_denial() => {
@@ -61,7 +65,8 @@ pub async fn delete(call: &HdfsCall) -> HdfsResult<Reply> {
         Some(_) => on_key(Operation::DeleteObject, &path.prefix()),
         None => call.on_key(Operation::DeleteObject),
     };
-    let change = if need.is_for_subtree { PathChange::RemoveAll(AskAll {}) } else { PathChange::Remove(AskAll {}) };
+    let change =
+        if need.is_for_subtree { PathChange::RemoveAll(RemovePath {}) } else { PathChange::Remove(RemovePath {}) };
     let tree = call.authorize(&looked.tree, need).await?;
     match call.objects().change_path(&tree, &path.key, Some(entry.attributes.inode), change).await {
         Err(ObjectError::NoSuchKey) => Ok(json::boolean(false)),
@@ -74,7 +79,10 @@ pub async fn truncate(call: &HdfsCall) -> HdfsResult<Reply> {
     let size: u64 = call.request.value("newlength")?.ok_or_else(|| call.request.invalid("newlength"))?;
     let looked = call.look().await?;
     let tree = call.authorize(&looked.tree, call.on_key(Operation::PutObject)).await?;
-    let file = looked.view.found.filter(|entry| entry.directory.is_none()).ok_or(Code::NoSuchKey)?.attributes;
+    if looked.is_directory() {
+        return Err(not_a_file());
+    }
+    let file = looked.view.found.ok_or(Code::NoSuchKey)?.attributes;
     if size > file.size {
         return Err(Exception::IllegalArgument.because(format!("It has only {} bytes, and cannot grow so.", file.size)));
     }
@@ -94,6 +102,16 @@ pub async fn set_permissions(call: &HdfsCall) -> HdfsResult<Reply> {
         false => on_key(Operation::PutAcl, key),
     };
     set_attributes(call, SetAttributes { mode, ..SetAttributes::default() }, need).await
+}
+
+/// As for an ordinary user of HDFS, it succeeds only if it changes nothing. That is enough for a copy that keeps attributes.
+pub async fn set_owner(call: &HdfsCall) -> HdfsResult<Reply> {
+    let now = call.visible(&call.look().await?).await?.attributes;
+    let stays = |name, id: u32| call.request.text(name).is_none_or(|text| text.is_empty() || text == id.to_string());
+    match stays("owner", now.uid) && stays("group", now.gid) {
+        true => Ok(Reply::ok()),
+        false => Err(Exception::AccessControl.because("Owners and groups are changed only through a mount.")),
+    }
 }
 
 pub async fn set_times(call: &HdfsCall) -> HdfsResult<Reply> {

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::call::HdfsCall;
 use super::errors::{Exception, HdfsResult};
 use super::request::HdfsOperation;
-use super::{changes, json, reading, rename, writing};
+use super::{changes, json, reading, rename, trash, writing};
 use crate::protocol::reply::Reply;
 
 /// How often a request is decided again because its path has changed meanwhile.
@@ -21,7 +21,8 @@ pub async fn run(call: &mut HdfsCall) -> HdfsResult<Reply> {
         };
         // A body can be read only once.
         if error.exception != Exception::Changed || attempts == ATTEMPTS_MAX || call.s3.incoming.is_none() {
-            return Err(error.exception.because(format!("{}: {}", call.path(), error.message)));
+            let to = call.request.text("destination").map(|to| format!(" to {to:.1100}")).unwrap_or_default();
+            return Err(error.exception.because(format!("{}{to}: {}", call.path(), error.message)));
         }
     }
 }
@@ -37,6 +38,8 @@ async fn run_once(call: &mut HdfsCall) -> HdfsResult<Reply> {
         HdfsOperation::Delete => return Box::pin(changes::delete(call)).await,
         HdfsOperation::Truncate => return Box::pin(changes::truncate(call)).await,
         HdfsOperation::SetPermission => return Box::pin(changes::set_permissions(call)).await,
+        HdfsOperation::SetOwner => return Box::pin(changes::set_owner(call)).await,
+        HdfsOperation::CheckAccess => return Box::pin(reading::check_access(call)).await,
         HdfsOperation::SetTimes => return Box::pin(changes::set_times(call)).await,
         HdfsOperation::ListStatusBatch => Box::pin(reading::list_batch(call)).await?,
         HdfsOperation::GetFileStatus | HdfsOperation::GetFileLinkStatus => {
@@ -49,8 +52,8 @@ async fn run_once(call: &mut HdfsCall) -> HdfsResult<Reply> {
         // Jobs ask for more replicas of their own files. The cluster's redundancy decides that.
         HdfsOperation::SetReplication => json!({"boolean": reading::status(call).await?.directory.is_none()}),
         HdfsOperation::GetHomeDirectory => json!({"Path": "/"}),
-        // A rename stays within its tree, so each tree has a trash of its own.
-        HdfsOperation::GetTrashRoot => json!({"Path": format!("/{}/.Trash", call.path().tree).replace("//", "/")}),
+        HdfsOperation::GetTrashRoot => json!({"Path": trash::root_in(call, &call.path().tree)?.to_string()}),
+        HdfsOperation::GetTrashRoots => Box::pin(trash::roots(call)).await?,
         HdfsOperation::GetServerDefaults => json::server_defaults(),
         // A NameNode without Kerberos answers the same.
         HdfsOperation::GetDelegationToken => json!({"Token": null}),

@@ -80,6 +80,10 @@ impl HdfsError {
     }
 }
 
+pub fn not_a_file() -> HdfsError {
+    Exception::NotFound.because("It is a directory, not a file.")
+}
+
 impl From<S3Error> for HdfsError {
     fn from(error: S3Error) -> HdfsError {
         let exception = match error.code {

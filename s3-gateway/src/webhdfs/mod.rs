@@ -8,6 +8,7 @@ pub mod dispatch;
 mod changes;
 mod reading;
 mod rename;
+mod trash;
 mod writing;
 
 pub mod call;

@@ -3,16 +3,14 @@
 use bytes::Bytes;
 use client::object::api::BucketInfo;
 use futures_util::{StreamExt, stream};
-use proto::rows::BucketKind;
 use proto::tree::paths::{PathEntry, PathView};
 use serde_json::{Value, json};
 
-use super::call::{HdfsCall, SECOND_STEP, to_list_names};
-use super::errors::{Exception, HdfsError, HdfsResult};
+use super::call::{HdfsCall, SECOND_STEP, on_key, to_list_names};
+use super::errors::{Exception, HdfsError, HdfsResult, not_a_file};
 use super::json;
 use crate::authorization::permissions;
 use crate::errors::Code;
-use crate::operations::bucket::callers_buckets;
 use crate::operations::object::get;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::{Reply, ReplyBody};
@@ -30,6 +28,23 @@ pub async fn summary(call: &HdfsCall) -> HdfsResult<Value> {
         call.authorize(&looked.tree, permissions::to_list(&call.path().prefix())).await?;
     }
     Ok(json::summary(&call.visible(&looked).await?))
+}
+
+/// Answers by the policies, since permissions do not bind the holder of a key.
+pub async fn check_access(call: &HdfsCall) -> HdfsResult<Reply> {
+    let is_valid = |text: &&str| matches!(text.as_bytes(), [b'r' | b'-', b'w' | b'-', b'x' | b'-']);
+    let wanted = call.request.text("fsaction").filter(is_valid).ok_or_else(|| call.request.invalid("fsaction"))?;
+    let looked = call.look().await?;
+    call.visible(&looked).await?;
+    let prefix = call.path().prefix();
+    let needs = match looked.is_directory() {
+        true => [to_list_names(&prefix), on_key(Operation::PutObject, &prefix)],
+        false => [Operation::GetObject, Operation::PutObject].map(|operation| call.on_key(operation)),
+    };
+    for (need, _) in needs.into_iter().zip(wanted.chars()).filter(|(_, letter)| *letter != '-') {
+        call.authorize(&looked.tree, need).await?;
+    }
+    Ok(Reply::ok())
 }
 
 /// `describe` takes the size of the file and the offset that was asked about.
@@ -106,10 +121,8 @@ pub async fn list_batch(call: &mut HdfsCall) -> HdfsResult<Value> {
 /// The listing of a file has that file as its only entry.
 async fn first_page(call: &mut HdfsCall, after: &str) -> HdfsResult<(BucketInfo, PathView)> {
     if call.path().tree.is_empty() {
-        call.s3.need = permissions::on_key(Operation::ListBuckets, None, None, &call.s3.parts.headers).into();
-        let buckets = callers_buckets(&call.s3).await?;
-        let trees = buckets.iter().filter(|bucket| bucket.kind == BucketKind::Tree && bucket.name.as_str() > after);
-        let entries = trees.map(|tree| json::top_entry(Some(tree))).collect();
+        let trees = call.own_trees().await?.into_iter().filter(|tree| tree.name.as_str() > after);
+        let entries = trees.map(|tree| json::top_entry(Some(&tree))).collect();
         return Ok((BucketInfo::default(), PathView { entries, ..PathView::default() }));
     }
     let looked = call.look().await?;
@@ -126,8 +139,4 @@ async fn first_page(call: &mut HdfsCall, after: &str) -> HdfsResult<(BucketInfo,
 /// Each entry follows a comma.
 fn statuses(page: &PathView) -> String {
     page.entries.iter().flat_map(|entry| [",".to_owned(), json::file_status(entry).to_string()]).collect()
-}
-
-fn not_a_file() -> HdfsError {
-    Exception::NotFound.because("It is a directory, not a file.")
 }

@@ -9,11 +9,12 @@ use client::object::metadata::ObjectMeta;
 use crypto::hash::{hex_decode, hex_encode, md5};
 use http::StatusCode;
 use proto::tree::change::SetAttributes;
-use proto::tree::paths::PathChange;
+use proto::tree::paths::{MakeDirectories, PathChange, PathEntry};
 use types::names::ObjectKey;
 
 use super::call::{HdfsCall, SECOND_STEP};
-use super::errors::{Exception, HdfsResult};
+use super::errors::{Exception, HdfsResult, not_a_file};
+use crate::authorization::snapshot_path;
 use crate::body::payload::Payload;
 use crate::body::receive::{Expected, Received, Receiver};
 use crate::errors::Code;
@@ -41,6 +42,8 @@ struct Transfer<'a> {
     tree: &'a BucketInfo,
     key: ObjectKey,
     payload: Payload,
+    /// The inode of a new file's directory, unless that is the top of the tree.
+    directory: Option<u64>,
 }
 
 /// The file appears whole when the body ends. Without `overwrite`, exactly one of racing writers succeeds.
@@ -74,7 +77,10 @@ pub async fn create(call: &mut HdfsCall) -> HdfsResult<Reply> {
 pub async fn append(call: &mut HdfsCall) -> HdfsResult<Reply> {
     let tree = call.authorize(&call.tree().await?, call.on_key(Operation::PutObject)).await?;
     let key = call.s3.key().map_err(|_| Code::NoSuchKey)?;
-    let mut file = call.objects().head_to_edit(&tree, &key).await?.ok_or(Code::NoSuchKey)?;
+    refuse_in_snapshot(call)?;
+    let Some(mut file) = call.objects().head_to_edit(&tree, &key).await? else {
+        return Err(if call.look().await?.is_directory() { not_a_file() } else { Code::NoSuchKey.into() });
+    };
     if !call.request.flag(SECOND_STEP)? {
         return call.redirect();
     }
@@ -100,6 +106,7 @@ async fn authorize_new_file(call: &mut HdfsCall, conditions: &WriteConditions) -
     let looked = call.look().await?;
     let tree = call.authorize(&looked.tree, call.on_key(Operation::PutObject)).await?;
     call.s3.need = call.on_key(Operation::PutObject).into();
+    refuse_in_snapshot(call)?;
     looked.require_directories_above()?;
     if looked.is_directory() {
         return Err(Exception::Exists.because("It exists already, and is a directory."));
@@ -116,6 +123,13 @@ async fn authorize_new_file(call: &mut HdfsCall, conditions: &WriteConditions) -
     Ok(tree)
 }
 
+fn refuse_in_snapshot(call: &HdfsCall) -> HdfsResult<()> {
+    match snapshot_path::live_path(&call.path().prefix()) {
+        Some(_) => Err(Exception::AccessControl.because("A snapshot cannot be changed.")),
+        None => Ok(()),
+    }
+}
+
 impl<'a> Transfer<'a> {
     fn begin(call: &'a mut HdfsCall, tree: &'a BucketInfo) -> HdfsResult<Transfer<'a>> {
         let gateway = &call.s3.gateway;
@@ -124,11 +138,12 @@ impl<'a> Transfer<'a> {
         call.s3.reservation = Some(gateway.reserve_incoming(call.s3.meter.holder(), len)?);
         let incoming = call.s3.incoming.take().ok_or(Code::InternalError)?;
         let payload = Payload::of_any_length(&gateway.platform, incoming, IDLE_MAX);
-        Ok(Transfer { key: call.s3.key()?, call, tree, payload })
+        Ok(Transfer { key: call.s3.key()?, call, tree, payload, directory: None })
     }
 
     async fn create(mut self, mut meta: ObjectMeta, conditions: &WriteConditions) -> HdfsResult<()> {
         let objects = self.call.objects();
+        self.directory = Box::pin(self.make_directory()).await?;
         let first = self.receive(objects.writer(self.tree)).await?;
         if first.is_last {
             first.received.store_in(&mut meta);
@@ -142,6 +157,33 @@ impl<'a> Transfer<'a> {
             tracing::debug!(%error, "the upload of a failed CREATE is left to expire");
         }
         completed
+    }
+
+    /// As in HDFS, the directories of a file exist from the moment at which it is opened.
+    async fn make_directory(&self) -> HdfsResult<Option<u64>> {
+        let Some((above, _)) = self.call.path().key.rsplit_once('/') else { return Ok(None) };
+        let mut found = self.find_directory().await?;
+        if found.as_ref().and_then(|entry| entry.directory).is_none_or(|own| own.is_implicit) {
+            let make = PathChange::MakeDirectories(MakeDirectories::default());
+            self.call.objects().change_path(self.tree, above, None, make).await?;
+            found = self.find_directory().await?;
+        }
+        Ok(Some(found.ok_or(Code::OperationAborted)?.attributes.inode))
+    }
+
+    async fn find_directory(&self) -> HdfsResult<Option<PathEntry>> {
+        let above = self.call.path().key.rsplit_once('/').map_or("", |(above, _)| above);
+        Ok(self.call.objects().stat_path(self.tree, above).await?.found)
+    }
+
+    /// A task that has outlived its job must not bring back a directory that the job has removed.
+    async fn require_same_directory(&self) -> HdfsResult<()> {
+        if self.directory.is_some()
+            && self.find_directory().await?.map(|entry| entry.attributes.inode) != self.directory
+        {
+            return Err(Exception::NotFound.because("Its directory was deleted or renamed while it was being written."));
+        }
+        Ok(())
     }
 
     async fn upload(&mut self, upload: &str, first: Part, conditions: &WriteConditions) -> HdfsResult<()> {
@@ -174,6 +216,7 @@ impl<'a> Transfer<'a> {
         }
         let len = receiver.received_len();
         gateway.metrics.lock().received_bytes += len;
+        Box::pin(self.require_same_directory()).await?;
         Ok(Part { writer, received: receiver.finish().await?, is_last: len < PART_LEN })
     }
 }

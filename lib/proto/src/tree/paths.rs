@@ -8,7 +8,6 @@ use prost::{Message, Oneof};
 
 use super::change::SetAttributes;
 use super::rows::{Attributes, Directory};
-use crate::query::AskAll;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskPath {
@@ -68,10 +67,10 @@ pub enum PathChange {
     Rename(RenamePath),
     /// Removes a file or an empty directory.
     #[prost(message, tag = "12")]
-    Remove(AskAll),
+    Remove(RemovePath),
     /// Removes a directory with all that it holds.
     #[prost(message, tag = "13")]
-    RemoveAll(AskAll),
+    RemoveAll(RemovePath),
     /// Its inode number is ignored. A long truncation may stop above the size, and is then sent again.
     #[prost(message, tag = "14")]
     SetAttributes(Box<SetAttributes>),
@@ -94,3 +93,6 @@ pub struct RenamePath {
     #[prost(bool, tag = "2")]
     pub replaces: bool,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RemovePath {}
