@@ -124,7 +124,7 @@ else ifeq ($(filter $(ARCH),$(OWN_ARCH) $(shell uname -m)),)
 $(error This machine cannot build for ARCH=$(ARCH). It builds for $(sort $(OWN_ARCH) arm64))
 endif
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console console-tools collect programs bench-programs test-programs unit clusters long-test-programs unit-long clusters-long fuzz-smoke sim-smoke sim-run seed e2e e2e-needs e2e-parallel e2e-alone e2e-long budget test-times sim mixed-program sim-mixed sim-mutants previous soak figures counters counts scale bench fuzz venv guest clean-data deb tarball static arm-programs arm-static clients compare compare-files compare-nfs compare-volumes compare-sick compare-space compare-sites compare-backups compare-cold compare-renames
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -201,9 +201,11 @@ static: $(ROCKSDB)
 	$(RECORD)
 
 # What tests/packages/test_arm.py runs under qemu-user.
-arm-programs:
+arm-programs: arm-static
+	@$(HUGE_PAGES) deploy/cross-arm64.sh test --release --no-run --lib --package=bixi-{erasure,crypto,types,proto}
+
+arm-static:
 	@$(MAKE) --no-print-directory setup static ARCH=arm64
-	$(HUGE_PAGES) deploy/cross-arm64.sh test --release --no-run --lib --package=bixi-{erasure,crypto,types,proto}
 
 # What is quick comes first. Each step is timed, and the tests print their 20 slowest.
 test: setup

@@ -213,6 +213,7 @@ def test_fsx_passes_while_its_file_goes_cold(home, tree, cloud, tmp_path, option
 @pytest.mark.long
 @pytest.mark.parametrize("released", SINCE_LEVEL_12, indirect=True)
 def test_files_wait_for_an_older_mount_and_one_that_comes_later_gets_an_error(home, tree, cloud, released):
+    home.bixi("cluster", "set-compression", "off")
     older = tree.mount(binary=released)
     (older.path / "file").write_bytes(BODY)
     cool(home.s3, tree.name)
