@@ -181,6 +181,8 @@ def test_shards_that_were_not_replaced_count_again_and_are_not_removed_unasked(t
         a, b, c = machines
         a.run("disk", "set", *[a.disk(one.dirs[0])["disk"] for one in machines], "--metadata-only")
         objects = Objects(a).put("first")
+        # This seals the chunks. An open one would leave the silent disk by its seal.
+        a.run("reclaim")
         wait_for("the first disks are empty", lambda: not any(a.disk(one.dirs[0])["shards"] for one in machines), pause=0.5)
         a.wait_whole(losses=2)
         both = c.dirs
