@@ -11,7 +11,8 @@ import pytest
 from harness import Server, program, wait_for
 
 REPLICA_FILES = ("log-", "ballot", "state-", "ahead")
-FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+# The library without "MT" now and then gives the true time to one of several threads.
+FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 
 
 class Backup:

@@ -16,7 +16,7 @@ import pytest
 from harness import Access, Cluster, Server, free_port, wait_for
 from raw import Raw
 
-FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 
 
 class Admin:

@@ -19,7 +19,7 @@ from harness import Server, free_port, program, wait_for
 
 pytestmark = pytest.mark.disk
 
-FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 needs_namespaces = pytest.mark.skipif(
     subprocess.run(["unshare", "-mn", "true"], capture_output=True, check=False).returncode, reason="needs root, for namespaces"
 )

@@ -18,7 +18,7 @@ from harness import Server, command, free_port, is_ready, program, wait_for
 KIB = 1 << 10
 # As many as there come to be; six takes twice as long.
 NODES = int(os.environ.get("BIXI_TEST_NODES", "4"))
-FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 
 
 def body(key: str) -> bytes:

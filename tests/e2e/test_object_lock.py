@@ -9,7 +9,7 @@ from buckets import Bucket, refused
 from harness import Server, wait_for
 from raw import Raw
 
-FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+FAKETIME = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 BYPASS = {"BypassGovernanceRetention": True}
 
 

@@ -9,7 +9,7 @@ import pytest
 from harness import Server, noise
 from raw import Raw, utc_now
 
-LIBRARIES = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+LIBRARIES = sorted(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 pytestmark = [pytest.mark.alone, pytest.mark.skipif(not LIBRARIES, reason="needs libfaketime (Debian: faketime)")]
 HOUR = datetime.timedelta(hours=1)
 
