@@ -4,6 +4,8 @@ import base64
 import json
 import os
 import re
+import threading
+import time
 
 import pytest
 
@@ -12,6 +14,7 @@ from buckets import Bucket, refused
 from nbd import Nbd
 from remotes import REMOTE, Source, Store, running_source
 from sites import contents
+from store_front import Front, error
 
 pytestmark = pytest.mark.long
 MIB = 1 << 20
@@ -172,6 +175,30 @@ def test_an_upload_too_large_for_the_remote_stops_no_other_dataset_and_its_delet
     assert home.state()["failure"] is None
     home.bixi("backup", "check")
     assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)
+
+
+def test_a_pack_that_arrives_after_another_was_refused_is_pruned_too(home, far, tmp_path):
+    bucket = home.new_bucket(huge=harness.noise("huge", 30 * MIB))
+    has_arrived, is_stored = threading.Event(), threading.Event()
+
+    def quirk(request):
+        if len(request.body) < MIB:
+            return None
+        # Of the two packs, only the first is full.
+        if len(request.body) >= 16 * MIB:
+            has_arrived.wait(30)
+            return error(403, "QuotaExceeded")
+        has_arrived.set()
+        time.sleep(5)
+        answer = front.forward(request)
+        is_stored.set()
+        return answer
+
+    with Front(far.server.access) as front:
+        home.plan(store := Store(front.access, tmp_path))
+        front.quirk = quirk
+        assert f"{bucket}: is not backed up" in home.with_problems("backup", "run")
+        assert is_stored.wait(60) and sum(store.sizes("data/").values()) < MIB
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True], ids=["resumed", "cancelled"])

@@ -17,6 +17,7 @@ use restic::tree::Node;
 
 use super::files::Files;
 use super::index::{Index, LocatedBlob};
+use super::uploads::RunningUploads;
 use crate::error::{RemoteError, Result};
 
 /// An index file has several MiB in plain text.
@@ -44,6 +45,7 @@ pub(crate) struct Repository {
     pub found_damaged: RefCell<Vec<Id>>,
     /// Packs that were written, and that no index file names yet.
     pub(super) unindexed: RefCell<Vec<IndexedPack>>,
+    pub uploads: RunningUploads,
     tree_packs: RefCell<LruCache<Id, Bytes>>,
 }
 
@@ -65,6 +67,7 @@ impl Repository {
                     problems,
                     found_damaged: RefCell::default(),
                     unindexed: RefCell::default(),
+                    uploads: RunningUploads::default(),
                     tree_packs: RefCell::new(LruCache::new(CACHED_PACKS)),
                 });
             }

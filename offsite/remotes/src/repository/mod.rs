@@ -8,5 +8,6 @@ pub(crate) mod files;
 pub(crate) mod index;
 pub(crate) mod keys;
 pub(crate) mod locks;
+mod uploads;
 pub(crate) mod walk;
 pub(crate) mod writer;

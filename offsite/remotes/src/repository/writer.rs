@@ -104,7 +104,7 @@ impl<'a> Writer<'a> {
         let key = self.repository.key.clone();
         let tasks = self.repository.files.platform().tasks();
         let nonce = files.random();
-        self.uploads.borrow_mut().push_back(tasks.spawn(async move {
+        self.uploads.borrow_mut().push_back(self.repository.uploads.begin(tasks, async move {
             let (bytes, indexed) = files.compute(move || pack.finish(&key, nonce)).await;
             let len = bytes.len() as u64;
             files.put(FileKind::Pack, indexed.id, bytes.into()).await.map(|()| (indexed, len))
@@ -148,12 +148,6 @@ impl<'a> Writer<'a> {
             taken.packs.clear();
         }
         Ok(())
-    }
-}
-
-impl Drop for Writer<'_> {
-    fn drop(&mut self) {
-        self.uploads.get_mut().iter().for_each(TaskHandle::abort);
     }
 }
 

@@ -173,6 +173,7 @@ async fn save_patiently(
         if ends_job(&error) && !(is_refused && job.files.remote.try_reading().await.is_ok()) {
             return Err(error);
         }
+        repository.uploads.wait_for_all().await;
         commit::write_committed(job).await?;
         job.keep_damage(repository).await?;
         if let RemoteError::Damaged(why) = &error {
