@@ -68,14 +68,16 @@ def test_the_defaults_admit_no_network_and_every_pod_has_its_settings(api):
         assert kind == "Job" or (pod["priorityClassName"] and {"livenessProbe", "readinessProbe"} <= pod["containers"][0].keys())
 
 
-def test_a_configuration_file_and_websites_can_be_given_beside_tls(api):
-    objects = deploy(api, "sites", "--set", "cluster.configSecret=own,cluster.tlsSecret=certificate,cluster.websiteDomain=sites.test")
+def test_a_configuration_file_websites_and_webhdfs_can_be_given_beside_tls(api):
+    values = "cluster.configSecret=own,cluster.tlsSecret=certificate,cluster.websiteDomain=sites.test,cluster.webhdfs=true"
+    objects = deploy(api, "sites", "--set", values)
     pod = pods_of(objects)["StatefulSet"]
     assert {one["name"]: one["secret"]["secretName"] for one in pod["volumes"]} == {"config": "own", "tls": "certificate"}
     assert {one["mountPath"] for one in pod["containers"][0]["volumeMounts"]} == {"/data", "/config", "/tls"}
-    assert {"--config=/config/bixi.toml", "--website-domain=sites.test"} <= set(pod["containers"][0]["args"])
-    assert {"name": "websites", "port": 9080} in objects["Service", "sites-bixi"]["spec"]["ports"]
-    assert {"port": 9080} in objects["NetworkPolicy", "sites-bixi"]["spec"]["ingress"][0]["ports"]
+    assert {"--config=/config/bixi.toml", "--website-domain=sites.test", "--webhdfs-addr=0.0.0.0:9870"} <= set(pod["containers"][0]["args"])
+    for name, port in ("websites", 9080), ("webhdfs", 9870):
+        assert {"name": name, "port": port} in objects["Service", "sites-bixi"]["spec"]["ports"]
+        assert {"port": port} in objects["NetworkPolicy", "sites-bixi"]["spec"]["ingress"][0]["ports"]
 
 
 def test_the_job_makes_keys_that_work_over_tls_and_changes_none_when_it_runs_again(api, tmp_path):

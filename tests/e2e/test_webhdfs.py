@@ -1,15 +1,17 @@
 """WebHDFS request by request: Hadoop's rules for paths, and S3's for rights, quotas and the audit log."""
 
 import concurrent.futures
+import itertools
 import json
 
 import pytest
+import requests
 
-from harness import noise, wait_for
+from harness import free_port, noise, wait_for
 from identities import new_account, policy, statement
 from mounts import Tree, race
 from remotes import running_source
-from sites import contents
+from sites import contents, start_site
 from tenants import Caller
 from webhdfs import Hdfs, port_flags
 
@@ -245,3 +247,80 @@ def test_ten_thousand_files_are_listed_in_pages_and_renamed_at_once(site, hdfs):
     assert found[1:] == names
     assert hdfs("GETCONTENTSUMMARY", "moved")["fileCount"] == len(names)
     assert hdfs("DELETE", "moved", recursive=True) is True and hdfs.names() == []
+
+
+@pytest.mark.long
+def test_replacing_a_file_changes_its_permissions_only_with_the_right_to(site, hdfs):
+    writer = as_user(site, hdfs, statement("s3:PutObject"))
+    answers = [writer("CREATE", "file", b"text", overwrite=True, permission=bits) for bits in (600, 600, 644, 666)]
+    assert (answers, hdfs("GETFILESTATUS", "file")["permission"]) == ([True, True, True, DENIED], "600")
+    assert hdfs("CREATE", "file", b"text", overwrite=True, permission=666) is True
+    assert hdfs("GETFILESTATUS", "file")["permission"] == "666"
+
+
+@pytest.mark.long
+def test_the_top_sums_up_the_callers_trees_if_it_may_list_them_all(site, hdfs):
+    hdfs.write("foreign")
+    tenant = new_account(site.server)
+    for name in "summed-1", "summed-2":
+        Caller(site.server, tenant).bixi("bucket", "create", name, "--kind", "tree")
+        Hdfs(site.server, name, tenant).write("dir/file")
+    assert {"length": 8, "fileCount": 2, "directoryCount": 5}.items() <= Hdfs(site.server, "", tenant)("GETCONTENTSUMMARY").items()
+    user = tenant.new_user(statement("s3:*"), statement("s3:ListBucket", "arn:aws:s3:::summed-2", "Deny"))
+    assert Hdfs(site.server, "", user)("GETCONTENTSUMMARY") == DENIED
+
+
+@pytest.mark.long
+def test_a_standby_follows_renames_and_serves_only_reads(tmp_path):
+    with running_source(tmp_path / "home", *port_flags(), "--site-addr", f"127.0.0.1:{free_port()}") as home:
+        hdfs = Hdfs(home.server, home.new_bucket("tree"), home.principal)
+        hdfs.write("new/pay", "old/file")
+        standby = start_site(tmp_path, "standby", *port_flags())
+        try:
+            standby.follow(home)
+            standby.catch_up(hdfs.tree)
+            assert hdfs("RENAME", "new", to="hr") is hdfs("DELETE", "old", recursive=True) is True
+            standby.catch_up(hdfs.tree)
+            copy = Hdfs(standby.server, hdfs.tree, standby.principal)
+            refused = {op for op, path, parameters in REQUESTS if not copy.send(op, path, b"more" if op == "APPEND" else None, **parameters).ok}
+            assert refused - {"CHECKACCESS"} == {"SETPERMISSION", "SETTIMES", "APPEND", "TRUNCATE", "CREATE", "MKDIRS", "RENAME", "DELETE"}
+            assert (copy.names(), copy("OPEN", "hr/pay")) == (["hr"], b"text")
+            standby.assert_sound()
+        finally:
+            standby.server.kill()
+
+
+@pytest.mark.long
+def test_a_directory_is_whole_or_gone_after_a_kill_during_its_rename_or_deletion(tmp_path):
+    with running_source(tmp_path, *port_flags()) as site, concurrent.futures.ThreadPoolExecutor(8) as pool:
+        name = site.new_bucket("tree")
+        keys = [f"job-0/{number % 7}/{number}" for number in range(2000)]
+        list(pool.map(lambda key: site.principal.raw.send("PUT", f"/{name}/{key}"), keys))
+        renamed = [0]
+
+        def client() -> Hdfs:
+            return Hdfs(site.server, name, site.principal)
+
+        def rename_on(hdfs):
+            for number in itertools.count(renamed[-1]):
+                assert hdfs("RENAME", f"job-{number}", to=f"job-{number + 1}") is True
+                renamed.append(number + 1)
+
+        for _ in range(4):
+            goal, renaming = len(renamed) + 20, pool.submit(rename_on, client())
+            wait_for("it renames", lambda goal=goal: len(renamed) > goal)
+            site.server.kill()
+            assert isinstance(renaming.exception(), requests.RequestException)
+            site.server.start()
+            (job,) = client().names()
+            assert job in (f"job-{renamed[-1]}", f"job-{renamed[-1] + 1}")
+            assert client()("GETCONTENTSUMMARY", job)["fileCount"] == len(keys)
+            renamed.append(int(job.removeprefix("job-")))
+
+        # The files are removed in the background after the answer.
+        assert client()("DELETE", job, recursive=True) is True
+        site.server.kill()
+        site.server.start()
+        assert client().names() == []
+        wait_for("the tree is empty", lambda: client()("GETCONTENTSUMMARY")["fileCount"] == 0, pause=0.3)
+        site.assert_sound()

@@ -22,12 +22,31 @@ pub async fn status(call: &HdfsCall) -> HdfsResult<PathEntry> {
     Box::pin(async { call.visible(&call.look().await?).await }).await
 }
 
-pub async fn summary(call: &HdfsCall) -> HdfsResult<Value> {
+pub async fn summary(call: &mut HdfsCall) -> HdfsResult<Value> {
+    if call.path().tree.is_empty() {
+        return Ok(json::summary(&Box::pin(sum_of_trees(call)).await?));
+    }
     let looked = call.look().await?;
     if looked.is_directory() {
         call.authorize(&looked.tree, permissions::to_list(&call.path().prefix())).await?;
     }
     Ok(json::summary(&call.visible(&looked).await?))
+}
+
+/// As in HDFS, a directory that the sender may not list fails the whole sum.
+async fn sum_of_trees(call: &mut HdfsCall) -> HdfsResult<PathEntry> {
+    let mut top = json::top_entry(None);
+    let sum = &mut top.directory.get_or_insert_default().usage;
+    for tree in call.own_trees().await? {
+        call.s3.meter.pace(1, 0).await?;
+        let tree = call.authorize(&tree, permissions::to_list("")).await?;
+        let root = call.objects().stat_path(&tree, "").await?.found;
+        let usage = root.and_then(|root| root.directory).unwrap_or_default().usage;
+        sum.bytes = sum.bytes.saturating_add(usage.bytes);
+        sum.files += usage.files;
+        sum.directories += usage.directories + 1;
+    }
+    Ok(top)
 }
 
 /// Answers by the policies, since permissions do not bind the holder of a key.

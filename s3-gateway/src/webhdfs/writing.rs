@@ -59,7 +59,7 @@ pub async fn create(call: &mut HdfsCall) -> HdfsResult<Reply> {
     if conditions.absent {
         call.state_exclusive();
     }
-    let tree = authorize_new_file(call, &conditions).await?;
+    let tree = authorize_new_file(call, &conditions, permissions).await?;
     if !call.request.flag(SECOND_STEP)? {
         return call.redirect();
     }
@@ -102,7 +102,11 @@ pub async fn append(call: &mut HdfsCall) -> HdfsResult<Reply> {
 }
 
 /// Refuses early what the commit would refuse, because Hadoop sees a refusal of the second step only when it closes the file.
-async fn authorize_new_file(call: &mut HdfsCall, conditions: &WriteConditions) -> HdfsResult<BucketInfo> {
+async fn authorize_new_file(
+    call: &mut HdfsCall,
+    conditions: &WriteConditions,
+    permissions: Option<u32>,
+) -> HdfsResult<BucketInfo> {
     let looked = call.look().await?;
     let tree = call.authorize(&looked.tree, call.on_key(Operation::PutObject)).await?;
     call.s3.need = call.on_key(Operation::PutObject).into();
@@ -113,6 +117,10 @@ async fn authorize_new_file(call: &mut HdfsCall, conditions: &WriteConditions) -
     }
     if conditions.absent && looked.view.found.is_some() {
         return Err(Code::PreconditionFailed.into());
+    }
+    // A file passes its permissions on to the one that replaces it, so choosing others is a change of them.
+    if looked.view.found.zip(permissions).is_some_and(|(old, chosen)| old.attributes.mode & 0o1777 != chosen) {
+        call.authorize(&tree, call.on_key(Operation::PutAcl)).await?;
     }
     if call.request.value("createparent")? == Some(false)
         && let Some((above, _)) = call.path().key.rsplit_once('/')
