@@ -18,9 +18,14 @@ use tree::mode;
 
 use super::notifier::Notifier;
 
-pub(super) const PAGE_SIZE_MIN: u64 = 4096;
 /// Closed files whose pages the kernel may keep until their next open.
 const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
+
+/// Kernels for ARM have pages of 4, 16 or 64 KiB.
+pub(super) fn page_size() -> u64 {
+    // SAFETY: the call takes no pointers, and cannot fail for this name.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs()
+}
 
 #[derive(Default)]
 struct CachedFile {
@@ -284,9 +289,9 @@ impl PageCache {
         if !self.has_stores(handle.inode()) || offset >= handle.known_size() {
             return found;
         }
-        let page = offset - offset % PAGE_SIZE_MIN;
+        let page = offset - offset % page_size();
         let data = if page == offset { found? } else { handle.seek_data(page).await? };
-        Ok(offset.max(data - data % PAGE_SIZE_MIN))
+        Ok(offset.max(data - data % page_size()))
     }
 
     /// Implements `SEEK_HOLE`.
@@ -294,7 +299,7 @@ impl PageCache {
         let mut hole = self.find_hole(handle, offset).await?;
         while self.has_stores(handle.inode()) && hole < handle.known_size() {
             match self.seek_data(handle, hole).await {
-                Ok(data) if data == hole => hole = (hole + 1).next_multiple_of(PAGE_SIZE_MIN).min(handle.known_size()),
+                Ok(data) if data == hole => hole = (hole + 1).next_multiple_of(page_size()).min(handle.known_size()),
                 Ok(_) | Err(Errno::PastEnd) => break,
                 Err(errno) => return Err(errno),
             }

@@ -27,7 +27,7 @@ use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::expiry::WAKE_TIME;
 use super::notifier_thread::NotifierThread;
-use super::page_cache::{PAGE_SIZE_MIN, PageCache};
+use super::page_cache::{PageCache, page_size};
 
 /// How much of its pages an open file may lose to recalls in a row that do not change it, and the least that each counts.
 const WASTED_BYTES_MAX: u64 = 64 << 20;
@@ -379,7 +379,7 @@ impl PageWatch {
         self.pages.told_size(inode, size);
         // A page whose only byte was stored is complete.
         self.pages.used(inode);
-        self.with(inode, |file| file.loaded_bytes += u64::from(size % PAGE_SIZE_MIN == 1));
+        self.with(inode, |file| file.loaded_bytes += u64::from(size % page_size() == 1));
     }
 
     /// Returns whether there was anything to wait for.
