@@ -1,9 +1,12 @@
 """Files of trees that a lifecycle rule moves to a remote, as mounts, NFS and S3 see them."""
 
+import concurrent.futures
 import errno
+import hashlib
 import json
 import os
 import subprocess
+import threading
 import time
 
 import pytest
@@ -11,8 +14,9 @@ import pytest
 import nfs
 from buckets import refused
 from cold import COLD, MIB, SHORT_DAYS, cool, holds, running_cloud, tier
+from guest.host import FileHost, needs_host
 from harness import SINCE_LEVEL_12, free_port, noise, stays, target_dir, wait_for
-from mounts import Tree, errno_of, tree_of_old_store
+from mounts import Tree, errno_of, shell, tree_of_old_store
 from posix_suites import FSX
 from remotes import REMOTE, Source, Store, files, fill_directory, running_source
 from sites import contents, start_site
@@ -150,6 +154,46 @@ def test_without_the_remote_hits_are_served_and_misses_fail_until_it_is_back(hom
     assert nfs.status(client.read, client.lookup(client.mount(f"/{tree.name}"), "unread")) == "IO"
     cloud.front.quirk = lambda request: None
     assert (top / "unread").read_bytes() == BODY
+
+
+@pytest.fixture(params=["fuse", pytest.param("3", marks=needs_host), pytest.param("4.2", marks=needs_host)])
+def in_tree(request, home, tree, tmp_path):
+    """Runs a script in a mount, or in a guest that has mounted the tree with that version of NFS."""
+    if request.param == "fuse":
+        top = tree.mount().path
+        yield lambda script: shell(top, script)
+        return
+    port = home.server.nfs_port
+    with FileHost(tmp_path / "host") as guest:
+        guest.mount(port, tree.name, "/mnt", f"vers=3,mountport={port},tcp,nolock" if request.param == "3" else "vers=4.2")
+        yield lambda script: guest.run(f"cd /mnt; {script}")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_many_readers_wait_for_a_hung_remote_and_hold_up_no_other(home, tree, cloud, in_tree):
+    count, body = 80, BODY[:30_000]
+    for key in "local", "cold/hit", *(f"cold/{number + 1}" for number in range(count)):
+        home.s3.put_object(Bucket=tree.name, Key=key, Body=body)
+    cool(home.s3, tree.name, And={"Prefix": "cold/", "ObjectSizeGreaterThan": 1})
+    wait_for("all have moved", lambda: home.bixi("class", "list")["tiers"][0]["stored_bytes"] == (count + 1) * len(body), pause=0.3)
+    home.s3.get_object(Bucket=tree.name, Key="cold/hit")["Body"].read()
+    digest, is_back, asked = hashlib.md5(body).hexdigest(), threading.Event(), set()
+
+    def hang(request):
+        if "/blobs/" in request.path:
+            asked.add(request.path)
+            is_back.wait(300)
+
+    cloud.front.quirk = hang
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        readers = pool.submit(in_tree, f"for n in $(seq {count}); do md5sum cold/$n & done; wait")
+        try:
+            wait_for("all wait for the remote", lambda: len(asked) == count)
+            assert in_tree("md5sum local cold/hit").count(digest) == 2
+        finally:
+            is_back.set()
+    assert readers.result().count(digest) == count
 
 
 @pytest.mark.long

@@ -10,8 +10,11 @@ use fuser::{Filesystem, InitFlags, KernelConfig, Request};
 
 use super::device::WRITE_LEN_MAX;
 
-/// The most read-ahead and write-back requests that the kernel may have in flight.
-const BACKGROUND_MAX: u16 = 64;
+/// The most read-ahead and write-back requests that the kernel may have in flight. Nearly every read is one of them, so
+/// there must be room for other programs beside those that wait for a remote.
+const BACKGROUND_MAX: u16 = 1024;
+/// With so many in flight, the kernel holds back those for which no program waits.
+const CONGESTED_AT: u16 = 48;
 
 /// Clones share the result.
 #[derive(Clone)]
@@ -50,6 +53,7 @@ impl Filesystem for Handshake {
         self.allows_idmap.store(config.add_capabilities(InitFlags::FUSE_ALLOW_IDMAP).is_ok(), Ordering::Release);
         config.set_max_write(WRITE_LEN_MAX).map_err(|_| lacks("large writes".into()))?;
         config.set_max_background(BACKGROUND_MAX).map_err(|_| lacks("background requests".into()))?;
+        config.set_congestion_threshold(CONGESTED_AT).map_err(|_| lacks("background requests".into()))?;
         Ok(())
     }
 }

@@ -28,5 +28,6 @@ pub mod request;
 mod served_file;
 pub mod server;
 mod service;
+mod slow_reads;
 pub mod v4;
 mod xdr;

@@ -11,19 +11,23 @@ use client::trees::Result;
 use lru::LruCache;
 use platform::clock::Instant;
 
+use super::slow_reads::SlowReads;
+
 const OPEN_FILES_MAX: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 /// Short, because a deleted file keeps its space while it is open.
 const OPEN_FOR: Duration = Duration::from_secs(3);
 
 pub(super) struct OpenTree {
     pub mount: Mount,
+    /// Shared by all trees.
+    pub slow_reads: Rc<SlowReads>,
     /// By inode, each with the time of its last use.
     files: RefCell<LruCache<u64, (Rc<Handle>, Instant)>>,
 }
 
 impl OpenTree {
-    pub fn new(mount: Mount) -> OpenTree {
-        OpenTree { mount, files: RefCell::new(LruCache::new(OPEN_FILES_MAX)) }
+    pub fn new(mount: Mount, slow_reads: Rc<SlowReads>) -> OpenTree {
+        OpenTree { mount, slow_reads, files: RefCell::new(LruCache::new(OPEN_FILES_MAX)) }
     }
 
     pub async fn open(&self, inode: u64) -> Result<Rc<Handle>> {

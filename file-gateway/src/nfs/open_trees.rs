@@ -25,6 +25,7 @@ use types::names::{BucketName, ROOT_ACCOUNT};
 use super::config::PlainNames;
 use super::handles::FileId;
 use super::open_tree::OpenTree;
+use super::slow_reads::SlowReads;
 
 const MOUNTED_FOR: Duration = Duration::from_secs(300);
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
@@ -34,6 +35,7 @@ pub(super) struct OpenTrees {
     objects: Objects,
     stalls: Stalls,
     plain_names: PlainNames,
+    slow_reads: Rc<SlowReads>,
     /// By bucket, each with the time of its last use.
     active: RefCell<BTreeMap<BucketId, (Rc<OpenTree>, Instant)>>,
     /// Held while a mount starts or stops: a process may have only one for each bucket.
@@ -45,6 +47,7 @@ pub(super) struct OpenTrees {
 impl OpenTrees {
     pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls, plain_names: PlainNames) -> OpenTrees {
         OpenTrees {
+            slow_reads: Rc::new(SlowReads::new(meta.platform().clone())),
             meta,
             objects,
             stalls,
@@ -101,7 +104,7 @@ impl OpenTrees {
         }
         let mount =
             Mount::start_with_stalls(self.tree(bucket), self.objects.blobs().clone(), self.stalls.clone()).await?;
-        let tree = Rc::new(OpenTree::new(mount));
+        let tree = Rc::new(OpenTree::new(mount, Rc::clone(&self.slow_reads)));
         self.active.borrow_mut().insert(bucket, (Rc::clone(&tree), self.now()));
         Ok(tree)
     }
@@ -146,7 +149,7 @@ impl OpenTrees {
     }
 }
 
-/// The worker that closes idle files and stops idle mounts.
+/// The worker that closes idle files, drops abandoned reads and stops idle mounts.
 pub(super) struct Expiry(pub Rc<OpenTrees>);
 
 impl Worker for Expiry {
@@ -160,6 +163,7 @@ impl Worker for Expiry {
 
     async fn step(&mut self) -> StepResult {
         self.0.active.borrow().values().for_each(|(tree, _)| tree.close_idle(self.0.now()));
+        self.0.slow_reads.expire(self.0.now());
         self.0.stop_idle(MOUNTED_FOR).await;
         Ok(Next::After(EXPIRY_PERIOD))
     }

@@ -1,10 +1,12 @@
 //! READLINK, READ, WRITE and COMMIT.
 
 use bytes::Bytes;
-use nfs3_types::nfs3::{COMMIT3resok, READ3resok, READLINK3resok, WRITE3resok, stable_how, wcc_data, writeverf3};
+use nfs3_types::nfs3::{
+    COMMIT3resok, READ3resok, READLINK3resok, WRITE3resok, nfsstat3, stable_how, wcc_data, writeverf3,
+};
 
 use super::Operation;
-use crate::nfs::errors::Result;
+use crate::nfs::errors::{Result, Status};
 use crate::nfs::xdr;
 
 impl Operation<'_> {
@@ -15,7 +17,7 @@ impl Operation<'_> {
     }
 
     pub(super) async fn read(&self, offset: u64, len: u32) -> Result<Vec<u8>> {
-        let read = self.file.read(offset, len).await?;
+        let read = self.file.read(offset, len).await?.ok_or(Status(nfsstat3::NFS3ERR_JUKEBOX))?;
         Ok(xdr::success(&READ3resok {
             file_attributes: self.post_op(&read.attributes),
             count: read.data.len() as u32,

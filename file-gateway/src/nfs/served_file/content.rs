@@ -13,6 +13,7 @@ use proto::tree::rows::Attributes;
 use tree::{access, mode};
 
 use super::ServedFile;
+use crate::nfs::slow_reads::WantedBytes;
 
 pub(in crate::nfs) struct ReadData {
     pub data: Bytes,
@@ -26,15 +27,20 @@ impl ServedFile {
         if link.attributes.mode & mode::KIND == mode::SYMLINK { Ok(link) } else { Err(Errno::Invalid) }
     }
 
-    pub async fn read(&self, offset: u64, len: u32) -> Result<ReadData> {
+    /// Returns `None` if the bytes are still on their way from a remote, and the client is to try again later.
+    pub async fn read(&self, offset: u64, len: u32) -> Result<Option<ReadData>> {
         // Opened first, so that the attributes invalidate what was read ahead.
         let file = self.tree.open(self.id.inode).await?;
         let attributes = self.current().await?;
         // A client has to read a program in order to execute it.
         self.require_any(&attributes, &[access::READ, access::EXECUTE]).await?;
-        let data = file.read(offset, len as usize).await?;
+        let Attributes { version, changed, .. } = attributes;
+        let wanted = WantedBytes { bucket: self.id.bucket, inode: self.id.inode, version, changed, offset, len };
+        let Some(data) = self.tree.slow_reads.read(self.tree.mount.tree(), file, wanted).await? else {
+            return Ok(None);
+        };
         let is_at_end = data.len() < len as usize || offset.saturating_add(data.len() as u64) >= attributes.size;
-        Ok(ReadData { data, is_at_end, attributes })
+        Ok(Some(ReadData { data, is_at_end, attributes }))
     }
 
     pub async fn write(&self, offset: u64, data: &Bytes) -> Result<Option<Transition>> {

@@ -24,6 +24,7 @@ impl Execution<'_> {
     pub(super) async fn read(&mut self, stateid: Stateid, offset: u64, len: u32, out: &mut Writer) -> Result<()> {
         let room = self.room(out).filter(|room| *room > READ_FRAME_LEN).ok_or(Status::REP_TOO_BIG)?;
         let read = self.file_under(stateid)?.read(offset, len.min((room - READ_FRAME_LEN) as u32)).await?;
+        let read = read.ok_or(Status::DELAY)?;
         self.metered.count(0, read.data.len() as u64);
         out.flag(read.is_at_end).opaque(&read.data);
         Ok(())
