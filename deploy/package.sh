@@ -44,8 +44,10 @@ stage() { # PREFIX: what both packages hold
 libraries() { # PROGRAM ARCHITECTURE: the packages that it links to, each followed by a comma
   mkdir "$work/debian"
   touch "$work/debian/control"
+  # The cross compiler's copies of the libraries name themselves as the package, or name no version.
+  [ -z "$cross" ] || echo "libstdc++ 6 libstdc++6 (>= $("$cross-g++" -dumpversion))" >"$work/debian/shlibs.local"
   (cd "$work" && DEB_HOST_ARCH=$2 dpkg-shlibdeps ${cross:+"-l/usr/$cross/lib"} -O "$1") |
-    sed -n -e "s/:$2\\b//g" -e 's/^shlibs:Depends=\(..*\)/\1, /p'
+    sed -n -e "s/:$2\\b//g" -e "s/-$2-cross\\b//g" -e 's/^shlibs:Depends=\(..*\)/\1, /p'
 }
 
 deb() {

@@ -11,7 +11,7 @@ import tarfile
 
 import pytest
 
-from harness import target_dir, wait_for
+from harness import program, target_dir, wait_for
 from machines import Machine, Objects, joined
 
 REPOSITORY = pathlib.Path(__file__).parents[2]
@@ -30,9 +30,9 @@ def run(*argv, **environment) -> str:
     return done.stdout
 
 
-def emulated(folder: pathlib.Path, page: int, program: pathlib.Path = STATIC) -> str:
+def emulated(folder: pathlib.Path, page: int, binary: pathlib.Path = STATIC) -> str:
     """The path of a script that stands for the program."""
-    (script := folder / "emulated").write_text(f'#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu -p {page} "{program}" "$@"\n')
+    (script := folder / "emulated").write_text(f'#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu -p {page} "{binary}" "$@"\n')
     script.chmod(0o755)
     return str(script)
 
@@ -47,8 +47,11 @@ def test_the_unit_tests_pass_with_the_vector_kernels(page):
 
 @with_both_pages
 def test_the_released_stores_open(tmp_path, page):
+    """Only the server is emulated, because the emulator would translate the program anew for each of the many commands."""
+    (script := tmp_path / "program").write_text(f'#!/bin/sh\n[ "$1" != server ] || exec "{emulated(tmp_path, page)}" "$@"\nexec "{program()}" "$@"\n')
+    script.chmod(0o755)
     corpus = ("-c", "tests/pytest.ini", "--basetemp", tmp_path / "stores", "-m", "not long", "tests/e2e/test_corpus.py")
-    assert "3 passed" in run(sys.executable, "-m", "pytest", *corpus, BIXI_TEST_PROGRAM=emulated(tmp_path, page))
+    assert "3 passed" in run(sys.executable, "-m", "pytest", *corpus, BIXI_TEST_PROGRAM=str(script))
 
 
 class ArmMachine(Machine):
@@ -71,7 +74,7 @@ def test_an_arm_node_serves_beside_two_x86_nodes_and_has_the_same_state(tmp_path
         a, b, arm = machines
         b.key_file = arm.key_file = a.credentials_path
         buckets = [Objects(machine, f"by-{machine.name}").put("plain").put("secret", ServerSideEncryption="AES256") for machine in (a, arm)]
-        arm.run("bucket", "create", "tree", "--kind", "tree")
+        run(arm.program, "bucket", "create", "tree", "--kind", "tree", BIXI_ADMIN_ADDR=a.admin, BIXI_CREDENTIALS=str(a.credentials_path))
         buckets.append(Objects(arm, "tree").put("deep/照片"))
 
         def has_compared(before: list) -> bool:
