@@ -2,47 +2,63 @@
 //!
 //! A request that is broken off may still be stored later. It would then take the room that a prune has just made.
 
-use std::sync::Arc;
+use std::cell::Cell;
+use std::rc::Rc;
 
 use platform::tasks::{TaskHandle, Tasks};
-use tokio::sync::{Notify, RwLock};
+use tokio::sync::Notify;
 
 use crate::error::{RemoteError, Result};
 
 /// Dropping it breaks all uploads off, so that a job which has ended sends nothing more.
 #[derive(Default)]
-pub(crate) struct RunningUploads {
-    /// Each upload holds it for reading.
-    running: Arc<RwLock<()>>,
-    dropped: Arc<Notify>,
+pub(crate) struct RunningUploads(Rc<UploadsState>);
+
+#[derive(Default)]
+struct UploadsState {
+    running_count: Cell<usize>,
+    is_dropped: Cell<bool>,
+    changed: Notify,
 }
 
 impl RunningUploads {
+    /// The task must not be aborted, or it would count as running for ever.
     pub(super) fn begin<T: 'static>(
         &self,
         tasks: &Tasks,
         upload: impl Future<Output = Result<T>> + 'static,
     ) -> TaskHandle<Result<T>> {
-        let running = Arc::clone(&self.running).try_read_owned();
-        let dropped = Arc::clone(&self.dropped).notified_owned();
+        let state = Rc::clone(&self.0);
+        state.running_count.update(|count| count + 1);
         tasks.spawn(async move {
-            let _running = running;
-            tokio::select! {
+            let result = tokio::select! {
                 biased;
-                () = dropped => Err(RemoteError::Unavailable("the job has ended".into())),
+                () = state.until(|| state.is_dropped.get()) => Err(RemoteError::Unavailable("the job has ended".into())),
                 result = upload => result,
-            }
+            };
+            state.running_count.update(|count| count - 1);
+            state.changed.notify_waiters();
+            result
         })
     }
 
-    /// Returns when the uploads that have begun before this call have ended, well or badly.
+    /// Returns when all uploads have ended, well or badly.
     pub async fn wait_for_all(&self) {
-        drop(self.running.write().await);
+        self.0.until(|| self.0.running_count.get() == 0).await;
     }
 }
 
 impl Drop for RunningUploads {
     fn drop(&mut self) {
-        self.dropped.notify_waiters();
+        self.0.is_dropped.set(true);
+        self.0.changed.notify_waiters();
+    }
+}
+
+impl UploadsState {
+    async fn until(&self, holds: impl Fn() -> bool) {
+        while !holds() {
+            self.changed.notified().await;
+        }
     }
 }
