@@ -21,6 +21,8 @@ use tokio::sync::Semaphore;
 use types::ids::BucketId;
 
 const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// While no further call may wait, a remote is known to be slow, and hundreds of reads may be queued on one connection.
+const SLOW_AFTER_IF_CROWDED: Duration = Duration::from_millis(100);
 /// Half of the calls that one connection may have in flight.
 const WAITING_CALLS_MAX: usize = 16;
 /// Each may hold the bytes of one READ. A read beyond this number is dropped, and begins anew when its client tries again.
@@ -65,7 +67,8 @@ impl SlowReads {
         }
         let mut reading = pin_in_place(|| async move { file.read(wanted.offset, wanted.len as usize).await });
         let waits_for_remote = async {
-            self.platform.clock().sleep(SLOW_AFTER).await;
+            let is_crowded = self.waiting_calls.available_permits() == 0;
+            self.platform.clock().sleep(if is_crowded { SLOW_AFTER_IF_CROWDED } else { SLOW_AFTER }).await;
             Box::pin(is_cold(tree, wanted)).await
         };
         tokio::select! {
