@@ -109,7 +109,8 @@ pub fn forgetful_replica_beside_a_dead_voter() -> Report {
 
 /// Runs a script on a settled cluster, which must then settle again and hold every object.
 fn run(times: ServerTimes, script: impl AsyncFnOnce(&Site) + 'static) -> Report {
-    let mut site = Site::draw(SEED, Simulation::new(SEED, SimOptions::default()), None);
+    let simulation = Simulation::new(SEED, SimOptions::default());
+    let mut site = Site::draw(SEED, simulation.clone(), None);
     // With three directories on the founder, the cluster keeps three copies. With a single copy, a disk would never be
     // declared lost.
     Rc::get_mut(&mut site.machines[0]).expect("it is new").dirs = ["/a", "/b", "/c"].map(Into::into).into();

@@ -63,7 +63,8 @@ pub fn run(
     // HTTP is a stream of bytes, of which TCP loses and repeats none. The store loses and repeats whole requests.
     let options = SimOptions { trace_events, injected, loss: 0.0, duplicate: 0.0, ..SimOptions::rough() };
     let simulation = Simulation::new(seed, options);
-    let mut world = World::draw(seed, simulation);
+    // The tasks keep the world alive. If it owned the simulation, no seed's memory would ever be freed.
+    let mut world = World::draw(seed, simulation.clone());
     if profile == Some(InjectedBug::MarkedPacksUsed) {
         // Prunes must get as far as their marks, and fail there.
         world.unreliability = 0.0;
