@@ -13,9 +13,9 @@ from harness import noise
 from machines import Machine, joined
 from remotes import Source, Store, running_source
 
-ROUNDS = 7
-# The number of objects, and the size of each.
-LOADS = {"64 MiB": (8, 64 * MIB), "256 KiB": (1024, MIB // 4)}
+ROUNDS = 5
+# The number of objects, and the size of each. Together they exceed the 256 MiB of local data that a node keeps in memory.
+LOADS = {"64 MiB": (5, 64 * MIB), "256 KiB": (512, MIB // 4)}
 
 
 def seconds_to_read(urls: list[str]) -> float:
@@ -48,13 +48,13 @@ def upload(site: Source, storage_class: str, count: int, size: int) -> list[str]
 def main() -> None:
     print("| nodes | objects | speed of cached reads against local ones |\n| --- | --- | --- |")
     for names in "a", "abc":
-        for title, (count, size) in LOADS.items():
-            with nodes_with_caches(names) as site:
-                local, cold = (upload(site, storage_class, count, size) for storage_class in ("STANDARD", COLD))
-                holds(site, count * size // MIB)
-                seconds_to_read(cold)
-                ratio = statistics.median(seconds_to_read(local) / seconds_to_read(cold) for _ in range(ROUNDS))
-                print(f"| {len(names)} | {title} | {ratio:.2f} |", flush=True)
+        with nodes_with_caches(names) as site:
+            local, cold = ({title: upload(site, kind, *load) for title, load in LOADS.items()} for kind in ("STANDARD", COLD))
+            holds(site, sum(count * size for count, size in LOADS.values()) // MIB)
+            # The first round fills the caches.
+            _, *rounds = [{title: seconds_to_read(local[title]) / seconds_to_read(cold[title]) for title in LOADS} for _ in range(ROUNDS + 1)]
+            for title in LOADS:
+                print(f"| {len(names)} | {title} | {statistics.median(ratios[title] for ratios in rounds):.2f} |", flush=True)
 
 
 if __name__ == "__main__":

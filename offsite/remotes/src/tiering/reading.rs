@@ -16,7 +16,6 @@ use client::object::Objects;
 use futures_util::FutureExt;
 use futures_util::future::{Shared, join_all};
 use platform::Platform;
-use platform::buffer::Buffer;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::reactor::remote::Remote as OnReactor;
@@ -147,12 +146,8 @@ impl PieceReader {
                 None => Fetch::bytes_of(&fetches, part).await?,
             });
         }
-        if found.len() == 1 {
-            return Ok(found.remove(0));
-        }
-        let mut joined = Buffer::with_capacity(found.iter().map(Bytes::len).sum());
-        found.iter().for_each(|bytes| joined.extend_from_slice(bytes));
-        Ok(joined.freeze())
+        // A `Buffer` of this size would be mapped anew for each read, which costs more than the decryption.
+        Ok(if found.len() == 1 { found.remove(0) } else { found.concat().into() })
     }
 
     /// Reads a part of one block from the cache. Anything that goes wrong there is a miss.
