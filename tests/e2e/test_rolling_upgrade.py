@@ -47,8 +47,8 @@ class Unit(Server):
     def start_after(self, line: str):
         (self.folder / "start").write_text(f"{line}\nexec ./bixi {shlex.join(self.argv()[1:])}\n")
 
-    def break_new_program(self):
-        self.start_after(f"cmp -s bixi {shlex.quote(program())} && export BIXI_REDUNDANCY=unknown")
+    def break_new_program(self, condition: str = "true"):
+        self.start_after(f"{condition} && cmp -s bixi {shlex.quote(program())} && export BIXI_REDUNDANCY=unknown")
 
     def systemctl(self, verb: str) -> str:
         return subprocess.check_output([self.folder.parent / "systemctl", verb, self.name], text=True).strip()
@@ -161,13 +161,15 @@ def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster,
     first = units[0]
     with load(units, CUT_SHORT if release == "56ca26d" else ()):
         wait_for("any node may stop", lambda: first.upgrade("--dry-run").returncode == 8, pause=1)
-        order = json.loads(first.upgrade("--dry-run", "--output", "json").stdout)["upgraded"]
-        second = next(unit for unit in units if unit.name == order[1])
-        second.break_new_program()
+        # The second node fails, whichever that is: the order depends on the leader, which may change at any time.
+        for unit in units:
+            unit.break_new_program("[ $(wc -l <../restarts) = 2 ]")
         failed = first.upgrade(*EVERYWHERE)
-        assert failed.returncode == 1 and restarts(tmp_path) == [order[0], order[1], order[1], order[0]], failed
+        order = list(dict.fromkeys(restarts(tmp_path)))
+        assert failed.returncode == 1 and len(order) == 2 and restarts(tmp_path) == order + order[::-1], failed
         assert not any(unit.is_upgraded() for unit in units)
-        second.start_after("")
+        for unit in units:
+            unit.start_after("")
         done = first.upgrade(*EVERYWHERE)
         assert done.returncode == 0 and all(unit.is_upgraded() for unit in units), done
         back = first.upgrade(*EVERYWHERE, "--program", f"{first.program}.previous")
