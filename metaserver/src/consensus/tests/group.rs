@@ -55,6 +55,7 @@ pub(super) struct Group {
     /// The requests that are answered as an older program answers what it does not know.
     pub(super) refuses: Cell<fn(&Request) -> bool>,
     pub(super) page_delay_ms: Cell<u64>,
+    pub(super) reply_delay_ms: Cell<Option<u64>>,
     /// Replicas that start while it is set behave as if they were in one process.
     pub(super) shared_changes: RefCell<Option<SharedChanges>>,
 }
@@ -87,6 +88,7 @@ pub(super) fn seeded_story(seed: u64, log_bytes_min: u64, story: impl AsyncFnOnc
         losses: RefCell::default(),
         refuses: Cell::new(|_| false),
         page_delay_ms: Cell::new(0),
+        reply_delay_ms: Cell::new(None),
         shared_changes: RefCell::default(),
     });
     let run = async move {
@@ -169,6 +171,9 @@ impl Group {
             server.handle(call).await.unwrap_or_else(|| Reply::failed(class::RETRY, code::OTHER, "unknown"));
         if let Some(tamper) = &*self.tamper.borrow() {
             tamper(&request, &mut reply);
+        }
+        if let Some(delay_ms) = self.reply_delay_ms.get() {
+            self.sleep_ms(delay_ms).await;
         }
         reply
     }

@@ -11,7 +11,7 @@ use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
 use proto::query::StatusView;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
 use proto::service::{class, code};
-use types::ids::{ChunkId, DiskId};
+use types::ids::{ChunkId, DiskId, Partition, SessionId};
 use types::redundancy::Redundancy;
 
 use super::{Fake, World, story};
@@ -156,9 +156,13 @@ fn plan_counts_all_moves_of_a_drain_and_lists_the_first() {
         let plan = world.reading_little(world.server.parts.scheduler.plan()).await.expect("plan");
         let totals: Vec<(u32, u64)> = plan.totals.iter().map(|total| (total.why, total.moves)).collect();
         assert_eq!((totals, plan.moves.len(), plan.is_counting), (vec![(why::DRAIN, CHUNKS / 3 * 2)], 1000, false));
-        let before = world.server.replica().applied();
         assert_eq!(world.asked(5, Body::RemoveDisk(RemoveDisk { disk: 3, lost: false })).await, Err(code::CONFLICT));
-        assert_eq!(world.server.replica().applied(), before, "no replica has to count its chunks");
+        // The leader's own workers commit too, so the applied index would not tell.
+        let was_applied = |sequence| {
+            let outcome = keys::outcome(Partition(0), SessionId(1), sequence);
+            world.server.replica().store().get(&outcome).expect("store is sound").is_some()
+        };
+        assert!(was_applied(4) && !was_applied(5), "no replica has to count its chunks");
     });
 }
 

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use proto::meta::AbortUpload;
 use proto::rows::BlobRow;
 use proto::tree::change::CopyRange;
-use proto::tree::rows::{Piece, SnapshotRow};
+use proto::tree::rows::{DentryRow, InodeRow, Node, Piece, SnapshotRow};
 use proto::version::CopyObject;
 use tree::row_diff::{RowChange, RowDiff};
 use tree::store::{Tree, decode};
@@ -438,7 +438,7 @@ impl<'a> Trial<'a> {
         }
         let mut found = self.state(row.id());
         found.retain(|key, _| key[0] != own::SETTING);
-        assert_eq!(found, expected);
+        assert_eq!(without_withholding(found), without_withholding(expected));
         self.compared.clones += 1;
         self.clones.push(row.id());
         for _ in 0..5 {
@@ -541,6 +541,26 @@ fn as_cloned(state: SeenRows) -> SeenRows {
         table => table <= own::OLD_VERSION,
     };
     state.iter().filter(|(key, row)| is_cloned(key, row)).map(|(key, row)| (key.clone(), row.clone())).collect()
+}
+
+/// A clone withholds what its source has changed by the time that a page is copied, so these marks are not those of the snapshot.
+fn without_withholding(mut state: SeenRows) -> SeenRows {
+    let unmark = |node: &mut Node| node.object.get_or_insert_default().is_withheld = false;
+    for (key, row) in &mut state {
+        match key[0] {
+            own::OBJECT | own::OLD_VERSION => edit(row, |object: &mut ObjectRow| object.meta.is_withheld = false),
+            own::DENTRY => edit(row, |dentry: &mut DentryRow| dentry.node.iter_mut().for_each(|node| unmark(node))),
+            own::INODE => edit(row, |inode: &mut InodeRow| inode.node.iter_mut().for_each(|node| unmark(node))),
+            _ => {}
+        }
+    }
+    state
+}
+
+fn edit<Row: proto::Encodable>(bytes: &mut Vec<u8>, change: impl FnOnce(&mut Row)) {
+    let mut row = proto::decode(bytes).expect("a row of its table");
+    change(&mut row);
+    *bytes = proto::encode(&row);
 }
 
 /// The size of each version, by its key, its id and its bytes.
