@@ -213,7 +213,8 @@ def test_a_tenants_mirror_goes_on_when_its_history_has_expired(pair):
     east, west = pair
     tenant = new_account(east.server)
     bucket = Bucket(tenant.s3)
-    east.bixi("quota", "set", "--account", tenant.name, "--bytes", "3M")
+    # Three versions fit together with their rows, which count too, and four do not.
+    east.bixi("quota", "set", "--account", tenant.name, "--bytes", "3500K")
     west.bixi("site", "set", "--history-factor", "1")
     for number in range(4):
         bucket.put("key", harness.noise(str(number), MIB))
