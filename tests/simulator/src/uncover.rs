@@ -26,10 +26,7 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             rates.crash_chunk = often(4);
             shape.machine.disk_flush.1 = Duration::from_millis(30);
         }
-        InjectedBug::SealWithoutFence
-        | InjectedBug::AckAfterFence
-        | InjectedBug::EpochNotChecked
-        | InjectedBug::SealTakesLongest => {
+        InjectedBug::SealWithoutFence | InjectedBug::AckAfterFence | InjectedBug::EpochNotChecked => {
             // Appends that are under way in the moment of the seal.
             rates.seal = Some(Duration::from_millis(500));
             (work.journals, work.journal) = (2, busy);
@@ -81,14 +78,6 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             rates.rot_open = often(4);
             rates.crash_client = None;
             (work.journals, work.journal) = (2, Duration::from_millis(150));
-        }
-        InjectedBug::NameNotChecked => {
-            // Records of equal length, on disks with misdirected writes. With three copies, two others know a chunk's
-            // length.
-            *rates = Rates { rot: often(1), ..Rates::default() };
-            (work.journals, work.journal) = (2, Duration::from_millis(200));
-            (work.mix[2], shape.cache_bytes) = (8.0, 0);
-            shape.policy = Redundancy::Copies(3);
         }
         InjectedBug::ReadNotVerified => {
             rates.rot = often(1);

@@ -111,6 +111,18 @@ impl Copies {
         }
     }
 
+    /// One copy may refuse to read a record, but must not answer with other bytes.
+    pub(super) async fn check_no_wrong_bytes(&self, holder: &Holder) {
+        for record in 0..self.acknowledged.get() {
+            let request = self.layers.meta.peers().new_request();
+            let offset = record * RECORD_LEN;
+            let read = self.layers.shards.read(self.granted.chunk, holder.shard, offset, RECORD_LEN as u32, request);
+            if read.await.is_ok_and(|bytes| difference(record, 0, &bytes).is_some()) {
+                self.cluster.violated(Checker::Bytes, format!("a copy answers with wrong bytes for record {record}"));
+            }
+        }
+    }
+
     /// Ends all faults. The chunk must then be sealed behind every acknowledged record, and each must be read.
     pub(super) async fn check_acknowledged(&self) {
         self.cluster.simulation.heal_all();

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
+use proto::disk::record::{BLOCK, record_len};
 use proto::rows::{ChunkRow, ShardRow};
 use types::ids::PlacementId;
 
@@ -65,6 +66,17 @@ impl Holder {
         let (position, _) = store.records(PlacementId(self.shard.placement)).pop().expect("a record");
         let rot = DiskFault::RotBit { file: "data".into(), offset: position, bit: 0 };
         self.cluster.simulation.disk_fault(&self.name(), DIR, rot);
+    }
+
+    pub(super) fn write_last_record_over_first(&self) {
+        self.note("write is misdirected");
+        let store = self.cluster.stores().swap_remove(self.index).expect("it runs");
+        let records = store.records(PlacementId(self.shard.placement));
+        let [(first, _), .., (last, len)] = records[..] else { panic!("it has fewer than two records") };
+        for offset in (0..record_len(len as usize) as u64).step_by(BLOCK) {
+            let fault = DiskFault::Misdirect { file: "data".into(), from: last + offset, to: first + offset };
+            self.cluster.simulation.disk_fault(&self.name(), DIR, fault);
+        }
     }
 
     pub(super) fn restart_with(&self, image: &DiskImage) {

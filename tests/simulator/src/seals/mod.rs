@@ -38,8 +38,12 @@ pub enum SealStory {
     Rotten,
     /// It finds a rotten record at its start, and the other copies find another one at theirs.
     RottenAtStart,
+    /// One of its records was written over another, whose checksums are therefore sound.
+    Misdirected,
     /// It has an append that the others never got.
     Ahead,
+    /// The same, and the others answer too.
+    AheadOfAnswers,
     /// The same, and its disk is lost after the seal.
     AheadAndLost,
     /// The same, and that append rots after the seal.
@@ -58,6 +62,8 @@ impl SealStory {
             InjectedBug::ShortSealDropsOthers => Some(SealStory::Rotten),
             InjectedBug::ShardCutAtRot => Some(SealStory::RottenAtStart),
             InjectedBug::ShortSealTrustsOthers => Some(SealStory::Ahead),
+            InjectedBug::SealTakesLongest => Some(SealStory::AheadOfAnswers),
+            InjectedBug::NameNotChecked => Some(SealStory::Misdirected),
             InjectedBug::ReturnSealsNothing => Some(SealStory::Returned),
             _ => None,
         }
@@ -100,7 +106,9 @@ async fn tell(cluster: Rc<Cluster>, story: SealStory) {
         SealStory::NeverWritten => stories::never_written(&copies).await,
         SealStory::Rotten => stories::rotten(&copies).await,
         SealStory::RottenAtStart => stories::rotten_at_start(&copies).await,
+        SealStory::Misdirected => stories::misdirected(&copies).await,
         SealStory::Ahead => stories::ahead(&copies).await,
+        SealStory::AheadOfAnswers => stories::ahead_of_answers(&copies).await,
         SealStory::AheadAndLost => stories::ahead_and_lost(&copies).await,
         SealStory::AheadAndRotten => stories::ahead_and_rotten(&copies).await,
         SealStory::Returned => stories::returned(&copies).await,

@@ -75,10 +75,28 @@ pub(super) async fn rotten_at_start(copies: &Copies) {
     copies.others().for_each(Holder::crash);
 }
 
+pub(super) async fn misdirected(copies: &Copies) {
+    copies.append_some().await;
+    copies.append_some().await;
+    copies.witness().write_last_record_over_first();
+    copies.check_no_wrong_bytes(copies.witness()).await;
+}
+
 pub(super) async fn ahead(copies: &Copies) {
     copies.append_some().await;
     copies.append_to(copies.witness()).await;
     copies.others().for_each(Holder::cut_off_from_metaservers);
+    seal_and_check_short_copies(copies).await;
+}
+
+pub(super) async fn ahead_of_answers(copies: &Copies) {
+    copies.append_some().await;
+    copies.append_to(copies.witness()).await;
+    seal_and_check_short_copies(copies).await;
+}
+
+/// It looks right after the seal, because a repair would soon hide the mistake.
+async fn seal_and_check_short_copies(copies: &Copies) {
     let Some(row) = copies.seal_at_once().await else { return };
     for holder in copies.others().filter(|holder| holder.stored_len() < row.sealed_len) {
         if row.shards.iter().any(|shard| shard.placement == holder.shard.placement && !shard.bad) {

@@ -36,6 +36,16 @@ fn rot_that_is_found_at_a_start_does_not_shorten_the_chunk() {
 }
 
 #[test]
+fn record_that_lies_in_the_place_of_another_is_not_read() {
+    holds(SealStory::Misdirected, &[InjectedBug::NameNotChecked]);
+}
+
+#[test]
+fn copies_that_answer_hold_the_whole_sealed_length() {
+    holds(SealStory::AheadOfAnswers, &[InjectedBug::SealTakesLongest]);
+}
+
+#[test]
 fn absent_copies_do_not_count_as_good() {
     holds(SealStory::Ahead, &[InjectedBug::ShortSealTrustsOthers]);
 }
