@@ -4,6 +4,7 @@ import os
 import random
 import signal
 import time
+from xml.etree import ElementTree
 
 import pytest
 
@@ -11,6 +12,7 @@ import harness
 from backups import Backup, lose_replicas, recovered
 from minio_rights import Minio
 from mounts import Tree
+from raw import Raw
 from remotes import REMOTE, Store, files, fill_directory, running_source
 from sites import contents
 
@@ -265,6 +267,20 @@ def test_a_backup_waits_for_a_remote_that_stalls(home, store, far):
     assert contents(home.s3, home.restored(bucket)) == contents(home.s3, bucket)
 
 
+def listed_objects(server, bucket: str):
+    """The key, ETag and time of each object. boto3 would take minutes to parse so many times."""
+    after = ""
+    while True:
+        answer = Raw(server.access).send("GET", f"/{bucket}", [("list-type", "2"), ("start-after", after)])
+        assert answer.status == 200, answer
+        page = ElementTree.fromstring(answer.body)
+        rows = [[row.find("{*}" + name).text for name in ("Key", "ETag", "LastModified")] for row in page.iterfind("{*}Contents")]
+        if not rows:
+            return
+        yield from rows
+        after = rows[-1][0]
+
+
 @pytest.mark.long
 def test_a_bucket_with_a_huge_directory_is_backed_up_by_its_changes(home, store):
     home.bixi("bench", "s3", "--op", "list", "--objects", "120000", "--secs", "1", "--keep")
@@ -274,8 +290,7 @@ def test_a_bucket_with_a_huge_directory_is_backed_up_by_its_changes(home, store)
     home.s3.put_object(Bucket=bucket, Key="one-more", Body=b"body")
     assert home.back_up()["sent_bytes"] < first["sent_bytes"] / 2
     store.restic("check")
-    listings = [home.s3.get_paginator("list_objects_v2").paginate(Bucket=name) for name in (bucket, home.restored(bucket))]
-    original, copy = (list(listing.search("Contents[].[Key, ETag, LastModified]")) for listing in listings)
+    original, copy = (list(listed_objects(home.server, name)) for name in (bucket, home.restored(bucket)))
     assert len(original) > 120_000 and copy == original
 
 
