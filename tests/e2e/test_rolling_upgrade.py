@@ -161,12 +161,15 @@ def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster,
     first = units[0]
     with load(units, CUT_SHORT if release == "56ca26d" else ()):
         wait_for("any node may stop", lambda: first.upgrade("--dry-run").returncode == 8, pause=1)
+        term = first.status()["meta"]["term"]
+        planned = json.loads(first.upgrade("--dry-run", "--output", "json").stdout)["upgraded"]
         # The second node fails, whichever that is: the order depends on the leader, which may change at any time.
         for unit in units:
             unit.break_new_program("[ $(wc -l <../restarts) = 2 ]")
         failed = first.upgrade(*EVERYWHERE)
         order = list(dict.fromkeys(restarts(tmp_path)))
         assert failed.returncode == 1 and len(order) == 2 and restarts(tmp_path) == order + order[::-1], failed
+        assert order == planned[:2] or first.status()["meta"]["term"] != term, planned
         assert not any(unit.is_upgraded() for unit in units)
         for unit in units:
             unit.start_after("")
