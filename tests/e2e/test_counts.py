@@ -185,7 +185,11 @@ def test_blocking_reads_of_a_delete(tmp_path):
 
 @long_and_alone
 def test_wakeups(tmp_path):
-    count = 1000
+    """The PUTs fill one segment of the log. A new server writes one file of zeros for each segment, at a pace of its own.
+
+    With fewer PUTs, the part of that file which is counted for each would depend on the speed of the machine.
+    """
+    count = 2000
     with serving(Server(tmp_path)) as server, Tree(server) as tree:
         objects, counts = Objects(server), {}
         for name in "PUT on a new server", "PUT later":
