@@ -35,6 +35,8 @@ const BACKLOG: u32 = 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// How long a peer may accept no data, in milliseconds. A merely slow client still accepts some.
 const SILENCE_MS: libc::c_int = 120_000;
+/// The kernel takes no more bytes for a connection while this many wait to be sent. Those in flight do not count.
+const UNSENT_BYTES_MAX: libc::c_int = 512 << 10;
 /// The type of the record with which a TLS client begins.
 const TLS_HANDSHAKE: u8 = 22;
 /// Bytes that are read at once below TLS. rustls asks for 4 KiB at a time, which would be a system call each.
@@ -247,6 +249,7 @@ impl Stream {
         stream.set_nodelay(true)?;
         resend_soon(&stream);
         notice_silence(&stream);
+        limit_unsent_bytes(&stream);
         let peer = stream.peer_addr()?.to_string();
         let local = stream.local_addr()?.to_string();
         Ok(Stream { kind: StreamKind::Tcp(stream), peer, local })
@@ -313,6 +316,14 @@ fn notice_silence(stream: &TcpStream) {
     };
     if let Err(error) = set() {
         tracing::debug!(%error, "a peer that is gone is noticed late");
+    }
+}
+
+/// Keeps the replies that a peer does not read in this process, where they count against a budget. Otherwise the kernel holds
+/// 4 MiB for each such connection, and the server works on until all of those are full (`tcp_notsent_lowat`).
+fn limit_unsent_bytes(stream: &TcpStream) {
+    if let Err(error) = set_option(stream, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX) {
+        tracing::debug!(%error, "a peer that reads nothing can fill the whole send buffer");
     }
 }
 
