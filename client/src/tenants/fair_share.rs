@@ -50,6 +50,10 @@ pub(super) struct Activity {
     pub cost: u64,
     /// The part of that cost which is for bytes.
     pub bytes: u64,
+    /// The part of that cost which has waited at the gate.
+    pub released: u64,
+    /// The cost that has begun to wait there.
+    pub queued: u64,
     /// The cost so far of its requests that have not ended.
     pub load: u64,
     /// The highest load during the round.
@@ -164,6 +168,7 @@ impl FairShare {
         let samples = self.accounts.iter().map(|(holder, account)| Sample {
             account: *holder,
             cost: account.last.cost,
+            arrived: account.last.cost - account.last.released + account.last.queued,
             load: account.last.load,
             claim: account.advantage.filter(|_| account.wants_more()),
         });

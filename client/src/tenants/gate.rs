@@ -103,6 +103,7 @@ impl Gate {
         let (waiter, turn) = oneshot::channel();
         if !self.is_suspended() {
             self.waiters.push_back((charge, waiter));
+            self.round.queued += charge.cost();
         }
         Some(turn)
     }
@@ -139,6 +140,7 @@ impl Gate {
             }
             if waiter.send(()).is_ok() {
                 self.charge(charge, now);
+                self.round.released += charge.cost();
             }
         }
         self.round.is_limited |= is_limited;

@@ -31,7 +31,10 @@ const TRUSTED_WINDOWS: u32 = 40;
 /// What one account has done in a round.
 pub(super) struct Sample {
     pub account: Holder,
+    /// The cost that has passed its gate.
     pub cost: u64,
+    /// The cost that its clients have sent, whether it has passed or not.
+    pub arrived: u64,
     /// The cost of its requests that have not ended.
     pub load: u64,
     /// If it is shallow and wants more: how many times the fastest account's cost would be its fair part.
@@ -77,6 +80,7 @@ struct Window {
 #[derive(Default)]
 struct Totals {
     cost: u64,
+    arrived: u64,
     claim: f64,
     wanted_for: Duration,
 }
@@ -152,6 +156,7 @@ impl Window {
         for sample in samples {
             let totals = self.accounts.entry(sample.account).or_default();
             totals.cost += sample.cost;
+            totals.arrived += sample.arrived;
             self.load += sample.load;
             if let Some(claim) = sample.claim {
                 totals.claim = claim;
@@ -161,9 +166,11 @@ impl Window {
     }
 
     /// The cost of the fastest account among those that have no steady claim.
+    ///
+    /// When a gate lets its backlog go, more passes than the bottleneck serves. Clients send new requests only as fast as that.
     fn cost_max(&self) -> f64 {
-        self.accounts.values().filter(|totals| !self.is_steady(totals)).map(|totals| totals.cost).max().unwrap_or(0)
-            as f64
+        let others = self.accounts.values().filter(|totals| !self.is_steady(totals));
+        others.map(|totals| totals.cost.min(totals.arrived)).max().unwrap_or(0) as f64
     }
 
     fn cost_per_s(&self, accounts: &BTreeSet<Holder>) -> f64 {
@@ -180,5 +187,24 @@ impl Window {
         let lags =
             |totals: &Totals| self.is_steady(totals) && (totals.cost as f64) < FAR_BEHIND * totals.claim * cost_max;
         self.accounts.iter().filter(|(_, totals)| lags(totals)).map(|(account, _)| *account).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backlog_that_leaves_a_gate_does_not_raise_the_ceiling() {
+        const SERVED: u64 = 1000;
+        for backlog in [0, SERVED / 2] {
+            let mut trial = Trial::default();
+            for cost in [SERVED, SERVED + backlog] {
+                let shallow = Sample { account: Holder::Tenant(0), cost: 10, arrived: 10, load: 1, claim: Some(1.0) };
+                let deep = Sample { account: Holder::Tenant(1), cost, arrived: SERVED, load: 500, claim: None };
+                trial.end_round([shallow, deep].into_iter(), WINDOW, 0.0);
+            }
+            assert_eq!(trial.ceiling(), Some(KEPT * (SERVED as f64 / WINDOW.as_secs_f64())), "{backlog}");
+        }
     }
 }
