@@ -53,6 +53,7 @@ def test_what_status_calls_free_can_be_filled(tmp_path, disks_mib, redundancy, l
             site.bixi("reclaim")
             promised = max(wait_for("there is room", lambda: free_bytes(site), pause=0.5), free_bytes(site))
             keys = fill(site, bucket, history, len_bytes)
+            print(f"{history}: {promised} bytes were promised, and {len(keys) * len_bytes} fitted")
             assert promised <= len(keys) * len_bytes, (history, space(site))
             assert promised >= len(keys) * len_bytes * 0.6, "the promise is far too low"
             for key in random.Random(1).sample(keys, len(keys) * 3 // 4):

@@ -15,6 +15,7 @@ use proto::service::Request;
 use raft::prelude::{Message, MessageType};
 use types::ids::StoreId;
 
+use super::log::segments::is_room_short;
 use super::log::{LogError, LogWriter};
 use super::replica::{Core, Input, Replica, ToPersist};
 use super::transport;
@@ -240,12 +241,22 @@ impl Replica {
         Ok(self.trim_log().await?)
     }
 
+    /// The index up to which entries are dropped once the state is flushed up to `flushed`.
+    fn trimmable_after(&self, core: &Core, flushed: u64) -> u64 {
+        let keep = self.0.config.keep_entries.max(1);
+        flushed.saturating_sub(if core.mem.0.borrow().bytes > KEEP_BYTES { keep.min(100) } else { keep })
+    }
+
+    /// Whether a flush would free a segment on a disk that is filling up. `bixi status` counts that room as free.
+    fn flush_frees_needed_room(&self, core: &Core) -> bool {
+        let freed = core.trimmable + 1..=self.trimmable_after(core, core.applied);
+        self.0.segments.has_closed_ending_in(freed) && is_room_short(&self.0.disk, self.0.config.segment_size)
+    }
+
     /// Drops from memory the entries that the state holds durably, but for the last few.
     fn free_entries(&self, core: &mut Core, flushed: u64) {
-        let keep = self.0.config.keep_entries.max(1);
-        let keep = if core.mem.0.borrow().bytes > KEEP_BYTES { keep.min(100) } else { keep };
         core.flushed = core.flushed.max(flushed);
-        core.trimmable = flushed.saturating_sub(keep);
+        core.trimmable = self.trimmable_after(core, flushed);
         core.mem.0.borrow_mut().trim(core.trimmable);
         self.find_old_entries(core);
     }
@@ -308,14 +319,15 @@ impl Worker for StateFlush {
         let (applied, due) = {
             let core = replica.0.core.borrow();
             let soon = replica.0.flush_soon.replace(false) && core.applied > core.flushed;
-            let many = soon || core.applied >= core.flushed + replica.0.config.flush_entries;
+            let many = core.applied >= core.flushed + replica.0.config.flush_entries;
             self.idle_rounds =
                 if core.applied < self.applied + IDLE_ENTRIES { self.idle_rounds.saturating_add(1) } else { 0 };
             self.applied = core.applied;
             // Half a memtable, so that the store does not flush by itself just before, which would leave a tiny file.
             let bytes_max =
                 if self.idle_rounds == IDLE_ROUNDS { IDLE_BYTES } else { replica.0.store.memtable_bytes() / 2 };
-            (core.applied, many || core.mem.0.borrow().bytes > bytes_max && core.applied > core.flushed)
+            let large = core.mem.0.borrow().bytes > bytes_max && core.applied > core.flushed;
+            (core.applied, soon || many || large || replica.flush_frees_needed_room(&core))
         };
         let done = match due {
             true => replica.flush(applied).await,

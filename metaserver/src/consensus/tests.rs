@@ -2,6 +2,7 @@
 
 mod group;
 mod round_trips;
+mod short_room;
 mod slow_elections;
 mod slow_logs;
 

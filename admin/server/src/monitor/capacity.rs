@@ -33,7 +33,7 @@ const RECLAIMABLE_SHARE_MIN: u64 = 100;
 const OVERHEAD_SHARE: u64 = 25;
 /// In a cluster with hard disks, new chunks leave this part of an SSD that has a replica of the metadata.
 const METADATA_SHARE: u64 = 10;
-/// While clients write, the log of a replica of the metadata grows by about two segments.
+/// On a disk that fills up, the log of a replica of the metadata takes between one and three segments.
 pub(super) const LOG_GROWTH_BYTES: u64 = 32 << 20;
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -9,7 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::rc::Weak;
 
 use platform::Platform;
@@ -18,6 +18,14 @@ use types::ids::StoreId;
 
 use super::prewrite::PrewriteState;
 use super::read::{Wanted, read_file};
+
+/// Room is short on a file system that has less free space than this many segments take.
+const FREE_SEGMENTS_MIN: u64 = 64;
+
+/// Whether the log must be as small as it can be. Spares and late flushes of the state only save writes.
+pub(crate) fn is_room_short(disk: &Disk, segment_size: u64) -> bool {
+    !disk.space().is_ok_and(|space| space.available >= FREE_SEGMENTS_MIN * segment_size)
+}
 
 pub(super) fn name(number: u64) -> String {
     format!("log-{number:016x}")
@@ -154,6 +162,11 @@ impl Segments {
 
     pub(crate) fn archived_count(&self) -> u64 {
         self.archived.borrow().len() as u64
+    }
+
+    /// Whether the last index of a closed segment is one of `indexes`.
+    pub(crate) fn has_closed_ending_in(&self, indexes: RangeInclusive<u64>) -> bool {
+        self.closed.borrow().iter().any(|segment| indexes.contains(&segment.last_index))
     }
 
     /// Whether files are being renamed or removed.

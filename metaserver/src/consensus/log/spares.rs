@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use platform::disk::{Disk, DiskError};
 
+use super::segments::is_room_short;
+
 const PREFIX: &str = "ahead-spare-";
 const SPARES_MAX: usize = 4;
-/// Spares only save writes, so they are kept only while this many segments would fit on the file system.
-const FREE_SEGMENTS_MIN: u64 = 64;
 
 pub(super) struct Spares {
     segment_size: u64,
@@ -48,7 +48,7 @@ impl Spares {
         if !is_filled
             || self.files.borrow().len() >= SPARES_MAX
             || !disk.gains_from_prewriting()
-            || !self.has_room(disk)
+            || is_room_short(disk, self.segment_size)
         {
             return Ok(false);
         }
@@ -60,15 +60,11 @@ impl Spares {
 
     pub(super) async fn remove_if_room_is_short(&self, disk: &Disk) -> Result<(), DiskError> {
         while self.has_any()
-            && !self.has_room(disk)
+            && is_room_short(disk, self.segment_size)
             && let Some(name) = self.take()
         {
             disk.remove(&name).await?;
         }
         Ok(())
-    }
-
-    fn has_room(&self, disk: &Disk) -> bool {
-        disk.space().is_ok_and(|space| space.available >= FREE_SEGMENTS_MIN * self.segment_size)
     }
 }

@@ -54,6 +54,8 @@ pub(super) struct Group {
     losses: RefCell<Option<Losses>>,
     /// The requests that are answered as an older program answers what it does not know.
     pub(super) refuses: Cell<fn(&Request) -> bool>,
+    /// What replicas get as `ReplicaConfig::flush_entries` when they start.
+    pub(super) flush_entries: Cell<u64>,
     pub(super) page_delay_ms: Cell<u64>,
     pub(super) reply_delay_ms: Cell<Option<u64>>,
     /// Replicas that start while it is set behave as if they were in one process.
@@ -87,6 +89,7 @@ pub(super) fn seeded_story(seed: u64, log_bytes_min: u64, story: impl AsyncFnOnc
         tamper: RefCell::default(),
         losses: RefCell::default(),
         refuses: Cell::new(|_| false),
+        flush_entries: Cell::new(10),
         page_delay_ms: Cell::new(0),
         reply_delay_ms: Cell::new(None),
         shared_changes: RefCell::default(),
@@ -131,7 +134,7 @@ impl Group {
             tick: Duration::from_millis(50),
             election_ticks: 10,
             segment_size: SEGMENT_BYTES,
-            flush_entries: 10,
+            flush_entries: self.flush_entries.get(),
             keep_entries: 5,
             catch_up: CatchUpConfig { page_bytes: PAGE_BYTES, log_bytes_min: self.log_bytes_min },
             hash_every: Duration::from_secs(3600),
@@ -251,6 +254,12 @@ impl Group {
             let row = DiskRow { store, address: address(1), path: format!("/{store:040}"), ..DiskRow::default() };
             self.propose(Body::RegisterDisk(row)).await;
         }
+    }
+
+    /// The bytes of a replica's segments, with the spares and the one that is written ahead.
+    pub(super) fn log_bytes(&self, raft_id: u64) -> u64 {
+        let files = self.simulation.disk_files(&address(raft_id), DIR).into_iter();
+        files.filter(|(name, _)| name.starts_with("log-") || name.starts_with("ahead")).map(|(_, len)| len).sum()
     }
 
     /// The names of a replica's archived segments.
