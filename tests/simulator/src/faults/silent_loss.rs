@@ -10,7 +10,6 @@ use std::time::Duration;
 use chunkserver::store::Store;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
-use proto::disk::record::{BLOCK, record_len};
 use types::ids::PlacementId;
 
 use super::{CALM, Faults};
@@ -18,8 +17,6 @@ use crate::layout::Node;
 use crate::nodes::chunk;
 use crate::{inspect, moves};
 
-/// An offset beyond every file. It reads as zeros, like a block whose write was lost.
-const NOWHERE: u64 = 1 << 40;
 /// The range of pauses between two lost writes.
 const PAUSE_MS: (u64, u64) = (20, 400);
 
@@ -47,18 +44,9 @@ impl Faults {
                     to = *self.apart.pick(&alike);
                 }
             }
-            self.overwrite(index, Some(from.0), to.0, from.1);
+            chunk::overwrite_record(&self.cluster, index, Some(from.0), to.0, from.1);
         }
         true
-    }
-
-    /// Overwrites the record at `to` with the one of `len` payload bytes at `from`, or with zeros.
-    pub(super) fn overwrite(&self, index: usize, from: Option<u64>, to: u64, len: u32) {
-        for at in (0..record_len(len as usize) as u64).step_by(BLOCK) {
-            let from = from.map_or(NOWHERE, |from| from + at);
-            let fault = DiskFault::Misdirect { file: "data".into(), from, to: to + at };
-            self.simulation().disk_fault(&Node::Chunk(index).name(), chunk::DIR, fault);
-        }
     }
 
     /// Erases the open shard's record that holds `offset`, or all records from it on, or overwrites it with another.
@@ -79,12 +67,14 @@ impl Faults {
             }
             let (from, len) = *self.apart.pick(&others);
             self.cluster.fault("write to an open chunk goes astray", &format!("one to chunk {chunk:x} on {name}"));
-            self.overwrite(index, Some(from), records[at].0, len);
+            chunk::overwrite_record(&self.cluster, index, Some(from), records[at].0, len);
             return true;
         }
         let upto = if self.apart.chance(0.5) { at + 1 } else { records.len() };
         self.cluster.fault("write to an open chunk is lost", &format!("{} of chunk {chunk:x} on {name}", upto - at));
-        records[at..upto].iter().for_each(|(position, len)| self.overwrite(index, None, *position, *len));
+        records[at..upto]
+            .iter()
+            .for_each(|(position, len)| chunk::overwrite_record(&self.cluster, index, None, *position, *len));
         true
     }
 

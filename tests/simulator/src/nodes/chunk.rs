@@ -15,6 +15,8 @@ use node::membership::heartbeat::Heartbeat;
 use node::stores::vitals::{ReportedDisk, Vitals};
 use platform::Platform;
 use platform::disk::DiskError;
+use platform::fault::DiskFault;
+use proto::disk::record::{BLOCK, record_len};
 use proto::operations::Body;
 use proto::outcome::Registered;
 use proto::refusal::Refusal;
@@ -27,6 +29,8 @@ use crate::cluster::Cluster;
 use crate::layout::{Layout, Node};
 
 pub const DIR: &str = "/chunks";
+/// An offset beyond every file. It reads as zeros, like a block whose write was lost.
+const NOWHERE: u64 = 1 << 40;
 
 /// A chunkserver's process, until it dies.
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
@@ -161,4 +165,13 @@ fn replace(cluster: &Rc<Cluster>, index: usize) {
             cluster.boot(node);
         })
         .detach();
+}
+
+/// Overwrites the record at `to` on a chunkserver's disk with the one of `len` payload bytes at `from`, or with zeros.
+pub(crate) fn overwrite_record(cluster: &Cluster, index: usize, from: Option<u64>, to: u64, len: u32) {
+    for at in (0..record_len(len as usize) as u64).step_by(BLOCK) {
+        let from = from.map_or(NOWHERE, |from| from + at);
+        let fault = DiskFault::Misdirect { file: "data".into(), from, to: to + at };
+        cluster.simulation.disk_fault(&Node::Chunk(index).name(), DIR, fault);
+    }
 }

@@ -4,14 +4,13 @@ use std::rc::Rc;
 
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
-use proto::disk::record::{BLOCK, record_len};
 use proto::rows::{ChunkRow, ShardRow};
 use types::ids::PlacementId;
 
 use crate::cluster::Cluster;
 use crate::inspect;
 use crate::layout::{METAS, Node};
-use crate::nodes::chunk::DIR;
+use crate::nodes::chunk::{DIR, overwrite_record};
 
 pub(super) struct Holder {
     pub(super) shard: ShardRow,
@@ -73,10 +72,7 @@ impl Holder {
         let store = self.cluster.stores().swap_remove(self.index).expect("it runs");
         let records = store.records(PlacementId(self.shard.placement));
         let [(first, _), .., (last, len)] = records[..] else { panic!("it has fewer than two records") };
-        for offset in (0..record_len(len as usize) as u64).step_by(BLOCK) {
-            let fault = DiskFault::Misdirect { file: "data".into(), from: last + offset, to: first + offset };
-            self.cluster.simulation.disk_fault(&self.name(), DIR, fault);
-        }
+        overwrite_record(&self.cluster, self.index, Some(last), first, len);
     }
 
     pub(super) fn restart_with(&self, image: &DiskImage) {
