@@ -35,9 +35,9 @@ def nodes(tmp_path_factory):
         yield nodes
 
 
-def queued_in_kernel(lines):
-    """The bytes in the send buffer of each connection to the port that these lines use."""
-    port = lines[0].stream.getpeername()[1]
+def queued_in_kernel(line):
+    """The bytes in the send buffer of each connection to the port that this line uses."""
+    port = line.stream.getpeername()[1]
     rows = subprocess.check_output(["ss", "-Htn", "sport", f":{port}"], text=True).splitlines()
     return [int(row.split()[2]) for row in rows]
 
@@ -67,7 +67,7 @@ def test_a_tenant_keeps_two_fifths_of_its_rate_beside_one_that_does_its_worst(se
         assert beside["failed"] == 0 and beside["ok"] >= 0.4 * alone["ok"]
     assert [one for one in PROTOCOLS if not anna.line(one, MIB).works()] == []
     assert server.peak_resident_mib() < 400
-    assert max(queued_in_kernel(large)) < MIB
+    assert max(queued_in_kernel(anna.line(protocol))) < MIB
 
 
 @pytest.mark.parametrize(

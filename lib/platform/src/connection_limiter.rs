@@ -5,7 +5,7 @@
 //! authenticated, keeps its permit.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -28,6 +28,15 @@ struct LimiterState {
     entered: u64,
     busy_connections: FairBudget,
     permits: BTreeMap<u64, Arc<Taken>>,
+    /// Each request that is refused for lack of memory looks for one of these, so it must not visit all connections.
+    pauses: BTreeSet<Pause>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Pause {
+    owner: Holder,
+    since: Instant,
+    number: u64,
 }
 
 struct Taken {
@@ -61,6 +70,7 @@ impl ConnectionLimiter {
             entered: 0,
             busy_connections: FairBudget::with_factor(most, TENANT_FACTOR),
             permits: BTreeMap::new(),
+            pauses: BTreeSet::new(),
         }))
     }
 
@@ -72,7 +82,7 @@ impl ConnectionLimiter {
     /// A permit for a connection that waits for its client from `now` on; `None` if all others are busy.
     pub fn enter(&self, now: Instant) -> Option<Permit> {
         let state = &mut *self.0.lock();
-        if state.permits.len() >= state.most && !state.evict_oldest(None, |_| true) {
+        if state.permits.len() >= state.most && !state.evict_oldest() {
             return None;
         }
         state.entered += 1;
@@ -89,45 +99,56 @@ impl ConnectionLimiter {
 
     /// Evicts that connection of an owner whose client has paused for the longest time, because its memory is needed.
     pub fn end_a_pause(&self, owner: Holder) {
-        self.0.lock().evict_oldest(Some(owner), |waiting| waiting.is_paused);
+        let state = &mut *self.0.lock();
+        let first = Pause { owner, since: Instant(0), number: 0 };
+        while let Some(pause) = state.pauses.range(first..).next().copied().filter(|pause| pause.owner == owner) {
+            state.pauses.remove(&pause);
+            if state.evict(pause.number) {
+                return;
+            }
+        }
     }
 }
 
 impl LimiterState {
-    /// Evicts one of the connections that `may_go`; false if none does.
-    fn evict_oldest(&mut self, only_of: Option<Holder>, may_go: impl Fn(&Waiting) -> bool) -> bool {
+    /// Evicts one of the connections that wait for their clients; false if none does.
+    fn evict_oldest(&mut self) -> bool {
         let mut counts = BTreeMap::<Holder, usize>::new();
         self.permits.values().for_each(|taken| *counts.entry(taken.owner.get()).or_default() += 1);
         let count_of = |owner: Holder| counts.get(&owner).copied().unwrap_or(0);
         let waiting = self.permits.iter().filter_map(|(number, taken)| {
-            let since = taken.waiting.lock().filter(&may_go)?.since;
-            let owner = taken.owner.get();
-            only_of.is_none_or(|wanted| wanted == owner).then_some((Reverse(count_of(owner)), since, *number))
+            let since = taken.waiting.get()?.since;
+            Some((Reverse(count_of(taken.owner.get())), since, *number))
         });
-        // Free the permit at once, because many connections may be accepted before the evicted one's task runs again.
-        let evicted = waiting.min().and_then(|(.., number)| self.permits.remove(&number));
-        evicted.inspect(|taken| taken.evicted.notify_one()).is_some()
+        let oldest = waiting.min();
+        oldest.is_some_and(|(.., number)| self.evict(number))
+    }
+
+    /// Frees the permit at once, because many connections may be accepted before the evicted one's task runs again.
+    /// Returns false if the connection is evicted already.
+    fn evict(&mut self, number: u64) -> bool {
+        self.permits.remove(&number).inspect(|taken| taken.evicted.notify_one()).is_some()
     }
 }
 
 impl Permit {
     /// The connection waits for its client from `now` on.
     pub fn waits(&self, now: Instant) {
-        *self.taken.waiting.lock() = Some(Waiting { since: now, is_paused: false });
+        self.change(|taken| taken.waiting.set(Some(Waiting { since: now, is_paused: false })));
     }
 
     /// The client has stopped reading its response at `now`.
     pub fn pauses(&self, now: Instant) {
-        *self.taken.waiting.lock() = Some(Waiting { since: now, is_paused: true });
+        self.change(|taken| taken.waiting.set(Some(Waiting { since: now, is_paused: true })));
     }
 
     pub fn belongs_to(&self, owner: Holder) {
-        self.taken.owner.set(owner);
+        self.change(|taken| taken.owner.set(owner));
     }
 
     /// The client is being served.
     pub fn works(&self) {
-        *self.taken.waiting.lock() = None;
+        self.change(|taken| taken.waiting.set(None));
     }
 
     /// The time since which the connection has been waiting for its client, if it is waiting.
@@ -147,10 +168,30 @@ impl Permit {
             Either::Right(((), _)) => None,
         }
     }
+
+    fn pause(&self) -> Option<Pause> {
+        let since = self.taken.waiting.get().filter(|waiting| waiting.is_paused)?.since;
+        Some(Pause { owner: self.taken.owner.get(), since, number: self.number })
+    }
+
+    /// Takes the lock that all reactors share only if a pause begins, ends or changes.
+    fn change(&self, change: impl FnOnce(&Taken)) {
+        let before = self.pause();
+        change(&self.taken);
+        let after = self.pause();
+        if before != after {
+            let mut state = self.limiter.0.lock();
+            if let Some(before) = before {
+                state.pauses.remove(&before);
+            }
+            state.pauses.extend(after);
+        }
+    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        self.works();
         self.limiter.0.lock().permits.remove(&self.number);
     }
 }
@@ -194,6 +235,25 @@ mod tests {
         later.works();
         limiter.end_a_pause(Holder::Unknown);
         assert!(!is_gone(&later));
+    }
+
+    #[test]
+    fn pause_follows_its_owner_and_ends_with_its_connection() {
+        let limiter = ConnectionLimiter::new(3);
+        let [displaced, moved, closed] = [1, 2, 3].map(|at| {
+            let permit = limiter.enter(Instant(at)).unwrap();
+            permit.pauses(Instant(at));
+            permit.belongs_to(Holder::Tenant(7));
+            permit
+        });
+        let _new = limiter.enter(Instant(4));
+        assert!(displaced.evicted().now_or_never().is_some());
+        limiter.end_a_pause(Holder::Unknown);
+        assert_eq!(limiter.taken(), 3);
+        limiter.end_a_pause(Holder::Tenant(7));
+        assert!(moved.evicted().now_or_never().is_some() && closed.evicted().now_or_never().is_none());
+        drop(closed);
+        assert!(limiter.0.lock().pauses.is_empty());
     }
 
     #[test]

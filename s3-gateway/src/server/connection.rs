@@ -53,6 +53,9 @@ const LINGER_MAX: usize = 4 << 20;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// So many bytes of a listing take about as much work as a small request.
 const DOCUMENT_BYTES_AS_REQUEST: u64 = 4 << 10;
+/// A request that is told to come back later counts as this many more. So clients that repeat it at once, which serves nobody,
+/// get less of a busy node than those whose requests succeed.
+const REFUSAL_AS_REQUESTS: u64 = 3;
 /// At shutdown, a keep-alive client has this long to send one more request, whose response closes the connection.
 /// Closing between requests could cut off one in transit.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
@@ -172,6 +175,9 @@ pub async fn answer(
     }
     if unasked || outcome.is_unasked || gateway.stop.is_begun() {
         reply.headers.insert(hyper::header::CONNECTION, hyper::header::HeaderValue::from_static("close"));
+    }
+    if reply.status == hyper::StatusCode::SERVICE_UNAVAILABLE {
+        meter.with(|request| request.add_work(REFUSAL_AS_REQUESTS));
     }
     match &reply.body {
         // The page of a website is an object and counts as one, also if it is the error document.
