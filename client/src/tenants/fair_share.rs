@@ -17,6 +17,9 @@ pub(super) const ROUND: Duration = Duration::from_millis(20);
 pub(super) const REQUEST_COST: u64 = 64 << 10;
 /// The process is busy if one of its reactors has worked for this part of a round.
 const BUSY: f64 = 0.75;
+/// A reactor that takes turns with a disk is saturated long before it is busy. From this part of a round on, the shares do not
+/// rise while a shallow account lags and waits for an answer.
+const HALF_BUSY: f64 = 0.5;
 /// An account lags behind if it gets less than this part of what the leading one gets.
 const LAGGING: f64 = 0.9;
 const DECREASE: f64 = 0.85;
@@ -146,8 +149,9 @@ impl FairShare {
                 && account.progress() < LAGGING * leading
                 && held_load.is_none_or(|load| account.last.load < load)
         };
-        let is_busy = utilizations.iter().any(|utilization| *utilization >= BUSY);
+        let utilization = utilizations.iter().copied().fold(0.0, f64::max);
         let is_any_lagging = all().any(lags);
+        let is_any_delayed = all().any(|account| lags(account) && account.advantage.is_some() && account.last.load > 0);
         if held_load.is_none() {
             self.unheld_cost_per_s = fastest;
         }
@@ -155,8 +159,10 @@ impl FairShare {
             .max(PART_MIN * self.unheld_cost_per_s / self.accounts.len() as f64);
         self.cost_per_s = if !self.has_rivals() {
             None
-        } else if is_busy && is_any_lagging {
+        } else if utilization >= BUSY && is_any_lagging {
             Some((leading * DECREASE).max(share_min))
+        } else if utilization >= HALF_BUSY && is_any_delayed {
+            self.cost_per_s
         } else {
             self.cost_per_s.map(|share| share * INCREASE).filter(|share| held_load.is_some() || *share < 2.0 * fastest)
         };
@@ -229,6 +235,25 @@ mod tests {
     fn few_connections_get_their_half_of_a_busy_process() {
         let [few, many] = rates([4, 256], [CAPACITY; 2]);
         assert!(few > 0.42 * CAPACITY && many > 0.42 * CAPACITY, "{few} and {many}");
+    }
+
+    #[test]
+    fn share_stays_while_a_shallow_account_waits_for_a_reactor_that_is_half_busy() {
+        for (utilization, own_load, rises) in [(0.65, REQUEST_COST, false), (0.65, 0, true), (0.3, REQUEST_COST, true)]
+        {
+            let mut fair = FairShare::default();
+            let shares = [1.0, utilization].map(|utilization| {
+                let load = 256 * REQUEST_COST;
+                let is_held = fair.cost_per_s.is_some();
+                let deep = Activity { cost: 100 * REQUEST_COST, load, peak_load: load, is_held, ..Activity::default() };
+                let shallow = Activity { cost: 5 * REQUEST_COST, load: own_load, ..Activity::default() };
+                fair.note(Holder::Tenant(0), deep, ROUND);
+                fair.note(Holder::Tenant(1), shallow, ROUND);
+                fair.end_round(&[utilization], ROUND);
+                fair.cost_per_s.expect("the deep account is held back")
+            });
+            assert_eq!(shares[1] > shares[0], rises, "{shares:?} at {utilization} with a load of {own_load}");
+        }
     }
 
     #[test]
