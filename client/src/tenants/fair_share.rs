@@ -17,13 +17,15 @@ pub(super) const ROUND: Duration = Duration::from_millis(20);
 pub(super) const REQUEST_COST: u64 = 64 << 10;
 /// The process is busy if one of its reactors has worked for this part of a round.
 const BUSY: f64 = 0.75;
-/// A reactor that takes turns with a disk is saturated long before it is busy. From this part of a round on, the shares do not
-/// rise while a shallow account lags and waits for an answer.
+/// A reactor that takes turns with a disk is saturated long before it is busy. From this part of a round on, the shares rise
+/// only slowly while a shallow account lags and waits for an answer.
 const HALF_BUSY: f64 = 0.5;
 /// An account lags behind if it gets less than this part of what the leading one gets.
 const LAGGING: f64 = 0.9;
 const DECREASE: f64 = 0.85;
 const INCREASE: f64 = 1.04;
+/// Slow enough for a trial to begin first. Without any increase, work that no account has caused could keep a share low for ever.
+const SLOW_INCREASE: f64 = 1.005;
 /// The weight of the last round in an account's mean rate.
 const SMOOTHING: f64 = 0.3;
 /// The smallest share, in requests a second for each reactor. The process may be busy with work that no account has caused.
@@ -161,10 +163,9 @@ impl FairShare {
             None
         } else if utilization >= BUSY && is_any_lagging {
             Some((leading * DECREASE).max(share_min))
-        } else if utilization >= HALF_BUSY && is_any_delayed {
-            self.cost_per_s
         } else {
-            self.cost_per_s.map(|share| share * INCREASE).filter(|share| held_load.is_some() || *share < 2.0 * fastest)
+            let increase = if utilization >= HALF_BUSY && is_any_delayed { SLOW_INCREASE } else { INCREASE };
+            self.cost_per_s.map(|share| share * increase).filter(|share| held_load.is_some() || *share < 2.0 * fastest)
         };
         self.follow_trial(round);
     }
@@ -238,8 +239,9 @@ mod tests {
     }
 
     #[test]
-    fn share_stays_while_a_shallow_account_waits_for_a_reactor_that_is_half_busy() {
-        for (utilization, own_load, rises) in [(0.65, REQUEST_COST, false), (0.65, 0, true), (0.3, REQUEST_COST, true)]
+    fn share_rises_slowly_while_a_shallow_account_waits_for_a_reactor_that_is_half_busy() {
+        for (utilization, own_load, is_quick) in
+            [(0.65, REQUEST_COST, false), (0.65, 0, true), (0.3, REQUEST_COST, true)]
         {
             let mut fair = FairShare::default();
             let shares = [1.0, utilization].map(|utilization| {
@@ -252,7 +254,9 @@ mod tests {
                 fair.end_round(&[utilization], ROUND);
                 fair.cost_per_s.expect("the deep account is held back")
             });
-            assert_eq!(shares[1] > shares[0], rises, "{shares:?} at {utilization} with a load of {own_load}");
+            let gain_per_s = (shares[1] / shares[0]).powf(1.0 / ROUND.as_secs_f64());
+            let expected = if is_quick { 5.0..10.0 } else { 1.2..1.4 };
+            assert!(expected.contains(&gain_per_s), "{gain_per_s} at {utilization} with a load of {own_load}");
         }
     }
 
