@@ -253,6 +253,13 @@ impl Replica {
         self.0.segments.has_closed_ending_in(freed) && is_room_short(&self.0.disk, self.0.config.segment_size)
     }
 
+    /// The archive shrinks when a member has caught up, or the disk fills. A closed segment is left over if a flush has ended
+    /// just while the log was moving to a new one.
+    fn has_log_to_trim(&self) -> bool {
+        let trimmable = self.0.core.borrow().trimmable;
+        self.0.segments.archived_count() > 0 || self.0.segments.has_closed_ending_in(1..=trimmable)
+    }
+
     /// Drops from memory the entries that the state holds durably, but for the last few.
     fn free_entries(&self, core: &mut Core, flushed: u64) {
         core.flushed = core.flushed.max(flushed);
@@ -331,8 +338,7 @@ impl Worker for StateFlush {
         };
         let done = match due {
             true => replica.flush(applied).await,
-            // The archive also shrinks when a member has caught up, or the disk fills.
-            false if replica.0.segments.archived_count() > 0 => replica.trim_log().await.map_err(LogError::from),
+            false if replica.has_log_to_trim() => replica.trim_log().await.map_err(LogError::from),
             false => Ok(()),
         };
         if let Err(error) = done {
