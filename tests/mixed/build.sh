@@ -10,19 +10,16 @@ if ! git cat-file -e "$revision^{commit}" 2>/dev/null; then
   echo "the history here does not reach back to $revision" >&2
   exit 1
 fi
-# The unpacked sources depend on the revision, on the path of this checkout, on the renames and on this script.
-stamp="$revision $here $(cat tests/mixed/{renames.sed,build.sh} | cksum)"
-if [ "$(cat "$home/revision" 2>/dev/null)" != "$stamp" ]; then
-  rm -rf "$home/before"
-  mkdir -p "$home/before"
-  git archive "$revision" | tar -x -C "$home/before"
-  find "$home/before" -name '*.rs' -exec sed -i -E -f tests/mixed/renames.sed {} +
-  # Two packages of one name must differ by their version.
-  sed -i -e 's/^version = "[0-9.]*"$/version = "0.0.1"/' \
-    -e "s|^platform = { path = \"lib/platform\"|platform = { path = \"$here/lib/platform\"|" \
-    -e "s|^types = { path = \"lib/types\"|types = { path = \"$here/lib/types\"|" "$home/before/Cargo.toml"
-  echo "$stamp" >"$home/revision"
-fi
+rm -rf "$home/unpacked"
+mkdir -p "$home/unpacked"
+git archive "$revision" | tar -x -C "$home/unpacked"
+find "$home/unpacked" -name '*.rs' -exec sed -i -E -f tests/mixed/renames.sed {} +
+# Two packages of one name must differ by their version.
+sed -i -e 's/^version = "[0-9.]*"$/version = "0.0.1"/' \
+  -e "s|^platform = { path = \"lib/platform\"|platform = { path = \"$here/lib/platform\"|" \
+  -e "s|^types = { path = \"lib/types\"|types = { path = \"$here/lib/types\"|" "$home/unpacked/Cargo.toml"
+# Files that have not changed keep their times, so a new rename builds only the crates that it touches.
+rsync --recursive --links --checksum --delete "$home/unpacked/" "$home/before"
 sed -e "s|\.\./\.\./|$here/|" -e "s|^path = \"src/|path = \"$here/tests/mixed/src/|" tests/mixed/Cargo.toml >"$home/Cargo.toml"
 [ -f "$home/Cargo.lock" ] || cp Cargo.lock "$home/Cargo.lock"
-cargo build --release --manifest-path "$home/Cargo.toml" --target-dir "$home/target"
+cargo build --release --keep-going --manifest-path "$home/Cargo.toml" --target-dir "$home/target"

@@ -6,3 +6,6 @@
   s/-> Next \{$/-> platform::worker::StepResult { Ok(async {/
   s/^    \}$/    }.await) }/
 }
+
+# Connections have owners.
+s/\.end_a_pause\(\)/.end_a_pause(platform::fair_budget::Holder::Unknown)/
