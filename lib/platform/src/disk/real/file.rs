@@ -9,12 +9,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::RealDisk;
+use super::{DiskError, RealDisk};
 use crate::buffer::{BLOCK, Buffer};
 use crate::disk::durability::Durability;
 use crate::disk::handover::RingFile;
 use crate::disk::uring::Memory;
-use crate::disk::{DiskError, parts, plain};
+use crate::disk::{parts, plain};
 
 pub(crate) struct RealFile {
     pub(super) disk: Rc<RealDisk>,
