@@ -12,7 +12,7 @@ pub(super) mod prewrite;
 mod read;
 mod scan;
 pub(super) mod segments;
-mod spares;
+pub(super) mod spares;
 
 use std::rc::Rc;
 

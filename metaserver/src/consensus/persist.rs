@@ -15,7 +15,7 @@ use proto::service::Request;
 use raft::prelude::{Message, MessageType};
 use types::ids::StoreId;
 
-use super::log::segments::is_room_short;
+use super::log::spares::is_room_short;
 use super::log::{LogError, LogWriter};
 use super::replica::{Core, Input, Replica, ToPersist};
 use super::transport;

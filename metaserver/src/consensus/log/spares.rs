@@ -8,10 +8,15 @@ use std::collections::BTreeSet;
 
 use platform::disk::{Disk, DiskError};
 
-use super::segments::is_room_short;
-
 const PREFIX: &str = "ahead-spare-";
 const SPARES_MAX: usize = 4;
+/// Room is short on a file system that has less free space than this many segments take.
+const FREE_SEGMENTS_MIN: u64 = 64;
+
+/// Whether the log must be as small as it can be. Spares and late flushes of the state only save writes.
+pub(crate) fn is_room_short(disk: &Disk, segment_size: u64) -> bool {
+    !disk.space().is_ok_and(|space| space.available >= FREE_SEGMENTS_MIN * segment_size)
+}
 
 pub(super) struct Spares {
     segment_size: u64,

@@ -256,10 +256,10 @@ impl Group {
         }
     }
 
-    /// The bytes of a replica's segments, with the spares and the one that is written ahead.
-    pub(super) fn log_bytes(&self, raft_id: u64) -> u64 {
+    /// The names and lengths of a replica's segments, with the spares and those that are written ahead.
+    pub(super) fn log_files(&self, raft_id: u64) -> Vec<(String, u64)> {
         let files = self.simulation.disk_files(&address(raft_id), DIR).into_iter();
-        files.filter(|(name, _)| name.starts_with("log-") || name.starts_with("ahead")).map(|(_, len)| len).sum()
+        files.filter(|(name, _)| name.starts_with("log-") || name.starts_with("ahead")).collect()
     }
 
     /// The names of a replica's archived segments.

@@ -6,7 +6,7 @@ use super::NO_LOG;
 use super::group::{SEGMENT_BYTES, story};
 
 /// The current segment, the next one, and two for the entries that are kept after a flush. Real segments need only one for those.
-const SHORT_LOG_BYTES: u64 = 4 * SEGMENT_BYTES;
+const SHORT_LOG_FILES: usize = 4;
 
 #[test]
 fn log_shrinks_when_room_is_short_and_stays_small() {
@@ -18,12 +18,15 @@ fn log_shrinks_when_room_is_short_and_stays_small() {
         group.until_equal().await;
         group.write(100).await;
         group.sleep_ms(3000).await;
-        assert!(group.log_bytes(follower) > 2 * SHORT_LOG_BYTES, "with enough room the state is not flushed early");
+        assert!(
+            group.log_files(follower).len() > 2 * SHORT_LOG_FILES,
+            "with enough room the state is not flushed early"
+        );
 
         group.disk_fault(follower, DiskFault::RoomFor(10 * SEGMENT_BYTES));
         for _ in 0..40 {
             group.sleep_ms(1500).await;
-            assert!(group.log_bytes(follower) <= SHORT_LOG_BYTES, "{}", group.log_bytes(follower));
+            assert!(group.log_files(follower).len() <= SHORT_LOG_FILES, "{:?}", group.log_files(follower));
             group.write(3).await;
         }
         group.sleep_ms(3000).await;
