@@ -8,6 +8,7 @@ import dataclasses
 import http.client
 import json
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -28,6 +29,7 @@ REDUNDANCY = "ec:4+2"
 FABRICATED, LIGHT = "fabricated", "light"
 REQUEST_SECONDS = 60
 MIB = 1 << 20
+ABOUT_ELECTIONS = re.compile(r"leader=|hands over|measure_us=|a verdict has ended")
 
 
 class RequestFailed(Exception):
@@ -251,6 +253,14 @@ class Cluster:
 
     def term(self) -> int:
         return int(self.wait_for("there is a leader", lambda: self.first.get("status")["meta"]["term"]))
+
+    def elections_since(self, term: int) -> int:
+        """If there were any, prints what the nodes have logged about leaders and sick parts, because the logs go with the cluster."""
+        count = self.term() - term
+        for node in self.nodes if count else []:
+            for line in filter(ABOUT_ELECTIONS.search, node.log.read_text(errors="replace").splitlines()):
+                progress(f"{node.name}: {line}")
+        return count
 
     def wait_for(self, what: str, look: Callable[[], Any]) -> Any:
         """Waits until `look` returns something true, and returns that. A failed request counts as not yet."""

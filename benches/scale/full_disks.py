@@ -83,7 +83,7 @@ def measure(setup: Setup, chunks: int, objects: int, seconds: float, flags: list
             shards_lost=fabrication.shards_by_disk.get(disk, 0),
             fabrication_seconds=fabrication.seconds,
             start_seconds=start_seconds,
-            elections=cluster.term() - term,
+            elections=cluster.elections_since(term),
             requests=sum(len(probe.seconds) for probe in probes),
             failed_requests=sum(probe.failed for probe in probes),
             s3=latency(*s3),

@@ -118,7 +118,7 @@ def catch_up(cluster: Cluster, objects: int, absent_seconds: float) -> CatchUp:
         start_voter(cluster, leader, follower)
         needed_snapshot = current.read_text() != before
         refill = wipe_and_refill(cluster, leader, follower)
-    return CatchUp(absent_seconds, needed_snapshot, refill, cluster.term() - term, load.failed + puts.failed)
+    return CatchUp(absent_seconds, needed_snapshot, refill, cluster.elections_since(term), load.failed + puts.failed)
 
 
 def wipe_and_refill(cluster: Cluster, leader: Node, follower: Node) -> Refill:
