@@ -1,5 +1,6 @@
 //! Promises of apply about snapshots, diffs and clones of buckets. `random` tries them under random work.
 
+mod clone_model;
 mod random;
 
 use proto::bucket::{ConfigureBucket, SettingEntry, SettingKind};

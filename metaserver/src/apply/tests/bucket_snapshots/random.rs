@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use proto::meta::AbortUpload;
 use proto::rows::BlobRow;
 use proto::tree::change::CopyRange;
-use proto::tree::rows::{DentryRow, InodeRow, Node, Piece, SnapshotRow};
+use proto::tree::rows::{Piece, SnapshotRow};
 use proto::version::CopyObject;
 use tree::row_diff::{RowChange, RowDiff};
 use tree::store::{Tree, decode};
@@ -15,6 +15,7 @@ use tree::{internal_snapshots, keys as own, s3_rows};
 use types::checksum::crc64;
 use types::ids::{BlobId, SessionId};
 
+use super::clone_model::CloneModel;
 use super::*;
 use crate::apply::context::Env;
 use crate::apply::tree_rows::TreeRows;
@@ -25,7 +26,7 @@ const STEPS: usize = 300;
 const NAMES: [&str; 4] = ["a", "a\u{1}", "b", "c"];
 
 /// The rows that snapshots see, without their ticks. A piece is a row for each of its bytes, which says where that byte is stored.
-type SeenRows = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(super) type SeenRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 #[test]
 fn a_snapshot_and_a_diff_give_the_next_snapshot_of_a_flat_bucket_and_no_blob_leaks() {
@@ -51,6 +52,7 @@ fn run_seeds(kind: BucketKind, first_level: u64) {
         trial.finish();
     }
     assert!([compared.diffs, compared.scans, compared.clones].iter().all(|count| *count >= SEEDS), "{compared:?}");
+    assert!(first_level < proto::level::BUCKET_COPIES || compared.withheld_rows >= SEEDS, "{compared:?}");
 }
 
 #[derive(Default, Debug)]
@@ -58,6 +60,7 @@ struct Compared {
     diffs: u64,
     scans: u64,
     clones: u64,
+    withheld_rows: u64,
 }
 
 /// Rows that are being read page by page, from a diff or else from the whole snapshot.
@@ -82,7 +85,7 @@ struct Trial<'a> {
     internal: Vec<SnapshotRow>,
     reading: Option<Reading>,
     /// The clone that is being filled, and what it must hold.
-    filling: Option<(BucketRow, SeenRows)>,
+    filling: Option<(BucketRow, CloneModel)>,
     clones: Vec<BucketId>,
     uploads: Vec<(String, u64)>,
     compared: &'a mut Compared,
@@ -370,7 +373,7 @@ impl<'a> Trial<'a> {
         let mut expected = self.copies[&reading.newer.name].clone();
         expected.retain(|key, _| reading.tables.contains(&key[0]));
         if reading.older.is_none() {
-            expected = as_cloned(expected);
+            expected = CloneModel::new(expected, false).into_rows();
         }
         assert_eq!(reading.state, expected);
         *if reading.older.is_some() { &mut self.compared.diffs } else { &mut self.compared.scans } += 1;
@@ -418,27 +421,29 @@ impl<'a> Trial<'a> {
     }
 
     fn go_on_cloning(&mut self) {
-        let Some((row, expected)) = self.filling.take() else {
+        let Some((row, mut model)) = self.filling.take() else {
             let name = format!("clone{}", self.counter);
             let snapshot = self.pick(&self.snapshots()).filter(|_| self.below(3) != 0);
             let expected = snapshot
                 .as_ref()
                 .map_or_else(|| self.state(self.bucket), |snapshot| self.copies[&snapshot.name].clone());
             self.world.begin_clone(self.bucket, snapshot.as_ref().map(|snapshot| snapshot.name.as_str()), &name);
-            self.filling = Some((self.world.stored::<CloneRow>(&keys::clone(&name)).bucket, as_cloned(expected)));
+            let row: CloneRow = self.world.stored(&keys::clone(&name));
+            self.filling = Some((row.bucket, CloneModel::new(expected, row.withholds)));
             return;
         };
         if self.below(20) == 0 {
             self.world.succeed(Body::CancelClone(CancelClone { name: row.name, bucket: row.id }));
             return self.world.purge_all_of(BucketId(row.id));
         }
-        if self.world.fill_page(&row.name) {
-            self.filling = Some((row, expected));
+        let has_more = self.world.fill_page(&row.name);
+        let found = self.content(row.id());
+        self.compared.withheld_rows += model.note_page(&found, &self.content(self.bucket));
+        if has_more {
+            self.filling = Some((row, model));
             return;
         }
-        let mut found = self.state(row.id());
-        found.retain(|key, _| key[0] != own::SETTING);
-        assert_eq!(without_withholding(found), without_withholding(expected));
+        assert_eq!(found, model.into_rows());
         self.compared.clones += 1;
         self.clones.push(row.id());
         for _ in 0..5 {
@@ -487,12 +492,17 @@ impl<'a> Trial<'a> {
         of_tree.map(|(key, value)| (key[keys::TREE_PREFIX_LEN..].to_vec(), value)).chain(of_s3).collect()
     }
 
-    fn state(&self, bucket: BucketId) -> SeenRows {
+    fn content(&self, bucket: BucketId) -> SeenRows {
         let seen = self
             .stored_rows(bucket)
             .into_iter()
             .filter(|(key, _)| own::is_seen_by_snapshots(key[0]) && key[0] != own::SETTING);
-        let mut state: SeenRows = seen.flat_map(|(key, value)| self.expand(&key, &value)).collect();
+        seen.flat_map(|(key, value)| self.expand(&key, &value)).collect()
+    }
+
+    /// The content with the settings.
+    fn state(&self, bucket: BucketId) -> SeenRows {
+        let mut state = self.content(bucket);
         let row = self.world.bucket_row(bucket);
         for entry in crate::apply::settings::all(&Txn::new(&self.world.store), &row).expect("store is sound") {
             state.insert(vec![own::SETTING, entry.kind as u8], entry.value.unwrap_or_default().to_vec());
@@ -530,37 +540,6 @@ impl<'a> Trial<'a> {
             .map(|index| (own::of(own::PIECE, &[own::number(key, 0), piece.start + index]), byte(index)))
             .collect()
     }
-}
-
-/// Without uploads, tombstones and settings, and without what is left of files whose purge has begun.
-fn as_cloned(state: SeenRows) -> SeenRows {
-    let exists = |inode: u64| state.contains_key(&own::of(own::INODE, &[inode]));
-    let is_cloned = |key: &[u8], row: &[u8]| match key[0] {
-        own::PIECE => exists(own::number(key, 0)),
-        own::ORPHAN => exists(u64::from_be_bytes(row.try_into().expect("an inode"))),
-        table => table <= own::OLD_VERSION,
-    };
-    state.iter().filter(|(key, row)| is_cloned(key, row)).map(|(key, row)| (key.clone(), row.clone())).collect()
-}
-
-/// A clone withholds what its source has changed by the time that a page is copied, so these marks are not those of the snapshot.
-fn without_withholding(mut state: SeenRows) -> SeenRows {
-    let unmark = |node: &mut Node| node.object.get_or_insert_default().is_withheld = false;
-    for (key, row) in &mut state {
-        match key[0] {
-            own::OBJECT | own::OLD_VERSION => edit(row, |object: &mut ObjectRow| object.meta.is_withheld = false),
-            own::DENTRY => edit(row, |dentry: &mut DentryRow| dentry.node.iter_mut().for_each(|node| unmark(node))),
-            own::INODE => edit(row, |inode: &mut InodeRow| inode.node.iter_mut().for_each(|node| unmark(node))),
-            _ => {}
-        }
-    }
-    state
-}
-
-fn edit<Row: proto::Encodable>(bytes: &mut Vec<u8>, change: impl FnOnce(&mut Row)) {
-    let mut row = proto::decode(bytes).expect("a row of its table");
-    change(&mut row);
-    *bytes = proto::encode(&row);
 }
 
 /// The size of each version, by its key, its id and its bytes.
