@@ -5,8 +5,8 @@ use platform::fault::DiskFault;
 use super::NO_LOG;
 use super::group::{SEGMENT_BYTES, story};
 
-/// The current segment, the next one, and two for the entries that are kept after a flush. Real segments need only one for those.
-const SHORT_LOG_FILES: usize = 4;
+/// The current segment, and two for the five entries that are kept after a flush.
+const SHORT_LOG_FILES: usize = 3;
 
 #[test]
 fn log_shrinks_when_room_is_short_and_stays_small() {
@@ -23,12 +23,14 @@ fn log_shrinks_when_room_is_short_and_stays_small() {
             "with enough room the state is not flushed early"
         );
 
-        group.disk_fault(follower, DiskFault::RoomFor(10 * SEGMENT_BYTES));
         for _ in 0..40 {
+            // Data takes whatever room the last flush has made.
+            group.disk_fault(follower, DiskFault::RoomFor(10 * SEGMENT_BYTES));
             group.sleep_ms(1500).await;
             assert!(group.log_files(follower).len() <= SHORT_LOG_FILES, "{:?}", group.log_files(follower));
             group.write(3).await;
         }
+        group.disk_fault(follower, DiskFault::RoomFor(10 * SEGMENT_BYTES));
         group.sleep_ms(3000).await;
         let flushes = group.reached("state flushed");
         group.sleep_ms(5000).await;
