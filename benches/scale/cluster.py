@@ -29,7 +29,7 @@ REDUNDANCY = "ec:4+2"
 FABRICATED, LIGHT = "fabricated", "light"
 REQUEST_SECONDS = 60
 MIB = 1 << 20
-ABOUT_ELECTIONS = re.compile(r"leader=|hands over|measure_us=|a verdict has ended")
+ABOUT_SICK_PARTS = re.compile(r"hands over|measure_us=")
 
 
 class RequestFailed(Exception):
@@ -255,10 +255,10 @@ class Cluster:
         return int(self.wait_for("there is a leader", lambda: self.first.get("status")["meta"]["term"]))
 
     def elections_since(self, term: int) -> int:
-        """If there were any, prints what the nodes have logged about leaders and sick parts, because the logs go with the cluster."""
+        """If there were any, prints what the nodes have logged about sick parts and handovers, because the logs go with the cluster."""
         count = self.term() - term
         for node in self.nodes if count else []:
-            for line in filter(ABOUT_ELECTIONS.search, node.log.read_text(errors="replace").splitlines()):
+            for line in filter(ABOUT_SICK_PARTS.search, node.log.read_text(errors="replace").splitlines()):
                 progress(f"{node.name}: {line}")
         return count
 
