@@ -389,6 +389,54 @@ def test_all_nodes_get_new_addresses_at_once(tmp_path):
             node.kill()
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("moved", ["founder", "joined"])
+def test_a_node_that_was_killed_in_a_young_cluster_votes_again_at_a_new_address(tmp_path, moved):
+    """Its state has never been flushed, so its start applies all changes of the membership again."""
+    nodes = [Node(tmp_path, name) for name in "abc"]
+    try:
+        joined(nodes)
+        wait_for("three have a replica", lambda: voters(nodes[0]) == 3)
+        nodes[0].client().create_bucket(Bucket="bucket")
+        node, stopped, staying = nodes if moved == "founder" else reversed(nodes)
+        answering = lambda: staying.status()["meta"]["answering"]
+        node.kill()
+        wait_for("the others miss it", lambda: answering() == 2)
+        node.extra = ["--internal-addr", f"127.0.0.1:{free_port()}"]
+        node.launch()
+        wait_for("all three replicas answer", lambda: answering() == 3)
+        stopped.kill()
+        staying.client(attempts=8).put_object(Bucket="bucket", Key="k", Body=b"two of three")
+    finally:
+        for node in nodes:
+            node.kill()
+
+
+@pytest.mark.long
+def test_an_old_image_of_a_founder_does_not_take_its_place_in_the_group(tmp_path):
+    nodes = [Node(tmp_path, name) for name in "abc"]
+    founder, other, _ = nodes
+    image = Node(tmp_path, "image")
+    try:
+        joined(nodes)
+        wait_for("three have a replica", lambda: voters(founder) == 3)
+        assert founder.stop() == 0
+        shutil.copytree(founder.dirs[0], image.dirs[0], dirs_exist_ok=True)
+        new_address = f"127.0.0.1:{free_port()}"
+        founder.extra = ["--internal-addr", new_address]
+        founder.launch()
+        is_at_new_address = lambda: new_address in (other.dirs[0] / "node.json").read_text()
+        wait_for("the group has the new address", is_at_new_address)
+        image.launch()
+        # A replica without a leader asks the others after four seconds, and then every second.
+        for _ in range(40):
+            assert is_at_new_address()
+            time.sleep(0.25)
+    finally:
+        for node in [*nodes, image]:
+            node.kill()
+
+
 def test_a_copy_of_a_node_is_refused_while_the_original_runs(tmp_path):
     nodes = [Node(tmp_path, name) for name in "ab"]
     try:

@@ -135,11 +135,21 @@ impl Replica {
         self.members().into_values().filter(|address| *address != self.0.config.address).collect()
     }
 
-    /// Asks the other replicas for the membership. Returns whether a more up-to-date one excludes this replica, which
-    /// happens if it was replaced and then came back.
-    async fn was_removed(&self) -> bool {
+    /// Whether this replica has moved away from `address`, where another member still looks for it. A founder cannot always see
+    /// that in its own state: if it applies the first change of the membership again after a crash, it stores its present address.
+    async fn is_founder_that_left(&self, address: &str) -> bool {
+        let config = &self.0.config;
+        // If the member answers there, this replica is an old image of it, and must not take its place.
+        address != config.address
+            && config.founders.contains_key(&config.raft_id)
+            && self.probe_member(address, config.raft_id).await.is_none()
+    }
+
+    /// Asks the other replicas for the membership. Returns whether one has an outdated address for this replica, or a more
+    /// up-to-date one excludes it, which happens if it was replaced and then came back.
+    async fn is_missing_from_group(&self) -> bool {
         let own = self.0.config.raft_id;
-        let mut left = false;
+        let mut is_missing = false;
         for address in self.others() {
             let ask = LogEndRequest { raft_id: own, last_index: self.matching_index() };
             let request = self.0.peers.new_request();
@@ -147,10 +157,13 @@ impl Replica {
                 self.0.peers.call(&address, StoreId(0), request, Request::LogEnd(ask), Bytes::new(), ASK_TIMEOUT);
             if let Ok(Answer::LogEnd(end)) = call.await.map(|reply| reply.answer) {
                 self.0.core.borrow_mut().learn_members(&end);
-                left |= end.applied > self.applied() && !end.voters.is_empty() && !end.member_ids.contains(&own);
+                is_missing |= match end.member_ids.iter().zip(&end.members).find(|(id, _)| **id == own) {
+                    Some((_, known)) => self.is_founder_that_left(known).await,
+                    None => end.applied > self.applied() && !end.voters.is_empty(),
+                };
             }
         }
-        left
+        is_missing
     }
 
     /// Probes for the other members at their last addresses and on the machines that an operator has named. If all
@@ -294,7 +307,7 @@ impl Worker for PeerDiscovery {
             replica.look_for_others().await;
         }
         let ask_around = replica.0.saw_unknown_sender.replace(false) || self.leaderless_rounds >= LEADERLESS_ROUNDS;
-        if !replica.belongs() || replica.has_moved() || ask_around && replica.was_removed().await {
+        if !replica.belongs() || replica.has_moved() || ask_around && replica.is_missing_from_group().await {
             replica.ask_to_join().await;
         }
         Ok(Next::After(ASK_PAUSE))
