@@ -104,8 +104,7 @@ pub(super) fn set_group(txn: &mut Txn<'_>, env: &Env, SetVolumeGroup { group, vo
     if let Err(error) = VolumeName::new(split_account(group).1) {
         return refuse(Refusal::Malformed, error.to_string().replacen("volume name", "group name", 1));
     }
-    let mut members: Vec<VolumeRow> = txn.table(keys::table::VOLUME)?;
-    members.retain(|row| row.group == *group);
+    let members = txn.find(&[keys::table::VOLUME], usize::MAX, |row: &VolumeRow| Ok(row.group == *group))?;
     match (members.is_empty(), volumes.len()) {
         (true, 0) => return refuse(Refusal::NoVolume, format!("there is no group {group}")),
         (false, 1..) => return refuse(Refusal::Exists, format!("there is a group {group}")),

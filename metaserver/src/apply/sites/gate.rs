@@ -2,6 +2,8 @@
 //!
 //! What a command changes is a column of its row in `proto::operations`.
 
+use std::collections::BTreeSet;
+
 use proto::effects::{Changes, Effects, Removal};
 use proto::keys;
 use proto::refusal::Refusal;
@@ -29,9 +31,10 @@ pub(crate) fn admit(txn: &Txn<'_>, effects: &Effects<'_>) -> Applied {
         Changes::VolumeNamed(name) => admit(dataset_of_volume(txn, name)?),
         Changes::Volumes(ids) => ids.iter().copied().map(VolumeId).try_for_each(admit_to_volume),
         Changes::Group(set) => {
-            let all: Vec<VolumeRow> = txn.table(keys::table::VOLUME)?;
-            let mut members = all.iter().filter(|row| row.group == set.group || set.volumes.contains(&row.name));
-            members.try_for_each(|row| admit_to_volume(row.id()))
+            let named = BTreeSet::from_iter(&set.volumes);
+            let is_changed = |row: &VolumeRow| Ok(row.group == set.group || named.contains(&row.name));
+            let changed = txn.find(&[keys::table::VOLUME], usize::MAX, is_changed)?;
+            changed.iter().try_for_each(|row| admit_to_volume(row.id()))
         }
         Changes::BackgroundOwner(attach) => admit_background_owner(txn, attach),
         Changes::AccountsUnlessRootKey(key)
