@@ -66,6 +66,23 @@ pub(crate) struct Assessment {
     impact: RemovalImpact,
 }
 
+impl Assessment {
+    /// Whether what has been counted so far also holds for `question`. Which of the silent disks may still return matters only
+    /// to chunks that would be unreadable. So a count without any outlasts the removal of a dead disk.
+    fn holds_for(&self, question: &Question) -> bool {
+        self.question.leaving == question.leaving
+            && self.question.good == question.good
+            && (self.question.in_use == question.in_use || !self.impact.has_unreadable_chunks())
+    }
+
+    fn go_on_with(&mut self, question: Question) {
+        if self.question != question {
+            self.standings = question.standings();
+            self.question = question;
+        }
+    }
+}
+
 impl Visitor for Assessment {
     fn visit(&mut self, chunk: u64, row: &ChunkRow) {
         self.impact.add(chunk, row, |disk| self.standings.get(&disk).copied().unwrap_or_default());
@@ -114,6 +131,7 @@ impl RemovalCount {
             return Ok(counted.impact);
         }
         let mut again = Assessment { impact: RemovalImpact::default(), ..counted.clone() };
+        again.go_on_with(question);
         let read = move |state: &dyn FrozenState| {
             let mut visit = |chunk, value: &[u8]| ChunkRow::from_bytes(value).map(|row| again.visit(chunk, &row));
             read_chunks(state, &Vec::from_iter(marked), &mut visit)?;
@@ -132,7 +150,7 @@ impl RemovalCount {
     /// The count for a question, and the chunks that were marked since it began.
     fn result(&self, question: &Question) -> Option<(Assessment, BTreeSet<u64>)> {
         let results = self.results.borrow();
-        let (counted, _) = results.iter().find(|(result, _)| result.question == *question)?;
+        let (counted, _) = results.iter().find(|(result, _)| result.holds_for(question))?;
         Some((counted.clone(), self.context.replica.bad_marks().since(counted.bad_marks)?))
     }
 }
@@ -144,9 +162,12 @@ impl Refreshed for RemovalCount {
 
     /// Stops a count whose result no request can use any more, since it would only delay the next count.
     fn between_pages(&self, assessment: &mut Assessment) -> Result<ControlFlow<()>, MetaServerError> {
-        let is_useful = self.question(&assessment.question.leaving, &assessment.silent)? == assessment.question
-            && self.context.replica.bad_marks().remembers(assessment.bad_marks);
-        Ok(if is_useful { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        let question = self.question(&assessment.question.leaving, &assessment.silent)?;
+        if !assessment.holds_for(&question) || !self.context.replica.bad_marks().remembers(assessment.bad_marks) {
+            return Ok(ControlFlow::Break(()));
+        }
+        assessment.go_on_with(question);
+        Ok(ControlFlow::Continue(()))
     }
 
     fn end(&self, assessment: Assessment, walked: Walked) {

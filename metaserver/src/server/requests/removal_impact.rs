@@ -80,6 +80,11 @@ impl RemovalImpact {
         }
     }
 
+    /// Whether any chunk would be left with fewer shards than it needs.
+    pub(super) fn has_unreadable_chunks(&self) -> bool {
+        self.chunks_lost > 0 || self.chunks_lost_already > 0 || !self.unverified.is_empty()
+    }
+
     /// Merges in a later recount of some of the same chunks. It is not known which chunks were counted twice, so the
     /// result has the smallest losses that are consistent with both counts.
     pub(super) fn with_recount(mut self, recount: RemovalImpact) -> RemovalImpact {

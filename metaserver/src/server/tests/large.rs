@@ -187,6 +187,26 @@ fn removal_is_judged_by_a_count_that_goes_on_between_questions() {
 }
 
 #[test]
+fn count_outlasts_the_removal_of_a_dead_disk_unless_chunks_would_be_unreadable() {
+    for (leaving, is_reused) in [(vec![3], true), (vec![3, 4], false)] {
+        story(move |world| async move {
+            world.enlarge().await;
+            world.add_disks(6..7, 0).await;
+            world.fakes.borrow_mut().remove(&6);
+            world.wait(5).await;
+            let ask = || world.safety(AskSafety { disks: leaving.clone(), nodes: Vec::new() });
+            assert!(ask().await.is_err());
+            world.wait(1).await;
+            let before = ask().await.expect("an answer");
+            assert_eq!(world.asked(4, Body::RemoveDisk(RemoveDisk { disk: 6, lost: true })).await, Ok(None));
+            assert_eq!(ask().await.ok(), is_reused.then(|| before.clone()));
+            world.wait(1).await;
+            assert_eq!(ask().await.expect("an answer"), before);
+        });
+    }
+}
+
+#[test]
 fn a_shard_that_goes_bad_changes_the_answer_without_a_new_count() {
     story(|world| async move {
         world.enlarge().await;
