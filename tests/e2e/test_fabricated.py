@@ -65,6 +65,18 @@ def test_the_stores_hold_what_the_metadata_places_on_them(cluster):
         assert sum(file.st_blocks * 512 for file in files) < 1 << 30, "the files are sparse"
 
 
+@pytest.mark.long
+@pytest.mark.alone
+def test_every_replica_keeps_its_address(cluster):
+    holders = sorted(node.internal for node in cluster.nodes if node.replica_dirs())
+
+    def addresses_known_to(node):
+        contacts = json.loads((node.dirs[0] / "node.json").read_text())["contacts"]
+        return sorted(address.split("#")[0] for address in contacts.values())
+
+    wait_for("all nodes have asked the group", lambda: all(addresses_known_to(node) == holders for node in cluster.nodes))
+
+
 def rows_read(cluster) -> float:
     """By the leader, on its reactor."""
     [count] = cluster.wait_for("the monitor has a survey", lambda: cluster.first.metric("bixi_meta_rows_read_total"))

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use platform::Platform;
 use proto::keys::table;
-use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
+use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot, WaitForCompactOptions};
 
 use self::blob_files::BlobCollection;
 use self::database::{Tuning, write};
@@ -82,6 +82,11 @@ impl RocksStore {
     /// another state takes its place. Fails if the directory cannot be written.
     pub fn open_beside(dir: &Path, tuning: Tuning) -> Result<RocksStore, StoreFault> {
         StateDirectory::open_beside(dir, tuning).map(RocksStore::of)
+    }
+
+    /// Blocks until no compaction is due, so it is for tools. Fails if a compaction does.
+    pub fn wait_for_compactions(&self) -> Result<(), StoreFault> {
+        self.db()?.wait_for_compact(&WaitForCompactOptions::default()).map_err(|error| StoreFault::of("compact", error))
     }
 
     fn db(&self) -> Result<Arc<DB>, StoreFault> {

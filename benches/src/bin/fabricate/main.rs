@@ -126,6 +126,7 @@ async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
     let hash = args.hash.then(|| states[0].hash()).transpose()?;
     let hash_seconds = hash.map(|_| platform.clock().now().saturating_since(began).as_secs_f64());
     replicas::flush_and_close(platform, &states).await?;
+    replicas::finish_compactions(&data_dirs).await?;
     if let Some(stores) = stores {
         stores.add(platform, &placed).await?;
     }

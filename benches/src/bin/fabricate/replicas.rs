@@ -12,11 +12,12 @@ use futures_util::future::LocalBoxFuture;
 use metaserver::consensus::replica::Replica;
 use metaserver::server::keyring::Keyring;
 use metaserver::server::times::ServerTimes;
-use metaserver::store::StateStore;
 use metaserver::store::rocks::RocksStore;
+use metaserver::store::{MEMTABLE_BYTES_MIN, StateStore, StoreFault};
 use node::directories::identity::DataDir;
 use node::directories::naming::{Naming, NodeFile};
 use node::membership::supervisor::{Group, OpenedState, ReplicaSettings, ReplicaSpec, StateEngine, SupervisedReplica};
+use node::resources::memory;
 use platform::Platform;
 use rpc::peers::Peers;
 
@@ -55,11 +56,24 @@ pub async fn flush_and_close(platform: &Platform, states: &[StateStore]) -> Fall
     Ok(())
 }
 
+/// Lets RocksDB catch up with the rows, which a real cluster has collected over years. The states must be closed.
+pub async fn finish_compactions(data_dirs: &[DataDir]) -> Fallible {
+    for member in members(data_dirs).await? {
+        open_state(member.data_dir)?.wait_for_compactions()?;
+    }
+    Ok(())
+}
+
+/// With a server's memtables, since the sizes of the levels follow from theirs.
+fn open_state(data_dir: &DataDir) -> Result<RocksStore, StoreFault> {
+    RocksStore::open_sized(data_dir.disk.path(), MEMTABLE_BYTES_MIN.max(memory::shares().memtable as usize))
+}
+
 /// A directory that holds a replica.
 struct Member<'a> {
     data_dir: &'a DataDir,
     raft_id: u64,
-    address: String,
+    naming: Naming,
 }
 
 async fn start(platform: &Platform, data_dirs: &[DataDir]) -> Fallible<Vec<SupervisedReplica>> {
@@ -68,11 +82,15 @@ async fn start(platform: &Platform, data_dirs: &[DataDir]) -> Fallible<Vec<Super
         return Err("none of the directories holds a replica of the metadata".into());
     };
     let peers = Peers::new(platform.clone(), own.cluster, own.cluster_secret.to_vec());
-    let contacts: BTreeMap<u64, String> = members.iter().map(|one| (one.raft_id, one.address.clone())).collect();
+    let contacts: BTreeMap<u64, String> =
+        members.iter().map(|one| (one.raft_id, one.naming.replica(one.raft_id))).collect();
     let mut running = Vec::new();
-    for Member { data_dir, raft_id, address } in members {
+    for Member { data_dir, raft_id, naming } in members {
+        let address = naming.replica(raft_id);
         let founders = data_dir.members.as_ref().map(|file| file.founders());
         let founders = founders.filter(|founders| founders.contains_key(&raft_id)).unwrap_or_default();
+        // The file has their names inside a process. A replay of the log would store those as their addresses.
+        let founders = founders.into_keys().map(|founder| (founder, naming.replica(founder))).collect();
         let spec = ReplicaSpec {
             platform: platform.clone(),
             peers: peers.clone(),
@@ -95,7 +113,7 @@ async fn members(data_dirs: &[DataDir]) -> Fallible<Vec<Member<'_>>> {
     for data_dir in data_dirs {
         let Some(raft_id) = data_dir.identity.as_ref().map(|own| own.raft_id).filter(|id| *id != 0) else { continue };
         let file = NodeFile::find(std::slice::from_ref(data_dir)).await?;
-        members.push(Member { data_dir, raft_id, address: Naming::new(file, ("", "")).replica(raft_id) });
+        members.push(Member { data_dir, raft_id, naming: Naming::new(file, ("", "")) });
     }
     Ok(members)
 }
@@ -128,7 +146,7 @@ struct Rocks;
 impl StateEngine for Rocks {
     fn open<'a>(&'a self, _: &'a Platform, data_dir: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
         Box::pin(async move {
-            let store = RocksStore::open(data_dir.disk.path()).map_err(|fault| fault.to_string())?;
+            let store = open_state(data_dir).map_err(|fault| fault.to_string())?;
             Ok(OpenedState { store: StateStore::on_disk(store), damage: None })
         })
     }
