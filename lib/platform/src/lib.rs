@@ -38,6 +38,7 @@ pub mod spans;
 pub mod stop;
 pub mod tasks;
 pub mod text_file;
+pub mod thread_priority;
 pub mod tls;
 pub mod worker;
 mod world;

@@ -43,6 +43,9 @@ pub use self::fault::StoreFault;
 use self::memory::MemoryStore;
 
 pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
+/// Compactions and long reads run at this nice value above the process's. On a contended core each then gets a third of what a
+/// reactor gets, which still lets compactions keep up with the writes.
+const BACKGROUND_NICE: u8 = 5;
 /// With this much in the write buffer the database does not keep up, and apply waits for it.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 /// See [`StateStore::look_up_many`].
@@ -388,6 +391,23 @@ impl StateStore {
         let job = move || _ = store_buffer().map(|()| reader());
         platform.blocking_pool().start_thread("state-page", job).map_err(|error| StoreFault::of("read", error))?;
         result.await.map_err(|error| StoreFault::of("read", error))?
+    }
+
+    /// Like [`StateStore::read_page`], but its thread gives way to the reactors when the cores are all busy.
+    pub(crate) async fn read_page_in_background<T: Send + 'static>(
+        &self,
+        platform: &Platform,
+        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
+    ) -> Result<T, StoreFault> {
+        let has_own_thread = matches!(self.database, Database::Disk(_));
+        // Only after the write buffer is stored, since other threads may wait for that.
+        let read = move |state: &dyn FrozenState| {
+            if has_own_thread {
+                platform::thread_priority::lower_for_this_thread(BACKGROUND_NICE);
+            }
+            read(state)
+        };
+        self.read_page(platform, read).await
     }
 
     /// Hashes all replicated rows on this thread, so it is for tools and tests. Fails if the store is damaged.

@@ -13,7 +13,7 @@ use super::page::push_row;
 use super::rocks::RocksStore;
 use super::staged::StagedState;
 use super::view::FrozenView;
-use super::{DiskStore, StateStore};
+use super::{BACKGROUND_NICE, DiskStore, StateStore};
 
 fn contract(store: &StateStore) {
     rows_of_tables(store, b"");
@@ -173,6 +173,43 @@ fn leftovers_go_when_asked_and_a_damaged_state_only_when_it_is_replaced() {
         staged_with(&store, &platform, b"new").await.activate(&platform).expect("activate");
         close(&store, &platform).await;
         assert_eq!(folders(&path), ["state-2"]);
+    });
+    std::fs::remove_dir_all(&dir).expect("clean up");
+}
+
+/// The nice value of the thread that this folder of /proc describes.
+fn nice_value(thread: &Path) -> i32 {
+    let status = std::fs::read_to_string(thread.join("stat")).expect("status of the thread");
+    let (_, after_name) = status.rsplit_once(") ").expect("name");
+    after_name.split(' ').nth(16).expect("field").parse().expect("number")
+}
+
+#[test]
+fn compactions_and_background_reads_give_way_but_flushes_and_the_reactor_do_not() {
+    const NICE_MAX: i32 = 19;
+    let own_nice = || nice_value(Path::new("/proc/thread-self"));
+    let usual = own_nice();
+    let lowered = NICE_MAX.min(usual + i32::from(BACKGROUND_NICE));
+    let dir = std::env::temp_dir().join(format!("bixi-priorities-{}", std::process::id()));
+    let path = dir.clone();
+    platform::run(|platform| async move {
+        let rocks = StateStore::on_disk(RocksStore::open(&path).expect("open"));
+        let memory = StateStore::in_memory(MemoryStore::default());
+        for (store, in_background) in [(&rocks, lowered), (&memory, usual)] {
+            let read = store.read_page_in_background(&platform, move |_| Ok(own_nice()));
+            assert_eq!(read.await.expect("read"), in_background);
+            assert_eq!(store.read_page(&platform, move |_| Ok(own_nice())).await.expect("read"), usual);
+        }
+        let of_threads = |name: &str| {
+            let threads = std::fs::read_dir("/proc/self/task").expect("list").flatten().map(|entry| entry.path());
+            let is_named =
+                |thread: &Path| std::fs::read_to_string(thread.join("comm")).is_ok_and(|own| own.trim_end() == name);
+            Vec::from_iter(threads.filter(|thread| is_named(thread)).map(|thread| nice_value(&thread)))
+        };
+        assert_eq!(of_threads("rocksdb:low"), [lowered]);
+        assert_eq!(of_threads("rocksdb:high"), [usual]);
+        assert_eq!(own_nice(), usual);
+        close(&rocks, &platform).await;
     });
     std::fs::remove_dir_all(&dir).expect("clean up");
 }

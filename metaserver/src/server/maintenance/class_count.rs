@@ -76,10 +76,9 @@ async fn count(context: &Context, bucket: BucketId) -> Result<ClassBytes, StoreF
         while let Some(from) = next {
             let began = context.platform.clock().now();
             let prefix = keys::content(table, bucket, "");
-            let read = context
-                .replica
-                .store()
-                .read_page(&context.platform, move |state| add_page(&Txn::new(state), &prefix, &from, bytes));
+            let read = context.replica.store().read_page_in_background(&context.platform, move |state| {
+                add_page(&Txn::new(state), &prefix, &from, bytes)
+            });
             (bytes, next) = read.await?;
             yield_to_clients(context, began).await;
         }

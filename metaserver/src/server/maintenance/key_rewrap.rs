@@ -63,7 +63,7 @@ impl Periodic for KeyRewrap {
             let Some(root) = self.keyring.current(&cluster) else { return Ok(()) };
             let search = OldKeys::new(cluster.root_key, self.keyring.all());
             let read = move |state: &dyn FrozenState| search.find(&Txn::new(state));
-            let found = context.replica.store().read_page(&context.platform, read).await?;
+            let found = context.replica.store().read_page_in_background(&context.platform, read).await?;
             self.lacks_root_key = found.lacks_root_key;
             let mut body = found.rewrapped(&root, context.platform.random());
             if body.volumes.is_empty() && body.kms_keys.is_empty() {

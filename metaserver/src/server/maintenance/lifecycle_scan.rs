@@ -131,7 +131,7 @@ async fn due_files(
     let read = move |state: &dyn FrozenState| {
         Ok(trees::inspect(state, bucket, 0, |tree| tree::transitions::page(tree, &lifecycle, &time, &from)))
     };
-    Ok(context.replica.store().read_page(&context.platform, read).await??)
+    Ok(context.replica.store().read_page_in_background(&context.platform, read).await??)
 }
 
 /// Files stay local while a program that could not read them from a remote has a session.

@@ -10,8 +10,8 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;
 
-/// The most chunks that one command of a worker changes.
-pub(super) const CHUNKS_PER_COMMAND: usize = 500;
+/// The most chunks that one command of a worker changes. Apply reads each from the disk, and all requests wait meanwhile.
+pub(super) const CHUNKS_PER_COMMAND: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunsOn {

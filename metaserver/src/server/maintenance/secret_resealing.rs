@@ -89,7 +89,7 @@ impl Resealer<'_> {
         loop {
             let began = context.platform.clock().now();
             let read = move |state: &dyn FrozenState| read_page(state, table, &from);
-            let page = context.replica.store().read_page(&context.platform, read).await?;
+            let page = context.replica.store().read_page_in_background(&context.platform, read).await?;
             let Some((last, _)) = page.last() else { return Ok(row_count) };
             from = keys::after(last);
             let rows = Vec::from_iter(page.into_iter().filter_map(|(key, stored)| {

@@ -81,10 +81,16 @@ impl HolderCount {
 
 async fn count_all(context: &Context) -> Result<Holders, StoreFault> {
     let rows_max = context.times.scan_page_rows;
+    let store = context.replica.store();
     let mut counter = Counter::default();
     while !counter.is_done {
+        // A status may be waiting for the first page.
+        let is_first = counter.from.is_empty();
         let read = move |state: &dyn FrozenState| counter.page(&Txn::new(state), rows_max).map(|()| counter);
-        counter = context.replica.store().read_page(&context.platform, read).await?;
+        counter = match is_first {
+            true => store.read_page(&context.platform, read).await?,
+            false => store.read_page_in_background(&context.platform, read).await?,
+        };
         platform::tasks::yield_now().await;
     }
     Ok(counter.holders)

@@ -284,7 +284,8 @@ impl<V: Visitor> Walk<V> {
         let clock = context.platform.clock();
         let store = context.replica.store();
         let mut most = self.page_rows;
-        if self.pages > 0 {
+        let is_first = self.pages == 0;
+        if !is_first {
             let pause = match priority {
                 Priority::Urgent => PAUSE_MIN,
                 Priority::Background => PAUSE_MIN.max(self.last_page_took * PAUSE_FACTOR),
@@ -303,7 +304,11 @@ impl<V: Visitor> Walk<V> {
         }
         let began = clock.now();
         let read = move |state: &dyn FrozenState| self.left.read(state, most, &mut self.visitor).map(|_| self);
-        let walk = store.read_page(&context.platform, read).await?;
+        // A request may be waiting for the first page.
+        let walk = match is_first {
+            true => store.read_page(&context.platform, read).await?,
+            false => store.read_page_in_background(&context.platform, read).await?,
+        };
         Ok(Walk { last_page_took: clock.now().saturating_since(began), ..walk })
     }
 

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, DB, DBCompressionType, Options, WriteBatch,
-    WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, DB, DBCompressionType, Env, Options,
+    WriteBatch, WriteOptions,
 };
 
 use super::cache::BlockCache;
-use crate::store::{MEMTABLE_BYTES_MIN, StoreFault, manifest};
+use crate::store::{BACKGROUND_NICE, MEMTABLE_BYTES_MIN, StoreFault, manifest};
 
 /// The budget of a store that is given none.
 const CACHE_BYTES: usize = 16 << 20;
@@ -127,10 +127,22 @@ fn open(path: &Path, options: &Options) -> Result<Arc<DB>, StoreFault> {
         tracing::warn!(%error, dir = %path.display(), "other users of this machine may read the metadata here");
     }
     manifest::check(path)?;
+    start_compaction_thread()?;
     // RocksDB's timer refuses a task if the wall clock steps back at that moment, as it may while a machine boots. Nothing is damaged.
     let met_clock_step = |error: &rocksdb::Error| error.as_ref().contains("Failed to register periodic task");
     let again = |error| if met_clock_step(&error) { DB::open(options, path) } else { Err(error) };
     DB::open(options, path).or_else(again).or_else(again).map(Arc::new).map_err(|error| StoreFault::of("open", error))
+}
+
+/// Starts the one thread that compacts all databases of this process, unless it runs already. It inherits the priority of the
+/// thread that starts it. RocksDB's own option sets the lowest priority, at which compactions would starve until writes stall.
+fn start_compaction_thread() -> Result<(), StoreFault> {
+    let start = || {
+        platform::thread_priority::lower_for_this_thread(BACKGROUND_NICE);
+        Env::new().map(|mut env| env.set_low_priority_background_threads(1))
+    };
+    let starter = std::thread::Builder::new().spawn(start).map_err(|error| StoreFault::of("open", error))?;
+    starter.join().expect("starting a thread does not panic").map_err(|error| StoreFault::of("open", error))
 }
 
 /// Writes puts (Some) and deletes (None) as one batch.
