@@ -1,5 +1,6 @@
 """A store of every level in tests/corpus opens and reads back."""
 
+import json
 import pathlib
 import re
 import subprocess
@@ -74,3 +75,22 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_cold_files(server)
         finally:
             assert server.stop() == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["v23-6211fae.tar.gz", "v36.tar.gz"])
+def test_a_finalized_store_finds_its_groups_and_root_keys_by_indexes(version, tmp_path):
+    subprocess.run(["tar", "-C", tmp_path, "-xzf", CORPUS / version], check=True)
+    server = make_store.server(tmp_path)
+    server.start()
+    try:
+        make_store.tell(server, "cluster", "finalize")
+        checked = json.loads(server.command("fsck", "--output", "json").stdout)["objects"]
+        assert checked == {"done": True, "problem_count": 0, "problems": []}
+        # The group's volume is a standby, so this refusal shows that the volume was found.
+        assert "member is read-only" in server.command("volume", "group", "delete", "group", text=True).stderr
+        # The new root key can go only if the index also has the old one.
+        second = json.loads(make_store.tell(server, "key", "create", "--user", "root", "--output", "json"))
+        make_store.tell(server, "key", "delete", second["access_key"])
+    finally:
+        assert server.stop() == 0

@@ -41,10 +41,11 @@
 //! | 33 | clients of NFS version 4 and their locks; exports of directories have holders |
 //! | 34 | objects are renamed and appended to; buckets are websites; event targets and the groups for signing in are stored |
 //! | 35 | the blobs of files move to remotes; a tree is changed by paths |
+//! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 35;
+pub const CURRENT: u64 = 36;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -192,5 +193,7 @@ pub const OPERATOR_SETTINGS: u64 = 34;
 pub const COLD_FILES: u64 = 35;
 /// From this level on the files and directories of a tree can be changed by their paths.
 pub const TREE_PATHS: u64 = 35;
+/// From this level on groups of volumes, root keys, and the trash and clones of each account have indexes.
+pub const SECONDARY_INDEXES: u64 = 36;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -418,6 +418,7 @@ fn golden_bytes_of_keys() {
         (keys::bucket("b-1"), "10 622d31"),
         (keys::bucket_number(p, BucketId(8)), "11 0102 0000000000000008"),
         (keys::trash(p, BucketId(8)), "12 0102 0000000000000008"),
+        (keys::index_entry("db", &keys::volume("a")), "1b 6462 0001 50 61"),
         (keys::object(p, BucketId(8), "a/\u{0}z"), "20 0102 0000000000000008 612f007a"),
         (keys::upload(p, BucketId(8), "a\u{0}z", 9), "22 0102 0000000000000008 6100ff7a 0001 0000000000000009"),
         (keys::part(p, 9, 77), "23 0102 0000000000000009 0000004d"),

@@ -15,7 +15,7 @@ use types::volume::{account_of, in_account};
 
 use super::context::{Applied, Env};
 use super::txn::{Row, Txn};
-use super::{account_quotas, trees};
+use super::{account_quotas, indexes, trees};
 use crate::store::StoreFault;
 
 const VOLUMES_AT_ONCE: usize = 256;
@@ -101,28 +101,32 @@ pub(crate) fn for_each_charged_volume(
     only: Option<&str>,
     mut visit: impl FnMut(VolumeRow),
 ) -> Result<(), StoreFault> {
-    let mut add_volume = |row: VolumeRow| {
+    let volumes = keys::volume(&only.map(|account| in_account(account, "")).unwrap_or_default());
+    txn.for_each_value(&volumes, VOLUMES_AT_ONCE, |value| {
+        let row = VolumeRow::from_bytes(value)?;
         if only.is_none_or(|only| only == account_of(&row.name)) {
             visit(row);
         }
-    };
-    let volumes = keys::volume(&only.map(|account| in_account(account, "")).unwrap_or_default());
-    txn.for_each_value(&volumes, VOLUMES_AT_ONCE, |value| VolumeRow::from_bytes(value).map(&mut add_volume))?;
+        Ok(())
+    })?;
+    let if_still_needed = |row: VolumeRow| (row.snapshot_bytes > 0).then_some(VolumeRow { size: 0, ..row });
+    if let Some(account) = only {
+        let trashed = indexes::TRASHED_VOLUMES_OF_ACCOUNT.find(txn, account)?.into_iter().map(|row| row.volume);
+        let deleted = indexes::DELETED_VOLUMES_OF_ACCOUNT.find(txn, account)?.into_iter().filter_map(if_still_needed);
+        trashed.chain(deleted).for_each(visit);
+        return Ok(());
+    }
     txn.for_each_value(&[table::TRASHED_VOLUME], VOLUMES_AT_ONCE, |value| {
-        TrashedVolumeRow::from_bytes(value).map(|row| add_volume(row.volume))
+        TrashedVolumeRow::from_bytes(value).map(|row| visit(row.volume))
     })?;
     txn.for_each_value(&[table::DELETED_VOLUME], VOLUMES_AT_ONCE, |value| {
-        let row = VolumeRow::from_bytes(value)?;
-        if row.snapshot_bytes > 0 {
-            add_volume(VolumeRow { size: 0, ..row });
-        }
-        Ok(())
+        VolumeRow::from_bytes(value).map(|row| if_still_needed(row).into_iter().for_each(&mut visit))
     })
 }
 
 /// Every bucket with its usage row. Clones and restores count from their first page, and buckets in the trash until they are purged.
 pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> {
-    with_unnamed(txn, txn.table(table::BUCKET)?)
+    with_usage(txn, txn.table(table::BUCKET)?, txn.table(table::CLONE)?, txn.table(table::TRASH)?)
 }
 
 /// Like [`of_buckets`], for one account.
@@ -133,12 +137,20 @@ fn of_account(txn: &Txn<'_>, env: &Env, account: &str) -> Result<Vec<BucketUsage
     {
         named.extend(super::bucket_lookup::by_number(txn, BucketId(bucket))?);
     }
-    Ok(with_unnamed(txn, named)?.into_iter().filter(|entry| entry.bucket.owner == account).collect())
+    let clones = indexes::CLONES_OF_ACCOUNT.find(txn, account)?;
+    let trashed = indexes::TRASHED_BUCKETS_OF_ACCOUNT.find(txn, account)?;
+    Ok(with_usage(txn, named, clones, trashed)?.into_iter().filter(|entry| entry.bucket.owner == account).collect())
 }
 
-fn with_unnamed(txn: &Txn<'_>, named: Vec<BucketRow>) -> Result<Vec<BucketUsage>, StoreFault> {
-    let clones = txn.table::<CloneRow>(table::CLONE)?.into_iter().map(|row| row.bucket);
-    let trashed = txn.table::<TrashRow>(table::TRASH)?.into_iter().map(|row| (row.bucket, true));
+/// These buckets and those that are being restored, each with its usage row.
+fn with_usage(
+    txn: &Txn<'_>,
+    named: Vec<BucketRow>,
+    clones: Vec<CloneRow>,
+    trashed: Vec<TrashRow>,
+) -> Result<Vec<BucketUsage>, StoreFault> {
+    let clones = clones.into_iter().map(|row| row.bucket);
+    let trashed = trashed.into_iter().map(|row| (row.bucket, true));
     let mut all = Vec::new();
     for (bucket, is_trashed) in named
         .into_iter()

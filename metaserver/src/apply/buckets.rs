@@ -17,8 +17,8 @@ use super::bucket_lookup::{being_restored, by_number};
 use super::bucket_rows::has_usage_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::tree_rows::TreeRows;
-use super::txn::{Row, Txn};
-use super::{settings, trees};
+use super::txn::Txn;
+use super::{indexes, settings, trees};
 use crate::store::StoreFault;
 
 /// The bucket of a number, which must be in the command's partition.
@@ -229,13 +229,8 @@ pub(super) fn put_access_key(txn: &mut Txn<'_>, env: &Env, body: &PutAccessKey) 
     if body.access_key.is_empty() || body.access_key.len() > 128 || body.row.user.is_empty() {
         return refuse(Refusal::Malformed, "access key or user");
     }
-    if body.only_first_root {
-        for (_, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
-            let row = AccessKeyRow::from_bytes(&value)?;
-            if row.is_root {
-                return refuse(Refusal::Exists, "there is a root key");
-            }
-        }
+    if body.only_first_root && indexes::root_key_count(txn)? > 0 {
+        return refuse(Refusal::Exists, "there is a root key");
     }
     if super::accounts::is_key_taken(txn, &body.access_key)? {
         return refuse(Refusal::Exists, "access key exists");
@@ -247,15 +242,8 @@ pub(super) fn put_access_key(txn: &mut Txn<'_>, env: &Env, body: &PutAccessKey) 
 pub(super) fn delete_access_key(txn: &mut Txn<'_>, body: &DeleteAccessKey) -> Applied {
     let key = keys::access_key(&body.access_key);
     let Some(row) = txn.get::<AccessKeyRow>(&key)? else { return refuse(Refusal::NoAccessKey, "no such access key") };
-    if row.is_root {
-        let mut roots = 0;
-        for (_, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
-            let row = AccessKeyRow::from_bytes(&value)?;
-            roots += usize::from(row.is_root);
-        }
-        if roots <= 1 {
-            return refuse(Refusal::Malformed, "the last root key cannot be deleted");
-        }
+    if row.is_root && indexes::root_key_count(txn)? <= 1 {
+        return refuse(Refusal::Malformed, "the last root key cannot be deleted");
     }
     txn.delete(key);
     Ok(())

@@ -1,4 +1,4 @@
-//! Recounts what apply keeps up to date: the reference counts of blobs, and the usage of buckets and accounts.
+//! Recounts what apply keeps up to date: the reference counts of blobs, the usage of buckets and accounts, and the indexes.
 //!
 //! Each row adds a hash of every blob that it names, and each blob subtracts its hash once per reference. So the check
 //! needs memory for each bucket, but not for each blob.
@@ -17,7 +17,7 @@ use types::ids::BlobId;
 
 use super::bucket_rows::StoredVersion;
 use super::txn::{Row, Txn};
-use super::{account_storage, tier_rows, trees};
+use super::{account_storage, indexes, tier_rows, trees};
 use crate::store::{FrozenState, StoreFault};
 
 const PROBLEMS_MAX: usize = 100;
@@ -90,6 +90,9 @@ impl Recount<'_> {
         })?;
         if self.balance != 0 && !self.has_half_received {
             self.problem("the reference counts of blobs differ from the rows that name them".into());
+        }
+        if let Some(problem) = indexes::problem(&Txn::new(self.state))? {
+            self.problem(problem);
         }
         let storage = account_storage::count(&Txn::new(self.state))?;
         self.scan(&[table::ACCOUNT_USAGE], |this, key, value| {

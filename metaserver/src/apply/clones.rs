@@ -22,7 +22,7 @@ use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, refuse};
 use super::tree_rows::TreeRows;
 use super::txn::{Row, Txn};
-use super::{account_quotas, buckets, references, settings, trees};
+use super::{account_quotas, buckets, indexes, references, settings, trees};
 
 /// Current and old rows of the source that one page reads.
 const PAGE_ROWS: usize = 256;
@@ -159,8 +159,8 @@ fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
     let Some(account) = txn.get::<UsageRow>(&keys::account_usage(&new.owner))? else { return Ok(()) };
     let is_covered = |bucket: &BucketRow| bucket.kind() == BucketKind::Flat || account.other_bytes.is_some();
     let mut wanted = account.limited_usage();
-    for CloneRow { bucket, totals, .. } in txn.table(keys::table::CLONE)? {
-        if bucket.owner == new.owner && is_covered(&bucket) {
+    for CloneRow { bucket, totals, .. } in indexes::CLONES_OF_ACCOUNT.find(txn, &new.owner)? {
+        if is_covered(&bucket) {
             let copied = txn.get::<UsageRow>(&keys::usage(bucket.id()))?.unwrap_or_default().usage;
             let objects = if bucket.kind() == BucketKind::Flat { totals.objects } else { 0 };
             let left = Usage { objects: objects.saturating_sub(copied.versions()), ..Usage::default() };

@@ -54,6 +54,9 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     if body.level == level::OWNED_BUCKETS {
         super::account_storage::index_by_owner(txn)?;
     }
+    if body.level == level::SECONDARY_INDEXES {
+        super::indexes::fill(txn)?;
+    }
     if body.level == level::DRILL_NAMES
         && let Some(site) = txn.get::<SiteRow>(&keys::site())?.filter(|site| site.peer.is_some())
     {

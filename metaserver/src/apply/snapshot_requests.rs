@@ -13,7 +13,7 @@ use types::volume::{VolumeName, split_account};
 use super::context::{Applied, Env, refuse};
 use super::txn::Txn;
 use super::volume_rows::{named, numbered, owned, save};
-use super::{account_quotas, snapshots};
+use super::{account_quotas, indexes, snapshots};
 
 /// A pending snapshot request may be replaced by a new one after this time.
 const REQUEST_LIFE_MS: u64 = 4000;
@@ -104,7 +104,7 @@ pub(super) fn set_group(txn: &mut Txn<'_>, env: &Env, SetVolumeGroup { group, vo
     if let Err(error) = VolumeName::new(split_account(group).1) {
         return refuse(Refusal::Malformed, error.to_string().replacen("volume name", "group name", 1));
     }
-    let members = txn.find(&[keys::table::VOLUME], usize::MAX, |row: &VolumeRow| Ok(row.group == *group))?;
+    let members = indexes::VOLUMES_OF_GROUP.find(txn, group)?;
     match (members.is_empty(), volumes.len()) {
         (true, 0) => return refuse(Refusal::NoVolume, format!("there is no group {group}")),
         (false, 1..) => return refuse(Refusal::Exists, format!("there is a group {group}")),

@@ -482,6 +482,7 @@ mod bucket_snapshots;
 mod counters;
 mod disks;
 mod imports;
+mod indexes;
 mod ledger;
 mod nfs_clients;
 mod pages;

@@ -144,6 +144,31 @@ impl<'a> Txn<'a> {
         done
     }
 
+    /// The rows that the present step has changed and that `is_wanted` accepts, with the values that they had before it.
+    pub(super) fn rows_before_step(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Batch, StoreFault> {
+        let mut seen = BTreeSet::new();
+        let mut rows = Batch::new();
+        for (key, earlier) in self.undo.iter().flatten().filter(|(key, _)| is_wanted(key) && seen.insert(key)) {
+            let value = match earlier {
+                Some(change) => change.value.as_deref().map(<[u8]>::to_vec),
+                None => self.store.get(key)?,
+            };
+            rows.push((key.clone(), value));
+        }
+        Ok(rows)
+    }
+
+    /// The keys of a table that this transaction has put.
+    pub(super) fn keys_put_in(&self, table: u8) -> Result<Vec<Vec<u8>>, StoreFault> {
+        let mut found = Vec::new();
+        let mut visit = |key: &[u8], _: &[u8]| {
+            found.push(key.to_vec());
+            true
+        };
+        self.changes.scan_over(&[table], keys::after_prefix(&[table]).as_deref(), &mut visit, |_| Ok(()))?;
+        Ok(found)
+    }
+
     /// All rows of a small table.
     pub(crate) fn table<R: Row>(&self, table: u8) -> Result<Vec<R>, StoreFault> {
         self.scan_prefix(&[table], usize::MAX)?.iter().map(|(_, value)| R::from_bytes(value)).collect()
@@ -173,10 +198,20 @@ impl<'a> Txn<'a> {
         at_once: usize,
         mut visit: impl FnMut(&[u8]) -> Result<(), StoreFault>,
     ) -> Result<(), StoreFault> {
+        self.for_each_row(prefix, at_once, |_, value| visit(value))
+    }
+
+    /// Like [`Txn::for_each_value`], with the keys.
+    pub(super) fn for_each_row(
+        &self,
+        prefix: &[u8],
+        at_once: usize,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), StoreFault>,
+    ) -> Result<(), StoreFault> {
         let mut from = prefix.to_vec();
         loop {
             let rows = self.scan_prefix_from(prefix, &from, at_once)?;
-            rows.iter().try_for_each(|(_, value)| visit(value))?;
+            rows.iter().try_for_each(|(key, value)| visit(key, value))?;
             let Some((last, _)) = rows.last() else { return Ok(()) };
             from = keys::after(last);
         }

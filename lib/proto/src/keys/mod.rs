@@ -25,6 +25,7 @@
 //! | event | `18` target escaped, sequence u64 | EventRow |
 //! | clone that is being filled | `19` name | CloneRow |
 //! | bucket of an account | `1a` account escaped, bucket u64 | empty |
+//! | entry of a secondary index | `1b` term escaped, the key of the row | empty |
 //! | object | `20` partition u16, bucket u64, key bytes | ObjectRow |
 //! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
@@ -385,6 +386,11 @@ pub fn owned_bucket(account: &str, bucket: BucketId) -> Vec<u8> {
 /// The buckets of an account that have a name.
 pub fn owned_buckets(account: &str) -> Vec<u8> {
     Key::table(table::OWNED_BUCKET).escaped(account.as_bytes()).0
+}
+
+/// The entry by which the row of `key` is found under `term`. With only the start of a key, it is the prefix of such entries.
+pub fn index_entry(term: &str, key: &[u8]) -> Vec<u8> {
+    Key::table(table::INDEX).escaped(term.as_bytes()).bytes(key).0
 }
 
 /// The bucket whose tree or snapshots a row belongs to.

@@ -23,6 +23,7 @@ pub const EVENT_QUEUE: u8 = 0x17;
 pub const EVENT: u8 = 0x18;
 pub const CLONE: u8 = 0x19;
 pub const OWNED_BUCKET: u8 = 0x1a;
+pub const INDEX: u8 = 0x1b;
 pub const OBJECT: u8 = 0x20;
 pub const OLD_VERSION: u8 = 0x21;
 pub const UPLOAD: u8 = 0x22;

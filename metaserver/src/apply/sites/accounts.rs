@@ -147,7 +147,8 @@ pub(super) fn existing(txn: &Txn<'_>) -> Applied<Option<&'static str>> {
     if entities.iter().any(|(key, _)| !key.get(9..).is_some_and(|name| name.starts_with(b"history/"))) {
         return Ok(Some("IAM users, roles or policies"));
     }
-    Ok(txn.table::<AccessKeyRow>(table::ACCESS_KEY)?.iter().any(|key| !key.is_root).then_some("access keys of tenants"))
+    let of_tenants = txn.find(&[table::ACCESS_KEY], 1, |key: &AccessKeyRow| Ok(!key.is_root))?;
+    Ok((!of_tenants.is_empty()).then_some("access keys of tenants"))
 }
 
 /// Entities name each other, so those of a backup are not mixed with others.

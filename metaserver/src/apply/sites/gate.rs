@@ -14,6 +14,7 @@ use types::ids::{BucketId, VolumeId};
 
 use super::datasets;
 use crate::apply::context::{Applied, refuse};
+use crate::apply::indexes;
 use crate::apply::txn::Txn;
 
 pub(crate) fn admit(txn: &Txn<'_>, effects: &Effects<'_>) -> Applied {
@@ -31,9 +32,12 @@ pub(crate) fn admit(txn: &Txn<'_>, effects: &Effects<'_>) -> Applied {
         Changes::VolumeNamed(name) => admit(dataset_of_volume(txn, name)?),
         Changes::Volumes(ids) => ids.iter().copied().map(VolumeId).try_for_each(admit_to_volume),
         Changes::Group(set) => {
-            let named = BTreeSet::from_iter(&set.volumes);
-            let is_changed = |row: &VolumeRow| Ok(row.group == set.group || named.contains(&row.name));
-            let changed = txn.find(&[keys::table::VOLUME], usize::MAX, is_changed)?;
+            let mut changed = indexes::VOLUMES_OF_GROUP.find(txn, &set.group)?;
+            for name in BTreeSet::from_iter(&set.volumes) {
+                changed.extend(txn.get::<VolumeRow>(&keys::volume(name))?);
+            }
+            // Replicas of every release must give the same refusal, which names the first of them.
+            changed.sort_by(|one, other| one.name.cmp(&other.name));
             changed.iter().try_for_each(|row| admit_to_volume(row.id()))
         }
         Changes::BackgroundOwner(attach) => admit_background_owner(txn, attach),

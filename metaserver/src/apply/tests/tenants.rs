@@ -62,7 +62,7 @@ pub(super) fn put_of(bucket: BucketId, key: &str, len: usize) -> Body {
     Body::PutObject(put(bucket, key, inline(len)))
 }
 
-fn volume_of(name: &str, size: u64) -> Body {
+pub(super) fn volume_of(name: &str, size: u64) -> Body {
     Body::CreateVolume(CreateVolume {
         name: name.into(),
         size,
@@ -72,7 +72,7 @@ fn volume_of(name: &str, size: u64) -> Body {
     })
 }
 
-fn snapshot_of(name: &str, snapshot: &str) -> Body {
+pub(super) fn snapshot_of(name: &str, snapshot: &str) -> Body {
     Body::TakeSnapshot(TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0, request: 0 })
 }
 

@@ -239,7 +239,7 @@ impl Queries {
                 let page = Box::pin(context.replica.store().read_page(&context.platform, page)).await??;
                 ask::Diff::view(Some(Box::new(page)))
             }
-            Ask::Clones(_) => ask::Clones::view(txn.table(table::CLONE)?),
+            Ask::Clones(_) => ask::Clones::view(context.read_tables(|txn| txn.table(table::CLONE)).await?),
             Ask::TrashedVolumes(_) => {
                 ask::TrashedVolumes::view(context.read_tables(|txn| txn.table(table::TRASHED_VOLUME)).await?)
             }
