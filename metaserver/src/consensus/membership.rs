@@ -26,6 +26,8 @@ const LEADERLESS_ROUNDS: u32 = 4;
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 /// How long an answer may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the leader waits for each address of a member that asks to move. That member waits meanwhile.
+const MOVE_PROBE_TIMEOUT: Duration = Duration::from_millis(750);
 
 impl Replica {
     /// Adds a new replica as a learner, in place of `replaces` (0 = none) and of any older one at the same address.
@@ -61,6 +63,16 @@ impl Replica {
         core.inbox.push_back(Input::Change(change));
         drop(core);
         self.0.work.notify_one();
+    }
+
+    /// The committed address of a member that asks to move to `address`, if another process runs that member there. The asker is
+    /// then a copy, such as an old image. It cannot see that itself if it reaches the leader but not the original.
+    pub async fn address_of_original(&self, raft_id: u64, address: &str) -> Option<String> {
+        let decided = self.decided_address(raft_id).filter(|decided| decided != address)?;
+        let original = self.probe_member(&decided, raft_id, MOVE_PROBE_TIMEOUT).await?;
+        // Two addresses may reach one process, such as a name and its IP address.
+        let asker = self.probe_member(address, raft_id, MOVE_PROBE_TIMEOUT).await;
+        asker.is_none_or(|asker| asker.start != original.start).then_some(decided)
     }
 
     /// Whether a membership change is pending.
@@ -142,7 +154,7 @@ impl Replica {
         // If the member answers there, this replica is an old image of it, and must not take its place.
         address != config.address
             && config.founders.contains_key(&config.raft_id)
-            && self.probe_member(address, config.raft_id).await.is_none()
+            && self.probe_member(address, config.raft_id, ASK_TIMEOUT).await.is_none()
     }
 
     /// Asks the other replicas for the membership. Returns whether one has an outdated address for this replica, or a more
@@ -170,13 +182,13 @@ impl Replica {
     /// addresses changed at once, there is no other source.
     async fn look_for_others(&self) {
         for (id, known) in self.group().into_iter().filter(|(id, _)| *id != self.0.config.raft_id) {
-            if let Some(end) = self.probe_member(&known, id).await {
+            if let Some(end) = self.probe_member(&known, id, ASK_TIMEOUT).await {
                 self.0.core.borrow_mut().learn_members(&end);
                 continue;
             }
             for machine in &self.0.config.machines {
                 let address = format!("{machine}#{:016x}", split_address(&known).1);
-                if let Some(end) = self.probe_member(&address, id).await {
+                if let Some(end) = self.probe_member(&address, id, ASK_TIMEOUT).await {
                     let core = &mut *self.0.core.borrow_mut();
                     core.found.insert(id, address);
                     core.learn_members(&end);
@@ -187,10 +199,10 @@ impl Replica {
     }
 
     /// The log end of member `raft_id`, if it is the replica that answers at `address`.
-    async fn probe_member(&self, address: &str, raft_id: u64) -> Option<LogEnd> {
+    async fn probe_member(&self, address: &str, raft_id: u64, timeout: Duration) -> Option<LogEnd> {
         let ask = Request::LogEnd(LogEndRequest { raft_id: 0, last_index: 0 });
         let request = self.0.peers.new_request();
-        let called = self.0.peers.call(address, StoreId(0), request, ask, Bytes::new(), ASK_TIMEOUT).await;
+        let called = self.0.peers.call(address, StoreId(0), request, ask, Bytes::new(), timeout).await;
         match called.map(|reply| reply.answer) {
             Ok(Answer::LogEnd(end)) if end.raft_id == raft_id => Some(end),
             _ => None,
@@ -205,7 +217,10 @@ impl Replica {
             replaces: self.0.vote_state.get().replaces,
         };
         if self.is_leader() && self.belongs() {
-            return self.admit(join.raft_id, &join.address, 0);
+            if self.address_of_original(join.raft_id, &join.address).await.is_none() {
+                self.admit(join.raft_id, &join.address, 0);
+            }
+            return;
         }
         for address in self.others() {
             let ask = Request::JoinReplica(join.clone());

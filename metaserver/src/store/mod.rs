@@ -44,7 +44,7 @@ use self::memory::MemoryStore;
 
 pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 /// Compactions and long reads run at this nice value above the process's. On a contended core each then gets a third of what a
-/// reactor gets, which still lets compactions keep up with the writes.
+/// reactor gets. If compactions fall behind all the same, RocksDB slows the writes down until they have caught up.
 const BACKGROUND_NICE: u8 = 5;
 /// With this much in the write buffer the database does not keep up, and apply waits for it.
 const BUFFER_BYTES_MAX: usize = 16 << 20;

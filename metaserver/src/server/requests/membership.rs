@@ -51,6 +51,10 @@ impl Membership {
         if let Some(why) = self.reason_to_refuse(ask)? {
             return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, why));
         }
+        if let Some(original) = self.context.replica.address_of_original(ask.raft_id, &ask.address).await {
+            let text = format!("this replica is a copy: the same replica runs at {original}");
+            return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
+        }
         let replaces = self.replaced_replica(ask).await;
         self.context.replica.admit(ask.raft_id, &ask.address, replaces);
         Ok(self.context.replica.log_end(LogEndRequest { raft_id: 0, last_index: 0 }))
@@ -86,7 +90,9 @@ impl Membership {
     /// unknown to the sender. Then a voter that does not answer is replaced, or else the group would grow.
     async fn replaced_replica(&self, ask: &JoinReplica) -> u64 {
         let group = self.context.replica.group();
-        let is_known = group.contains_key(&ask.replaces) || group.values().any(|address| *address == ask.address);
+        let is_known = group.contains_key(&ask.raft_id)
+            || group.contains_key(&ask.replaces)
+            || group.values().any(|address| *address == ask.address);
         let voters = self.context.replica.voters();
         if ask.replaces == 0 || is_known || voters.len() < 3 {
             return ask.replaces;
