@@ -41,7 +41,7 @@
 //! | 33 | clients of NFS version 4 and their locks; exports of directories have holders |
 //! | 34 | objects are renamed and appended to; buckets are websites; event targets and the groups for signing in are stored |
 //! | 35 | the blobs of files move to remotes; a tree is changed by paths |
-//! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes |
+//! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes; a volume leaves its group when it changes its account, or when the group ends while it is in the trash |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
@@ -195,5 +195,7 @@ pub const COLD_FILES: u64 = 35;
 pub const TREE_PATHS: u64 = 35;
 /// From this level on groups of volumes, root keys, and the trash and clones of each account have indexes.
 pub const SECONDARY_INDEXES: u64 = 36;
+/// From this level on a group has only volumes of its account, and a restored volume does not return to a group that has ended.
+pub const GROUPS_OF_ONE_ACCOUNT: u64 = 36;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

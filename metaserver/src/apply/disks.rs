@@ -54,6 +54,9 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     if body.level == level::OWNED_BUCKETS {
         super::account_storage::index_by_owner(txn)?;
     }
+    if body.level == level::GROUPS_OF_ONE_ACCOUNT {
+        super::volume_groups::end_foreign_memberships(txn, env)?;
+    }
     if body.level == level::SECONDARY_INDEXES {
         super::indexes::fill(txn)?;
     }

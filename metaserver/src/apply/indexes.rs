@@ -1,7 +1,7 @@
 //! Secondary indexes, by which a command finds a few rows of a large table by a field that is not in their keys.
 //!
 //! Commands do not write an index. After each command, [`follow`] derives the entries from the rows that it has changed.
-//! Invariant, from [`level::SECONDARY_INDEXES`] on: between commands, a row has an entry exactly if its term is not empty.
+//! Invariant, from [`level::SECONDARY_INDEXES`] on: between commands, there is an entry exactly for each term that a row has.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::store::StoreFault;
 
 const ROWS_AT_ONCE: usize = 256;
 
-/// The index of one table.
+/// An index of one table. If a table has several, they share their entries, and a lookup passes over those of the others.
 pub(super) struct Index<R> {
     table: u8,
     /// The text under which a row is found. The index leaves out the rows for which it is empty.
@@ -27,6 +27,8 @@ pub(super) struct Index<R> {
 }
 
 pub(super) const VOLUMES_OF_GROUP: Index<VolumeRow> = Index { table: table::VOLUME, term: |row| &row.group };
+pub(super) const TRASHED_VOLUMES_OF_GROUP: Index<TrashedVolumeRow> =
+    Index { table: table::TRASHED_VOLUME, term: |row| &row.volume.group };
 pub(super) const TRASHED_VOLUMES_OF_ACCOUNT: Index<TrashedVolumeRow> =
     Index { table: table::TRASHED_VOLUME, term: |row| account_of(&row.volume.name) };
 pub(super) const DELETED_VOLUMES_OF_ACCOUNT: Index<VolumeRow> =
@@ -37,8 +39,9 @@ pub(super) const CLONES_OF_ACCOUNT: Index<CloneRow> = Index { table: table::CLON
 const ROOT_KEYS: Index<AccessKeyRow> =
     Index { table: table::ACCESS_KEY, term: |row| if row.is_root { ROOT_ACCOUNT } else { "" } };
 
-const ALL: [&dyn AnyIndex; 6] = [
+const ALL: [&dyn AnyIndex; 7] = [
     &VOLUMES_OF_GROUP,
+    &TRASHED_VOLUMES_OF_GROUP,
     &TRASHED_VOLUMES_OF_ACCOUNT,
     &DELETED_VOLUMES_OF_ACCOUNT,
     &TRASHED_BUCKETS_OF_ACCOUNT,
@@ -92,13 +95,13 @@ impl<R: Row> AnyIndex for Index<R> {
     }
 }
 
-fn index_of(key: &[u8]) -> Option<&'static dyn AnyIndex> {
-    ALL.into_iter().find(|index| key.first() == Some(&index.table()))
+fn indexes_of(key: &[u8]) -> impl Iterator<Item = &'static dyn AnyIndex> {
+    ALL.into_iter().filter(move |index| key.first() == Some(&index.table()))
 }
 
-/// The key of the entry that a row has with this value. A row that is absent has none.
-fn entry_of(key: &[u8], value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, StoreFault> {
-    index_of(key).zip(value).map_or(Ok(None), |(index, value)| index.entry(key, &value))
+/// The keys of the entries that a row has with this value. A row that is absent has none.
+fn entries_of(key: &[u8], value: Option<&[u8]>) -> Result<BTreeSet<Vec<u8>>, StoreFault> {
+    indexes_of(key).filter_map(|index| index.entry(key, value?).transpose()).collect()
 }
 
 fn are_kept(txn: &Txn<'_>) -> Result<bool, StoreFault> {
@@ -108,13 +111,11 @@ fn are_kept(txn: &Txn<'_>) -> Result<bool, StoreFault> {
 
 /// Brings the entries up to date at the end of a command.
 pub(super) fn follow(txn: &mut Txn<'_>) -> Result<(), StoreFault> {
-    for (key, value) in txn.rows_before_step(|key| index_of(key).is_some())? {
-        let before = entry_of(&key, value)?;
-        let after = entry_of(&key, txn.get_bytes(&key)?)?;
-        if before != after {
-            before.into_iter().for_each(|entry| txn.delete(entry));
-            after.into_iter().for_each(|entry| txn.put_bytes(entry, Vec::new()));
-        }
+    for (key, value) in txn.rows_before_step(|key| indexes_of(key).next().is_some())? {
+        let before = entries_of(&key, value.as_deref())?;
+        let after = entries_of(&key, txn.get_bytes(&key)?.as_deref())?;
+        before.difference(&after).for_each(|entry| txn.delete(entry.clone()));
+        after.difference(&before).for_each(|entry| txn.put_bytes(entry.clone(), Vec::new()));
     }
     Ok(())
 }
@@ -124,9 +125,9 @@ fn for_each_wanted_entry(
     txn: &Txn<'_>,
     mut visit: impl FnMut(Vec<u8>) -> Result<(), StoreFault>,
 ) -> Result<(), StoreFault> {
-    ALL.into_iter().try_for_each(|index| {
-        txn.for_each_row(&[index.table()], ROWS_AT_ONCE, |key, value| {
-            index.entry(key, value)?.map_or(Ok(()), &mut visit)
+    BTreeSet::from_iter(ALL.map(AnyIndex::table)).into_iter().try_for_each(|table| {
+        txn.for_each_row(&[table], ROWS_AT_ONCE, |key, value| {
+            entries_of(key, Some(value))?.into_iter().try_for_each(&mut visit)
         })
     })
 }

@@ -52,6 +52,7 @@ pub mod txn;
 mod uploads;
 pub(crate) mod usage;
 pub(crate) mod versions;
+mod volume_groups;
 pub(crate) mod volume_rows;
 pub(crate) mod volumes;
 
@@ -359,7 +360,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::NoteFormat(body) => volumes::note_format(txn, env, body)?.into(),
         Body::SweepVolume(body) => snapshots::sweep(txn, env, body)?.into(),
         Body::RequestSnapshots(body) => snapshot_requests::apply(txn, env, body)?.into(),
-        Body::SetVolumeGroup(body) => snapshot_requests::set_group(txn, env, body)?.into(),
+        Body::SetVolumeGroup(body) => volume_groups::set(txn, env, body)?.into(),
         Body::ChangeSite(body) => sites::change(txn, env, cluster, body)?,
         Body::ChangeRemote(body) => remotes::change(txn, env, &cluster, body)?,
         Body::CreateExport(body) => exports::create(txn, env, body)?.into(),

@@ -1,19 +1,18 @@
-//! Groups of volumes, and the requests by which volumes take snapshots without a name: see [`proto::snapshot_request`].
+//! The requests by which volumes take snapshots without a name: see [`proto::snapshot_request`].
 //!
 //! Invariant: a group's request is done only if no member has completed a write between its own snapshot and the moment at which
 //! all had theirs.
 
 use proto::keys;
 use proto::refusal::Refusal;
-use proto::snapshot_request::{GROUP_MAX, RequestSnapshots, RequestStep, SetVolumeGroup, SnapshotRequest};
+use proto::snapshot_request::{GROUP_MAX, RequestSnapshots, RequestStep, SnapshotRequest};
 use proto::volume::{Pin, SnapshotRow, TakeSnapshot, VolumeRow};
 use types::ids::VolumeId;
-use types::volume::{VolumeName, split_account};
 
 use super::context::{Applied, Env, refuse};
 use super::txn::Txn;
 use super::volume_rows::{named, numbered, owned, save};
-use super::{account_quotas, indexes, snapshots};
+use super::{account_quotas, snapshots};
 
 /// A pending snapshot request may be replaced by a new one after this time.
 const REQUEST_LIFE_MS: u64 = 4000;
@@ -97,34 +96,6 @@ pub(super) fn give_name(
     snapshots::check_new(txn, row, name)?;
     let named = SnapshotRow { name: name.to_owned(), created_ms, hidden: false, pin: Pin::Unpinned.into(), ..snapshot };
     txn.put(keys::snapshot(row.id(), named.number), &named);
-    Ok(())
-}
-
-pub(super) fn set_group(txn: &mut Txn<'_>, env: &Env, SetVolumeGroup { group, volumes }: &SetVolumeGroup) -> Applied {
-    if let Err(error) = VolumeName::new(split_account(group).1) {
-        return refuse(Refusal::Malformed, error.to_string().replacen("volume name", "group name", 1));
-    }
-    let members = indexes::VOLUMES_OF_GROUP.find(txn, group)?;
-    match (members.is_empty(), volumes.len()) {
-        (true, 0) => return refuse(Refusal::NoVolume, format!("there is no group {group}")),
-        (false, 1..) => return refuse(Refusal::Exists, format!("there is a group {group}")),
-        (_, count) if count > GROUP_MAX => {
-            return refuse(Refusal::Malformed, format!("a group has at most {GROUP_MAX} volumes"));
-        }
-        _ => {}
-    }
-    for row in members {
-        save(txn, env, &mut VolumeRow { group: String::new(), ..row });
-    }
-    for name in volumes {
-        let Some(row) = txn.get::<VolumeRow>(&keys::volume(name))? else {
-            return refuse(Refusal::NoVolume, format!("there is no volume {name:.200}"));
-        };
-        if !row.group.is_empty() && row.group != *group {
-            return refuse(Refusal::VolumeBusy, format!("volume {name} is in group {}", row.group));
-        }
-        save(txn, env, &mut VolumeRow { group: group.clone(), ..row });
-    }
     Ok(())
 }
 

@@ -492,4 +492,5 @@ mod tiering;
 mod transcode;
 mod trash;
 mod uploads;
+mod volume_groups;
 mod volumes;

@@ -15,7 +15,7 @@ use super::trash::KEEP_MS_MAX;
 use super::txn::Txn;
 use super::volume_rows::{check_name, save, trashed};
 use super::volumes::{begin_to_delete, forget, free_to_delete};
-use super::{account_quotas, snapshots};
+use super::{account_quotas, snapshots, volume_groups};
 use crate::store::StoreFault;
 
 /// Whether it stays in the trash although its time may be over.
@@ -57,6 +57,7 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> App
     account_quotas::move_volume(txn, &volume, &name)?;
     volume.is_of_drill &= name == volume.name || env.level < proto::level::DRILL_NAMES;
     volume.name = name;
+    volume_groups::return_if_possible(txn, env, &mut volume)?;
     txn.delete(keys::trashed_volume(env.partition, volume.id()));
     txn.put_bytes(keys::volume_number(env.partition, volume.id()), volume.name.clone().into_bytes());
     save(txn, env, &mut volume);

@@ -23,7 +23,7 @@ use super::context::{Applied, Env, Stop, refuse};
 use super::export_rows;
 use super::txn::{Row, Txn};
 use super::volume_rows::{check_name, checked_provisioning, give_back, named, numbered, owned, save, tick};
-use super::{account_quotas, snapshots};
+use super::{account_quotas, snapshots, volume_groups};
 use crate::store::StoreFault;
 
 /// The largest number of chunks that one command takes, drops or releases.
@@ -171,6 +171,7 @@ pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Appli
     txn.delete(keys::volume(&row.name));
     row = without_maintainer(row);
     row.name = body.to.clone();
+    volume_groups::leave_if_foreign(env, &mut row);
     row.is_of_drill &= env.level < level::DRILL_NAMES;
     txn.put_bytes(keys::volume_number(env.partition, row.id()), row.name.clone().into_bytes());
     save(txn, env, &mut row);

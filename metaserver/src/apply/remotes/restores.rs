@@ -21,7 +21,7 @@ use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::sites::{accounts, blobs, datasets};
 use crate::apply::tree_rows::TreeRows;
 use crate::apply::txn::Txn;
-use crate::apply::{buckets, settings, trees, volume_rows, volumes};
+use crate::apply::{buckets, settings, trees, volume_groups, volume_rows, volumes};
 
 /// The restore that is under way, which must be of this bucket or volume.
 pub(super) fn row(txn: &Txn<'_>, remote: RemoteId, local: u64) -> Applied<RestoreRow> {
@@ -88,6 +88,7 @@ pub(super) fn finish(
         let name = volume_rows::numbered(txn, env, VolumeId(body.local))?.name;
         let renamed = volumes::rename(txn, env, &RenameVolume { name, to: restore.name })?;
         let mut volume = VolumeRow { group: body.group.clone(), qos: body.qos, ..renamed };
+        volume_groups::return_if_possible(txn, env, &mut volume)?;
         volume_rows::save(txn, env, &mut volume);
     } else {
         registry::save(txn, &RemoteRow { has_restored_some_accounts: false, ..registry::row(txn, remote)? });

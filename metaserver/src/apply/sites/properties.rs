@@ -8,7 +8,7 @@ use proto::volume::VolumeRow;
 use super::datasets;
 use crate::apply::context::{Applied, Env};
 use crate::apply::txn::Txn;
-use crate::apply::volume_rows;
+use crate::apply::{volume_groups, volume_rows};
 
 const FORMER_MAX: usize = 16;
 
@@ -29,6 +29,7 @@ pub(super) fn set(txn: &mut Txn<'_>, env: &Env, dataset: &DatasetRow, properties
     let Properties { quota, qos, group, .. } = properties;
     if dataset.kind() == DatasetKind::Volume {
         let mut row = VolumeRow { qos, group, ..datasets::volume(txn, dataset)? };
+        volume_groups::leave_if_foreign(env, &mut row);
         volume_rows::save(txn, env, &mut row);
     } else {
         let key = keys::usage(dataset.bucket());

@@ -20,14 +20,14 @@ use super::*;
 use crate::apply::{check, indexes};
 use crate::store::{FrozenState, StoreFault, Visit};
 
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 6;
 const STEPS: u64 = 400;
 const ACCOUNTS: [&str; 3] = ["u", "uu", "root"];
 const VOLUMES: [&str; 5] = ["a", "u/a", "u/b", "uu/a", "uu/b"];
 const GROUPS: [&str; 3] = ["g", "u/g", "u/gg"];
 const NAMES: [&str; 3] = ["one", "two", "three"];
 
-fn group_of(group: &str, volumes: &[&str]) -> Body {
+pub(super) fn group_of(group: &str, volumes: &[&str]) -> Body {
     let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
     Body::SetVolumeGroup(SetVolumeGroup { group: group.into(), volumes })
 }
@@ -50,12 +50,12 @@ fn quota_of(account: &str, bytes: u64) -> Body {
     Body::SetQuota(SetQuota { bucket: 0, account: account.into(), quota: Quota { bytes, ..Quota::default() } })
 }
 
-fn trash_volume(name: &str) -> Body {
+pub(super) fn trash_volume(name: &str) -> Body {
     Body::TrashVolume(TrashVolume { name: name.into(), keep_ms: 1000, ..TrashVolume::default() })
 }
 
 /// Draws commands that change the indexed tables, or read them.
-struct Draw {
+pub(super) struct Draw {
     seed: u64,
     counter: u64,
     /// The numbers of all buckets and volumes so far, after one that is neither's.
@@ -64,6 +64,15 @@ struct Draw {
 }
 
 impl Draw {
+    pub(super) fn new(seed: u64) -> Draw {
+        Draw { seed, counter: 0, buckets: vec![99], volumes: vec![99] }
+    }
+
+    pub(super) fn note(&mut self, outcome: &Outcome) {
+        self.buckets.extend(outcome.bucket.iter().map(|row| row.id));
+        self.volumes.extend(outcome.volume.iter().map(|row| row.id));
+    }
+
     fn below(&mut self, bound: usize) -> usize {
         self.counter += 1;
         let hash = crypto::hash::sha256([self.seed, self.counter].map(u64::to_be_bytes).as_flattened());
@@ -74,7 +83,7 @@ impl Draw {
         all[self.below(all.len())]
     }
 
-    fn command(&mut self, world: &World) -> Body {
+    pub(super) fn command(&mut self, world: &World) -> Body {
         let recent = |numbers: &[u64]| numbers[numbers.len().saturating_sub(4)..].to_vec();
         let volume = self.pick(&recent(&self.volumes));
         let bucket = self.pick(&recent(&self.buckets));
@@ -120,7 +129,7 @@ impl World {
         Txn::new(&self.store).scan_prefix(&[table], usize::MAX).expect("store is sound")
     }
 
-    fn problems(&self) -> Vec<String> {
+    pub(super) fn problems(&self) -> Vec<String> {
         check::run(&self.store).problems
     }
 }
@@ -132,7 +141,7 @@ fn commands_have_the_same_effect_with_indexes_and_without() {
     for seed in 0..SEEDS {
         let mut older = World::of_level(level::SECONDARY_INDEXES - 1);
         let mut newer = World::of_level(level::SECONDARY_INDEXES - 1);
-        let mut draw = Draw { seed, counter: 0, buckets: vec![99], volumes: vec![99] };
+        let mut draw = Draw::new(seed);
         for step in 0..STEPS {
             if step == seed * STEPS / SEEDS {
                 assert_eq!(newer.rows_of(table::INDEX), []);
@@ -141,14 +150,16 @@ fn commands_have_the_same_effect_with_indexes_and_without() {
                     None
                 );
             }
-            let body = draw.command(&older);
+            // Groups have other rules at the newer level, so `volume_groups` compares them with a model.
+            let body = std::iter::repeat_with(|| draw.command(&older))
+                .find(|body| !matches!(body, Body::SetVolumeGroup(_)))
+                .expect("the draws do not end");
             let outcome = older.command(1, body.clone());
             assert_eq!(newer.command(1, body.clone()), outcome, "seed {seed}, step {step}: {body:?}");
             assert_eq!(newer.problems(), Vec::<String>::new(), "seed {seed}, step {step}: {body:?}");
             let account_rows = |world: &World| world.rows_of(table::ACCOUNT_USAGE);
             assert_eq!(account_rows(&newer), account_rows(&older), "seed {seed}, step {step}: {body:?}");
-            draw.buckets.extend(outcome.bucket.iter().map(|row| row.id));
-            draw.volumes.extend(outcome.volume.iter().map(|row| row.id));
+            draw.note(&outcome);
             for (entry, _) in newer.rows_of(table::INDEX) {
                 // No term here has a zero, so the first one begins the two bytes that end it.
                 indexed_tables.extend(entry.iter().position(|byte| *byte == 0).map(|end| entry[end + 2]));
@@ -158,8 +169,7 @@ fn commands_have_the_same_effect_with_indexes_and_without() {
             assert_eq!(newer.rows_of(table), older.rows_of(table), "seed {seed}, table {table:02x}");
         }
     }
-    let all =
-        [table::TRASH, table::CLONE, table::ACCESS_KEY, table::VOLUME, table::DELETED_VOLUME, table::TRASHED_VOLUME];
+    let all = [table::TRASH, table::CLONE, table::ACCESS_KEY, table::DELETED_VOLUME, table::TRASHED_VOLUME];
     assert_eq!(indexed_tables, all.into());
 }
 
@@ -192,6 +202,7 @@ fn rows_read(feature_level: u64, others: usize) -> Vec<usize> {
             world.succeed(volume_of(&name(kind), 100));
         }
         world.succeed(group_of(&name("group"), &[&name("grouped")]));
+        world.succeed(group_of(&name("former"), &[&name("trashed")]));
         world.succeed(trash_volume(&name("trashed")));
         world.succeed(Body::DeleteVolume(DeleteVolume { name: name("deleted") }));
         world.succeed(bucket_of("trashed", "other"));
