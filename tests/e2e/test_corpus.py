@@ -92,5 +92,8 @@ def test_a_finalized_store_finds_its_groups_and_root_keys_by_indexes(version, tm
         # The new root key can go only if the index also has the old one.
         second = json.loads(make_store.tell(server, "key", "create", "--user", "root", "--output", "json"))
         make_store.tell(server, "key", "delete", second["access_key"])
+        for flags in ([], ["--dry-run"]):
+            refused = server.command("key", "delete", server.access.access_key, *flags, text=True)
+            assert refused.returncode == 4 and "the only root key" in refused.stderr, refused
     finally:
         assert server.stop() == 0

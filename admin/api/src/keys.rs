@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::body::{RequestBody, request_without_body, require_no_fields};
 use crate::error::ApiResult;
 
+/// Why the last root key is not deleted.
+pub const ONLY_ROOT_KEY: &str = "this is the only root key; make another one first: bixi key create --user root";
+
 request_without_body! {
     /// Requests all access keys.
     ListKeys

@@ -1,6 +1,6 @@
 //! `bixi key create|list|delete`. A secret is shown once, when its key is made.
 
-use admin_api::keys::{CreateKey, DeleteKey, Key, ListKeys};
+use admin_api::keys::{CreateKey, DeleteKey, Key, ListKeys, ONLY_ROOT_KEY};
 use clap::Subcommand;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
@@ -66,6 +66,9 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
                 let keys = found.body.keys;
                 if !keys.iter().any(|key| key.access_key == access_key.as_str()) {
                     return Err(Failure::not_found(format!("there is no key {access_key}")));
+                }
+                if keys.iter().filter(|key| key.is_root).map(|key| &key.access_key).eq([&access_key]) {
+                    return Err(Failure::conflict(ONLY_ROOT_KEY));
                 }
                 return end_dry_run(change.output, &format!("would be deleted: {access_key}"));
             }

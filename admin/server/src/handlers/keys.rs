@@ -2,7 +2,7 @@
 
 use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::keys::{CreateKey, CreatedKey, DeleteKey, Key, KeyList, ListKeys};
+use admin_api::keys::{CreateKey, CreatedKey, DeleteKey, Key, KeyList, ListKeys, ONLY_ROOT_KEY};
 use admin_api::routes::Handle;
 use client::error::ObjectError;
 use policy::principal::AccountId;
@@ -55,11 +55,7 @@ impl Handle<DeleteKey> for AdminCall {
             return Err(object_error(ObjectError::NoSuchAccessKey));
         };
         if key.is_root && keys.iter().filter(|key| key.is_root).count() == 1 {
-            return Err(ApiError::new(
-                409,
-                "LastRootKey",
-                "this is the only root key; make another one first: bixi key create --user root",
-            ));
+            return Err(ApiError::new(409, "LastRootKey", ONLY_ROOT_KEY));
         }
         self.objects().accounts().delete_access_key(&access_key).await.map_err(object_error)?;
         // The worker `credentials-file` tries again, and reports a failure.
