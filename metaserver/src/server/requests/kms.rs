@@ -22,6 +22,7 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
+use crate::store::StoreFault;
 
 pub(super) struct Kms {
     context: Rc<Context>,
@@ -37,24 +38,15 @@ impl Kms {
     pub(super) fn prepare(&self, body: &mut ChangeKmsKey) -> Result<(), MetaServerError> {
         if body.action() == KmsAction::Create {
             let named = Some(self.context.cluster()?.root_key).filter(|name| !name.is_empty());
-            let wanted = named.or(self.list(1)?.pop().map(|key| key.root));
+            let wanted = named.or(first_keys(&self.state(), 1)?.pop().map(|key| key.root));
             body.root = self.root_key(wanted.as_deref())?.name().to_vec();
         }
         Ok(())
     }
 
-    /// The first `max` keys, without their seeds.
-    pub(super) fn list(&self, max: usize) -> Result<Vec<KmsKeyRow>, MetaServerError> {
-        let mut rows = Vec::new();
-        for (_, value) in self.state().scan_prefix(&keys::kms_key(""), max)? {
-            let mut row = KmsKeyRow::from_bytes(&value)?;
-            if row.retired_clock_ms.is_some() {
-                continue;
-            }
-            row.seeds.iter_mut().chain(&mut row.wrapped_versions).for_each(Vec::clear);
-            rows.push(row);
-        }
-        Ok(rows)
+    /// All keys, without their seeds.
+    pub(super) async fn list(&self) -> Result<Vec<KmsKeyRow>, StoreFault> {
+        self.context.read_tables(|txn| first_keys(txn, usize::MAX)).await
     }
 
     /// Wraps a data key with the newest version of a key.
@@ -147,4 +139,18 @@ impl Kms {
     fn state(&self) -> Txn<'_> {
         Txn::new(self.context.replica.store())
     }
+}
+
+/// Those of the first `max` keys that are not retired, without their seeds.
+fn first_keys(txn: &Txn<'_>, max: usize) -> Result<Vec<KmsKeyRow>, StoreFault> {
+    let mut rows = Vec::new();
+    for (_, value) in txn.scan_prefix(&keys::kms_key(""), max)? {
+        let mut row = KmsKeyRow::from_bytes(&value)?;
+        if row.retired_clock_ms.is_some() {
+            continue;
+        }
+        row.seeds.iter_mut().chain(&mut row.wrapped_versions).for_each(Vec::clear);
+        rows.push(row);
+    }
+    Ok(rows)
 }

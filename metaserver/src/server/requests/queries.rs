@@ -243,7 +243,7 @@ impl Queries {
             Ask::TrashedVolumes(_) => {
                 ask::TrashedVolumes::view(context.read_tables(|txn| txn.table(table::TRASHED_VOLUME)).await?)
             }
-            Ask::KmsKeys(_) => ask::KmsKeys::view(self.kms.list(usize::MAX)?),
+            Ask::KmsKeys(_) => ask::KmsKeys::view(self.kms.list().await?),
             Ask::WrapKey(ask) => ask::WrapKey::view(Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?))),
             Ask::UnwrapKey(ask) => ask::UnwrapKey::view(Some(Box::new(self.kms.unwrap(&ask)?))),
             Ask::Volumes(ask) => ask::Volumes::view(context.read_tables(move |txn| volumes::list(txn, &ask)).await?),

@@ -1,13 +1,17 @@
 //! A leader with many volumes and trees reads few rows on its reactor, and still does their background work in time.
 
+use crypto::envelope::RootKey;
 use proto::ask::{self, TypedQuery};
 use proto::bucket::{Quota, SetQuota, UsageRow};
 use proto::bucket_snapshot::CloneBucket;
+use proto::encryption::{ChangeKmsKey, KmsAction};
 use proto::keys;
 use proto::meta::CreateBucket;
 use proto::operations::{Body, Query};
 use proto::refusal::Refusal;
 use proto::rows::BucketKind;
+use proto::site::change::Nothing;
+use proto::site::questions::{AskSite, SiteQuestion};
 use proto::trash::{RestoreBucket, RestoreVolume, TrashBucket, TrashVolume};
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::rows::Schedule;
@@ -75,6 +79,35 @@ fn workers_lists_and_quotas_read_no_whole_table_on_the_reactor() {
         world.wait(9).await;
         let status = context.read_tree(bucket, |tree| tree::operations::status(tree)).expect("status");
         assert!(status.snapshots.len() >= 3, "{:?}", status.snapshots);
+    });
+}
+
+#[test]
+fn kms_keys_are_listed_and_exported_off_the_reactor() {
+    story(|world| async move {
+        world.raise_level().await;
+        let root = RootKey::draw(|bytes| bytes.fill(1));
+        world.keyring.add(root.clone());
+        let change = async |number: usize, action: KmsAction| {
+            let name = format!("key{number:04}");
+            let root = root.name().to_vec();
+            let change = ChangeKmsKey { name, action: action.into(), seed: vec![7; 32], root, bucket: 0 };
+            let outcome = world.server.context().propose_own(Body::ChangeKmsKey(change)).await;
+            assert_eq!(outcome.expect("an outcome").refusal(), None);
+        };
+        futures_util::future::join_all((0..=COUNT).map(|number| change(number, KmsAction::Create))).await;
+        change(7, KmsAction::Delete).await;
+        world.wait(2).await;
+
+        let ask_site = async |question: SiteQuestion| {
+            let ask = ask::Site(Box::new(AskSite { question: Some(question) }));
+            world.ask_reading_little(ask).await.expect("a view")
+        };
+        assert_eq!(world.ask_reading_little(ask::KmsKeys).await.len(), COUNT);
+        assert_eq!(ask_site(SiteQuestion::DeletedKeys(Nothing {})).await.deleted_keys, ["key0007"]);
+        let exported = ask_site(SiteQuestion::ExportKeys(Nothing {})).await.kms_keys;
+        assert_eq!(exported.len(), COUNT);
+        assert!(exported.iter().all(|key| key.versions.len() == 1));
     });
 }
 

@@ -132,6 +132,7 @@ fn a_member_moves_only_if_no_other_process_runs_it_at_its_address() {
 
         let copy = start(&platform, &peers, founder(raft_id, "copy")).await;
         assert!(!moves_to(copy.replica().address()).await);
+        // The member still answers at its old address, and nothing at the new one shows that it is the same process.
         assert!(!moves_to("nobody-listens").await);
         assert_eq!(leader.replica().group()[&raft_id], address(raft_id));
 

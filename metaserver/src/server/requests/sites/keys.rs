@@ -23,11 +23,12 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
-use crate::store::StoreFault;
+use crate::store::{FrozenState, StoreFault};
 
 /// The limit on the versions of a merged KMS key. It is twice the usual one, because both sites may have rotated the
 /// key up to their limit.
 const VERSIONS_MAX: usize = 2000;
+const LACKS_ROOT_KEY: &str = "the root key is missing; put back the file `root-key`, or start with --root-key FILE";
 
 pub(super) struct MirroredKeys {
     context: Rc<Context>,
@@ -38,6 +39,18 @@ pub(super) struct MirroredKeys {
 pub(super) fn hash_of_keys(txn: &Txn<'_>) -> Result<u64, StoreFault> {
     let ids = rows(txn)?.into_iter().flat_map(|row| keyring::version_ids(&row).flatten().collect::<Vec<u8>>());
     Ok(crc64(&ids.collect::<Vec<u8>>()))
+}
+
+/// The names of deleted keys, with those that a standby still keeps for its history.
+pub(super) fn deleted_names(txn: &Txn<'_>) -> Result<Vec<String>, StoreFault> {
+    let prefix = keys::deleted_kms_key("");
+    let erased = txn.scan_prefix(&prefix, usize::MAX)?.into_iter();
+    let mut names = Vec::from_iter(erased.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned()));
+    for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
+        let row = KmsKeyRow::from_bytes(&value)?;
+        names.extend(row.retired_clock_ms.map(|_| row.name));
+    }
+    Ok(names)
 }
 
 fn rows(txn: &Txn<'_>) -> Result<Vec<KmsKeyRow>, StoreFault> {
@@ -51,28 +64,22 @@ impl MirroredKeys {
         MirroredKeys { context: Rc::clone(context), keyring }
     }
 
-    pub(super) fn export(&self) -> Result<ExportedKeys, MetaServerError> {
-        let txn = Txn::new(self.context.replica.store());
-        let open = |row: KmsKeyRow| {
-            let versions = self.open_versions(&row)?;
-            Ok(OpenKmsKey { name: row.name, created_ms: row.created_ms, is_disabled: row.is_disabled, versions })
+    /// All keys with their versions in plain text. They are read and unwrapped off the reactor.
+    pub(super) async fn export(&self) -> Result<ExportedKeys, MetaServerError> {
+        let roots = self.keyring.all();
+        let read = move |state: &dyn FrozenState| {
+            let txn = Txn::new(state);
+            let keyring = Keyring::default();
+            roots.into_iter().for_each(|root| keyring.add(root));
+            let open = |row: KmsKeyRow| {
+                let versions = open_versions(&keyring, &row)?;
+                Ok(OpenKmsKey { name: row.name, created_ms: row.created_ms, is_disabled: row.is_disabled, versions })
+            };
+            let opened: Result<Vec<_>, &'static str> = rows(&txn)?.into_iter().map(open).collect();
+            let keys_hash = hash_of_keys(&txn)?;
+            Ok(opened.map(|kms_keys| ExportedKeys { kms_keys, keys_hash }))
         };
-        let kms_keys = rows(&txn)?.into_iter().map(open).collect::<Result<_, MetaServerError>>()?;
-        Ok(ExportedKeys { kms_keys, keys_hash: hash_of_keys(&txn)? })
-    }
-
-    /// The names of deleted keys, with those that a standby still keeps for its history.
-    pub(super) fn deleted(&self) -> Result<Vec<String>, StoreFault> {
-        let txn = Txn::new(self.context.replica.store());
-        let prefix = keys::deleted_kms_key("");
-        let erased = txn.scan_prefix(&prefix, usize::MAX)?.into_iter();
-        let mut names =
-            Vec::from_iter(erased.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned()));
-        for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
-            let row = KmsKeyRow::from_bytes(&value)?;
-            names.extend(row.retired_clock_ms.map(|_| row.name));
-        }
-        Ok(names)
+        self.context.replica.store().read_page(&self.context.platform, read).await?.map_err(conflict)
     }
 
     /// Imports KMS keys. The primary of the accounts does not add a key that it lacks, since it may have deleted that
@@ -122,7 +129,8 @@ impl MirroredKeys {
         key: &OpenKmsKey,
         is_restore: bool,
     ) -> Result<Option<KmsKeyRow>, MetaServerError> {
-        let mut versions = present.as_ref().map(|row| self.open_versions(row)).transpose()?.unwrap_or_default();
+        let opened = present.as_ref().map(|row| open_versions(&self.keyring, row));
+        let mut versions = opened.transpose().map_err(conflict)?.unwrap_or_default();
         let known_count = versions.len();
         for version in &key.versions {
             if versions.iter().all(|known| known.get(..VERSION_ID_LEN) != version.get(..VERSION_ID_LEN)) {
@@ -158,17 +166,8 @@ impl MirroredKeys {
         }))
     }
 
-    fn open_versions(&self, row: &KmsKeyRow) -> Result<Vec<Vec<u8>>, MetaServerError> {
-        let root = self.keyring.named(&row.root).ok_or_else(lacks_root_key)?;
-        let open = |id: Vec<u8>| keyring::version(&root, row, &id).map(|key| [&id[..], key.expose()].concat());
-        keyring::version_ids(row)
-            .map(open)
-            .collect::<Result<_, _>>()
-            .map_err(|_| conflict("a KMS key is damaged in the metadata"))
-    }
-
     fn current_root(&self) -> Result<RootKey, MetaServerError> {
-        self.keyring.current(&self.context.cluster()?).ok_or_else(lacks_root_key)
+        self.keyring.current(&self.context.cluster()?).ok_or_else(|| conflict(LACKS_ROOT_KEY))
     }
 
     fn nonce(&self) -> [u8; NONCE_LEN] {
@@ -178,8 +177,11 @@ impl MirroredKeys {
     }
 }
 
-fn lacks_root_key() -> MetaServerError {
-    conflict("the root key is missing; put back the file `root-key`, or start with --root-key FILE")
+/// Each version with its id in front, or the reason why they cannot be unwrapped.
+fn open_versions(keyring: &Keyring, row: &KmsKeyRow) -> Result<Vec<Vec<u8>>, &'static str> {
+    let root = keyring.named(&row.root).ok_or(LACKS_ROOT_KEY)?;
+    let open = |id: Vec<u8>| keyring::version(&root, row, &id).map(|key| [&id[..], key.expose()].concat());
+    keyring::version_ids(row).map(open).collect::<Result<_, _>>().map_err(|_| "a KMS key is damaged in the metadata")
 }
 
 fn conflict(text: &str) -> MetaServerError {

@@ -99,9 +99,10 @@ impl SiteQueries {
                 questions::History::view(FoundHistoryUse { history_use: self.history_use(named.dataset()).await? })
             }
             SiteQuestion::DeletedKeys(_) => {
-                questions::DeletedKeys::view(DeletedKeyNames { deleted_keys: self.keys.deleted()? })
+                let deleted_keys = context.read_tables(keys::deleted_names).await?;
+                questions::DeletedKeys::view(DeletedKeyNames { deleted_keys })
             }
-            SiteQuestion::ExportKeys(_) => questions::ExportKeys::view(self.keys.export()?),
+            SiteQuestion::ExportKeys(_) => questions::ExportKeys::view(self.keys.export().await?),
             SiteQuestion::AddKeys(import) => {
                 self.keys.import(&import).await.map(|()| questions::AddKeys::view(KeysAdded {}))?
             }
