@@ -239,10 +239,10 @@ pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Re
     }
     // Listed until it is released: the end of the session must find it.
     if row.state() != ChunkState::Open && row.released {
-        txn.delete(keys::open_chunk(SessionId(row.session), chunk));
+        txn.delete_if_present(keys::open_chunk(SessionId(row.session), chunk))?;
     }
     if row.state() == ChunkState::Deleting {
-        txn.delete(keys::missing(chunk));
+        txn.delete_if_present(keys::missing(chunk))?;
         txn.delete(keys::chunk(chunk));
     } else {
         // A chunk without bytes has nothing to rebuild; it goes when its writer releases it.
@@ -251,7 +251,7 @@ pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Re
         if lacks || row.pending_move.is_some() {
             txn.put_bytes(keys::missing(chunk), Vec::new());
         } else {
-            txn.delete(keys::missing(chunk));
+            txn.delete_if_present(keys::missing(chunk))?;
         }
         txn.put(keys::chunk(chunk), &row);
     }

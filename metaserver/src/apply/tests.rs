@@ -16,8 +16,8 @@ use types::redundancy::Redundancy;
 
 use super::apply;
 use super::txn::Txn;
-use crate::store::StateStore;
 use crate::store::memory::MemoryStore;
+use crate::store::{Batch, StateStore};
 
 struct World {
     store: StateStore,
@@ -60,8 +60,18 @@ impl World {
     fn run(&self, command: &Command) -> Outcome {
         let mut txn = Txn::new(&self.store);
         let outcome = apply(&mut txn, command).expect("store is sound");
-        self.store.write(&txn.into_batch()).expect("write");
+        let batch = txn.into_batch();
+        self.assert_no_needless_tombstone(&batch);
+        self.store.write(&batch).expect("write");
         outcome
+    }
+
+    /// The leader scans these indexes every second, and a lost disk changes half a million chunks that are in neither.
+    fn assert_no_needless_tombstone(&self, batch: &Batch) {
+        let is_scanned = |key: &[u8]| [keys::table::OPEN_CHUNK, keys::table::MISSING].contains(&key[0]);
+        for (key, _) in batch.iter().filter(|(key, value)| is_scanned(key) && value.is_none()) {
+            assert!(self.store.get(key).expect("store is sound").is_some(), "the absent row {key:02x?} is deleted");
+        }
     }
 
     fn bare(&self, body: Body) -> Outcome {

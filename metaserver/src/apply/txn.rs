@@ -123,6 +123,15 @@ impl<'a> Txn<'a> {
         self.change(key, Change { value: None, is_new: false });
     }
 
+    /// For a row that is usually absent. RocksDB would store its deletion all the same, as a tombstone that every scan of
+    /// the table has to step over.
+    pub(super) fn delete_if_present(&mut self, key: Vec<u8>) -> Result<(), StoreFault> {
+        if self.read(&key)?.is_some() {
+            self.delete(key);
+        }
+        Ok(())
+    }
+
     fn change(&mut self, key: Vec<u8>, change: Change) {
         match &mut self.undo {
             Some(undo) => undo.push((key.clone(), self.changes.set(key, change))),

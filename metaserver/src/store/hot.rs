@@ -51,6 +51,8 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::ACCOUNT
                 | table::DISK
                 | table::CHUNK
+                | table::OPEN_CHUNK
+                | table::MISSING
                 | table::BUCKET
                 | table::BUCKET_NUMBER
                 | table::CLOCK
