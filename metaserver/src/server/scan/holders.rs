@@ -23,6 +23,10 @@ use crate::store::{FrozenState, StoreFault};
 
 /// A status waits this long for a new count before it takes the last one.
 const WAIT_MAX: Duration = Duration::from_millis(200);
+/// For this time after a long count, a status does not wait at all. The monitors of the nodes renew the count every minute.
+const LONG_COUNT_LIFE: Duration = Duration::from_secs(120);
+/// About how many rows are read for one bucket.
+const ROWS_PER_BUCKET: usize = 4;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Holders {
@@ -48,6 +52,8 @@ struct Counted {
     holders: Holders,
     ended: Instant,
     took: Duration,
+    /// It has read more rows than a page has.
+    is_long: bool,
 }
 
 impl HolderCount {
@@ -58,20 +64,25 @@ impl HolderCount {
         if self.last.borrow().as_ref().is_none_or(is_old) && !self.is_counting.replace(true) {
             let this = Rc::clone(self);
             let own_context = Rc::clone(context);
-            let counting = context.platform.tasks().spawn(async move { this.count(&own_context).await });
-            // The count goes on after the timeout.
-            let _ = clock.timeout(WAIT_MAX, counting).await;
+            let is_good_enough = |last: &Counted| last.is_long && clock.now() < last.ended + LONG_COUNT_LIFE;
+            let is_awaited = !self.last.borrow().as_ref().is_some_and(is_good_enough);
+            let counting = context.platform.tasks().spawn(async move { this.count(&own_context, is_awaited).await });
+            if is_awaited {
+                // The count goes on after the timeout.
+                let _ = clock.timeout(WAIT_MAX, counting).await;
+            }
         }
         self.last.borrow().as_ref().map(|last| last.holders)
     }
 
-    async fn count(&self, context: &Context) {
+    async fn count(&self, context: &Context, is_awaited: bool) {
         let clock = context.platform.clock();
         let began = clock.now();
-        match count_all(context).await {
-            Ok(holders) => {
+        match count_all(context, is_awaited).await {
+            Ok(Counter { holders, row_count, .. }) => {
+                let is_long = row_count > context.times.scan_page_rows;
                 let ended = clock.now();
-                self.last.replace(Some(Counted { holders, ended, took: ended.saturating_since(began) }));
+                self.last.replace(Some(Counted { holders, ended, took: ended.saturating_since(began), is_long }));
             }
             Err(fault) => tracing::debug!(%fault, "what holds the chunks was not counted"),
         }
@@ -79,21 +90,20 @@ impl HolderCount {
     }
 }
 
-async fn count_all(context: &Context) -> Result<Holders, StoreFault> {
+async fn count_all(context: &Context, is_awaited: bool) -> Result<Counter, StoreFault> {
     let rows_max = context.times.scan_page_rows;
     let store = context.replica.store();
     let mut counter = Counter::default();
     while !counter.is_done {
-        // A status may be waiting for the first page.
-        let is_first = counter.from.is_empty();
+        let is_urgent = is_awaited && counter.from.is_empty();
         let read = move |state: &dyn FrozenState| counter.page(&Txn::new(state), rows_max).map(|()| counter);
-        counter = match is_first {
+        counter = match is_urgent {
             true => store.read_page(&context.platform, read).await?,
             false => store.read_page_in_background(&context.platform, read).await?,
         };
         platform::tasks::yield_now().await;
     }
-    Ok(counter.holders)
+    Ok(counter)
 }
 
 #[derive(Default)]
@@ -102,6 +112,7 @@ struct Counter {
     /// The key at which the next page begins.
     from: Vec<u8>,
     volume: Option<VolumeChunks>,
+    row_count: usize,
     is_done: bool,
 }
 
@@ -131,6 +142,7 @@ impl Counter {
             *sum = sum.plus(row.as_ref().map(DataSize::of).unwrap_or_default());
         }
         self.from = rows.last().map(|(key, _)| keys::after(key)).unwrap_or_default();
+        self.row_count += rows.len();
         self.is_done = rows.len() < rows_max;
         if self.is_done {
             self.volume.take().map(|chunks| self.add_volume(txn, &chunks)).transpose()?;
@@ -176,6 +188,7 @@ impl Counter {
     fn add_buckets(&mut self, txn: &Txn<'_>) -> Result<(), StoreFault> {
         let mut families: BTreeMap<u64, Family> = BTreeMap::new();
         for entry in account_storage::of_buckets(txn)? {
+            self.row_count += ROWS_PER_BUCKET;
             let has_rows = entry.bucket.kind() == BucketKind::Tree || entry.bucket.has_history;
             let share = if has_rows { trees::share(txn, entry.bucket.id())? } else { Default::default() };
             let current = entry.row.usage.bytes + share.files;

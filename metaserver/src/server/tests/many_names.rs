@@ -11,7 +11,7 @@ use proto::operations::{Body, Query};
 use proto::refusal::Refusal;
 use proto::rows::BucketKind;
 use proto::site::change::Nothing;
-use proto::site::questions::{AskSite, SiteQuestion};
+use proto::site::questions::{AskSite, DeletedKeyNames, ExportedKeys, SiteQuestion};
 use proto::trash::{RestoreBucket, RestoreVolume, TrashBucket, TrashVolume};
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::rows::Schedule;
@@ -83,6 +83,25 @@ fn workers_lists_and_quotas_read_no_whole_table_on_the_reactor() {
 }
 
 #[test]
+fn status_waits_for_a_count_of_few_buckets_but_not_of_many() {
+    for has_many in [false, true] {
+        story(move |world| async move {
+            match has_many {
+                true => drop(world.add_volumes_and_trees().await),
+                false => world.raise_level().await,
+            }
+            let shows_trash = async || world.status().await.space.expect("a count").trash_bytes > 0;
+            assert!(!shows_trash().await);
+            world.wait(1).await;
+            world.command(10, Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 1 << 30 })).await;
+            assert_eq!(shows_trash().await, !has_many);
+            world.wait(1).await;
+            assert!(shows_trash().await);
+        });
+    }
+}
+
+#[test]
 fn kms_keys_are_listed_and_exported_off_the_reactor() {
     story(|world| async move {
         world.raise_level().await;
@@ -104,8 +123,9 @@ fn kms_keys_are_listed_and_exported_off_the_reactor() {
             world.ask_reading_little(ask).await.expect("a view")
         };
         assert_eq!(world.ask_reading_little(ask::KmsKeys).await.len(), COUNT);
-        assert_eq!(ask_site(SiteQuestion::DeletedKeys(Nothing {})).await.deleted_keys, ["key0007"]);
-        let exported = ask_site(SiteQuestion::ExportKeys(Nothing {})).await.kms_keys;
+        let deleted = DeletedKeyNames::from(*ask_site(SiteQuestion::DeletedKeys(Nothing {})).await);
+        assert_eq!(deleted.deleted_keys, ["key0007"]);
+        let exported = ExportedKeys::from(*ask_site(SiteQuestion::ExportKeys(Nothing {})).await).kms_keys;
         assert_eq!(exported.len(), COUNT);
         assert!(exported.iter().all(|key| key.versions.len() == 1));
     });
