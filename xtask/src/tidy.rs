@@ -7,6 +7,7 @@
 //! - `words`: files and types carry standard terms;
 //! - `bindings`: each `let` binds one value;
 //! - `counters`: counters in rows change only through the functions that check them;
+//! - `scans`: the leader's background work scans no table on the reactor;
 //! - `references`: comments point to no project page outside the repository;
 //! - `sources`: every file opens with a module header, holds no unfinished code, is not too long;
 //! - `reach`: every source file is reached from a program or a library.
@@ -30,6 +31,8 @@ mod words;
 mod bindings;
 
 mod counters;
+
+mod scans;
 
 mod references;
 
@@ -97,6 +100,7 @@ pub fn run(root: &Path) -> Result<Report, workspace::LoadError> {
     words::check(&workspace, &mut findings);
     bindings::check(&workspace, &mut findings);
     counters::check(&workspace, &mut findings);
+    scans::check(&workspace, &mut findings);
     references::check(&workspace, &mut findings);
     sources::check(&workspace, &mut findings);
     reach::check(&workspace, &mut findings);

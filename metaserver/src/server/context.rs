@@ -426,7 +426,7 @@ impl Context {
     }
 
     pub(crate) fn chunk(&self, chunk: u64) -> Result<Option<ChunkRow>, MetaServerError> {
-        Ok(Txn::new(self.replica.store()).get(&keys::chunk(ChunkId(chunk)))?)
+        Ok(self.row(&keys::chunk(ChunkId(chunk)))?)
     }
 
     /// Runs a function on a tree and discards what it writes.
@@ -436,6 +436,11 @@ impl Context {
         read: impl FnOnce(&mut tree::store::Tree<'_>) -> tree::rows::Result<T>,
     ) -> tree::rows::Result<T> {
         crate::apply::trees::inspect(self.replica.store(), bucket, self.platform.clock().unix_ms(), read)
+    }
+
+    /// Reads one row on the reactor.
+    pub(crate) fn row<R: Row>(&self, key: &[u8]) -> Result<Option<R>, StoreFault> {
+        Txn::new(self.replica.store()).get(key)
     }
 
     /// Runs a read that grows with a table, off the reactor unless it turns out to be short. `read` may be called twice.

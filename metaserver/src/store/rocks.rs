@@ -31,7 +31,8 @@ use super::changes::Changes;
 use super::hot;
 use super::{DiskStore, FrozenJob, FrozenState, ReadKind, Staging, StoreFault, Visit, Writer};
 
-/// A lookup that has to skip more deleted rows than this in one step leaves the reactor.
+/// A lookup that has to skip more deleted rows than this in one step, or has skipped more when it begins another scan,
+/// leaves the reactor.
 const SKIPPED_ON_REACTOR_MAX: u64 = 5_000;
 
 /// A RocksDB in a directory.
@@ -43,6 +44,8 @@ pub struct RocksStore {
     /// While this is set, reads must not go to the disk. The next field records whether a read would have had to.
     is_cache_only: Cell<bool>,
     has_missed: Cell<bool>,
+    /// The deleted rows that scans have skipped since the last cache-only read began.
+    skipped_count: Cell<u64>,
     object_misses: MissStreak,
     /// The options for cache-only reads. They are kept because creating them costs about as much as a read.
     cache_only: ReadOptions,
@@ -73,6 +76,7 @@ impl RocksStore {
             rows_read: Cell::default(),
             is_cache_only: Cell::new(false),
             has_missed: Cell::new(false),
+            skipped_count: Cell::new(0),
             object_misses: MissStreak::default(),
             cache_only: cache_only(),
         }
@@ -139,6 +143,10 @@ impl DiskStore for RocksStore {
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        if self.is_cache_only.get() && self.skipped_count.get() > SKIPPED_ON_REACTOR_MAX {
+            self.has_missed.set(true);
+            return Err(StoreFault::of("scan", "too many deleted rows for the reactor"));
+        }
         let db = self.db()?;
         let mut options = if self.is_cache_only.get() { cache_only() } else { ReadOptions::default() };
         if let Some(end) = end {
@@ -150,11 +158,14 @@ impl DiskStore for RocksStore {
         };
         let scanned =
             scan(db.raw_iterator_opt(options), start, end, Some(self.tombstones.reports()), &mut count_and_visit);
-        scanned.map_err(|error| self.fault("scan", &error))
+        let skipped_count = scanned.map_err(|error| self.fault("scan", &error))?;
+        self.skipped_count.update(|count| count + skipped_count);
+        Ok(())
     }
 
     fn read_cached(&self, read: &mut dyn FnMut()) -> bool {
         self.is_cache_only.set(true);
+        self.skipped_count.set(0);
         read();
         self.is_cache_only.set(false);
         let is_hit = !self.has_missed.take();
@@ -281,7 +292,7 @@ impl FrozenState for RocksView<'_> {
         }
         options.fill_cache(self.fills_cache);
         let scanned = scan(self.snapshot.raw_iterator_opt(options), start, end, self.reports.as_ref(), visit);
-        scanned.map_err(|error| StoreFault::of("scan", error))
+        scanned.map(drop).map_err(|error| StoreFault::of("scan", error))
     }
 }
 

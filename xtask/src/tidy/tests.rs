@@ -347,6 +347,27 @@ fn a_let_may_not_pack_several_values() {
 }
 
 #[test]
+fn background_work_scans_no_table_on_the_reactor() {
+    let tree = Tree::new("scans");
+    let is_refused = |code: &str| {
+        tree.write("metaserver/src/server/maintenance/mod.rs", &format!("//! M.\nfn f() {{ {code} }}\n"));
+        tree.findings().iter().any(|finding| finding.contains("scanned on the reactor"))
+    };
+    for code in [
+        "Txn::new(context.replica.store()).table(CLONE);",
+        "context.replica.store().scan(start, None, visit);",
+        "trees::inspect(context.replica.store(), bucket, read);",
+        "let store = context.replica.store(); store.scan(start, None, visit);",
+        "let store = context.replica.store(); Txn::new(store);",
+    ] {
+        assert!(is_refused(code), "{code}");
+    }
+    for code in ["context.read_tables(|txn| txn.table(CLONE));", "context.replica.store().look_up(platform, read);"] {
+        assert!(!is_refused(code), "{code}");
+    }
+}
+
+#[test]
 fn a_stored_counter_changes_only_through_its_checks() {
     let tree = Tree::new("counters");
     let row =

@@ -8,7 +8,6 @@ use proto::keys::table;
 use proto::operations::Body;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
-use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
@@ -38,7 +37,7 @@ impl Periodic for CloneFilling {
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         loop {
-            let clones: Vec<CloneRow> = Txn::new(context.replica.store()).table(table::CLONE)?;
+            let clones: Vec<CloneRow> = context.read_tables(|txn| txn.table(table::CLONE)).await?;
             let pages_before = self.page_count;
             for CloneRow { bucket, .. } in clones.into_iter().take_while(|_| !self.is_full.get()) {
                 let began = context.platform.clock().now();

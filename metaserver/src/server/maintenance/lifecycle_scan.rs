@@ -13,7 +13,7 @@ use proto::level;
 use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::operations::Body;
 use proto::outcome::Counted;
-use proto::rows::{BucketKind, ObjectRow, UploadRow};
+use proto::rows::{BucketKind, BucketRow, ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};
 use tree::transitions::DueBlobs;
 use types::ids::BucketId;
@@ -64,27 +64,12 @@ impl LifecycleScan {
 
     /// Scans the next page of a bucket; returns whether another one can follow at once.
     async fn page(&mut self, context: &Context, bucket: BucketId, clock_ms: u64) -> Result<bool, MetaServerError> {
-        let txn = Txn::new(context.replica.store());
         let began = context.platform.clock().now();
         let day_ms = day_ms(context);
-        let scan = txn.get::<LifecycleScanRow>(&keys::lifecycle_scan(bucket))?;
-        let Some((mut scan, row)) = scan.zip(bucket_lookup::by_number(&txn, bucket)?) else { return Ok(false) };
-        // A standby runs no lifecycle rules. It receives their results from the primary.
-        if row.epoch != 0 && trees::head(context.replica.store(), bucket)?.is_some_and(|head| head.is_read_only) {
-            return Ok(false);
-        }
-        if scan.position.is_empty() {
-            let began_ms = context.platform.clock().unix_ms();
-            scan =
-                LifecycleScanRow { passed_ms: scan.began_ms.min(began_ms), began_ms, began_clock_ms: clock_ms, ..scan };
-        }
-        let rules = ActiveRules::load(&txn, bucket, LifecycleTime { clock_ms, passed_ms: scan.passed_ms, day_ms })?;
-        let mut page = DuePage { bucket, ..DuePage::default() };
-        let files = keys::tree_row(bucket, &[tree::keys::PIECE]);
-        if !scan.position.starts_with(&files) {
-            scan.position = page.fill(&txn, &rules, &scan.position)?;
-        }
-        drop(txn);
+        let time = ScanTime { now_ms: context.platform.clock().unix_ms(), clock_ms, day_ms };
+        let step = context.read_tables(move |txn| ScanStep::read(txn, bucket, time)).await?;
+        let Some(ScanStep { row, rules, mut scan, page }) = step else { return Ok(false) };
+        let files = first_file_position(bucket);
         if !page.transitions.is_empty() && self.transitions.is_full() {
             return Ok(false);
         }
@@ -113,6 +98,51 @@ impl LifecycleScan {
         yield_to_clients(context, began).await;
         Ok(has_more)
     }
+}
+
+/// The wall clock, the cluster clock, and the length of a day.
+#[derive(Clone, Copy)]
+struct ScanTime {
+    now_ms: u64,
+    clock_ms: u64,
+    day_ms: u64,
+}
+
+/// A bucket with its rules, and what is due in the next page of its objects, versions and uploads.
+struct ScanStep {
+    row: BucketRow,
+    rules: ActiveRules,
+    /// The scan as it is after this page.
+    scan: LifecycleScanRow,
+    page: DuePage,
+}
+
+impl ScanStep {
+    /// `None` if this cluster runs no rules in the bucket.
+    fn read(txn: &Txn<'_>, bucket: BucketId, time: ScanTime) -> Result<Option<ScanStep>, StoreFault> {
+        let ScanTime { now_ms, clock_ms, day_ms } = time;
+        let scan = txn.get::<LifecycleScanRow>(&keys::lifecycle_scan(bucket))?;
+        let Some((mut scan, row)) = scan.zip(bucket_lookup::by_number(txn, bucket)?) else { return Ok(None) };
+        // A standby runs no lifecycle rules. It receives their results from the primary.
+        if row.epoch != 0 && trees::head(txn, bucket)?.is_some_and(|head| head.is_read_only) {
+            return Ok(None);
+        }
+        if scan.position.is_empty() {
+            let passed_ms = scan.began_ms.min(now_ms);
+            scan = LifecycleScanRow { passed_ms, began_ms: now_ms, began_clock_ms: clock_ms, ..scan };
+        }
+        let rules = ActiveRules::load(txn, bucket, LifecycleTime { clock_ms, passed_ms: scan.passed_ms, day_ms })?;
+        let mut page = DuePage { bucket, ..DuePage::default() };
+        if !scan.position.starts_with(&first_file_position(bucket)) {
+            scan.position = page.fill(txn, &rules, &scan.position)?;
+        }
+        Ok(Some(ScanStep { row, rules, scan, page }))
+    }
+}
+
+/// Every position of a scan among the files of a tree begins with this one.
+fn first_file_position(bucket: BucketId) -> Vec<u8> {
+    keys::tree_row(bucket, &[tree::keys::PIECE])
 }
 
 /// Looks at a page of a tree's files, off the reactor.

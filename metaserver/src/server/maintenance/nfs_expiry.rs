@@ -31,9 +31,7 @@ impl Periodic for NfsExpiry {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        if context.level() < level::NFS4
-            || Txn::new(context.replica.store()).get_bytes(&keys::nfs::LAST_HOLDER)?.is_none()
-        {
+        if context.level() < level::NFS4 || context.replica.store().get(&keys::nfs::LAST_HOLDER)?.is_none() {
             return Ok(());
         }
         self.expire_clients(context).await?;

@@ -21,7 +21,6 @@ use serde_json::Value;
 use types::checksum::crc64;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
-use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::store::{FrozenState, StoreFault};
@@ -49,7 +48,7 @@ impl Periodic for SecretResealing {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        let row = Txn::new(context.replica.store()).get(&keys::sealing())?;
+        let row = context.row(&keys::sealing())?;
         let now = context.platform.clock().now();
         let SealingRow { wrapped_key, has_old_secrets, .. } = row.unwrap_or_default();
         self.has_work = has_old_secrets && self.clean_at.is_none();

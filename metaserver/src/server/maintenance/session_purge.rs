@@ -14,6 +14,7 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;
+use crate::store::StoreFault;
 
 const PAGE_ROWS: usize = 256;
 
@@ -41,17 +42,10 @@ impl Periodic for SessionPurge {
         let clock_ms = context.cluster_clock_ms().await?;
         let mut from = Vec::new();
         loop {
-            let txn = Txn::new(context.replica.store());
             let began = context.platform.clock().now();
-            let page = txn.scan_prefix_from(&keys::registrations(), &from, PAGE_ROWS)?;
-            let Some((last, _)) = page.last() else { return Ok(()) };
-            from = keys::after(last);
-            let mut nonces = Vec::new();
-            for (key, value) in &page {
-                if can_be_purged(&txn, SessionId(CounterRow::from_bytes(value)?.last), clock_ms)? {
-                    nonces.extend(keys::last_u64(key));
-                }
-            }
+            let page = context.read_tables(move |txn| PurgePage::read(txn, &from, clock_ms)).await?;
+            let Some(PurgePage { nonces, next }) = page else { return Ok(()) };
+            from = next;
             if !nonces.is_empty() {
                 let count = nonces.len();
                 context.propose_own(Body::PurgeSessions(PurgeSessions { nonces })).await?;
@@ -59,5 +53,26 @@ impl Periodic for SessionPurge {
             }
             yield_to_clients(context, began).await;
         }
+    }
+}
+
+/// Those registrations of a page whose sessions can be purged.
+struct PurgePage {
+    nonces: Vec<u64>,
+    /// The key at which the next page begins.
+    next: Vec<u8>,
+}
+
+impl PurgePage {
+    /// `None` after the last registration.
+    fn read(txn: &Txn<'_>, from: &[u8], clock_ms: u64) -> Result<Option<PurgePage>, StoreFault> {
+        let rows = txn.scan_prefix_from(&keys::registrations(), from, PAGE_ROWS)?;
+        let mut nonces = Vec::new();
+        for (key, value) in &rows {
+            if can_be_purged(txn, SessionId(CounterRow::from_bytes(value)?.last), clock_ms)? {
+                nonces.extend(keys::last_u64(key));
+            }
+        }
+        Ok(rows.last().map(|(last, _)| PurgePage { nonces, next: keys::after(last) }))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A batch waits until the state that listed it is backed up. After a recovery nothing is deleted for a while.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::server::backups::Backups;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;
-use crate::store::{FrozenState, StoreFault};
+use crate::store::StoreFault;
 
 /// How long a disk may take to delete shards before the others go on.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -103,22 +103,25 @@ impl ShardDeletion {
     /// Lists the next batch of shards to delete for each live disk. Returns whether a nearly full disk has such a
     /// batch.
     async fn list_batches(&mut self, context: &Context, disks: &BTreeMap<u64, DiskRow>) -> Result<bool, StoreFault> {
-        let mut before = std::mem::take(&mut self.waiting);
-        let mut needs_room = false;
+        let now = context.platform.clock().now();
+        let mut live = BTreeSet::new();
+        let mut nearly_full = BTreeSet::new();
         for (disk, _) in disks.iter().filter(|(_, row)| row.state() == DiskState::In) {
-            let now = context.platform.clock().now();
-            let report = context.liveness.borrow().disk(*disk, now, context.times.disk_silent).cloned();
-            let Some(report) = report else { continue };
-            let batch = match before.remove(disk) {
-                Some(batch) => batch,
-                None => next_batch(context, *disk, self.sizes.get(disk).copied().unwrap_or(BATCH_MAX)).await?,
-            };
-            if !batch.placements.is_empty() {
-                needs_room |= report.available_bytes < NEARLY_FULL_BYTES.max(report.total_bytes / NEARLY_FULL_SHARE);
-                self.waiting.insert(*disk, batch);
+            if let Some(report) = context.liveness.borrow().disk(*disk, now, context.times.disk_silent) {
+                live.insert(*disk);
+                if report.available_bytes < NEARLY_FULL_BYTES.max(report.total_bytes / NEARLY_FULL_SHARE) {
+                    nearly_full.insert(*disk);
+                }
             }
         }
-        Ok(needs_room)
+        self.waiting.retain(|disk, _| live.contains(disk));
+        let without_batch = live.into_iter().filter(|disk| !self.waiting.contains_key(disk));
+        let sizes = without_batch.map(|disk| (disk, self.sizes.get(&disk).copied().unwrap_or(BATCH_MAX))).collect();
+        let marked = context.read_tables(move |txn| marked_placements(txn, &sizes)).await?;
+        // Taken after the read, which may have seen entries that were applied meanwhile.
+        let index = context.replica.applied();
+        self.waiting.extend(marked.into_iter().map(|(disk, placements)| (disk, Batch { placements, index })));
+        Ok(nearly_full.iter().any(|disk| self.waiting.contains_key(disk)))
     }
 }
 
@@ -126,11 +129,16 @@ fn next_size(count: usize, took: Duration) -> usize {
     (count * CALL_TIME.as_micros() as usize / took.as_micros().max(1) as usize).clamp(BATCH_MIN, BATCH_MAX)
 }
 
-async fn next_batch(context: &Context, disk: u64, size: usize) -> Result<Batch, StoreFault> {
-    let read = move |state: &dyn FrozenState| Txn::new(state).scan_prefix(&keys::deletes(DiskId(disk)), size);
-    let rows = context.replica.store().look_up(&context.platform, read).await?;
-    let placements = rows.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
-    Ok(Batch { placements, index: context.replica.applied() })
+/// The first placements that each of these disks has to delete, at most as many as `sizes` says. Disks with none are left out.
+fn marked_placements(txn: &Txn<'_>, sizes: &BTreeMap<u64, usize>) -> Result<BTreeMap<u64, Vec<u64>>, StoreFault> {
+    let mut marked = BTreeMap::new();
+    for (disk, size) in sizes {
+        let rows = txn.scan_prefix(&keys::deletes(DiskId(*disk)), *size)?;
+        if !rows.is_empty() {
+            marked.insert(*disk, rows.iter().filter_map(|(key, _)| keys::last_u64(key)).collect());
+        }
+    }
+    Ok(marked)
 }
 
 struct DeleteCall {

@@ -52,7 +52,7 @@ impl Periodic for StorageMeter {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        let head = Txn::new(context.replica.store()).get(&keys::ledger::HEAD)?.filter(|_| !self.is_full.get());
+        let head = context.row(&keys::ledger::HEAD)?.filter(|_| !self.is_full.get());
         let Some(LedgerHead { stored_until_minute: from_minute }) = head else { return Ok(()) };
         let minute = context.platform.clock().unix_ms() / MINUTE_MS;
         if minute.abs_diff(from_minute) > GAP_MINUTES_MAX {

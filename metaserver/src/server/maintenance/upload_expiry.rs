@@ -17,7 +17,7 @@ use crate::store::StoreFault;
 
 /// How many rounds run during one upload lifetime. With a lifetime of a week, that is one round an hour.
 const ROUNDS: u32 = 168;
-/// Rows of uploads and parts that are read before yielding to requests. The parts of one upload, at most as many, are
+/// Rows of uploads and parts in one page. The parts of one upload, at most as many, are
 /// read together.
 const ROWS_MAX: usize = 10_000;
 /// The pause after that many rows.
@@ -57,7 +57,7 @@ impl Periodic for UploadExpiry {
         let mut from = Some(vec![keys::table::UPLOAD]);
         while let Some(start) = from {
             let old;
-            (old, from) = old_uploads(context, &start, before_ms, before_clock_ms)?;
+            (old, from) = context.read_tables(move |txn| old_uploads(txn, &start, before_ms, before_clock_ms)).await?;
             for (partition, body) in old {
                 let bucket = body.bucket;
                 let key = body.key.clone();
@@ -77,12 +77,11 @@ impl Periodic for UploadExpiry {
 /// The expired uploads in one page starting at `from`, and the key of the next page if there is one. `apply` checks
 /// their parts again, because a new one may be in flight.
 pub(crate) fn old_uploads(
-    context: &Context,
+    txn: &Txn<'_>,
     from: &[u8],
     before_ms: u64,
     before_clock_ms: u64,
 ) -> Result<(Vec<OldUpload>, Option<Vec<u8>>), StoreFault> {
-    let txn = Txn::new(context.replica.store());
     let mut old = Vec::new();
     let mut rows = 0;
     for (key, value) in txn.scan_prefix_from(&[keys::table::UPLOAD], from, ROWS_MAX + 1)? {
@@ -94,7 +93,7 @@ pub(crate) fn old_uploads(
             continue;
         };
         let row = UploadRow::from_bytes(&value)?;
-        if row.created_ms >= before_ms || row.clock_ms > before_clock_ms || !bucket_exists(&txn, bucket)? {
+        if row.created_ms >= before_ms || row.clock_ms > before_clock_ms || !bucket_exists(txn, bucket)? {
             continue;
         }
         let parts = txn.scan_prefix(&keys::parts(partition, upload), usize::MAX)?;

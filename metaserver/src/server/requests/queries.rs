@@ -188,9 +188,7 @@ impl Queries {
             | Ask::Chunks(_) => self.look_up(ask, generations).await?,
             Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(Box::pin(unfinished_uploads(context)).await?),
             Ask::Usage(_) => ask::Usage::view(Box::pin(usage::all(context)).await?),
-            Ask::Events(ask) => {
-                ask::Events::view(self.event_leases.answer(txn, &ask, context.platform.clock().now())?)
-            }
+            Ask::Events(ask) => ask::Events::view(self.event_leases.answer(context, ask).await?),
             Ask::Transitions(_) => ask::Transitions::view(self.parts.transitions.take()),
             Ask::CheckObjects(ask) => ask::CheckObjects::view(self.checks.poll(context, (None, ask.id))?),
             Ask::AccessKey(AskAccessKey { access_key }) => {
@@ -254,8 +252,12 @@ impl Queries {
                 let rows = Box::pin(self.volume_watch.wait(context, &ask)).await?;
                 ask::WatchVolume::view(self.exports.with_paths(context, rows))
             }
-            Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume(), ask.after)?),
-            Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume(), ask.after)?),
+            Ask::VolumeChunks(ask) => ask::VolumeChunks::view(
+                context.read_tables(move |txn| volumes::chunks_after(txn, ask.volume(), ask.after)).await?,
+            ),
+            Ask::Snapshots(ask) => ask::Snapshots::view(
+                context.read_tables(move |txn| snapshots::page_after(txn, ask.volume(), ask.after)).await?,
+            ),
             Ask::Exports(ask) => ask::Exports::view(Box::pin(self.exports.list(context, ask)).await?),
             Ask::ExportConnections(report) => {
                 ask::ExportConnections::view(Box::pin(self.exports.receive(context, report)).await?)

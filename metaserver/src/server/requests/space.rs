@@ -48,13 +48,14 @@ pub(super) async fn full(parts: &Parts, text: &str) -> MetaServerError {
     let Parts { context, scan, .. } = parts;
     let has_work = scan.freeing().await.is_ok_and(|found| found.is_some_and(|(_, work)| work.is_pending()));
     let frees_shards = context.keeps_shards_ms().await.is_ok_and(|keeps| keeps.is_none());
-    let is_deleting = context.space.has_deleted_lately(context.platform.clock().now()) || has_shards_to_delete(context);
+    let is_deleting =
+        context.space.has_deleted_lately(context.platform.clock().now()) || has_shards_to_delete(context).await;
     MetaServerError::Failure(Failure::full(text, frees_shards && (has_work || is_deleting)))
 }
 
 /// Whether the first shard that waits for its deletion is on a disk that works.
-fn has_shards_to_delete(context: &Context) -> bool {
-    let first = Txn::new(context.replica.store()).scan_prefix(&[keys::table::DELETE], 1).unwrap_or_default().pop();
+async fn has_shards_to_delete(context: &Context) -> bool {
+    let first = context.read_tables(|txn| txn.scan_prefix(&[keys::table::DELETE], 1)).await.unwrap_or_default().pop();
     let row = first.and_then(|(_, value)| DeleteRow::from_bytes(&value).ok());
     row.is_some_and(|row| context.is_healthy(row.disk, context.platform.clock().now()))
 }

@@ -1,7 +1,5 @@
 //! The space that unfinished multipart uploads take.
 
-use std::time::Duration;
-
 use proto::keys;
 use proto::query::UnfinishedUploads;
 use proto::rows::PartRow;
@@ -11,38 +9,26 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::{Context, bucket_of_upload};
 use crate::store::StoreFault;
 
-/// Rows of uploads and parts that are counted per bucket, and read before yielding to other requests.
+/// Rows of uploads and parts that are counted per bucket.
 const ROWS_MAX: usize = 10_000;
-/// The pause after that many rows.
-const PAUSE: Duration = Duration::from_millis(5);
 
 /// Number and bytes of unfinished uploads per bucket, counted up to a bound in each.
 pub(crate) async fn unfinished_uploads(context: &Context) -> Result<Vec<UnfinishedUploads>, StoreFault> {
     let mut found = Vec::new();
     let mut from = Some(vec![keys::table::UPLOAD]);
-    let mut rows = 0;
     while let Some(start) = from {
-        let first = Txn::new(context.replica.store()).scan_prefix_from(&[keys::table::UPLOAD], &start, 1)?;
+        let first = context.read_tables(move |txn| txn.scan_prefix_from(&[keys::table::UPLOAD], &start, 1)).await?;
         let Some((partition, bucket)) = first.first().and_then(|(key, _)| bucket_of_upload(key)) else { break };
-        let (sum, looked_at) = unfinished_in(context, partition, bucket)?;
-        found.push(sum);
+        found.push(context.read_tables(move |txn| unfinished_in(txn, partition, bucket)).await?);
         from = keys::after_prefix(&keys::uploads(partition, bucket));
-        rows += looked_at;
-        if rows >= ROWS_MAX {
-            context.platform.clock().sleep(PAUSE).await;
-            rows = 0;
-        }
+        // Small buckets are read on the reactor, and there may be thousands.
+        platform::tasks::yield_now().await;
     }
     Ok(found)
 }
 
-/// The totals of one bucket, and the number of rows read.
-fn unfinished_in(
-    context: &Context,
-    partition: Partition,
-    bucket: BucketId,
-) -> Result<(UnfinishedUploads, usize), StoreFault> {
-    let txn = Txn::new(context.replica.store());
+/// The totals of one bucket.
+fn unfinished_in(txn: &Txn<'_>, partition: Partition, bucket: BucketId) -> Result<UnfinishedUploads, StoreFault> {
     let mut sum = UnfinishedUploads { bucket: bucket.0, ..UnfinishedUploads::default() };
     let mut rows = 0;
     for (key, _) in txn.scan_prefix(&keys::uploads(partition, bucket), ROWS_MAX + 1)? {
@@ -58,5 +44,5 @@ fn unfinished_in(
             sum.bytes += PartRow::from_bytes(&value)?.size;
         }
     }
-    Ok((sum, rows))
+    Ok(sum)
 }

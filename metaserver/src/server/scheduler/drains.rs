@@ -57,7 +57,7 @@ impl Drains {
     }
 
     /// Offers the next chunks of the draining disks.
-    pub(super) fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
+    pub(super) async fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
         let pool = batch.pool();
         let is_blocked = self.blocked_until.get().is_some_and(|until| until > batch.now);
         if pool.draining.is_empty() || pool.candidates.is_empty() || is_blocked || batch.is_full() {
@@ -70,7 +70,7 @@ impl Drains {
             pool.draining.range(first..).chain(pool.draining.range(..first)).copied().take(DISKS_MAX).collect();
         for disk in disks {
             self.last_disk.set(disk);
-            has_more |= self.offer_page(batch, disk)?;
+            has_more |= self.offer_page(batch, disk).await?;
         }
         if !has_more {
             self.blocked_until.set(Some(batch.now + BLOCKED_PAUSE));
@@ -79,9 +79,9 @@ impl Drains {
     }
 
     /// Returns whether another search of this disk may find a job.
-    fn offer_page(&self, batch: &mut Batch<'_>, disk: u64) -> Result<bool, MetaServerError> {
+    async fn offer_page(&self, batch: &mut Batch<'_>, disk: u64) -> Result<bool, MetaServerError> {
         let after = self.passed.borrow().get(&disk).copied();
-        let page = self.chunks_of(disk, after)?;
+        let page = self.chunks_of(disk, after).await?;
         let mut can_move = false;
         let now = batch.now;
         for chunk in page.iter().copied().filter(|chunk| !self.repairs.is_backing_off(*chunk, now)) {
@@ -101,17 +101,13 @@ impl Drains {
     }
 
     /// A page of the chunks of a disk, above `after`.
-    fn chunks_of(&self, disk: u64, after: Option<u64>) -> Result<Vec<u64>, MetaServerError> {
+    async fn chunks_of(&self, disk: u64, after: Option<u64>) -> Result<Vec<u64>, MetaServerError> {
         let prefix = keys::disk_chunks(DiskId(disk));
         let start = match after {
             Some(after) => keys::disk_chunk(DiskId(disk), ChunkId(after.saturating_add(1))),
             None => prefix.clone(),
         };
-        let mut chunks = Vec::new();
-        self.context.replica.store().scan(&start, keys::after_prefix(&prefix).as_deref(), &mut |key, _| {
-            chunks.extend(keys::last_u64(key));
-            chunks.len() < PAGE
-        })?;
-        Ok(chunks)
+        let rows = self.context.read_tables(move |txn| txn.scan_prefix_from(&prefix, &start, PAGE)).await?;
+        Ok(rows.iter().filter_map(|(key, _)| keys::last_u64(key)).collect())
     }
 }

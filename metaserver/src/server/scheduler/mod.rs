@@ -172,7 +172,7 @@ impl Scheduler {
         let mut batch = Batch::new(executor, &self.allocator.pool()?, &self.plan, &self.leases, slow_disks, now);
         self.repairs.offer(&mut batch).await?;
         batch.next_source();
-        self.drains.offer(&mut batch)?;
+        self.drains.offer(&mut batch).await?;
         batch.begin_routine();
         self.routine.offer(&mut batch)?;
         Ok(batch.into_jobs())
@@ -185,7 +185,7 @@ impl Scheduler {
         let rank = Some(chosen.rank.into());
         let pinned = self.plan.pin(planned.clone());
         if planned.why == why::COMPACT {
-            let job = self.routine.begin_compaction(chunk, chosen.lease.began)?;
+            let job = self.routine.begin_compaction(chunk, chosen.lease.began).await?;
             self.leases.borrow_mut().insert(LeaseKey::Compaction { chunk }, chosen.lease.clone());
             tracing::info!(chunk, executor, "compaction leased");
             let may_pad = self.context.level() >= proto::level::COMPRESSION;

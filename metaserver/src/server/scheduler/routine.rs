@@ -20,6 +20,7 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::scan::backlog::{Backlog, Queued};
 use crate::server::scan::work::{PRIORITY, is_urgent};
+use crate::store::StoreFault;
 
 /// Chunks of each kind that one request examines at the head of the backlog, and again behind it.
 const EXAMINED_MAX: usize = 32;
@@ -80,10 +81,11 @@ impl RoutineJobs {
     }
 
     /// The job that moves a chunk's live extents, as many as one job may.
-    pub(super) fn begin_compaction(&self, chunk: u64, now: Instant) -> Result<Option<Job>, MetaServerError> {
+    pub(super) async fn begin_compaction(&self, chunk: u64, now: Instant) -> Result<Option<Job>, MetaServerError> {
         let Some(row) = self.context.chunk(chunk)? else { return Ok(None) };
         self.compacting.borrow_mut().insert(chunk, now + self.context.times.job_lease.min(COMPACTION_RETRY));
-        Ok(Some(Job { chunk: Some(ChunkEntry { chunk, row }), live: self.live_extents(chunk)?, ..Job::default() }))
+        let live = self.context.read_tables(move |txn| live_extents(txn, chunk)).await?;
+        Ok(Some(Job { chunk: Some(ChunkEntry { chunk, row }), live, ..Job::default() }))
     }
 
     /// Records a successful compaction and queues the chunk again, because it may have more live extents than one job
@@ -95,24 +97,23 @@ impl RoutineJobs {
         }
         Ok(())
     }
+}
 
-    fn live_extents(&self, chunk: u64) -> Result<Vec<LiveExtent>, MetaServerError> {
-        let txn = Txn::new(self.context.replica.store());
-        let prefix = keys::references(ChunkId(chunk));
-        let mut live = Vec::new();
-        let mut bytes = 0;
-        for (key, _) in txn.scan_prefix(&prefix, COMPACT_EXTENTS)? {
-            let Some(blob) = keys::last_u64(&key) else { continue };
-            let row: Option<BlobRow> = txn.get(&keys::blob(ChunkId(chunk).partition(), BlobId(blob)))?;
-            for extent in row.iter().flat_map(|row| &row.extents) {
-                // A blob with several extents here has a reference for each: each is taken once.
-                let here = extent.chunk == chunk && keys::reference(ChunkId(chunk), extent.offset, BlobId(blob)) == key;
-                if here && bytes < COMPACT_BYTES {
-                    bytes += extent.len;
-                    live.push(LiveExtent { blob, extent: *extent });
-                }
+fn live_extents(txn: &Txn<'_>, chunk: u64) -> Result<Vec<LiveExtent>, StoreFault> {
+    let prefix = keys::references(ChunkId(chunk));
+    let mut live = Vec::new();
+    let mut bytes = 0;
+    for (key, _) in txn.scan_prefix(&prefix, COMPACT_EXTENTS)? {
+        let Some(blob) = keys::last_u64(&key) else { continue };
+        let row: Option<BlobRow> = txn.get(&keys::blob(ChunkId(chunk).partition(), BlobId(blob)))?;
+        for extent in row.iter().flat_map(|row| &row.extents) {
+            // A blob with several extents here has a reference for each: each is taken once.
+            let here = extent.chunk == chunk && keys::reference(ChunkId(chunk), extent.offset, BlobId(blob)) == key;
+            if here && bytes < COMPACT_BYTES {
+                bytes += extent.len;
+                live.push(LiveExtent { blob, extent: *extent });
             }
         }
-        Ok(live)
     }
+    Ok(live)
 }

@@ -81,14 +81,15 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
         }
         world.put_uploads(BucketId(buckets[0]), 1_000..7_000);
         world.put_uploads(BucketId(buckets[1]), 7_000..7_002);
-        let found = unfinished_uploads(world.server.context()).await.expect("store is sound");
+        let found = world.reading_little(unfinished_uploads(world.server.context())).await.expect("store is sound");
         let reported: Vec<_> = found.iter().map(|sum| (sum.bucket, sum.uploads, sum.bytes, sum.has_more)).collect();
         assert_eq!(reported, [(buckets[0], 5_000, 20_000, true), (buckets[1], 2, 8, false)]);
         let mut from = Some(Vec::new());
         let mut old = Vec::new();
         while let Some(start) = from {
             let page;
-            (page, from) = old_uploads(world.server.context(), &start, 2, 2).expect("store is sound");
+            let txn = Txn::new(world.server.replica().store());
+            (page, from) = old_uploads(&txn, &start, 2, 2).expect("store is sound");
             assert!(page.len() <= 5_000, "{}", page.len());
             old.extend(page.into_iter().map(|(_, expire)| expire.upload));
         }

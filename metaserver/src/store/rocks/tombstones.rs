@@ -128,14 +128,14 @@ impl Tombstones {
 }
 
 /// Visits the rows from `start` on; `rows` ends at `end`. The raw iterator lends keys and values; the other one would copy
-/// each.
+/// each. Returns how many tombstones it has stepped over.
 pub(super) fn scan(
     mut rows: DBRawIterator<'_>,
     start: &[u8],
     end: Option<&[u8]>,
     reports: Option<&Reports>,
     visit: &mut Visit<'_>,
-) -> Result<(), rocksdb::Error> {
+) -> Result<u64, rocksdb::Error> {
     let counts = PerfContext::default();
     let deleted = PerfMetric::InternalDeleteSkippedCount;
     set_perf_stats(PerfStatsLevel::EnableCount);
@@ -146,11 +146,12 @@ pub(super) fn scan(
     }
     // A scan that failed reports no range, because it does not know how far the deleted rows reach.
     rows.status()?;
-    if let Some(reports) = reports.filter(|_| counts.metric(deleted).saturating_sub(before) > STEPPED_OVER_MAX) {
+    let stepped_over = counts.metric(deleted).saturating_sub(before);
+    if let Some(reports) = reports.filter(|_| stepped_over > STEPPED_OVER_MAX) {
         let upto = rows.key().or(end).map_or_else(|| vec![0xff; 8], <[u8]>::to_vec);
         _ = reports.try_send((start.to_vec(), upto));
     }
-    Ok(())
+    Ok(stepped_over)
 }
 
 #[cfg(test)]
@@ -161,6 +162,21 @@ mod tests {
     use crate::apply::txn::Txn;
     use crate::store::rocks::RocksStore;
     use crate::store::{Database, FrozenState, StateStore};
+
+    #[test]
+    fn the_scans_of_one_lookup_share_the_limit_of_deleted_rows() {
+        let dir = std::env::temp_dir().join(format!("bixi-shared-limit-{}", std::process::id()));
+        let store = StateStore::on_disk(RocksStore::open(&dir).expect("open"));
+        store.write(&(0..2000_u32).map(|number| (number.to_be_bytes().to_vec(), None)).collect()).expect("write");
+        let stays_on_reactor = |scan_count: usize| {
+            let read =
+                |state: &dyn FrozenState| (0..scan_count).try_for_each(|_| state.scan(&[], None, &mut |_, _| true));
+            store.read_cached(read).is_some()
+        };
+        assert_eq!([2, 2, 4, 2].map(stays_on_reactor), [true, true, false, true]);
+        drop(store);
+        std::fs::remove_dir_all(&dir).expect("clean up");
+    }
 
     #[test]
     fn a_scan_over_many_deleted_rows_leaves_the_reactor_and_has_them_go() {
