@@ -53,12 +53,13 @@ class Probe:
 @dataclasses.dataclass
 class Latency:
     median_ms: float
+    p99_ms: float
     longest_ms: float
 
 
 def latency(*probes: Probe) -> Latency:
-    seconds = [one for probe in probes for one in probe.seconds]
-    return Latency(statistics.median(seconds) * 1000, max(seconds) * 1000)
+    seconds = sorted(one for probe in probes for one in probe.seconds)
+    return Latency(statistics.median(seconds) * 1000, seconds[len(seconds) * 99 // 100] * 1000, seconds[-1] * 1000)
 
 
 @contextlib.contextmanager

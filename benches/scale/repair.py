@@ -5,13 +5,12 @@ import dataclasses
 import os
 import pathlib
 import random
-import statistics
 import time
 
 import hard_disk
 from cluster import LIGHT, MIB, NODES, Cluster, Node, RequestFailed, RunFailed, Setup, new_cluster, progress
 from full_disks import OBJECT_BYTES, LightClient, disk_at
-from probes import Probe, probing
+from probes import Probe, latency, probing
 
 HARD_DISKS_PER_NODE = 2
 LARGE_BYTES = 64 * MIB
@@ -70,9 +69,10 @@ class LargeObjects:
 
 
 def clients_of(probes: list[Probe], seconds: float) -> Clients:
-    times = sorted(one * 1000 for probe in probes for one in probe.seconds)
+    times = latency(*probes)
+    count = sum(len(probe.seconds) for probe in probes)
     failed = sum(probe.failed for probe in probes)
-    return Clients(len(times) / seconds, statistics.median(times), times[len(times) * 99 // 100], failed)
+    return Clients(count / seconds, times.median_ms, times.p99_ms, failed)
 
 
 def measure(setup: Setup, mib: int, seconds: float, faultdev: pathlib.Path) -> Figures:

@@ -41,6 +41,7 @@ def of_full_disks(empty: full_disks.Figures, full: full_disks.Figures, seconds: 
         f"elections in {seconds:,.0f} s": lambda one: f"{one.elections}",
         "failed requests": lambda one: f"{one.failed_requests:,} of {one.requests:,}",
         "S3 request: median; longest": lambda one: times(one.s3),
+        "S3 request: 99th percentile": lambda one: f"{one.s3.p99_ms:,.0f} ms",
         "longest pause, against the empty cluster": lambda one: f"{one.s3.longest_ms / empty.s3.longest_ms:.2f}",
         "`status`: median; longest": lambda one: times(one.status),
         "`plan`: median; longest": lambda one: times(one.plan),
