@@ -2,7 +2,7 @@
 //! turn is synchronous; it queues its writes for `persist`.
 //!
 //! A follower learns of a commit with the next entries. It starts their write first and applies while the disk works,
-//! since the leader waits only for the write.
+//! since the leader waits only for the write. Many entries at once are applied between two turns, by `backlog`.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
 
-use super::entry_moves;
 use super::log::LogEntry;
 use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter};
 use super::storage::SharedEntry;
+use super::{backlog, entry_moves};
 use crate::store::StoreFault;
 
 impl Replica {
@@ -28,6 +28,12 @@ impl Replica {
                 return;
             }
             self.start_write();
+            if self.0.core.borrow().has_backlog() {
+                if let Err(fault) = self.apply_backlog().await {
+                    return self.stop(fault.to_string());
+                }
+                self.0.work.notify_one();
+            }
         }
     }
 
@@ -37,7 +43,7 @@ impl Replica {
         let returns = self.take_inputs(core);
         self.maintain_transfers(core);
         let mut outgoing: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
-        while core.raw.has_ready() {
+        while core.raw.has_ready() && !core.has_backlog() {
             self.handle_ready(core, &mut outgoing)?;
         }
         if std::mem::take(&mut core.note_commit) {
@@ -213,7 +219,8 @@ impl Replica {
         }
         let starts_write = !entries.is_empty() && self.0.writing.get().is_none();
         let is_plain = committed.iter().all(|entry| entry.entry_type() == EntryType::EntryNormal);
-        if starts_write && is_plain && core.raw.raft.state == StateRole::Follower && core.recovery.is_none() {
+        let should_wait = starts_write && core.recovery.is_none() || committed.len() > backlog::STEP_ENTRIES;
+        if should_wait && is_plain && core.raw.raft.state == StateRole::Follower {
             core.deferred = committed;
             return Ok(());
         }

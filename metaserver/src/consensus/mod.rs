@@ -8,6 +8,7 @@
 //! A member that is behind gets old entries from the leader's disk (`catch_up`), or else a snapshot (`snapshot_sender`).
 
 mod applying;
+mod backlog;
 mod backup_feed;
 mod backup_progress;
 mod bad_marks;

@@ -179,7 +179,7 @@ pub(super) struct Core {
     pub(super) early_reads: Vec<ReadWaiter>,
     pub(super) next_read: u64,
     pub(super) queue: VecDeque<ToPersist>,
-    /// Committed entries that the next turn applies first.
+    /// Committed entries that are applied before Raft gets anything new: by the next turn, or as a backlog before it.
     pub(super) deferred: Vec<SharedEntry>,
     pub(super) applied: u64,
     pub(super) applied_term: u64,

@@ -6,7 +6,8 @@ mod short_room;
 mod slow_elections;
 mod slow_logs;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use proto::service::{Answer, Request, class, code};
 use rpc::call::Reply;
 
 use self::group::{Group, PAGE_BYTES, Roles, story};
+use super::backlog::{SLICE_ENTRIES, STEP_ENTRIES};
 use super::snapshot_offer::Offer;
 use super::transport;
 
@@ -47,6 +49,37 @@ fn follower_that_was_down_catches_up_from_the_archive_which_then_goes() {
         assert_eq!(group.replica(follower).snapshots_installed(), 0);
         group.until("the archive is gone", || group.archived(leader) == 0).await;
     });
+}
+
+/// Simulated time passes only while all tasks wait, so entries that are applied at one moment have kept the reactor to themselves.
+#[test]
+fn follower_pauses_while_it_applies_what_it_has_missed_or_replays_its_log() {
+    const COUNT: usize = 3 * SLICE_ENTRIES;
+    for has_them_in_its_log in [false, true] {
+        story(MUCH_LOG, async move |group| {
+            let Roles { leader, follower } = group.roles().await;
+            let term = group.replica(leader).term();
+            if !has_them_in_its_log {
+                group.crash(follower);
+            }
+            futures_util::future::try_join_all((0..COUNT).map(|_| group.try_to_write(leader))).await.expect("applied");
+            if has_them_in_its_log {
+                group.until_equal().await;
+                group.crash(follower);
+            }
+            group.start(follower).await;
+            let applied_at = Rc::new(RefCell::new(BTreeMap::new()));
+            let counts = Rc::clone(&applied_at);
+            let clock = group.replica(follower).0.platform.clock().clone();
+            let count = move |_, _: &_, _: &_| *counts.borrow_mut().entry(clock.now()).or_insert(0) += 1;
+            group.replica(follower).observe_applied(Box::new(count));
+            group.until_equal().await;
+            let counts: Vec<usize> = applied_at.take().into_values().collect();
+            assert!(counts.iter().sum::<usize>() >= COUNT, "{counts:?}");
+            assert!(counts.iter().all(|count| *count <= SLICE_ENTRIES + STEP_ENTRIES), "{counts:?}");
+            assert_eq!(group.replica(follower).term(), term);
+        });
+    }
 }
 
 #[test]

@@ -70,6 +70,10 @@ impl Replica {
     }
 
     fn tick_once(&self, core: &mut Core, ticks: &mut Ticks) {
+        // The leader's heartbeats wait in the inbox meanwhile.
+        if core.has_backlog() {
+            return;
+        }
         let leads = core.raw.raft.state == StateRole::Leader;
         if leads && self.must_step_down(core, ticks) {
             tracing::warn!(replica = format!("{:x}", self.0.config.raft_id), "log disk does not answer, stepping down");

@@ -9,6 +9,7 @@ pub const PLACES: &[&str] = &[
     "append leaves a machine that straggles",
     "leader calls a part sick",
     "election timer waits for a disk",
+    "follower has applied a slice of its backlog",
     "shards of a disk that has returned count again",
     "bucket is purged",
     "bucket is restored",
