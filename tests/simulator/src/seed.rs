@@ -238,7 +238,7 @@ async fn story(cluster: Rc<Cluster>) {
         return cluster.violated(Checker::Service, format!("the tree cannot be made: {error}"));
     }
     if cluster.shape.work.versions
-        && let Err(error) = versions::driver::create(&layers).await
+        && let Err(error) = versions::driver::create(&cluster, &layers).await
     {
         return cluster.violated(Checker::Service, format!("the locked bucket cannot be made: {error}"));
     }

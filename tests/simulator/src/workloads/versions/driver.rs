@@ -26,9 +26,11 @@ const COLD_CLASS: u32 = 2;
 /// Without faults, all retentions have ended and all rules have acted within this many lifecycle days.
 const EMPTY_WITHIN_DAYS: u32 = 20;
 
-/// Makes the bucket. Its rules expire one prefix and move larger versions to another redundancy.
-pub async fn create(layers: &Layers) -> Result<()> {
-    let class = SetClass { class: COLD_CLASS, redundancy: Some(Redundancy::Copies(4).into()), ..SetClass::default() };
+/// Makes the bucket. Its rules expire one prefix and move larger versions to another class, which has four copies if there are
+/// enough disks.
+pub async fn create(cluster: &Cluster, layers: &Layers) -> Result<()> {
+    let copies = Redundancy::Copies(cluster.shape.layout.chunkservers().min(4) as u8);
+    let class = SetClass { class: COLD_CLASS, redundancy: Some(copies.into()), ..SetClass::default() };
     layers.meta.command(Partition(0), Body::SetClass(class)).await?;
     let after = |days, class| vec![LifecycleAction { days, class, ..LifecycleAction::default() }];
     let expiry = LifecycleRule {
