@@ -11,6 +11,7 @@ import json
 import os
 import pathlib
 import pwd
+import random
 import re
 import shutil
 import socket
@@ -21,10 +22,17 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
+import device
+
 PAGE = pathlib.Path(__file__).parent.parent / "docs/reference/performance.md"
 START_SECONDS = 60
 WARM_SECONDS = 5
 COPIES = 3
+DISK_READS = "random 4 KiB reads, not cached by the servers either"
+# As in the row "not cached" of `bixi bench file --programs`.
+FILE_MIB = 256
+READ_COUNT = 2000
+READ_BYTES = 4 * device.KIB
 # MooseFS refuses a master on 127.0.0.0/8, so the run has a network namespace of its own, with this address on its loopback device.
 MOOSEFS_ADDRESS = "192.0.2.1"
 
@@ -112,6 +120,24 @@ def mounted(start: Start, parent: str | None) -> Iterator[pathlib.Path]:
     os.sync()
 
 
+def time_disk_reads(path: pathlib.Path, folder: pathlib.Path) -> float:
+    """The seconds for random reads of a new file, after all files below `folder` have left the page cache.
+
+    `bixi bench` can drop only the pages of the mount. MooseFS's chunkservers then still answer from theirs, while Bixi and the
+    local file system read the disk.
+    """
+    with path.open("wb") as written:
+        written.writelines(os.urandom(device.MIB) for _ in range(FILE_MIB))
+        os.fsync(written.fileno())
+    device.drop_from_cache(folder)
+    offsets = random.Random(1).sample(range(0, FILE_MIB * device.MIB, READ_BYTES), READ_COUNT)
+    with path.open("rb") as file:
+        began = time.monotonic()
+        for offset in offsets:
+            os.pread(file.fileno(), READ_BYTES, offset)
+        return time.monotonic() - began
+
+
 def table(names: list[str], seconds: dict[str, dict[str, list[float]]]) -> str:
     rows = [["", "local disk, ms", *(f"{name}, times that" for name in names)], ["---"] * (len(names) + 2)]
     for workload, by_name in seconds.items():
@@ -155,6 +181,8 @@ def main() -> None:
                     if row["bixi"] is not None:
                         seconds[row["operation"]][name].append(row["bixi"])
                         seconds[row["operation"]]["local"].append(row["local"])
+                seconds[DISK_READS]["local"].append(time_disk_reads(folder / "large", folder))
+                seconds[DISK_READS][name].append(time_disk_reads(folder / "mount/large", folder))
     print(table(list(systems), seconds), end="")
     if args.write:
         text = table(published, seconds)

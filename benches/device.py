@@ -1,5 +1,6 @@
 """The device below the stores: what it can do at best, by fio, and what it has been asked to do."""
 
+import contextlib
 import dataclasses
 import json
 import os
@@ -37,6 +38,14 @@ def durable_writes(parent: str | None, files: int, size: int, depth: int, second
 def reads(parent: str | None, size: int, depth: int, seconds: int) -> float:
     """Bytes a second of random reads past the page cache."""
     return direct(parent, size, depth, seconds, "--rw=randread", "--size=512m", "--time_based")
+
+
+def drop_from_cache(folder: pathlib.Path) -> None:
+    """Has the kernel forget the pages of all files below a folder. A running server may delete some of them meanwhile."""
+    os.sync()
+    for path in filter(pathlib.Path.is_file, folder.rglob("*")):
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 @dataclasses.dataclass(frozen=True)

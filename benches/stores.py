@@ -135,10 +135,7 @@ class Store:
         while self.processes:
             self.processes[-1].wait(START_SECONDS)
             self.processes.pop()
-        os.sync()
-        for path in filter(pathlib.Path.is_file, self.folder.rglob("*")):
-            with open(path, "rb") as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        device.drop_from_cache(self.folder)
         for server in self.servers:
             self.start(server)
         self.wait_until_ready()
