@@ -42,10 +42,11 @@
 //! | 34 | objects are renamed and appended to; buckets are websites; event targets and the groups for signing in are stored |
 //! | 35 | the blobs of files move to remotes; a tree is changed by paths |
 //! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes; a volume leaves its group when it changes its account, or when the group ends while it is in the trash |
+//! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 36;
+pub const CURRENT: u64 = 37;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -197,5 +198,7 @@ pub const TREE_PATHS: u64 = 35;
 pub const SECONDARY_INDEXES: u64 = 36;
 /// From this level on a group has only volumes of its account, and a restored volume does not return to a group that has ended.
 pub const GROUPS_OF_ONE_ACCOUNT: u64 = 36;
+/// From this level on the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes.
+pub const KEY_AND_CLONE_INDEXES: u64 = 37;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -1,7 +1,6 @@
 //! Buckets and access keys.
 
 use proto::bucket::{ConfigureBucket, SettingKind, UsageRow};
-use proto::bucket_snapshot::CloneRow;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, PutAccessKey};
@@ -92,8 +91,8 @@ pub(super) fn is_name_reserved(txn: &Txn<'_>, name: &str) -> Result<bool, StoreF
 
 /// Refuses while a clone is being filled from the bucket.
 pub(super) fn require_no_clone_of(txn: &Txn<'_>, bucket: &BucketRow) -> Applied {
-    let clones = txn.table::<CloneRow>(keys::table::CLONE)?;
-    let Some(clone) = clones.iter().find(|clone| clone.source == bucket.id) else { return Ok(()) };
+    let clones = indexes::clones_of(txn, bucket.id())?;
+    let Some(clone) = clones.first() else { return Ok(()) };
     let cancel = format!("bixi bucket clone {} {} --cancel", bucket.name, clone.bucket.name);
     refuse(Refusal::BucketState, format!("The bucket is being cloned. Wait, or run: {cancel}"))
 }

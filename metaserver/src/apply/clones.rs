@@ -6,7 +6,6 @@
 use proto::bucket::{Usage, UsageRow};
 use proto::bucket_snapshot::{CancelClone, CloneBucket, CloneRow, FillClone};
 use proto::drill_names;
-use proto::encryption::KmsKeyRow;
 use proto::keys;
 use proto::level;
 use proto::outcome::Progress;
@@ -21,7 +20,7 @@ use types::names::BucketName;
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, refuse};
 use super::tree_rows::TreeRows;
-use super::txn::{Row, Txn};
+use super::txn::Txn;
 use super::{account_quotas, buckets, indexes, references, settings, trees};
 
 /// Current and old rows of the source that one page reads.
@@ -176,9 +175,8 @@ fn require_room(txn: &Txn<'_>, new: &BucketRow) -> Applied {
 
 /// A KMS key stays for as long as a bucket with object lock has used it.
 fn inherit_key_uses(txn: &mut Txn<'_>, source: BucketId, clone: BucketId) -> Applied {
-    for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
-        let name = KmsKeyRow::from_bytes(&value)?.name;
-        if txn.get_bytes(&keys::kms_use(&name, source))?.is_some() {
+    for name in indexes::kms_keys_used_by(txn, source)? {
+        if txn.get_bytes(&keys::kms_key(&name))?.is_some() {
             txn.put_bytes(keys::kms_use(&name, clone), Vec::new());
         }
     }

@@ -57,9 +57,7 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     if body.level == level::GROUPS_OF_ONE_ACCOUNT {
         super::volume_groups::end_foreign_memberships(txn, env)?;
     }
-    if body.level == level::SECONDARY_INDEXES {
-        super::indexes::fill(txn)?;
-    }
+    super::indexes::fill(txn, body.level)?;
     if body.level == level::DRILL_NAMES
         && let Some(site) = txn.get::<SiteRow>(&keys::site())?.filter(|site| site.peer.is_some())
     {

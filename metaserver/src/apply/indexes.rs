@@ -1,16 +1,18 @@
-//! Secondary indexes, by which a command finds a few rows of a large table by a field that is not in their keys.
+//! Secondary indexes, by which a command finds a few rows of a large table by something that their keys do not begin with.
 //!
 //! Commands do not write an index. After each command, [`follow`] derives the entries from the rows that it has changed.
-//! Invariant, from [`level::SECONDARY_INDEXES`] on: between commands, there is an entry exactly for each term that a row has.
+//! Invariant, from the feature level of an index on: between commands, there is an entry exactly for each term that a row has.
 
 use std::collections::BTreeSet;
 
 use proto::bucket_snapshot::CloneRow;
+use proto::encryption::KmsKeyRow;
 use proto::keys::{self, table};
 use proto::level;
 use proto::rows::{AccessKeyRow, ClusterRow, TrashRow};
 use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
+use types::ids::BucketId;
 use types::names::ROOT_ACCOUNT;
 use types::volume::account_of;
 
@@ -18,28 +20,58 @@ use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
 const ROWS_AT_ONCE: usize = 256;
+/// The term of a KMS key that waits for its deletion.
+const RETIRED: &str = "retired";
 
-/// An index of one table. If a table has several, they share their entries, and a lookup passes over those of the others.
+/// An index of the rows with one prefix. If they have several, those share their entries, and a lookup passes over the others'.
 pub(super) struct Index<R> {
-    table: u8,
-    /// The text under which a row is found. The index leaves out the rows for which it is empty.
-    term: fn(&R) -> &str,
+    /// The feature level from which it has entries.
+    since: u64,
+    prefix: &'static [u8],
+    /// The text under which a row with this key is found. The index leaves out the rows for which it is empty.
+    term: fn(&[u8], &R) -> String,
 }
 
-pub(super) const VOLUMES_OF_GROUP: Index<VolumeRow> = Index { table: table::VOLUME, term: |row| &row.group };
-pub(super) const TRASHED_VOLUMES_OF_GROUP: Index<TrashedVolumeRow> =
-    Index { table: table::TRASHED_VOLUME, term: |row| &row.volume.group };
-pub(super) const TRASHED_VOLUMES_OF_ACCOUNT: Index<TrashedVolumeRow> =
-    Index { table: table::TRASHED_VOLUME, term: |row| account_of(&row.volume.name) };
-pub(super) const DELETED_VOLUMES_OF_ACCOUNT: Index<VolumeRow> =
-    Index { table: table::DELETED_VOLUME, term: |row| account_of(&row.name) };
+pub(super) const VOLUMES_OF_GROUP: Index<VolumeRow> =
+    Index { since: level::SECONDARY_INDEXES, prefix: &[table::VOLUME], term: |_, row| row.group.clone() };
+pub(super) const TRASHED_VOLUMES_OF_GROUP: Index<TrashedVolumeRow> = Index {
+    since: level::SECONDARY_INDEXES,
+    prefix: &[table::TRASHED_VOLUME],
+    term: |_, row| row.volume.group.clone(),
+};
+pub(super) const TRASHED_VOLUMES_OF_ACCOUNT: Index<TrashedVolumeRow> = Index {
+    since: level::SECONDARY_INDEXES,
+    prefix: &[table::TRASHED_VOLUME],
+    term: |_, row| account_of(&row.volume.name).into(),
+};
+pub(super) const DELETED_VOLUMES_OF_ACCOUNT: Index<VolumeRow> = Index {
+    since: level::SECONDARY_INDEXES,
+    prefix: &[table::DELETED_VOLUME],
+    term: |_, row| account_of(&row.name).into(),
+};
 pub(super) const TRASHED_BUCKETS_OF_ACCOUNT: Index<TrashRow> =
-    Index { table: table::TRASH, term: |row| &row.bucket.owner };
-pub(super) const CLONES_OF_ACCOUNT: Index<CloneRow> = Index { table: table::CLONE, term: |row| &row.bucket.owner };
-const ROOT_KEYS: Index<AccessKeyRow> =
-    Index { table: table::ACCESS_KEY, term: |row| if row.is_root { ROOT_ACCOUNT } else { "" } };
+    Index { since: level::SECONDARY_INDEXES, prefix: &[table::TRASH], term: |_, row| row.bucket.owner.clone() };
+pub(super) const CLONES_OF_ACCOUNT: Index<CloneRow> =
+    Index { since: level::SECONDARY_INDEXES, prefix: &[table::CLONE], term: |_, row| row.bucket.owner.clone() };
+const ROOT_KEYS: Index<AccessKeyRow> = Index {
+    since: level::SECONDARY_INDEXES,
+    prefix: &[table::ACCESS_KEY],
+    term: |_, row| if row.is_root { ROOT_ACCOUNT.into() } else { String::new() },
+};
+const CLONES_OF_BUCKET: Index<CloneRow> =
+    Index { since: level::KEY_AND_CLONE_INDEXES, prefix: &[table::CLONE], term: |_, row| term_of(row.source()) };
+const KMS_USES_OF_BUCKET: Index<()> = Index {
+    since: level::KEY_AND_CLONE_INDEXES,
+    prefix: keys::KMS_USES,
+    term: |key, _| keys::last_u64(key).map(BucketId).map(term_of).unwrap_or_default(),
+};
+const RETIRED_KMS_KEYS: Index<KmsKeyRow> = Index {
+    since: level::KEY_AND_CLONE_INDEXES,
+    prefix: keys::KMS_KEYS,
+    term: |_, row| if row.retired_clock_ms.is_some() { RETIRED.into() } else { String::new() },
+};
 
-const ALL: [&dyn AnyIndex; 7] = [
+const ALL: [&dyn AnyIndex; 10] = [
     &VOLUMES_OF_GROUP,
     &TRASHED_VOLUMES_OF_GROUP,
     &TRASHED_VOLUMES_OF_ACCOUNT,
@@ -47,27 +79,41 @@ const ALL: [&dyn AnyIndex; 7] = [
     &TRASHED_BUCKETS_OF_ACCOUNT,
     &CLONES_OF_ACCOUNT,
     &ROOT_KEYS,
+    &CLONES_OF_BUCKET,
+    &KMS_USES_OF_BUCKET,
+    &RETIRED_KMS_KEYS,
 ];
 
 impl<R: Row> Index<R> {
-    /// The rows that have this term, in the order of their keys. Below the level of the indexes it reads the whole table.
+    /// The rows that have this term, in the order of their keys. Below the level of the index it reads the whole table.
     pub(super) fn find(&self, txn: &Txn<'_>, term: &str) -> Result<Vec<R>, StoreFault> {
-        if !are_kept(txn)? {
-            return txn.find(&[self.table], usize::MAX, |row| Ok((self.term)(row) == term));
+        Ok(self.find_with_keys(txn, term)?.into_iter().map(|(_, row)| row).collect())
+    }
+
+    fn find_with_keys(&self, txn: &Txn<'_>, term: &str) -> Result<Vec<(Vec<u8>, R)>, StoreFault> {
+        let mut found = Vec::new();
+        let mut keep_if_of_term = |key: &[u8], value: &[u8]| {
+            let row = R::from_bytes(value)?;
+            found.extend(((self.term)(key, &row) == term).then(|| (key.to_vec(), row)));
+            Ok(())
+        };
+        if stored_level(txn)? < self.since {
+            txn.for_each_row(self.prefix, ROWS_AT_ONCE, keep_if_of_term)?;
+        } else if !term.is_empty() {
+            for key in self.candidates(txn, term)? {
+                txn.get_bytes(&key)?.map(|value| keep_if_of_term(&key, &value)).transpose()?;
+            }
         }
-        if term.is_empty() {
-            return Ok(Vec::new());
-        }
-        let of_term = keys::index_entry(term, &[]);
-        let entries = txn.scan_prefix(&keys::index_entry(term, &[self.table]), usize::MAX)?;
-        let indexed = entries.iter().map(|(entry, _)| &entry[of_term.len()..]);
+        Ok(found)
+    }
+
+    /// The keys of the rows that may have this term.
+    fn candidates(&self, txn: &Txn<'_>, term: &str) -> Result<BTreeSet<Vec<u8>>, StoreFault> {
+        let key_start = keys::index_entry(term, &[]).len();
+        let entries = txn.scan_prefix(&keys::index_entry(term, self.prefix), usize::MAX)?;
+        let indexed = entries.into_iter().map(|(entry, _)| entry[key_start..].to_vec());
         // The entries do not yet show what the present command has changed.
-        let changed = txn.keys_put_in(self.table)?;
-        let mut rows = Vec::new();
-        for key in indexed.chain(changed.iter().map(Vec::as_slice)).collect::<BTreeSet<_>>() {
-            rows.extend(txn.get(key)?.filter(|row| (self.term)(row) == term));
-        }
-        Ok(rows)
+        Ok(indexed.chain(txn.keys_put_with(self.prefix)?).collect())
     }
 }
 
@@ -75,67 +121,93 @@ pub(super) fn root_key_count(txn: &Txn<'_>) -> Result<usize, StoreFault> {
     Ok(ROOT_KEYS.find(txn, ROOT_ACCOUNT)?.len())
 }
 
+/// The clones that are being filled from a bucket.
+pub(super) fn clones_of(txn: &Txn<'_>, source: BucketId) -> Result<Vec<CloneRow>, StoreFault> {
+    CLONES_OF_BUCKET.find(txn, &term_of(source))
+}
+
+/// The names of the KMS keys that a bucket has used. Some may have been deleted since.
+pub(super) fn kms_keys_used_by(txn: &Txn<'_>, bucket: BucketId) -> Result<Vec<String>, StoreFault> {
+    let uses = KMS_USES_OF_BUCKET.find_with_keys(txn, &term_of(bucket))?;
+    Ok(uses.iter().filter_map(|(key, _)| keys::name_of_kms_use(key)).map(str::to_owned).collect())
+}
+
+/// The KMS keys that the other site has deleted, and that this one still keeps for its history.
+pub(crate) fn retired_kms_keys(txn: &Txn<'_>) -> Result<Vec<KmsKeyRow>, StoreFault> {
+    RETIRED_KMS_KEYS.find(txn, RETIRED)
+}
+
+fn term_of(bucket: BucketId) -> String {
+    bucket.0.to_string()
+}
+
 /// An index, whatever the type of its rows.
 trait AnyIndex {
-    fn table(&self) -> u8;
+    fn since(&self) -> u64;
+
+    fn prefix(&self) -> &'static [u8];
 
     /// The key of a row's entry, if it has one.
     fn entry(&self, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, StoreFault>;
 }
 
 impl<R: Row> AnyIndex for Index<R> {
-    fn table(&self) -> u8 {
-        self.table
+    fn since(&self) -> u64 {
+        self.since
+    }
+
+    fn prefix(&self) -> &'static [u8] {
+        self.prefix
     }
 
     fn entry(&self, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        let row = R::from_bytes(value)?;
-        let term = (self.term)(&row);
-        Ok((!term.is_empty()).then(|| keys::index_entry(term, key)))
+        let term = (self.term)(key, &R::from_bytes(value)?);
+        Ok((!term.is_empty()).then(|| keys::index_entry(&term, key)))
     }
 }
 
-fn indexes_of(key: &[u8]) -> impl Iterator<Item = &'static dyn AnyIndex> {
-    ALL.into_iter().filter(move |index| key.first() == Some(&index.table()))
+fn indexes_of(key: &[u8], level: u64) -> impl Iterator<Item = &'static dyn AnyIndex> {
+    ALL.into_iter().filter(move |index| key.starts_with(index.prefix()) && index.since() <= level)
 }
 
 /// The keys of the entries that a row has with this value. A row that is absent has none.
-fn entries_of(key: &[u8], value: Option<&[u8]>) -> Result<BTreeSet<Vec<u8>>, StoreFault> {
-    indexes_of(key).filter_map(|index| index.entry(key, value?).transpose()).collect()
+fn entries_of(key: &[u8], value: Option<&[u8]>, level: u64) -> Result<BTreeSet<Vec<u8>>, StoreFault> {
+    indexes_of(key, level).filter_map(|index| index.entry(key, value?).transpose()).collect()
 }
 
-fn are_kept(txn: &Txn<'_>) -> Result<bool, StoreFault> {
-    let cluster = txn.get::<ClusterRow>(&keys::cluster())?;
-    Ok(cluster.is_some_and(|row| row.feature_level >= level::SECONDARY_INDEXES))
+fn stored_level(txn: &Txn<'_>) -> Result<u64, StoreFault> {
+    Ok(txn.get::<ClusterRow>(&keys::cluster())?.map_or(0, |row| row.feature_level))
 }
 
 /// Brings the entries up to date at the end of a command.
-pub(super) fn follow(txn: &mut Txn<'_>) -> Result<(), StoreFault> {
-    for (key, value) in txn.rows_before_step(|key| indexes_of(key).next().is_some())? {
-        let before = entries_of(&key, value.as_deref())?;
-        let after = entries_of(&key, txn.get_bytes(&key)?.as_deref())?;
+pub(super) fn follow(txn: &mut Txn<'_>, level: u64) -> Result<(), StoreFault> {
+    for (key, value) in txn.rows_before_step(|key| indexes_of(key, level).next().is_some())? {
+        let before = entries_of(&key, value.as_deref(), level)?;
+        let after = entries_of(&key, txn.get_bytes(&key)?.as_deref(), level)?;
         before.difference(&after).for_each(|entry| txn.delete(entry.clone()));
         after.difference(&before).for_each(|entry| txn.put_bytes(entry.clone(), Vec::new()));
     }
     Ok(())
 }
 
-/// Visits the entries that the rows should have.
+/// Visits the entries that the rows of these indexes should have at a feature level.
 fn for_each_wanted_entry(
     txn: &Txn<'_>,
+    indexes: impl Iterator<Item = &'static dyn AnyIndex>,
+    level: u64,
     mut visit: impl FnMut(Vec<u8>) -> Result<(), StoreFault>,
 ) -> Result<(), StoreFault> {
-    BTreeSet::from_iter(ALL.map(AnyIndex::table)).into_iter().try_for_each(|table| {
-        txn.for_each_row(&[table], ROWS_AT_ONCE, |key, value| {
-            entries_of(key, Some(value))?.into_iter().try_for_each(&mut visit)
+    BTreeSet::from_iter(indexes.map(AnyIndex::prefix)).into_iter().try_for_each(|prefix| {
+        txn.for_each_row(prefix, ROWS_AT_ONCE, |key, value| {
+            entries_of(key, Some(value), level)?.into_iter().try_for_each(&mut visit)
         })
     })
 }
 
-/// Writes all entries, when the cluster rises to their level.
-pub(super) fn fill(txn: &mut Txn<'_>) -> Result<(), StoreFault> {
+/// Writes the entries of the indexes that a feature level adds, when the cluster rises to it.
+pub(super) fn fill(txn: &mut Txn<'_>, level: u64) -> Result<(), StoreFault> {
     let mut entries = Vec::new();
-    for_each_wanted_entry(txn, |entry| {
+    for_each_wanted_entry(txn, ALL.into_iter().filter(|index| index.since() == level), level, |entry| {
         entries.push(entry);
         Ok(())
     })?;
@@ -145,15 +217,14 @@ pub(super) fn fill(txn: &mut Txn<'_>) -> Result<(), StoreFault> {
 
 /// Says how the entries differ from those that the rows should have, if they do.
 pub(super) fn problem(txn: &Txn<'_>) -> Result<Option<String>, StoreFault> {
+    let level = stored_level(txn)?;
     let mut found_count = 0_u64;
     let mut missing_count = 0_u64;
-    if are_kept(txn)? {
-        for_each_wanted_entry(txn, |entry| {
-            let count = if txn.get_bytes(&entry)?.is_some() { &mut found_count } else { &mut missing_count };
-            *count += 1;
-            Ok(())
-        })?;
-    }
+    for_each_wanted_entry(txn, ALL.into_iter().filter(|index| index.since() <= level), level, |entry| {
+        let count = if txn.get_bytes(&entry)?.is_some() { &mut found_count } else { &mut missing_count };
+        *count += 1;
+        Ok(())
+    })?;
     let mut stored_count = 0_u64;
     txn.for_each_value(&[table::INDEX], ROWS_AT_ONCE, |_| {
         stored_count += 1;

@@ -24,7 +24,7 @@ pub(crate) mod export_rows;
 mod exports;
 mod history;
 pub(crate) mod imports;
-mod indexes;
+pub(crate) mod indexes;
 mod kms;
 pub(crate) mod ledger;
 pub(crate) mod lifecycle;
@@ -229,9 +229,7 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>>
         sites::registration::follow(txn, env, mirrored, &outcome)?;
     }
     events::record(txn, env, command, &outcome)?;
-    if env.level >= proto::level::SECONDARY_INDEXES {
-        indexes::follow(txn)?;
-    }
+    indexes::follow(txn, env.level)?;
     if let Some(counter) = txn.counters.saturated()
         && let Some(cluster) = txn.get::<ClusterRow>(&keys::cluster())?
     {

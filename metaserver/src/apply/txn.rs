@@ -167,14 +167,14 @@ impl<'a> Txn<'a> {
         Ok(rows)
     }
 
-    /// The keys of a table that this transaction has put.
-    pub(super) fn keys_put_in(&self, table: u8) -> Result<Vec<Vec<u8>>, StoreFault> {
+    /// The keys with a prefix that this transaction has put.
+    pub(super) fn keys_put_with(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StoreFault> {
         let mut found = Vec::new();
         let mut visit = |key: &[u8], _: &[u8]| {
             found.push(key.to_vec());
             true
         };
-        self.changes.scan_over(&[table], keys::after_prefix(&[table]).as_deref(), &mut visit, |_| Ok(()))?;
+        self.changes.scan_over(prefix, keys::after_prefix(prefix).as_deref(), &mut visit, |_| Ok(()))?;
         Ok(found)
     }
 

@@ -227,8 +227,13 @@ pub fn session_of_open_chunk(key: &[u8]) -> Option<u64> {
     last_u64(key.get(..9)?)
 }
 
+/// The prefix of all KMS keys.
+pub const KMS_KEYS: &[u8] = &[table::KMS, 0];
+/// The prefix of the uses of all KMS keys.
+pub const KMS_USES: &[u8] = &[table::KMS, 1];
+
 pub fn kms_key(name: &str) -> Vec<u8> {
-    Key::table(table::KMS).bytes(&[0]).bytes(name.as_bytes()).0
+    [KMS_KEYS, name.as_bytes()].concat()
 }
 
 /// Says that this cluster has deleted a KMS key of this name, so that a restore does not bring it back unasked.
@@ -242,7 +247,13 @@ pub fn kms_use(name: &str, bucket: BucketId) -> Vec<u8> {
 
 /// All uses of a KMS key.
 pub fn kms_uses(name: &str) -> Vec<u8> {
-    Key::table(table::KMS).bytes(&[1]).escaped(name.as_bytes()).0
+    Key(KMS_USES.to_vec()).escaped(name.as_bytes()).0
+}
+
+/// The name in a key of [`kms_use`]. The name of a KMS key has no zero byte, so nothing in it is escaped.
+pub fn name_of_kms_use(key: &[u8]) -> Option<&str> {
+    let escaped = key.strip_prefix(KMS_USES)?.split_last_chunk::<8>()?.0;
+    str::from_utf8(escaped.strip_suffix(&[0, 1])?).ok()
 }
 
 pub fn missing(chunk: ChunkId) -> Vec<u8> {
@@ -648,7 +659,9 @@ pub fn received_bytes(account_hash: u64) -> Vec<u8> {
 mod tests {
     use types::ids::BucketId;
 
-    use super::{Partition, after_prefix, object, part, part_of, upload, upload_of};
+    use super::{
+        Partition, after_prefix, kms_key, kms_use, kms_uses, name_of_kms_use, object, part, part_of, upload, upload_of,
+    };
 
     #[test]
     fn objects_sort_by_key_bytes() {
@@ -667,6 +680,13 @@ mod tests {
         assert!(encoded.is_sorted());
         assert_eq!(upload_of(&encoded[0]), Some(9));
         assert_eq!(part_of(&part(p, 3, 77)), Some(77));
+    }
+
+    #[test]
+    fn a_use_of_a_kms_key_names_the_key() {
+        assert_eq!(name_of_kms_use(&kms_use("a.b", BucketId(1))), Some("a.b"));
+        assert_eq!(name_of_kms_use(&kms_uses("a")), None);
+        assert_eq!(name_of_kms_use(&kms_key("a-long-name")), None);
     }
 
     #[test]

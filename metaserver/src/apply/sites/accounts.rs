@@ -26,7 +26,7 @@ use crate::apply::context::{Applied, Env, refuse};
 use crate::apply::kms;
 use crate::apply::tree_rows::TreeRows;
 use crate::apply::txn::{Row, Txn};
-use crate::apply::{account_storage, buckets};
+use crate::apply::{account_storage, buckets, indexes};
 
 /// The prefixes of the rows that are copied.
 const PREFIXES: [&[u8]; 6] = [
@@ -35,7 +35,7 @@ const PREFIXES: [&[u8]; 6] = [
     &[table::ACCOUNT],
     &[table::ENTITY],
     &[table::IAM_KEY],
-    &[table::KMS, 0],
+    keys::KMS_KEYS,
 ];
 
 /// A page for a backup ends once its rows have so many bytes.
@@ -225,8 +225,7 @@ pub(super) fn store_keys(txn: &mut Txn<'_>, body: &StoreKeys) -> Applied {
 /// Deletes the KMS keys that the primary deleted before the history began.
 pub(super) fn purge_retired_keys(txn: &mut Txn<'_>, env: &Env) -> Applied {
     let history_ms = datasets::site(txn)?.settings.history_ms;
-    for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
-        let row = KmsKeyRow::from_bytes(&value)?;
+    for row in indexes::retired_kms_keys(txn)? {
         let is_due = row.retired_clock_ms.is_some_and(|at| at.saturating_add(history_ms) <= env.clock_ms);
         if is_due && !encrypts_diverged_state(txn, &row.name)? {
             kms::erase(txn, env, &row.name);

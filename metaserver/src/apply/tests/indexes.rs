@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 
 use proto::bucket::{Quota, SetQuota};
 use proto::bucket_snapshot::{CancelClone, CloneBucket, FillClone};
+use proto::encryption::{ChangeKmsKey, KmsAction};
 use proto::keys::table;
 use proto::level;
 use proto::members::RaiseLevel;
-use proto::meta::{DeleteAccessKey, PutAccessKey};
+use proto::meta::{DeleteAccessKey, DeleteBucket, PutAccessKey};
 use proto::rows::{AccessKeyRow, BucketRow};
 use proto::snapshot_request::SetVolumeGroup;
 use proto::trash::{GiveUpVolume, PurgeBucket, PurgePage, RestoreBucket, RestoreVolume, TrashBucket, TrashVolume};
@@ -46,12 +47,26 @@ fn clone_of(source: &BucketRow, name: &str) -> Body {
     Body::CloneBucket(CloneBucket { name: name.into(), ..clone })
 }
 
+fn kms_change(name: &str, action: KmsAction, bucket: u64) -> Body {
+    Body::ChangeKmsKey(ChangeKmsKey {
+        name: name.into(),
+        action: action.into(),
+        seed: vec![7; 32],
+        root: vec![1],
+        bucket,
+    })
+}
+
 fn quota_of(account: &str, bytes: u64) -> Body {
     Body::SetQuota(SetQuota { bucket: 0, account: account.into(), quota: Quota { bytes, ..Quota::default() } })
 }
 
 pub(super) fn trash_volume(name: &str) -> Body {
     Body::TrashVolume(TrashVolume { name: name.into(), keep_ms: 1000, ..TrashVolume::default() })
+}
+
+fn recent(numbers: &[u64]) -> Vec<u64> {
+    numbers[numbers.len().saturating_sub(4)..].to_vec()
 }
 
 /// Draws commands that change the indexed tables, or read them.
@@ -83,8 +98,12 @@ impl Draw {
         all[self.below(all.len())]
     }
 
+    fn kms_command(&mut self) -> Body {
+        let action = self.pick(&[KmsAction::Create, KmsAction::Use, KmsAction::Use, KmsAction::Delete]);
+        kms_change(self.pick(&NAMES), action, self.pick(&recent(&self.buckets)))
+    }
+
     pub(super) fn command(&mut self, world: &World) -> Body {
-        let recent = |numbers: &[u64]| numbers[numbers.len().saturating_sub(4)..].to_vec();
         let volume = self.pick(&recent(&self.volumes));
         let bucket = self.pick(&recent(&self.buckets));
         let volume_name = self.pick(&VOLUMES);
@@ -129,6 +148,10 @@ impl World {
         Txn::new(&self.store).scan_prefix(&[table], usize::MAX).expect("store is sound")
     }
 
+    fn rise_to(&self, level: u64) {
+        assert_eq!(self.bare(Body::RaiseLevel(RaiseLevel { level })).refusal(), None);
+    }
+
     pub(super) fn problems(&self) -> Vec<String> {
         check::run(&self.store).problems
     }
@@ -143,15 +166,16 @@ fn commands_have_the_same_effect_with_indexes_and_without() {
         let mut newer = World::of_level(level::SECONDARY_INDEXES - 1);
         let mut draw = Draw::new(seed);
         for step in 0..STEPS {
-            if step == seed * STEPS / SEEDS {
+            let first_rise = seed * STEPS / SEEDS;
+            if step == first_rise {
                 assert_eq!(newer.rows_of(table::INDEX), []);
-                assert_eq!(
-                    newer.bare(Body::RaiseLevel(RaiseLevel { level: level::SECONDARY_INDEXES })).refusal(),
-                    None
-                );
+                newer.rise_to(level::SECONDARY_INDEXES);
+            }
+            if step == first_rise + seed * 10 {
+                newer.rise_to(level::KEY_AND_CLONE_INDEXES);
             }
             // Groups have other rules at the newer level, so `volume_groups` compares them with a model.
-            let body = std::iter::repeat_with(|| draw.command(&older))
+            let body = std::iter::repeat_with(|| if step % 8 == 0 { draw.kms_command() } else { draw.command(&older) })
                 .find(|body| !matches!(body, Body::SetVolumeGroup(_)))
                 .expect("the draws do not end");
             let outcome = older.command(1, body.clone());
@@ -169,7 +193,7 @@ fn commands_have_the_same_effect_with_indexes_and_without() {
             assert_eq!(newer.rows_of(table), older.rows_of(table), "seed {seed}, table {table:02x}");
         }
     }
-    let all = [table::TRASH, table::CLONE, table::ACCESS_KEY, table::DELETED_VOLUME, table::TRASHED_VOLUME];
+    let all = [table::TRASH, table::CLONE, table::ACCESS_KEY, table::KMS, table::DELETED_VOLUME, table::TRASHED_VOLUME];
     assert_eq!(indexed_tables, all.into());
 }
 
@@ -208,17 +232,22 @@ fn rows_read(feature_level: u64, others: usize) -> Vec<usize> {
         world.succeed(bucket_of("trashed", "other"));
         world.succeed(Body::TrashBucket(TrashBucket { name: "trashed".into(), keep_ms: 1000 }));
         let source = world.succeed(bucket_of(&format!("source{number}"), "other")).bucket.expect("a bucket");
+        world.succeed(kms_change(&format!("key{number}"), KmsAction::Create, 0));
+        world.succeed(kms_change(&format!("key{number}"), KmsAction::Use, source.id));
         world.succeed(clone_of(&source, &format!("clone{number}")));
         world.succeed(key_of(&name("key"), false, false));
     }
     world.succeed(volume_of("u/a", 100));
     world.succeed(key_of("second", true, false));
     let source = world.succeed(bucket_of("source", TENANT)).bucket.expect("a bucket");
+    world.succeed(bucket_of("empty", TENANT));
     let commands = [
         (group_of("u/g", &["u/a"]), None),
         (group_of("u/g", &[]), None),
         (quota_of(TENANT, 1000), None),
         (clone_of(&source, "clone"), None),
+        (Body::TrashBucket(TrashBucket { name: "source".into(), keep_ms: 1000 }), Some(Refusal::BucketState)),
+        (Body::DeleteBucket(DeleteBucket { name: "empty".into() }), None),
         (key_of("first", true, true), Some(Refusal::Exists)),
         (Body::DeleteAccessKey(DeleteAccessKey { access_key: "second".into() }), Some(Refusal::Malformed)),
     ];
@@ -238,6 +267,41 @@ fn a_command_reads_no_more_rows_when_other_accounts_have_more() {
     assert_eq!(rows_read(level::CURRENT, 20), rows_read(level::CURRENT, 1));
     let without_indexes = |others| rows_read(level::SECONDARY_INDEXES - 1, others);
     assert!(without_indexes(20).iter().zip(without_indexes(1)).all(|(many, few)| *many > few));
+}
+
+/// A replica that knows only the older level must write the same rows.
+#[test]
+fn the_newer_indexes_have_no_entries_below_their_level() {
+    let mut world = World::of_level(level::KEY_AND_CLONE_INDEXES - 1);
+    let source = world.succeed(bucket_of("source", TENANT)).bucket.expect("a bucket");
+    world.succeed(kms_change("key", KmsAction::Create, 0));
+    world.succeed(kms_change("key", KmsAction::Use, source.id));
+    world.succeed(clone_of(&source, "clone"));
+    assert_eq!(world.rows_of(table::INDEX), [(keys::index_entry(TENANT, &keys::clone("clone")), Vec::new())]);
+    world.rise_to(level::KEY_AND_CLONE_INDEXES);
+    assert_eq!(world.rows_of(table::INDEX).len(), 4, "the clone by its source, and the key's use by each bucket");
+}
+
+#[test]
+fn a_clone_has_used_exactly_the_kms_keys_of_its_source() {
+    for feature_level in [level::KEY_AND_CLONE_INDEXES - 1, level::CURRENT] {
+        let mut world = World::of_level(feature_level);
+        let [source, other] =
+            ["source", "other"].map(|name| world.succeed(bucket_of(name, TENANT)).bucket.expect("a bucket"));
+        for (name, user) in [("a", &source), ("a.b", &other), ("b", &source), ("deleted", &source)] {
+            world.succeed(kms_change(name, KmsAction::Create, 0));
+            world.succeed(kms_change(name, KmsAction::Use, user.id));
+        }
+        // The end of a retired key leaves its uses behind.
+        world.store.write(&vec![(keys::kms_key("deleted"), None)]).expect("write");
+        let clone = world.succeed(clone_of(&source, "clone")).bucket.expect("a bucket").id();
+        let uses = world
+            .rows_of(table::KMS)
+            .into_iter()
+            .map(|(key, _)| key)
+            .filter(|key| key.ends_with(&clone.0.to_be_bytes()));
+        assert_eq!(Vec::from_iter(uses), ["a", "b"].map(|name| keys::kms_use(name, clone)));
+    }
 }
 
 #[test]

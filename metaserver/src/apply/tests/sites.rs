@@ -1,17 +1,20 @@
 //! Promises of apply about the datasets of a pair of sites.
 
+use proto::encryption::KmsKeyRow;
 use proto::keys::table;
+use proto::root_key::RewrappedKmsKey;
 use proto::site::change::{
     AtStep, BeginIncrement, ChangeSite, CloneForDrill, Commit, CreateCopy, EndIncrement, Hear, IssueToken, Named,
-    Nothing, Page, PageEnd, Pair, PeersEpoch, Promote, Promotion, Receive, ReceiveStep, SiteChange,
+    Nothing, Page, PageEnd, Pair, PeersEpoch, Promote, Promotion, Receive, ReceiveStep, Release, SiteChange, StoreKeys,
 };
 use proto::site::content::{BucketDescription, Description, RowChange};
 use proto::site::rows::{
-    DatasetKind, DatasetRow, DrillRow, Goal, Increment, PeerRow, Role, SiteSettings, SnapshotName,
+    ACCOUNTS, DatasetKind, DatasetRow, DrillRow, Goal, Increment, PeerRow, Role, SiteSettings, SnapshotName,
 };
 use proto::trash::TrashBucket;
 use proto::volume::CreateVolume;
 use tree::s3_rows;
+use types::checksum::crc64;
 use types::ids::DatasetId;
 
 use super::tenants::{inline, put_of};
@@ -292,4 +295,18 @@ fn a_drill_that_is_being_ended_gets_nothing_new_and_leaves_nothing() {
     }
     assert!(page_count > 3, "the buckets fill three pages");
     assert_eq!([table::CLONE, table::BUCKET].map(|table| world.count_rows(table)), [0, 1]);
+}
+
+#[test]
+fn a_standby_deletes_a_retired_kms_key_once_its_history_has_passed() {
+    let mut world = World::paired(Role::Standby);
+    let keys = [("due", Some(5)), ("later", Some(50)), ("live", None)].map(|(name, retired_clock_ms)| {
+        let row = KmsKeyRow { name: name.into(), retired_clock_ms, ..KmsKeyRow::default() };
+        RewrappedKmsKey { row, replaces: crc64(&[]) }
+    });
+    assert_eq!(world.change_site(SiteChange::StoreKeys(StoreKeys { keys: keys.into() })), None);
+    assert_eq!(world.change_site(SiteChange::Release(Release { dataset: ACCOUNTS.0, ..Release::default() })), None);
+    let left = Txn::new(&world.store).scan_prefix(keys::KMS_KEYS, usize::MAX).expect("store is sound");
+    assert_eq!(Vec::from_iter(left.into_iter().map(|(key, _)| key)), ["later", "live"].map(keys::kms_key));
+    assert_eq!(world.problems(), Vec::<String>::new());
 }

@@ -19,6 +19,7 @@ use proto::site::rows::{ACCOUNTS, DatasetRow, Role};
 use proto::volume::{Encryption, VolumeKey};
 use types::checksum::crc64;
 
+use crate::apply::indexes;
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -46,10 +47,7 @@ pub(super) fn deleted_names(txn: &Txn<'_>) -> Result<Vec<String>, StoreFault> {
     let prefix = keys::deleted_kms_key("");
     let erased = txn.scan_prefix(&prefix, usize::MAX)?.into_iter();
     let mut names = Vec::from_iter(erased.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned()));
-    for (_, value) in txn.scan_prefix(&keys::kms_key(""), usize::MAX)? {
-        let row = KmsKeyRow::from_bytes(&value)?;
-        names.extend(row.retired_clock_ms.map(|_| row.name));
-    }
+    names.extend(indexes::retired_kms_keys(txn)?.into_iter().map(|row| row.name));
     Ok(names)
 }
 
