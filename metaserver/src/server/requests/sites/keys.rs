@@ -24,7 +24,7 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
-use crate::store::{FrozenState, StoreFault};
+use crate::store::StoreFault;
 
 /// The limit on the versions of a merged KMS key. It is twice the usual one, because both sites may have rotated the
 /// key up to their limit.
@@ -38,8 +38,11 @@ pub(super) struct MirroredKeys {
 
 /// Differs after a key has got a version.
 pub(super) fn hash_of_keys(txn: &Txn<'_>) -> Result<u64, StoreFault> {
-    let ids = rows(txn)?.into_iter().flat_map(|row| keyring::version_ids(&row).flatten().collect::<Vec<u8>>());
-    Ok(crc64(&ids.collect::<Vec<u8>>()))
+    Ok(hash_of(&rows(txn)?))
+}
+
+fn hash_of(rows: &[KmsKeyRow]) -> u64 {
+    crc64(&Vec::from_iter(rows.iter().flat_map(keyring::version_ids).flatten()))
 }
 
 /// The names of deleted keys, with those that a standby still keeps for its history.
@@ -64,20 +67,21 @@ impl MirroredKeys {
 
     /// All keys with their versions in plain text. They are read and unwrapped off the reactor.
     pub(super) async fn export(&self) -> Result<ExportedKeys, MetaServerError> {
+        let rows = self.context.read_tables(rows).await?;
+        // Only after the read: a rotation during it may have wrapped the rows by a root key that is new.
         let roots = self.keyring.all();
-        let read = move |state: &dyn FrozenState| {
-            let txn = Txn::new(state);
+        let open_all = move || {
             let keyring = Keyring::default();
             roots.into_iter().for_each(|root| keyring.add(root));
+            let keys_hash = hash_of(&rows);
             let open = |row: KmsKeyRow| {
                 let versions = open_versions(&keyring, &row)?;
                 Ok(OpenKmsKey { name: row.name, created_ms: row.created_ms, is_disabled: row.is_disabled, versions })
             };
-            let opened: Result<Vec<_>, &'static str> = rows(&txn)?.into_iter().map(open).collect();
-            let keys_hash = hash_of_keys(&txn)?;
-            Ok(opened.map(|kms_keys| ExportedKeys { kms_keys, keys_hash }))
+            let kms_keys = rows.into_iter().map(open).collect::<Result<_, &'static str>>()?;
+            Ok(ExportedKeys { kms_keys, keys_hash })
         };
-        self.context.replica.store().read_page(&self.context.platform, read).await?.map_err(conflict)
+        self.context.platform.lookup_pool().run(open_all).await.map_err(conflict)
     }
 
     /// Imports KMS keys. The primary of the accounts does not add a key that it lacks, since it may have deleted that
