@@ -14,6 +14,7 @@ use bytes::Bytes;
 use platform::fault::DiskFault;
 use proto::service::{Answer, Request, class, code};
 use rpc::call::Reply;
+use tokio::sync::Notify;
 
 use self::group::{Group, PAGE_BYTES, Roles, story};
 use super::backlog::{SLICE_ENTRIES, STEP_ENTRIES};
@@ -80,6 +81,30 @@ fn follower_pauses_while_it_applies_what_it_has_missed_or_replays_its_log() {
             assert_eq!(group.replica(follower).term(), term);
         });
     }
+}
+
+#[test]
+fn follower_that_dies_between_two_slices_of_its_backlog_applies_each_entry_once() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = group.roles().await;
+        group.crash(follower);
+        futures_util::future::join_all((0..4 * SLICE_ENTRIES).map(|_| group.write(1))).await;
+        for slice_count in 1..=3 {
+            group.start(follower).await;
+            let applied = Rc::new(Notify::new());
+            let observer = Rc::clone(&applied);
+            group.replica(follower).observe_applied(Box::new(move |_, _, _| observer.notify_one()));
+            let slices = || group.reached("follower has applied a slice of its backlog");
+            let slices_before = slices();
+            while slices() < slices_before + slice_count {
+                applied.notified().await;
+            }
+            assert!(group.replica(follower).applied() < group.replica(leader).applied(), "a backlog is left");
+            group.crash(follower);
+        }
+        group.start(follower).await;
+        group.until_equal().await;
+    });
 }
 
 #[test]
