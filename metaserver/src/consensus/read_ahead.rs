@@ -45,7 +45,7 @@ impl Replica {
 
     fn uncached_object(&self, command: &Command) -> Option<ReplacedObject> {
         ReplacedObject::of(command)
-            .filter(|object| !self.0.store.is_cached(&self.0.platform, |state| _ = object.read(state)))
+            .filter(|object| self.0.store.try_on_reactor(&self.0.platform, |state| _ = object.read(state)).is_none())
     }
 
     async fn warm_cache(self, object: ReplacedObject) {

@@ -50,6 +50,8 @@ const BACKGROUND_NICE: u8 = 5;
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 /// See [`StateStore::look_up_many`].
 const ROWS_ON_REACTOR_MAX: usize = 128;
+/// In a simulation, one of this many reads misses the cache.
+const SIMULATED_MISS_ODDS: u64 = 8;
 
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
@@ -313,7 +315,7 @@ impl StateStore {
         platform: &Platform,
         read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
     ) -> Result<T, StoreFault> {
-        match self.read_cached(&read) {
+        match self.try_on_reactor(platform, &read) {
             Some(found) => found,
             None => self.read_in_pool(platform, read).await,
         }
@@ -325,7 +327,7 @@ impl StateStore {
         platform: &Platform,
         read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
     ) -> Result<T, StoreFault> {
-        match self.read_cached(|state| row_limit::within(ROWS_ON_REACTOR_MAX, state, &read)).flatten() {
+        match self.try_on_reactor(platform, |state| row_limit::within(ROWS_ON_REACTOR_MAX, state, &read)).flatten() {
             Some(found) => found,
             None => self.read_in_pool(platform, read).await,
         }
@@ -338,7 +340,7 @@ impl StateStore {
     ) -> Result<T, StoreFault> {
         let store = match &self.database {
             Database::Disk(store) => store,
-            Database::Memory(store) => return self.store_buffer_here().and_then(|()| read(store)),
+            Database::Memory(store) => return self.simulate_other_thread(platform, store, read).await,
         };
         let (done, result) = oneshot::channel();
         // The caller may have stopped waiting.
@@ -356,12 +358,29 @@ impl StateStore {
         found.filter(|_| is_cached)
     }
 
-    /// Whether `read` needs no disk. The simulator has no cache, so there it says no for every eighth read.
-    pub(crate) fn is_cached(&self, platform: &Platform, read: impl Fn(&dyn FrozenState)) -> bool {
-        match &self.database {
-            Database::Disk(_) => self.read_cached(read).is_some(),
-            Database::Memory(_) => platform.random().below(8) > 0,
+    /// Like [`StateStore::read_cached`]. The simulator has no cache, so there it draws which reads miss.
+    pub(crate) fn try_on_reactor<T>(&self, platform: &Platform, read: impl Fn(&dyn FrozenState) -> T) -> Option<T> {
+        let misses = matches!(self.database, Database::Memory(_)) && platform.random().below(SIMULATED_MISS_ODDS) == 0;
+        if misses { None } else { self.read_cached(read) }
+    }
+
+    /// The reactor goes on before such a read begins, and before its result arrives.
+    async fn simulate_other_thread<T>(
+        &self,
+        platform: &Platform,
+        store: &MemoryStore,
+        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault>,
+    ) -> Result<T, StoreFault> {
+        self.store_buffer_here()?;
+        let buffer = Arc::clone(&self.buffer.borrow());
+        platform.simulate_database_work().await;
+        // A real read would go on in the old database, which the map no longer has.
+        if !Arc::ptr_eq(&buffer, &self.buffer.borrow()) {
+            return Err(StoreFault::of("read", "the state was replaced"));
         }
+        let found = read(store);
+        platform.simulate_database_work().await;
+        found
     }
 
     /// Runs `job` in the lookup pool, so that what it reads enters the cache. It may see an older state, or not run at all.
@@ -381,7 +400,7 @@ impl StateStore {
     ) -> Result<T, StoreFault> {
         let store = match &self.database {
             Database::Disk(store) => store,
-            Database::Memory(store) => return self.store_buffer_here().and_then(|()| read(store)),
+            Database::Memory(store) => return self.simulate_other_thread(platform, store, read).await,
         };
         let (done, result) = oneshot::channel();
         // The caller may have stopped waiting.
