@@ -90,58 +90,46 @@ pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> 
 }
 
 /// A page of unfinished uploads, by key, then upload.
-pub(super) fn uploads(store: &dyn FrozenState, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
-    let partition = keys::partition_of(ask.bucket);
+pub(super) fn uploads(state: &dyn FrozenState, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
     let max = (ask.max as usize).min(PAGE_MAX);
-    let base = keys::uploads(partition, ask.bucket());
-    let end = keys::after_prefix(&base);
+    let keys_with = |prefix: &str| keys::content(keys::table::UPLOAD, ask.bucket(), prefix);
+    let end = keys::after_prefix(&keys_with(&ask.prefix));
     let mut page = UploadListing::default();
-    let mut fault = None;
-    if max == 0 {
-        return Ok(page);
-    }
-    let start = keys::upload(partition, ask.bucket(), ask.prefix.as_str().max(&ask.after_key), 0);
-    store.scan(&start, end.as_deref(), &mut |key, value| {
-        let row = match UploadRow::from_bytes(value) {
-            Ok(row) => row,
-            Err(error) => {
-                fault = Some(error);
-                return false;
+    let mut jump = Some(after_marker(ask).max(keys_with(&ask.prefix))).filter(|_| max > 0);
+    while let Some(start) = jump.take().filter(|start| end.as_ref().is_none_or(|end| start < end)) {
+        let mut add = |key: &[u8], value: &[u8]| {
+            let row = UploadRow::from_bytes(value)?;
+            let prefix = common_prefix(&row.key, &ask.prefix, &ask.delimiter);
+            // If the marker is itself a common prefix, everything below it was already listed.
+            let is_new = prefix != Some(&ask.after_key);
+            page.truncated = is_new && page.uploads.len() + page.prefixes.len() == max;
+            match prefix {
+                _ if page.truncated => {}
+                Some(prefix) => {
+                    jump = keys::after_prefix(&keys_with(prefix));
+                    page.prefixes.extend(is_new.then(|| prefix.to_owned()));
+                }
+                None => page.uploads.push(ListedUpload { upload: keys::upload_of(key).unwrap_or(0), row }),
             }
+            Ok::<_, StoreFault>(!page.truncated && jump.is_none())
         };
-        let upload = keys::upload_of(key).unwrap_or(0);
-        if !row.key.starts_with(&ask.prefix) {
-            return false;
-        }
-        let behind = match row.key.as_str().cmp(ask.after_key.as_str()) {
-            _ if ask.after_key.is_empty() => true,
-            std::cmp::Ordering::Greater => true,
-            std::cmp::Ordering::Equal => ask.after_upload > 0 && upload > ask.after_upload,
-            std::cmp::Ordering::Less => false,
-        };
-        if !behind {
-            return true;
-        }
-        let prefix = common_prefix(&row.key, &ask.prefix, &ask.delimiter);
-        if let Some(prefix) = prefix
-            && (page.prefixes.last().is_some_and(|last| last == prefix) || prefix == ask.after_key)
-        {
-            return true;
-        }
-        if page.uploads.len() + page.prefixes.len() == max {
-            page.truncated = true;
-            return false;
-        }
-        match prefix {
-            Some(prefix) => page.prefixes.push(prefix.to_owned()),
-            None => page.uploads.push(ListedUpload { upload, row }),
-        }
-        true
-    })?;
-    match fault {
-        Some(fault) => Err(fault),
-        None => Ok(page),
+        let mut goes_on = Ok(true);
+        state.scan(&start, end.as_deref(), &mut |key, value| {
+            goes_on = add(key, value);
+            matches!(goes_on, Ok(true))
+        })?;
+        goes_on?;
     }
+    Ok(page)
+}
+
+/// The first place at which an upload after the listing's marker can be. A marker without an upload stands for all of its key.
+fn after_marker(ask: &AskUploads) -> Vec<u8> {
+    if ask.after_key.is_empty() {
+        return Vec::new();
+    }
+    let upload = if ask.after_upload == 0 { u64::MAX } else { ask.after_upload };
+    keys::after(&keys::upload(keys::partition_of(ask.bucket), ask.bucket(), &ask.after_key, upload))
 }
 
 /// An upload and a page of its parts, without their bodies.
@@ -151,17 +139,95 @@ pub(super) fn parts(txn: &Txn<'_>, ask: &AskParts) -> Result<PartListing, StoreF
     let Some(row) = txn.get(&keys::upload(partition, ask.bucket(), &ask.key, ask.upload))? else { return Ok(page) };
     page.uploads.push(ListedUpload { upload: ask.upload, row });
     let max = (ask.max as usize).min(10_000);
-    for (key, value) in txn.scan_prefix(&keys::parts(partition, ask.upload), usize::MAX)? {
-        let number = keys::part_of(&key).unwrap_or(0);
-        if number <= ask.after {
-            continue;
-        }
-        if page.parts.len() == max {
-            page.truncated = true;
-            break;
-        }
+    let from = keys::after(&keys::part(partition, ask.upload, ask.after));
+    let rows = txn.scan_prefix_from(&keys::parts(partition, ask.upload), &from, max + 1)?;
+    page.truncated = rows.len() > max;
+    for (key, value) in rows.into_iter().take(max) {
         let row = PartRow { body: BodyRow::default(), ..PartRow::from_bytes(&value)? };
-        page.parts.push(ListedPart { number, row });
+        page.parts.push(ListedPart { number: keys::part_of(&key).unwrap_or(0), row });
     }
     Ok(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ids::BucketId;
+
+    use super::*;
+    use crate::store::StateStore;
+    use crate::store::memory::MemoryStore;
+
+    const BUCKET: BucketId = BucketId(7);
+
+    /// The uploads are numbered from 1, and the first has these many parts.
+    fn store_with(upload_keys: &[&str], part_count: u32) -> StateStore {
+        let store = StateStore::in_memory(MemoryStore::default());
+        let partition = keys::partition_of(BUCKET);
+        let mut txn = Txn::new(&store);
+        for (upload, key) in (1..).zip(upload_keys) {
+            let row = UploadRow { key: (*key).into(), ..UploadRow::default() };
+            txn.put(keys::upload(partition, BUCKET, key, upload), &row);
+        }
+        (1..=part_count).for_each(|number| txn.put(keys::part(partition, 1, number), &PartRow::default()));
+        txn.put(keys::part(partition, 2, 1), &PartRow::default());
+        store.write(&txn.into_batch()).expect("write");
+        store
+    }
+
+    /// Each upload of a part asks for the upload's row in this way.
+    #[test]
+    fn a_page_of_parts_reads_only_that_page() {
+        let store = store_with(&["key"], 10_000);
+        let cases =
+            [(0, 0, 0, true), (0, 3, 3, true), (9_997, 3, 3, false), (9_999, 3, 1, false), (u32::MAX, 3, 0, false)];
+        for (after, max, count, truncated) in cases {
+            let before = store.rows_read();
+            let ask = AskParts { bucket: BUCKET.0, key: "key".into(), upload: 1, after, max };
+            let page = parts(&Txn::new(&store), &ask).expect("store is sound");
+            assert!(page.parts.iter().map(|part| part.number).eq((1..=count).map(|step| after + step)), "{ask:?}");
+            assert_eq!((page.uploads.len(), page.truncated), (1, truncated), "{ask:?}");
+            assert!(store.rows_read() - before <= u64::from(max) + 2, "{ask:?}");
+        }
+    }
+
+    #[test]
+    fn a_listing_of_uploads_jumps_over_a_common_prefix() {
+        let store = store_with(&[vec!["dir/key"; 1000], vec!["last"]].concat(), 0);
+        let ask = AskUploads { bucket: BUCKET.0, delimiter: "/".into(), max: 10, ..AskUploads::default() };
+        let page = uploads(&store, &ask).expect("store is sound");
+        assert_eq!((page.prefixes, page.uploads.len()), (vec!["dir/".to_owned()], 1));
+        assert_eq!(store.rows_read(), 2);
+    }
+
+    #[test]
+    fn every_page_of_uploads_is_what_a_filter_of_all_gives() {
+        let upload_keys = ["a", "a", "a\0b", "a/", "a/b", "a/b", "a/b/c", "a0", "ab/c", "b"];
+        let store = store_with(&upload_keys, 0);
+        let texts = ["", "a", "a\0", "a/", "a/b", "a/b/", "ab", "b", "c"];
+        let starts = texts.iter().flat_map(|prefix| texts.map(|after_key| (*prefix, after_key)));
+        for ((prefix, after_key), delimiter) in starts.flat_map(|start| ["", "/", "b"].map(|one| (start, one))) {
+            for (after_upload, max) in [(0, 1), (0, 100), (1, 2), (5, 100)] {
+                let is_after = |key: &str, upload| match after_upload {
+                    0 => key > after_key,
+                    _ => (key, upload) > (after_key, after_upload),
+                };
+                let rest =
+                    (1..).zip(upload_keys).filter(|(upload, key)| key.starts_with(prefix) && is_after(key, *upload));
+                let mut expected =
+                    Vec::from_iter(rest.map(|(upload, key)| common_prefix(key, prefix, delimiter).ok_or(upload)));
+                expected.dedup();
+                expected.retain(|entry| *entry != Ok(after_key));
+                let truncated = expected.len() > max as usize;
+                expected.truncate(max as usize);
+
+                let [prefix, delimiter, after_key] = [prefix, delimiter, after_key].map(String::from);
+                let ask = AskUploads { bucket: BUCKET.0, prefix, delimiter, after_key, after_upload, max };
+                let page = uploads(&store, &ask).expect("store is sound");
+                assert_eq!(page.prefixes, Vec::from_iter(expected.iter().filter_map(|entry| entry.ok())), "{ask:?}");
+                let numbers = Vec::from_iter(page.uploads.iter().map(|listed| listed.upload));
+                assert_eq!(numbers, Vec::from_iter(expected.iter().filter_map(|entry| entry.err())), "{ask:?}");
+                assert_eq!(page.truncated, truncated, "{ask:?}");
+            }
+        }
+    }
 }
