@@ -48,8 +48,10 @@ pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 const BACKGROUND_NICE: u8 = 5;
 /// With this much in the write buffer the database does not keep up, and apply waits for it.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
+/// The rows that a lookup may read on the reactor. They are enough for a page of a listing.
+const LOOKUP_ROWS_MAX: usize = 5000;
 /// See [`StateStore::look_up_many`].
-const ROWS_ON_REACTOR_MAX: usize = 128;
+const SMALL_TABLE_ROWS_MAX: usize = 128;
 /// In a simulation, one of this many reads misses the cache.
 const SIMULATED_MISS_ODDS: u64 = 8;
 
@@ -307,27 +309,33 @@ impl StateStore {
         }
     }
 
-    /// Runs a short read on the reactor if all it needs is cached and few deleted rows are in its way, and otherwise
-    /// again in the lookup pool. Either way it sees one consistent state that is no older than the current one. Fails
+    /// Runs a read on the reactor if all it needs is cached, and it neither needs nor steps over thousands of rows. Otherwise
+    /// it runs again in the lookup pool. Either way it sees one consistent state that is no older than the current one. Fails
     /// if `read` fails.
-    pub async fn look_up<T: Send + 'static>(
+    pub fn look_up<T: Send + 'static>(
         &self,
         platform: &Platform,
         read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
-    ) -> Result<T, StoreFault> {
-        match self.try_on_reactor(platform, &read) {
-            Some(found) => found,
-            None => self.read_in_pool(platform, read).await,
-        }
+    ) -> impl Future<Output = Result<T, StoreFault>> {
+        self.look_up_within(LOOKUP_ROWS_MAX, platform, read)
     }
 
-    /// Like [`StateStore::look_up`], for a read that grows with a table. It also leaves the reactor if it needs many rows.
-    pub(crate) async fn look_up_many<T: Send + 'static>(
+    /// Like [`StateStore::look_up`], for a read that grows with a table. It gives up on the reactor sooner.
+    pub(crate) fn look_up_many<T: Send + 'static>(
         &self,
         platform: &Platform,
         read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
+    ) -> impl Future<Output = Result<T, StoreFault>> {
+        self.look_up_within(SMALL_TABLE_ROWS_MAX, platform, read)
+    }
+
+    async fn look_up_within<T: Send + 'static>(
+        &self,
+        rows_max: usize,
+        platform: &Platform,
+        read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
     ) -> Result<T, StoreFault> {
-        match self.try_on_reactor(platform, |state| row_limit::within(ROWS_ON_REACTOR_MAX, state, &read)).flatten() {
+        match self.try_on_reactor(platform, |state| row_limit::within(rows_max, state, &read)).flatten() {
             Some(found) => found,
             None => self.read_in_pool(platform, read).await,
         }

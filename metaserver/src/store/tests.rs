@@ -13,7 +13,7 @@ use super::page::push_row;
 use super::rocks::RocksStore;
 use super::staged::StagedState;
 use super::view::FrozenView;
-use super::{BACKGROUND_NICE, DiskStore, StateStore};
+use super::{BACKGROUND_NICE, DiskStore, FrozenState, LOOKUP_ROWS_MAX, StateStore};
 
 fn contract(store: &StateStore) {
     rows_of_tables(store, b"");
@@ -89,6 +89,35 @@ fn both_stores_keep_the_contract() {
     let row = [&[proto::keys::table::SESSION], b"x".as_slice()].concat();
     assert_eq!(again.get(&row).expect("get"), Some(b"9".to_vec()), "replace is durable");
     drop(again);
+    std::fs::remove_dir_all(&dir).expect("clean up");
+}
+
+/// A listing of a snapshot, for example, reads all rows that were added after it.
+#[test]
+fn a_lookup_of_thousands_of_rows_leaves_the_reactor_although_all_are_cached() {
+    let dir = std::env::temp_dir().join(format!("bixi-long-lookup-{}", std::process::id()));
+    let store = StateStore::on_disk(RocksStore::open(&dir).expect("open"));
+    platform::run(|platform| async move {
+        let key = |number: usize| (number as u64).to_be_bytes().to_vec();
+        store.write(&(0..3 * LOOKUP_ROWS_MAX).map(|number| (key(number), Some(Vec::new()))).collect()).expect("write");
+        let reactor = std::thread::current().id();
+        for (wanted, is_on_reactor) in [(1000, true), (3 * LOOKUP_ROWS_MAX, false)] {
+            let count = move |state: &dyn FrozenState| {
+                let mut count = 0;
+                state.scan(&[], Some(&key(wanted)), &mut |_, _| {
+                    count += 1;
+                    true
+                })?;
+                Ok((count, std::thread::current().id() == reactor))
+            };
+            let before = store.rows_read();
+            assert_eq!(store.look_up(&platform, count).await.expect("scan"), (wanted, is_on_reactor));
+            assert!(store.rows_read() - before <= LOOKUP_ROWS_MAX as u64);
+        }
+        while !store.close(&platform) {
+            platform.clock().sleep(Duration::from_millis(5)).await;
+        }
+    });
     std::fs::remove_dir_all(&dir).expect("clean up");
 }
 

@@ -57,7 +57,7 @@ impl ExportQueries {
             }
             Ok::<_, StoreFault>((deleted, volumes))
         };
-        let (deleted, volumes) = context.replica.store().look_up(&context.platform, read).await?;
+        let (deleted, volumes) = context.replica.store().look_up_many(&context.platform, read).await?;
         self.forget_silent(context);
         let now = context.platform.clock().now();
         self.paths.borrow_mut().note(&report, &volumes, now);
