@@ -29,8 +29,9 @@ use crate::store::{FrozenState, StoreFault};
 
 /// The work of one page, in rows read.
 const PAGE_WORK: usize = 1024;
-/// The work, counted in rows, that a due version adds to a page for each of its blobs, and that a due upload adds.
+/// The work, counted in rows, that a due version adds to a page for each of its blobs, and a due upload for each of its parts.
 const BLOB_WORK: usize = 4;
+/// The least work of a due upload.
 const UPLOAD_WORK: usize = 64;
 
 pub(super) struct LifecycleScan {
@@ -221,7 +222,9 @@ impl DuePage {
         self.work += 1;
         if place[0] == table::UPLOAD {
             if rules.lifecycle.aborts(&UploadRow::from_bytes(value)?, &rules.time) {
-                self.work += UPLOAD_WORK;
+                let parts = keys::parts(keys::partition_of(self.bucket), keys::upload_of(&place).unwrap_or(0));
+                let part_count = txn.scan_prefix(&parts, PAGE_WORK / BLOB_WORK)?.len();
+                self.work += UPLOAD_WORK.max(BLOB_WORK * part_count);
                 self.rows.push(place.into());
             }
             return Ok(());
@@ -258,4 +261,38 @@ async fn due_buckets(context: &Context) -> Result<Vec<BucketId>, MetaServerError
         Ok(due)
     };
     Ok(context.read_tables(find).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::bucket::SettingKind;
+    use proto::lifecycle::{Lifecycle, LifecycleRule};
+    use proto::rows::PartRow;
+
+    use super::*;
+    use crate::store::StateStore;
+    use crate::store::memory::MemoryStore;
+
+    #[test]
+    fn a_page_aborts_many_small_uploads_or_one_large_one() {
+        let bucket = BucketId(7);
+        let partition = keys::partition_of(bucket);
+        for (part_count, aborted_count) in [(1, 16), (100, 3), (1000, 1)] {
+            let store = StateStore::in_memory(MemoryStore::default());
+            let mut txn = Txn::new(&store);
+            let rules = vec![LifecycleRule { abort_days: Some(1), ..LifecycleRule::default() }];
+            txn.put(keys::setting(bucket, SettingKind::Lifecycle as u8), &Lifecycle { rules, ..Lifecycle::default() });
+            for upload in 1..=20 {
+                let row = UploadRow { key: "key".into(), created_ms: 1, clock_ms: 1, ..UploadRow::default() };
+                txn.put(keys::upload(partition, bucket, "key", upload), &row);
+                (1..=part_count).for_each(|number| txn.put(keys::part(partition, upload, number), &PartRow::default()));
+            }
+            let time = LifecycleTime { clock_ms: 10_000, passed_ms: 10_000, day_ms: 1000 };
+            let rules = ActiveRules::load(&txn, bucket, time).expect("store is sound");
+            let mut page = DuePage { bucket, ..DuePage::default() };
+            let next = page.fill(&txn, &rules, &[]).expect("store is sound");
+            assert_eq!(page.rows.len(), aborted_count, "{part_count} parts");
+            assert_eq!(next, keys::upload(partition, bucket, "key", aborted_count as u64 + 1));
+        }
+    }
 }
