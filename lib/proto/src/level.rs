@@ -42,7 +42,7 @@
 //! | 34 | objects are renamed and appended to; buckets are websites; event targets and the groups for signing in are stored |
 //! | 35 | the blobs of files move to remotes; a tree is changed by paths |
 //! | 36 | groups of volumes, root keys, and the trash and clones of each account have indexes; a volume leaves its group when it changes its account, or when the group ends while it is in the trash |
-//! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes |
+//! | 37 | the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes; the blobs of huge files are released by pages |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
@@ -200,5 +200,7 @@ pub const SECONDARY_INDEXES: u64 = 36;
 pub const GROUPS_OF_ONE_ACCOUNT: u64 = 36;
 /// From this level on the clones of each bucket, the KMS keys that it has used, and retired KMS keys have indexes.
 pub const KEY_AND_CLONE_INDEXES: u64 = 37;
+/// From this level on a command queues the blobs of files that are beyond its bound, as it does those of objects.
+pub const BOUNDED_FILE_DELETES: u64 = 37;
 /// The feature level that is assumed for a mount which does not report one. Only one release had such mounts.
 pub const OF_FIRST_MOUNTS: u64 = 12;

@@ -90,9 +90,9 @@ pub trait Rows {
     fn split_blob(&mut self, blob: u64, offset: u64) -> Result<(u64, u64)>;
     /// Counts one more holder.
     fn share_blob(&mut self, blob: u64) -> Result<()>;
+    /// Releases one reference to the blob of a piece. A blob may have thousands of extents, so the release may be deferred.
     fn release_blob(&mut self, blob: u64) -> Result<()>;
-    /// Releases one reference to a blob of an S3 object. An object may have thousands of blobs, so the release may be
-    /// deferred.
+    /// The same for a blob of an S3 object, whose release may be deferred at older feature levels too.
     fn release_blob_of_object(&mut self, blob: u64) -> Result<()> {
         self.release_blob(blob)
     }

@@ -16,7 +16,7 @@ use super::txn::Txn;
 /// After so many blobs and extents a command releases no further blob.
 pub(super) const RELEASED_ROWS_MAX: usize = 4096;
 
-/// What one command has released so far.
+/// What one step of a command has released so far. From [`level::BOUNDED_FILE_DELETES`] on, all its steps are counted together.
 #[derive(Default)]
 pub(super) struct Releases {
     rows: usize,
@@ -28,12 +28,13 @@ impl Releases {
         body.blobs.iter().map(|part| self.release_or_queue(txn, env, BlobId(part.blob))).sum()
     }
 
-    fn is_spent(&self) -> bool {
-        self.rows >= RELEASED_ROWS_MAX
+    fn is_spent(&self, txn: &Txn<'_>, env: &Env) -> bool {
+        let rows = if env.level >= level::BOUNDED_FILE_DELETES { txn.released_rows } else { self.rows };
+        rows >= RELEASED_ROWS_MAX
     }
 
     pub fn release_or_queue(&mut self, txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<usize, Stop> {
-        if self.is_spent() && env.level >= level::BOUNDED_DELETES {
+        if self.is_spent(txn, env) && env.level >= level::BOUNDED_DELETES {
             let key = keys::queued_blob(env.partition, blob);
             let queued: QueuedBlobRow = txn.get(&key)?.unwrap_or_default();
             let references = txn.counters.raised(StoredCounter::BlobReferences, queued.references, 1);
@@ -42,6 +43,7 @@ impl Releases {
         }
         let extent_count = release_blob(txn, env, blob)?;
         self.rows += 1 + extent_count;
+        txn.released_rows += 1 + extent_count;
         Ok(extent_count)
     }
 }
@@ -50,7 +52,7 @@ impl Releases {
 pub(super) fn release_queued(txn: &mut Txn<'_>, env: &Env, body: &ReleaseBlobs) -> Applied {
     let mut releases = Releases::default();
     for blob in body.blobs.iter().copied().map(BlobId) {
-        if releases.is_spent() {
+        if releases.is_spent(txn, env) {
             break;
         }
         let key = keys::queued_blob(env.partition, blob);

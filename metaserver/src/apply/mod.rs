@@ -218,6 +218,7 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Box<Outcome>>
         return refuse(Refusal::OldGeneration, "the bucket's settings or the account have changed");
     }
     txn.counters = Counters::at_level(env.level);
+    txn.released_rows = 0;
     let effects = body.rule().effects;
     root_key::note_new_key(txn, &cluster, effects.root_key);
     let has_datasets = cluster.has_datasets;

@@ -150,12 +150,15 @@ impl Rows for TreeRows<'_, '_> {
     }
 
     fn release_blob(&mut self, blob: u64) -> tree::rows::Result<()> {
-        Ok(references::release_blob(self.txn, self.env, BlobId(blob)).map(drop)?)
+        if (level::FIRST..level::BOUNDED_FILE_DELETES).contains(&self.env.level) {
+            return Ok(references::release_blob(self.txn, self.env, BlobId(blob)).map(drop)?);
+        }
+        self.release_blob_of_object(blob)
     }
 
     fn release_blob_of_object(&mut self, blob: u64) -> tree::rows::Result<()> {
-        // The level is fixed here because a dry run has none, and its releases must be bounded too.
-        let env = &Env { level: level::BUCKET_SNAPSHOTS, ..*self.env };
+        // A dry run has no level, and its releases must be bounded too.
+        let env = &Env { level: self.env.level.max(level::BUCKET_SNAPSHOTS), ..*self.env };
         Ok(self.releases.release_or_queue(self.txn, env, BlobId(blob)).map(drop)?)
     }
 

@@ -36,6 +36,8 @@ pub struct Txn<'a> {
     /// Of the command that is being applied.
     pub(super) changed_units: ChangedUnits,
     pub(super) counters: Counters,
+    /// The blobs and extents that this command has released.
+    pub(super) released_rows: usize,
     /// The units of trees on which results have depended, if they are gathered.
     read_units: Option<RefCell<BTreeSet<u64>>>,
 }
@@ -60,6 +62,7 @@ impl<'a> Txn<'a> {
             injected: InjectedBugs::default(),
             changed_units: ChangedUnits::default(),
             counters: Counters::default(),
+            released_rows: 0,
             read_units: None,
         }
     }

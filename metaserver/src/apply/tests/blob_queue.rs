@@ -1,12 +1,17 @@
-//! Promises of apply about objects with very many extents.
+//! Promises of apply about objects and files with very many extents.
 
 use proto::level;
 use proto::meta::{AbortUpload, ReleaseBlobs};
+use proto::tree::change::MaintainTree;
 use proto::version::{CopyObject, VersionRef};
+use tree::rows::Rows;
+use types::ids::SessionId;
 
 use super::*;
 use crate::apply::blob_queue::RELEASED_ROWS_MAX;
 use crate::apply::check;
+use crate::apply::context::Env;
+use crate::apply::tree_rows::TreeRows;
 
 const PARTS: u32 = 20;
 const EXTENTS_OF_PART: u64 = 1280;
@@ -22,8 +27,19 @@ struct Huge {
 
 impl Huge {
     fn new(feature_level: u64) -> Huge {
+        Huge::in_bucket(feature_level, World::bucket)
+    }
+
+    /// A complete file.
+    fn in_tree(feature_level: u64) -> Huge {
+        let mut huge = Huge::in_bucket(feature_level, |world| world.tree_of("u"));
+        huge.complete_upload();
+        huge
+    }
+
+    fn in_bucket(feature_level: u64, create_bucket: fn(&mut World) -> BucketId) -> Huge {
         let mut world = World::of_level(feature_level);
-        let bucket = world.bucket();
+        let bucket = create_bucket(&mut world);
         let chunk = world.chunk();
         let create = CreateUpload { bucket: bucket.0, key: "huge".into(), ..CreateUpload::default() };
         let upload = world.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
@@ -39,14 +55,18 @@ impl Huge {
         Huge { world, bucket: BucketId(bucket.0), chunk, upload }
     }
 
-    fn complete(&mut self) -> ObjectRow {
+    fn complete_upload(&mut self) {
         let parts = (1..=PARTS).map(|number| NamedPart { number, ..NamedPart::default() }).collect();
         let bucket = self.bucket;
         let upload = self.upload;
         let complete =
             CompleteUpload { bucket: bucket.0, key: "huge".into(), upload, parts, ..CompleteUpload::default() };
         assert_eq!(self.world.command(1, Body::CompleteUpload(complete)).refusal(), None);
-        let stored = Txn::new(&self.world.store).get(&keys::object(Partition(1), bucket, "huge"));
+    }
+
+    fn complete(&mut self) -> ObjectRow {
+        self.complete_upload();
+        let stored = Txn::new(&self.world.store).get(&keys::object(Partition(1), self.bucket, "huge"));
         stored.expect("store is sound").expect("an object")
     }
 
@@ -117,6 +137,56 @@ fn a_copy_keeps_its_bytes_and_the_last_name_frees_them() {
     huge.bounded(|huge| huge.delete("copy"));
     huge.release_all();
     assert_eq!(huge.live_bytes(), 0);
+}
+
+#[test]
+fn the_bytes_of_a_huge_file_come_back_by_pages() {
+    let mut huge = Huge::in_tree(level::CURRENT);
+    huge.bounded(|huge| huge.delete("huge"));
+    huge.bounded(|huge| _ = huge.world.succeed(Body::MaintainTree(MaintainTree { bucket: huge.bucket.0 })));
+    huge.release_all();
+    assert_eq!((huge.live_bytes(), huge.keys(keys::table::BLOB).len()), (0, 0));
+}
+
+/// A standby removes each piece in a step of its own, and so does a mount's queue for each change.
+#[test]
+fn the_steps_of_a_command_share_one_bound() {
+    let huge = Huge::in_tree(level::CURRENT);
+    let env = Env { partition: Partition(1), now_ms: 9, clock_ms: 9, session: SessionId(0), level: level::CURRENT };
+    let mut txn = Txn::new(&huge.world.store);
+    for blob in huge.keys(keys::table::BLOB).iter().filter_map(|key| keys::last_u64(key)) {
+        TreeRows::new(&mut txn, &env, huge.bucket).release_blob(blob).expect("store is sound");
+    }
+    let queued = txn.scan_prefix(&[keys::table::QUEUED_BLOB], usize::MAX).expect("store is sound");
+    assert_eq!(queued.len(), PARTS as usize - RELEASED_ROWS_MAX.div_ceil(EXTENTS_OF_PART as usize));
+}
+
+/// Replicas apply different numbers of commands in one transaction.
+#[test]
+fn each_command_of_a_transaction_has_its_own_bound() {
+    let [mut apart, mut together] = [(); 2].map(|()| Huge::new(level::CURRENT));
+    for huge in [&mut apart, &mut together] {
+        huge.complete();
+        huge.delete("huge");
+    }
+    let blobs = apart.keys(keys::table::QUEUED_BLOB).iter().filter_map(|key| keys::last_u64(key)).collect();
+    let release =
+        Command { partition: 1, body: Some(Body::ReleaseBlobs(ReleaseBlobs { blobs })), ..Command::default() };
+    let mut txn = Txn::new(&together.world.store);
+    for _ in 0..2 {
+        apart.world.run(&release);
+        apply(&mut txn, &release).expect("store is sound");
+    }
+    together.world.store.write(&txn.into_batch()).expect("write");
+    assert_eq!(together.keys(keys::table::QUEUED_BLOB), apart.keys(keys::table::QUEUED_BLOB));
+}
+
+#[test]
+fn older_replicas_queue_no_blob_of_a_file() {
+    let mut huge = Huge::in_tree(level::BOUNDED_FILE_DELETES - 1);
+    huge.delete("huge");
+    huge.world.tidy_tree(huge.bucket);
+    assert_eq!((huge.live_bytes(), huge.keys(keys::table::QUEUED_BLOB).len()), (0, 0));
 }
 
 #[test]
