@@ -3,18 +3,24 @@
 //! Real timers have a granularity of about a millisecond (tokio's wheel). On a simulated machine time stands
 //! still while a task runs and jumps to the next event when all tasks wait.
 
+use std::cell::RefCell;
 use std::future::Future;
 use std::ops::{Add, Sub};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::OnceLock;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+
+use tokio::task::coop::unconstrained;
+use tokio::time::Sleep;
 
 use crate::world::Process;
 
 /// The wall clock when a simulation starts: 2026-01-01.
 const SIMULATED_UNIX_MS: u64 = 1_767_225_600_000;
+/// A timeout up to this long is usually a reactor's next timer. See [`Alarm`].
+const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A moment of the monotonic clock, in nanoseconds since an arbitrary start of this process.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
@@ -60,7 +66,7 @@ pub struct Clock {
 
 #[derive(Clone)]
 enum Kind {
-    Real { start: std::time::Instant },
+    Real { start: std::time::Instant, alarm: Rc<Alarm> },
     Simulated(Rc<Process>),
 }
 
@@ -68,7 +74,7 @@ impl Clock {
     pub(crate) fn real() -> Clock {
         // One origin for all reactors, so that a deadline can travel in a message.
         static ORIGIN: OnceLock<std::time::Instant> = OnceLock::new();
-        Clock { kind: Kind::Real { start: *ORIGIN.get_or_init(std::time::Instant::now) } }
+        Clock { kind: Kind::Real { start: *ORIGIN.get_or_init(std::time::Instant::now), alarm: Rc::default() } }
     }
 
     pub(crate) fn simulated(process: Rc<Process>) -> Clock {
@@ -78,7 +84,7 @@ impl Clock {
     /// The monotonic clock.
     pub fn now(&self) -> Instant {
         match &self.kind {
-            Kind::Real { start } => Instant(nanoseconds(start.elapsed())),
+            Kind::Real { start, .. } => Instant(nanoseconds(start.elapsed())),
             Kind::Simulated(process) => Instant(process.world.now()),
         }
     }
@@ -147,10 +153,34 @@ struct Timer<'a> {
 impl Timer<'_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Elapsed> {
         let sleep = self.sleep.get_or_insert_with(|| match &self.clock.kind {
-            // A future that uses up tokio's budget of each poll must not keep its own timer from expiring.
-            Kind::Real { .. } => Box::pin(tokio::task::coop::unconstrained(tokio::time::sleep(self.duration))),
+            Kind::Real { alarm, .. } => {
+                let sleep = tokio::time::sleep(self.duration);
+                if self.duration <= SHORT_TIMEOUT {
+                    alarm.ring_no_later_than(sleep.deadline());
+                }
+                // A future that uses up tokio's budget of each poll must not keep its own timer from expiring.
+                Box::pin(unconstrained(sleep))
+            }
             Kind::Simulated(process) => Box::pin(process.sleep_ns(nanoseconds(self.duration))),
         });
         sleep.as_mut().poll(cx).map(|()| Elapsed(self.duration))
+    }
+}
+
+/// A timer that wakes no task, and stays set when the timeout that it was set for is over.
+///
+/// tokio makes two system calls for a timer that is due before all others, even on the timer's own thread. Each read of a shard
+/// has such a timeout, after which it is hedged. With the alarm, only one read in that time pays for it.
+#[derive(Default)]
+struct Alarm(RefCell<Option<Pin<Box<Sleep>>>>);
+
+impl Alarm {
+    fn ring_no_later_than(&self, deadline: tokio::time::Instant) {
+        let mut set = self.0.borrow_mut();
+        if set.as_ref().is_none_or(|sleep| sleep.is_elapsed() || sleep.deadline() > deadline) {
+            let sleep = set.insert(Box::pin(tokio::time::sleep_until(deadline)));
+            // A timer begins to count when it is first polled.
+            _ = Pin::new(&mut unconstrained(sleep)).poll(&mut Context::from_waker(Waker::noop()));
+        }
     }
 }

@@ -4,6 +4,7 @@
 mod contract;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use platform::disk::real::Engine;
 
@@ -162,4 +163,29 @@ fn an_accept_loop_survives_a_lack_of_descriptors() {
         return;
     }
     assert!(run_as_child("an_accept_loop_survives_a_lack_of_descriptors").success());
+}
+
+/// The runtime wakes its own thread by a write to an eventfd, and this thread writes nothing else.
+#[test]
+fn short_timeouts_that_follow_each_other_share_their_system_calls() {
+    const COUNT: u64 = 1000;
+    const TIMEOUT: Duration = Duration::from_millis(50);
+    let write_count = || {
+        let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counts.lines().find_map(|line| line.strip_prefix("syscw: ")).unwrap().parse::<u64>().unwrap()
+    };
+    platform::run(|platform| async move {
+        let clock = platform.clock();
+        let began = clock.now();
+        let before = write_count();
+        for _ in 0..COUNT {
+            // Each of tokio's yields lets the runtime look at its timers and sockets.
+            _ = clock.timeout(TIMEOUT, tokio::task::yield_now()).await;
+            tokio::task::yield_now().await;
+        }
+        let writes = write_count() - before;
+        let periods = clock.now().saturating_since(began).div_duration_f64(TIMEOUT).ceil() as u64;
+        assert!(writes <= 4 * periods, "{writes} writes in {periods} periods");
+        assert!(clock.timeout(TIMEOUT, std::future::pending::<()>()).await.is_err(), "a timeout still expires");
+    });
 }
