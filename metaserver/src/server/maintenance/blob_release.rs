@@ -47,8 +47,11 @@ impl Periodic for BlobRelease {
                 if outcome.refusal().is_some() {
                     tracing::warn!(blob = first.0, text = %outcome.text(), "a blob cannot be released; run bixi fsck");
                     from = keys::after(&from);
+                    yield_to_clients(context, began).await;
+                    continue;
                 }
             }
+            context.space.note_released_blobs(context.platform.clock().now());
             self.page_count += 1;
             yield_to_clients(context, began).await;
         }

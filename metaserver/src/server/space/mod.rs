@@ -68,6 +68,12 @@ impl SpaceState {
         self.deleted.set(Some(now));
     }
 
+    /// A page of queued blobs was released. No scan sees that more bytes are about to die.
+    pub(crate) fn note_released_blobs(&self, now: Instant) {
+        self.note_deletion(now);
+        self.reclaim.borrow_mut().note_progress(now);
+    }
+
     /// Whether the pool seems to be in the middle of freeing space.
     pub(crate) fn has_deleted_lately(&self, now: Instant) -> bool {
         self.deleted.get().is_some_and(|deleted| now < deleted + FREEING_LASTS)

@@ -69,6 +69,13 @@ impl Reclaim {
         });
     }
 
+    /// Keeps the present stage from ending, because of work that the scan does not count.
+    pub(crate) fn note_progress(&mut self, now: Instant) {
+        if let Some(run) = &mut self.0 {
+            run.changed = now;
+        }
+    }
+
     /// Takes what a pass of the scan that began at `counted` has found. `last_chunks` is called when the next stage begins.
     pub(crate) fn advance<E>(
         &mut self,
@@ -135,6 +142,19 @@ mod tests {
             ReclaimView { is_done: true, freed_bytes: 40, ..ReclaimView::default() }
         );
         assert_eq!(covers_copies(&reclaim, 15), None);
+    }
+
+    #[test]
+    fn run_waits_while_the_blobs_of_a_large_deletion_are_released() {
+        let mut reclaim = Reclaim::default();
+        reclaim.begin(7, vec![10], at(0));
+        let ends = (1..400).find(|second| {
+            if *second <= 300 {
+                reclaim.note_progress(at(*second));
+            }
+            step(&mut reclaim, *second, FreeingWork::default()).is_done
+        });
+        assert_eq!(ends, Some(306));
     }
 
     #[test]
