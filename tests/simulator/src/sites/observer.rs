@@ -16,7 +16,7 @@ use types::ids::DatasetId;
 use types::names::BucketName;
 
 use super::datasets::{ALL, GROUP};
-use super::pair::{DatasetSight, Pair, Phase};
+use super::pair::{DatasetSight, Pair, Phase, Sights};
 use super::tenant;
 use crate::checkers::Checker;
 use crate::slots::{self, Fallible, SlotState};
@@ -62,7 +62,7 @@ impl<'a> Observer<'a> {
     pub async fn finish(&self) {
         while self.pair.phase.get() != Phase::Checking {
             if !self.pair.is_changing_roles.iter().any(|is_changing| is_changing.get()) {
-                self.pair.views[self.side].replace(Box::pin(self.views()).await.unwrap_or_default());
+                self.pair.views[self.side].replace(Box::pin(self.views()).await.ok());
             }
             self.pause().await;
         }
@@ -169,9 +169,9 @@ impl<'a> Observer<'a> {
         }
     }
 
-    async fn views(&self) -> Fallible<Vec<DatasetSight>> {
+    async fn views(&self) -> Fallible<Sights> {
         let site = status::state(self.site).await?;
-        let mut views = Vec::new();
+        let mut views = Sights::new();
         for view in views_of(&site).map(|(_, view)| view).chain(tenant::view_of(&site)) {
             if view.row.role_change.is_some() {
                 return Err("it changes its role".into());
@@ -196,7 +196,10 @@ impl<'a> Observer<'a> {
             });
             let is_well = is_well && !lacks_bytes && (view.name != tenant::BUCKET || tenant::has_expired(&state));
             let trouble = (!is_well).then(|| format!("{progress:?}"));
-            views.push(DatasetSight { role: view.row.role(), epoch: view.row.epoch, state, trouble });
+            views.insert(
+                view.name.clone(),
+                DatasetSight { role: view.row.role(), epoch: view.row.epoch, state, trouble },
+            );
         }
         Ok(views)
     }
@@ -204,7 +207,8 @@ impl<'a> Observer<'a> {
     async fn keep_all(&self) -> Fallible<()> {
         let site = status::state(self.site).await?;
         let views = self.views().await?;
-        for ((index, view), sight) in views_of(&site).zip(views) {
+        for (index, view) in views_of(&site) {
+            let sight = views.get(&view.name).ok_or("a dataset has gone")?;
             self.pair.ledgers[index].borrow_mut().keep(&sight.state);
             for diverged in &view.row.diverged {
                 if !self.pair.shape.has_failovers && !self.pair.was_rolled_back.get() {

@@ -1,7 +1,7 @@
 //! What outlives the processes of the two sites.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -50,9 +50,12 @@ pub struct Pair {
     pub ledgers: [RefCell<Ledger>; ALL.len()],
     /// The states that the two volumes of the group have had together.
     pub group_states: RefCell<BTreeSet<[SlotState; 2]>>,
-    /// What each site last saw of each dataset, since its clients have stopped. The tenant's bucket comes last.
-    pub views: [RefCell<Vec<DatasetSight>>; 2],
+    /// What each site last saw of its datasets, since its clients have stopped. `None` while it cannot say.
+    pub views: [RefCell<Option<Sights>>; 2],
 }
+
+/// By the datasets' names. A site that is restored from an image lacks those that it had not begun to copy then.
+pub type Sights = BTreeMap<String, DatasetSight>;
 
 /// What a site holds of a dataset.
 #[derive(Debug)]
@@ -100,33 +103,37 @@ impl Pair {
     pub fn unsettled(&self) -> Option<String> {
         let east = self.views[0].borrow();
         let west = self.views[1].borrow();
-        let is_settled = |index: &usize| {
-            east.get(*index).zip(west.get(*index)).is_some_and(|(east, west)| {
-                matches!((east.role, west.role), (Role::Primary, Role::Standby) | (Role::Standby, Role::Primary))
-                    && east.state == west.state
-                    && east.trouble.is_none()
-                    && west.trouble.is_none()
-            })
+        let sights_of = |name: &str| [&east, &west].map(|sights| sights.as_ref().and_then(|sights| sights.get(name)));
+        let is_settled = |name: &&str| {
+            let [Some(east), Some(west)] = sights_of(name) else { return false };
+            matches!((east.role, west.role), (Role::Primary, Role::Standby) | (Role::Standby, Role::Primary))
+                && east.state == west.state
+                && east.trouble.is_none()
+                && west.trouble.is_none()
         };
-        let (index, name) = self.names().enumerate().find(|(index, _)| !is_settled(index))?;
-        Some(format!("{name} is {:?} at east and {:?} at west", east.get(index), west.get(index)))
+        let name = self.names().find(|name| !is_settled(name))?;
+        let [east, west] = sights_of(name);
+        Some(format!("{name} is {east:?} at east and {west:?} at west"))
     }
 
     /// The datasets that have no primary, and of which this site has the later copy. A site that is restored from an image
-    /// of its time as the standby leaves them so, and so does a switchover that meets a damaged object.
+    /// of its time as the standby leaves them so, and so does a switchover that meets a damaged object. If the image is older than
+    /// that site's copy, this site has the only one.
     pub fn without_primary(&self, side: usize) -> Vec<String> {
         let own = self.views[side].borrow();
         let other = self.views[1 - side].borrow();
-        let is_orphan = |(own, other): (&DatasetSight, &DatasetSight)| {
-            let rank =
-                |sight: &DatasetSight, side| (sight.epoch, sight.role == Role::Standby, !sight.state.is_empty(), side);
-            own.role != Role::Primary && other.role != Role::Primary && rank(own, side) > rank(other, 1 - side)
+        let Some((own, other)) = own.as_ref().zip(other.as_ref()) else { return Vec::new() };
+        let rank =
+            |sight: &DatasetSight, side| (sight.epoch, sight.role == Role::Standby, !sight.state.is_empty(), side);
+        let is_orphan = |name: &&str| {
+            let Some(own) = own.get(*name).filter(|own| own.role != Role::Primary) else { return false };
+            match other.get(*name) {
+                Some(other) => other.role != Role::Primary && rank(own, side) > rank(other, 1 - side),
+                None => self.was_rolled_back.get(),
+            }
         };
-        let both = self.names().zip(own.iter().zip(other.iter()));
-        let may_lack_one = |name: &str| self.was_rolled_back.get() || name == tenant::BUCKET;
-        both.filter(|(name, sights)| may_lack_one(name) && is_orphan(*sights))
-            .map(|(name, _)| name.to_owned())
-            .collect()
+        let may_lack_one = |name: &&str| self.was_rolled_back.get() || *name == tenant::BUCKET;
+        self.names().filter(may_lack_one).filter(is_orphan).map(str::to_owned).collect()
     }
 
     fn names(&self) -> impl Iterator<Item = &'static str> {
