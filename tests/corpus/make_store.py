@@ -311,6 +311,27 @@ def check_rotated(running):
     assert running.status()["rebuild_delay_seconds"] == 1800
 
 
+# Since this level an index finds the KMS keys that a bucket has used.
+KEY_INDEXES = 37
+
+
+def fill_key_use(running):
+    tell(running, "kms", "create", "receipts")
+    client = running.client()
+    client.create_bucket(Bucket="receipts")
+    client.put_object(Bucket="receipts", Key="first", Body=b"paid", ServerSideEncryption="aws:kms", SSEKMSKeyId="receipts")
+
+
+def check_key_use(running):
+    """Only the clone has object lock, so the key stays only if the clone has inherited its use."""
+    client = running.client()
+    tell(running, "bucket", "clone", "receipts", clone := identities.unique("receipts"))
+    client.put_bucket_versioning(Bucket=clone, VersioningConfiguration={"Status": "Enabled"})
+    client.put_object_lock_configuration(Bucket=clone, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+    assert "which has object lock" in running.command("kms", "delete", "receipts", "--yes", text=True).stderr
+    assert client.get_object(Bucket=clone, Key="first")["Body"].read() == b"paid"
+
+
 # Since this level files have ACLs and capabilities, and share bytes.
 LINUX_FILES = 17
 
@@ -832,6 +853,8 @@ if __name__ == "__main__":
             fill_exports(running)
         if running.status()["upgrade"]["level"] >= BUCKET_SNAPSHOTS:
             fill_bucket_snapshots(running)
+        if running.status()["upgrade"]["level"] >= KEY_INDEXES:
+            fill_key_use(running)
         if running.status()["upgrade"]["level"] >= SITES:
             fill_sites(running, root)
         if running.status()["upgrade"]["level"] >= BACKUPS:

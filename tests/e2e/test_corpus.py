@@ -73,12 +73,14 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_edits(server)
             if level >= make_store.COLD_FILES:
                 make_store.check_cold_files(server)
+            if level >= make_store.KEY_INDEXES:
+                make_store.check_key_use(server)
         finally:
             assert server.stop() == 0
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["v23-6211fae.tar.gz", "v36.tar.gz"])
+@pytest.mark.parametrize("version", ["v23-6211fae.tar.gz", "v36.tar.gz", "v37.tar.gz"])
 def test_a_finalized_store_finds_its_groups_and_root_keys_by_indexes(version, tmp_path):
     subprocess.run(["tar", "-C", tmp_path, "-xzf", CORPUS / version], check=True)
     server = make_store.server(tmp_path)
@@ -95,5 +97,18 @@ def test_a_finalized_store_finds_its_groups_and_root_keys_by_indexes(version, tm
         for flags in ([], ["--dry-run"]):
             refused = server.command("key", "delete", server.access.access_key, *flags, text=True)
             assert refused.returncode == 4 and "the only root key" in refused.stderr, refused
+    finally:
+        assert server.stop() == 0
+
+
+@pytest.mark.long
+def test_a_kms_key_that_was_used_before_the_finalization_stays_for_a_later_clone(tmp_path):
+    subprocess.run(["tar", "-C", tmp_path, "-xzf", CORPUS / "v23-6211fae.tar.gz"], check=True)
+    server = make_store.server(tmp_path)
+    server.start()
+    try:
+        make_store.fill_key_use(server)
+        make_store.tell(server, "cluster", "finalize")
+        make_store.check_key_use(server)
     finally:
         assert server.stop() == 0
