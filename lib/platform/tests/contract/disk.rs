@@ -107,17 +107,23 @@ async fn many_operations_run_at_once(platform: &Platform, disk: &Disk) {
 
 async fn dropped_operations_leave_memory_sound(platform: &Platform, disk: &Disk) {
     let file = disk.open("dropped", Open::CreateNew).await.unwrap();
-    file.write_at(0, vec![pattern(9, 256 * BLOCK)]).await.unwrap();
+    let content = pattern(9, 256 * BLOCK);
+    let zeros = vec![0; 256 * BLOCK];
+    file.write_at(0, vec![content.clone()]).await.unwrap();
     for round in 0..50u64 {
         let mut tasks = Vec::new();
         for index in 0..16u64 {
             let file = file.clone();
+            let content = content.clone();
             tasks.push(platform.tasks().spawn(async move {
                 if index % 2 == 0 {
                     drop(file.read_at(0, 256 * BLOCK).await);
                 } else {
                     let at = index as usize * 16 * BLOCK;
-                    let same = pattern(9, 256 * BLOCK).slice(at..at + BLOCK);
+                    // A copy, so that only the write keeps this memory alive.
+                    let mut own = Buffer::zeroed(content.len());
+                    own.copy_from_slice(&content);
+                    let same = own.freeze().slice(at..at + BLOCK);
                     drop(file.write_at(at as u64, vec![same]).await);
                 }
             }));
@@ -136,10 +142,10 @@ async fn dropped_operations_leave_memory_sound(platform: &Platform, disk: &Disk)
         }
         assert_eq!(file.read_at(0, BLOCK).await.unwrap().len(), BLOCK);
         for canary in &mut canaries {
-            assert!(canary.iter().all(|byte| *byte == 0), "freed memory was written to");
+            assert!(canary[..] == zeros[..], "freed memory was written to");
         }
     }
-    assert_eq!(&file.read_at(0, 256 * BLOCK).await.unwrap()[..], &pattern(9, 256 * BLOCK)[..]);
+    assert_eq!(&file.read_at(0, 256 * BLOCK).await.unwrap()[..], &content[..]);
     disk.remove("dropped").await.unwrap();
 }
 
