@@ -6,6 +6,7 @@ The budgets are those of an optimised program. docs/decisions/commits.md explain
 import fcntl
 import json
 import os
+import shutil
 import sqlite3
 import statistics
 import subprocess
@@ -67,11 +68,11 @@ def create_files(folder, numbers: range) -> None:
         (folder / str(number)).touch(exist_ok=False)
 
 
-def put_quickly(server, count: int, at_once: int = AT_ONCE) -> int:
+def put_quickly(server, count: int, at_once: int = AT_ONCE, flags: tuple = ()) -> int:
     """Makes at least `count` PUTs with the program's own client, and returns how many."""
     done = 0
     while done < count:
-        report = json.loads(server.command("bench", "s3", "--op=put", f"--concurrency={at_once}", "--keep", "--output=json").stdout)
+        report = json.loads(server.command("bench", "s3", "--op=put", f"--concurrency={at_once}", "--keep", "--output=json", *flags).stdout)
         assert report["errors"] == 0
         done += report["requests"]
     return done
@@ -156,8 +157,10 @@ def test_rows_that_reach_rocksdb(tmp_path, at_once):
 @long_and_alone
 def test_bytes_written_for_a_gigabyte_of_small_objects(tmp_path):
     with FileSystem(tmp_path / "disk", 16 << 10) as disk, serving(Server(disk.path)) as server:
+        # Each run of the client first measures the disk on which its credentials lie. Those writes are not the server's.
+        credentials = shutil.copy(server.credentials_path, tmp_path)
         before = device_bytes(disk.path)
-        stored = put_quickly(server, 10**9 // BODY_BYTES) * BODY_BYTES
+        stored = put_quickly(server, 10**9 // BODY_BYTES, flags=(f"--credentials={credentials}",)) * BODY_BYTES
         server.stop()
         tables = sum(event["file_size"] for event in rocksdb_events(server.dirs[0], "table_file_creation"))
         blobs = sum(event["total_blob_bytes"] for event in rocksdb_events(server.dirs[0], "blob_file_creation"))
