@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from harness import Server, noise
 from mounts import stopped
+from procfs import thread_files
 from raw import Raw
 
 BODY_BYTES = 4096
@@ -100,9 +101,9 @@ def wakeups(processes: list, work) -> int:
 
     def by_thread() -> collections.Counter:
         counts = collections.Counter()
-        for status in (path for process in processes for path in pathlib.Path(f"/proc/{process.pid}/task").glob("*/status")):
-            with contextlib.suppress(OSError):
-                counts[status] = int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status.read_text(), re.MULTILINE)[1])
+        for process in processes:
+            for thread, status in thread_files(process.pid, "status").items():
+                counts[thread] = int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status, re.MULTILINE)[1])
         return counts
 
     return growth(by_thread, work).total()

@@ -24,6 +24,8 @@ import urllib.parse
 import boto3
 import botocore.config
 
+from procfs import is_gone
+
 REGION = "us-east-1"
 # How long something that happens in a second on an idle machine may take on a loaded one.
 PATIENCE = 120.0
@@ -426,11 +428,3 @@ class Cluster:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
-
-
-def is_gone(pid: int) -> bool:
-    """A zombie that its parent has not waited for counts as gone."""
-    try:
-        return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] == "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return True

@@ -11,6 +11,8 @@ import tempfile
 
 import pytest
 
+from procfs import is_gone
+
 MEMORY = pathlib.Path("/dev/shm")
 PREFIX = f"bixi-tests-{os.getuid()}-"
 # What the tests of all workers hold at most, with room to spare.
@@ -30,7 +32,7 @@ def has_room() -> bool:
 def remove_what_killed_runs_have_left() -> None:
     for path in MEMORY.glob(f"{PREFIX}*"):
         pid = path.name.removeprefix(PREFIX).split("-")[0]
-        if not pathlib.Path("/proc", pid).exists():
+        if is_gone(int(pid)):
             shutil.rmtree(path, ignore_errors=True)
 
 

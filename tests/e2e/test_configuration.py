@@ -16,6 +16,7 @@ import pytest
 
 from buckets import Bucket
 from harness import Access, Server, free_port, noise, program, wait_for
+from procfs import thread_names
 from raw import Raw
 from signs import Admin, running
 
@@ -147,7 +148,7 @@ def test_the_server_starts_as_its_file_says(server):
     assert all((folder / "identity").exists() for folder in server.dirs) and (server.folder / "audit/head").exists()
     assert list((server.folder / "elsewhere").iterdir()) == []
     assert "copies:2" in json.dumps(server.status())
-    names = {task.read_text().strip() for task in pathlib.Path(f"/proc/{server.process.pid}/task").glob("*/comm")}
+    names = set(thread_names(server.process.pid).values())
     assert {name for name in names if name.startswith("reactor")} == {"reactor-1", "reactor-2"}, names
     assert bixi(server.folder, "config", "check").returncode == 0
 

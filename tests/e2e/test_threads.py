@@ -11,6 +11,7 @@ import subprocess
 import botocore.exceptions
 import pytest
 
+import procfs
 from harness import Server, boto3_client, noise, program, wait_for
 from identities import new_account
 from nbd import Nbd
@@ -111,7 +112,7 @@ def test_a_volume_has_one_owner_whichever_reactor_it_lives_on(server, tmp_path):
 def stopped(pid: int, thread_name: str):
     """Holds one thread of a child process, as a disk that hangs in the kernel would."""
     seize, interrupt, detach, wait_for_threads = 0x4206, 0x4207, 17, 0x40000000
-    thread = next(int(task.name) for task in pathlib.Path(f"/proc/{pid}/task").iterdir() if (task / "comm").read_text().strip() == thread_name)
+    thread = next(thread for thread, name in procfs.thread_names(pid).items() if name == thread_name)
     ptrace = ctypes.CDLL(None).ptrace
     if ptrace(seize, thread, None, None) != 0:
         pytest.skip("ptrace is not permitted")
@@ -143,9 +144,8 @@ def test_a_reactor_that_hangs_silences_only_its_disks(server):
 
 def test_stores_lie_on_other_threads_than_the_metadata(server):
     def rings() -> int:
-        return sum("io_uring" in os.readlink(entry) for entry in descriptors.iterdir() if entry.exists())
+        return sum("io_uring" in target for target in procfs.descriptors(server.process.pid).values())
 
-    descriptors = pathlib.Path(f"/proc/{server.process.pid}/fd")
     if rings() == 0:
         pytest.skip("the kernel refuses io_uring")
     assert rings() == THREADS, "a reactor makes its ring when it opens its first disk"
@@ -161,7 +161,7 @@ def test_by_default_there_is_a_reactor_for_each_core_that_the_process_may_use(tm
             running.start()
         finally:
             os.sched_setaffinity(0, cores)
-        threads = [path.read_text() for path in pathlib.Path(f"/proc/{running.process.pid}/task").glob("*/comm")]
+        threads = procfs.thread_names(running.process.pid).values()
         assert running.stop() == 0
         assert 1 + sum(name.startswith("reactor-") for name in threads) == len(allowed)
 

@@ -9,8 +9,9 @@ import threading
 
 import pytest
 
-from harness import Cluster, is_gone, noise, wait_for
+from harness import Cluster, noise, wait_for
 from peer import APPEND, DELETE, FAILED, FENCE, LIST_SHARDS, RAFT, READ, REQUEST, SEAL, Peer, fields, frame, message
+from procfs import is_gone
 
 FENCED, NO_SHARD, WRONG_TARGET, BAD_REQUEST, NOT_PERMITTED = 2, 5, 12, 13, 14
 SHARD = 2
