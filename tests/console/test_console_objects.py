@@ -170,7 +170,8 @@ def test_a_locked_version_says_why_it_stays(server, tab):
     tab.shows("This version is locked.")
 
 
-@pytest.mark.parametrize("kind", ["flat", pytest.param("tree", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["flat", "tree"])
 def test_a_folder_is_made_and_deleted_with_the_objects_that_are_selected(server, tab, kind):
     s3 = server.client()
     bixi(server, "bucket", "create", kind, "--kind", kind)

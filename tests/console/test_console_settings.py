@@ -48,6 +48,7 @@ def rule(tab, text: str):
     return tab.main.get_by_role("listitem").filter(has_text=text)
 
 
+@pytest.mark.long
 def test_a_lifecycle_rule_keeps_what_the_form_does_not_know(server, tab, bucket, confirm):
     s3, small = server.client(), {"TransitionDefaultMinimumObjectSize": "varies_by_storage_class"}
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [TAGGED, MARKERS]}, **small)

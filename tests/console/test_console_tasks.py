@@ -261,6 +261,7 @@ def test_activity_shows_who_did_what_and_verifies_the_log(server, tab):
     assert "intact" in paste(server, tab.copy("--anchor"))
 
 
+@pytest.mark.long
 def test_a_dialog_keeps_what_was_typed_through_a_failure_and_a_sign_out_in_another_tab(server, tab):
     tab.go("objects")
     tab.press("New bucket")

@@ -88,6 +88,7 @@ def test_damage_is_named_the_rest_is_restored_and_the_next_backup_mends_it(home,
     harness.wait_for("the finding is gone", lambda: "backup_damaged" not in home.findings())
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 def test_a_tree_is_restored_without_a_lost_directory_and_stays_consistent(home, store):
     with Tree(home.server) as tree:

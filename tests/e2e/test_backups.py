@@ -311,6 +311,7 @@ def test_a_backup_keeps_overwritten_bytes_in_the_cluster_only_until_the_next(hom
     home.assert_sound()
 
 
+@pytest.mark.long
 def test_what_an_attacker_has_deleted_is_restored_from_the_versions_of_the_remote(home, store):
     store.s3.put_bucket_versioning(Bucket=store.bucket, VersioningConfiguration={"Status": "Enabled"})
     bucket = home.new_bucket(key=harness.noise("key", MIB))

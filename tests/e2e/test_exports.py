@@ -201,6 +201,7 @@ def privileged(server, uid: int) -> nfs.Client:
     pytest.skip("needs root for a port below 1024")
 
 
+@pytest.mark.long
 def test_a_client_that_names_no_export_is_disconnected(server, anna):
     made = export_directory(anna, "", source="127.0.0.2")
     (admitted, root), stranger, silent = (
@@ -290,6 +291,7 @@ def test_a_writer_at_full_speed_changes_nothing_after_the_deletion_has_returned(
     assert other.read(0, 16) == then
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stopped_node", ["owner", "forwarder"])
 def test_a_write_that_waits_in_a_stopped_gateway_does_not_land(nodes, stopped_node):
     a, *_, d = nodes

@@ -289,6 +289,7 @@ def test_write_back_reports_a_disk_that_runs_full_and_keeps_what_was_synced(smal
         server.stop()
 
 
+@pytest.mark.long
 def test_write_by_nfs_fails_when_the_disk_is_full_and_space_comes_back(small_disk, tmp_path):
     with nfs.NfsServer(tmp_path / "server", dirs=[small_disk / "data"]) as server, Tree(server) as tree:
         client, block, count = nfs.Client(server), body(1), 0

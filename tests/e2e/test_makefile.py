@@ -78,6 +78,7 @@ def project(tmp_path):
     return Project(tmp_path)
 
 
+@pytest.mark.long
 def test_the_first_build_compiles_a_library_once(project):
     assert project.compiled("build").count("bixi-types") == 1
     assert project.compiled("build") == []
@@ -150,6 +151,7 @@ def test_the_quick_build_optimises_only_the_crates_that_every_byte_passes():
     assert ours ^ set(quick) == {"bixi-types", "bixi-erasure", "bixi-crypto", "bixi-restic"}
 
 
+@pytest.mark.long
 def test_new_python_outside_tests_needs_annotations(project):
     mypy = ("make", "--old-file=venv", "mypy", f"VENV={sys.prefix}")
     untyped, typed = "def twice(n):\n    return 2 * n\n", "def twice(n: int) -> int:\n    return 2 * n\n"

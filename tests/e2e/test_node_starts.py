@@ -59,6 +59,7 @@ def forwarding(outside: str, inside: str):
             server.shutdown()
 
 
+@pytest.mark.long
 def test_an_emptied_node_founds_no_second_cluster_and_joins_again_as_it_is_told(tmp_path):
     with cluster_of(tmp_path, "abc") as (a, b, c):
         objects = Objects(a).put("first")

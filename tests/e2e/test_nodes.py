@@ -342,6 +342,7 @@ def test_two_nodes_that_are_left_do_not_need_each_other_for_metadata(tmp_path):
             node.kill()
 
 
+@pytest.mark.long
 def test_metadata_of_two_nodes_with_several_disks_survives_any_disk(tmp_path):
     nodes = [Node(tmp_path, name, dirs=2) for name in "ab"]
     try:

@@ -259,6 +259,7 @@ def test_a_queue_joins_only_a_controller_of_its_own_host_and_export(server, anna
     path.write(0, bytes(512))
 
 
+@pytest.mark.long
 def test_silent_connections_and_hosts_are_closed(server, anna):
     host, port = server.nvme.split(":")
     mute, unnamed, unproven = socket.create_connection((host, int(port)), 60), Queue(server.nvme), Queue(server.nvme)

@@ -207,6 +207,7 @@ def test_a_refused_version_is_sent_again_and_the_newest_stays_current(home, stor
     assert home.bixi("remote", "status")["buckets"][0]["failed_count"] == 0
 
 
+@pytest.mark.long
 def test_rules_need_versioning_a_granted_remote_and_no_backups_there(home, store):
     tenant = new_account(home.server)
     bucket = Bucket(tenant.s3)
@@ -304,6 +305,7 @@ def test_a_large_object_goes_in_parts(home, store):
     assert histories(store) == {"key": [body]}
 
 
+@pytest.mark.long
 def test_a_site_sends_what_the_other_has_written_once_it_is_the_primary_again(store, tmp_path):
     with two_sites(tmp_path / "sites") as (east, west):
         bucket = Bucket(east.s3, "Enabled")

@@ -37,6 +37,7 @@ def test_verify_finds_what_has_rotted_at_the_standby_and_repair_fetches_it_anew(
         assert [contents(west.s3, name)["key"] for name in names[:2]] + [west.read_copy(names[2], MIB)] == bodies
 
 
+@pytest.mark.long
 def test_an_idle_pair_reads_no_more_rows_for_holding_more_objects(tmp_path):
     def rows_read_in(seconds: float) -> float:
         before = [site.server.metrics()["bixi_meta_rows_read_total"] for site in (east, west)]
@@ -100,6 +101,7 @@ def test_thousands_of_buckets_are_copied_drilled_and_switched_over(tmp_path):
         assert {row["role"] for row in west.datasets().values()} == {"primary"}
 
 
+@pytest.mark.long
 def test_the_primarys_deletion_of_a_key_leaves_the_standbys_own_locked_bucket_readable(tmp_path):
     with two_sites(tmp_path) as (east, west):
         west.follow(east, "--history", "1s")

@@ -120,6 +120,7 @@ def test_a_switchover_whose_link_breaks_leaves_both_sites_read_only_until(pair, 
     assert contents(west.s3, bucket) == {"old": BODY} | ({} if ending == "failover" else {"large": large})
 
 
+@pytest.mark.long
 def test_rules_quotas_and_events_act_at_a_site_once_it_is_primary_and_its_audit_log_has_the_change(tmp_path):
     """West's days last a second."""
     with contextlib.ExitStack() as stack:
@@ -277,6 +278,7 @@ def test_failover_to_an_earlier_time_brings_back_what_the_primarys_root_has_dele
     west.assert_sound()
 
 
+@pytest.mark.long
 def test_failover_to_an_earlier_time_brings_back_names_and_quotas_and_refuses_the_time_since(pair):
     east, west, bucket, _, volume = pair
     time.sleep(1)
@@ -357,6 +359,7 @@ def test_a_failover_after_a_restart_names_the_datasets_whose_copy_had_not_begun(
     assert (done.returncode, [name for name in names if f"{name}: left out" not in done.stdout]) == (PARTIAL, []), done
 
 
+@pytest.mark.long
 def test_a_failover_before_the_first_copy_is_complete_names_what_stays_unavailable(apart):
     east, west = apart
     small = east.new_bucket(key=b"body")
@@ -402,6 +405,7 @@ def test_sites_without_a_common_snapshot_become_equal_again(pair):
     assert west.read_copy(volume, 6 * MIB) == east.read(volume, 6 * MIB)
 
 
+@pytest.mark.long
 def test_an_upload_that_was_begun_at_one_site_is_completed_at_the_other(pair):
     east, west, bucket, tree, _ = pair
     bodies = [harness.noise("first", 5 * MIB), b"second"]
@@ -420,6 +424,7 @@ def test_an_upload_that_was_begun_at_one_site_is_completed_at_the_other(pair):
     assert [(usage["bytes"], usage["tree_bytes"]) for usage in usages] == [(6 * MIB + 6,) * 2] * 2
 
 
+@pytest.mark.long
 def test_a_time_that_the_history_of_one_dataset_does_not_reach_is_refused(pair):
     east, west, bucket, _, _ = pair
     west.server.kill()

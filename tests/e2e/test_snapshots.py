@@ -422,6 +422,7 @@ def flatten(server, name, *more, code=0):
     return volume(server, "flatten", name, *more, code=code)
 
 
+@pytest.mark.long
 def test_a_flat_clone_needs_nothing_of_what_it_was_made_of(tmp_path):
     server = Nbdserver(tmp_path)
     server.start()

@@ -88,6 +88,7 @@ def test_a_bucket_that_is_made_anew_and_a_deleted_key_show_on_every_connection_a
     assert {code_of(client.list_buckets) for client in clients} == {"InvalidAccessKeyId"}
 
 
+@pytest.mark.long
 def test_a_volume_has_one_owner_whichever_reactor_it_lives_on(server, tmp_path):
     names = [f"vm{number}" for number in range(2 * THREADS)]
     for name in names:

@@ -160,6 +160,7 @@ def test_a_remote_that_is_down_or_damaged_gives_503_and_no_wrong_byte(home, stor
     assert bucket.read("waits") == BODY
 
 
+@pytest.mark.long
 def test_a_remote_delete_waits_for_the_backup_of_the_metadata(home, store, tmp_path):
     bucket = Bucket(home.s3)
     tier(home, store, COLD)
@@ -210,6 +211,7 @@ def test_a_restore_does_not_wait_for_a_class_that_comes_back(home, store):
     assert row["to_fetch_bytes"] > 0 and (row["to_fetch_bytes"] + row["fetched_bytes"]) // MIB == 25
 
 
+@pytest.mark.long
 def test_a_delete_that_the_remote_refuses_is_found_and_holds_no_other_up(home, store):
     bucket = Bucket(home.s3)
     tier(home, store, COLD)

@@ -20,6 +20,7 @@ def may_stop(asked: Machine, name: str) -> set:
     return {is_safe, {"yes": True, "no": False}[row[-1]], asked.machines()[name]["may_stop"]}
 
 
+@pytest.mark.long
 def test_without_a_quorum_no_node_is_ready_and_only_those_that_answer_are_shown_working(tmp_path):
     def shown() -> dict:
         return {
@@ -113,6 +114,7 @@ def test_stored_counts_what_volumes_have_written(tmp_path):
         wait_for("it counts once when it is detached", lambda: 12 * MIB <= stored() < 14 * MIB, patience=30, pause=0.3)
 
 
+@pytest.mark.long
 def test_three_machines_at_one_copy_are_told_so_and_the_remedy_ends_it(tmp_path):
     with cluster_of(tmp_path, "ab", redundancy=None) as (a, b), Machine(tmp_path, "c") as c:
         objects = Objects(a).put("first")

@@ -299,6 +299,7 @@ def test_heads_of_no_message(attached, head, negotiated):
     master.close()
 
 
+@pytest.mark.long
 def test_half_a_message_holds_the_socket_for_seconds(attached):
     for part in (b"\x01", struct.pack("=III", SET_FEATURES, 1, 8), struct.pack("=III", SET_FEATURES, 1, 8) + b"1234"):
         master = Master(attached)

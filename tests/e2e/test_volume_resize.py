@@ -30,6 +30,7 @@ def resize(server, name, size, *more, code=0):
     return volume(server, "resize", name, "--size", size, *more, code=code)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("more", [(), ("--encrypt",)], ids=["plain", "encrypted"])
 def test_only_what_holds_nothing_is_cut_off_unless_forced(server, more):
     server.make("v", SIZE, *more)

@@ -48,6 +48,7 @@ def flip(path, at: int) -> None:
         os.fsync(file.fileno())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim", variants([0], [1, 2]))
 def test_rot_in_the_middle_of_the_raft_log_costs_nothing(server, victim):
     ledger = Ledger()
@@ -151,6 +152,7 @@ def test_a_majority_of_older_directories_does_not_outvote_the_newest(server, new
     check_changed_objects(server)
 
 
+@pytest.mark.long
 def test_a_directory_from_when_it_was_the_only_one_does_not_lead_alone(tmp_path):
     server = Server(tmp_path / "server", 1)
     try:
@@ -172,6 +174,7 @@ def test_a_directory_from_when_it_was_the_only_one_does_not_lead_alone(tmp_path)
         server.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim", variants([1], [0, 2]))
 def test_a_snapshot_of_a_directory_in_use_takes_back_no_write_to_a_volume(victim, tmp_path):
     """The copy holds the beginning of chunks that are still open at the end, and no shard remembers their length."""

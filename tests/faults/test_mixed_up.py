@@ -63,6 +63,7 @@ def test_directories_in_another_order_are_the_same_cluster(server):
     assert server.ledger.promises().check(server.client()) > 0
 
 
+@pytest.mark.long
 def test_two_chunkservers_that_swapped_their_directories_do_no_harm(tmp_path):
     cluster = Cluster(tmp_path / "cluster", chunk=4, redundancy="copies:3")
     try:

@@ -10,7 +10,6 @@ import time
 
 import pytest
 
-from cases import long_except_first
 from harness import Cluster, is_ready, wait_for
 from ledger import Ledger, Load
 
@@ -35,7 +34,8 @@ def cluster(tmp_path):
         cluster.stop()
 
 
-@pytest.mark.parametrize("who", long_except_first(["a chunkserver", "the leader"]))
+@pytest.mark.long
+@pytest.mark.parametrize("who", ["a chunkserver", "the leader"])
 @pytest.mark.timeout(300 + 10 * PAUSE)
 def test_a_paused_process_is_not_noticed_by_clients(cluster, who):
     ledger = Ledger()

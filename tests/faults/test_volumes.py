@@ -383,6 +383,7 @@ def check_cut(folder, images, marks, size: int, more: tuple, what: str) -> None:
             server.kill()
 
 
+@pytest.mark.long
 def test_what_cannot_be_is_refused_with_the_reason(tmp_path):
     server = VolumeServer(tmp_path / "server")
     server.start()
