@@ -225,8 +225,8 @@ def test_a_check_names_a_dataset_whose_backups_restic_has_forgotten(home, store)
     assert contents(home.s3, home.restored(bucket)) == {"key": BODY}
 
 
-@pytest.mark.parametrize("released", harness.RELEASES[:1], indirect=True)
-def test_backups_of_the_last_release_are_read_also_after_restic_has_tagged_them(released, store, tmp_path, monkeypatch):
+@pytest.mark.parametrize("released", harness.SINCE_LEVEL_23, indirect=True)
+def test_backups_of_a_release_are_read_also_after_restic_has_tagged_them(released, store, tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("BIXI_TEST_PROGRAM", released)
         with running_source(tmp_path / "old") as old:

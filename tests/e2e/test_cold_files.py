@@ -15,7 +15,7 @@ import nfs
 from buckets import refused
 from cold import COLD, MIB, SHORT_DAYS, cool, holds, running_cloud, tier
 from guest.host import FileHost, needs_host
-from harness import SINCE_LEVEL_12, free_port, noise, stays, target_dir, wait_for
+from harness import LEVEL_12, LEVEL_23, free_port, noise, stays, target_dir, wait_for
 from mounts import Tree, errno_of, shell, tree_of_old_store
 from posix_suites import FSX
 from remotes import REMOTE, Source, Store, files, fill_directory, running_source
@@ -255,7 +255,7 @@ def test_fsx_passes_while_its_file_goes_cold(home, tree, cloud, tmp_path, option
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", SINCE_LEVEL_12, indirect=True)
+@pytest.mark.parametrize("released", [LEVEL_23, LEVEL_12], indirect=True)
 def test_files_wait_for_an_older_mount_and_one_that_comes_later_gets_an_error(home, tree, cloud, released):
     home.bixi("cluster", "set-compression", "off")
     older = tree.mount(binary=released)

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from harness import RELEASES, previous_program, stays, wait_for
+from harness import LEVEL_23, previous_program, stays, wait_for
 from mounts import Tree
 from pools import MIB, compress_all, fill, payload, pool, settled_bytes, space, used_bytes, wait_for_space
 from remotes import Store, running_source
@@ -241,7 +241,7 @@ def test_full_pool_gets_room_from_compressed_data_although_compaction_expands_it
 
 @pytest.mark.long
 def test_released_mount_holds_compression_back_and_is_then_refused(site):
-    released = previous_program(RELEASES[0])
+    released = previous_program(LEVEL_23)
     site.bixi("cluster", "set-compression", "off", "--after", "1s")
     with Tree(site.server) as tree:
         mount = tree.mount(binary=released)

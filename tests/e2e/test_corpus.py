@@ -17,10 +17,10 @@ import make_store  # noqa: E402
 
 pytestmark = pytest.mark.disk
 
-RELEASED = ["v8.tar.gz", "v12.tar.gz", "v23-6211fae.tar.gz"]
+OLDEST_AND_NEWEST_RELEASE = ["v8.tar.gz", "v37-b36beed.tar.gz"]
 
 
-@pytest.mark.parametrize("version", long_except(RELEASED, sorted(path.name for path in CORPUS.glob("*.tar.gz"))))
+@pytest.mark.parametrize("version", long_except(OLDEST_AND_NEWEST_RELEASE, sorted(path.name for path in CORPUS.glob("*.tar.gz"))))
 def test_a_store_of_every_landed_version_opens(version, tmp_path):
     subprocess.run(["tar", "-C", tmp_path, "-xzf", CORPUS / version], check=True)
     level = int(re.match(r"v(\d+)", version)[1])

@@ -50,8 +50,9 @@ def test_the_released_stores_open(tmp_path, page):
     """Only the server is emulated, because the emulator would translate the program anew for each of the many commands."""
     (script := tmp_path / "program").write_text(f'#!/bin/sh\n[ "$1" != server ] || exec "{emulated(tmp_path, page)}" "$@"\nexec "{program()}" "$@"\n')
     script.chmod(0o755)
-    corpus = ("-c", "tests/pytest.ini", "--basetemp", tmp_path / "stores", "-m", "not long", "tests/e2e/test_corpus.py")
-    assert "3 passed" in run(sys.executable, "-m", "pytest", *corpus, BIXI_TEST_PROGRAM=str(script))
+    released = "every_landed_version and (v8. or v12. or v23- or v37-)"
+    corpus = ("-c", "tests/pytest.ini", "--basetemp", tmp_path / "stores", "-k", released, "tests/e2e/test_corpus.py")
+    assert "4 passed" in run(sys.executable, "-m", "pytest", *corpus, BIXI_TEST_PROGRAM=str(script))
 
 
 class ArmMachine(Machine):
