@@ -1,12 +1,18 @@
 //! Connects a process outside the cluster to metaservers and chunkservers, with a certificate from the admin API.
+//!
+//! Only the start needs the machine at `--admin-addr`. The answers to heartbeats name the replicas and other admin ports,
+//! and any node renews the certificate on its internal port. An admin port is needed again only by a host that was away
+//! until its certificate or all of its addresses were of no use.
 
 use std::time::Duration;
 
 use admin_api::metadata::IssueBackupCredentials;
+use admin_api::routes::Request;
 use admin_api::trees::IssueMountCredentials;
 use admin_api::volumes::{HostCredentials, IssueHostCredentials};
 use admin_server::monitor::reporter::Reporter;
-use cli::clients::admin::Admin;
+use bytes::Bytes;
+use cli::clients::admin::{Admin, Reply};
 use cli::failure::Failure;
 use cli::nvme_host::sysfs;
 use client::meta::MetaClient;
@@ -20,9 +26,13 @@ use platform::worker::{Next, Problem, StepResult, Worker};
 use proto::roles::member_name;
 use rpc::incarnation::Incarnation;
 use rpc::peers::Peers;
+use serde::de::DeserializeOwned;
+use types::ids::StoreId;
 
-/// The interval for fetching a new certificate and the metaservers' addresses.
+/// The interval for fetching a new certificate.
 const RENEW_PERIOD: Duration = Duration::from_secs(24 * 3600);
+/// How long a node may take to renew it. A rotation of the authority leaves ten seconds.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest backoff after a renewal that failed or did not help.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The interval for checking whether the cluster's trusted authorities have changed.
@@ -46,7 +56,7 @@ pub enum Purpose {
 /// Registers a session named `owner`, and starts the workers that keep it and the certificate valid.
 pub async fn connect(platform: &Platform, admin: Admin, purpose: Purpose, owner: &str) -> Result<MetaClient, Failure> {
     let host = name(platform).await;
-    let (credentials, standalone) = fetch_credentials(&admin, purpose, &host).await?;
+    let (credentials, standalone) = fetch_credentials(&admin, None, purpose, &host).await?;
     let (cluster, secret) = cluster_of(&credentials)?;
     let held = &credentials.certificates;
     let authorities = held.authorities.as_bytes();
@@ -98,23 +108,45 @@ pub async fn holder(platform: &Platform) -> String {
     format!("{} ({})", name(platform).await, hex_encode(&sha256(format!("bixi {id}").as_bytes())[..4]))
 }
 
-/// Fetches the host's credentials. For a standalone server it also returns that server's address.
+/// Fetches the host's credentials, from the nodes that `meta` knows if there is one. For a standalone server it also
+/// returns that server's address.
 async fn fetch_credentials(
     admin: &Admin,
+    meta: Option<&MetaClient>,
     purpose: Purpose,
     host: &str,
 ) -> Result<(HostCredentials, Option<String>), Failure> {
     let host = host.to_owned();
     let issued = match purpose {
-        Purpose::Volumes => return Ok((admin.call(&IssueHostCredentials { host }).await?.body, None)),
-        Purpose::Mount => admin.call(&IssueMountCredentials { host }).await?.body,
-        Purpose::Backup => admin.call(&IssueBackupCredentials { host }).await?.body,
+        Purpose::Volumes => return Ok((ask(admin, meta, &IssueHostCredentials { host }).await?, None)),
+        Purpose::Mount => ask(admin, meta, &IssueMountCredentials { host }).await?,
+        Purpose::Backup => ask(admin, meta, &IssueBackupCredentials { host }).await?,
     };
     Ok((issued.credentials, issued.standalone))
 }
 
-/// Renews the host's certificate long before it expires, and when the cluster rotates its authority. Each renewal also
-/// updates the addresses of the metaservers.
+/// Asks the nodes on their internal ports, and then the admin API. Older nodes and `bixi dev` answer only there.
+async fn ask<T: DeserializeOwned>(
+    admin: &Admin,
+    meta: Option<&MetaClient>,
+    request: &impl Request<Response = T>,
+) -> Result<T, Failure> {
+    if let Some(meta) = meta {
+        let peers = meta.peers();
+        for address in meta.addresses() {
+            let renewal = proto::service::Request::RenewHost(Box::new(admin.sign_renewal(request)));
+            match peers.call(&address, StoreId(0), peers.new_request(), renewal, Bytes::new(), RENEW_TIMEOUT).await {
+                Ok(reply) => return Ok(Reply::parse(&reply.payload)?.body),
+                Err(error) if error.is_code(proto::service::code::NOT_PERMITTED) => break,
+                Err(error) => tracing::debug!(%error, "a node has not renewed the certificate"),
+            }
+        }
+    }
+    Ok(admin.call_repeatable(request).await?.body)
+}
+
+/// Renews the host's certificate long before it expires, when the cluster rotates its authority, and when no leader
+/// answers. Each renewal also names the metaservers.
 struct CredentialRenewal {
     admin: Admin,
     purpose: Purpose,
@@ -143,6 +175,7 @@ impl Worker for CredentialRenewal {
             );
             return Ok(Next::Done);
         }
+        self.admin.learn_nodes(self.meta.admin_addresses());
         let (trust, heard) = self.meta.trust();
         let (timeout, pause_max) = match self.is_standalone {
             true => (STANDALONE_HEARTBEAT_TIMEOUT, TRUST_PERIOD),
@@ -156,7 +189,8 @@ impl Worker for CredentialRenewal {
         }
         // Back off: our server may adopt the new authorities a moment later, or never if the rotation was interrupted.
         self.pause = (self.pause * 2).min(pause_max);
-        match fetch_credentials(&self.admin, self.purpose, &self.host).await {
+        let nodes = (!self.is_standalone).then_some(&self.meta);
+        match fetch_credentials(&self.admin, nodes, self.purpose, &self.host).await {
             Ok((credentials, standalone)) => {
                 self.is_standalone = standalone.is_some();
                 self.meta.peers().redirect_all(standalone);

@@ -79,6 +79,7 @@ struct MetaClientState {
     session: Cell<u64>,
     /// Checksum of the certificate authorities that the cluster trusts, and when it was received.
     trust: Cell<(u64, Instant)>,
+    admin_addresses: RefCell<Vec<String>>,
     advice: Cell<WriteAdvice>,
     verdicts: RefCell<heartbeat::HeardVerdicts>,
     /// The cluster's redundancy, as reported in the reply to the last heartbeat.
@@ -145,6 +146,7 @@ impl MetaClient {
             at: Cell::new(0),
             session: Cell::new(0),
             trust: Cell::new((0, now)),
+            admin_addresses: RefCell::default(),
             advice: Cell::default(),
             verdicts: RefCell::default(),
             redundancy: Cell::default(),

@@ -68,7 +68,7 @@ async fn collect(
         request.limit = Some((limit - records.len()).min(audit_log::list::LIMIT_MAX));
         let page = match dir {
             Some(dir) => audit_log::list::page(dir, &request).map_err(|error| unreadable(dir, &error))?,
-            None => Admin::new(platform, &read.access)?.call(&request).await?.body,
+            None => Admin::new(platform, &read.access)?.only_given_node().call(&request).await?.body,
         };
         if !page.enabled {
             return Err(Failure::not_found("this server keeps no audit log; start it with --audit-dir DIR"));

@@ -58,5 +58,15 @@ pub(super) fn print_banner(standby: &ProcessConfig) {
 fn admin_of(platform: &Platform, gateway: &ProcessConfig) -> Result<Admin, Failure> {
     let admin_addr = gateway.admin.clone();
     let credentials = gateway.dir.join("credentials");
-    Admin::new(platform, &Access { admin_addr, credentials, s3_url: None, ca_file: None, timeout: ADMIN_TIMEOUT_S })
+    Admin::new(
+        platform,
+        &Access {
+            admin_addr,
+            credentials,
+            s3_url: None,
+            ca_file: None,
+            timeout: ADMIN_TIMEOUT_S,
+            ports: Default::default(),
+        },
+    )
 }

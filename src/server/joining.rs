@@ -48,8 +48,14 @@ pub async fn become_node(platform: &Platform, settings: &Settings) -> Result<(),
     let needed = || Failure::usage("--join needs BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY");
     let credentials = settings.provision.given_root().ok_or_else(needed)?.clone();
     let ca_file = std::env::var_os("BIXI_CA_FILE").map(Into::into);
-    let access =
-        Access { admin_addr, credentials: Default::default(), s3_url: None, ca_file, timeout: TIMEOUT.as_secs() };
+    let access = Access {
+        admin_addr,
+        credentials: Default::default(),
+        s3_url: None,
+        ca_file,
+        timeout: TIMEOUT.as_secs(),
+        ports: Default::default(),
+    };
     let zone = node.zone.clone().unwrap_or_default();
     let rack = node.rack.clone().unwrap_or_default();
     let candidate = Candidate {

@@ -209,6 +209,9 @@ pub struct RemovedNode {
     pub replicas: u64,
     /// `removed`.
     pub state: Disposition,
+    /// The NVMe hosts that lose their last path when its process stops, as `ADDRESS (volume NAME)`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts_cut_off: Vec<String>,
 }
 
 /// Begins or ends the maintenance of a node, during which its data is not rebuilt elsewhere even if it does not

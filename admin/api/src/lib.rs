@@ -25,6 +25,7 @@ pub mod ledger;
 pub mod machines;
 pub mod metadata;
 pub mod migration;
+pub mod node_addresses;
 pub mod overview;
 pub mod process;
 pub mod provisioned_trees;

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use crate::admin_ports::{AdminPorts, host_of};
+
 /// The default of `--credentials`: where `make run` keeps them.
 pub const CREDENTIALS_FILE: &str = "./data/credentials";
 
@@ -36,12 +38,19 @@ pub struct Access {
     /// Seconds to wait for a response
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     pub timeout: u64,
+    #[arg(skip)]
+    pub ports: AdminPorts,
 }
 
 impl Access {
     /// `--admin-addr` without a scheme.
     pub fn admin_host_and_port(&self) -> &str {
         self.admin_addr.split_once("://").map_or(self.admin_addr.as_str(), |(_, rest)| rest).trim_end_matches('/')
+    }
+
+    /// The host whose admin API is in use: that of `--admin-addr`, or of the node that has taken its place.
+    pub fn admin_host(&self) -> String {
+        host_of(self.ports.detour().as_deref().unwrap_or(self.admin_host_and_port())).to_owned()
     }
 }
 

@@ -3,7 +3,7 @@
 //! - `nfs_host`, `nvme_host`: this machine's kernel as a client of trees and of volumes;
 //! - `clients`: calls of a running server;
 //! - `input`, `output`: the user's files and terminal;
-//! - `flags`, `failure`: the flags that many commands have, and exit codes.
+//! - `flags`, `admin_ports`, `failure`: the flags that many commands have, the nodes that they lead to, and exit codes.
 
 pub mod nfs_host;
 pub mod nvme_host;
@@ -12,5 +12,7 @@ pub mod clients;
 pub mod input;
 pub mod output;
 
-pub mod failure;
 pub mod flags;
+
+pub mod admin_ports;
+pub mod failure;

@@ -26,7 +26,7 @@ impl Cluster {
     }
 
     /// The key is read for each call, so a changed one needs no restart.
-    fn admin(&self) -> Result<Admin, Failure> {
+    pub fn admin(&self) -> Result<Admin, Failure> {
         Admin::new(&self.platform, &self.access)
     }
 

@@ -37,6 +37,7 @@ mod volumes;
 use std::rc::Rc;
 
 use clap::{Args, Subcommand};
+use cli::clients::following::NodeFollower;
 use cli::failure::Failure;
 use cli::flags::Access;
 use cli::nvme_host::obstacles;
@@ -120,6 +121,8 @@ pub async fn run(platform: Platform, command: CsiCommand) -> Result<(), Failure>
     if let Some(address) = &args.metrics_addr {
         platform.tasks().spawn(driver.metrics.clone().serve(platform.clone(), listen(address).await?));
     }
+    let cluster = driver.cluster.clone();
+    platform.spawn_worker(NodeFollower(move || cluster.admin()));
     if let Role::Node(_) = driver.role {
         obstacles().into_iter().for_each(|why| tracing::warn!(why, "this machine cannot connect volumes"));
         platform.spawn_worker(PathRepair::new(&driver.cluster, &driver.under_way));

@@ -30,6 +30,11 @@ impl MetaClient {
         self.0.trust.get()
     }
 
+    /// The admin ports of a few nodes, as a leader last named them.
+    pub fn admin_addresses(&self) -> Vec<String> {
+        self.0.admin_addresses.borrow().clone()
+    }
+
     /// What the answer to the last heartbeat advised.
     pub fn advice(&self) -> WriteAdvice {
         self.0.advice.get()
@@ -114,6 +119,9 @@ impl MetaClient {
         };
         self.0.trust.set((ack.trust, self.platform().clock().now()));
         self.0.advice.set(ack.advice);
+        if !ack.admin_addresses.is_empty() {
+            self.0.admin_addresses.replace(std::mem::take(&mut ack.admin_addresses));
+        }
         if ack.sick_parts.is_some() || self.0.verdicts.borrow().answers_without >= ANSWERS_WITHOUT_VERDICTS_MAX {
             self.set_sick_parts(ack.sick_parts.take().map(Arc::from));
         } else {

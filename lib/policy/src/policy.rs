@@ -174,6 +174,12 @@ impl Policy {
         naming.any(|statement| matches!(statement.evaluate(request, &evaluation), Some(Verdict::Allow(_))))
     }
 
+    /// Whether a condition depends on the key with this name, which is given in lower case.
+    pub fn tests_key(&self, name: &str) -> bool {
+        let conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
+        conditions.flat_map(Condition::keys).any(|key| key.name == name)
+    }
+
     /// Whether it allows something to everybody without confining that to fixed callers or networks.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {

@@ -89,6 +89,27 @@ pub struct JoinNode {
     pub renews: bool,
 }
 
+/// A host asks for its next certificate, by the signed request that it would send to an admin port. The answer's payload
+/// is the body of the response.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub struct RenewHost {
+    /// The path of one of the admin routes that issue a host's credentials.
+    #[prost(string, tag = "1")]
+    pub path: String,
+    /// Each is `name:value`.
+    #[prost(string, repeated, tag = "2")]
+    pub headers: Vec<String>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub body: prost::bytes::Bytes,
+}
+
+impl std::fmt::Debug for RenewHost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RenewHost").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
 /// A step in rotating the cluster's certificate authority. All nodes finish one step before any begins the next.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]

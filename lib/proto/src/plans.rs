@@ -103,6 +103,13 @@ pub struct HeartbeatAck {
     /// `bixi reclaim` runs, so stores give their free slots back to the file system at once.
     #[prost(bool, tag = "12")]
     pub is_reclaiming: bool,
+    /// Where to look for the next leader: the replicas on cluster nodes, and the nodes that may soon take the last ones
+    /// over. Empty from older leaders.
+    #[prost(string, repeated, tag = "20")]
+    pub replicas: Vec<String>,
+    /// The admin ports of a few cluster nodes. Empty from older leaders, and until a new one has heard from a node.
+    #[prost(string, repeated, tag = "21")]
+    pub admin_addresses: Vec<String>,
 }
 
 /// What writers should know about the cluster. They may learn it late, so nothing relies on it.

@@ -42,6 +42,8 @@ impl Request {
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
             Request::ForwardVolume(_) => Roles::GATEWAY,
             Request::ReadCold(_) => Roles::GATEWAY.and(Roles::MOUNT),
+            // The certificate only admits the request. The key that has signed it decides what is issued.
+            Request::RenewHost(_) => Roles::VOLUME.and(Roles::MOUNT).and(Roles::BACKUP),
             // The certificate in a pairing token allows only the request to pair.
             Request::Site(request) if matches!(request.question, Some(PeerQuestion::Pair(_))) => Roles::JOIN,
             Request::Site(_) => Roles::SITE,
@@ -83,7 +85,7 @@ impl Request {
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
             Request::Site(_) => Roles::SITE,
-            Request::ForwardVolume(_) | Request::ReadCold(_) => Roles::GATEWAY,
+            Request::ForwardVolume(_) | Request::ReadCold(_) | Request::RenewHost(_) => Roles::GATEWAY,
         }
     }
 }

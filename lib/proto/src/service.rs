@@ -107,6 +107,9 @@ pub enum Request {
     /// To a node: bytes of a blob that lies in a remote.
     #[prost(message, tag = "45")]
     ReadCold(Box<cold_reads::ReadCold>),
+    /// To a node: the next certificate of a host.
+    #[prost(message, tag = "39")]
+    RenewHost(Box<members::RenewHost>),
 }
 
 impl Request {
@@ -147,6 +150,7 @@ impl Request {
             Request::ForwardVolume(_) => "forward-volume",
             Request::Site(_) => "site",
             Request::ReadCold(_) => "read-cold",
+            Request::RenewHost(_) => "renew-host",
         }
     }
 
@@ -314,7 +318,7 @@ pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
     #[prost(
         oneof = "Request",
-        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43,44,45"
+        tags = "1,2,3,4,5,6,7,8,15,18,19,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,39,40,41,42,43,44,45"
     )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].

@@ -17,7 +17,8 @@ use crate::NodeError;
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a query on behalf of another node, which itself waits for `ASK_TIMEOUT`.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
-const ASKED_IN_TURN: usize = 8;
+/// How many of all other nodes are asked in one round.
+pub(super) const ASKED_IN_TURN: usize = 8;
 
 /// Returns the group's members, according to the responding replica with the highest applied index. Fails if no replica
 /// responds.

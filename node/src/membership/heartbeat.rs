@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::meta::MetaClient;
 use platform::worker::{Next, Problem, StepResult, Worker};
+use rpc::peers::split_address;
 
 use super::disks::Directories;
 use crate::stores::registration::RegisteredDisks;
@@ -18,7 +19,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// For a process that only keeps its session alive.
+    /// For a client that keeps its session alive, and follows the replicas as they move to other machines.
     pub fn without_disks(meta: MetaClient) -> Heartbeat {
         Heartbeat { meta, disks: RegisteredDisks::default(), directories: None, is_acknowledged: false }
     }
@@ -54,7 +55,12 @@ impl Worker for Heartbeat {
                 directories.raise(ack.level).await;
                 Ok(Next::After(directories.report_scarce_room(PERIOD).await))
             }
-            (Ok(_), None) => Ok(Next::After(PERIOD)),
+            (Ok(mut ack), None) => {
+                // Inside a node, the node's own address without a replica's number leads to its stores.
+                ack.replicas.retain(|address| split_address(address).1 != 0 || !self.meta.peers().is_local(address));
+                self.meta.set_addresses(ack.replicas);
+                Ok(Next::After(PERIOD))
+            }
             (Err(error), _) => Err(Problem::new("the heartbeat was not acknowledged", error, PERIOD).without_backoff()),
         }
     }

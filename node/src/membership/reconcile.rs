@@ -11,7 +11,7 @@ use proto::ask;
 use proto::rows::ReplicaFitness;
 use rpc::peers::split_address;
 
-use super::discovery::ask_group;
+use super::discovery::{ASKED_IN_TURN, ask_group};
 use super::disks::Directories;
 use super::facts::DiskFacts;
 use super::replicas::Replicas;
@@ -37,6 +37,8 @@ pub struct ReplicaMembership {
     contacts: Vec<String>,
     /// What was last written to `nodes.json`.
     known_nodes: KnownNodes,
+    /// The rounds in a row in which no replica has answered.
+    silent_rounds: usize,
     has_waited: bool,
     /// Since when the rule has asked for a new replica here.
     needed: Option<Instant>,
@@ -80,6 +82,7 @@ impl ReplicaMembership {
             file,
             contacts,
             known_nodes: KnownNodes::default(),
+            silent_rounds: 0,
             has_waited: false,
             needed: None,
             unlisted: BTreeMap::new(),
@@ -91,7 +94,14 @@ impl ReplicaMembership {
         known.extend(self.replicas.known().into_values().chain(self.contacts.iter().cloned()));
         // All nodes may have moved at once, and the contact given at startup may no longer know the group.
         known.extend(self.meta.addresses());
-        let end = ask_group(&self.meta, &known).await?;
+        if self.silent_rounds > 0 {
+            // All replicas may have moved to other nodes while this one was cut off.
+            let others = self.known_nodes.others(&self.file.name);
+            let first = (self.silent_rounds - 1) * ASKED_IN_TURN % others.len().max(1);
+            known.extend(others.iter().cycle().skip(first).take(ASKED_IN_TURN).cloned());
+        }
+        let end = ask_group(&self.meta, &known).await.inspect_err(|_| self.silent_rounds += 1)?;
+        self.silent_rounds = 0;
         self.replicas.servers().iter().for_each(|server| server.replica().hear_of_members(&end));
         let group: BTreeMap<u64, String> = end.member_ids.iter().copied().zip(end.members).collect();
         self.learn(&group).await?;

@@ -180,6 +180,8 @@ pub struct NodeService {
     pub has_asked_nodes: Rc<Cell<bool>>,
     /// Serves other nodes' clients of the volumes that are attached here, once the gateways have started.
     pub volumes: Rc<OnceCell<Handler>>,
+    /// Renews the certificates of hosts, once the admin API has started.
+    pub host_renewals: Rc<OnceCell<Handler>>,
 }
 
 /// The root key that came with a certificate, if one did.
@@ -233,6 +235,12 @@ impl NodeService {
                         return match this.volumes.get() {
                             Some(volumes) => volumes(call).await,
                             None => Reply::failed(class::REFETCH, code::NO_LINK, "this node is starting"),
+                        };
+                    }
+                    Request::RenewHost(_) => {
+                        return match this.host_renewals.get() {
+                            Some(renewals) => renewals(call).await,
+                            None => Reply::failed(class::ELSEWHERE, code::BUSY, "this node is starting"),
                         };
                     }
                     Request::Raft(_) if !this.has_asked_nodes.get() => {
@@ -315,7 +323,8 @@ impl NodeService {
         if !known.is_empty() {
             return Ok(known);
         }
-        let contacts = self.file.contacts().into_values().collect();
+        // Not the contacts in `file`: it is as it was at this node's start, and the machines in it may all be gone.
+        let contacts = self.meta.addresses().into_iter().collect();
         let group = discovery::ask_group(&self.meta, &contacts).await?;
         Ok(group.member_ids.into_iter().zip(group.members).collect())
     }

@@ -192,6 +192,7 @@ impl Storage {
             exchange: RotationState::default(),
             has_asked_nodes: Default::default(),
             volumes: Default::default(),
+            host_renewals: Default::default(),
         };
         let config = crate::port::internal(&node.peers, config.call_bytes);
         let handler = node_service.clone().handler();

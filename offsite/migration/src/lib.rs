@@ -30,6 +30,7 @@ use cli::clients::iam::Iam;
 use cli::clients::s3::S3;
 use cli::clients::s3_endpoint;
 use cli::failure::Failure;
+use cli::flags::Access;
 use cli::output::progress::Progress;
 use cli::output::{end_dry_run, printable};
 use crypto::secret::Secret;
@@ -91,7 +92,10 @@ pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
 struct Migration {
     old: OldStore,
     new: S3,
+    /// The node that had taken the place of `--admin-addr` when `new` was found.
+    detour_of_new: Option<String>,
     admin: Admin,
+    access: Access,
     server: Compatibility,
     /// The template of the migration request, which is used for every bucket.
     request: MigrateBucket,
@@ -139,7 +143,9 @@ impl Migration {
             server: server.body,
             exported,
             new,
+            detour_of_new: None,
             admin,
+            access: access.clone(),
             request,
         })
     }
@@ -244,6 +250,11 @@ impl Migration {
         }
         let request = MigrateBucket { bucket: bucket.into(), expiries, ..self.request.clone() };
         let mut result = self.copy_objects(&request).await?;
+        // The node that served S3 may have gone during the copy.
+        if self.access.ports.detour() != self.detour_of_new {
+            self.new = S3::find(self.new.platform(), &self.access).await?;
+            self.detour_of_new = self.access.ports.detour();
+        }
         self.findings.errors.extend(result.errors.iter().cloned());
         self.finish_policy(bucket, &mut result).await;
         if result.failed > 0 {
@@ -273,7 +284,8 @@ impl Migration {
         let mut before = MigrationProgress::default();
         let [mut pause, pause_max] = POLL;
         loop {
-            let now = self.admin.call(request).await?.body;
+            // Another node starts the copy again, and skips what is here.
+            let now = self.admin.call_repeatable(request).await?.body;
             (before.copied..now.copied).for_each(|_| bar.file_done(&request.bucket));
             bar.follow(&now.progress());
             if now.is_finished {

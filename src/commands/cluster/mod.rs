@@ -18,7 +18,7 @@ use admin_api::status::{FeatureLevels, GetStatus};
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
 use cli::flags::{ChangeArgs, Output};
-use cli::output::{end_dry_run, print_json, print_line, print_result};
+use cli::output::{end_dry_run, print_json, print_line, print_result, printable};
 use node::directories::naming::NodeFile;
 use node::membership::founding::{self, NodeOptions};
 use platform::Platform;
@@ -89,6 +89,14 @@ async fn remove(platform: &Platform, name: &str, lost: bool, change: &ChangeArgs
         return end_dry_run(change.output, &format!("would be removed: node {name}; {}", answer.reason));
     }
     let done = admin.call(&RemoveNode { node: name.to_owned(), lost }).await?;
+    // No process runs on such a host that could give its kernel other paths.
+    if !done.hosts_cut_off.is_empty() {
+        eprintln!(
+            "bixi: warning: these NVMe hosts lose their last path when {name} stops: {}; first run bixi volume connect \
+             on them again",
+            printable(&done.hosts_cut_off.join(", "))
+        );
+    }
     print_result(
         change.output,
         &done.json,

@@ -49,7 +49,7 @@ impl Server {
     }
 
     async fn ask(&mut self, platform: &Platform, access: &Access) -> Result<(), Failure> {
-        let admin = Admin::new(platform, access)?;
+        let admin = Admin::new(platform, access)?.only_given_node();
         self.overview = overview::fetch(&admin).await?;
         if let Some(overview) = &self.overview {
             self.clock_difference_s = overview.now_ms.abs_diff(platform.clock().unix_ms()) / 1000;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use admin_api::exports::{CreateExport, DeleteExport, Export, ListExports, Squash};
 use cli::clients::admin::Admin;
+use cli::clients::following::NodeFollower;
 use cli::failure::Failure;
 use cli::flags::Access;
 use cli::nfs_host::{self, NfsPort};
@@ -98,6 +99,9 @@ impl NfsMount {
 
     /// Returns the id of the export. A failure leaves none.
     pub async fn start(&self) -> Result<String, Failure> {
+        // The export is deleted at the end, on whichever nodes the cluster has by then.
+        let admin = self.admin.clone();
+        self.platform.spawn_worker(NodeFollower(move || Ok(admin.clone())));
         self.delete_former_exports().await?;
         if let Some(export) = self.try_mount(&self.request).await? {
             return Ok(export);

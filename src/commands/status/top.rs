@@ -39,7 +39,8 @@ pub async fn run(platform: Platform, args: TopArgs) -> Result<(), Failure> {
     let count = args.count.unwrap_or(if takes_escape_codes() { u64::MAX } else { 1 });
     let mut last = frame(&admin, &screen).await?;
     let mut answered_ms = platform.clock().unix_ms();
-    let heading = |time| screen.say(&sentence!("cli.top", address = args.access.admin_addr, time = time));
+    let address = || args.access.ports.detour().unwrap_or_else(|| args.access.admin_addr.clone());
+    let heading = |time| screen.say(&sentence!("cli.top", address = address(), time = time));
     draw(&heading(answered_ms), &last)?;
     for _ in 1..count {
         platform.clock().sleep(Duration::from_secs(args.interval)).await;

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod admin;
+pub mod following;
 pub mod iam;
 pub mod s3;
 pub mod s3_endpoint;

@@ -10,6 +10,7 @@ use platform::tls::ClientTls;
 use s3_client::client::Endpoint;
 use s3_client::connection::Connection;
 
+use crate::admin_ports::is_loopback;
 use crate::failure::Failure;
 use crate::flags::Access;
 
@@ -58,7 +59,7 @@ pub async fn from_status(platform: &Platform, status: &Status, access: &Access) 
         return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
     }
     // The reported fingerprint is trusted only over loopback, where it cannot be altered in transit.
-    let typed = split(access.admin_host_and_port()).map_or(access.admin_host_and_port(), |(host, _)| host);
+    let typed = &access.admin_host();
     let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
     let tls = if with_tls { Some(trust(access, shown)?) } else { None };
     let mut places = candidates(addr, typed);
@@ -90,12 +91,6 @@ fn split(addr: &str) -> Option<(&str, &str)> {
     let (host, port) = addr.rsplit_once(':')?;
     let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     (is_port && (!host.contains(':') || host.ends_with(']'))).then_some((host, port))
-}
-
-fn is_loopback(host: &str) -> bool {
-    let bare = host.trim_matches(['[', ']']);
-    bare.eq_ignore_ascii_case("localhost")
-        || bare.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// The certificates of `--ca-file`, or else those that this machine trusts and the one `shown` by the server.

@@ -13,6 +13,7 @@ use platform::Platform;
 
 use super::on_own_thread;
 use super::sysfs::{self, Controller};
+use crate::admin_ports::is_loopback;
 use crate::failure::Failure;
 use crate::flags::Access;
 
@@ -42,10 +43,8 @@ pub fn nvme_of(export: &ExportAccess) -> Result<&NvmeAccess, Failure> {
 /// Returns the `HOST:PORT` at which this machine reaches a node's port. If the port listens on all addresses, or on the
 /// loopback of another machine, the host of the admin API is used.
 pub fn as_reached(address: &str, access: &Access) -> String {
-    let admin_host =
-        access.admin_host_and_port().rsplit_once(':').map_or(access.admin_host_and_port(), |(host, _)| host);
-    let is_remote = admin_host != "localhost"
-        && !admin_host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let admin_host = access.admin_host();
+    let is_remote = !is_loopback(&admin_host);
     match address.parse::<SocketAddr>() {
         Ok(own) if own.ip().is_unspecified() || own.ip().is_loopback() && is_remote => {
             format!("{admin_host}:{}", own.port())

@@ -161,6 +161,7 @@ impl Handle<RemoveNode> for AdminCall {
         if let Some(entry) = in_use.filter(|_| !lost) {
             return Err(ApiError::conflict(format!("disk {} of {node} is in use; drain the node first", entry.disk)));
         }
+        let hosts_cut_off = if lost { Vec::new() } else { self.hosts_cut_off(std::slice::from_ref(&node)).await? };
         // Replicas leave first, because removing a disk stops the replica in its directory. An old address of this node
         // may now belong to another node.
         let is_others = |address: &str| {
@@ -184,7 +185,7 @@ impl Handle<RemoveNode> for AdminCall {
             let body = Body::RemoveDisk(RemoveDisk { disk: *disk, lost });
             meta.command(Partition(0), body).await.map_err(meta_error)?;
         }
-        Ok(RemovedNode { node, disks: in_pool, replicas: left, state: Disposition::Removed })
+        Ok(RemovedNode { node, disks: in_pool, replicas: left, state: Disposition::Removed, hosts_cut_off })
     }
 }
 

@@ -151,6 +151,7 @@ impl AdminParts {
         let backups = BackupContext::new(&self.site, gateway.config.outbound_tls.clone());
         ::remotes::leasing::start(&backups, ::remotes::remote::times::RetryTimes::default());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
+        let host_renewals = self.node_service.as_ref().map(|node| Rc::clone(&node.host_renewals));
         let parts = Rc::new(self);
         let migrations = Rc::default();
         let cold_rates = Rc::default();
@@ -178,7 +179,11 @@ impl AdminParts {
                 Ok(response)
             })
         });
-        let serving = crate::listener::serve(AdminApi::new(gateway, console, dispatch, tls), listener, connections_max);
+        let api = Rc::new(AdminApi::new(gateway, console, dispatch, tls));
+        if let Some(handler) = host_renewals {
+            handler.get_or_init(|| crate::listener::host_renewals::handler(Rc::clone(&api)));
+        }
+        let serving = crate::listener::serve(api, listener, connections_max);
         platform.tasks().spawn(async move {
             let Err(error) = serving.await;
             panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));

@@ -3,12 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::body::{BODY_MAX, Encoded};
+use admin_api::body::{BODY_MAX, Encoded, NoContent, ResponseBody};
 use admin_api::error::{ApiError, ApiResult};
+use admin_api::node_addresses::{self, ADDRESSES_HEADER, NONCE_HEADER, PROOF_HEADER, proven_text};
 use admin_api::routes::{Access, NO_ROUTE, REGION, Route};
 use admin_api::sign_in::{LDAP_PATH, METHODS_PATH, OIDC_FINISH_PATH, OIDC_START_PATH};
 use bytes::Bytes;
-use crypto::hash::{hex_encode, sha256};
+use crypto::hash::{hex_encode, hmac_sha256, sha256};
+use crypto::secret::Secret;
 use futures_util::future::LocalBoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, Request};
@@ -61,6 +63,13 @@ impl Admitted {
     }
 }
 
+/// The signature of a request, once it is verified.
+struct Signature {
+    payload: SignedPayload,
+    /// The key that has made it.
+    secret: Secret<String>,
+}
+
 /// What the connections of the admin listener share.
 pub struct AdminApi {
     pub(super) gateway: Rc<Gateway>,
@@ -107,6 +116,22 @@ impl AdminApi {
         response
     }
 
+    /// Answers a host's request for credentials that has come by the internal port, with the body of the response.
+    pub(super) async fn respond_to_host(&self, parts: Parts, body: Bytes) -> ApiResult<Bytes> {
+        let mut credentials = Bytes::new();
+        let issue = async |parts: &Parts| {
+            let (identity, signature) = self.authenticate(parts).await?;
+            let signature = signature.ok_or_else(|| permissions::denied("a host must sign its request"))?;
+            permissions::require_no_address(&identity)?;
+            let permitted = self.authorize(parts, &identity);
+            let encoded = self.execute(parts, permitted, Some(&signature), body).await?;
+            credentials = encoded.body.clone();
+            Ok(response::encoded(encoded))
+        };
+        self.audited(parts, self.gateway.next_request_id(), issue).await?;
+        Ok(credentials)
+    }
+
     /// Answers a request that needs no credentials.
     async fn public(&self, parts: &Parts) -> Option<ApiResult<AdminResponse>> {
         match Route::find(parts.method.as_str(), parts.uri.path()) {
@@ -137,8 +162,9 @@ impl AdminApi {
         recording::describe_head(&note, &parts);
         let result = handler(&parts).await;
         let Some(pending) = pending else { return result };
+        let is_poll = session::has_token(&parts) || parts.uri.path() == node_addresses::PATH;
         match &result {
-            Ok(_) if session::has_token(&parts) && self.polls.is_repeat(&note, clock.now()) => pending.discard(),
+            Ok(_) if is_poll && self.polls.is_repeat(&note, clock.now()) => pending.discard(),
             Ok(response) => pending.finish(response.status().as_u16()).await,
             Err(error) => {
                 note.error(error.code);
@@ -167,35 +193,67 @@ impl AdminApi {
             ("POST", OIDC_FINISH_PATH) => {
                 sign_in::finish_oidc(&self.gateway, parts, &self.read_body(incoming, BODY_MAX).await?).await
             }
-            _ => self.call_route(parts, incoming).await.map(response::encoded),
+            ("GET", node_addresses::PATH) => {
+                let (_, signature) = self.authenticate(parts).await?;
+                Ok(self.with_node_addresses(NoContent.encode(204), parts, signature))
+            }
+            _ => self.call_route(parts, incoming).await,
         }
     }
 
-    async fn call_route(&self, parts: &Parts, incoming: RequestBody) -> ApiResult<Encoded> {
-        let (identity, signed) = self.authenticate(parts).await?;
-        // The gateway's copy of an account may be seconds old, and a right that was taken away must be gone at once.
-        let identity = self.gateway.directory.refresh(&identity).await.map_err(S3Error::from)?;
-        let identity = identity.ok_or_else(|| S3Error::from(Code::InvalidAccessKeyId))?;
+    async fn call_route(&self, parts: &Parts, incoming: RequestBody) -> ApiResult<AdminResponse> {
+        let (identity, signature) = self.authenticate(parts).await?;
         let meter = incoming.meter.clone();
         let holder = self.admit(parts, &identity, &meter).await?;
-        let found = Route::find(parts.method.as_str(), parts.uri.path());
-        let roles = self.gateway.config.audit.roles.as_ref();
-        let permitted = found.ok_or_else(|| ApiError::not_found(NO_ROUTE)).and_then(|(route, parameters)| {
-            Ok((route, parameters, permissions::authorize(roles, &identity, route, parameters)?))
-        });
-        let len_max = permitted.as_ref().map_or(BODY_MAX, |(route, ..)| route.body_max);
-        let is_tenant = permitted.as_ref().is_ok_and(|(.., caller)| !caller.is_root);
+        let permitted = self.authorize(parts, &identity);
+        let len_max = permitted.as_ref().map_or(BODY_MAX, |admitted| admitted.route.body_max);
+        let is_tenant = permitted.as_ref().is_ok_and(|admitted| !admitted.caller.is_root);
         let _memory =
             if is_tenant && len_max > BODY_MAX { Some(self.reserve(parts, holder, len_max).await?) } else { None };
         let body = self.read_body(incoming, len_max).await?;
-        signed.map_or(Ok(()), |signed| check_body(&body, &signed))?;
+        let encoded = self.execute(parts, permitted, signature.as_ref(), body).await?;
+        Ok(self.with_node_addresses(encoded, parts, signature))
+    }
+
+    fn authorize(&self, parts: &Parts, identity: &Identity) -> ApiResult<Admitted> {
+        let found = Route::find(parts.method.as_str(), parts.uri.path());
+        let (route, parameters) = found.ok_or_else(|| ApiError::not_found(NO_ROUTE))?;
+        let caller = permissions::authorize(self.gateway.config.audit.roles.as_ref(), identity, route, parameters)?;
+        Ok(Admitted::new(route, parameters, caller, parts))
+    }
+
+    /// The body of a request that is not permitted is still checked and recorded.
+    async fn execute(
+        &self,
+        parts: &Parts,
+        permitted: ApiResult<Admitted>,
+        signature: Option<&Signature>,
+        body: Bytes,
+    ) -> ApiResult<Encoded> {
+        signature.map_or(Ok(()), |signature| check_body(&body, &signature.payload))?;
         // A route with parameters in its path has no JSON body; a volume's data must not be recorded.
-        if self.gateway.config.audit.dir.is_some() && found.is_some_and(|(route, _)| route.prefix() == route.path) {
+        if self.gateway.config.audit.dir.is_some()
+            && Route::find(parts.method.as_str(), parts.uri.path())
+                .is_some_and(|(route, _)| route.prefix() == route.path)
+        {
             recording::describe_body(&AuditNote::of(parts), &body);
         }
-        let (route, parameters, caller) = permitted?;
-        permissions::keep_mirrored_keys_out(self.gateway.objects.meta(), &caller, route).await?;
-        (self.dispatch)(Admitted::new(route, parameters, caller, parts), body).await
+        let admitted = permitted?;
+        permissions::keep_mirrored_keys_out(self.gateway.objects.meta(), &admitted.caller, admitted.route).await?;
+        (self.dispatch)(admitted, body).await
+    }
+
+    /// The response, with the headers of [`node_addresses`] if a signed request has asked for them.
+    fn with_node_addresses(&self, encoded: Encoded, parts: &Parts, signature: Option<Signature>) -> AdminResponse {
+        let mut response = response::encoded(encoded);
+        let nonce = parts.headers.get(NONCE_HEADER).and_then(|value| value.to_str().ok());
+        if let Some((nonce, Signature { secret, .. })) = nonce.zip(signature) {
+            let addresses = self.gateway.objects.meta().admin_addresses().join(",");
+            let proof = hmac_sha256(secret.expose().as_bytes(), &[proven_text(nonce, &addresses).as_bytes()]);
+            s3_gateway::protocol::headers::set(response.headers_mut(), ADDRESSES_HEADER, &addresses);
+            s3_gateway::protocol::headers::set(response.headers_mut(), PROOF_HEADER, &hex_encode(&proof));
+        }
+        response
     }
 
     /// Refuses a suspended account, and makes a tenant's request wait for its turn. The operator never waits.
@@ -211,16 +269,29 @@ impl AdminApi {
         Ok(self.gateway.tenant(&identity.user).holder)
     }
 
-    /// The sender and, unless it has a session, what its signature says about the body.
-    async fn authenticate(&self, parts: &Parts) -> ApiResult<(Identity, Option<SignedPayload>)> {
-        if session::has_token(parts) {
-            return Ok((self.console.sessions.check(parts).await?.credential.identity, None));
-        }
+    /// The sender with its present rights and, unless it has a session, its signature.
+    async fn authenticate(&self, parts: &Parts) -> ApiResult<(Identity, Option<Signature>)> {
+        let (identity, signature) = match session::has_token(parts) {
+            true => (self.console.sessions.check(parts).await?.credential.identity, None),
+            false => self.verify_signature(parts).await.map(|(identity, signature)| (identity, Some(signature)))?,
+        };
+        // The gateway's copy of an account may be seconds old, and a right that was taken away must be gone at once.
+        let identity = self.gateway.directory.refresh(&identity).await.map_err(S3Error::from)?;
+        Ok((identity.ok_or_else(|| S3Error::from(Code::InvalidAccessKeyId))?, signature))
+    }
+
+    async fn verify_signature(&self, parts: &Parts) -> ApiResult<(Identity, Signature)> {
         let keys = &self.console.keys;
         let now_ms = self.gateway.platform.clock().unix_ms();
-        let lookup = async |id: &str, token: Option<&str>| keys.credential(parts, id, token).await;
+        let mut secret = None;
+        let lookup = async |id: &str, token: Option<&str>| {
+            let credential = keys.credential(parts, id, token).await?;
+            secret = Some(credential.secret.clone());
+            Ok(credential)
+        };
         let signed = self.verifier.authenticate(parts, now_ms, lookup).await?;
-        Ok((signed.identity, Some(signed.payload)))
+        let secret = secret.expect("a signature is verified with its key");
+        Ok((signed.identity, Signature { payload: signed.payload, secret }))
     }
 
     /// Tenants' writes to volumes share the memory for bodies with S3. They wait for it, since an import does not retry.

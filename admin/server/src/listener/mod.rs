@@ -7,9 +7,12 @@
 //! | `/console/session`, `/console/link` | `console` | a signature to sign in, then a session |
 //! | `/console/sign-in/...` | `sign_in` | a password or a code, which a provider checks |
 //! | `/console/s3/...` | `forward` | a session |
+//! | `/nodes` | `api` | a signature of any key |
 //!
 //! The process supplies the handlers ([`api::Dispatch`]). Invariants: a signature must be in a header and cover the
 //! exact body, so a presigned S3 URL grants nothing here; idle connections never lock clients out.
+
+pub mod host_renewals;
 
 pub mod api;
 mod known_keys;
@@ -56,9 +59,8 @@ const IDLE: Duration = Duration::from_secs(30);
 
 /// Serves the admin API until the listener breaks, `connections_max` clients at once.
 #[boxed(?Send)]
-pub async fn serve(api: AdminApi, listener: Listener, connections_max: usize) -> Result<Infallible, NetError> {
+pub async fn serve(api: Rc<AdminApi>, listener: Listener, connections_max: usize) -> Result<Infallible, NetError> {
     let platform = api.gateway.platform.clone();
-    let api = Rc::new(api);
     let limiter = ConnectionLimiter::new(connections_max);
     loop {
         let stream = listener.accept().await?;

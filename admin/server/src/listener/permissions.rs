@@ -82,6 +82,16 @@ pub fn granting(sender: &Identity) -> &[Rc<Policy>] {
     if matches!(sender.caller, Caller::Root(_)) { &sender.policies.session } else { &sender.policies.identity }
 }
 
+/// Fails if the sender's policies depend on its address. The internal port does not tell that, and a `Deny` for some
+/// networks would not apply without it.
+pub fn require_no_address(sender: &Identity) -> ApiResult<()> {
+    let mut policies = sender.policies.identity.iter().chain(&sender.policies.boundary).chain(&sender.policies.session);
+    match policies.any(|policy| policy.tests_key("aws:sourceip")) {
+        true => Err(denied("this key's policies test aws:SourceIp, so it must use an admin port")),
+        false => Ok(()),
+    }
+}
+
 pub fn denied(why: impl Into<String>) -> ApiError {
     ApiError::new(403, "AccessDenied", why)
 }

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use admin_api::node_addresses;
 use admin_api::routes::Route;
 use admin_api::sign_in::{LDAP_PATH, OIDC_FINISH_PATH, OIDC_START_PATH};
 use http::request::Parts;
@@ -82,6 +83,7 @@ pub fn describe_head(note: &AuditNote, parts: &Parts) {
         ("POST", LDAP_PATH) => note.action("console", "SignInWithLdap"),
         ("POST", OIDC_START_PATH) => note.action("console", "StartOidc"),
         ("POST", OIDC_FINISH_PATH) => note.action("console", "SignInWithOidc"),
+        ("GET", node_addresses::PATH) => note.action("admin", "GetNodeAddresses"),
         _ => note.resource(path),
     }
 }
@@ -104,7 +106,7 @@ pub fn describe_body(note: &AuditNote, body: &[u8]) {
     }
 }
 
-/// When each read of a console was last recorded, by key, source, action and resource.
+/// When each read of a console, or of the nodes' addresses, was last recorded, by key, source, action and resource.
 pub struct RecentPolls(RefCell<LruCache<[String; 4], Instant>>);
 
 impl Default for RecentPolls {

@@ -90,6 +90,11 @@ impl HealthReports {
         Box::new(HealthView { now_ms: context.platform.clock().unix_ms(), ..HealthView::default() })
     }
 
+    /// The last report of each server that was heard recently.
+    pub(super) fn servers(&self) -> impl Iterator<Item = &ServerReport> {
+        self.servers.values().map(|(_, server)| server)
+    }
+
     /// Builds the answer to a health query, except for its `status` field.
     fn view(&mut self, parts: &Parts) -> Result<ClusterView, MetaServerError> {
         let context = &parts.context;

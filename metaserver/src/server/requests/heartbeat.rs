@@ -70,6 +70,8 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         placement_mark,
         echo_targets: echo_targets.unwrap_or_default(),
         chunks_to_release,
+        replicas: super::contacts::replicas(context.replica.group().into_values(), &table),
+        admin_addresses: Vec::new(),
         is_reclaiming: context.space.reclaim.borrow().chunks(now).is_some(),
     })
 }

@@ -7,6 +7,7 @@ mod attempts;
 mod bucket_snapshots;
 mod checks;
 mod commands;
+mod contacts;
 mod drained;
 mod events;
 mod exports;
@@ -46,7 +47,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use proto::ask::View;
 use proto::operations::Ask;
-use proto::plans::{ChunkList, LogEnd, LogEndRequest};
+use proto::plans::{ChunkList, HeartbeatAck, LogEnd, LogEndRequest};
 use proto::roles::Roles;
 use proto::service::{Answer, Done, Failure, Request};
 use rpc::call::{Call, Reply};
@@ -117,7 +118,10 @@ impl Requests {
         let Parts { context, scheduler, sealer, inventory, backups, .. } = &*self.parts;
         let reply = match request {
             Request::Heartbeat(beat) => {
-                heartbeat::receive(context, *beat).await.map(|ack| Reply::of(Answer::HeartbeatAck(Box::new(ack))))
+                let ack = heartbeat::receive(context, *beat)
+                    .await
+                    .and_then(|ack| Ok(HeartbeatAck { admin_addresses: self.queries.admin_addresses()?, ..ack }));
+                ack.map(|ack| Reply::of(Answer::HeartbeatAck(Box::new(ack))))
             }
             Request::Grant(ask) => {
                 grants::grant(&self.parts, *ask).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))

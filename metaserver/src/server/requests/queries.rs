@@ -101,6 +101,12 @@ impl Queries {
         }
     }
 
+    /// The admin ports that the answer to a heartbeat names. The nodes tell them in their health reports.
+    pub(super) fn admin_addresses(&self) -> Result<Vec<String>, MetaServerError> {
+        let table = self.parts.context.disk_table()?;
+        Ok(super::contacts::admin_addresses(self.health.borrow().servers(), &table))
+    }
+
     /// The health of the cluster, with that of its second site and its remotes.
     async fn health_of_all(&self, ask: &AskHealth) -> Result<ask::ClusterView, MetaServerError> {
         let mut view = health::answer(&self.health, &self.parts, ask).await?;

@@ -36,7 +36,7 @@ pub async fn run(platform: &Platform, args: &UpgradeArgs) -> Result<(), Failure>
         return Err(Failure::usage("--ssh needs {node} in it, like 'ssh root@{node}'"));
     }
     let program = Program::read(args.program.as_deref().unwrap_or(Path::new("/proc/self/exe")))?;
-    let admin = Admin::new(platform, &args.change.access)?;
+    let admin = Admin::new(platform, &args.change.access)?.only_given_node();
     let gate = HealthGate { platform, admin: &admin, args };
     let plan = Plan::make(&gate, &program).await?;
     if args.change.dry_run {
