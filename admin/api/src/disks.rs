@@ -24,6 +24,8 @@ pub struct Disk {
     pub draining: bool,
     /// It is silent because its store is still being opened.
     pub starting: bool,
+    /// It is silent because it has had no time yet to report to the metadata's leader.
+    pub awaited: bool,
     /// `ssd` or `hdd`; absent if it was neither detected nor set.
     pub device_class: Option<String>,
     /// It is kept for a replica of the metadata, and takes no shards.
@@ -47,6 +49,22 @@ pub struct Disk {
     /// The end of the disk's maintenance in Unix milliseconds. Until then its data is not rebuilt even if it does not
     /// respond.
     pub maintenance_until_ms: Option<u64>,
+}
+
+impl Disk {
+    /// Whether it is in use, and it is not known yet whether it works.
+    pub fn is_pending(&self) -> bool {
+        (self.starting || self.awaited) && self.state == DiskCondition::Silent
+    }
+
+    /// Its condition in one word, for people.
+    pub fn condition(&self) -> String {
+        match self {
+            Disk { starting: true, .. } => "starting".to_owned(),
+            Disk { awaited: true, .. } => "awaited".to_owned(),
+            _ => self.state.to_string(),
+        }
+    }
 }
 
 /// The condition of a disk.

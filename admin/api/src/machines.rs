@@ -41,6 +41,8 @@ pub struct Machine {
     pub started_ms: Option<u64>,
     /// It sends heartbeats or, while the metadata does not answer, responds to this server.
     pub answering: bool,
+    /// It is not answering because it has had no time yet to report to the metadata's leader.
+    pub awaited: bool,
     /// It has a replica of the metadata.
     pub holds_metadata: bool,
     /// The severity of the worst finding about this machine.

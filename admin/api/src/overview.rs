@@ -32,6 +32,9 @@ pub struct Overview {
     pub used: bool,
     /// Why nothing can be written, if so.
     pub read_only: Option<Sentence>,
+    /// The first line of `bixi status` in a pipe, from the same observation as the answers. Absent without a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
     /// Is it safe?
     pub safe: Verdict,
     /// Is it fast?

@@ -7,6 +7,9 @@ use crate::body::request_without_body;
 use crate::disks::Disk;
 use crate::metadata::MetadataBackup;
 
+/// The beginning of [`Status::headline`] while the state is not known yet.
+pub const NOT_CHECKED: &str = "not checked";
+
 request_without_body! {
     /// Requests the state of the cluster.
     GetStatus
@@ -72,6 +75,53 @@ pub struct Status {
     pub disks: Vec<Disk>,
 }
 
+impl Status {
+    /// The state in one English line, whose beginning scripts match. An empty or unchecked cluster is never called safe.
+    pub fn headline(&self) -> String {
+        let Some(ChunkCounts { healthy, co_located, degraded, lost, unknown, survives_losses, counting, .. }) =
+            self.chunks
+        else {
+            return format!("{NOT_CHECKED}: the server gives no count of chunks");
+        };
+        let sum = healthy + co_located + degraded + lost + unknown;
+        let MetadataStatus { voters, answering, .. } = self.meta;
+        match (self.ready, sum, lost, degraded) {
+            (false, ..) => "not ready: requests are refused for now".to_owned(),
+            (_, _, 1.., _) => format!("DATA LOST: {lost} of {sum} chunks cannot be read"),
+            _ if counting && self.disks.iter().any(|disk| disk.starting) => {
+                format!("{NOT_CHECKED}: disks are still starting; `bixi disk list` shows them")
+            }
+            _ if counting => format!("{NOT_CHECKED}: the disks and chunks are being counted; ask again in a moment"),
+            (_, _, _, 1..) => {
+                format!("degraded: {degraded} of {sum} chunks lack redundancy; `bixi plan` shows the repairs")
+            }
+            _ if answering < voters => {
+                let left = self.meta.survives_losses;
+                format!("degraded: {answering} of {voters} replicas of the metadata answer, {left} more can be lost")
+            }
+            _ if self.available_bytes == 0 || self.meta.full => {
+                let has_dead = self.space.as_ref().is_some_and(|space| space.reclaimable_bytes > 0);
+                let first_step = if has_dead { "run `bixi reclaim`, " } else { "" };
+                format!("FULL: writes are refused; {first_step}delete something, or add a disk (`bixi disk add`)")
+            }
+            (_, 0, ..) => "empty: no chunk is written yet (small objects are stored in the metadata)".to_owned(),
+            _ if survives_losses == Some(0) => {
+                format!("whole, but losing one disk loses data of some of {sum} chunks")
+            }
+            _ if self.survives.as_ref().is_some_and(|survives| survives.disks == 0) => {
+                "whole, but losing one disk loses data: directories of one file system are one disk".to_owned()
+            }
+            _ if self.survives.as_ref().is_some_and(|survives| survives.nodes == 0) => {
+                format!("whole: all {sum} chunks have their full redundancy, but losing one machine loses data")
+            }
+            _ if co_located > 0 => {
+                format!("safe, but {co_located} of {sum} chunks have co-located shards for lack of healthy disks")
+            }
+            _ => format!("safe: all {sum} chunks have their full redundancy"),
+        }
+    }
+}
+
 /// The feature levels of the cluster and of the program.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -123,11 +173,13 @@ pub struct ChunkCounts {
     pub degraded: u64,
     /// Unreadable.
     pub lost: u64,
+    /// Of unknown health, because it is not known yet whether their disks work.
+    pub unknown: u64,
     /// Further shards that every chunk can lose; null without chunks. A disk may hold several, see `survives`.
     pub survives_losses: Option<u64>,
     /// Age of the totals. In a large cluster they come from a scan in the background.
     pub age_seconds: u64,
-    /// The chunks are being counted, after a change of the leader or of a disk. There may be more damage than is shown.
+    /// Not all is checked yet, after a change of the leader or of a disk. There may be more damage than is shown.
     pub counting: bool,
 }
 

@@ -244,9 +244,17 @@ pub struct DiskEntry {
     /// See [`crate::plans::DiskReport::free_slot_bytes`].
     #[prost(uint64, tag = "15")]
     pub free_slot_bytes: u64,
+    /// It is not alive because it has had no time yet to report to this leader. Older leaders do not say.
+    #[prost(bool, tag = "16")]
+    pub is_awaited: bool,
 }
 
 impl DiskEntry {
+    /// Whether it is in use, and it is not known yet whether it works.
+    pub fn is_pending(&self) -> bool {
+        (self.is_awaited || self.is_starting) && self.row.state() == DiskState::In
+    }
+
     /// Whether it is in use, sends heartbeats and has not failed.
     pub fn is_working(&self) -> bool {
         self.alive && !self.failed && self.row.state() == DiskState::In
@@ -323,7 +331,8 @@ pub struct StatusView {
     /// How long ago the scan began that gave the totals.
     #[prost(uint64, tag = "25")]
     pub counted_age_ms: u64,
-    /// The counts are incomplete, or older than a change of the disks; new ones are on their way.
+    /// The counts are incomplete, older than a change of the disks, or made before all disks were known; new ones are on
+    /// their way.
     #[prost(bool, tag = "26")]
     pub is_counting: bool,
     /// Rows of the state that the leader has read on its reactor.
@@ -343,6 +352,16 @@ pub struct StatusView {
     /// Absent from older leaders, and until the first count has ended.
     #[prost(message, optional, boxed, tag = "41")]
     pub space: Option<Box<crate::space::SpaceView>>,
+    /// Chunks whose health is not known yet. Older leaders do not say, and count them as degraded or lost.
+    #[prost(uint64, optional, tag = "42")]
+    pub unknown: Option<u64>,
+}
+
+impl StatusView {
+    /// The chunks of every health.
+    pub fn chunk_count(&self) -> u64 {
+        self.healthy + self.crowded + self.degraded + self.lost + self.unknown.unwrap_or(0)
+    }
 }
 
 impl AskObjects {

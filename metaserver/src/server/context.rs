@@ -20,7 +20,7 @@ use proto::rows::{BucketRow, ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState}
 use proto::service::{Answer, Request, class, code};
 use proto::tree::change::{Action, ManageTree};
 use proto::tree::lease::{Leases, Units};
-use rpc::peers::Peers;
+use rpc::peers::{Peers, split_address};
 use types::ids::{BucketId, ChunkId, Partition, StoreId};
 
 use super::cluster_clock::ClusterClock;
@@ -28,7 +28,7 @@ use super::error::MetaServerError;
 use super::lock_queues::LockQueues;
 use super::placement::absence::Patience;
 use super::placement::disk_table::DiskTable;
-use super::placement::liveness::Liveness;
+use super::placement::liveness::{Liveness, Presence};
 use super::space::SpaceState;
 use super::times::ServerTimes;
 use super::tree_leases::TreeLeases;
@@ -39,6 +39,10 @@ use crate::store::StoreFault;
 
 /// How long another replica may take to report its state.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node's first heartbeat to a new leader may be this much later than others, because its call to the old one must time out.
+const FINDING_THE_LEADER: Duration = Duration::from_secs(2);
+/// A node whose replica answers is running, and gets this much longer still to register its disks.
+const REGISTERING: Duration = Duration::from_secs(5);
 /// How often a command is proposed again because it turned out to change more units than were recalled. After that it
 /// fails, and the client retries.
 const RECALL_ROUNDS_MAX: usize = 8;
@@ -52,6 +56,21 @@ pub(crate) struct DiskStates {
     changes: u64,
     /// The disks in use that send heartbeats and have not failed.
     pub working: BTreeSet<u64>,
+    /// The disks in use that are neither heard nor silent.
+    pub undecided: BTreeMap<u64, Presence>,
+}
+
+impl DiskStates {
+    /// Whether it is not known yet if some disk works. See `DiskEntry::is_pending`.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.undecided.values().any(|presence| *presence != Presence::Stalled)
+    }
+
+    /// Whether a disk that was of no use in `earlier` may be read now.
+    pub(crate) fn has_gained_on(&self, earlier: &DiskStates) -> bool {
+        let mut usable = self.working.iter().chain(self.undecided.keys());
+        usable.any(|disk| !earlier.working.contains(disk) && !earlier.undecided.contains_key(disk))
+    }
 }
 
 /// Shared by all parts of one replica's service, on one thread.
@@ -376,10 +395,43 @@ impl Context {
     }
 
     pub(crate) fn disk_states(&self) -> Result<DiskStates, MetaServerError> {
+        let undecided = self.undecided_disks()?;
         let now = self.platform.clock().now();
         let disks = self.disks()?;
         let working = disks.iter().filter(|(disk, row)| row.state() == DiskState::In && self.is_healthy(**disk, now));
-        Ok(DiskStates { changes: self.replica.disk_changes(), working: working.map(|(disk, _)| *disk).collect() })
+        let working = working.map(|(disk, _)| *disk).collect();
+        Ok(DiskStates { changes: self.replica.disk_changes(), working, undecided })
+    }
+
+    /// The disks in use that are neither heard nor silent.
+    pub(crate) fn undecided_disks(&self) -> Result<BTreeMap<u64, Presence>, MetaServerError> {
+        let table = self.disk_table()?;
+        let now = self.platform.clock().now();
+        let silent = self.times.disk_silent;
+        let mut liveness = self.liveness.borrow_mut();
+        liveness.begin(self.replica.term(), now);
+        let mut undecided = BTreeMap::new();
+        for of_node in table.nodes.values() {
+            let is_node_heard = of_node.iter().any(|disk| liveness.has_heard_of(*disk));
+            for disk in of_node {
+                if liveness.disk(*disk, now, silent).is_some() {
+                    continue;
+                }
+                liveness.see_disk(*disk, now);
+                let first_report = if is_node_heard { silent } else { self.first_report_time(&table.rows[disk]) };
+                let presence = liveness.presence(*disk, now, silent, first_report);
+                undecided.extend((presence != Presence::Silent).then_some((*disk, presence)));
+            }
+        }
+        Ok(undecided)
+    }
+
+    /// How long a new leader waits for the first heartbeat of a disk's node.
+    fn first_report_time(&self, row: &DiskRow) -> Duration {
+        let members = self.replica.members();
+        let is_there = |address: &String| *address == row.replica || split_address(address).0 == row.address;
+        let runs = self.replica.answering().iter().any(|id| members.get(id).is_some_and(is_there));
+        self.times.disk_silent + FINDING_THE_LEADER + if runs { REGISTERING } else { Duration::ZERO }
     }
 
     /// How long silent disks are waited for, as of now.
@@ -397,6 +449,7 @@ impl Context {
     /// Every disk with its latest heartbeat.
     pub(crate) fn disk_entries(&self) -> Result<Vec<DiskEntry>, MetaServerError> {
         let patience = self.patience()?;
+        let undecided = self.undecided_disks()?;
         let now = self.platform.clock().now();
         let liveness = self.liveness.borrow();
         let verdicts = self.verdicts();
@@ -411,7 +464,9 @@ impl Context {
                 failed: heard.is_some_and(|heard| heard.failed),
                 free_slot_bytes: heard.map_or(0, |heard| heard.free_slot_bytes),
                 filesystem: heard.map_or(0, |heard| heard.filesystem),
-                is_starting: heard.is_none() && liveness.is_starting(*disk, now, self.times.disk_silent),
+                is_starting: liveness.presence(*disk, now, self.times.disk_silent, Duration::ZERO)
+                    == Presence::Starting,
+                is_awaited: heard.is_none() && undecided.get(disk) == Some(&Presence::Awaited),
                 maintenance_left_ms: patience.maintenance_left_ms(row),
                 is_overdue: match heard {
                     Some(heard) => heard.failed,

@@ -37,7 +37,7 @@ impl From<TreeError> for MetaServerError {
 
 impl MetaServerError {
     pub(crate) fn disks_not_heard() -> MetaServerError {
-        let text = "the metadata has a new leader, which has not heard all disks yet";
+        let text = "the metadata's leader has not heard from all disks yet";
         MetaServerError::new(class::RETRY, code::OTHER, text)
     }
 

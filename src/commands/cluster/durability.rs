@@ -194,6 +194,9 @@ fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failur
     let parity = policy.parity() as u64;
     let disks: Vec<&Disk> = status.disks.iter().filter(|disk| disk.state == DiskCondition::In).collect();
     let counts = status.chunks.clone().unwrap_or_default();
+    if counts.unknown > 0 {
+        return Err(Failure::unavailable("it is not known yet which disks work; ask again when `bixi status` knows"));
+    }
     let chunks = counts.healthy + counts.co_located + counts.degraded;
     // Older servers do not report shared file systems; each directory then counts as a disk.
     let domains = status.spread.clone().unwrap_or_else(|| {

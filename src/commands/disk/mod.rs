@@ -78,13 +78,20 @@ async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
 
 /// The totals, and the next step for disks that are not in use.
 pub fn summary(status: &Status) -> Vec<Sentence> {
-    let with =
-        |state| status.disks.iter().filter(move |disk| disk.state == state && !disk.starting).map(|disk| disk.disk);
+    let with = |state| {
+        status
+            .disks
+            .iter()
+            .filter(move |disk| disk.state == state && !disk.starting && !disk.awaited)
+            .map(|disk| disk.disk)
+    };
     let used = with(DiskCondition::In).count();
     let count = status.disks.len();
     let free = status.available_bytes;
     let total = status.total_bytes;
     let mut sentences = vec![sentence!("cli.disks", used = used, count = count, free = free, total = total)];
+    let pending = Vec::from_iter(status.disks.iter().filter(|disk| disk.is_pending()).map(|disk| disk.disk));
+    sentences.extend((!pending.is_empty()).then(|| sentence!("cli.disks_pending", disks = pending)));
     for (state, code) in [
         (DiskCondition::Silent, "cli.disks_silent"),
         (DiskCondition::Failed, "cli.disks_failed"),
@@ -102,7 +109,7 @@ pub fn as_table(disks: &[Disk]) -> String {
     let row = |row: &Disk| {
         vec![
             row.disk.to_string(),
-            if row.starting { "starting".to_owned() } else { row.state.to_string() },
+            row.condition(),
             row.node.clone(),
             row.shards.to_string(),
             format_size(row.shard_bytes),

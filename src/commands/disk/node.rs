@@ -54,14 +54,15 @@ async fn wait_replica_moved(platform: &Platform, name: &str, change: &ChangeArgs
     let deadline = clock.now() + REPLICA_PATIENCE;
     let can_take =
         |one: &Machine| one.answering && !one.holds_metadata && one.disks.iter().any(|own| own.disk.state == In);
+    let is_pending = |one: &Machine| one.awaited || one.disks.iter().any(|own| own.disk.is_pending());
     let mut is_told = false;
     loop {
         let machines = admin.call(&ListMachines).await?.body.machines;
         let has_replica = machines.iter().any(|one| one.name == name && one.holds_metadata);
         // The new replica votes before the old one leaves, so there is one too many for a moment.
         let holders = machines.iter().filter(|one| one.holds_metadata).count();
-        let is_moving = machines.iter().any(can_take) || holders > 3 && holders % 2 == 0;
-        let do_all_answer = machines.iter().all(|one| one.answering || !one.holds_metadata);
+        let is_moving = machines.iter().any(|one| can_take(one) || is_pending(one)) || holders > 3 && holders % 2 == 0;
+        let do_all_answer = machines.iter().all(|one| one.answering || one.awaited || !one.holds_metadata);
         if !has_replica {
             return Ok(());
         }
@@ -100,6 +101,9 @@ async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
 struct NodeSummary {
     node: String,
     state: DiskCondition,
+    /// Why it is silent, if that may end by itself.
+    #[serde(skip)]
+    pending: Option<String>,
     disks: Vec<u64>,
     disks_in_use: usize,
     shards: u64,
@@ -119,6 +123,7 @@ fn nodes(disks: &[Disk]) -> Vec<NodeSummary> {
         NodeSummary {
             node: name.to_owned(),
             state: [In, Draining, Drained].into_iter().find(|state| count(*state) > 0).unwrap_or(Silent),
+            pending: disks.iter().find(|disk| disk.is_pending()).map(|disk| disk.condition()),
             disks: disks.iter().map(|disk| disk.disk).collect(),
             disks_in_use: count(In),
             shards: disks.iter().map(|disk| disk.shards).sum(),
@@ -137,7 +142,7 @@ fn as_table(nodes: &[NodeSummary], machines: &[Machine]) -> String {
         let disks = row.disks.len().to_string();
         vec![
             row.node.clone(),
-            row.state.to_string(),
+            row.pending.clone().filter(|_| row.state == Silent).unwrap_or_else(|| row.state.to_string()),
             disks,
             row.shards.to_string(),
             format_size(row.shard_bytes),

@@ -55,15 +55,20 @@ pub struct Findings(Vec<Finding>);
 
 impl Findings {
     pub fn error(&mut self, what: Sentence) {
-        self.add(Severity::Error, &what);
+        self.add(Severity::Error, &what, "remedy");
     }
 
     pub fn warning(&mut self, what: Sentence) {
-        self.add(Severity::Warning, &what);
+        self.warning_with_remedy(what, "remedy");
+    }
+
+    /// A warning whose remedy is `doctor.x.REMEDY`.
+    pub fn warning_with_remedy(&mut self, what: Sentence, remedy: &str) {
+        self.add(Severity::Warning, &what, remedy);
     }
 
     pub fn note(&mut self, what: Sentence) {
-        self.add(Severity::Note, &what);
+        self.add(Severity::Note, &what, "remedy");
     }
 
     /// Adds a finding unless it is there.
@@ -84,8 +89,8 @@ impl Findings {
         self.0
     }
 
-    fn add(&mut self, severity: Severity, what: &Sentence) {
-        let [cause, remedy] = ["cause", "remedy"].map(|part| {
+    fn add(&mut self, severity: Severity, what: &Sentence, remedy: &str) {
+        let [cause, remedy] = ["cause", remedy].map(|part| {
             let sentence = Sentence::new(&format!("doctor.{}.{part}", what.code), what.values.clone());
             Sentence { text: Screen::default().say(&sentence), ..sentence }
         });

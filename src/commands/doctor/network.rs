@@ -97,6 +97,9 @@ impl Network {
         for (address, probe) in &self.peers {
             match probe {
                 Probe::Works => {}
+                // The machine itself has answered that nothing listens there.
+                Probe::Failed(why) if why.contains("refused") => found
+                    .warning_with_remedy(sentence!("peer_unreachable", address = address, why = why), "remedy_refused"),
                 Probe::Failed(why) => found.warning(sentence!("peer_unreachable", address = address, why = why)),
                 _ => found.error(sentence!("name_unresolved", address = address)),
             }

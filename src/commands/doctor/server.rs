@@ -2,7 +2,7 @@
 
 use admin_api::overview::Overview;
 use admin_api::sign_in::CheckSignIn;
-use admin_api::status::{GetStatus, Status};
+use admin_api::status::{GetStatus, NOT_CHECKED, Status};
 use cli::clients::admin::Admin;
 use cli::failure::{self, Failure};
 use cli::flags::Access;
@@ -56,6 +56,10 @@ impl Server {
         }
         if self.overview.as_ref().is_none_or(|overview| overview.stale_since_ms.is_none()) {
             self.status = Some(admin.call(&GetStatus).await?.body);
+            // The status has waited for the heartbeats that the overview lacked.
+            if self.is_unchecked() {
+                self.overview = overview::fetch(&admin).await?;
+            }
             self.sign_in_problems = match admin.call(&CheckSignIn::default()).await {
                 Ok(check) => check.body.problems,
                 Err(failure) if failure.is_temporary() => vec![format!("the test has not ended: {}", failure.message)],
@@ -64,6 +68,11 @@ impl Server {
             };
         }
         Ok(())
+    }
+
+    fn is_unchecked(&self) -> bool {
+        let headline = self.overview.as_ref().and_then(|overview| overview.headline.as_ref());
+        headline.is_some_and(|line| line.starts_with(NOT_CHECKED))
     }
 
     pub fn is_running(&self) -> bool {
@@ -80,6 +89,9 @@ impl Server {
         }
         for finding in self.overview.iter().flat_map(|overview| &overview.findings) {
             found.push(finding.clone().into());
+        }
+        if self.is_unchecked() {
+            found.warning(sentence!("not_checked"));
         }
         for problem in &self.sign_in_problems {
             found.warning(sentence!("sign_in", problem = problem));

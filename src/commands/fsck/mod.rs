@@ -25,6 +25,8 @@ use self::trees::TreeReport;
 struct Report {
     /// Every disk that is not lost was compared, nothing differs, no chunk lacks a shard, and the metadata is consistent.
     sound: bool,
+    /// Nothing was found wrong, but it is not known yet whether all disks work, or the chunks are still being counted.
+    undecided: bool,
     differences: usize,
     disks_unchecked: usize,
     chunks: Option<ChunkCounts>,
@@ -43,6 +45,9 @@ struct DiskReport {
     disk: u64,
     path: String,
     state: DiskCondition,
+    /// Why it is silent, if that may end by itself.
+    #[serde(skip)]
+    pending: Option<String>,
     shards: u64,
     differences: Vec<ShardDifference>,
 }
@@ -62,7 +67,13 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let objects = trees::poll(&platform, ask, |check: &ObjectCheck| check.done).await?;
     let report = report(status.body.chunks, disks, trees::check_all(&platform, &admin).await?, objects);
     let cold_data = cold_data::check_all(&admin).await?;
-    let report = Report { sound: report.sound && cold_data.iter().all(RemoteReport::is_sound), cold_data, ..report };
+    let is_cold_sound = cold_data.iter().all(RemoteReport::is_sound);
+    let report = Report {
+        sound: report.sound && is_cold_sound,
+        undecided: report.undecided && is_cold_sound,
+        cold_data,
+        ..report
+    };
     match args.output {
         Output::Json => print_json(&report)?,
         Output::Table => {
@@ -72,6 +83,7 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     }
     match (report.sound, report.differences) {
         (true, _) => Ok(()),
+        _ if report.undecided => Err(Failure::unavailable("not everything could be checked yet")),
         (_, 0) if trees::problem_count(&report.trees) > 0 => Err(Failure::failed("a tree is inconsistent")),
         (_, 0) if report.objects.problem_count > 0 => Err(Failure::failed("reference counts or usage are wrong")),
         (_, 0) => Err(Failure::failed("not everything is there, or could be compared")),
@@ -104,22 +116,24 @@ async fn check_disk(admin: &Admin, disk: &Disk) -> Result<DiskReport, Failure> {
         differences.extend(page.differences);
         after = page.upto;
     }
-    Ok(DiskReport { disk: disk.disk, path: disk.path.clone(), state: disk.state, shards, differences })
+    let pending = disk.is_pending().then(|| disk.condition());
+    Ok(DiskReport { disk: disk.disk, path: disk.path.clone(), state: disk.state, pending, shards, differences })
 }
 
 fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeReport>, objects: ObjectCheck) -> Report {
     let differences = disks.iter().map(|disk| disk.differences.len()).sum();
-    let disks_unchecked =
-        disks.iter().filter(|disk| !disk.state.is_served() && disk.state != DiskCondition::Lost).count();
-    let is_complete =
-        chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0 && !chunks.counting);
+    let unchecked = || disks.iter().filter(|disk| !disk.state.is_served() && disk.state != DiskCondition::Lost);
+    let disks_unchecked = unchecked().count();
+    let is_faultless = differences == 0
+        && unchecked().all(|disk| disk.pending.is_some())
+        && chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0)
+        && objects.problem_count == 0
+        && objects.lost_count == 0
+        && trees.iter().all(TreeReport::is_sound);
+    let is_complete = disks_unchecked == 0 && chunks.as_ref().is_some_and(|chunks| !chunks.counting);
     Report {
-        sound: differences == 0
-            && disks_unchecked == 0
-            && is_complete
-            && objects.problem_count == 0
-            && objects.lost_count == 0
-            && trees.iter().all(TreeReport::is_sound),
+        sound: is_faultless && is_complete,
+        undecided: is_faultless && !is_complete,
         differences,
         disks_unchecked,
         chunks,
@@ -132,9 +146,11 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
 
 fn next_steps(report: &Report) -> Vec<Sentence> {
     let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
+    let pending_count = report.disks.iter().filter(|disk| disk.pending.is_some()).count();
     let steps = [
         (report.sound, "cli.fsck_sound"),
-        (report.disks_unchecked > 0 || lost > 0, "cli.fsck_unreached"),
+        (report.undecided, "cli.fsck_undecided"),
+        (report.disks_unchecked > pending_count || lost > 0, "cli.fsck_unreached"),
         (report.differences > 0 || degraded > 0, "cli.fsck_repairs"),
         (report.objects.problem_count > 0 || trees::problem_count(&report.trees) > 0, "cli.fsck_metadata"),
         (!report.cold_data.iter().all(RemoteReport::is_sound), "cli.fsck_cold_data"),
@@ -147,6 +163,8 @@ fn as_text(report: &Report) -> String {
     let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
     let mut out = if report.sound {
         "sound: every disk holds what the metadata says\n\n".to_owned()
+    } else if report.undecided {
+        "not checked: disks are still starting, or chunks are being counted; nothing else is wrong\n\n".to_owned()
     } else {
         let trees = match report.trees.iter().filter(|tree| !tree.is_sound()).count() {
             0 => String::new(),
@@ -161,7 +179,8 @@ fn as_text(report: &Report) -> String {
     let mut disks = Vec::new();
     let mut rows = Vec::new();
     for disk in &report.disks {
-        disks.push(cells(&[&disk.disk, &disk.state, &disk.shards, &disk.differences.len(), &disk.path]));
+        let state = disk.pending.clone().unwrap_or_else(|| disk.state.to_string());
+        disks.push(cells(&[&disk.disk, &state, &disk.shards, &disk.differences.len(), &disk.path]));
         for one in &disk.differences {
             rows.push(cells(&[&disk.disk, &one.kind, &one.chunk, &one.placement, &one.have, &one.want]));
         }
@@ -210,9 +229,22 @@ mod tests {
     }
 
     #[test]
+    fn starting_disk_is_neither_sound_nor_a_fault() {
+        let of = |lost| {
+            let pending = Some("starting".to_owned());
+            let disk =
+                DiskReport { disk: 1, path: "/d".into(), state: Silent, pending, shards: 0, differences: vec![] };
+            let chunks = ChunkCounts { lost, unknown: 3, counting: true, ..ChunkCounts::default() };
+            as_text(&report(Some(chunks), vec![disk], Vec::new(), ObjectCheck::default()))
+        };
+        assert!(of(0).starts_with("not checked") && !of(0).contains("silent"), "{}", of(0));
+        assert!(of(1).starts_with("NOT SOUND"), "{}", of(1));
+    }
+
+    #[test]
     fn only_a_whole_and_fully_compared_cluster_is_sound() {
         let of = |degraded, state, differences| {
-            let disk = DiskReport { disk: 1, path: "/d".into(), state, shards: 3, differences };
+            let disk = DiskReport { disk: 1, path: "/d".into(), state, pending: None, shards: 3, differences };
             report(
                 Some(ChunkCounts { degraded, ..ChunkCounts::default() }),
                 vec![disk],

@@ -7,7 +7,7 @@ pub mod top;
 use std::io::IsTerminal;
 
 use admin_api::overview::Overview;
-use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
+use admin_api::status::{GetStatus, NOT_CHECKED, Status};
 use clap::Args;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
@@ -38,8 +38,13 @@ pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Re
     if let Some(overview) = overview {
         let following =
             if overview.stale_since_ms.is_some() { Vec::new() } else { following::list(&platform, &admin).await };
-        let status = if overview.stale_since_ms.is_some() { None } else { Some(admin.call(&GetStatus).await?.body) };
-        print_answers(status.as_ref(), &Screen::of_user(&platform), &overview, following::line(&following))?;
+        // The status would wait for what the overview says is not known yet.
+        let is_unchecked = overview.headline.as_ref().is_some_and(|line| line.starts_with(NOT_CHECKED));
+        let has_status = overview.stale_since_ms.is_none() && !is_unchecked;
+        let status = if has_status { Some(admin.call(&GetStatus).await?.body) } else { None };
+        // An older server's overview has no headline.
+        let headline = overview.headline.as_deref().map(printable).or_else(|| status.as_ref().map(Status::headline));
+        print_answers(headline, &Screen::of_user(&platform), &overview, following::line(&following))?;
         status.iter().flat_map(meta::warnings).for_each(warn);
     } else {
         let mut status = admin.call(&GetStatus).await?;
@@ -60,18 +65,18 @@ fn warn(warning: String) {
     eprintln!("bixi: warning: {warning}");
 }
 
-/// There is no `status` while the overview is stale.
+/// There is no `headline` while the overview is stale.
 fn print_answers(
-    status: Option<&Status>,
+    headline: Option<String>,
     screen: &Screen,
     overview: &Overview,
     last_line: Option<String>,
 ) -> Result<(), Failure> {
     let is_stale = overview.stale_since_ms.is_some();
     let mut text = String::new();
-    // Scripts match the beginning of the verdict, so it stays the first line, in English.
-    if let Some(status) = status.filter(|_| !std::io::stdout().is_terminal()) {
-        text = verdict(status) + "\n";
+    // Scripts match the beginning of the headline, so it stays the first line, in English.
+    if let Some(headline) = headline.filter(|_| !std::io::stdout().is_terminal()) {
+        text = headline + "\n";
     }
     text += &overview::as_text(screen, overview, LINES_MAX - text.lines().count() - usize::from(last_line.is_some()));
     text.extend(last_line.map(|line| line + "\n"));
@@ -79,9 +84,9 @@ fn print_answers(
     if is_stale { Err(Failure::unavailable("the metadata does not answer")) } else { Ok(()) }
 }
 
-/// The lines of the table: the verdict, then every value of the tree.
+/// The lines of the table: the headline, then every value of the tree.
 fn as_text(status: &Status, json: &Value) -> String {
-    let mut out = format!("{}\n\n", verdict(status));
+    let mut out = format!("{}\n\n", status.headline());
     let mut rows = Vec::new();
     flatten("", json, &mut rows);
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
@@ -89,46 +94,6 @@ fn as_text(status: &Status, json: &Value) -> String {
         out.push_str(&format!("{name:width$}  {}\n", printable(&value)));
     }
     out
-}
-
-/// Never reports an empty or unchecked cluster as safe.
-pub fn verdict(status: &Status) -> String {
-    let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses, counting, .. }) = status.chunks else {
-        return "not checked: the server gives no count of chunks".to_owned();
-    };
-    let sum = healthy + co_located + degraded + lost;
-    let MetadataStatus { voters, answering, .. } = status.meta;
-    match (status.ready, sum, lost, degraded) {
-        (false, ..) => "not ready: requests are refused for now".to_owned(),
-        (_, _, 1.., _) => format!("DATA LOST: {lost} of {sum} chunks cannot be read"),
-        (_, _, _, 1..) => {
-            format!("degraded: {degraded} of {sum} chunks lack redundancy; `bixi plan` shows the repairs")
-        }
-        _ if counting => "not checked: the chunks are being counted; ask again in a moment".to_owned(),
-        _ if answering < voters => {
-            let left = status.meta.survives_losses;
-            format!("degraded: {answering} of {voters} replicas of the metadata answer, {left} more can be lost")
-        }
-        _ if status.available_bytes == 0 || status.meta.full => {
-            let has_dead = status.space.as_ref().is_some_and(|space| space.reclaimable_bytes > 0);
-            let first_step = if has_dead { "run `bixi reclaim`, " } else { "" };
-            format!("FULL: writes are refused; {first_step}delete something, or add a disk (`bixi disk add`)")
-        }
-        (_, 0, ..) => "empty: no chunk is written yet (small objects are stored in the metadata)".to_owned(),
-        _ if survives_losses == Some(0) => {
-            format!("whole, but losing one disk loses data of some of {sum} chunks")
-        }
-        _ if status.survives.as_ref().is_some_and(|survives| survives.disks == 0) => {
-            "whole, but losing one disk loses data: directories of one file system are one disk".to_owned()
-        }
-        _ if status.survives.as_ref().is_some_and(|survives| survives.nodes == 0) => {
-            format!("whole: all {sum} chunks have their full redundancy, but losing one machine loses data")
-        }
-        _ if co_located > 0 => {
-            format!("safe, but {co_located} of {sum} chunks have co-located shards for lack of healthy disks")
-        }
-        _ => format!("safe: all {sum} chunks have their full redundancy"),
-    }
 }
 
 fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
@@ -171,6 +136,8 @@ mod tests {
         assert!(of(true, 3, 0, 0).contains("chunks.healthy   3\n"));
         let counting = json!({"ready": true, "available_bytes": 5, "chunks": {"healthy": 3, "counting": true}});
         assert!(as_text(&counting).starts_with("not checked"));
+        let partly_known = json!({"ready": true, "chunks": {"lost": 1, "unknown": 2, "counting": true}});
+        assert!(as_text(&partly_known).starts_with("DATA LOST: 1 of 3 "));
         let once = json!({"healthy": 3, "crowded": 0, "degraded": 0, "lost": 0, "survives_losses": 0});
         let text = as_text(&json!({"ready": true, "available_bytes": 5, "chunks": once}));
         assert!(text.starts_with("whole, but losing one disk loses data"), "{text}");

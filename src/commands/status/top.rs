@@ -14,7 +14,7 @@ use i18n::sentence;
 use platform::Platform;
 
 use super::overview;
-use crate::commands::{disk, status};
+use crate::commands::disk;
 
 /// `bixi top`.
 #[derive(Args, Clone, Debug)]
@@ -65,7 +65,7 @@ async fn frame(admin: &Admin, screen: &Screen) -> Result<String, Failure> {
         return Ok(as_text(stale));
     }
     let mut status = admin.call(&GetStatus).await?.body;
-    let answers = overview.as_ref().map_or_else(|| status::verdict(&status) + "\n", as_text);
+    let answers = overview.as_ref().map_or_else(|| status.headline() + "\n", as_text);
     // Disks that are out of service come first, so that a small window shows them.
     status.disks.sort_by_key(|disk| disk.state.is_served());
     Ok(format!("{answers}\n{}", disk::as_table(&status.disks)))

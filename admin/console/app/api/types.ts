@@ -118,6 +118,8 @@ export interface Disk {
   level: Level;
   state: "in" | "draining" | "drained" | "silent" | "failed" | "lost" | "other";
   draining: boolean;
+  starting: boolean;
+  awaited: boolean;
   total_bytes: number;
   available_bytes: number;
   bay: string | null;
@@ -135,6 +137,7 @@ export interface Machine {
   host: string | null;
   address: string;
   answering: boolean;
+  awaited: boolean;
   holds_metadata: boolean;
   maintenance_until_ms?: number | null;
   level: Level;

@@ -36,7 +36,9 @@ const CHANGES: [(&str, &str, &str); 17] = [
 
 impl Handle<GetOverview> for AdminCall {
     async fn handle(&self, _: GetOverview) -> ApiResult<Overview> {
-        let mut overview = self.parts.monitor.current().await.borrow().overview(self.now_ms());
+        let assessor = self.parts.monitor.current().await.borrow();
+        let mut overview = assessor.overview(self.now_ms());
+        overview.headline = (!assessor.is_stale()).then(|| self.headline(assessor.survey()));
         if !self.caller.is_root {
             overview.site = None;
             overview.space = None;

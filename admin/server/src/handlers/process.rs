@@ -72,7 +72,7 @@ impl Handle<GetMetrics> for AdminCall {
             cluster::write_exports(&mut page, totals);
         }
         let assessor = monitor.last().await.borrow();
-        cluster::write(&mut page, &assessor.overview(self.now_ms()), assessor.survey());
+        cluster::write(&mut page, &assessor, self.now_ms());
         Ok(Text(if shows_names { page.0 } else { private::without_names(&page.0) }))
     }
 }

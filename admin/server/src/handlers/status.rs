@@ -10,34 +10,42 @@ use admin_api::status::{
 };
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;
-use proto::ask;
 use proto::background::RepairShare;
 use proto::backup::BackupProgress;
-use proto::query::StatusView;
+use proto::query::{DiskEntry, StatusView};
 
 use super::AdminCall;
 use super::errors::unavailable;
 use crate::monitor::machines::describe_disk;
-use crate::monitor::survival;
+use crate::monitor::survey::Survey;
+use crate::monitor::{space, survival};
 
 impl Handle<GetStatus> for AdminCall {
     async fn handle(&self, _: GetStatus) -> ApiResult<Status> {
+        let survey = self.parts.monitor.survey().await.map_err(unavailable)?;
+        let status = self.describe_status(&survey, survey.disks.iter());
+        Ok(if self.parts.is_private && !self.caller.is_root { without_places(status) } else { status })
+    }
+}
+
+impl AdminCall {
+    /// See [`Status::headline`].
+    pub(super) fn headline(&self, survey: &Survey) -> String {
+        self.describe_status(survey, survey.disks.iter().filter(|entry| entry.is_pending())).headline()
+    }
+
+    /// The status, with only the `listed` disks.
+    fn describe_status<'a>(&self, survey: &Survey, listed: impl Iterator<Item = &'a DiskEntry>) -> Status {
         let meta = self.meta();
         let s3 = &self.parts.gateway.config;
-        let view = meta.query(ask::Status).await.map_err(unavailable)?.unwrap_or_default();
-        let entries = meta.query(ask::Disks).await.map_err(unavailable)?;
-        let cluster = meta.query(ask::Cluster).await.map_err(unavailable)?.unwrap_or_default();
-        let (total_bytes, available_bytes) = survival::space(&entries);
-        let (data, metadata) = survival::spreads(&entries, view.voters.len() as u64);
+        let Survey { status: view, disks: entries, cluster, .. } = survey;
+        let (total_bytes, available_bytes) = survival::space(entries);
+        let (data, metadata) = survival::spreads(entries, view.voters.len() as u64);
         let policy = cluster.redundancy.policy();
-        let survives = policy.map(|policy| survival::survives(policy, &view, (data, metadata)));
-        let disks: Vec<Disk> = entries
-            .iter()
-            .filter(|entry| !entry.row.removed)
-            .map(|entry| describe_disk(entry, &view, self.now_ms()))
-            .collect();
-        let has_chunks = view.healthy + view.crowded + view.degraded + view.lost > 0;
-        let status = Status {
+        let survives = policy.map(|policy| survival::survives(policy, view, (data, metadata)));
+        let disks: Vec<Disk> = listed.map(|entry| describe_disk(entry, view, self.now_ms())).collect();
+        let has_chunks = view.chunk_count() > 0;
+        Status {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: format!("{:016x}", meta.peers().cluster().0),
@@ -54,18 +62,19 @@ impl Handle<GetStatus> for AdminCall {
                 of_last_rebuild: rate.is_of_last_rebuild,
             }),
             upgrade: FeatureLevels { level: cluster.feature_level, known: proto::level::CURRENT },
-            meta: metadata_status(&view, cluster.incarnation),
+            meta: metadata_status(view, cluster.incarnation),
             chunks: Some(ChunkCounts {
                 healthy: view.healthy,
                 co_located: view.crowded,
                 degraded: view.degraded,
                 lost: view.lost,
+                unknown: view.unknown.unwrap_or(0),
                 survives_losses: has_chunks.then_some(view.survives.into()),
                 age_seconds: view.counted_age_ms / 1000,
                 counting: view.is_counting,
             }),
-            repair: repair_progress(&view),
-            drain: drain_progress(&disks, &view),
+            repair: repair_progress(view),
+            drain: drain_progress(&disks, view),
             survives: survives.map(|survives| FaultTolerance { disks: survives.disks, nodes: survives.nodes }),
             spread: Some(FailureDomains {
                 disks: data.disks,
@@ -77,11 +86,11 @@ impl Handle<GetStatus> for AdminCall {
             live_bytes: view.live_bytes,
             total_bytes,
             available_bytes,
-            space: self.space().await,
-            compression: self.caller.is_root.then(|| super::space::describe_compression(cluster.compression(), &view)),
+            // See `AdminCall::space`.
+            space: space::account(survey).filter(|_| self.caller.is_root),
+            compression: self.caller.is_root.then(|| super::space::describe_compression(cluster.compression(), view)),
             disks,
-        };
-        Ok(if self.parts.is_private && !self.caller.is_root { without_places(status) } else { status })
+        }
     }
 }
 

@@ -11,14 +11,18 @@ use proto::site::rows::Role;
 use proto::verdict::{NO_ANSWER_US, Sickness, Verdict};
 
 use super::text::{Labels, Page};
+use crate::monitor::assessor::Assessor;
+use crate::monitor::doubt::Doubt;
 use crate::monitor::findings;
 use crate::monitor::survey::{Survey, Voter};
 
-/// Without a quorum only the findings are written: old figures would look current.
-pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
-    write_findings(page, &overview.findings);
+/// Without a quorum only the findings are written: old figures would look current. What is not known yet has no sample.
+pub fn write(page: &mut Page, assessor: &Assessor, now_ms: u64) {
+    let overview = &assessor.overview(now_ms);
+    let survey = assessor.survey();
+    write_findings(page, &assessor.alerting_findings());
     if overview.stale_since_ms.is_none() && survey.is_known() {
-        write_answers(page, overview);
+        write_answers(page, overview, Doubt::of(survey));
         overview.space.iter().for_each(|space| write_space(page, space));
         write_repairs(page, survey);
         write_raft(page, survey);
@@ -81,9 +85,10 @@ fn write_findings(page: &mut Page, all: &[Finding]) {
     page.family("bixi_finding", "1 for each open finding, with the title that status and console show.", series);
 }
 
-fn write_answers(page: &mut Page, Overview { safety, room, rates, .. }: &Overview) {
+fn write_answers(page: &mut Page, Overview { safety, room, rates, .. }: &Overview, doubt: Option<Doubt>) {
     let survived = [("disk", safety.survives_disks), ("machine", safety.survives_machines)];
     let survived = survived.map(|(domain, count)| (Labels::of("domain", domain), count));
+    let survived = survived.into_iter().filter(|_| doubt.is_none());
     page.family("bixi_cluster_survivable_failures", "Failures that both data and metadata survive now.", survived);
     page.one("bixi_cluster_stored_bytes", "Users' data in chunks, without redundancy.", room.stored_bytes);
     page.one("bixi_cluster_free_bytes", "Users' data that still fits.", room.free_bytes);
@@ -115,8 +120,8 @@ fn write_space(page: &mut Page, space: &admin_api::space::Space) {
 }
 
 fn write_repairs(page: &mut Page, Survey { status, disks, .. }: &Survey) {
-    let states = ["healthy", "co_located", "degraded", "lost"].map(|state| Labels::of("state", state));
-    let counts = [status.healthy, status.crowded, status.degraded, status.lost];
+    let states = ["healthy", "co_located", "degraded", "lost", "unknown"].map(|state| Labels::of("state", state));
+    let counts = [status.healthy, status.crowded, status.degraded, status.lost, status.unknown.unwrap_or(0)];
     page.family("bixi_cluster_chunks", "Chunks by health.", states.into_iter().zip(counts));
     let age_seconds = status.counted_age_ms as f64 / 1e3;
     page.one("bixi_cluster_chunks_age_seconds", "Age of the scan that has counted all chunks.", age_seconds);
@@ -141,11 +146,13 @@ fn write_raft(page: &mut Page, survey: &Survey) {
     page.one("bixi_raft_term", "The Raft term; it rises with each election.", survey.status.term);
     page.one("bixi_raft_applied_index", "The last log entry that the leader has applied.", survey.status.applied);
     page.one("bixi_raft_voters", "Voting replicas of the metadata.", survey.voters.len());
-    page.one(
-        "bixi_raft_voters_answering",
-        "Voters that the leader heard from recently.",
-        survey.answering_voters().count(),
-    );
+    if !survey.voters.iter().any(|voter| voter.progress.is_awaited) {
+        page.one(
+            "bixi_raft_voters_answering",
+            "Voters that the leader heard from recently.",
+            survey.answering_voters().count(),
+        );
+    }
     let each = |value: fn(&Voter) -> f64| {
         let labels = |voter: &Voter| Labels::of("machine", &voter.machine).and("replica", &voter.progress.address);
         survey.voters.iter().map(move |voter| (labels(voter), value(voter)))
@@ -208,7 +215,8 @@ fn write_remotes(page: &mut Page, survey: &Survey) {
 }
 
 fn write_machines(page: &mut Page, survey: &Survey) {
-    let up = survey.machines.iter().map(|(name, answers)| (Labels::of("machine", name), u8::from(*answers)));
+    let known = survey.machines.iter().filter(|(name, _)| !survey.is_awaited(name));
+    let up = known.map(|(name, answers)| (Labels::of("machine", name), u8::from(*answers)));
     page.family("bixi_machine_up", "1 if the machine answers the leader.", up);
     let servers = || survey.health.servers.iter().map(|server| (Labels::of("machine", &server.node), server));
     let offsets = servers().map(|(labels, server)| (labels, server.clock_ahead_ms as f64 / 1e3));
@@ -221,7 +229,8 @@ fn write_machines(page: &mut Page, survey: &Survey) {
 
 fn write_disks(page: &mut Page, survey: &Survey) {
     let labels = |entry: &DiskEntry| Labels::of("machine", &entry.row.node).and("disk", entry.disk);
-    let up = survey.disks.iter().map(|entry| (labels(entry), u8::from(entry.is_working())));
+    let known = survey.disks.iter().filter(|entry| !entry.is_pending());
+    let up = known.map(|entry| (labels(entry), u8::from(entry.is_working())));
     page.family("bixi_disk_up", "1 if the disk works.", up);
     let each = |value: fn(&DiskEntry) -> u64| survey.working().map(move |entry| (labels(entry), value(entry)));
     page.family("bixi_disk_slow", "1 if the disk or its machine is slow.", each(|entry| entry.is_slow.into()));

@@ -11,6 +11,7 @@ use proto::ask::ClusterView;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::{self, CapacityHistory};
+use super::doubt::{self, Doubt};
 use super::events::EventLog;
 use super::findings::{self, Evidence};
 use super::inventory::Inventory;
@@ -30,6 +31,8 @@ pub struct Assessor {
     memory: Memory,
     survey: Survey,
     findings: Vec<Finding>,
+    /// Earlier findings that the leader cannot check at the moment.
+    unchecked_findings: Vec<Finding>,
     stale_since_ms: Option<u64>,
 }
 
@@ -65,7 +68,11 @@ impl Memory {
             self.log.push(Event { at_ms: now_ms, level: Level::Whole, sentence, ..Event::default() });
         }
         let findings = Evidence { now_ms, survey, inventory: &self.inventory, room: &self.room }.findings();
-        self.log.observe(now_ms, &findings);
+        // A finding that cannot be checked has not ended.
+        match Doubt::of(survey) {
+            Some(_) => self.log.open_all(now_ms, &findings),
+            None => self.log.observe(now_ms, &findings),
+        }
         findings
     }
 }
@@ -76,13 +83,33 @@ impl Assessor {
         Assessor { memory, ..Assessor::default() }
     }
 
-    /// Takes the leader's answer, unless that leader has not heard from all disks yet.
+    /// Takes the leader's answer.
     pub fn observe(&mut self, now_ms: u64, view: ClusterView) {
-        let survey = Survey::new(view, |address| self.memory.inventory.machine_at(address));
-        if !survey.health.is_settling {
-            self.findings = self.memory.observe(now_ms, &survey);
-            (self.survey, self.stale_since_ms) = (survey, None);
-        }
+        let mut earlier = self.alerting_findings();
+        self.survey = self.survey_of(view);
+        self.stale_since_ms = None;
+        self.findings = self.memory.observe(now_ms, &self.survey);
+        let doubt = Doubt::of(&self.survey);
+        earlier.retain(|old| {
+            doubt.is_some_and(|doubt| doubt.hides(old)) && !self.findings.iter().any(|new| findings::is_same(old, new))
+        });
+        self.unchecked_findings = earlier;
+    }
+
+    /// Arranges a leader's answer, without taking it.
+    pub fn survey_of(&self, mut view: ClusterView) -> Survey {
+        doubt::correct_older_leader(&mut view);
+        Survey::new(view, |address| self.memory.inventory.machine_at(address))
+    }
+
+    /// Whether the leader's last answer lacked heartbeats that are due within seconds.
+    pub fn awaits_heartbeats(&self) -> bool {
+        !self.is_stale() && Doubt::of(&self.survey) == Some(Doubt::Heartbeats)
+    }
+
+    /// The findings for alerts. They include those that a new leader cannot check yet, or each election would end their alerts.
+    pub fn alerting_findings(&self) -> Vec<Finding> {
+        [&self.findings[..], &self.unchecked_findings].concat()
     }
 
     /// No leader has answered the query that was sent at `asked_ms`.
@@ -134,7 +161,8 @@ impl Assessor {
         let survey = &self.survey;
         let inventory = &self.memory.inventory;
         let overview = &self.overview(now_ms);
-        let facts = MachineFacts { survey, inventory, overview, share_rebuilt: self.memory.progress.share_rebuilt() };
+        let share_rebuilt = self.memory.progress.share_rebuilt();
+        let facts = MachineFacts { survey, inventory, overview, share_rebuilt, doubt: Doubt::of(survey) };
         survey.machines.keys().map(|name| facts.machine(name)).collect()
     }
 

@@ -50,6 +50,9 @@ struct Trend(Vec<(u64, u64)>);
 
 impl CapacityHistory {
     pub(super) fn observe(&mut self, now_ms: u64, survey: &Survey) {
+        if !survey.knows_disks() {
+            return;
+        }
         let Capacity { stored_bytes, free_bytes, total_bytes, .. } = measure(survey);
         // Today's entry is replaced. Entries for later days come from a clock that was ahead.
         let today = now_ms / DAY_MS;
@@ -83,6 +86,9 @@ impl CapacityHistory {
         let full_at_ms = self.cluster.full_at_ms(now_ms, room.free_bytes).or(by_days);
         let (level, sentence) = match full_at_ms {
             _ if survey.health.lacks_space || survey.status.is_full => (Level::Trouble, sentence!("full.yes")),
+            _ if !survey.knows_disks() => {
+                return (Verdict::new(Level::Unknown, sentence!("answer.unknown")), self.last_room());
+            }
             _ if room.total_bytes == 0 => (Level::Unknown, sentence!("read_only.disks")),
             Some(at) if at < now_ms + TREND_MS => (Level::Care, sentence!("full.soon", share = share, at = at)),
             _ if share >= NEARLY_FULL => (Level::Care, sentence!("full.nearly", share = share)),
@@ -105,6 +111,15 @@ impl CapacityHistory {
         let parts = space.filter(|_| survey.is_used()).map(parts);
         let details = [Some(figures), parts, held_back(survey), step].into_iter().flatten();
         (Verdict::new(level, sentence).with(details), Capacity { full_at_ms, ..room })
+    }
+
+    /// The room when all disks were last known.
+    fn last_room(&self) -> Capacity {
+        let Some(&DayOfUse { stored_bytes, free_bytes, total_bytes, .. }) = self.days.last() else {
+            return Capacity::default();
+        };
+        let share_used = total_bytes.saturating_sub(free_bytes) as f64 / total_bytes.max(1) as f64;
+        Capacity { stored_bytes, free_bytes, total_bytes, share_used, full_at_ms: None }
     }
 
     /// Bytes per millisecond over the last weeks. It goes by used room, which a new disk does not change.
@@ -151,7 +166,7 @@ fn parts(space: &Space) -> Sentence {
 /// Names the programs for which compression waits.
 fn held_back(survey: &Survey) -> Option<Sentence> {
     let names = &survey.status.space.as_ref()?.older_programs;
-    (survey.compression.is_on && !names.is_empty())
+    (survey.cluster.compression().is_on && !names.is_empty())
         .then(|| sentence!("full.space.older_programs", names = names.join(", ")))
 }
 
@@ -171,7 +186,7 @@ pub(super) fn read_only(survey: &Survey) -> Option<Sentence> {
     let causes = [
         (survey.health.lacks_space, "read_only.full"),
         (survey.status.is_full, "read_only.metadata"),
-        (survey.health.lacks_disks, "read_only.disks"),
+        (survey.health.lacks_disks && survey.knows_disks(), "read_only.disks"),
     ];
     causes.into_iter().find(|(holds, _)| *holds).map(|(_, code)| sentence!(code))
 }
@@ -182,7 +197,8 @@ pub(super) fn blocks_rebuild(survey: &Survey) -> bool {
     let health = &survey.health;
     let room = |disks: &Vec<&DiskEntry>| Some(disks.iter().find(|entry| !entry.row.is_metadata_only)?.available_bytes);
     let free_bytes = || survey.filesystems().values().filter_map(room).sum::<u64>();
-    status.repair_chunks > 0 && (health.lacks_space || health.lacks_disks || status.repair_bytes > free_bytes())
+    let lacks_room = || health.lacks_space || health.lacks_disks || status.repair_bytes > free_bytes();
+    status.repair_chunks > 0 && survey.knows_disks() && lacks_room()
 }
 
 fn measure(survey: &Survey) -> Capacity {

@@ -45,13 +45,18 @@ impl EventLog {
         }
     }
 
+    /// Records the findings that are not open yet.
+    pub(super) fn open_all(&mut self, at_ms: u64, findings: &[Finding]) {
+        // A note describes how the cluster is set up, which is no event.
+        findings.iter().filter(|finding| finding.level != Level::Note).for_each(|finding| self.open(at_ms, finding));
+    }
+
     /// Updates the log from the complete list of current findings.
     pub(super) fn observe(&mut self, at_ms: u64, findings: &[Finding]) {
         for open in self.open.values_mut() {
             open.absent_since_ms.get_or_insert(at_ms);
         }
-        // A note describes how the cluster is set up, which is no event.
-        findings.iter().filter(|finding| finding.level != Level::Note).for_each(|finding| self.open(at_ms, finding));
+        self.open_all(at_ms, findings);
         let is_over = |since_ms: u64| at_ms.abs_diff(since_ms) >= RESOLVED_AFTER_MS;
         let over: Vec<_> = self.open.extract_if(.., |_, open| open.absent_since_ms.is_some_and(is_over)).collect();
         for (_, OpenFinding { title, cause, .. }) in over {

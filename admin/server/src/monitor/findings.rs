@@ -85,6 +85,11 @@ pub(super) fn no_quorum(since_ms: u64, survey: &Survey) -> Finding {
     finding("no_quorum", Level::Trouble, sentence!("finding.no_quorum.cause", since = since_ms, machines = machines))
 }
 
+/// Whether two findings are about the same trouble of the same part.
+pub(super) fn is_same(one: &Finding, other: &Finding) -> bool {
+    (&one.code, &one.machine, one.disk) == (&other.code, &other.machine, other.disk)
+}
+
 impl Evidence<'_> {
     /// Returns all findings, the most severe first.
     pub(super) fn findings(&self) -> Vec<Finding> {
@@ -146,7 +151,7 @@ impl Evidence<'_> {
     }
 
     fn wrong_counter(&self) -> Option<Finding> {
-        let counter = self.survey.saturated_counter.as_ref()?;
+        let counter = self.survey.cluster.saturated_counter.as_ref()?;
         let is_recent = self.now_ms.saturating_sub(counter.unix_ms) < WRONG_COUNTER_SHOWN_MS;
         is_recent.then(|| {
             finding("counter_wrong", Level::Care, sentence!("finding.counter_wrong.cause", counter = counter.name))
@@ -161,8 +166,8 @@ impl Evidence<'_> {
 
     fn machines_down(&self) -> impl Iterator<Item = Finding> {
         let survey = self.survey;
-        let down =
-            survey.machines.iter().filter(|(machine, answers)| !**answers && !survey.is_off_for_maintenance(machine));
+        let is_excused = |machine: &str| survey.is_awaited(machine) || survey.is_off_for_maintenance(machine);
+        let down = survey.machines.iter().filter(move |(machine, answers)| !**answers && !is_excused(machine));
         down.map(|(machine, _)| {
             let is_kept = |entry: &DiskEntry| {
                 entry.row.node == *machine && entry.is_overdue && entry.row.state() == DiskState::In
@@ -174,11 +179,10 @@ impl Evidence<'_> {
     }
 
     fn dead_disk(&self, entry: &DiskEntry) -> Option<Finding> {
-        let (since, why) = self
-            .inventory
-            .disk(entry.disk)
-            .death
-            .filter(|_| self.survey.machines[&entry.row.node] && !self.survey.is_hanging(entry))?;
+        let (since, why) =
+            self.inventory.disk(entry.disk).death.filter(|_| {
+                self.survey.machines[&entry.row.node] && !entry.is_awaited && !self.survey.is_hanging(entry)
+            })?;
         let disk = self.inventory.name(entry);
         let cause = sentence!("finding.disk_dead.cause", disk = disk, number = entry.disk, since = since, why = why);
         if entry.row.state() == DiskState::In {

@@ -93,10 +93,12 @@ impl Inventory {
                 (known.device, known.bay, known.serial, known.model) =
                     (store.device, store.bay, store.serial, store.model);
             }
-            known.death = cause_of_death(survey, entry).map(|cause| match known.death.take() {
-                Some(first) if first.1.code == "died.failed" => first,
-                first => (first.map_or(now_ms, |(since_ms, _)| since_ms), sentence!(cause)),
-            });
+            if !entry.is_awaited {
+                known.death = cause_of_death(survey, entry).map(|cause| match known.death.take() {
+                    Some(first) if first.1.code == "died.failed" => first,
+                    first => (first.map_or(now_ms, |(since_ms, _)| since_ms), sentence!(cause)),
+                });
+            }
             self.disks.insert(entry.disk, known);
             changes.extend(is_new.then(|| sentence!("event.disk_added", disk = self.name(entry))));
         }

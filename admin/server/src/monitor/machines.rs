@@ -7,6 +7,7 @@ use i18n::sentence;
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
 
+use super::doubt::Doubt;
 use super::inventory::{Inventory, KnownDisk};
 use super::safety;
 use super::survey::Survey;
@@ -17,6 +18,7 @@ pub(super) struct MachineFacts<'a> {
     pub inventory: &'a Inventory,
     pub overview: &'a Overview,
     pub share_rebuilt: f64,
+    pub doubt: Option<Doubt>,
 }
 
 impl MachineFacts<'_> {
@@ -25,7 +27,8 @@ impl MachineFacts<'_> {
         let known = self.inventory.machine(name);
         let report = survey.server(name);
         let disks = || survey.disks.iter().filter(|entry| entry.row.node == *name);
-        let is_current = overview.stale_since_ms.is_none();
+        let is_current = overview.stale_since_ms.is_none() && self.doubt.is_none();
+        let awaited = survey.is_awaited(name);
         Machine {
             name: name.clone(),
             host: non_empty(known.host),
@@ -35,9 +38,11 @@ impl MachineFacts<'_> {
             feature_level: report.map(|report| report.level),
             started_ms: report.map(|report| report.started_ms),
             answering: survey.machines[name],
+            awaited,
             holds_metadata: survey.voters.iter().any(|voter| voter.machine == *name),
             level: match survey.machines[name] {
                 true => self.level(|finding| finding.machine.as_ref() == Some(name)),
+                false if awaited => Level::Unknown,
                 false if survey.is_off_for_maintenance(name) => Level::Care,
                 false => Level::Trouble,
             },
@@ -57,13 +62,14 @@ impl MachineFacts<'_> {
     fn disk(&self, entry: &DiskEntry) -> MachineDisk {
         let KnownDisk { device, bay, serial, model, death } = self.inventory.disk(entry.disk);
         let sharing = self.survey.working().filter(|other| other.disk != entry.disk && other.place() == entry.place());
-        let (died_ms, died_of) = death.unzip();
+        let (died_ms, died_of) = death.filter(|_| !entry.is_awaited).unzip();
         MachineDisk {
             disk: describe_disk(entry, &self.survey.status, self.survey.health.now_ms),
             name: self.inventory.name(entry),
             level: match died_ms {
                 Some(_) if self.survey.is_off_for_maintenance(&entry.row.node) => Level::Care,
                 Some(_) => Level::Trouble,
+                None if entry.is_pending() => Level::Unknown,
                 None => self.level(|finding| finding.disk == Some(entry.disk)),
             },
             device: non_empty(device),
@@ -95,6 +101,7 @@ pub fn describe_disk(entry: &DiskEntry, view: &StatusView, now_ms: u64) -> Disk 
         state: state_of(entry, shards == 0 && !view.is_counting),
         draining: entry.row.draining,
         starting: entry.is_starting,
+        awaited: entry.is_awaited,
         maintenance_until_ms: entry.maintenance_left_ms.map(|left_ms| now_ms + left_ms),
         device_class: entry.row.device().name().map(str::to_owned),
         metadata_only: entry.row.is_metadata_only,

@@ -7,6 +7,7 @@
 //! Each process with an admin API has a monitor and keeps its own history, so it can answer without a quorum.
 
 pub mod assessor;
+pub mod doubt;
 pub mod readiness;
 pub mod reporter;
 pub mod roll_call;
@@ -29,10 +30,12 @@ mod history_file;
 pub mod survival;
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::meta::{MetaClient, MetaError};
+use futures_util::future::{Either, select};
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::worker::{Next, StepResult, Worker};
@@ -42,7 +45,9 @@ use proto::service::code;
 use tokio::sync::{Mutex, OnceCell};
 
 use self::assessor::Assessor;
+use self::doubt::Doubt;
 use self::history_file::HistoryFile;
+use self::survey::Survey;
 
 /// The interval between two observations in the background.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -50,6 +55,12 @@ const PERIOD: Duration = Duration::from_secs(5);
 const ENTRIES_PER_SECOND: u64 = 1000;
 /// Without an answer for this long, the metadata counts as unavailable. A change of leader takes less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// That time is counted in steps of this length, so that a pause of this process is only one step.
+const STEP: Duration = Duration::from_millis(250);
+/// How long the overview waits for heartbeats that the leader awaits. Those of nodes that run come within this time.
+const OVERVIEW_PATIENCE: Duration = Duration::from_millis(1500);
+/// How long the status waits for them, which is until the leader has given up on a dead machine. Scripts act on its counts.
+const STATUS_PATIENCE: Duration = Duration::from_secs(6);
 /// The interval between two saves of the history.
 const SAVE_PERIOD: Duration = Duration::from_secs(60);
 
@@ -88,6 +99,32 @@ impl Monitor {
     /// The assessor after a new observation. During an outage it returns at once and leaves the retries to the worker.
     pub async fn current(&self) -> &RefCell<Assessor> {
         let clock = self.meta.platform().clock();
+        let mut assessor = self.observed_now().await;
+        let deadline = clock.now() + OVERVIEW_PATIENCE;
+        while assessor.borrow().awaits_heartbeats() && clock.now() < deadline {
+            clock.sleep(STEP).await;
+            assessor = self.observed_now().await;
+        }
+        assessor
+    }
+
+    /// One answer of the leader, which is waited for as by any other request.
+    pub async fn survey(&self) -> Result<Survey, MetaError> {
+        let clock = self.meta.platform().clock();
+        let mut deadline = None;
+        loop {
+            let view = self.query(AskHealth { is_background: false }).await?;
+            let survey = self.last().await.borrow().survey_of(view);
+            let may_wait = clock.now() < *deadline.get_or_insert(clock.now() + STATUS_PATIENCE);
+            if !may_wait || survey.status.lost > 0 || Doubt::of(&survey) != Some(Doubt::Heartbeats) {
+                return Ok(survey);
+            }
+            clock.sleep(STEP).await;
+        }
+    }
+
+    async fn observed_now(&self) -> &RefCell<Assessor> {
+        let clock = self.meta.platform().clock();
         let asked = clock.now();
         let assessor = self.last().await;
         let is_due = || !assessor.borrow().is_stale() && self.observed.get() < asked;
@@ -111,9 +148,23 @@ impl Monitor {
         let clock = self.meta.platform().clock();
         let assessor = self.last().await;
         let asked_ms = clock.unix_ms();
-        match clock.timeout(LEADER_TIMEOUT, self.query(ask)).await {
-            Ok(Ok(view)) => assessor.borrow_mut().observe(clock.unix_ms(), view),
-            Ok(Err(_)) | Err(_) => assessor.borrow_mut().observe_silence(asked_ms),
+        // A query that began before a pause of this process may have run out of time in it.
+        let answer = async {
+            loop {
+                match self.query(ask.clone()).await {
+                    Ok(view) => return view,
+                    Err(_) => clock.sleep(STEP).await,
+                }
+            }
+        };
+        let timeout = async {
+            for _ in 0..LEADER_TIMEOUT.as_millis() / STEP.as_millis() {
+                clock.sleep(STEP).await;
+            }
+        };
+        match select(pin!(answer), pin!(timeout)).await {
+            Either::Left((view, _)) => assessor.borrow_mut().observe(clock.unix_ms(), view),
+            Either::Right(_) => assessor.borrow_mut().observe_silence(asked_ms),
         }
     }
 

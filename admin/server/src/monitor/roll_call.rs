@@ -19,6 +19,7 @@ const ASKED_AT_ONCE: usize = 256;
 pub async fn correct(meta: &MetaClient, machines: &mut [Machine]) {
     let ask = async |machine: &mut Machine| {
         machine.answering = machine.name == meta.name() || answers(meta, machine).await;
+        machine.awaited = false;
         if !machine.answering {
             machine.level = Level::Trouble;
             for one in machine.disks.iter_mut().filter(|one| one.disk.state.is_served()) {

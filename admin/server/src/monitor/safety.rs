@@ -11,6 +11,7 @@ use proto::verdict::Sickness;
 use types::redundancy::losses_survived;
 
 use super::capacity;
+use super::doubt::Doubt;
 use super::survey::{Survey, Voter};
 use super::survival::folded;
 
@@ -36,7 +37,8 @@ pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
     let of_disks = data.filesystems.min(losses_survived(voters().map(|voter| voter.place).collect(), majority));
     let of_machines = data.nodes.min(losses_survived(voters().map(|voter| &voter.machine).collect(), majority));
     let of_machines = if voters().all(|voter| has_leader_without(&voter.machine)) { of_machines } else { 0 };
-    let (survives_disks, survives_machines) = if survey.status.lost > 0 { (0, 0) } else { (of_disks, of_machines) };
+    let may_be_unreadable = survey.status.lost > 0 || survey.status.unknown > Some(0);
+    let (survives_disks, survives_machines) = if may_be_unreadable { (0, 0) } else { (of_disks, of_machines) };
     Safety {
         survives_disks,
         survives_machines,
@@ -62,8 +64,8 @@ fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
         return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
-    if survey.status.is_counting {
-        return Verdict::new(Level::Unknown, sentence!("safe.counting"));
+    if let Some(doubt) = Doubt::of(survey) {
+        return doubt.answer(survey);
     }
     let answering = survey.answering_voters().count();
     let voters = survey.voters.len();
@@ -148,8 +150,7 @@ pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) ->
 /// The share of the chunks that cannot be read, rounded up to a percent.
 pub(super) fn share_unreadable(survey: &Survey) -> f64 {
     let status = &survey.status;
-    (status.lost * 100).div_ceil((status.healthy + status.crowded + status.degraded + status.lost).max(1)) as f64
-        / 100.0
+    (status.lost * 100).div_ceil(status.chunk_count().max(1)) as f64 / 100.0
 }
 
 /// Returns the exposure of the chunks to failures, as the leader has counted it. If the leader reports no count, shards

@@ -9,7 +9,7 @@ use super::survey::Survey;
 
 /// `None` while a node or the leader has not counted yet, or is too old for it.
 pub fn account(survey: &Survey) -> Option<Space> {
-    let view = survey.status.space.as_deref()?;
+    let view = survey.status.space.as_deref().filter(|_| survey.knows_disks())?;
     let mut space = Space::default();
     let mut chunk_bytes = 0;
     let mut open_bytes = 0;
@@ -21,7 +21,7 @@ pub fn account(survey: &Survey) -> Option<Space> {
     }
     divide_chunks(&mut space, view, chunk_bytes, open_bytes);
     space.saved_bytes = view.saved_bytes;
-    space.waiting_bytes = if survey.compression.is_on { view.untried_bytes } else { 0 };
+    space.waiting_bytes = if survey.cluster.compression().is_on { view.untried_bytes } else { 0 };
     (space.total_bytes > 0).then_some(space)
 }
 

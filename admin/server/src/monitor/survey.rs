@@ -6,7 +6,7 @@ use proto::ask::ClusterView;
 use proto::level;
 use proto::query::health::{HealthView, ReplicaProgress, ServerReport, StoreReport};
 use proto::query::{DiskEntry, StatusView};
-use proto::rows::{Compression, SaturatedCounter};
+use proto::rows::ClusterRow;
 use proto::verdict::Sickness;
 use rpc::peers::split_address;
 use types::redundancy::Redundancy;
@@ -23,12 +23,7 @@ pub struct Survey {
     pub voters: Vec<Voter>,
     /// The machines that have a disk or a voter, and whether each answers.
     pub machines: BTreeMap<String, bool>,
-    pub saturated_counter: Option<Box<SaturatedCounter>>,
-    pub compression: Compression,
-    feature_level: u64,
-    policy: Option<Redundancy>,
-    /// The redundancies of the storage classes that have one of their own.
-    class_policies: Vec<Redundancy>,
+    pub cluster: ClusterRow,
     stores: BTreeMap<u64, StoreReport>,
 }
 
@@ -51,22 +46,13 @@ impl Survey {
         let mut survey = Survey {
             status: view.status.unwrap_or_default(),
             disks: view.disks.into_iter().filter(|entry| !entry.row.removed).collect(),
-            class_policies: view
-                .cluster
-                .iter()
-                .flat_map(|row| &row.classes)
-                .filter_map(|class| class.redundancy.policy())
-                .collect(),
-            saturated_counter: view.cluster.as_ref().and_then(|cluster| cluster.saturated_counter.clone()),
-            compression: view.cluster.as_ref().map(|cluster| cluster.compression()).unwrap_or_default(),
-            feature_level: view.cluster.as_ref().map_or(0, |cluster| cluster.feature_level),
-            policy: view.cluster.and_then(|cluster| cluster.redundancy.policy()),
+            cluster: view.cluster.unwrap_or_default(),
             stores: stores.map(|store| (store.store, store.clone())).collect(),
             health,
             ..Survey::default()
         };
         survey.voters = (0..).zip(survey.replicas()).map(|(index, one)| survey.voter(index, one, &known_at)).collect();
-        let of_disks = survey.disks.iter().map(|entry| (&entry.row.node, entry.alive));
+        let of_disks = survey.disks.iter().map(|entry| (&entry.row.node, entry.alive || entry.is_starting));
         let of_voters = survey.voters.iter().map(|voter| (&voter.machine, voter.progress.is_answering));
         // The leader gives verdicts only on machines that it hears, or that answer other machines.
         let of_verdicts = survey.health.verdicts.iter().flat_map(|verdict| &verdict.nodes).map(|node| (node, true));
@@ -86,6 +72,18 @@ impl Survey {
         self.is_known() && self.health.replicas.is_empty()
     }
 
+    /// Whether it is known of every disk if it works. Until then, sums over the working disks mean nothing.
+    pub fn knows_disks(&self) -> bool {
+        !self.disks.iter().any(DiskEntry::is_pending)
+    }
+
+    /// Whether a machine has not answered, and has had no time to.
+    pub fn is_awaited(&self, machine: &str) -> bool {
+        let has_disk = || self.disks.iter().any(|entry| entry.row.node == machine && entry.is_awaited);
+        let has_voter = || self.voters.iter().any(|voter| voter.machine == machine && voter.progress.is_awaited);
+        self.machines.get(machine) == Some(&false) && (has_disk() || has_voter())
+    }
+
     pub fn is_used(&self) -> bool {
         self.status.is_used || self.status.live_bytes > 0
     }
@@ -98,7 +96,7 @@ impl Survey {
 
     /// The redundancy of new data.
     pub fn policy(&self) -> Redundancy {
-        self.policy.unwrap_or(Redundancy::Copies(1))
+        self.cluster.redundancy.policy().unwrap_or(Redundancy::Copies(1))
     }
 
     /// What is written instead while that cannot be placed.
@@ -108,8 +106,10 @@ impl Survey {
 
     /// Every redundancy that a write may need. Unless a node is too old for that, copies stand in for stripes.
     pub fn policies(&self) -> impl Iterator<Item = Redundancy> {
-        let asked = std::iter::once(self.policy()).chain(self.class_policies.iter().copied());
-        asked.map(|policy| if self.feature_level >= level::SICK_PARTS { policy.small().policy } else { policy })
+        let of_classes = self.cluster.classes.iter().filter_map(|class| class.redundancy.policy());
+        let takes_copies = self.cluster.feature_level >= level::SICK_PARTS;
+        let asked = std::iter::once(self.policy()).chain(of_classes);
+        asked.map(move |policy| if takes_copies { policy.small().policy } else { policy })
     }
 
     pub fn is_hanging(&self, entry: &DiskEntry) -> bool {

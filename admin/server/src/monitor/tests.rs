@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_api::overview::{Level, Overview};
+use admin_api::overview::{Finding, Level, Overview};
 use node::directories::checked_json;
 use proto::ask::ClusterView;
 use proto::backup::BackupProgress;
@@ -178,10 +178,56 @@ fn an_empty_or_unchecked_cluster_is_not_called_whole() {
     let mut empty = Cluster::of_three();
     let mut unchecked = Cluster::of_three();
     empty.status.live_bytes = 0;
+    // The answer of an older leader that has heard no disk yet.
     (unchecked.health.is_settling, unchecked.status.lost) = (true, 10);
+    unchecked.disks.iter_mut().for_each(|entry| entry.alive = false);
     for overview in [empty.after(0), unchecked.after(0)] {
         assert_eq!([overview.safe.level, overview.fast.level, overview.full.level], [Level::Unknown; 3]);
+        assert!(overview.findings.is_empty());
     }
+}
+
+#[test]
+fn awaited_or_starting_disks_are_neither_blamed_nor_called_safe() {
+    for (is_starting, code) in [(false, "safe.awaiting"), (true, "safe.starting")] {
+        let mut cluster = Cluster::of_three();
+        let before = cluster.after(0);
+        let events = cluster.assessor.events(None, 100).events.len();
+        for entry in &mut cluster.disks[1..] {
+            *entry = DiskEntry { alive: false, is_starting, is_awaited: !is_starting, total_bytes: 0, ..entry.clone() };
+        }
+        cluster.health.replicas[2].is_answering = false;
+        cluster.health.lacks_disks = true;
+        cluster.status =
+            StatusView { healthy: 0, unknown: Some(10), is_counting: true, repair_chunks: 1, ..cluster.status };
+        let overview = cluster.after(MINUTE_MS);
+        assert_eq!((overview.safe.level, overview.safe.sentence.code.as_str()), (Level::Unknown, code));
+        assert!(overview.findings.is_empty() && overview.read_only.is_none() && !overview.safe.details.is_empty());
+        assert_eq!((overview.full.level, overview.room.free_bytes), (Level::Unknown, before.room.free_bytes));
+        assert_eq!(cluster.assessor.events(None, 100).events.len(), events);
+        for machine in cluster.assessor.machines(cluster.now_ms) {
+            assert!(machine.answering != machine.awaited && !machine.may_stop && machine.level != Level::Trouble);
+            assert_eq!((machine.if_it_fails.level, machine.disks[0].died_ms), (Level::Unknown, None));
+        }
+    }
+}
+
+#[test]
+fn unreadable_data_is_reported_while_a_disk_starts_and_its_alert_outlasts_an_election() {
+    let codes = |findings: Vec<Finding>| Vec::from_iter(findings.into_iter().map(|finding| finding.code));
+    let mut cluster = Cluster::of_three();
+    cluster.disks[0] = DiskEntry { alive: false, is_starting: true, ..cluster.disks[0].clone() };
+    cluster.health.is_settling = true;
+    cluster.status = StatusView { lost: 1, unknown: Some(9), is_counting: true, ..cluster.status };
+    let overview = cluster.after(0);
+    assert_eq!((overview.safe.level, codes(overview.findings)), (Level::Trouble, vec!["data_unreadable".to_owned()]));
+
+    cluster.disks[1] = DiskEntry { alive: false, is_awaited: true, ..cluster.disks[1].clone() };
+    cluster.status.lost = 0;
+    cluster.after(MINUTE_MS);
+    assert_eq!(cluster.after(MINUTE_MS).safe.level, Level::Unknown);
+    assert_eq!(codes(cluster.assessor.alerting_findings()), ["data_unreadable"]);
+    assert_eq!(cluster.assessor.events(None, 1).events[0].sentence.code, "finding.data_unreadable.title");
 }
 
 #[test]

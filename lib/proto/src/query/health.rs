@@ -140,7 +140,7 @@ pub struct HealthView {
     /// The access keys that were used in the last few minutes.
     #[prost(message, repeated, tag = "6")]
     pub key_uses: Vec<KeyUse>,
-    /// A disk has had no time yet to send this leader a heartbeat, so it must not be judged.
+    /// It is not known yet whether some disk or voter works. Older nodes then ignore the whole answer.
     #[prost(bool, tag = "7")]
     pub is_settling: bool,
     /// No new chunk can be placed, because disks are full.
@@ -193,6 +193,9 @@ pub struct ReplicaProgress {
     /// The age of the oldest of these, at least.
     #[prost(uint64, tag = "4")]
     pub lag_ms: u64,
+    /// It is not answering because this leader has had no time yet to hear from it.
+    #[prost(bool, tag = "5")]
+    pub is_awaited: bool,
 }
 
 /// The last use of an access key.

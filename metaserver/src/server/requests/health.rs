@@ -10,15 +10,14 @@ use platform::clock::Instant;
 use proto::ask::ClusterView;
 use proto::cold_reads::ColdNode;
 use proto::level;
-use proto::query::DiskEntry;
 use proto::query::health::{
     AskHealth, HealthView, KeyUse, ProcessReport, ReplicaProgress, RequestCounts, ServerReport,
 };
-use proto::rows::DiskState;
+use proto::verdict::{Sickness, Verdict};
 use types::latency::{Histogram, LastMinute};
 use types::redundancy::Redundancy;
 
-use super::removal_checks::answering_voters;
+use super::removal_checks::{answering_voters, awaited_voters};
 use super::status;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -47,7 +46,7 @@ pub(super) struct HealthReports {
     key_uses: BTreeMap<String, Instant>,
     /// For S3, volumes and files: the last minute, and the whole term.
     requests: [(LastMinute, Histogram); 3],
-    /// When the applied index was first seen at each value.
+    /// When the applied index was first seen at each value, by `Liveness::awake`.
     marks: VecDeque<(Instant, u64)>,
 }
 
@@ -56,9 +55,10 @@ pub(super) async fn answer(
     parts: &Parts,
     ask: &AskHealth,
 ) -> Result<ClusterView, MetaServerError> {
-    let view = reports.borrow_mut().view(parts)?;
     let quiet_life = if ask.is_background { QUIET_SCAN_LIFE } else { Duration::ZERO };
-    Ok(ClusterView { status: Some(status::status(parts, quiet_life).await?), ..view })
+    let status = status::status(parts, quiet_life).await?;
+    // Nothing waits from here on, so the disks are those by which the chunks were judged.
+    Ok(ClusterView { status: Some(status), ..reports.borrow_mut().view(parts)? })
 }
 
 /// The nodes that serve reads of cold data. A partial list would send readers past the caches that have their blocks.
@@ -100,7 +100,6 @@ impl HealthReports {
         let context = &parts.context;
         let now = self.advance(context);
         let now_ms = context.platform.clock().unix_ms();
-        context.liveness.borrow_mut().begin(self.term, now);
         let cluster = context.cluster()?;
         let disks = status::disk_entries(context, &parts.inventory)?;
         let shortage = cluster.redundancy.policy().map(|policy| shortage(context, policy, now)).transpose()?.flatten();
@@ -117,10 +116,10 @@ impl HealthReports {
             replicas_without_room: context.replica.members_without_room(),
             key_uses: self.key_uses.iter().map(key_use).collect(),
             levels: levels(context, now),
-            is_settling: disks.iter().any(|entry| is_awaited(context, entry, now)),
+            is_settling: status::is_settling(context)?,
             lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
-            verdicts: context.verdicts().all().to_vec(),
+            verdicts: verdicts_on_running_machines(context, now)?,
             awaited_by_cold_files: match context.space.has_waiting_files(now) {
                 true => super::space::older_programs(context, level::COLD_FILES)?,
                 false => Vec::new(),
@@ -146,7 +145,7 @@ impl HealthReports {
             self.key_uses.retain(|_, at| now < *at + MEMORY);
             self.servers.retain(|_, (at, _)| now < *at + REPORT_LIFE);
             if self.marks.back().is_none_or(|(_, index)| *index < applied) {
-                self.marks.push_back((now, applied));
+                self.marks.push_back((context.liveness_of_term().awake(now), applied));
                 self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
             }
         }
@@ -157,14 +156,17 @@ impl HealthReports {
         let replica = &context.replica;
         let members = replica.members();
         let answering = answering_voters(context);
+        let awaited = awaited_voters(context);
+        let awake = context.liveness_of_term().awake(now);
         let progress = |id: u64| {
             let matched = replica.matched(id);
             let oldest_missing = self.marks.iter().find(|(_, index)| *index > matched);
             ReplicaProgress {
                 address: members.get(&id).cloned().unwrap_or_default(),
                 is_answering: answering.contains(&id),
+                is_awaited: awaited.contains(&id),
                 entries_behind: replica.applied().saturating_sub(matched),
-                lag_ms: oldest_missing.map_or(0, |(at, _)| now.saturating_since(*at).as_millis() as u64),
+                lag_ms: oldest_missing.map_or(0, |(at, _)| awake.saturating_since(*at).as_millis() as u64),
             }
         };
         replica.voters().into_iter().map(progress).collect()
@@ -177,12 +179,20 @@ fn levels(context: &Context, now: Instant) -> Vec<u64> {
     levels.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Whether a disk is silent only because it, or this leader, is new.
-fn is_awaited(context: &Context, entry: &DiskEntry, now: Instant) -> bool {
-    let mut liveness = context.liveness.borrow_mut();
-    liveness.see_disk(entry.disk, now);
-    let is_new = liveness.disk_silence(entry.disk, now).is_none_or(|silence| silence < context.times.disk_silent);
-    !entry.alive && !liveness.is_hanging(entry.disk) && entry.row.state() == DiskState::In && is_new
+/// The verdicts, without those on the links of a machine that has given no sign of life since its disks fell silent. Such a
+/// machine is down, whatever its links were like before.
+fn verdicts_on_running_machines(context: &Context, now: Instant) -> Result<Vec<Verdict>, MetaServerError> {
+    let table = context.disk_table()?;
+    let liveness = context.liveness_of_term();
+    let verdicts = context.verdicts();
+    let runs = |node: &String| {
+        let disks = table.nodes.get(node).into_iter().flatten();
+        let silence = disks.filter_map(|disk| liveness.disk_silence(*disk, now)).min();
+        let overdue = silence.and_then(|silence| silence.checked_sub(context.times.disk_silent));
+        overdue.is_none_or(|overdue| verdicts.last_sign_of_life(node).is_some_and(|sign| now < sign + overdue))
+    };
+    let is_of_links = |verdict: &Verdict| verdict.is_of_link() || verdict.sickness() == Sickness::SlowMachine;
+    Ok(verdicts.all().iter().filter(|one| !is_of_links(one) || one.nodes.iter().all(runs)).cloned().collect())
 }
 
 /// Why a grant would fail now, if it would.

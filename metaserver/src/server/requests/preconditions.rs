@@ -1,11 +1,9 @@
 //! Checks of operators' commands that depend on which disks and replicas are alive, which `apply` cannot know.
 
-use std::time::Duration;
-
 use proto::class::SetClass;
 use proto::level;
 use proto::members::{DrainDisks, SetRedundancy};
-use proto::rows::{DiskRow, DiskState};
+use proto::rows::DiskState;
 use proto::service::{class, code};
 use types::redundancy::Redundancy;
 
@@ -13,6 +11,7 @@ use crate::consensus::replica::ReplicaError;
 use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::placement::liveness::Presence;
 use crate::server::placement::topology;
 use crate::server::placement::topology::Candidate;
 
@@ -101,18 +100,12 @@ pub(crate) fn can_drain(context: &Context, allocator: &Allocator, body: &DrainDi
     Ok(())
 }
 
-/// Fails until a new leader has had time to receive a heartbeat from every disk.
+/// Fails until this leader has had time to receive a heartbeat from every disk.
 pub(crate) fn require_heartbeats(context: &Context) -> Result<(), MetaServerError> {
     if !context.replica.is_leader() {
         return Err(ReplicaError::NotLeader(context.replica.leader()).into());
     }
-    let liveness = context.liveness_of_term();
-    let now = context.platform.clock().now();
-    let leads = liveness.leading.map_or(Duration::ZERO, |(_, since)| now.saturating_since(since));
-    let in_use = |row: &DiskRow| row.state() == DiskState::In && !row.removed;
-    let silent = |disk: u64| liveness.disk(disk, now, context.times.disk_silent).is_none();
-    let unheard = context.disks()?.iter().any(|(disk, row)| in_use(row) && silent(*disk));
-    if unheard && leads < context.times.disk_silent {
+    if context.undecided_disks()?.values().any(|presence| *presence == Presence::Awaited) {
         return Err(MetaServerError::disks_not_heard());
     }
     Ok(())

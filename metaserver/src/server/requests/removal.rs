@@ -24,6 +24,7 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
 use crate::server::placement::disk_view::DiskView;
+use crate::server::placement::liveness::Presence;
 use crate::server::placement::topology::{self, Candidate};
 use crate::store::FrozenState;
 
@@ -95,6 +96,15 @@ pub(crate) async fn safety(
     }
     if safety.safe {
         refuse_if_seals_would_wait(context, &mut safety, leaving, &away).await?;
+    }
+    if !safety.safe {
+        // The leader may have been paused since it began to count.
+        require_heartbeats(context)?;
+        let undecided = context.undecided_disks()?;
+        let mut staying = undecided.iter().filter(|(disk, _)| !away.contains(disk));
+        if let Some((disk, _)) = staying.find(|(_, presence)| **presence == Presence::Starting) {
+            refuse(&mut safety, &format!("disk {disk} is still starting, and does not count yet: ask again later"));
+        }
     }
     if !safety.safe && !not_counted.is_empty() {
         not_counted.truncate(NAMED_MAX);

@@ -22,6 +22,8 @@ use crate::server::scan::walk::{ChunkSet, Priority, Visitor, Walk};
 /// How long a disk or a replica may take to flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 const FLUSH_POLL: Duration = Duration::from_millis(5);
+/// A voter that runs answers a leader within this time.
+const VOTER_PATIENCE: Duration = Duration::from_secs(2);
 /// Disks that are probed at once.
 const DISKS_AT_ONCE: usize = 64;
 
@@ -29,6 +31,18 @@ const DISKS_AT_ONCE: usize = 64;
 pub(super) fn answering_voters(context: &Context) -> Vec<u64> {
     let hanging = replicas_on(context, |disk| context.liveness.borrow().is_hanging(disk));
     context.replica.answering().into_iter().filter(|id| !hanging.contains(id)).collect()
+}
+
+/// The voters that a new or woken leader has had no time to hear, without those whose disk is known to be silent.
+pub(super) fn awaited_voters(context: &Context) -> Vec<u64> {
+    let now = context.platform.clock().now();
+    let liveness = context.liveness_of_term();
+    if liveness.listening_for(now) >= VOTER_PATIENCE {
+        return Vec::new();
+    }
+    let silent = replicas_on(context, |disk| liveness.is_silent(disk, now, context.times.disk_silent));
+    let answering = context.replica.answering();
+    context.replica.voters().into_iter().filter(|id| !answering.contains(id) && !silent.contains(id)).collect()
 }
 
 /// The replicas in the directories of some disks.

@@ -26,14 +26,15 @@ pub(super) fn disk_entries(context: &Context, inventory: &InventoryChecker) -> R
 /// Counts of chunks that show no damage may be `quiet_life` old.
 pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<StatusView, MetaServerError> {
     let Parts { context, scan, scheduler, is_full, backups, .. } = parts;
-    // A cluster that is not initialised has no chunks.
+    let repairs = scheduler.repair_progress().await?;
+    let backups = backups.progress().await?;
+    let keeps_shards_ms = context.keeps_shards_ms().await?;
+    // Chunks are counted after all that waits, so that the counts fit the disks' entries of the same answer. A cluster that is
+    // not initialised has no chunks.
     let mut counts = if context.level() == 0 { StatusView::default() } else { scan.counts(quiet_life).await? };
     if let Some(space) = &mut counts.space {
         space.older_programs = super::space::older_programs(context, proto::level::COMPRESSION)?;
     }
-    let repairs = scheduler.repair_progress().await?;
-    let backups = backups.progress().await?;
-    let keeps_shards_ms = context.keeps_shards_ms().await?;
     let is_used = counts.live_bytes > 0 || context.read_tables(is_used).await?;
     let replica = &context.replica;
     let disks = context.disks()?;
@@ -55,6 +56,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         answering: super::removal_checks::answering_voters(context),
         leader_name: context.name.clone(),
         is_used,
+        is_counting: counts.is_counting || is_settling(context)?,
         is_full: is_full.get(),
         rows_read: replica.store().rows_read(),
         backups,
@@ -62,6 +64,11 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         rebuild_delay_s: Some(context.patience()?.rebuild_delay.as_secs()),
         ..counts
     })
+}
+
+/// Whether it is not known yet if some disk or voter works.
+pub(super) fn is_settling(context: &Context) -> Result<bool, MetaServerError> {
+    Ok(context.disk_states()?.has_pending() || !super::removal_checks::awaited_voters(context).is_empty())
 }
 
 /// Whether the cluster holds any user data, including objects stored inline in the metadata.

@@ -28,6 +28,16 @@ pub(super) enum Extent {
     AtRisk,
 }
 
+/// What a count is worth after the disks or the leader may have changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Validity {
+    Current,
+    /// There may be more damage.
+    Incomplete,
+    /// There may also be less: a disk has come or returned, or the count is of another term.
+    Void,
+}
+
 /// A count, and what it was based on.
 pub(super) struct Count {
     pub extent: Extent,
@@ -61,9 +71,9 @@ impl DamageCount {
         quiet_life: Duration,
     ) -> Result<Option<(Rc<Count>, Walked)>, MetaServerError> {
         let applied = self.context.replica.applied();
-        let term = self.context.replica.term();
         let begin = || {
             let disks = self.context.disk_states()?;
+            let term = self.context.replica.term();
             let now = self.context.platform.clock().now();
             let is_good = |(count, walked): &(Rc<Count>, Walked)| {
                 let is_quiet = !count.chunks.has_damage() && now < walked.ended + quiet_life;
@@ -73,18 +83,27 @@ impl DamageCount {
             if self.last.borrow().as_ref().is_some_and(is_good) { Ok(None) } else { self.walk(extent, disks).map(Some) }
         };
         self.refresher.refresh(&self.context, self, begin).await?;
+        // The disks may have changed while a count of one page was read.
+        if !self.refresher.is_walking() && self.validity()? != Validity::Current {
+            self.refresher.refresh(&self.context, self, begin).await?;
+        }
         Ok(self.last.borrow().clone())
     }
 
-    /// Whether a long count is still running, while the newest finished one is missing or out of date. A count is out
-    /// of date if it is of other disks, of another term, or of far fewer chunks.
-    pub(super) fn is_outdated(&self) -> Result<bool, MetaServerError> {
+    /// What the newest finished count is worth now.
+    pub(super) fn validity(&self) -> Result<Validity, MetaServerError> {
         let disks = self.context.disk_states()?;
         let last = self.last.borrow();
-        let term = self.context.replica.term();
-        let is_outdated =
-            last.as_ref().is_none_or(|(count, walked)| count.disks != disks || count.term != term || !walked.is_long);
-        Ok(self.refresher.is_walking() && is_outdated)
+        let Some((count, walked)) = last.as_ref() else { return Ok(Validity::Void) };
+        // A long count that follows a short one is of far more chunks.
+        let has_grown = self.refresher.is_walking() && !walked.is_long;
+        Ok(if count.term != self.context.replica.term() || disks.has_gained_on(&count.disks) {
+            Validity::Void
+        } else if count.disks != disks || has_grown {
+            Validity::Incomplete
+        } else {
+            Validity::Current
+        })
     }
 
     fn walk(&self, extent: Extent, disks: DiskStates) -> Result<Walk<Counter>, MetaServerError> {
@@ -98,9 +117,11 @@ impl DamageCount {
         let chunks = ChunkSummary::default();
         let work = WorkSummary::default();
         let applied = self.context.replica.applied();
+        let working = entries.into_iter().filter(DiskEntry::is_working);
+        let readable = ReadableDisks::new(working).with_undecided(disks.undecided.clone());
         let counter = Counter {
             count: Count { extent, disks, covered, chunks, work, applied, term: self.context.replica.term() },
-            readable: ReadableDisks::new(entries.into_iter().filter(DiskEntry::is_working)),
+            readable,
             pool: Rc::unwrap_or_clone(self.allocator.pool()?),
         };
         Ok(Walk::new(&self.context, set, counter))
@@ -110,11 +131,13 @@ impl DamageCount {
 impl Refreshed for DamageCount {
     type Visitor = Counter;
 
-    /// Stops the count if a disk that it treats as silent has come back. That is common under a new leader, to which
-    /// all disks are silent at first.
+    /// Stops the count if a disk has come back, or an undecided one has been decided. That is common under a new leader, which
+    /// awaits all disks at first.
     fn between_pages(&self, counter: &mut Counter) -> Result<ControlFlow<()>, MetaServerError> {
-        let is_back = !self.context.disk_states()?.working.is_subset(&counter.count.disks.working);
-        Ok(if is_back { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        let disks = self.context.disk_states()?;
+        let counted = &counter.count.disks;
+        let is_decided = counted.undecided.keys().any(|disk| !disks.undecided.contains_key(disk));
+        Ok(if is_decided || disks.has_gained_on(counted) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
     fn end(&self, counter: Counter, walked: Walked) {

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! While all chunks fit into one page, every answer is counted anew and is exact. Beyond that, answers come at once from the last
-//! results, and say how old they are.
+//! results, and say how old they are. Damage is reported only while it is certain; otherwise its chunks count as unknown.
 
 pub(crate) mod backlog;
 mod damage;
@@ -29,7 +29,7 @@ use platform::clock::Instant;
 use proto::query::StatusView;
 
 use self::backlog::Backlog;
-use self::damage::{DamageCount, Extent};
+use self::damage::{DamageCount, Extent, Validity};
 use self::full::FullScan;
 use self::holders::HolderCount;
 use self::work::WorkSummary;
@@ -73,19 +73,23 @@ impl ChunkScan {
         let pass = self.full.last();
         let mut chunks = pass.as_ref().map(|pass| pass.chunks.clone()).unwrap_or_default();
         let mut counted = pass.map(|pass| pass.walked.began);
-        let mut is_counting = true;
         if let Some((count, walked)) = damage {
             if count.extent == Extent::AllChunks {
                 (chunks, counted) = (count.chunks.clone(), Some(walked.began));
             } else {
                 chunks.correct(&count.chunks, &count.covered);
             }
-            is_counting = counted.is_none() || self.damage.is_outdated()?;
         }
+        let validity = self.damage.validity()?;
+        if validity == Validity::Void {
+            chunks.withdraw_damage();
+        }
+        let status = chunks.status();
+        let is_counting = counted.is_none() || validity != Validity::Current || status.unknown > Some(0);
         let now = self.context.platform.clock().now();
         let counted_age_ms = counted.map_or(0, |at| now.saturating_since(at).as_millis() as u64);
         let space = holders.filter(|_| counted.is_some()).map(|holders| Box::new(chunks.sizes.view(&holders)));
-        Ok(StatusView { counted_age_ms, is_counting, space, ..chunks.status() })
+        Ok(StatusView { counted_age_ms, is_counting, space, ..status })
     }
 
     /// The work that frees space, and when the pass began that has found it.
@@ -101,7 +105,7 @@ impl ChunkScan {
         }
         let damage = self.damage.get(Extent::AtRisk, Duration::ZERO).await?;
         let pass = self.full.last();
-        let is_counting = pass.is_none() || damage.is_none() || self.damage.is_outdated()?;
+        let is_counting = pass.is_none() || self.damage.validity()? != Validity::Current;
         let mut summary = damage.map(|(count, _)| count.work.clone()).unwrap_or_default();
         if let Some(pass) = pass {
             summary.add_older(&pass.work);

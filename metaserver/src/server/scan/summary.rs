@@ -10,6 +10,7 @@ use types::redundancy::Redundancy;
 use super::exposure::ExposureCount;
 use super::sizes::ChunkSizes;
 use crate::apply::disks::is_needed;
+use crate::server::placement::liveness::Presence;
 use crate::server::placement::topology::DomainLevels;
 
 /// `StatusView::survives` of a cluster without chunks.
@@ -19,13 +20,20 @@ const NO_CHUNK: u32 = 255;
 pub(super) struct ReadableDisks {
     entries: BTreeMap<u64, DiskEntry>,
     levels: DomainLevels,
+    /// Other disks, of which that is not known yet.
+    undecided: BTreeMap<u64, Presence>,
 }
 
 impl ReadableDisks {
     pub(super) fn new(disks: impl Iterator<Item = DiskEntry>) -> ReadableDisks {
         let entries: BTreeMap<u64, DiskEntry> = disks.map(|entry| (entry.disk, entry)).collect();
         let for_shards = entries.values().filter(|entry| !entry.row.is_metadata_only);
-        ReadableDisks { levels: DomainLevels::of(for_shards.map(|entry| entry.row.domain.as_str())), entries }
+        let levels = DomainLevels::of(for_shards.map(|entry| entry.row.domain.as_str()));
+        ReadableDisks { entries, levels, undecided: BTreeMap::new() }
+    }
+
+    pub(super) fn with_undecided(self, undecided: BTreeMap<u64, Presence>) -> ReadableDisks {
+        ReadableDisks { undecided, ..self }
     }
 
     /// Whether a domain holds two of these shards, or a rack or zone more than it needs to.
@@ -46,6 +54,8 @@ pub(super) struct ChunkSummary {
     colocated: u64,
     degraded: u64,
     lost: u64,
+    /// Chunks whose health depends on what undecided disks turn out to be.
+    unknown: u64,
     bad_shards: u64,
     live_bytes: u64,
     /// The fewest shards that a chunk has to spare.
@@ -64,7 +74,9 @@ impl ChunkSummary {
         let len = if row.state() == ChunkState::Open { row.committed_len } else { row.sealed_len };
         let Some(policy) = policy.filter(|_| len > 0) else { return };
         let sound = row.shards.iter().filter(|shard| !shard.bad);
-        let disks: Vec<&DiskEntry> = sound.filter_map(|shard| readable.entries.get(&shard.disk)).collect();
+        let disks: Vec<&DiskEntry> = sound.clone().filter_map(|shard| readable.entries.get(&shard.disk)).collect();
+        let undecided = sound.filter_map(|shard| readable.undecided.get(&shard.disk));
+        let pending = undecided.clone().filter(|presence| **presence != Presence::Stalled);
         let spare = disks.len().saturating_sub(policy.needed()) as u32;
         self.survives = Some(self.survives.unwrap_or(spare).min(spare));
         self.bad_shards += row.shards.iter().filter(|shard| shard.bad).count() as u64;
@@ -72,10 +84,12 @@ impl ChunkSummary {
         let written_bytes = if row.state() == ChunkState::Open { len } else { row.logical_len() };
         self.live_bytes += if row.of_volume { row.live_bytes.min(written_bytes) } else { row.live_bytes };
         self.exposure.add(&disks, policy.needed());
-        if disks.len() < policy.needed() {
+        if disks.len() + undecided.count() < policy.needed() {
             self.lost += 1;
-        } else if disks.len() < policy.shards() {
+        } else if disks.len() >= policy.needed() && disks.len() + pending.count() < policy.shards() {
             self.degraded += 1;
+        } else if disks.len() < policy.shards() {
+            self.unknown += 1;
         } else if readable.are_colocated(policy, &disks) {
             self.colocated += 1;
         } else {
@@ -95,13 +109,14 @@ impl ChunkSummary {
 
     /// Updates this summary of all chunks by a newer one, which covers every damaged chunk and all those of some `disks`.
     pub(super) fn correct(&mut self, newer: &ChunkSummary, disks: &[u64]) {
-        let all = self.healthy + self.colocated + self.degraded + self.lost;
-        let whole = all.saturating_sub(newer.degraded + newer.lost);
+        let all = self.healthy + self.colocated + self.degraded + self.lost + self.unknown;
+        let whole = all.saturating_sub(newer.degraded + newer.lost + newer.unknown);
         // Chunks that were repaired meanwhile are taken to be placed like most of the others.
         self.healthy =
             if self.colocated > self.healthy { self.healthy.min(whole) } else { whole.saturating_sub(self.colocated) };
         self.colocated = whole - self.healthy;
         (self.degraded, self.lost, self.bad_shards) = (newer.degraded, newer.lost, newer.bad_shards);
+        self.unknown = newer.unknown;
         self.survives = self.survives.into_iter().chain(newer.survives).min();
         self.exposure.merge(&newer.exposure);
         for disk in disks {
@@ -110,8 +125,13 @@ impl ChunkSummary {
         }
     }
 
+    /// Takes back the damage that was counted, because it may have ended since.
+    pub(super) fn withdraw_damage(&mut self) {
+        self.unknown += std::mem::take(&mut self.degraded) + std::mem::take(&mut self.lost);
+    }
+
     pub(super) fn has_damage(&self) -> bool {
-        self.degraded + self.lost > 0
+        self.degraded + self.lost + self.unknown > 0
     }
 
     /// The fields of a status that count chunks.
@@ -121,6 +141,7 @@ impl ChunkSummary {
             crowded: self.colocated,
             degraded: self.degraded,
             lost: self.lost,
+            unknown: Some(self.unknown),
             bad_shards: self.bad_shards,
             live_bytes: self.live_bytes,
             survives: self.survives.unwrap_or(NO_CHUNK),
@@ -176,6 +197,21 @@ mod tests {
         assert_eq!(of(open, 9, 0, &[1, 3]), (0, 1, 0, 0));
         assert_eq!(of(sealed, 0, 9, &[1]), (0, 1, 0, 0));
         assert_eq!(of(sealed, 9, 9, &[3]), (0, 0, 1, 0));
+    }
+
+    #[test]
+    fn chunk_is_lost_or_degraded_only_if_that_holds_whatever_undecided_disks_turn_out_to_be() {
+        // Disk 1 works, 2 is awaited, 3 is starting, 4 is stalled, and the others are silent.
+        let undecided = [(2, Presence::Awaited), (3, Presence::Starting), (4, Presence::Stalled)];
+        let readable = readable(&[1]).with_undecided(undecided.into());
+        let of = |disks: [u64; 2]| {
+            let mut summary = ChunkSummary::default();
+            summary.add(&two_copies(ChunkState::Sealed, 9, 9, &disks), &readable);
+            (summary.healthy, summary.degraded, summary.lost, summary.unknown)
+        };
+        assert_eq!([[1, 2], [1, 3], [2, 3], [2, 5], [4, 5]].map(of), [(0, 0, 0, 1); 5]);
+        assert_eq!([[1, 4], [1, 5]].map(of), [(0, 1, 0, 0); 2]);
+        assert_eq!(of([5, 6]), (0, 0, 1, 0));
     }
 
     #[test]

@@ -99,6 +99,16 @@ impl MaintenancePlan {
             moves.push(PlannedMove { wait: wait.map(i32::from), ..one });
         }
         self.published.borrow_mut().retain(|chunk, _| listed.contains(chunk));
+        let has_pending_disks = context.disk_states()?.has_pending();
+        if has_pending_disks {
+            // These reasons blame disks that may turn out to work.
+            let is_unproven = |wait: Wait| matches!(wait, Wait::Shards | Wait::RebuildDelay | Wait::Room);
+            waits.retain(|wait, _| !is_unproven(*wait));
+            for one in &mut moves {
+                one.wait.take_if(|wait| Wait::try_from(*wait).is_ok_and(is_unproven));
+            }
+            totals.values_mut().for_each(|total| total.blocked = 0);
+        }
         let bytes_per_s =
             measured_bytes_per_s.unwrap_or(pool.space.len().div_ceil(DISKS_PER_JOB) as u64 * JOB_BYTES_PER_S);
         let bytes: u64 = totals.values().map(|total| total.bytes).sum();
@@ -108,7 +118,7 @@ impl MaintenancePlan {
             totals: totals.into_values().collect(),
             eta_s,
             bytes_per_s,
-            is_counting: work.is_counting,
+            is_counting: work.is_counting || has_pending_disks,
             waits: waits.into_iter().map(|(wait, chunks)| WaitTotal { wait: wait.into(), chunks }).collect(),
         })
     }

@@ -266,7 +266,7 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
         // A disk that is still silent after a while is not waited for.
         world.silent_disk(4).await;
         *world.server.context().liveness.borrow_mut() = Liveness::default();
-        world.wait(4).await;
+        world.wait(7).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1, 4], draining: false });
         assert_eq!(world.asked(6, drain).await, Ok(None));
     });

@@ -15,6 +15,7 @@ use types::ids::{ChunkId, DiskId, Partition, SessionId};
 use types::redundancy::Redundancy;
 
 use super::{Fake, World, story};
+use crate::server::placement::liveness::Liveness;
 use crate::server::requests::heartbeat;
 
 const CHUNKS: u64 = 15_000;
@@ -142,6 +143,65 @@ fn status_answers_at_once_and_says_while_its_counts_are_incomplete() {
         let status = world.reading_little(world.status()).await;
         assert_eq!((status.healthy, status.degraded, status.survives, status.is_counting), (CHUNKS + 1, 0, 1, false));
         assert!(status.counted_age_ms >= 1000, "the totals are those of the last scan");
+    });
+}
+
+#[test]
+fn count_of_lost_chunks_is_withdrawn_when_a_disk_returns_and_kept_when_another_goes() {
+    story(|world| async move {
+        world.enlarge().await;
+        let gone = [3, 4].map(|disk| world.fakes.borrow_mut().remove(&disk).expect("a disk"));
+        world.wait(5).await;
+        assert_eq!(world.counted_status().await.lost, CHUNKS / 3);
+
+        world.fakes.borrow_mut().remove(&5);
+        world.wait(5).await;
+        let status = world.status().await;
+        assert_eq!((status.lost, status.is_counting), (CHUNKS / 3, true));
+        assert_eq!(world.counted_status().await.lost, CHUNKS);
+
+        world.fakes.borrow_mut().extend([3, 4].into_iter().zip(gone));
+        world.wait(2).await;
+        let status = world.status().await;
+        assert_eq!((status.lost, status.unknown, status.is_counting), (0, Some(CHUNKS), true));
+        let status = world.counted_status().await;
+        assert_eq!((status.lost, status.degraded, status.unknown), (0, CHUNKS / 3 * 2, Some(0)));
+    });
+}
+
+#[test]
+fn new_leader_calls_chunks_lost_only_once_their_disks_have_had_their_time() {
+    story(|world| async move {
+        world.enlarge().await;
+        world.counted_status().await;
+        world.fakes.borrow_mut().retain(|disk, _| ![3, 4].contains(disk));
+        *world.server.context().liveness.borrow_mut() = Liveness::default();
+        for _ in 0..3 {
+            let status = world.status().await;
+            assert_eq!((status.lost, status.degraded, status.is_counting), (0, 0, true));
+            let plan = world.server.parts.scheduler.plan().await.expect("plan");
+            assert!(plan.is_counting && plan.waits.is_empty());
+            world.wait(1).await;
+        }
+        world.wait(1).await;
+        assert_eq!(world.counted_status().await.lost, CHUNKS / 3);
+    });
+}
+
+#[test]
+fn chunks_on_starting_stores_are_unknown_for_as_long_as_that_takes() {
+    story(|world| async move {
+        world.enlarge().await;
+        world.fakes.borrow_mut().retain(|disk, _| ![3, 4].contains(disk));
+        let mut last = StatusView::default();
+        for _ in 0..30 {
+            let beat = Heartbeat { starting_disks: vec![3, 4], ..Heartbeat::default() };
+            heartbeat::receive(world.server.context(), beat).await.expect("heartbeat");
+            last = world.status().await;
+            assert_eq!((last.lost, last.degraded), (0, 0));
+            world.wait(1).await;
+        }
+        assert_eq!((last.healthy, last.unknown, last.is_counting), (1, Some(CHUNKS), true));
     });
 }
 

@@ -46,6 +46,8 @@ struct Machine {
 struct JudgedLink {
     /// The last round trip that each end has measured, and when it came.
     echoes: [Option<(Instant, u64)>; 2],
+    /// Since when no echo has been answered.
+    failing_since: Option<Instant>,
     is_fresh: bool,
     track: Track,
 }
@@ -105,6 +107,17 @@ impl LinkJudge {
             }
             let end = usize::from(*ends[1] == *node);
             let link = self.links.entry(ends).or_default();
+            link.failing_since = echo.round_trip_us.is_none().then(|| link.failing_since.unwrap_or(now));
+            // One failed echo would turn "slow" into "cut". So it counts only once the peer has shown that it has not died.
+            let is_cut = link.echoes.iter().flatten().any(|(_, round_trip)| *round_trip == NO_ANSWER_US);
+            let may_have_died =
+                |since: Instant| peer.alive.as_ref().is_none_or(|alive| alive.end < since + SIGN_PERIOD);
+            if !is_cut
+                && (link.track.is_suspect() || peer.track.is_suspect())
+                && link.failing_since.is_some_and(may_have_died)
+            {
+                continue;
+            }
             link.echoes[end] = Some((now, echo.round_trip_us.unwrap_or(NO_ANSWER_US)));
             link.is_fresh = true;
         }
@@ -137,6 +150,10 @@ impl LinkJudge {
         let targets = names.into_iter().filter_map(target).collect();
         self.machines.entry(node.into()).and_modify(|own| own.last_in_turn = last_in_turn);
         targets
+    }
+
+    pub(super) fn last_sign_of_life(&self, node: &str) -> Option<Instant> {
+        Some(self.machines.get(node)?.alive.as_ref()?.end)
     }
 
     /// Whether a machine or one of its links is sick, or is on its way there.

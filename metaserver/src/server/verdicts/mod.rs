@@ -109,6 +109,11 @@ impl Verdicts {
         self.slow_disks.contains(&disk)
     }
 
+    /// When a node last sent a heartbeat or answered an echo.
+    pub(crate) fn last_sign_of_life(&self, node: &str) -> Option<Instant> {
+        self.links.last_sign_of_life(node)
+    }
+
     pub(crate) fn is_measured(&self, disk: u64, now: Instant) -> bool {
         self.disks.is_measured(disk, now)
     }

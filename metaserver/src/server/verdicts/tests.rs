@@ -182,3 +182,21 @@ fn new_leader_repeats_no_verdict_on_a_disk_that_was_accepted_since() {
     cluster.beat(1);
     assert!(cluster.verdicts.all().is_empty());
 }
+
+#[test]
+fn slow_link_is_called_cut_only_if_both_ends_still_run() {
+    let slow_link = || {
+        let mut cluster = Cluster::new(3);
+        cluster.link_us = |one, other| Some(if one + other == 3 { SLOW } else { QUICK });
+        assert_eq!(cluster.after(5), [(Sickness::SlowLink, "n1 n2".into())]);
+        cluster
+    };
+    let mut killed = slow_link();
+    killed.disk_us = |disk| (disk != 2).then_some(QUICK);
+    for _ in 0..8 {
+        assert!(killed.after(1).iter().all(|(sickness, _)| *sickness == Sickness::SlowLink));
+    }
+    let mut cut = slow_link();
+    cut.link_us = |one, other| (one + other != 3).then_some(QUICK);
+    assert_eq!(cut.after(4), [(Sickness::CutLink, "n1 n2".into())]);
+}

@@ -73,7 +73,7 @@ impl HealthGate<'_> {
 
 fn defect(status: &Status) -> Option<String> {
     if let Some(disk) = status.disks.iter().find(|disk| !disk.state.is_served()) {
-        return Some(format!("disk {} of {} is {}", disk.disk, printable(&disk.node), disk.state));
+        return Some(format!("disk {} of {} is {}", disk.disk, printable(&disk.node), disk.condition()));
     }
     let meta = &status.meta;
     match &status.chunks {

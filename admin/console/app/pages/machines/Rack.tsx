@@ -79,7 +79,9 @@ function ChoosableMachine({ machine, selection }: { machine: Machine; selection:
       >
         <Name of={machine.name} />
         <small>
-          {machine.answering ? (
+          {machine.awaited ? (
+            t("disk.state.other")
+          ) : machine.answering ? (
             <Name of={machine.host ?? machine.address} />
           ) : (
             <span class="trouble">{t("disk.state.silent")}</span>

@@ -44,7 +44,8 @@ export function RemoveMachine({ node }: { node: string }) {
   const { data, error } = useMachines();
   const machine = data?.find(({ name }) => name === node);
   const title = t("identity.remove", { name: node });
-  if (!machine) return <InfoDialog title={title}>{error ? <Failure error={error} /> : <Placeholder />}</InfoDialog>;
+  if (!machine || machine.awaited)
+    return <InfoDialog title={title}>{error ? <Failure error={error} /> : <Placeholder />}</InfoDialog>;
   if (!machine.answering) return <Removal key="lost" node={node} lost />;
   if (machine.disks.some(takesData)) return <DrainMachine node={node} isLeaving />;
   if (machine.disks.every(({ state }) => state === "drained" || state === "lost"))
