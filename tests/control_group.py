@@ -1,4 +1,4 @@
-"""Control groups of either version, which hold processes to so much memory or so much of a disk."""
+"""Control groups of either version, which hold processes to so much memory, or so much of a disk or a processor."""
 
 import os
 import pathlib
@@ -11,12 +11,12 @@ HOME = pathlib.Path("/sys/fs/cgroup")
 class ControlGroup:
     """A control group with settings, which go by other names in version 1: `{file: what is written there}`."""
 
-    def __init__(self, controllers: tuple, settings: tuple):
+    def __init__(self, controllers: tuple, settings: tuple, name: str = ""):
         old = HOME / controllers[0]
         self.is_v1 = (old / "cgroup.procs").exists()
         self.controller = controllers[0 if self.is_v1 else 1]
         self.settings = settings[0 if self.is_v1 else 1]
-        self.path = (old if self.is_v1 else HOME) / f"bixi-test-{os.getpid()}"
+        self.path = (old if self.is_v1 else HOME) / f"bixi-test-{os.getpid()}{name}"
 
     def lacking(self) -> str:
         """Why there can be no such group here; empty if there can."""
@@ -61,6 +61,25 @@ class MemoryLimit(ControlGroup):
         name = "memory.oom_control" if self.is_v1 else "memory.events"
         rows = dict(line.split() for line in (self.path / name).read_text().splitlines())
         return int(rows.get("oom_kill", 0))
+
+
+class ProcessorLimit(ControlGroup):
+    """A share of one core, for all processes inside together. It is measured over 100 ms, as it is for containers."""
+
+    PERIOD_US = 100_000
+
+    def __init__(self, name: str, cores: float):
+        quota_us = round(cores * self.PERIOD_US)
+        old = {"cpu.cfs_period_us": str(self.PERIOD_US), "cpu.cfs_quota_us": str(quota_us)}
+        super().__init__(("cpu", "cpu"), (old, {"cpu.max": f"{quota_us} {self.PERIOD_US}"}), f"-{name}")
+
+    def lift(self) -> None:
+        name, unlimited = ("cpu.cfs_quota_us", "-1") if self.is_v1 else ("cpu.max", "max")
+        (self.path / name).write_text(unlimited)
+
+    def throttled_periods(self) -> int:
+        """How often the processes had used up their share."""
+        return int(dict(line.split() for line in (self.path / "cpu.stat").read_text().splitlines())["nr_throttled"])
 
 
 class DiskLimit(ControlGroup):

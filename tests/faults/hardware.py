@@ -22,9 +22,12 @@ def lacking() -> str:
 class Hardware:
     """Each machine has a network namespace and disks of tests/faultdev. Clients are on the bridge between them."""
 
+    # Further machines, which have no disks and run no node.
+    HOSTS = ""
+
     def __init__(self, folder: pathlib.Path, names: str = "abc", disks: int = 2, mib: int = 1536):
-        self.folder, self.net = folder, networks.Namespaces(names)
-        self.devices = devices.Devices(folder, len(names) * disks, mib, records=False)
+        self.folder, self.net = folder, networks.Namespaces(names + self.HOSTS)
+        self.devices = self.new_devices(len(names) * disks, mib)
         self.devices_of = {name: range(index * disks, (index + 1) * disks) for index, name in enumerate(names)}
         self.client_address = f"{self.net.net}.254"
 
@@ -38,6 +41,9 @@ class Hardware:
 
     def __exit__(self, *_):
         self.stack.close()
+
+    def new_devices(self, count: int, mib: int):
+        return devices.Devices(self.folder, count, mib, records=False)
 
     def wrapper(self, name: str) -> list:
         """Unlike `ip netns exec`, it keeps no copy of the mounts."""
@@ -53,7 +59,7 @@ class Hardware:
 
     @contextlib.contextmanager
     def cluster(self, redundancy: str = "copies:3"):
-        with joined([Node(self, name) for name in self.net.names], redundancy) as nodes:
+        with joined([Node(self, name) for name in self.devices_of], redundancy) as nodes:
             try:
                 for node in nodes:
                     node.keep_key()

@@ -13,6 +13,8 @@ open whatever is cut.
 Promise: only namespaces, links and processes that this module made are undone by `stop`.
 """
 
+import contextlib
+import ctypes
 import json
 import os
 import pathlib
@@ -25,6 +27,8 @@ from devices import run
 from harness import Access, Cluster, boto3_client, command, is_ready, program, wait_for
 
 TABLE = "inet bixitest"
+CLONE_NEWNET = 0x40000000
+LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def lacking() -> str:
@@ -43,9 +47,14 @@ def lacking() -> str:
     return "" if tried.returncode == 0 else "nftables do not work here"
 
 
-def token_bucket(mbit: int) -> tuple:
+def token_bucket(mbit: int, burst_kib: int = 4) -> tuple:
     """The words of `tc` for a link of this rate, with a queue of 50 ms."""
-    return "root", "tbf", "rate", f"{mbit}mbit", "burst", "4kb", "latency", "50ms"
+    return "root", "tbf", "rate", f"{mbit}mbit", "burst", f"{burst_kib}kb", "latency", "50ms"
+
+
+def enter_namespace(file) -> None:
+    if LIBC.setns(file.fileno(), CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), f"cannot enter {file.name}")
 
 
 class Namespaces:
@@ -83,6 +92,43 @@ class Namespaces:
     def space(self, name: str) -> str:
         return f"{self.bridge}-{name}"
 
+    @contextlib.contextmanager
+    def inside(self, name: str):
+        """The sockets and processes that this thread makes meanwhile belong to that machine, and stay there."""
+        with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{self.space(name)}") as there:
+            enter_namespace(there)
+            try:
+                yield
+            finally:
+                enter_namespace(home)
+
+    def port(self, name: str) -> str:
+        """The bridge's end of a machine's link."""
+        return f"{self.bridge}h{self.names.index(name) + 1}"
+
+    def sent_bytes(self, name: str) -> int:
+        """All that has left a machine. A batch of packets counts with the headers of one."""
+        return int(pathlib.Path(f"/sys/class/net/{self.port(name)}/statistics/rx_bytes").read_text())
+
+    @contextlib.contextmanager
+    def delayed(self, folder: pathlib.Path, round_trip_ms: float):
+        """Gives any two machines this round trip, which crosses two links twice. When it ends they are cut off."""
+        line = folder / "delay_line"
+        run("cc", "-O2", "-o", line, pathlib.Path(__file__).with_name("delay_line.c"))
+        # A bridge would otherwise take the address of one of its ports, which are about to change.
+        run("ip", "link", "set", self.bridge, "address", "02:00:00:00:00:fe")
+        with contextlib.ExitStack() as stack:
+            for number, name in enumerate(self.names, 1):
+                own_bridge, near, far = (f"{self.bridge}{kind}{number}" for kind in "dab")
+                argv = [line, near, far, str(round(round_trip_ms * 1000 / 4))]
+                process = stack.enter_context(subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+                assert process.stdout.readline(), f"the delay of {name} ended with {process.wait()}"
+                run("ip", "link", "add", own_bridge, "up", "type", "bridge")
+                stack.callback(run, "ip", "link", "del", own_bridge)
+                for device, bridge in ((self.port(name), own_bridge), (near, own_bridge), (far, self.bridge)):
+                    run("ip", "link", "set", device, "master", bridge, "up")
+            yield
+
     def rules(self, name: str, *rules: str) -> None:
         """Replaces the rules of a process's namespace."""
         lines = [f"add table {TABLE}", f"delete table {TABLE}", f"add table {TABLE}"]
@@ -110,12 +156,17 @@ class Namespaces:
     def cut_link(self, name: str, other: str) -> None:
         self.rules(name, f"i ip saddr {self.address[other]} drop", f"o ip daddr {self.address[other]} drop")
 
-    def limit_machine(self, name: str, mbit: int) -> None:
+    def limit_machine(self, name: str, mbit: int, burst_kib: int = 4) -> None:
         """Everything to and from it, also of clients, shares this rate in each direction."""
         number = self.names.index(name) + 1
         for where, device in (((), f"{self.bridge}h{number}"), (("-n", self.space(name)), f"{self.bridge}n{number}")):
-            run("tc", *where, "qdisc", "add", "dev", device, *token_bucket(mbit))
+            run("tc", *where, "qdisc", "add", "dev", device, *token_bucket(mbit, burst_kib))
             self.undo_limits.append(("tc", *where, "qdisc", "del", "dev", device, "root"))
+
+    def limit_batches(self, name: str, kib: int) -> None:
+        """The kernel passes packets on in batches. A limited link takes those apart that are larger than its burst."""
+        device = f"{self.bridge}n{self.names.index(name) + 1}"
+        run("ip", "-n", self.space(name), "link", "set", device, "gso_max_size", kib << 10)
 
     def limit_link(self, name: str, other: str, mbit: int) -> None:
         """Routes what the two send each other over a cable of their own, which has this rate."""
