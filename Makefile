@@ -25,7 +25,7 @@
 #   make compare-nfs  Linux's NFS client in a guest, with versions 3 and 4.2, beside nfs-ganesha if it is installed
 #   make compare-volumes  volumes beside Ceph RBD if it is installed, the last release and fio
 #   make compare-space  raw bytes for each stored byte, beside MinIO, and the cost of reading compressed data (as root)
-#   make compare-sick  latencies with a sick disk, machine or link, beside MinIO (as root); ARGS="--rows slow-disk --seconds 20"
+#   make compare-sick  latencies with a sick or overloaded part, beside MinIO (as root); ARGS="--rows slow-disk --seconds 20"
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash
@@ -356,7 +356,7 @@ e2e-alone: e2e-needs
 counters: setup
 
 counts: counters programs venv
-	@$(PYTEST) --capture=no --quiet $(ARGS) tests/e2e/test_counts.py
+	@$(PYTEST) --capture=no --quiet $(ARGS) tests/e2e/test_counts.py tests/faults/test_busy_counts.py
 
 define FIND_CLIENTS
 export PATH="$(CLIENTS)/conda/bin:$$PATH:$(CLIENTS)/orchestrators/bin" NODE_PATH="$(CLIENTS)/node_modules"

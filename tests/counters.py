@@ -120,3 +120,9 @@ def rocksdb_events(directory: pathlib.Path, kind: str) -> list:
     """From the log of a replica's RocksDB, which is complete once the server has stopped."""
     lines = [line for log in directory.glob("state-*/LOG*") for line in log.read_text().splitlines() if f'"event": "{kind}"' in line]
     return [json.loads(line.partition("EVENT_LOG_v1 ")[2]) for line in lines]
+
+
+def assert_within(budgets: dict, counts: dict) -> None:
+    print("", *(f"{name}: {count:.2f} (budget {budgets[name]})" for name, count in counts.items()), sep="\n")
+    above = {name: count for name, count in counts.items() if count > budgets[name]}
+    assert not above, above

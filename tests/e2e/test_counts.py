@@ -19,6 +19,7 @@ from counters import (
     CountedServer,
     Objects,
     ProfiledServer,
+    assert_within,
     commits,
     device_bytes,
     growth,
@@ -59,8 +60,7 @@ def long_and_alone(test):
 
 
 def assert_within_budgets(counts: dict) -> None:
-    print("", *(f"{name}: {count:.2f} (budget {BUDGETS[name]})" for name, count in counts.items()), sep="\n")
-    assert {name: count for name, count in counts.items() if count > BUDGETS[name]} == {}
+    assert_within(BUDGETS, counts)
 
 
 def create_files(folder, numbers: range) -> None:
