@@ -1,6 +1,7 @@
 """Measures what clients notice of a sick disk, machine or link, in Bixi and in the MinIO on PATH. Needs root.
 
 Each row gets three new machines. Under one steady load they are healthy, then sick, and then the sick machine is dead.
+In the busy rows (busy_rows.py) they stay healthy, and get more load than their links or processors carry.
 """
 
 import argparse
@@ -15,9 +16,12 @@ import tempfile
 import time
 from collections.abc import Callable
 
+from busy_rows import BUSY_HEAD, measure_busy
 from sick_stores import Bixi, Minio, SickStore
 from tables import number, publish
 
+import busy_hardware
+from busy_cases import CASES
 from hardware import Hardware, lacking
 from steady_load import MIB, Gets, Request, SteadyLoad
 
@@ -72,6 +76,7 @@ ROWS = {
     "owner-dies": Row(kill_after_a_return, lasts=False, hits_owner=True),
     "lost-disk": Row(lambda store, victim: store.lose_disk(victim), repairs=True),
 }
+GROUPS = {"sick": list(ROWS), "busy": list(CASES)}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -157,34 +162,37 @@ def measure(store: SickStore, name: str, options: argparse.Namespace) -> list[li
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="default: all")
+    parser.add_argument("--rows", nargs="+", choices=[*ROWS, *CASES, *GROUPS], default=list(GROUPS), help="default: all")
     parser.add_argument("--stores", nargs="+", choices=("Bixi", "MinIO"), help="default: Bixi, and MinIO if it is on PATH")
     parser.add_argument("--seconds", type=float, default=6, help="for how long each state is measured (default: 6)")
     parser.add_argument("--settle-seconds", type=float, default=15, help="from a fault to its measurement (default: 15)")
+    parser.add_argument("--busy-seconds", type=float, default=20, help="for how long busy clients begin requests (default: 20)")
     parser.add_argument("--fill-mib", type=int, default=512, help="what is stored before a disk is lost (default: 512)")
     parser.add_argument("--dir", help="where the images of the disks lie (default: the temporary directory)")
     parser.add_argument("--write", action="store_true", help="replace the tables in the manual")
     options = parser.parse_args()
     if not (0 < options.seconds <= 120 and 0 <= options.settle_seconds <= 120 and options.fill_mib >= 16):
         parser.error("--seconds and --settle-seconds lie between 0 and 120, and --fill-mib is at least 16")
-    if options.write and options.rows != list(ROWS):
-        parser.error("--write needs all rows")
+    if not 0 < options.busy_seconds <= 60:
+        parser.error("--busy-seconds lies between 0 and 60")
+    chosen = {name for word in options.rows for name in GROUPS.get(word, [word])}
+    options.sick_rows, options.busy_rows = ([name for name in names if name in chosen] for names in (ROWS, CASES))
+    if options.write and (options.sick_rows not in ([], list(ROWS)) or options.busy_rows not in ([], list(CASES))):
+        parser.error("--write needs all rows of a table: --rows sick, --rows busy, or both")
     if not shutil.which("minio"):
         if "MinIO" in (options.stores or ()):
             parser.error("minio is not on PATH; `make clients` installs it")
         print("minio is not on PATH and is left out; `make clients` installs it", file=sys.stderr)
         options.stores = ["Bixi"]
+    options.stores = options.stores or ["Bixi", "MinIO"]
     return options
 
 
-def main() -> None:
-    options = parse()
-    if reason := lacking():
-        sys.exit(f"this benchmark cannot run here: {reason}")
-    tables: dict[str, list[list[str]]] = {title: [] for title in options.stores or ("Bixi", "MinIO")}
+def compare_sick(options: argparse.Namespace) -> None:
+    tables: dict[str, list[list[str]]] = {title: [] for title in options.stores}
     # Two machines must hold three copies of all that the load writes.
     disk_mib = int(1024 + options.fill_mib + 10 * load_seconds(options))
-    for name in options.rows:
+    for name in options.sick_rows:
         for title, table in tables.items():
             if ROWS[name].hits_leader and title == "MinIO":
                 continue
@@ -196,6 +204,27 @@ def main() -> None:
     print("Times are milliseconds. A pair is the median and the 99th percentile.\n")
     for title, table in tables.items():
         publish(f"make compare-sick, {title}", [f"{title}: {HEAD[0]}", *HEAD[1:]], table, options.write)
+
+
+def compare_busy(options: argparse.Namespace) -> None:
+    table = []
+    for name in options.busy_rows:
+        for title in options.stores:
+            print(f"{title}: {name}", file=sys.stderr)
+            with contextlib.redirect_stdout(sys.stderr), tempfile.TemporaryDirectory(dir=options.dir) as folder:
+                table.append(measure_busy(title, name, pathlib.Path(folder).resolve(), options.busy_seconds))
+    print("Times are milliseconds. A pair is the median and the longest.\n")
+    publish("make compare-sick, busy", BUSY_HEAD, table, options.write)
+
+
+def main() -> None:
+    options = parse()
+    if reason := (options.sick_rows and lacking()) or (options.busy_rows and busy_hardware.lacking()):
+        sys.exit(f"this benchmark cannot run here: {reason}")
+    if options.sick_rows:
+        compare_sick(options)
+    if options.busy_rows:
+        compare_busy(options)
 
 
 if __name__ == "__main__":

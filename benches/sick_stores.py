@@ -29,6 +29,10 @@ class SickStore(abc.ABC):
         """By their names. A volume begins at `owner`, and `read_mib` are stored for the GETs."""
 
     @abc.abstractmethod
+    def accesses(self) -> dict[str, Access]:
+        """Of each machine's S3 port, the entry's first."""
+
+    @abc.abstractmethod
     def process(self, name: str) -> Any: ...
 
     @abc.abstractmethod
@@ -60,14 +64,17 @@ class SickStore(abc.ABC):
 
 
 class Bixi(SickStore):
-    def __init__(self, hardware: Hardware, stack: contextlib.ExitStack) -> None:
+    def __init__(self, hardware: Hardware, stack: contextlib.ExitStack, redundancy: str = "copies:3") -> None:
         super().__init__(hardware, stack)
-        leader, entry, follower = by_role(stack.enter_context(hardware.cluster()))
+        leader, entry, follower = by_role(stack.enter_context(hardware.cluster(redundancy)))
         self.leader, self.entry, self.follower = leader.name, entry.name, follower.name
         self.nodes = {node.name: node for node in (entry, leader, follower)}
 
     def clients(self, owner: str, read_mib: int) -> Any:
         return self.stack.enter_context(all_clients(list(self.nodes.values()), self.nodes[owner], self.hardware.client_address, read_mib))
+
+    def accesses(self) -> dict[str, Access]:
+        return {name: node.access for name, node in self.nodes.items()}
 
     def process(self, name: str) -> Any:
         return self.nodes[name].process
@@ -117,7 +124,10 @@ class Minio(SickStore):
             self.processes[name] = subprocess.Popen(command, cwd=folder, env=settings, stdout=log, stderr=log)
 
     def clients(self, owner: str, read_mib: int) -> Any:
-        return s3_clients([Access(address, ACCESS_KEY, SECRET_KEY) for address in self.addresses.values()], read_mib)
+        return s3_clients(list(self.accesses().values()), read_mib)
+
+    def accesses(self) -> dict[str, Access]:
+        return {name: Access(address, ACCESS_KEY, SECRET_KEY) for name, address in self.addresses.items()}
 
     def process(self, name: str) -> Any:
         return self.processes[name]
