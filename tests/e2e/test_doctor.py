@@ -105,7 +105,7 @@ FAULTS = [
     ("name_unresolved", "/etc/hosts", "export BIXI_S3_ADDR=s3.invalid:9000"),
     ("name_unresolved", "/etc/hosts", "peer other.invalid:9100"),
     ("domain_unresolved", "*.s3.invalid", "doctor a -- --s3-domain s3.invalid"),
-    ("peer_unreachable", "firewall", "peer 127.0.0.1:9200"),
+    ("peer_unreachable", "listens at that address", "peer 127.0.0.1:9200"),
     ("server_down", "start bixi", 'mount -t tmpfs none /etc/default; echo "BIXI_DIRS=$PWD/d" >/etc/default/bixi; doctor'),
     ("log_panic", "--bundle", "logged 'thread main panicked at src/main.rs:1'"),
     ("log_out_of_memory", "memory", "logged 'bixi.service: Failed with result oom-kill.'"),

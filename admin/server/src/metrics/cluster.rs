@@ -12,9 +12,9 @@ use proto::verdict::{NO_ANSWER_US, Sickness, Verdict};
 
 use super::text::{Labels, Page};
 use crate::monitor::assessor::Assessor;
-use crate::monitor::doubt::Doubt;
 use crate::monitor::findings;
 use crate::monitor::survey::{Survey, Voter};
+use crate::monitor::uncertainty::Uncertainty;
 
 /// Without a quorum only the findings are written: old figures would look current. What is not known yet has no sample.
 pub fn write(page: &mut Page, assessor: &Assessor, now_ms: u64) {
@@ -22,7 +22,7 @@ pub fn write(page: &mut Page, assessor: &Assessor, now_ms: u64) {
     let survey = assessor.survey();
     write_findings(page, &assessor.alerting_findings());
     if overview.stale_since_ms.is_none() && survey.is_known() {
-        write_answers(page, overview, Doubt::of(survey));
+        write_answers(page, overview, Uncertainty::of(survey));
         overview.space.iter().for_each(|space| write_space(page, space));
         write_repairs(page, survey);
         write_raft(page, survey);
@@ -85,10 +85,10 @@ fn write_findings(page: &mut Page, all: &[Finding]) {
     page.family("bixi_finding", "1 for each open finding, with the title that status and console show.", series);
 }
 
-fn write_answers(page: &mut Page, Overview { safety, room, rates, .. }: &Overview, doubt: Option<Doubt>) {
+fn write_answers(page: &mut Page, Overview { safety, room, rates, .. }: &Overview, uncertainty: Option<Uncertainty>) {
     let survived = [("disk", safety.survives_disks), ("machine", safety.survives_machines)];
     let survived = survived.map(|(domain, count)| (Labels::of("domain", domain), count));
-    let survived = survived.into_iter().filter(|_| doubt.is_none());
+    let survived = survived.into_iter().filter(|_| uncertainty.is_none());
     page.family("bixi_cluster_survivable_failures", "Failures that both data and metadata survive now.", survived);
     page.one("bixi_cluster_stored_bytes", "Users' data in chunks, without redundancy.", room.stored_bytes);
     page.one("bixi_cluster_free_bytes", "Users' data that still fits.", room.free_bytes);

@@ -11,7 +11,6 @@ use proto::ask::ClusterView;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::{self, CapacityHistory};
-use super::doubt::{self, Doubt};
 use super::events::EventLog;
 use super::findings::{self, Evidence};
 use super::inventory::Inventory;
@@ -19,6 +18,7 @@ use super::machines::MachineFacts;
 use super::progress::Progress;
 use super::speed::{self, RequestHistory};
 use super::survey::Survey;
+use super::uncertainty::{self, Uncertainty};
 use super::units::MINUTE_MS;
 use super::{safety, second_site};
 
@@ -69,7 +69,7 @@ impl Memory {
         }
         let findings = Evidence { now_ms, survey, inventory: &self.inventory, room: &self.room }.findings();
         // A finding that cannot be checked has not ended.
-        match Doubt::of(survey) {
+        match Uncertainty::of(survey) {
             Some(_) => self.log.open_all(now_ms, &findings),
             None => self.log.observe(now_ms, &findings),
         }
@@ -89,22 +89,23 @@ impl Assessor {
         self.survey = self.survey_of(view);
         self.stale_since_ms = None;
         self.findings = self.memory.observe(now_ms, &self.survey);
-        let doubt = Doubt::of(&self.survey);
+        let uncertainty = Uncertainty::of(&self.survey);
         earlier.retain(|old| {
-            doubt.is_some_and(|doubt| doubt.hides(old)) && !self.findings.iter().any(|new| findings::is_same(old, new))
+            uncertainty.is_some_and(|uncertainty| uncertainty.hides(old))
+                && !self.findings.iter().any(|new| findings::is_same(old, new))
         });
         self.unchecked_findings = earlier;
     }
 
     /// Arranges a leader's answer, without taking it.
     pub fn survey_of(&self, mut view: ClusterView) -> Survey {
-        doubt::correct_older_leader(&mut view);
+        uncertainty::correct_older_leader(&mut view);
         Survey::new(view, |address| self.memory.inventory.machine_at(address))
     }
 
     /// Whether the leader's last answer lacked heartbeats that are due within seconds.
     pub fn awaits_heartbeats(&self) -> bool {
-        !self.is_stale() && Doubt::of(&self.survey) == Some(Doubt::Heartbeats)
+        !self.is_stale() && Uncertainty::of(&self.survey) == Some(Uncertainty::Heartbeats)
     }
 
     /// The findings for alerts. They include those that a new leader cannot check yet, or each election would end their alerts.
@@ -162,7 +163,7 @@ impl Assessor {
         let inventory = &self.memory.inventory;
         let overview = &self.overview(now_ms);
         let share_rebuilt = self.memory.progress.share_rebuilt();
-        let facts = MachineFacts { survey, inventory, overview, share_rebuilt, doubt: Doubt::of(survey) };
+        let facts = MachineFacts { survey, inventory, overview, share_rebuilt, uncertainty: Uncertainty::of(survey) };
         survey.machines.keys().map(|name| facts.machine(name)).collect()
     }
 

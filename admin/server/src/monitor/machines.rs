@@ -7,10 +7,10 @@ use i18n::sentence;
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
 
-use super::doubt::Doubt;
 use super::inventory::{Inventory, KnownDisk};
 use super::safety;
 use super::survey::Survey;
+use super::uncertainty::Uncertainty;
 
 /// What the list is made from.
 pub(super) struct MachineFacts<'a> {
@@ -18,7 +18,7 @@ pub(super) struct MachineFacts<'a> {
     pub inventory: &'a Inventory,
     pub overview: &'a Overview,
     pub share_rebuilt: f64,
-    pub doubt: Option<Doubt>,
+    pub uncertainty: Option<Uncertainty>,
 }
 
 impl MachineFacts<'_> {
@@ -27,7 +27,7 @@ impl MachineFacts<'_> {
         let known = self.inventory.machine(name);
         let report = survey.server(name);
         let disks = || survey.disks.iter().filter(|entry| entry.row.node == *name);
-        let is_current = overview.stale_since_ms.is_none() && self.doubt.is_none();
+        let is_current = overview.stale_since_ms.is_none() && self.uncertainty.is_none();
         let awaited = survey.is_awaited(name);
         Machine {
             name: name.clone(),

@@ -7,11 +7,11 @@
 //! Each process with an admin API has a monitor and keeps its own history, so it can answer without a quorum.
 
 pub mod assessor;
-pub mod doubt;
 pub mod readiness;
 pub mod reporter;
 pub mod roll_call;
 pub mod survey;
+pub mod uncertainty;
 
 pub(crate) mod capacity;
 mod events;
@@ -45,9 +45,9 @@ use proto::service::code;
 use tokio::sync::{Mutex, OnceCell};
 
 use self::assessor::Assessor;
-use self::doubt::Doubt;
 use self::history_file::HistoryFile;
 use self::survey::Survey;
+use self::uncertainty::Uncertainty;
 
 /// The interval between two observations in the background.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -116,7 +116,7 @@ impl Monitor {
             let view = self.query(AskHealth { is_background: false }).await?;
             let survey = self.last().await.borrow().survey_of(view);
             let may_wait = clock.now() < *deadline.get_or_insert(clock.now() + STATUS_PATIENCE);
-            if !may_wait || survey.status.lost > 0 || Doubt::of(&survey) != Some(Doubt::Heartbeats) {
+            if !may_wait || survey.status.lost > 0 || Uncertainty::of(&survey) != Some(Uncertainty::Heartbeats) {
                 return Ok(survey);
             }
             clock.sleep(STEP).await;

@@ -11,9 +11,9 @@ use proto::verdict::Sickness;
 use types::redundancy::losses_survived;
 
 use super::capacity;
-use super::doubt::Doubt;
 use super::survey::{Survey, Voter};
 use super::survival::folded;
+use super::uncertainty::Uncertainty;
 
 /// The rebuild delay of older leaders, which do not report theirs.
 const OLD_REBUILD_DELAY_S: u64 = 600;
@@ -64,8 +64,8 @@ fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
         return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
-    if let Some(doubt) = Doubt::of(survey) {
-        return doubt.answer(survey);
+    if let Some(uncertainty) = Uncertainty::of(survey) {
+        return uncertainty.answer(survey);
     }
     let answering = survey.answering_voters().count();
     let voters = survey.voters.len();

@@ -1,4 +1,4 @@
-//! What a leader's answer leaves open. While there is a doubt, nothing is called safe, and no part is blamed that may turn out
+//! What a leader's answer leaves open. While anything is uncertain, nothing is called safe, and no part is blamed that may turn out
 //! to work. Damage that the leader reports is certain, and is shown at once.
 
 use admin_api::overview::{Finding, Level, Verdict};
@@ -10,7 +10,7 @@ use super::survey::Survey;
 
 /// Why the cluster's state is not known yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Doubt {
+pub enum Uncertainty {
     /// A disk or a voter has had no time to report to the leader. That ends within seconds.
     Heartbeats,
     /// A store is being opened, which can take minutes.
@@ -21,39 +21,39 @@ pub enum Doubt {
     Counting,
 }
 
-impl Doubt {
-    pub fn of(survey: &Survey) -> Option<Doubt> {
+impl Uncertainty {
+    pub fn of(survey: &Survey) -> Option<Uncertainty> {
         let pending = || survey.disks.iter().filter(|entry| entry.is_pending());
         if pending().any(|entry| entry.is_awaited) || survey.voters.iter().any(|voter| voter.progress.is_awaited) {
-            Some(Doubt::Heartbeats)
+            Some(Uncertainty::Heartbeats)
         } else if pending().next().is_some() {
-            Some(Doubt::Starting)
+            Some(Uncertainty::Starting)
         } else if survey.status.unknown > Some(0) && survey.disks.iter().any(|entry| survey.is_hanging(entry)) {
-            Some(Doubt::Stalled)
+            Some(Uncertainty::Stalled)
         } else {
-            survey.status.is_counting.then_some(Doubt::Counting)
+            survey.status.is_counting.then_some(Uncertainty::Counting)
         }
     }
 
     /// Whether an earlier finding may still hold although the leader does not report it.
     pub(super) fn hides(self, finding: &Finding) -> bool {
         match self {
-            Doubt::Heartbeats => finding.code != "no_quorum",
-            Doubt::Counting => finding.code == "data_unreadable",
-            Doubt::Starting | Doubt::Stalled => false,
+            Uncertainty::Heartbeats => finding.code != "no_quorum",
+            Uncertainty::Counting => finding.code == "data_unreadable",
+            Uncertainty::Starting | Uncertainty::Stalled => false,
         }
     }
 
     /// The answer to "Is it safe?", with the next step.
     pub(super) fn answer(self, survey: &Survey) -> Verdict {
         let (code, step) = match self {
-            Doubt::Heartbeats => ("safe.awaiting", sentence!("safe.ask_again")),
-            Doubt::Starting => {
+            Uncertainty::Heartbeats => ("safe.awaiting", sentence!("safe.ask_again")),
+            Uncertainty::Starting => {
                 let starting = survey.disks.iter().filter(|entry| entry.is_pending()).map(|entry| entry.disk);
                 ("safe.starting", sentence!("safe.wait_for_start", disks = Vec::from_iter(starting)))
             }
-            Doubt::Stalled => ("safe.stalled", sentence!("safe.ask_again")),
-            Doubt::Counting => ("safe.counting", sentence!("safe.ask_again")),
+            Uncertainty::Stalled => ("safe.stalled", sentence!("safe.ask_again")),
+            Uncertainty::Counting => ("safe.counting", sentence!("safe.ask_again")),
         };
         Verdict::new(Level::Unknown, sentence!(code)).with([step])
     }
