@@ -251,6 +251,7 @@ impl MetaClient {
             match called {
                 Ok(reply) => return Ok((reply, tried)),
                 Err(CallError::Refused(failure)) if failure.class == class::ELSEWHERE => {
+                    self.turn_to_unknown_leader(&failure.leader_address);
                     // Only the first hint is followed, because an outdated one would lead in a circle.
                     self.pass_over(&address, (failure.code == code::NOT_LEADER && tried == 0).then_some(failure.hint));
                     last = MetaError::Unavailable(failure.text);
@@ -278,6 +279,15 @@ impl MetaClient {
             }
         }
         Err(last)
+    }
+
+    /// Adds a leader that has joined the group since the replicas were last named, and tries it next.
+    fn turn_to_unknown_leader(&self, address: &str) {
+        let mut addresses = self.0.addresses.borrow_mut();
+        if !address.is_empty() && !addresses.iter().any(|known| known == address) {
+            self.0.at.set(addresses.len());
+            addresses.push(address.to_owned());
+        }
     }
 
     /// Turns from a replica that has failed a call to the one with the Raft id `leader`, or else to the next. It does nothing
@@ -591,4 +601,28 @@ pub struct Avoid {
     pub sick: Vec<u64>,
     /// What is granted instead of stripes that would need such disks, or silent ones.
     pub stripe_fallback: StripeFallback,
+}
+
+#[cfg(test)]
+mod tests {
+    use platform::sim::{SimOptions, Simulation};
+    use proto::plans::{Heartbeat, HeartbeatAck};
+    use proto::service::{Answer, Failure, class, code};
+    use types::ids::ClusterId;
+
+    use super::{Duration, MetaClient, Peers, Rc, Reply};
+
+    #[test]
+    fn a_leader_that_has_just_joined_is_found_through_a_follower() {
+        let simulation = Simulation::new(1, SimOptions::default());
+        let peers = Peers::new(simulation.node("host"), ClusterId(1), b"secret".to_vec());
+        let not_leader = Failure::new(class::ELSEWHERE, code::NOT_LEADER, "not the leader");
+        let refusal = Answer::Failed(Failure { hint: 4, leader_address: "d#4".to_owned(), ..not_leader });
+        for (address, answer) in [("a#1", refusal), ("d#4", Answer::HeartbeatAck(Box::<HeartbeatAck>::default()))] {
+            peers.register_local(address, Rc::new(move |_| Box::pin(std::future::ready(Reply::of(answer.clone())))));
+        }
+        let meta = MetaClient::new(peers, "host", vec!["a#1".to_owned()]);
+        let story = async move { meta.send_heartbeat(Heartbeat::default()).await.is_ok() };
+        assert!(simulation.run(story, Duration::from_secs(1)).expect("the story ends"));
+    }
 }

@@ -293,12 +293,15 @@ pub struct Failure {
     /// full disk is about to get room.
     #[prost(uint64, tag = "4")]
     pub hint: u64,
+    /// The address of the likely leader, if it runs on a cluster node. Empty from older replicas.
+    #[prost(string, tag = "10")]
+    pub leader_address: String,
 }
 
 impl Failure {
     /// A refusal of the given class and code.
     pub fn new(class: u32, code: u32, text: impl Into<String>) -> Failure {
-        Failure { class, code, text: text.into(), hint: 0 }
+        Failure { class, code, text: text.into(), hint: 0, leader_address: String::new() }
     }
 
     /// The leader's refusal for lack of space. Older clients give up in either case.

@@ -49,8 +49,9 @@ use proto::ask::View;
 use proto::operations::Ask;
 use proto::plans::{ChunkList, HeartbeatAck, LogEnd, LogEndRequest};
 use proto::roles::Roles;
-use proto::service::{Answer, Done, Failure, Request};
+use proto::service::{Answer, Done, Failure, Request, code};
 use rpc::call::{Call, Reply};
+use rpc::peers::split_address;
 
 use self::commands::Commands;
 use self::kms::Kms;
@@ -97,12 +98,14 @@ impl Requests {
         match call.body {
             Request::Propose(command) => Box::pin(async move {
                 let outcome = self.commands.propose(command).await;
-                Some(outcome.map_or_else(refusal, |outcome| Reply::of(Answer::Outcome(outcome))))
+                Some(outcome.map_or_else(|error| self.refusal(error), |outcome| Reply::of(Answer::Outcome(outcome))))
             }),
             Request::Query(query) if call.roles == Roles::MOUNT && matches!(query.ask, Some(Ask::Cluster(_))) => {
-                Box::pin(async move { Some(reply_of_view(self.queries.cluster_for_mount(*query).await)) })
+                Box::pin(async move { Some(self.reply_of_view(self.queries.cluster_for_mount(*query).await)) })
             }
-            Request::Query(query) => Box::pin(async move { Some(reply_of_view(self.queries.query(*query).await)) }),
+            Request::Query(query) => {
+                Box::pin(async move { Some(self.reply_of_view(self.queries.query(*query).await)) })
+            }
             Request::Raft(bytes) => {
                 let takes_answers = !call.payload.is_empty();
                 Box::pin(async move {
@@ -161,16 +164,22 @@ impl Requests {
             }
             _ => return None,
         };
-        Some(reply.unwrap_or_else(refusal))
+        Some(reply.unwrap_or_else(|error| self.refusal(error)))
     }
-}
 
-fn refusal(error: MetaServerError) -> Reply {
-    Reply::of(Answer::Failed(error.failure()))
-}
+    /// A follower says where the leader is, because a replica may join and lead between two heartbeats of a host.
+    fn refusal(&self, error: MetaServerError) -> Reply {
+        let mut failure = error.failure();
+        if failure.code == code::NOT_LEADER {
+            let address = self.parts.context.replica.members().remove(&failure.hint);
+            failure.leader_address = address.filter(|address| split_address(address).1 != 0).unwrap_or_default();
+        }
+        Reply::of(Answer::Failed(failure))
+    }
 
-fn reply_of_view(view: Result<View, MetaServerError>) -> Reply {
-    view.map_or_else(refusal, |view| Reply::of(Answer::View(Box::new(view))))
+    fn reply_of_view(&self, view: Result<View, MetaServerError>) -> Reply {
+        view.map_or_else(|error| self.refusal(error), |view| Reply::of(Answer::View(Box::new(view))))
+    }
 }
 
 fn reply_of(result: Result<(Answer, Bytes), Failure>) -> Reply {
