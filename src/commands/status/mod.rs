@@ -7,7 +7,7 @@ pub mod top;
 use std::io::IsTerminal;
 
 use admin_api::overview::Overview;
-use admin_api::status::{GetStatus, NOT_CHECKED, Status};
+use admin_api::status::{GetStatus, Status};
 use clap::Args;
 use cli::clients::admin::Admin;
 use cli::failure::Failure;
@@ -38,13 +38,16 @@ pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Re
     if let Some(overview) = overview {
         let following =
             if overview.stale_since_ms.is_some() { Vec::new() } else { following::list(&platform, &admin).await };
-        // The status would wait for what the overview says is not known yet.
-        let is_unchecked = overview.headline.as_ref().is_some_and(|line| line.starts_with(NOT_CHECKED));
-        let has_status = overview.stale_since_ms.is_none() && !is_unchecked;
-        let status = if has_status { Some(admin.call(&GetStatus).await?.body) } else { None };
+        let is_current = overview.stale_since_ms.is_none();
         // An older server's overview has no headline.
+        let mut status =
+            if is_current && overview.headline.is_none() { Some(admin.call(&GetStatus).await?.body) } else { None };
         let headline = overview.headline.as_deref().map(printable).or_else(|| status.as_ref().map(Status::headline));
         print_answers(headline, &Screen::of_user(&platform), &overview, following::line(&following))?;
+        // The answers come first, because the status waits for disks that are not known yet.
+        if status.is_none() {
+            status = Some(admin.call(&GetStatus).await?.body);
+        }
         status.iter().flat_map(meta::warnings).for_each(warn);
     } else {
         let mut status = admin.call(&GetStatus).await?;
